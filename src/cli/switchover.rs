@@ -89,6 +89,10 @@ pub(super) struct Switch {
     /// the old primary are listed and saved first. With --reverse, also runs `attach`.
     #[arg(long, conflicts_with_all = ["abort", "hold"])]
     back: bool,
+    /// With --back, continue although clients still renew leases on the old primary. They lose
+    /// their locks.
+    #[arg(long, requires = "back")]
+    force: bool,
     /// Directory for the snapshots of --back: a temporary one of the new primary, and one of the
     /// old primary if it has unreplicated writes.
     #[arg(long, value_name = "DIR", default_value = ".")]
@@ -168,7 +172,7 @@ pub(super) fn promote(args: Promote, file: Option<ConfigFile>) -> Result<Exit, F
 
 pub(super) fn switch(args: Switch, file: Option<ConfigFile>) -> Result<Exit, Fatal> {
     if args.back {
-        return back::main(&args.common, args.dir, file);
+        return back::main(&args, file);
     }
     let options = Clusters {
         force: true,

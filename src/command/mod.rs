@@ -13,4 +13,5 @@ pub mod primary_status;
 pub(crate) mod renewal_detection;
 pub mod seed;
 pub mod switchover;
+mod temporary_database;
 pub mod wait_for_stream;

@@ -3,7 +3,7 @@
 
 use super::Replica;
 use crate::etcd::ids::{Revision, Term};
-use crate::ledger::checkpoint::{RecordedLearner, RecordedSource};
+use crate::ledger::checkpoint::{Basis, Phase, RecordedLearner, RecordedSource};
 
 impl<S> Replica<S> {
     /// Records the source's own progress. Progress that is valid only together with an update must
@@ -29,6 +29,17 @@ impl<S> Replica<S> {
     /// Records that the primary is no longer known to be frozen.
     pub fn clear_freeze(&mut self) {
         self.checkpoint.frozen = None;
+    }
+
+    /// Makes the snapshot that is due write only the differences, without replaying its history.
+    pub fn skip_snapshot_history(&mut self) {
+        if let Phase::Installing {
+            basis: basis @ Basis::Revisions,
+            ..
+        } = &mut self.checkpoint.phase
+        {
+            *basis = Basis::Ledger;
+        }
     }
 
     /// Raises the recorded backlog to the distance from the primary's `revision`.

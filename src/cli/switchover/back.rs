@@ -1,18 +1,17 @@
 //! The prompt and output of `etcd-syncer switch --back`.
 
 use std::io::{self, Write};
-use std::path::PathBuf;
 
 use serde_json::{Value, json};
 
 use super::progress::printer;
 use super::summary::row;
-use super::{Common, several};
+use super::{Common, Switch, several};
 use crate::cli::confirm::confirm;
 use crate::cli::output;
-use crate::client::log_if_slow;
-use crate::command::switchover::back::{LostWrites, OldPrimary, RejoinOptions, RejoinReport};
-use crate::command::switchover::step_timings::Steps;
+use crate::command::switchover::back::{
+    Failback, Findings, LostWrites, RejoinOptions, RejoinReport, Stage,
+};
 use crate::etcd::command_hints::{ConfigFile, Connections};
 use crate::etcd::plural::pluralize;
 use crate::exit::{Cause, Exit, Fatal};
@@ -21,11 +20,8 @@ use crate::text::{Command, Escape as _, ToMessage as _, message, printable};
 /// The number of keys shown for each kind of change, except in a dry run. `--json` lists all.
 const SHOWN: usize = 10;
 
-pub(super) fn main(
-    args: &Common,
-    directory: PathBuf,
-    file: Option<ConfigFile>,
-) -> Result<Exit, Fatal> {
+pub(super) fn main(switch: &Switch, file: Option<ConfigFile>) -> Result<Exit, Fatal> {
+    let args = &switch.common;
     let min_version = args.standby.min_version();
     let primary = args.primary.clone().check(min_version)?;
     let missing = || {
@@ -33,72 +29,58 @@ pub(super) fn main(
                        that clients use now";
         Fatal::new(Cause::Usage, message)
     };
-    let mut options = RejoinOptions {
-        standby: args.standby.clone().check()?,
-        primary: primary.ok_or_else(missing)?,
-        stream: args.stream.name.clone(),
-        dir: directory,
-        admin: None,
-    };
+    let mut options = RejoinOptions::new(
+        args.standby.clone().check()?,
+        primary.ok_or_else(missing)?,
+        args.stream.name.clone(),
+        switch.dir.clone(),
+    );
+    options.force = switch.force;
     let connections = Connections {
         config: file,
         ..options
             .standby
             .connections(Some(&options.primary), &options.stream)
     };
-    rejoin(&mut options, args, &connections).map_err(|fatal| fatal.completed(&connections))
+    rejoin(options, args, &connections).map_err(|fatal| fatal.completed(&connections))
 }
 
-fn rejoin(
-    options: &mut RejoinOptions,
-    args: &Common,
-    connections: &Connections,
-) -> Result<Exit, Fatal> {
-    let (runtime, mut show) = (super::super::runtime()?, printer(args.verbose));
-    runtime.block_on(log_if_slow("logging in", Box::pin(options.find_login())));
-    let streams = match args.all_streams {
-        true => runtime.block_on(log_if_slow("listing the streams", options.of_all_streams()))?,
-        false => vec![options.clone()],
-    };
-    // The first rejoin unfreezes the old primary, so all streams are inspected before it.
-    let (mut found, mut texts) = (Vec::new(), Vec::new());
-    for options in &streams {
-        let (mut steps, mut text) = (Steps::new(&mut show), Vec::new());
-        let inspecting = Box::pin(options.inspect(args.dry_run, &mut steps));
-        let one = runtime.block_on(log_if_slow("comparing both clusters", inspecting))?;
-        let shown = if args.dry_run { usize::MAX } else { SHOWN };
-        describe(&one, connections, shown, &mut text).map_err(output::output_error)?;
-        texts.push((options.stream.as_str(), text));
-        found.push(one);
-    }
-    write!(io::stderr(), "{}", several::merge(texts)).map_err(output::output_error)?;
+fn rejoin(options: RejoinOptions, args: &Common, connections: &Connections) -> Result<Exit, Fatal> {
+    let runtime = crate::cli::runtime()?;
+    let plan = runtime.block_on(Box::pin(Failback::check(options, args.all_streams)))?;
+    let findings = plan.findings();
+    let shown = if args.dry_run { usize::MAX } else { SHOWN };
+    print_summary(&findings, &plan.warnings, connections, shown).map_err(output::output_error)?;
     if args.dry_run {
         if args.json {
-            let lost = streams.iter().zip(&found);
-            let lost =
-                lost.map(|(of, it)| json!({"stream": of.stream, "lost_writes": it.lost_writes}));
-            output::print_json(&one_or_all(args, lost.collect()))?;
+            let forecasts = findings.iter().map(|found| {
+                json!({
+                    "stream": found.stream,
+                    "lost_writes": found.lost_writes,
+                    "warnings": plan.warnings,
+                })
+            });
+            output::print_json(&one_or_all(args, forecasts.collect()))?;
         }
         writeln!(io::stderr(), "Dry run: nothing was changed.").map_err(output::output_error)?;
         return Ok(Exit::Ok);
     }
-    if !args.yes && !found.iter().all(OldPrimary::is_standby) {
+    if !args.yes && plan.has_work() {
         let [old, new] =
             [&connections.standby, &connections.primary].map(|it| it.host().unwrap_or_default());
         confirm(
             &format!("Overwrite the old primary at {old}, and make it the standby of {new}?"),
-            "failback cancelled: nothing was overwritten, and the old primary stays frozen",
+            "failback cancelled: nothing was changed",
         )?;
     }
-    let (mut reports, mut texts) = (Vec::new(), Vec::new());
-    for (options, found) in streams.iter().zip(found) {
-        let rejoining = Box::pin(options.rejoin(found, Steps::new(&mut show)));
-        let report = runtime.block_on(log_if_slow("updating the old primary", rejoining))?;
+    let reports = runtime.block_on(Box::pin(plan.execute(printer(args.verbose))))?;
+    let mut texts = Vec::new();
+    for report in &reports {
         let mut text = Vec::new();
-        print(&report, connections, &mut text).map_err(output::output_error)?;
-        texts.push((options.stream.as_str(), text));
-        reports.push(json!(report));
+        print(report, connections, &mut text).map_err(output::output_error)?;
+        texts.push((report.stream.as_str(), text));
     }
+    let reports = reports.iter().map(|report| json!(report)).collect();
     let text = several::merge(texts);
     output::print(&one_or_all(args, reports), args.json, |_, out| {
         out.write_all(text.as_bytes())
@@ -149,8 +131,27 @@ fn one_or_all(args: &Common, mut reports: Vec<Value>) -> Value {
     }
 }
 
+fn print_summary(
+    findings: &[Findings],
+    warnings: &[String],
+    connections: &Connections,
+    shown: usize,
+) -> io::Result<()> {
+    let mut texts = Vec::new();
+    for found in findings {
+        let mut text = Vec::new();
+        describe(found, connections, shown, &mut text)?;
+        texts.push((found.stream.as_str(), text));
+    }
+    let mut out = io::stderr();
+    write!(out, "{}", several::merge(texts))?;
+    warnings
+        .iter()
+        .try_for_each(|warning| writeln!(out, "WARNING: {warning}"))
+}
+
 fn describe(
-    found: &OldPrimary,
+    found: &Findings,
     connections: &Connections,
     shown: usize,
     out: &mut impl Write,
@@ -176,11 +177,15 @@ fn describe(
         expired,
         users,
     } = &found.lost_writes;
-    let loss = match found.lost_writes.is_empty() {
-        _ if found.is_standby() => "none: the old primary is already a standby",
-        _ if found.is_resumed => "not checked again: writes since the first run are overwritten",
-        true => "none: the old primary has no unreplicated writes",
-        false => "these unreplicated writes on the old primary will be overwritten:",
+    let loss = match found.stage {
+        Stage::Standby => "none: the old primary is already a standby",
+        Stage::Claimed | Stage::Installing => {
+            "not checked again: writes since the first run are overwritten"
+        }
+        Stage::Replaced if found.lost_writes.is_empty() => {
+            "none: the old primary has no unreplicated writes"
+        }
+        Stage::Replaced => "these unreplicated writes will be saved to a file, and overwritten:",
     };
     row(out, "Data loss", loss)?;
     for (names, what) in [
@@ -198,19 +203,6 @@ fn describe(
     if *expired > 0 {
         let expired = pluralize(expired, "leased key");
         row(out, "", format!("{expired} expired on the old primary"))?;
-    }
-    if let Some(file) = &found.saved {
-        let show = Command::syncer("dump snapshot").arg(file.display());
-        let restore = Command::syncer("replay --snapshot").arg(file.display());
-        let restore = restore.option("primary-cluster-id", found.old);
-        let restore = restore.option("standby-endpoints", "URL");
-        let advice = message![
-            "inspect it with ",
-            show,
-            ", or restore it to an empty cluster with ",
-            restore
-        ];
-        row(out, "Saved in", format!("{}; {advice}", file.display()))?;
     }
     Ok(())
 }
@@ -256,6 +248,18 @@ mod tests {
     use crate::cli::wording::{Cases, printed, strings};
     use crate::etcd::ids::{ClusterId, RaftIndex, Revision};
 
+    fn findings(lost_writes: LostWrites) -> Findings {
+        Findings {
+            stream: "default".to_owned(),
+            old: ClusterId(0xa),
+            new: ClusterId(0xb),
+            old_revision: 40,
+            new_revision: 50,
+            stage: Stage::Replaced,
+            lost_writes,
+        }
+    }
+
     #[test]
     fn summary_of_a_failback() {
         let lost = LostWrites {
@@ -264,19 +268,15 @@ mod tests {
             expired: 2,
             users: strings(&["alice"]),
         };
-        let found = OldPrimary::example(lost.clone(), None);
+        let found = findings(lost.clone());
         let dry_run = printed(|out| describe(&found, &Connections::default(), usize::MAX, out));
         let mut cases = Cases::default();
         cases.add("a dry run lists every key", &dry_run);
-        for (heading, lost, saved) in [
-            ("no unreplicated writes", LostWrites::default(), None),
-            (
-                "11 written, 1 deleted, 2 expired, 1 user",
-                lost,
-                Some("old.db".into()),
-            ),
+        for (heading, lost) in [
+            ("no unreplicated writes", LostWrites::default()),
+            ("11 written, 1 deleted, 2 expired, 1 user", lost),
         ] {
-            let found = OldPrimary::example(lost, saved);
+            let found = findings(lost);
             cases.add(
                 heading,
                 &printed(|out| describe(&found, &Connections::default(), SHOWN, out)),

@@ -11,6 +11,7 @@ use super::context::clusters::Clusters;
 use super::step::{Rollback, Step};
 use crate::client::{Failure, log_if_slow};
 use crate::exit::{Cause, Fatal};
+use crate::pipeline::freeze;
 use crate::standby::Leases as _;
 
 /// Long enough for a leader election.
@@ -90,7 +91,11 @@ async fn until_unwritable(clusters: &Clusters) -> Fatal {
             };
             let alarms = standby.alarms().await?;
             connected = Some(standby);
-            Ok::<_, Failure>(out_of_space(&alarms))
+            // A freeze raises the alarm of a full member too, and rejects writes as silence does.
+            match alarms.iter().any(|(member, _)| freeze::is_member(*member)) {
+                true => Err(Failure::NotApplied("it is frozen".to_owned())),
+                false => Ok(out_of_space(&alarms)),
+            }
         };
         match timeout_at(heard + SILENCE_MAX, probing).await {
             Ok(Ok(Some(error))) => return error,
@@ -99,7 +104,7 @@ async fn until_unwritable(clusters: &Clusters) -> Fatal {
             Err(_) => {
                 let message = format!(
                     "the standby did not respond within {SILENCE_MAX:?}; hint: check that it has a \
-                     quorum"
+                     quorum, and is not frozen"
                 );
                 return Fatal::new(Cause::Deadline, message).with_id("standby-silent");
             }

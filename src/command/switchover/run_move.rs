@@ -77,7 +77,7 @@ pub(super) async fn run_move<'a>(
     }
     Ok(PromotionReport {
         brought_over: run.recovered,
-        steps: run.steps.into_done(),
+        steps: run.steps.take_done(),
         ..from_earlier_step(run.report)?
     })
 }

@@ -133,6 +133,63 @@ impl Step {
     }
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum FailbackStep {
+    Fetch,
+    Freeze,
+    SaveLostWrites,
+    CreateLogin,
+    SuspendGuard,
+    Unfreeze,
+    EndGuard,
+    Install,
+    Inspect,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct FailbackRule {
+    pub(crate) deadline: Duration,
+    /// True if the step writes keys to the old primary, and so ends as soon as that cluster is lost
+    /// or full.
+    pub(crate) needs_writes: bool,
+    pub(crate) doing: &'static str,
+}
+
+impl FailbackStep {
+    /// These run once, and overwrite nothing.
+    pub(crate) const FOR_ALL_STREAMS: [Self; 4] = [
+        Self::Fetch,
+        Self::Freeze,
+        Self::SaveLostWrites,
+        Self::CreateLogin,
+    ];
+    /// These follow for one stream after another. Only `Unfreeze` is rolled back: once the old
+    /// primary has a checkpoint, it is a standby, and a repeated command completes it.
+    pub(crate) const FOR_EACH_STREAM: [Self; 5] = [
+        Self::SuspendGuard,
+        Self::Unfreeze,
+        Self::EndGuard,
+        Self::Install,
+        Self::Inspect,
+    ];
+
+    #[rustfmt::skip]
+    pub(crate) fn rule(self) -> FailbackRule {
+        let (seconds, needs_writes, doing) = match self {
+            Self::Fetch =>          (14_400, false, "fetching the new primary's database"),
+            Self::Freeze =>         (60,     false, "freezing the old primary"),
+            Self::SaveLostWrites => (14_400, false, "saving the old primary's database"),
+            Self::CreateLogin =>    (90,     false, "creating etcd-syncer's user"),
+            Self::SuspendGuard =>   (60,     false, "suspending the guard of the old primary"),
+            Self::Unfreeze =>       (600,    true,  "making the old primary a standby"),
+            Self::EndGuard =>       (60,     false, "ending the guard of the old primary"),
+            Self::Install =>        (14_400, true,  "updating the old primary"),
+            Self::Inspect =>        (60,     false, "looking for other writers"),
+        };
+        FailbackRule { deadline: Duration::from_secs(seconds), needs_writes, doing }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

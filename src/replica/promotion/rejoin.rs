@@ -66,12 +66,16 @@ impl<S: Standby> Rejoining<S> {
         })
     }
 
-    /// Detaches keys from their leases. Returns the keys that no longer exist.
+    /// Writes the first checkpoint, and detaches keys from their leases. Returns the keys that no
+    /// longer exist.
     pub async fn detach(&mut self, leased: Vec<Bytes>) -> Result<Vec<Bytes>, WriteError> {
         let keys = leased.into_iter().map(|key| (key, LeaseId(0))).collect();
         let mut attaching = LeaseAttacher::new(keys);
         while let Some(puts) = attaching.next_puts() {
             attaching.handle_result(self.write_provisional(puts).await)?;
+        }
+        if !self.is_cleared {
+            self.write_provisional(Vec::new()).await?;
         }
         Ok(attaching.missing)
     }
@@ -79,9 +83,6 @@ impl<S: Standby> Rejoining<S> {
     /// Stores `state` as the ledger, and writes the final checkpoint, which makes the cluster a
     /// standby.
     pub async fn finish(mut self, state: &PrimaryState) -> Result<(), WriteError> {
-        if !self.is_cleared {
-            self.write_provisional(Vec::new()).await?;
-        }
         let (records, place) = ledger::initial_ledger(&self.stream, state);
         let (mut puts, mut bytes) = (Vec::new(), 0);
         for (key, record) in records {

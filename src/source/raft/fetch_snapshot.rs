@@ -19,7 +19,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use etcd_client::{ResponseHeader, StatusResponse, Txn, TxnOp};
-use tempfile::NamedTempFile;
 use tokio::time::Instant;
 
 use crate::client::{Cluster, Role};
@@ -98,18 +97,19 @@ pub(crate) async fn fetch(
 /// Fetches a snapshot and determines its position in the raft log, ready for installation.
 pub async fn fetch_target(
     primary: &ClusterConfig,
-    file: &NamedTempFile,
+    file: &File,
+    path: &Path,
     ours: Option<&Bytes>,
 ) -> Result<SnapshotFile, Fatal> {
-    let fetching = fetch(primary, file.as_file(), ours);
+    let fetching = fetch(primary, file, ours);
     let origin = Box::pin(fetching).await?;
     let unreadable = |error: &dyn std::error::Error| {
         let message = format!("cannot read the primary's database: {}", with_causes(error));
         Fatal::new(Cause::Failed, message)
     };
-    let source = DbFile::open(file.path()).map_err(|error| unreadable(&error))?;
+    let source = DbFile::open(path).map_err(|error| unreadable(&error))?;
     let raft = snapshot::position(source).map_err(|error| unreadable(&error))?;
-    origin.target(file.path(), &raft)
+    origin.target(path, &raft)
 }
 
 async fn fetch_from(

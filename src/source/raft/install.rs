@@ -95,7 +95,7 @@ impl ActiveLearner<'_> {
                 format!("cannot write to --data-dir: {error}"),
             )
         })?;
-        let target = fetch_target(primary, &file, None).await?;
+        let target = fetch_target(primary, file.as_file(), file.path(), None).await?;
         self.cx.control.report(Event::InstallsSnapshot);
         let installed = Box::pin(replica.install(target, rules)).await;
         installed.map_err(|error| Fatal::new(error.halt().cause, error))

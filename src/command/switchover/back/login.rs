@@ -14,7 +14,7 @@ pub(super) const OLD_PRIMARY: Role = Role::STANDBY.with_name("old primary");
 impl RejoinOptions {
     /// If the old primary rejects the standby's login and accepts the primary's, uses the latter
     /// until `create_login`. Changes nothing.
-    pub async fn find_login(&mut self) {
+    pub(super) async fn find_login(&mut self) {
         let is_rejected = match self.as_standby(&self.standby).connect_standby().await {
             // The request may have succeeded as the user of the client certificate.
             Ok((client, _, _)) => client.session.has_rejected_password(),

@@ -1,22 +1,31 @@
 //! Implements `switch --back`, the first step of a failback: makes the old primary the standby of
-//! the cluster that replaced it. The submodules hold the options, the inspection, the detection of
-//! unreplicated writes, and the rejoin.
+//! the cluster that replaced it.
 //!
 //! ```text
-//! OldPrimary: save unreplicated writes --> operator confirms --> RejoinOptions::rejoin:
-//! unfreeze --> write a checkpoint --> write the differences from the new primary
+//! Failback::check     records --> unreplicated writes --> space --> remaining clients
+//!                     the operator confirms
+//! Failback::execute   fetch --> freeze --> save --> unfreeze as a standby --> install
 //! ```
 //!
 //! If no client has changed the old primary since the switchover, it stays aligned: the new
 //! primary's later revisions are replayed one by one, unless they are compacted.
 
-mod inspect;
+mod clients;
+mod compare;
+mod database;
+mod guard;
 mod login;
 mod lost_writes;
 mod options;
+mod preflight;
+mod records;
 mod rejoin;
+mod report;
+mod run_failback;
+mod space;
 
-pub use inspect::OldPrimary;
 pub use lost_writes::LostWrites;
 pub use options::RejoinOptions;
-pub use rejoin::RejoinReport;
+pub use preflight::{Failback, Findings};
+pub use records::Stage;
+pub use report::RejoinReport;

@@ -17,13 +17,32 @@ pub struct RejoinOptions {
     pub stream: String,
     /// The directory for the database snapshots of both clusters.
     pub dir: PathBuf,
+    /// Continue although clients renew leases on the old primary.
+    pub force: bool,
     /// The login for the old primary, while that lacks the user of `standby`.
-    pub admin: Option<ClusterConfig>,
+    pub(super) admin: Option<ClusterConfig>,
 }
 
 impl RejoinOptions {
+    #[must_use]
+    pub fn new(
+        standby: ClusterConfig,
+        primary: ClusterConfig,
+        stream: String,
+        dir: PathBuf,
+    ) -> Self {
+        Self {
+            standby,
+            primary,
+            stream,
+            dir,
+            force: false,
+            admin: None,
+        }
+    }
+
     /// The options for each stream that was moved from the old primary to the new one.
-    pub async fn of_all_streams(&self) -> Result<Vec<Self>, Fatal> {
+    pub(super) async fn of_all_streams(&self) -> Result<Vec<Self>, Fatal> {
         let (_, old) = self.old_primary().standby().await?;
         let (new, new_id) = self.as_standby(&self.primary).standby().await?;
         let mut stored = Box::pin(stored_streams(new.cluster())).await?;

@@ -1,164 +1,119 @@
-//! The second phase of `switch --back`: unfreezes the old primary, makes it a standby, and installs
-//! a snapshot of the new primary in it.
+//! The writes of `switch --back` to the old primary: makes it a standby, and installs a snapshot of
+//! the new primary in it.
 
-use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use etcd_client::{Txn, TxnOp};
-use tempfile::NamedTempFile;
 
-use super::inspect::{OldPrimary, OldPrimaryState, RejoinTask};
-use super::lost_writes::LostWrites;
+use super::compare::Comparison;
 use super::options::RejoinOptions;
-use crate::client::Role;
-use crate::command::switchover::step_timings::{FinishedStep, Steps};
-use crate::config::ClusterConfig;
-use crate::etcd::ids::{ClusterId, RaftIndex, Revision, as_text};
+use super::report::RejoinReport;
+use super::space::Copying;
+use crate::command::switchover::step_timings::Steps;
+use crate::etcd::ids::{ClusterId, RaftIndex, Revision, Term};
 use crate::etcd::plural::pluralize;
 use crate::etcd::range::KeyRange;
 use crate::exit::Fatal;
-use crate::ledger::checkpoint::{Checkpoint, StreamRecord};
+use crate::ledger::checkpoint::{Basis, Checkpoint, Numbering, Phase};
 use crate::pipeline::reserved;
-use crate::pipeline::resolve::{Change, Rules};
+use crate::pipeline::resolve::{Change, KeyMeta, Lease, PrimaryState, Rules};
+use crate::pipeline::scope::Scope;
 use crate::replica::install::SnapshotFile;
 use crate::replica::{
-    Rejoining, ReplicaStatus, StoredOptions, StoredOwners, read_record, restore_stream_user,
-    update_owners,
+    Rejoining, ReplicaStatus, StoredOptions, StoredOwners, restore_stream_user, update_owners,
 };
-use crate::source::raft::fetch_snapshot;
-use crate::standby::shared::stream_names;
-use crate::standby::{EtcdStandby, Standby as _};
-
-#[derive(Clone, Debug, Default, serde::Serialize)]
-pub struct RejoinReport {
-    pub stream: String,
-    /// The old primary.
-    #[serde(serialize_with = "as_text")]
-    pub standby: ClusterId,
-    #[serde(serialize_with = "as_text")]
-    pub primary: ClusterId,
-    /// The index in the primary's log up to which the standby is complete.
-    pub index: RaftIndex,
-    pub revision: Revision,
-    /// The data that only the old primary had.
-    pub lost: LostWrites,
-    /// The path of the saved database that contains the `lost` data.
-    pub saved: Option<PathBuf>,
-    /// The number of the primary's revisions that were replayed one by one.
-    pub revisions: usize,
-    pub keys_written: usize,
-    pub keys_deleted: usize,
-    /// The standby keeps the primary's revisions.
-    pub is_aligned: bool,
-    pub users_without_password: Vec<String>,
-    /// True if another client still writes to the standby.
-    pub has_other_writers: bool,
-    pub steps: Vec<FinishedStep>,
-}
+use crate::standby::Standby as _;
 
 /// How long to watch for writes of other clients. Clients that were not moved retry continuously,
 /// so a short time is enough.
 const OTHER_WRITERS_WINDOW: Duration = Duration::from_secs(1);
 
+/// The old primary's first checkpoint as a standby. `aligned_at` is its revision, if it can keep
+/// the revisions of the new primary.
+pub(super) fn first_checkpoint(
+    new: ClusterId,
+    comparison: &Comparison,
+    scope: &Scope,
+    aligned_at: Option<Revision>,
+    is_frozen: bool,
+) -> Checkpoint {
+    let basis = if comparison.is_unchanged && aligned_at.is_some() {
+        Basis::Revisions
+    } else if is_frozen {
+        Basis::Ledger
+    } else {
+        // Clients may have written since the comparison.
+        Basis::Content
+    };
+    let digest_key = *comparison.state.digest_key().random();
+    let initial = Checkpoint::initial(new, digest_key, scope.prefixes().clone());
+    Checkpoint {
+        // The position in the new primary's log is unknown, so use the first index.
+        index: RaftIndex(1),
+        revision: aligned_at.unwrap_or(initial.revision),
+        phase: Phase::Installing {
+            index: RaftIndex(0),
+            term: Term(0),
+            basis,
+        },
+        numbering: Numbering::new(aligned_at.is_some()),
+        ..initial
+    }
+}
+
+/// Copies the state with revisions that match no real key, which forces a comparison by value.
+fn without_revisions(old: &PrimaryState) -> PrimaryState {
+    let mut state = PrimaryState::new(old.settings().clone(), old.position());
+    for (key, meta) in old.keys() {
+        state.restore_key(key, KeyMeta::of_value(meta.digest));
+    }
+    state.restore_auth(old.auth().clone());
+    state
+}
+
 impl RejoinOptions {
-    /// Makes the old primary the standby of the new one. Data that only the old primary has is
-    /// lost.
-    ///
-    /// # Errors
-    /// [`Fatal`]; running the same command again resumes the rejoin.
-    pub async fn rejoin(
-        &self,
-        found: OldPrimary,
-        mut steps: Steps<'_>,
-    ) -> Result<RejoinReport, Fatal> {
-        let mut report = RejoinReport {
-            stream: self.stream.clone(),
-            standby: found.old,
-            primary: found.new,
-            lost: found.lost_writes,
-            saved: found.saved,
-            ..RejoinReport::default()
-        };
-        Box::pin(self.create_login(&mut steps)).await?;
-        Box::pin(self.release_guards(found.old)).await?;
-        if let RejoinTask::AlreadyStandby(checkpoint) = found.task {
-            steps.progress("already-a-standby", "the old primary is already a standby");
-            report.set_position(&checkpoint);
-            report.steps = steps.into_done();
-            return Ok(report);
-        }
-        // Do the slow step first, so that clients have little time to write to the old primary.
-        let (file, target) = Box::pin(self.fetch()).await?;
-        let index = target.index;
-        steps.progress(
-            "database-fetched",
-            format!("fetched the new primary's database, up to index {index}"),
-        );
-        Box::pin(self.unfreeze_as_standby(found.task, &mut steps)).await?;
-        Box::pin(self.reverse_ownership((found.old, found.new))).await?;
-        Box::pin(self.install(target, &mut report, &mut steps)).await?;
-        drop(file);
-        let (_, mut keys, _) = self.as_standby(&self.standby).connect_standby().await?;
-        report.has_other_writers = self.has_other_writers(&mut keys).await?;
-        report.steps = steps.into_done();
-        Ok(report)
-    }
-
-    /// Deletes the guard key of every stream promoted from the old primary, so that running
-    /// instances do not freeze the old primary again.
-    async fn release_guards(&self, old: ClusterId) -> Result<(), Fatal> {
-        let (_, mut new, _) = self.as_standby(&self.primary).connect_standby().await?;
-        for stream in stream_names(new.cluster()).await? {
-            let record = read_record(&mut new, &stream).await?;
-            if let Some((Ok(StreamRecord::Promoted(promotion)), _)) = record
-                && promotion.checkpoint.primary == old
-            {
-                let delete = TxnOp::delete(reserved::guard_key(&stream), None);
-                new.cluster().txn(&Txn::new().and_then([delete])).await?;
-            }
-        }
-        Ok(())
-    }
-
-    async fn fetch(&self) -> Result<(NamedTempFile, SnapshotFile), Fatal> {
-        let (primary, _, _) = self.as_standby(&self.primary).connect_standby().await?;
-        let file = self.temp_file()?;
-        let padding = reserved::padding_key(&self.stream);
-        let target = fetch_snapshot::fetch_target(&primary, &file, Some(&padding)).await?;
-        Ok((file, target))
-    }
-
     /// Unfreezes the old primary, and immediately records in it that it is a standby.
-    async fn unfreeze_as_standby(
+    pub(super) async fn unfreeze_as_standby(
         &self,
-        task: RejoinTask,
+        comparison: Comparison,
+        checkpoint: Checkpoint,
         steps: &mut Steps<'_>,
     ) -> Result<(), Fatal> {
-        let (client, keys) = self.connect_as_stream_user().await?;
-        let old = client
-            .connect(Role::STANDBY.with_name("old primary"))
-            .await?;
-        let frozen_by = old.half_frozen_by().await?;
-        let RejoinTask::Rejoin(old_state) = task else {
-            return old.thaw(&frozen_by).await;
+        let scope = checkpoint.checked_scope()?;
+        let found = comparison.state;
+        let leased = found.leases().flat_map(|(_, lease)| Lease::keys(lease));
+        let leased = leased.filter(|key| scope.contains(key));
+        let leased: Vec<_> = leased.map(Bytes::copy_from_slice).collect();
+        // Revoking a lease would also delete its keys outside the scope.
+        let is_ours = |lease: &Lease| lease.keys().all(|key| scope.contains(key));
+        let leases = comparison.leases.into_keys();
+        let leases: Vec<_> = leases
+            .filter(|id| found.lease(*id).is_some_and(is_ours))
+            .collect();
+        let mut state = match checkpoint.is_consistent() {
+            true => Arc::unwrap_or_clone(found),
+            false => without_revisions(&found),
         };
-        let OldPrimaryState {
-            mut state,
-            leased,
-            checkpoint,
-        } = *old_state;
+        let (keys, _) = self.as_standby(&self.standby).standby().await?;
+        let old = keys.cluster().another_connection();
         let mut rejoining = Rejoining::begin(keys, &self.stream, checkpoint).await?;
-        old.thaw(&frozen_by).await?;
+        old.thaw(&old.half_frozen_by().await?).await?;
         steps.progress("old-primary-unfrozen", "unfroze the old primary");
         let count = leased.len();
         let gone = rejoining.detach(leased).await?;
-        let count = count - gone.len();
+        let detached = pluralize(count - gone.len(), "key");
         steps.detail(
             "keys-detached",
-            format!(
-                "detached {} from the old primary's leases",
-                pluralize(count, "key")
-            ),
+            format!("detached {detached} from the old primary's leases"),
+        );
+        // A client that has stayed loses its session before its lock expires in the new primary.
+        old.revoke(&leases).await?;
+        let revoked = pluralize(leases.len(), "lease");
+        steps.detail(
+            "leases-revoked",
+            format!("revoked {revoked} in the old primary"),
         );
         state.apply(&Change::deleting(gone.iter().map(KeyRange::single)));
         rejoining.finish(&state).await?;
@@ -169,22 +124,19 @@ impl RejoinOptions {
         Ok(())
     }
 
-    /// Logs in to the old primary as the user that `run` will use. An earlier promotion may have
-    /// replaced that user, in which case it is restored first.
-    async fn connect_as_stream_user(&self) -> Result<(ClusterConfig, EtcdStandby), Fatal> {
+    /// Restores the user that `run` will use, which an earlier promotion may have replaced.
+    pub(super) async fn restore_login(&self) -> Result<(), Fatal> {
         let old = self.as_standby(&self.standby);
-        let (client, mut keys, _) = old.connect_standby().await?;
-        let Some(user) = old.user() else {
-            return Ok((client, keys));
-        };
-        restore_stream_user(&mut keys, user).await?;
-        let (client, keys, _) = old.connect_standby().await?;
-        Ok((client, keys))
+        if let Some(user) = old.user() {
+            let (mut keys, _) = old.standby().await?;
+            restore_stream_user(&mut keys, user).await?;
+        }
+        Ok(())
     }
 
     /// Lets a stream with a partial scope change only those users of the old primary that it had
     /// moved from there.
-    async fn reverse_ownership(&self, ids: (ClusterId, ClusterId)) -> Result<(), Fatal> {
+    pub(super) async fn reverse_ownership(&self, ids: (ClusterId, ClusterId)) -> Result<(), Fatal> {
         let (new, _) = self.as_standby(&self.primary).standby().await?;
         let (old, _) = self.as_standby(&self.standby).standby().await?;
         let (new, old, stream) = (new.cluster(), old.cluster(), &self.stream);
@@ -198,9 +150,10 @@ impl RejoinOptions {
         Ok(())
     }
 
-    async fn install(
+    pub(super) async fn install(
         &self,
         target: SnapshotFile,
+        copying: Copying,
         report: &mut RejoinReport,
         steps: &mut Steps<'_>,
     ) -> Result<(), Fatal> {
@@ -208,6 +161,9 @@ impl RejoinOptions {
         let (standby, _) = old.standby().await?;
         let status = ReplicaStatus::default();
         let mut replica = Box::pin(old.take_over_stream(standby, status.clone())).await?;
+        if copying == Copying::CurrentKeys {
+            replica.skip_snapshot_history();
+        }
         let installed = Box::pin(replica.install(target, Rules::newest())).await;
         installed.map_err(|error| {
             let halt = error.halt();
@@ -231,7 +187,8 @@ impl RejoinOptions {
         Ok(())
     }
 
-    async fn has_other_writers(&self, keys: &mut EtcdStandby) -> Result<bool, Fatal> {
+    pub(super) async fn has_other_writers(&self) -> Result<bool, Fatal> {
+        let (mut keys, _) = self.as_standby(&self.standby).standby().await?;
         let checkpoint = reserved::checkpoint_key(&self.stream);
         let mut samples = Vec::new();
         for wait in [Duration::ZERO, OTHER_WRITERS_WINDOW] {
@@ -242,13 +199,5 @@ impl RejoinOptions {
         }
         // If the checkpoint changed too, the writer is an etcd-syncer instance that already runs.
         Ok(matches!(&samples[..], [before, after] if before.0 < after.0 && before.1 == after.1))
-    }
-}
-
-impl RejoinReport {
-    fn set_position(&mut self, checkpoint: &Checkpoint) {
-        self.index = checkpoint.index;
-        self.revision = checkpoint.revision;
-        self.is_aligned = checkpoint.is_aligned();
     }
 }

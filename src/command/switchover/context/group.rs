@@ -8,10 +8,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use tempfile::NamedTempFile;
 use tokio::sync::{MutexGuard, OnceCell, watch};
 
 use crate::command::switchover::step::Step;
+use crate::command::temporary_database::TemporaryDatabase;
 use crate::etcd::auth_session::AuthSession;
 use crate::replica::{LedgerCache, RevisionScan};
 
@@ -42,7 +42,7 @@ pub struct Group {
     /// The user that has replaced the command's user, if any.
     pub(crate) user: OnceCell<Option<String>>,
     /// The database of a surviving member.
-    pub(crate) snapshot: OnceCell<NamedTempFile>,
+    pub(crate) snapshot: OnceCell<TemporaryDatabase>,
 }
 
 impl Group {

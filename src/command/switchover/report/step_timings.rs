@@ -69,7 +69,8 @@ impl<'a> Steps<'a> {
         self.done.push(done);
     }
 
-    pub(crate) fn into_done(self) -> Vec<FinishedStep> {
-        self.done
+    /// Returns the steps that have finished since the last call.
+    pub(crate) fn take_done(&mut self) -> Vec<FinishedStep> {
+        std::mem::take(&mut self.done)
     }
 }

@@ -13,7 +13,6 @@
 
 use std::time::Duration;
 
-use tempfile::NamedTempFile;
 use tokio_util::sync::CancellationToken;
 
 use crate::client::Role;
@@ -21,6 +20,7 @@ use crate::command::primary_status::Status;
 use crate::command::switchover::context::assessment::Assessment;
 use crate::command::switchover::context::clusters::Clusters;
 use crate::command::switchover::report::step_timings::Steps;
+use crate::command::temporary_database::TemporaryDatabase;
 use crate::command::wait_for_stream;
 use crate::config::ClusterConfig;
 use crate::etcd::plural::pluralize;
@@ -187,7 +187,7 @@ async fn fetch<'a>(
     primary: &ClusterConfig,
     endpoint: &str,
     checkpoint: &Checkpoint,
-) -> Result<&'a NamedTempFile, Fatal> {
+) -> Result<&'a TemporaryDatabase, Fatal> {
     let failed = |error: std::io::Error| {
         let directory = tempfile::env::temp_dir();
         let message = format!(
@@ -199,7 +199,7 @@ async fn fetch<'a>(
     let member = primary.cluster(Role::PRIMARY, Duration::ZERO);
     let member = member.member(endpoint);
     let saving = clusters.group.snapshot.get_or_try_init(async || {
-        let file = NamedTempFile::with_prefix("etcd-syncer-").map_err(failed)?;
+        let file = TemporaryDatabase::create_in(&tempfile::env::temp_dir()).map_err(failed)?;
         member
             .save(file.as_file().try_clone().map_err(failed)?)
             .await?;

@@ -1,0 +1,71 @@
+//! Finds the clients that still renew a lease on the old primary. The guard repeats their renewals
+//! in the new primary only until the old one becomes a standby. Changes nothing.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use bytes::Bytes;
+use itertools::Itertools as _;
+use tokio::time::{Instant, sleep};
+
+use crate::client::Cluster;
+use crate::command::renewal_detection::{AWAITED_TTL_MAX, Observation, RenewalDetector};
+use crate::etcd::ids::LeaseId;
+use crate::etcd::plural::pluralize;
+use crate::exit::Fatal;
+use crate::text::Escape as _;
+
+const POLL_EVERY: Duration = Duration::from_secs(1);
+/// In seconds. A session of etcd's client is renewed every 20 s by default.
+const SILENCE_MAX: i64 = 25;
+/// The same for long TTLs, such as those of Kubernetes' events, which are rarely renewed.
+const LONG_TTL_SILENCE: i64 = 5;
+/// Each election resets the leases, and would prolong the observation.
+const OBSERVED_MAX: Duration = Duration::from_secs(30);
+const LEASES_NAMED: usize = 10;
+
+/// Observes the leases until each was renewed or is overdue. Returns the sentence that names the
+/// renewed ones, if there are any.
+pub(super) async fn find_renewals(
+    old: &Cluster,
+    leases: &BTreeMap<LeaseId, Bytes>,
+) -> Result<Option<String>, Fatal> {
+    let began = Instant::now();
+    let mut detector = RenewalDetector::new(leases.keys().copied().collect());
+    let mut undecided = BTreeSet::from_iter(detector.due(began, usize::MAX));
+    while !undecided.is_empty() && began.elapsed() < OBSERVED_MAX {
+        let due = Vec::from_iter(undecided.iter().copied());
+        let observed = old.observe_leases(&due).await;
+        let observed = observed.map_err(|failure| old.fatal("read the leases of", &failure))?;
+        for (lease, observation) in due.into_iter().zip(observed) {
+            detector.observe(lease, observation);
+            if detector.is_left_behind(lease) || observation.is_none_or(is_overdue) {
+                undecided.remove(&lease);
+            }
+        }
+        if !undecided.is_empty() {
+            sleep(POLL_EVERY).await;
+        }
+    }
+    let renewed = leases
+        .iter()
+        .filter(|(lease, _)| detector.is_left_behind(**lease));
+    let names = renewed.map(|(lease, key)| format!("lease {lease} with key {}", key.in_quotes()));
+    let count = detector.left_behind();
+    Ok((count > 0).then(|| {
+        let names = names.take(LEASES_NAMED).join(", ");
+        format!(
+            "clients still renew {} on the old primary: {names}",
+            pluralize(count, "lease")
+        )
+    }))
+}
+
+/// True if a client would have renewed the lease by now.
+fn is_overdue(seen: Observation) -> bool {
+    let awaited = match seen.granted <= AWAITED_TTL_MAX {
+        true => (seen.granted / 2 + 2).min(SILENCE_MAX),
+        false => LONG_TTL_SILENCE,
+    };
+    seen.remaining < 0 || seen.granted - seen.remaining > awaited
+}

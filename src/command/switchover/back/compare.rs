@@ -1,0 +1,123 @@
+//! Reads the old primary's state, and compares it with the state that the new primary received.
+//! Changes nothing.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::database;
+use super::lost_writes::LostWrites;
+use super::options::RejoinOptions;
+use super::records::{ClusterPair, Records, Stage};
+use crate::client::Cluster;
+use crate::command::temporary_database::TemporaryDatabase;
+use crate::etcd::ids::{LeaseId, MemberId};
+use crate::exit::Fatal;
+use crate::pipeline::resolve::PrimaryState;
+use crate::pipeline::scope::Scope;
+use crate::replica::{LedgerParts, promoted_user, state_at};
+
+/// The old primary at one point in time, for all streams.
+pub(super) struct OldCluster {
+    pub(super) frozen_by: Vec<MemberId>,
+    pub(super) revision: i64,
+    /// Downloaded when the first stream needs it.
+    pub(super) database: Option<TemporaryDatabase>,
+}
+
+/// One stream's part of the old primary.
+pub(super) struct Comparison {
+    pub(super) state: Arc<PrimaryState>,
+    /// True if the new primary's history continues from exactly this state.
+    pub(super) is_unchanged: bool,
+    pub(super) lost_writes: LostWrites,
+    /// The leases that have or had keys in the stream's scope, each with the first of those keys.
+    pub(super) leases: BTreeMap<LeaseId, Bytes>,
+}
+
+impl OldCluster {
+    pub(super) async fn read(old: &Cluster) -> Result<Self, Fatal> {
+        Ok(Self {
+            frozen_by: old.frozen_by().await?,
+            revision: old.revision().await?,
+            database: None,
+        })
+    }
+
+    pub(super) fn is_frozen(&self) -> bool {
+        !self.frozen_by.is_empty()
+    }
+
+    /// True if no key can have changed between this reading and a `later` one.
+    pub(super) fn has_stayed_frozen(&self, later: &Self) -> bool {
+        self.is_frozen() && later.is_frozen() && self.revision == later.revision
+    }
+}
+
+impl RejoinOptions {
+    /// `None` if the old primary is already a standby.
+    pub(super) async fn compare(
+        &self,
+        records: &Records,
+        both: &mut ClusterPair,
+        old: &mut OldCluster,
+    ) -> Result<Option<Comparison>, Fatal> {
+        let wanted = LedgerParts::Everything;
+        match (records.stage(), &records.existing) {
+            (Stage::Standby, _) => return Ok(None),
+            (Stage::Installing, Some(checkpoint)) => {
+                let state = state_at(&mut both.old_keys, &self.stream, checkpoint, wanted).await?;
+                return Ok(Some(Comparison {
+                    state: Arc::new(state),
+                    is_unchanged: checkpoint.is_consistent(),
+                    lost_writes: LostWrites::default(),
+                    leases: BTreeMap::new(),
+                }));
+            }
+            (Stage::Replaced | Stage::Claimed | Stage::Installing, _) => {}
+        }
+        let promoted_at = &records.promoted_at;
+        let recorded = state_at(&mut both.new_keys, &self.stream, promoted_at, wanted).await?;
+        let is_new = records.stage() == Stage::Replaced;
+        let is_unchanged = is_new
+            && promoted_at
+                .frozen
+                .is_some_and(|member| old.frozen_by.contains(&member))
+            && promoted_at.revision.0 == old.revision
+            && !(recorded.auth().is_enabled() && both.old.alarms_disable_auth_checks().await?);
+        let mut leases = leases_in_scope(&recorded, &records.scope);
+        let mut lost_writes = LostWrites::default();
+        let state = if is_unchanged {
+            recorded
+        } else {
+            let file = match &mut old.database {
+                Some(file) => file,
+                none => none.insert(database::download(&both.old, &self.dir).await?),
+            };
+            let settings = recorded.settings().clone();
+            let state = database::read(file, |source| database::state(source, settings)).await?;
+            leases.extend(leases_in_scope(&state, &records.scope));
+            // Client writes made after an earlier command wrote the checkpoint are not saved.
+            if is_new {
+                let own_users = [self.standby.user.clone(), promoted_user(&self.standby.user)];
+                lost_writes = LostWrites::of(&state, &recorded, &records.scope, &own_users);
+            }
+            state
+        };
+        Ok(Some(Comparison {
+            state: Arc::new(state),
+            is_unchanged,
+            lost_writes,
+            leases,
+        }))
+    }
+}
+
+fn leases_in_scope(state: &PrimaryState, scope: &Scope) -> BTreeMap<LeaseId, Bytes> {
+    let leases = state.leases().filter_map(|(id, lease)| {
+        let key = lease.keys().find(|key| scope.contains(key))?;
+        Some((id, Bytes::copy_from_slice(key)))
+    });
+    leases.collect()
+}

@@ -1,0 +1,108 @@
+//! Downloads, reads and saves the copies of both clusters' databases for `switch --back`.
+
+use std::fs::{self, File};
+use std::io::{self, Seek as _};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+
+use crate::client::Cluster;
+use crate::command::temporary_database::TemporaryDatabase;
+use crate::etcd::ids::ClusterId;
+use crate::exit::{Cause, Fatal, with_causes};
+use crate::pipeline::resolve::{Digest, PrimaryState, ResolverSettings};
+use crate::snapshot::{self, DatabaseError, DbFile};
+
+pub(super) fn create(directory: &Path) -> Result<TemporaryDatabase, Fatal> {
+    TemporaryDatabase::create_in(directory).map_err(|error| unwritable(directory, &error))
+}
+
+pub(super) async fn download(
+    cluster: &Cluster,
+    directory: &Path,
+) -> Result<TemporaryDatabase, Fatal> {
+    let database = create(directory)?;
+    let file = database.as_file().try_clone();
+    cluster
+        .save(file.map_err(|error| unwritable(directory, &error))?)
+        .await?;
+    Ok(database)
+}
+
+/// Runs `reader` on a blocking thread.
+pub(super) async fn read<T: Send + 'static>(
+    database: &TemporaryDatabase,
+    reader: impl FnOnce(&DbFile) -> Result<T, DatabaseError> + Send + 'static,
+) -> Result<T, Fatal> {
+    let unreadable = |error: &dyn std::error::Error| {
+        let message = format!("cannot read a downloaded database: {}", with_causes(error));
+        Fatal::new(Cause::Failed, message)
+    };
+    let source = database.as_file().try_clone().and_then(DbFile::of);
+    let source = source.map_err(|error| unreadable(&error))?;
+    let result = tokio::task::spawn_blocking(move || reader(&source)).await;
+    result
+        .map_err(|_| Fatal::panicked())?
+        .map_err(|error| unreadable(&error))
+}
+
+/// The state in a database. It can be compared with any state that has the same `settings`.
+pub(super) fn state(
+    source: &DbFile,
+    settings: ResolverSettings,
+) -> Result<PrimaryState, DatabaseError> {
+    snapshot::check_hash(source)?;
+    let contents = snapshot::read(source)?;
+    let digests = snapshot::digests(source, &contents.keys, &settings.digest_key)?;
+    let none = Digest::from_bytes([0; 16]);
+    Ok(contents.primary_state(settings, |place, _| {
+        digests.get(place).copied().unwrap_or(none)
+    }))
+}
+
+/// Saves the old primary's database durably, readable only by its owner. Returns the path.
+pub(super) async fn save(
+    database: &TemporaryDatabase,
+    directory: &Path,
+    cluster: ClusterId,
+    revision: i64,
+) -> Result<PathBuf, Fatal> {
+    let path = directory.join(format!("old-primary-{cluster}-{revision}.db"));
+    // A repeated command replaces the partial file of an interrupted one.
+    let partial = directory.join(format!("old-primary-{cluster}.partial"));
+    let source = database.as_file().try_clone();
+    let parent = File::open(directory);
+    let saving = tokio::task::spawn_blocking(move || {
+        remove_if_present(&partial)?;
+        let saved = copy(source?, &partial).and_then(|()| fs::rename(&partial, &path));
+        saved.and(remove_if_present(&partial))?;
+        parent?.sync_all()?;
+        Ok(path)
+    });
+    let saved = saving.await.map_err(|_| Fatal::panicked())?;
+    saved.map_err(|error| unwritable(directory, &error))
+}
+
+fn copy(mut source: File, path: &Path) -> io::Result<()> {
+    let mut copy = File::options()
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(path)?;
+    source.rewind()?;
+    io::copy(&mut source, &mut copy)?;
+    copy.sync_all()
+}
+
+fn remove_if_present(path: &Path) -> io::Result<()> {
+    match fs::remove_file(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed,
+    }
+}
+
+fn unwritable(directory: &Path, error: &io::Error) -> Fatal {
+    let directory = directory.display();
+    let message =
+        format!("cannot write to {directory}: {error}; hint: specify another directory with --dir");
+    Fatal::new(Cause::Failed, message)
+}

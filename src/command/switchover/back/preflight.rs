@@ -1,0 +1,202 @@
+//! `Failback`, the entry point of `switch --back`, and its preflight checks. They change nothing in
+//! either cluster, and leave no file.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use futures_util::future;
+
+use super::clients::find_renewals;
+use super::compare::{Comparison, OldCluster};
+use super::database;
+use super::lost_writes::LostWrites;
+use super::options::RejoinOptions;
+use super::records::{ClusterPair, Records, Stage};
+use super::space::{Copying, Growth};
+use crate::client::log_if_slow;
+use crate::command::primary_status::sort_endpoints;
+use crate::command::temporary_database::TemporaryDatabase;
+use crate::etcd::ids::ClusterId;
+use crate::exit::{Cause, Fatal};
+use crate::standby::Space;
+
+pub(super) const NO_HISTORY: &str = "the new primary's history does not fit into the old primary's \
+                                     quota, so only the current keys are copied: when clients are \
+                                     moved back, they may lose watches and locks from before now";
+
+/// A failback that has passed its preflight checks, and has changed nothing yet.
+pub struct Failback {
+    pub(super) options: RejoinOptions,
+    pub(super) both: ClusterPair,
+    pub(super) old: OldCluster,
+    pub(super) new_revision: i64,
+    pub(super) streams: Vec<StreamPlan>,
+    pub(super) copying: Copying,
+    pub warnings: Vec<String>,
+}
+
+pub(super) struct StreamPlan {
+    pub(super) options: RejoinOptions,
+    pub(super) records: Records,
+    /// `None` if the old primary is already a standby.
+    pub(super) comparison: Option<Comparison>,
+}
+
+/// What the operator confirms for one stream.
+#[derive(Debug)]
+pub struct Findings {
+    pub stream: String,
+    pub old: ClusterId,
+    pub new: ClusterId,
+    pub old_revision: i64,
+    pub new_revision: i64,
+    pub stage: Stage,
+    /// The data that only the old primary has. Empty after the first stage.
+    pub lost_writes: LostWrites,
+}
+
+impl StreamPlan {
+    pub(super) fn lost_writes(&self) -> LostWrites {
+        let comparison = self.comparison.as_ref();
+        comparison
+            .map(|it| it.lost_writes.clone())
+            .unwrap_or_default()
+    }
+}
+
+impl Failback {
+    /// Runs the preflight checks of the stream in `options`, or of all streams that were moved.
+    pub async fn check(options: RejoinOptions, is_all: bool) -> Result<Self, Fatal> {
+        let reading = Box::pin(Self::read_records(options, is_all));
+        let mut plan = log_if_slow("querying both clusters", reading).await?;
+        if plan.has_work() {
+            // Fails now if the directory is not writable.
+            database::create(&plan.options.dir)?;
+        }
+        log_if_slow("comparing both clusters", Box::pin(plan.compare())).await?;
+        let checking = Box::pin(plan.check_space(None));
+        plan.copying = log_if_slow("checking the old primary's space", checking).await?;
+        if plan.copying == Copying::CurrentKeys {
+            plan.warnings.push(NO_HISTORY.to_owned());
+        }
+        let checking = Box::pin(plan.check_clients());
+        log_if_slow("watching for lease renewals on the old primary", checking).await?;
+        Ok(plan)
+    }
+
+    #[must_use]
+    pub fn findings(&self) -> Vec<Findings> {
+        let findings = self.streams.iter().map(|stream| Findings {
+            stream: stream.options.stream.clone(),
+            old: self.both.old_id,
+            new: self.both.new_id,
+            old_revision: self.old.revision,
+            new_revision: self.new_revision,
+            stage: stream.records.stage(),
+            lost_writes: stream.lost_writes(),
+        });
+        findings.collect()
+    }
+
+    /// False if the old primary is already the standby of every stream.
+    #[must_use]
+    pub fn has_work(&self) -> bool {
+        self.streams
+            .iter()
+            .any(|stream| stream.records.stage() != Stage::Standby)
+    }
+
+    async fn read_records(mut options: RejoinOptions, is_all: bool) -> Result<Self, Fatal> {
+        future::join(
+            sort_endpoints(&mut options.standby),
+            sort_endpoints(&mut options.primary),
+        )
+        .await;
+        Box::pin(options.find_login()).await;
+        let mut both = Box::pin(options.connect_both()).await?;
+        let selected = match is_all {
+            true => options.of_all_streams().await?,
+            false => vec![options.clone()],
+        };
+        let mut streams = Vec::new();
+        for options in selected {
+            streams.push(StreamPlan {
+                records: Box::pin(options.read_records(&mut both)).await?,
+                options,
+                comparison: None,
+            });
+        }
+        Ok(Self {
+            options,
+            old: OldCluster::read(&both.old).await?,
+            new_revision: both.new.revision().await?,
+            both,
+            streams,
+            copying: Copying::History,
+            warnings: Vec::new(),
+        })
+    }
+
+    pub(super) async fn compare(&mut self) -> Result<(), Fatal> {
+        for stream in &mut self.streams {
+            let comparing = stream
+                .options
+                .compare(&stream.records, &mut self.both, &mut self.old);
+            stream.comparison = Box::pin(comparing).await?;
+        }
+        Ok(())
+    }
+
+    /// Decides what fits into the old primary. Where space is scarce, that takes the new primary's
+    /// database, which is downloaded unless it is already `fetched`.
+    pub(super) async fn check_space(
+        &self,
+        fetched: Option<&TemporaryDatabase>,
+    ) -> Result<Copying, Fatal> {
+        let ClusterPair { old, new, .. } = &self.both;
+        let space = Space::of(old, &old.status().await?).await;
+        let bytes = new.status().await?.raft_used_db_size().unsigned_abs();
+        let revisions = self.new_revision.abs_diff(self.old.revision);
+        let most = Growth::at_most(bytes, revisions).saturating_mul(self.streams.len() as u64);
+        let Some(space) = space.filter(|it| self.has_work() && !it.has_room_for(most)) else {
+            return Ok(Copying::History);
+        };
+        let file = match fetched {
+            Some(file) => file,
+            None => &database::download(new, &self.options.dir).await?,
+        };
+        let mut growth = Growth::default();
+        for stream in &self.streams {
+            let Some(comparison) = &stream.comparison else {
+                continue;
+            };
+            let state = Arc::clone(&comparison.state);
+            let scope = stream.records.scope.clone();
+            let can_replay = comparison.is_unchanged && stream.records.promoted_at.is_aligned();
+            let adding = database::read(file, move |source| {
+                growth.add(source, &state, &scope, can_replay)?;
+                Ok(growth)
+            });
+            growth = adding.await?;
+        }
+        growth.choose(space)
+    }
+
+    async fn check_clients(&mut self) -> Result<(), Fatal> {
+        let comparisons = self.streams.iter().flat_map(|stream| &stream.comparison);
+        let leases: BTreeMap<_, _> = comparisons.flat_map(|it| it.leases.clone()).collect();
+        let Some(renewals) = find_renewals(&self.both.old, &leases).await? else {
+            return Ok(());
+        };
+        if self.options.force {
+            self.warnings
+                .push(format!("{renewals}. THOSE CLIENTS LOSE THEIR LOCKS"));
+            return Ok(());
+        }
+        let message = format!(
+            "{renewals}; hint: move those clients to the new primary or stop them, and run this \
+             command again; hint: or pass --force, and they lose their locks"
+        );
+        Err(Fatal::new(Cause::Failed, message).with_id("clients-left-behind"))
+    }
+}

@@ -1,0 +1,233 @@
+//! Connects to both clusters for `switch --back`, and checks by their records that the old primary
+//! may become the standby of the new one. Changes nothing.
+
+use super::login::OLD_PRIMARY;
+use super::options::RejoinOptions;
+use crate::client::{Cluster, Role};
+use crate::etcd::ids::{ClusterId, MemberId};
+use crate::exit::{Cause, Fatal};
+use crate::ledger::checkpoint::{Checkpoint, Phase, Promotion, StreamRecord};
+use crate::pipeline::freeze;
+use crate::pipeline::scope::Scope;
+use crate::replica::{Claim, ContactError, check_no_overlap};
+use crate::standby::EtcdStandby;
+
+pub(super) struct ClusterPair {
+    pub(super) old: Cluster,
+    pub(super) old_keys: EtcdStandby,
+    pub(super) old_id: ClusterId,
+    pub(super) new: Cluster,
+    pub(super) new_keys: EtcdStandby,
+    pub(super) new_id: ClusterId,
+}
+
+/// One stream's records in both clusters.
+pub(super) struct Records {
+    /// The old primary's last replicated state, from the new primary's promotion.
+    pub(super) promoted_at: Checkpoint,
+    pub(super) scope: Scope,
+    /// The old primary's checkpoint, if an earlier command has begun to make it a standby.
+    pub(super) existing: Option<Checkpoint>,
+}
+
+/// How far earlier commands have brought the old primary.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Stage {
+    Replaced,
+    /// It has a checkpoint, but no valid ledger.
+    Claimed,
+    Installing,
+    Standby,
+}
+
+impl Records {
+    pub(super) fn stage(&self) -> Stage {
+        match &self.existing {
+            None => Stage::Replaced,
+            Some(checkpoint) if checkpoint.phase == Phase::Streaming => Stage::Standby,
+            Some(checkpoint) if checkpoint.is_by_content() => Stage::Claimed,
+            Some(_) => Stage::Installing,
+        }
+    }
+
+    /// True if the command writes a new ledger to the old primary.
+    pub(super) fn needs_ledger(&self) -> bool {
+        matches!(self.stage(), Stage::Replaced | Stage::Claimed)
+    }
+
+    /// Fails if another process has acted on the stream between these records and `later` ones.
+    pub(super) fn require_same(&self, later: &Self) -> Result<(), Fatal> {
+        let is_same = self.promoted_at.writer == later.promoted_at.writer
+            && self.stage() == later.stage()
+            && (!self.needs_ledger() || self.existing == later.existing);
+        let message = "another command or instance has changed the stream since the clusters were \
+                       compared";
+        match is_same {
+            true => Ok(()),
+            false => Err(Fatal::new(Cause::ConcurrentMove, message)),
+        }
+    }
+}
+
+const ROLES_HINT: &str = "the old primary, which will be overwritten, must be the standby, and the \
+                          cluster that clients use now the primary; --reverse exchanges the \
+                          two clusters of a configuration file";
+
+impl RejoinOptions {
+    pub(super) async fn read_records(&self, both: &mut ClusterPair) -> Result<Records, Fatal> {
+        let promoted_at = self.promotion(both).await?.checkpoint;
+        let existing = self.existing_checkpoint(both).await?;
+        let scope = match existing {
+            Some(_) => scope(&promoted_at)?,
+            None => self.unclaimed_scope(&promoted_at, both).await?,
+        };
+        Ok(Records {
+            promoted_at,
+            scope,
+            existing,
+        })
+    }
+
+    pub(super) async fn connect_both(&self) -> Result<ClusterPair, Fatal> {
+        const NEW: &str = "cluster at --primary-endpoints";
+        let (client, new_keys, new_id) =
+            match self.as_standby(&self.primary).connect_standby().await {
+                Ok(found) => found,
+                Err(error) => {
+                    // Connecting again yields an error that specifies which cluster refuses the
+                    // login.
+                    self.primary.connect(Role::PRIMARY.with_name(NEW)).await?;
+                    return Err(error.into());
+                }
+            };
+        let new = client.connect(Role::PRIMARY.with_name(NEW)).await?;
+        let (client, old_keys, old_id) = self.old_primary().connect_standby().await?;
+        let old = client.connect(OLD_PRIMARY).await?;
+        if old_id == new_id {
+            let message = format!(
+                "--standby-endpoints and --primary-endpoints are both cluster {old_id}; hint: \
+                 {ROLES_HINT}; hint: separate clusters from one template share their id, and need \
+                 different values of --initial-cluster-token"
+            );
+            return Err(Fatal::new(Cause::SameCluster, message));
+        }
+        let is_ours = |member: &MemberId| freeze::is_member(*member);
+        let alarms = old.alarms().await?;
+        if let Some((member, alarm)) = alarms.iter().find(|(member, _)| !is_ours(member)) {
+            let message = format!(
+                "the old primary has an alarm ({alarm:?} on member {member}); hint: free space if \
+                 the member is full, then clear that alarm"
+            );
+            return Err(Fatal::new(Cause::Failed, message));
+        }
+        Ok(ClusterPair {
+            old,
+            old_keys,
+            old_id,
+            new,
+            new_keys,
+            new_id,
+        })
+    }
+
+    /// Reads and validates the record of the promotion in which the new primary replaced the old
+    /// one.
+    async fn promotion(&self, both: &mut ClusterPair) -> Result<Promotion, Fatal> {
+        let (old, new) = (both.old_id, both.new_id);
+        let failed =
+            |what: String| Fatal::new(Cause::Failed, format!("{what}; hint: {ROLES_HINT}"));
+        let record = self
+            .as_standby(&self.primary)
+            .promotion(&mut both.new_keys)
+            .await?;
+        let Some((record, _)) = record else {
+            return Err(failed(format!(
+                "cluster {new} has no record of replacing {old} (stream {:?}); hint: if the record \
+                 was removed with --forget, use a new, empty cluster as the standby",
+                self.stream
+            )));
+        };
+        if record.checkpoint.primary != old {
+            let primary = record.checkpoint.primary;
+            let what = format!("cluster {new} replaced {primary}, not {old}");
+            return Err(failed(what));
+        }
+        if !record.is_open() {
+            let message = "the promotion of the new primary is not finished; hint: finish it first \
+                           by repeating the command that started it";
+            return Err(Fatal::new(Cause::Failed, message));
+        }
+        // The clusters may have swapped roles several times; only the latest promotion counts.
+        let reverse = self
+            .as_standby(&self.standby)
+            .promotion(&mut both.old_keys)
+            .await?;
+        let is_later = reverse.is_some_and(|(it, _)| it.is_later_than(&record.checkpoint));
+        if is_later || !both.new.frozen_by().await?.is_empty() {
+            let what = format!("cluster {old} has since replaced {new}");
+            return Err(failed(what));
+        }
+        Ok(record)
+    }
+
+    /// Returns the stream's scope. Fails if another stream writes to that scope in the old primary.
+    async fn unclaimed_scope(
+        &self,
+        promoted_at: &Checkpoint,
+        both: &mut ClusterPair,
+    ) -> Result<Scope, Fatal> {
+        let scope = scope(promoted_at)?;
+        let claim = Claim {
+            stream: &self.stream,
+            primary: both.new_id,
+            scope: &scope,
+        };
+        match Box::pin(check_no_overlap(&mut both.old_keys, &claim)).await {
+            Ok(()) => Ok(scope),
+            Err(ContactError::OtherStream { other, .. }) => {
+                let message = format!(
+                    "stream {other:?} writes to the same keys of the old primary {}, so that \
+                     cluster cannot become the standby; hint: start a new stream into an empty \
+                     cluster",
+                    both.old_id
+                );
+                Err(Fatal::new(Cause::StandbyNotEmpty, message))
+            }
+            Err(error) => Err(Fatal::new(Cause::Failed, error)),
+        }
+    }
+
+    pub(super) async fn existing_checkpoint(
+        &self,
+        both: &mut ClusterPair,
+    ) -> Result<Option<Checkpoint>, Fatal> {
+        let record = self
+            .as_standby(&self.standby)
+            .record(&mut both.old_keys)
+            .await?;
+        let Some((StreamRecord::Following(checkpoint), _)) = record else {
+            return Ok(None);
+        };
+        if checkpoint.primary != both.new_id {
+            let (old, primary) = (both.old_id, checkpoint.primary);
+            let message = format!("the old primary {old} is already the standby of {primary}");
+            return Err(Fatal::new(Cause::ForeignCheckpoint, message));
+        }
+        Ok(Some(checkpoint))
+    }
+}
+
+fn scope(promoted_at: &Checkpoint) -> Result<Scope, Fatal> {
+    if !promoted_at.scope.rewrite.is_empty() {
+        let message =
+            "failback is not possible, because the stream renamed keys (--rewrite-prefix)";
+        return Err(Fatal::new(Cause::ForeignCheckpoint, message));
+    }
+    if promoted_at.scope.mode.is_shared() {
+        let message = "failback is not possible for a shared stream (--shared), because it would \
+                       also replicate the keys of other clients; hint: start a new stream into an \
+                       empty cluster";
+        return Err(Fatal::new(Cause::ForeignCheckpoint, message));
+    }
+    promoted_at.checked_scope()
+}

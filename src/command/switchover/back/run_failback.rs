@@ -1,0 +1,365 @@
+//! Runs a confirmed failback, with one method for each `FailbackStep`.
+
+use std::path::{Path, PathBuf};
+
+use futures_util::future::{FutureExt as _, LocalBoxFuture};
+
+use super::compare::OldCluster;
+use super::database;
+use super::guard::{self, Suspension};
+use super::preflight::{Failback, NO_HISTORY, StreamPlan};
+use super::records::Stage;
+use super::rejoin::first_checkpoint;
+use super::report::RejoinReport;
+use crate::client::log_if_slow;
+use crate::command::switchover::deadline::{from_earlier_step, limit};
+use crate::command::switchover::step::FailbackStep;
+use crate::command::switchover::step_timings::{FinishedStep, Steps};
+use crate::command::temporary_database::TemporaryDatabase;
+use crate::etcd::ids::{ClusterId, Revision};
+use crate::exit::{Cause, Fatal};
+use crate::pipeline::{freeze, reserved};
+use crate::replica::install::SnapshotFile;
+use crate::source::raft::fetch_snapshot::fetch_target;
+use crate::text::{Command, Message, message, without_hints};
+
+struct Run<'a> {
+    plan: Failback,
+    steps: Steps<'a>,
+    /// The position in `plan.streams` of the stream whose turn it is.
+    current: usize,
+    report: RejoinReport,
+    /// `None` if the old primary is already the standby of every stream.
+    fetched: Option<Fetched>,
+    saved: Option<PathBuf>,
+    suspension: Option<Suspension>,
+}
+
+/// The new primary's database.
+struct Fetched {
+    target: SnapshotFile,
+    /// The target's path is valid while this is open.
+    _file: TemporaryDatabase,
+}
+
+impl Failback {
+    /// Makes the old primary the standby of the new one, and returns a report for each stream. Data
+    /// that only the old primary has is saved to a file, and then overwritten.
+    ///
+    /// # Errors
+    /// [`Fatal`]; running the same command again resumes the failback.
+    pub async fn execute(
+        self,
+        mut show: impl FnMut(&FinishedStep),
+    ) -> Result<Vec<RejoinReport>, Fatal> {
+        let mut run = Box::new(Run {
+            plan: self,
+            steps: Steps::new(&mut show),
+            current: 0,
+            report: RejoinReport::default(),
+            fetched: None,
+            saved: None,
+            suspension: None,
+        });
+        for step in FailbackStep::FOR_ALL_STREAMS {
+            run.run_step(step).await?;
+        }
+        let shared_steps = run.steps.take_done();
+        let mut reports = Vec::new();
+        for current in 0..run.plan.streams.len() {
+            run.begin_stream(current);
+            for step in FailbackStep::FOR_EACH_STREAM {
+                run.run_step(step).await?;
+            }
+            run.report.steps = [shared_steps.clone(), run.steps.take_done()].concat();
+            reports.push(std::mem::take(&mut run.report));
+        }
+        Ok(reports)
+    }
+}
+
+impl Run<'_> {
+    async fn run_step(&mut self, step: FailbackStep) -> Result<(), Fatal> {
+        let rule = step.rule();
+        let old = self.plan.options.old_primary();
+        let watched = rule.needs_writes.then_some(&old);
+        let running = limit(self.perform(step), rule.doing, rule.deadline, watched);
+        match log_if_slow(rule.doing, running).await {
+            Ok(()) => Ok(()),
+            Err(error) => {
+                Err(log_if_slow("cleaning up", Box::pin(self.clean_up(step, error))).await)
+            }
+        }
+    }
+
+    fn perform(&mut self, step: FailbackStep) -> LocalBoxFuture<'_, Result<(), Fatal>> {
+        match step {
+            FailbackStep::Fetch => self.fetch().boxed_local(),
+            FailbackStep::Freeze => self.freeze().boxed_local(),
+            FailbackStep::SaveLostWrites => self.save_lost_writes().boxed_local(),
+            FailbackStep::CreateLogin => self.create_login().boxed_local(),
+            FailbackStep::SuspendGuard => self.suspend_guard().boxed_local(),
+            FailbackStep::Unfreeze => self.unfreeze().boxed_local(),
+            FailbackStep::EndGuard => self.end_guard().boxed_local(),
+            FailbackStep::Install => self.install().boxed_local(),
+            FailbackStep::Inspect => self.inspect().boxed_local(),
+        }
+    }
+
+    async fn fetch(&mut self) -> Result<(), Fatal> {
+        if !self.plan.has_work() {
+            return Ok(());
+        }
+        self.plan.new_revision = self.plan.both.new.revision().await?;
+        let options = &self.stream().options;
+        let (primary, _, _) = options
+            .as_standby(&options.primary)
+            .connect_standby()
+            .await?;
+        let file = database::create(&options.dir)?;
+        let padding = reserved::padding_key(&options.stream);
+        let target = fetch_target(&primary, file.as_file(), file.path(), Some(&padding)).await?;
+        let what = format!(
+            "fetched the new primary's database, up to index {}",
+            target.index
+        );
+        self.steps.progress("database-fetched", what);
+        // The new primary has grown while the operator read the findings.
+        let copying = self.plan.check_space(Some(&file)).await?;
+        if copying > self.plan.copying {
+            self.steps.warning("history-not-copied", NO_HISTORY);
+        }
+        self.plan.copying = copying;
+        self.fetched = Some(Fetched {
+            target,
+            _file: file,
+        });
+        Ok(())
+    }
+
+    /// Stops writes to an old primary that is overwritten as a whole. One that has other tenants
+    /// keeps serving them.
+    async fn freeze(&mut self) -> Result<(), Fatal> {
+        self.require_same_records().await?;
+        let records = &self.stream().records;
+        let is_replaced = records.stage() == Stage::Replaced && records.scope.is_whole();
+        if is_replaced && self.plan.both.old.frozen_by().await?.is_empty() {
+            self.raise_alarms().await?;
+        }
+        Ok(())
+    }
+
+    async fn save_lost_writes(&mut self) -> Result<(), Fatal> {
+        let plan = &mut self.plan;
+        let lost_writes =
+            |plan: &Failback| Vec::from_iter(plan.streams.iter().map(StreamPlan::lost_writes));
+        let confirmed = lost_writes(plan);
+        let now = OldCluster::read(&plan.both.old).await?;
+        if !plan.old.has_stayed_frozen(&now) {
+            plan.old = now;
+            plan.compare().await?;
+        }
+        let lost = lost_writes(plan);
+        let has_loss = lost.iter().any(|writes| !writes.is_empty());
+        let Some(file) = plan.old.database.take().filter(|_| has_loss) else {
+            return Ok(());
+        };
+        let cluster = plan.both.old_id;
+        let path = database::save(&file, &plan.options.dir, cluster, plan.old.revision).await?;
+        self.steps.progress(
+            "old-database-saved",
+            saved_message(&path, cluster).to_string(),
+        );
+        if lost != confirmed {
+            let what = "the old primary has changed since the summary; the saved database has \
+                        those writes too";
+            self.steps.warning("more-writes-lost", what);
+        }
+        self.saved = Some(path);
+        Ok(())
+    }
+
+    async fn create_login(&mut self) -> Result<(), Fatal> {
+        self.plan.options.create_login(&mut self.steps).await?;
+        if self.plan.has_work() {
+            self.plan.options.restore_login().await?;
+        }
+        // The login that the checks have used may be gone now.
+        self.plan.options.admin = None;
+        self.plan.both = self.plan.options.connect_both().await?;
+        Ok(())
+    }
+
+    /// Ends with the last checks, which no other failback can outdate while the suspension lasts.
+    async fn suspend_guard(&mut self) -> Result<(), Fatal> {
+        let both = &self.plan.both;
+        let begun = Suspension::begin(both).await;
+        self.suspension = Some(begun.map_err(|why| both.new.fatal("suspend the guard in", &why))?);
+        self.require_same_records().await?;
+        if self.is_frozen() {
+            let now = OldCluster::read(&self.plan.both.old).await?;
+            if !self.plan.old.has_stayed_frozen(&now) {
+                let message = "another client unfroze the old primary after it was compared";
+                return Err(Fatal::new(Cause::Failed, message).with_id("primary-unfrozen"));
+            }
+        }
+        Ok(())
+    }
+
+    async fn unfreeze(&mut self) -> Result<(), Fatal> {
+        let is_frozen = self.is_frozen();
+        let plan = &mut self.plan;
+        let StreamPlan {
+            options,
+            records,
+            comparison,
+        } = &mut plan.streams[self.current];
+        let Some(comparison) = comparison.take().filter(|_| records.needs_ledger()) else {
+            // A guard may have frozen the old primary again after an interrupted command. A
+            // complete standby may also be frozen for a standby of its own.
+            let mut freezes = plan.both.old.half_frozen_by().await?;
+            if records.stage() == Stage::Standby {
+                freezes.retain(|by| freeze::is_for(*by, plan.both.new_id, &options.stream));
+            }
+            return plan.both.old.thaw(&freezes).await;
+        };
+        let is_aligned = records.promoted_at.is_aligned() && plan.old.revision <= plan.new_revision;
+        let aligned_at = is_aligned.then_some(Revision(plan.old.revision));
+        let checkpoint = first_checkpoint(
+            plan.both.new_id,
+            &comparison,
+            &records.scope,
+            aligned_at,
+            is_frozen,
+        );
+        options
+            .unfreeze_as_standby(comparison, checkpoint, &mut self.steps)
+            .await
+    }
+
+    async fn end_guard(&mut self) -> Result<(), Fatal> {
+        let both = &mut self.plan.both;
+        if self.current == 0 {
+            let deleted = guard::delete_policies(both).await;
+            deleted.map_err(|failure| both.new.fatal("end the guard in", &failure))?;
+        }
+        from_earlier_step(self.suspension.take())?.end(both).await;
+        self.steps
+            .detail("guard-ended", "ended the guard of the old primary");
+        Ok(())
+    }
+
+    async fn install(&mut self) -> Result<(), Fatal> {
+        let StreamPlan {
+            options, records, ..
+        } = &self.plan.streams[self.current];
+        if let (Stage::Standby, Some(checkpoint)) = (records.stage(), &records.existing) {
+            self.steps
+                .progress("already-a-standby", "the old primary is already a standby");
+            self.report.set_position(checkpoint);
+            return Ok(());
+        }
+        let both = &self.plan.both;
+        options
+            .reverse_ownership((both.old_id, both.new_id))
+            .await?;
+        let target = from_earlier_step(self.fetched.as_ref())?.target.clone();
+        options
+            .install(target, self.plan.copying, &mut self.report, &mut self.steps)
+            .await
+    }
+
+    /// With a partial scope, the revision also counts the writes of other tenants.
+    async fn inspect(&mut self) -> Result<(), Fatal> {
+        let StreamPlan {
+            options, records, ..
+        } = self.stream();
+        let has_tenants = !records.scope.is_whole() && !self.plan.old.is_frozen();
+        if records.stage() != Stage::Standby && !has_tenants {
+            self.report.has_other_writers = options.has_other_writers().await?;
+        }
+        Ok(())
+    }
+
+    /// Freezes an old primary again that was unfrozen and has no checkpoint, and resumes the guard.
+    async fn clean_up(&mut self, step: FailbackStep, error: Fatal) -> Fatal {
+        let mut state = Message::default();
+        if step == FailbackStep::Unfreeze
+            && self.is_frozen()
+            && let Err(why) = self.freeze_unless_standby().await
+        {
+            let why = without_hints(&why.message);
+            state = message![
+                "THE OLD PRIMARY MAY ACCEPT WRITES, so keep clients away (",
+                why,
+                "): "
+            ];
+        }
+        if let Some(suspension) = self.suspension.take() {
+            suspension.end(&self.plan.both).await;
+        }
+        let resume = "; hint: to continue the failback, run this command again";
+        Fatal::new(error.cause, message![state, error, resume])
+    }
+
+    async fn freeze_unless_standby(&mut self) -> Result<(), Fatal> {
+        let options = &self.plan.streams[self.current].options;
+        match options.existing_checkpoint(&mut self.plan.both).await? {
+            Some(_) => Ok(()),
+            None => self.raise_alarms().await,
+        }
+    }
+
+    async fn raise_alarms(&mut self) -> Result<(), Fatal> {
+        let stream = &self.stream().options.stream;
+        let member = freeze::member(self.plan.both.new_id, stream, fastrand::u16(..));
+        self.plan.both.old.freeze_again(member).await?;
+        self.steps.progress(
+            "old-primary-frozen",
+            "froze the old primary: it no longer accepts writes",
+        );
+        Ok(())
+    }
+
+    /// The clusters may even have exchanged their roles while the command waited at its prompt.
+    async fn require_same_records(&mut self) -> Result<(), Fatal> {
+        let stream = &self.plan.streams[self.current];
+        let now = Box::pin(stream.options.read_records(&mut self.plan.both)).await?;
+        stream.records.require_same(&now)
+    }
+
+    fn begin_stream(&mut self, current: usize) {
+        self.current = current;
+        let lost = self.stream().lost_writes();
+        self.report = RejoinReport {
+            stream: self.stream().options.stream.clone(),
+            standby: self.plan.both.old_id,
+            primary: self.plan.both.new_id,
+            saved: self.saved.clone().filter(|_| !lost.is_empty()),
+            lost,
+            ..RejoinReport::default()
+        };
+    }
+
+    fn stream(&self) -> &StreamPlan {
+        &self.plan.streams[self.current]
+    }
+
+    /// True if the old primary is frozen until the current stream's turn: the first unfreezes it.
+    fn is_frozen(&self) -> bool {
+        self.current == 0 && self.plan.old.is_frozen()
+    }
+}
+
+fn saved_message(file: &Path, cluster: ClusterId) -> Message {
+    let file = file.display();
+    let restore = Command::syncer("replay --snapshot").arg(&file);
+    let restore = restore.option("primary-cluster-id", cluster);
+    message![
+        "saved the old primary's database, which has unreplicated writes, in {file}; hint: inspect \
+         it with ",
+        Command::syncer("dump snapshot").arg(&file),
+        ", or restore it to an empty cluster with ",
+        restore.option("standby-endpoints", "URL")
+    ]
+}

@@ -1,0 +1,130 @@
+//! Estimates what `switch --back` adds to the old primary's database, and decides how much of the
+//! new primary's history fits. Pure.
+
+use indicatif::HumanBytes;
+
+use crate::exit::{Cause, Fatal};
+use crate::pipeline::resolve::{Lease, PrimaryState};
+use crate::pipeline::scope::Scope;
+use crate::snapshot::bbolt::PageSource;
+use crate::snapshot::{self, DatabaseError};
+use crate::standby::Space;
+
+/// What etcd stores with a key and its value.
+const RECORD_BYTES: u64 = 64;
+/// What the ledger stores for a key, after compression.
+const LEDGER_BYTES: u64 = 32;
+/// The checkpoint and the journal record that accompany each replayed revision.
+const REVISION_BYTES: u64 = 512;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Copying {
+    /// Replays the new primary's revisions, where that is possible.
+    History,
+    /// Writes each key at most once.
+    CurrentKeys,
+}
+
+/// The bytes that are written to the old primary.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Growth {
+    with_history: u64,
+    without_history: u64,
+}
+
+impl Growth {
+    /// An upper estimate that needs no download, for a new primary with a database of `bytes` that
+    /// is `revisions` ahead. Each leased key may be written twice.
+    pub(super) fn at_most(bytes: u64, revisions: u64) -> u64 {
+        bytes
+            .saturating_mul(2)
+            .saturating_add(revisions.saturating_mul(REVISION_BYTES))
+    }
+
+    /// Adds a stream, whose state in the old primary is `old`. `new` is the new primary's database.
+    pub(super) fn add(
+        &mut self,
+        new: &impl PageSource,
+        old: &PrimaryState,
+        scope: &Scope,
+        can_replay: bool,
+    ) -> Result<(), DatabaseError> {
+        let contents = snapshot::read(new)?;
+        let digests = snapshot::digests(new, &contents.keys, old.digest_key())?;
+        let record = |key: &[u8], value_bytes: u64| match scope.contains(key) {
+            true => key.len() as u64 + value_bytes + RECORD_BYTES + LEDGER_BYTES,
+            false => LEDGER_BYTES,
+        };
+        let current = |key: &[u8]| {
+            let value_bytes = contents.keys.find(key).map_or(0, |live| live.value.bytes);
+            record(key, value_bytes.into())
+        };
+        // Detaching a key stores its value again.
+        let leased = old.leases().flat_map(|(_, lease)| Lease::keys(lease));
+        let always = leased.map(current).sum::<u64>() + old.keys().len() as u64 * LEDGER_BYTES;
+        let deleted = old
+            .keys()
+            .filter(|(key, _)| contents.keys.find(key).is_none());
+        let mut differences: u64 = deleted.map(|(key, _)| record(key, 0)).sum();
+        for (live, digest) in contents.keys.iter().zip(digests) {
+            differences += match old.key(live.key) {
+                Some(meta) if meta.digest == digest && can_replay => 0,
+                Some(meta) if meta.digest == digest => LEDGER_BYTES,
+                Some(_) | None => record(live.key, live.value.bytes.into()),
+            };
+        }
+        let mut history = 0;
+        if can_replay {
+            snapshot::revisions(new, old.position().revision, |revision| {
+                history += REVISION_BYTES;
+                for (key, version) in &revision.keys {
+                    history += record(key, version.as_ref().map_or(0, |it| it.value.len() as u64));
+                }
+            })?;
+        }
+        self.with_history += always + history.max(differences);
+        self.without_history += always + differences;
+        Ok(())
+    }
+
+    /// Fails if not even the current keys fit.
+    pub(super) fn choose(self, space: Space) -> Result<Copying, Fatal> {
+        if space.has_room_for(self.with_history) {
+            return Ok(Copying::History);
+        }
+        if space.has_room_for(self.without_history) {
+            return Ok(Copying::CurrentKeys);
+        }
+        let needed = Space::taken_by(self.without_history);
+        let message = format!(
+            "the old primary may exceed its quota: the new primary's changes may take {}, but only \
+             {} of {} is free; hint: restart the old primary's members with \
+             --quota-backend-bytes={}",
+            HumanBytes(needed),
+            HumanBytes(space.free()),
+            HumanBytes(space.quota),
+            // Leaves room for growth.
+            (space.used + 2 * needed).next_multiple_of(1 << 20)
+        );
+        Err(Fatal::new(Cause::StandbyRefuses, message).with_id("standby-too-small"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn history_is_given_up_before_the_failback_is_refused() {
+        let growth = Growth {
+            with_history: 20_000_000,
+            without_history: 1_000_000,
+        };
+        let choose = |quota| growth.choose(Space { used: 500, quota });
+        assert_eq!(choose(40_000_500).unwrap(), Copying::History);
+        assert_eq!(choose(40_000_499).unwrap(), Copying::CurrentKeys);
+        let error = choose(2_000_499).unwrap_err().to_string();
+        let advised = error.rsplit('=').next().unwrap().parse().unwrap();
+        assert_eq!(choose(advised).unwrap(), Copying::CurrentKeys);
+    }
+}
