@@ -26,13 +26,24 @@ pub(super) async fn secured_pair(version: Version, source: Source, args: &[&str]
     Ok(pair)
 }
 
-async fn wait_guard(pair: &mut Pair, state: &str, freezes: u64) -> Result<Value> {
+pub(super) async fn wait_guard(pair: &mut Pair, state: &str, freezes: u64) -> Result<Value> {
     let what = format!("the old primary is {state}, after {freezes} freezes");
     let waiting = pair.syncer.wait_status(&what, PATIENCE, |status| {
         let promotion = &status["promotion"];
         promotion["old_primary"] == state && promotion["freezes"] == freezes
     });
     waiting.await
+}
+
+pub(super) async fn wait_unverifiable(pair: &mut Pair) -> Result<Value> {
+    let is_reported = |it: &Value| it["promotion"]["writability"]["reason"] == "unverifiable";
+    let status = pair
+        .syncer
+        .wait_status("unverifiable", PATIENCE, is_reported)
+        .await?;
+    let metric = pair.syncer.metric("etcd_syncer_old_primary_unverifiable");
+    ensure!(metric.await? == 1.0);
+    Ok(status)
 }
 
 async fn assert_frozen(pair: &Pair) -> Result<()> {
@@ -224,7 +235,7 @@ async fn the_guard_never_freezes_another_cluster() -> Result<()> {
     other.client().await?.put("a", "", None).await?;
     let endpoints = format!("--primary-endpoints={}", other.endpoints());
     pair.syncer.respawn_with([STAY, &endpoints])?;
-    let status = wait_guard(&mut pair, "unreachable", 0).await?;
+    let status = wait_unverifiable(&mut pair).await?;
     let detail = status["promotion"]["detail"].as_str().unwrap_or_default();
     ensure!(detail.contains("another cluster"), "{status}");
     other.client().await?.put("b", "", None).await?;

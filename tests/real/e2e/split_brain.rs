@@ -31,7 +31,7 @@ async fn promotion(standby: &Cluster) -> Result<Option<Promotion>> {
 }
 
 /// Returns whether the primary accepts writes, and whether the standby has been opened.
-async fn accept_writes(pair: &Pair) -> Result<[bool; 2]> {
+pub(super) async fn accept_writes(pair: &Pair) -> Result<[bool; 2]> {
     let is_open = promotion(&pair.standby)
         .await?
         .is_some_and(|record| record.is_open());

@@ -1,0 +1,191 @@
+//! Tests that `switch --back` harms neither the old primary's other tenants nor its remaining
+//! clients, respects its quota, and cleans up.
+
+use std::process::Output;
+
+use anyhow::{Context as _, Result, ensure};
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use super::primary_in_doubt::hold_lock;
+use crate::harness::{
+    Cluster, PATIENCE, Pair, Version, as_strs, command, error_id, primary_args, report,
+    run_until_step,
+};
+
+/// A pair whose standby was promoted, and the directory of the failback.
+struct Moved {
+    pair: Pair,
+    directory: TempDir,
+}
+
+impl Moved {
+    async fn by(mut pair: Pair, subcommand: &str, args: &[&str]) -> Result<Self> {
+        pair.wait_in_sync().await?;
+        pair.run_move(subcommand, args).await?;
+        let directory = tempfile::tempdir()?;
+        Ok(Self { pair, directory })
+    }
+
+    fn args(&self, more: &[&str]) -> Result<Vec<String>> {
+        let mut args = primary_args(&self.pair.standby)?;
+        args.push(format!("--dir={}", self.directory.path().display()));
+        args.extend(["--back"].iter().chain(more).map(|arg| (*arg).to_owned()));
+        Ok(args)
+    }
+
+    async fn try_back(&self, more: &[&str]) -> Result<Output> {
+        command("switch", &self.pair.primary, &as_strs(&self.args(more)?)).await
+    }
+
+    async fn back(&self, more: &[&str]) -> Result<Value> {
+        report("switch", &self.pair.primary, &as_strs(&self.args(more)?)).await
+    }
+
+    /// Requires a refusal that leaves the old primary frozen, and returns its text.
+    async fn refusal(&self, id: &str) -> Result<String> {
+        let printed = String::from_utf8(self.try_back(&["--yes"]).await?.stderr)?;
+        ensure!(error_id(&printed) == Some(id), "{printed}");
+        ensure!(
+            self.pair
+                .primary
+                .client()
+                .await?
+                .put("late", "", None)
+                .await
+                .is_err()
+        );
+        Ok(printed)
+    }
+
+    fn files(&self) -> Result<usize> {
+        Ok(std::fs::read_dir(self.directory.path())?.count())
+    }
+
+    async fn old_value(&self, key: &str) -> Result<Option<Vec<u8>>> {
+        let found = self.pair.primary.client().await?.get(key, None).await?;
+        Ok(found.kvs().first().map(|kv| kv.value().to_vec()))
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn nothing_changes_before_the_confirmation_and_later_writes_are_saved() -> Result<()> {
+    let pair = Pair::builder(Version::V3_6, Version::V3_6).key("a", "1");
+    let moved = Moved::by(Box::pin(pair.start()).await?, "promote", &["--force"]).await?;
+    let mut old = moved.pair.primary.client().await?;
+    old.put("early", "", None).await?;
+    ensure!(moved.try_back(&[]).await?.status.code() == Some(1));
+    ensure!(moved.files()? == 0);
+    old.put("late", "", None).await?;
+
+    let done = moved.back(&["--yes"]).await?;
+    ensure!(
+        done["lost"]["written"] == json!(["early", "late"]),
+        "{done}"
+    );
+    ensure!(moved.files()? == 1 && moved.old_value("late").await?.is_none());
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn other_tenants_of_the_old_primary_are_never_frozen() -> Result<()> {
+    let pair = Pair::builder(Version::V3_6, Version::V3_6).key("/blue/a", "1");
+    let pair = Box::pin(pair.args(["--include-prefix=/blue/"]).start()).await?;
+    let moved = Moved::by(pair, "promote", &["--force"]).await?;
+    moved
+        .pair
+        .standby
+        .client()
+        .await?
+        .put("/blue/a", "2", None)
+        .await?;
+    let mut tenant = moved.pair.primary.client().await?;
+    tenant.put("/blue/lost", "", None).await?;
+    tenant.put("/red/kept", "", None).await?;
+    let writing = async {
+        loop {
+            if let Err(error) = tenant.put("/red/a", "", None).await {
+                return error;
+            }
+        }
+    };
+    let done = tokio::select! {
+        done = moved.back(&["--yes"]) => done?,
+        error = writing => return Err(error.into()),
+    };
+    ensure!(done["lost"]["written"] == json!(["/blue/lost"]), "{done}");
+    ensure!(moved.old_value("/blue/a").await? == Some(b"2".to_vec()));
+    ensure!(moved.old_value("/blue/lost").await?.is_none());
+    ensure!(moved.old_value("/red/kept").await?.is_some());
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_client_on_the_old_primary_is_named_or_loses_its_lease() -> Result<()> {
+    let pair = Pair::start(Version::V3_6, Version::V3_6).await?;
+    let holder = hold_lock(&pair.primary, 20).await?;
+    let moved = Moved::by(pair, "switch", &[]).await?;
+    let printed = moved.refusal("clients-left-behind").await?;
+    ensure!(
+        printed.contains("\"lock\"") && !holder.is_finished(),
+        "{printed}"
+    );
+    moved.back(&["--yes", "--force"]).await?;
+    tokio::time::timeout(PATIENCE, holder)
+        .await
+        .context("the client keeps its lease")??
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_what_fits_is_copied_to_the_old_primary() -> Result<()> {
+    let small = Cluster::builder(Version::V3_6).extra_args(["--quota-backend-bytes=4000000"]);
+    let pair = Pair::builder(small, Version::V3_6).key("a", "1").seeded();
+    let mut moved = Moved::by(Box::pin(pair.start()).await?, "switch", &[]).await?;
+    let mut new = moved.pair.standby.client().await?;
+    for round in 0..8 {
+        for key in 0..8 {
+            new.put(key.to_string(), vec![round; 400_000], None).await?;
+        }
+    }
+    let printed = moved.refusal("standby-too-small").await?;
+    let advised = printed.split_whitespace().last().context("no advice")?;
+    moved.pair.primary.add_arg(advised);
+    moved.pair.primary.restart(0).await?;
+
+    let done = moved.back(&["--yes"]).await?;
+    ensure!(
+        done["revisions"] == 0 && done["keys_written"] == 8,
+        "{done}"
+    );
+    ensure!(moved.old_value("0").await? == Some(vec![7; 400_000]));
+    ensure!(
+        moved
+            .pair
+            .primary
+            .etcdctl(&["alarm", "list"])
+            .await?
+            .trim()
+            .is_empty()
+    );
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_killed_failback_leaves_no_database() -> Result<()> {
+    let pair = Pair::start(Version::V3_6, Version::V3_6).await?;
+    let moved = Moved::by(pair, "switch", &[]).await?;
+    let args = moved.args(&["--yes"])?;
+    drop(
+        run_until_step(
+            "switch",
+            &moved.pair.primary,
+            &as_strs(&args),
+            "database-fetched",
+        )
+        .await?,
+    );
+    ensure!(moved.files()? == 0);
+    moved.back(&["--yes"]).await?;
+    ensure!(moved.files()? == 0);
+    Ok(())
+}
