@@ -22,6 +22,7 @@ mod bursts;
 mod certificates;
 mod changed;
 mod clients;
+mod exact_history;
 mod fault_proxy;
 mod go_client;
 mod judge;

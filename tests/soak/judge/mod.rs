@@ -51,42 +51,56 @@ struct Recording {
     /// The stopped instance for the opposite direction, once that direction has been used.
     reverse: Option<Syncer>,
     pair: Pair,
+    writes: Writes,
 }
 
-fn ordered_args(standby: &Cluster) -> Result<Vec<String>> {
-    standby
-        .security()
-        .map_or(Ok(Vec::new()), |_| standby.ordered_args())
+/// How the instances and the commands write to the standby.
+#[derive(Clone, Copy, Debug)]
+enum Writes {
+    Ordered,
+    ClientApi,
+}
+
+impl Writes {
+    fn args(self, standby: &Cluster) -> Result<Vec<String>> {
+        match self {
+            Self::Ordered => standby.ordered_args(),
+            Self::ClientApi => Ok(Vec::new()),
+        }
+    }
 }
 
 /// Attaches an instance with etcd-syncer's default `--exact-replay-max`.
-async fn attach(primary: &Cluster, standby: &Cluster) -> Result<Syncer> {
+async fn attach(primary: &Cluster, standby: &Cluster, writes: Writes) -> Result<Syncer> {
     let builder = Syncer::builder(primary, standby)?.default_replay_limit();
-    Ok(
-        attach_within(primary, builder.args(ordered_args(standby)?), SOON)
-            .await?
-            .0,
-    )
+    let attaching = attach_within(primary, builder.args(writes.args(standby)?), SOON);
+    Ok(attaching.await?.0)
 }
 
 impl Recording {
-    /// A seeded pair also uses TLS, auth and ordered writes.
-    async fn start(version: Version, is_seeded: bool) -> Result<Self> {
-        let cluster = || match is_seeded {
-            true => Cluster::builder(version).secured(Login::Certificates),
-            false => Cluster::builder(version),
+    /// Replaces none of the defaults of etcd and etcd-syncer. A seeded pair also uses TLS and auth.
+    async fn start(version: Version, is_seeded: bool, writes: Writes) -> Result<Self> {
+        let cluster = || {
+            let real = Cluster::builder(version).with_fsync().with_reconfig_check();
+            match is_seeded {
+                true => real.with_real_bcrypt_cost().secured(Login::Certificates),
+                false => real,
+            }
         };
-        let (primary, mut standby) = clusters(cluster(), cluster()).await?;
+        let (mut primary, mut standby) = clusters(cluster(), cluster()).await?;
+        primary.use_real_margins();
+        standby.use_real_margins();
         let mut clients = Clients::connect(&primary, &mut standby, version).await?;
         if is_seeded {
             primary.client().await?.put("first", "", None).await?;
             seed(&primary, &mut standby, &[]).await?;
         }
-        let syncer = Box::pin(attach(&primary, &standby)).await?;
+        let syncer = Box::pin(attach(&primary, &standby, writes)).await?;
         clients.begin().await?;
         Ok(Self {
             clients,
             reverse: None,
+            writes,
             pair: Pair {
                 syncer,
                 primary,
@@ -99,7 +113,7 @@ impl Recording {
         let Pair {
             primary, standby, ..
         } = &self.pair;
-        let more = [primary_args(primary)?, ordered_args(standby)?].concat();
+        let more = [primary_args(primary)?, self.writes.args(standby)?].concat();
         let args = [&["--yes"], args, &as_strs(&more)].concat();
         report(subcommand, standby, &args).await
     }
@@ -114,7 +128,7 @@ impl Recording {
         self.run("switch", &["--back", &dir]).await?;
         let next = match self.reverse.take() {
             Some(mut syncer) => syncer.respawn().map(|()| syncer)?,
-            None => Box::pin(attach(&self.pair.primary, &self.pair.standby)).await?,
+            None => Box::pin(attach(&self.pair.primary, &self.pair.standby, self.writes)).await?,
         };
         self.reverse = Some(std::mem::replace(&mut self.pair.syncer, next));
         Ok(())
@@ -166,13 +180,23 @@ impl Recording {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn clients_see_a_consistent_history_across_moves() -> Result<()> {
+async fn clients_see_a_consistent_history_with_ordered_writes() -> Result<()> {
+    Box::pin(judge_moves(Writes::Ordered)).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn clients_see_a_consistent_history_without_ordered_writes() -> Result<()> {
+    Box::pin(judge_moves(Writes::ClientApi)).await
+}
+
+async fn judge_moves(writes: Writes) -> Result<()> {
     let moves = setting("MOVES", sized(MOVES, 3))?;
     let mut failed = Vec::new();
     for (tour, first) in (1..=moves).step_by(TOUR.len()).enumerate() {
         // First a seeded pair for each etcd version, then unseeded pairs.
         let version = Version::ALL[(tour + 2) % Version::ALL.len()];
-        let mut recording = Box::pin(Recording::start(version, tour < Version::ALL.len())).await?;
+        let mut recording =
+            Box::pin(Recording::start(version, tour < Version::ALL.len(), writes)).await?;
         let disturbances = DISTURBANCES.into_iter().cycle().skip(tour);
         for ((number, kind), disturbance) in (first..=moves).zip(TOUR).zip(disturbances) {
             if number > first {
@@ -216,7 +240,8 @@ async fn drop_last_write(primary: &Cluster, standby: &Cluster) -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_dropped_write_is_found() -> Result<()> {
     for dropped in [0, 1] {
-        let mut recording = Box::pin(Recording::start(Version::V3_6, true)).await?;
+        let mut recording =
+            Box::pin(Recording::start(Version::V3_6, true, Writes::Ordered)).await?;
         tokio::time::sleep(Duration::from_secs(3)).await;
         let (report, _) = recording.perform(Move::Switch).await?;
         if dropped == 1 {
