@@ -13,7 +13,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use tokio::time::{Instant, timeout_at};
 
 use super::handshake::Identity;
-use super::member_queries::{self, MemberListing, fetch_members, fetch_version};
+use super::member_queries::{FetchError, MemberListing, fetch_members, fetch_version};
 use super::version::Versions;
 use crate::etcd::ids::{ClusterId, MemberId};
 use crate::etcd::member::Member;
@@ -98,14 +98,14 @@ impl ToMessage for JoinError {
 
 /// The error for each URL that was tried.
 #[derive(Debug)]
-pub struct Causes(pub Vec<(String, member_queries::FetchError)>);
+pub struct Causes(pub Vec<(String, FetchError)>);
 
 impl Causes {
     /// True if a running member has rejected the connection.
     #[must_use]
     pub fn has_rejection(&self) -> bool {
         self.0.iter().any(|(_, error)| {
-            matches!(error, member_queries::FetchError::Http(HttpError::Connect(why)) if why.is_rejection())
+            matches!(error, FetchError::Http(HttpError::Connect(why)) if why.is_rejection())
                 || is_caused_by_rejection(error)
         })
     }
@@ -157,7 +157,7 @@ pub async fn find_self(
 /// otherwise delay the lookup until the timeout.
 const GRACE: Duration = Duration::from_secs(1);
 
-type Responses = Vec<(String, Result<MemberListing, member_queries::FetchError>)>;
+type Responses = Vec<(String, Result<MemberListing, FetchError>)>;
 
 /// Also returns the URL whose response was used.
 fn evaluate_responses(
@@ -251,14 +251,14 @@ mod tests {
         url: &str,
         cluster: u64,
         members: &[Member],
-    ) -> (String, Result<MemberListing, member_queries::FetchError>) {
+    ) -> (String, Result<MemberListing, FetchError>) {
         let cluster = ClusterId(cluster);
         let members = members.to_vec();
         (url.into(), Ok(MemberListing { cluster, members }))
     }
 
-    fn silent(url: &str) -> (String, Result<MemberListing, member_queries::FetchError>) {
-        (url.into(), Err(member_queries::FetchError::NoCluster))
+    fn silent(url: &str) -> (String, Result<MemberListing, FetchError>) {
+        (url.into(), Err(FetchError::NoCluster))
     }
 
     #[test]

@@ -22,7 +22,7 @@ use futures_util::future::OptionFuture;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::exactly_once_writer::WriteError;
+use super::write_error::WriteError;
 use super::{StoredOwners, Tenancy, auth_log};
 use crate::etcd::backoff::Backoff;
 use crate::etcd::ids::RaftIndex;

@@ -1,6 +1,6 @@
 //! The errors of a commit, and their exit codes.
 
-use super::exactly_once_writer::WriteError;
+use super::write_error::WriteError;
 use crate::etcd::ids::RaftIndex;
 use crate::exit::Cause;
 use crate::standby::Failure;

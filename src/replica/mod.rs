@@ -59,6 +59,7 @@ mod shared_keys;
 mod status;
 mod stray;
 mod tenancy;
+mod write_error;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -84,7 +85,7 @@ pub use auth_reconciler::{AuthReconciler, AuthSyncStatus};
 pub use claim::Claimable;
 pub use commit_error::CommitError;
 pub use control::ReplicaControl;
-pub use exactly_once_writer::{StreamWriter, WriteError, Written};
+pub use exactly_once_writer::{StreamWriter, Written};
 pub use follow::Input;
 pub use follow_end::FollowEnd;
 pub use inspect::ledger_cache::LedgerCache;
@@ -108,6 +109,7 @@ pub use stray::{
     StrayStatus, Watermark, WatermarkReading, stray_file_in, temporary_stray_file, unverified_keys,
 };
 pub use tenancy::{StoredOptions, StoredOwners, Tenancy, update_owners};
+pub use write_error::WriteError;
 
 #[derive(Clone, Debug)]
 pub struct ReplicaOptions {

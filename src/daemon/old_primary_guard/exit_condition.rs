@@ -147,6 +147,7 @@ mod tests {
     fn an_outage_is_timed_from_its_first_observation() {
         let now = Instant::now();
         let mut duties = GuardDuties::new(true, Some(GuardPolicy::Freeze), true);
+        duties.has_leases = false;
         for since in [now, now + STOPPED_AFTER] {
             duties.record(OldPrimaryFinding::Unreachable { since });
         }

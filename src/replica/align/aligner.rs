@@ -13,7 +13,8 @@ use crate::pipeline::Alignment;
 use crate::pipeline::plan::Batch;
 use crate::pipeline::resolve::{Change, Row};
 use crate::pipeline::scope::Scope;
-use crate::replica::exactly_once_writer::{StreamWriter, WriteError};
+use crate::replica::exactly_once_writer::StreamWriter;
+use crate::replica::write_error::WriteError;
 use crate::standby::Standby;
 
 /// The most padding (about half a second) that is written so that a leased key gets the primary's

@@ -16,9 +16,10 @@ use crate::pipeline::reserved;
 use crate::pipeline::resolve::PrimaryState;
 use crate::pipeline::scope::Scope;
 use crate::replica::ReplicaOptions;
-use crate::replica::exactly_once_writer::{StreamWriter, WriteError};
+use crate::replica::exactly_once_writer::StreamWriter;
 use crate::replica::key_diff::{Difference, differences};
 use crate::replica::stray::KEYS_PER_REPAIR;
+use crate::replica::write_error::WriteError;
 use crate::standby::{Failure, KeyValue, Pages, Standby};
 
 /// The interval between pages, which limits reads to about 10 MB per second.

@@ -5,7 +5,8 @@ use crate::etcd::ids::{RaftIndex, Revision};
 use crate::etcd::pager::Landmarks;
 use crate::pipeline::resolve::{KeyMeta, Position, PrimaryState, ResolverSettings};
 use crate::pipeline::scope::Scope;
-use crate::replica::exactly_once_writer::{StreamWriter, WriteError};
+use crate::replica::exactly_once_writer::StreamWriter;
+use crate::replica::write_error::WriteError;
 use crate::standby::{Pages, Standby};
 
 /// Reads the standby's keys in `scope` into a state, under their names on the primary. The state

@@ -11,8 +11,9 @@
 use crate::etcd::ids::LeaseId;
 use crate::pipeline::resolve::{Lease, PrimaryState};
 use crate::pipeline::scope::Scope;
-use crate::replica::exactly_once_writer::{LeaseCall, StreamWriter, WriteError};
+use crate::replica::exactly_once_writer::{LeaseCall, StreamWriter};
 use crate::replica::query_primary::ttl_checks::MIN_TTL_UPPER_BOUND;
+use crate::replica::write_error::WriteError;
 use crate::standby::{Leases, Standby};
 
 /// Leases that an older release of etcd-syncer may have left in the standby.

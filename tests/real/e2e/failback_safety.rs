@@ -9,7 +9,7 @@ use tempfile::TempDir;
 
 use super::primary_in_doubt::hold_lock;
 use crate::harness::{
-    Cluster, PATIENCE, Pair, Version, as_strs, command, error_id, primary_args, report,
+    Cluster, PATIENCE, Pair, Version, as_strs, command, error_id, eventually, primary_args, report,
     run_until_step,
 };
 
@@ -150,7 +150,12 @@ async fn only_what_fits_is_copied_to_the_old_primary() -> Result<()> {
     let printed = moved.refusal("standby-too-small").await?;
     let advised = printed.split_whitespace().last().context("no advice")?;
     moved.pair.primary.add_arg(advised);
-    moved.pair.primary.restart(0).await?;
+    moved.pair.primary.stop(0).await?;
+    moved.pair.primary.spawn(0)?;
+    eventually("the frozen cluster serves reads", PATIENCE, async || {
+        moved.old_value("a").await
+    })
+    .await?;
 
     let done = moved.back(&["--yes"]).await?;
     ensure!(

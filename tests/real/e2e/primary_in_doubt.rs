@@ -118,6 +118,7 @@ async fn an_old_primary_that_is_restored_with_another_id_is_frozen() -> Result<(
     pair.primary.kill(0)?;
     pair.run_move("promote", &["--fence-primary"]).await?;
     pair.syncer.pause()?;
+    pair.primary.restart(0).await?;
     pair.primary
         .restore_with(&backup, &["--initial-cluster-token=restored"])
         .await?;

@@ -355,11 +355,12 @@ fn saved_message(file: &Path, cluster: ClusterId) -> Message {
     let file = file.display();
     let restore = Command::syncer("replay --snapshot").arg(&file);
     let restore = restore.option("primary-cluster-id", cluster);
+    let restore = restore.option("standby-endpoints", "URL");
     message![
         "saved the old primary's database, which has unreplicated writes, in {file}; hint: inspect \
          it with ",
         Command::syncer("dump snapshot").arg(&file),
         ", or restore it to an empty cluster with ",
-        restore.option("standby-endpoints", "URL")
+        restore
     ]
 }
