@@ -149,13 +149,20 @@ async fn only_what_fits_is_copied_to_the_old_primary() -> Result<()> {
     }
     let printed = moved.refusal("standby-too-small").await?;
     let advised = printed.split_whitespace().last().context("no advice")?;
-    moved.pair.primary.add_arg(advised);
-    moved.pair.primary.stop(0).await?;
-    moved.pair.primary.spawn(0)?;
-    eventually("the frozen cluster serves reads", PATIENCE, async || {
-        moved.old_value("a").await
-    })
-    .await?;
+    for (quota, warnings) in [(advised, 0), ("--quota-backend-bytes=40000000", 1)] {
+        moved.pair.primary.add_arg(quota);
+        moved.pair.primary.stop(0).await?;
+        moved.pair.primary.spawn(0)?;
+        eventually("the frozen cluster serves reads", PATIENCE, async || {
+            moved.old_value("a").await
+        })
+        .await?;
+        let forecast = moved.back(&["--dry-run"]).await?;
+        ensure!(
+            forecast["warnings"].as_array().map(Vec::len) == Some(warnings),
+            "{forecast}"
+        );
+    }
 
     let done = moved.back(&["--yes"]).await?;
     ensure!(

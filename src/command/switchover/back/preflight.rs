@@ -12,7 +12,7 @@ use super::database;
 use super::lost_writes::LostWrites;
 use super::options::RejoinOptions;
 use super::records::{ClusterPair, Records, Stage};
-use super::space::{Copying, Growth};
+use super::space::{Copying, Growth, require_quota};
 use crate::client::log_if_slow;
 use crate::command::primary_status::sort_endpoints;
 use crate::command::temporary_database::TemporaryDatabase;
@@ -161,6 +161,13 @@ impl Failback {
         let Some(space) = space.filter(|it| self.has_work() && !it.has_room_for(most)) else {
             return Ok(Copying::History);
         };
+        if self
+            .streams
+            .iter()
+            .any(|stream| stream.records.scope.is_whole())
+        {
+            require_quota(space, bytes)?;
+        }
         let file = match fetched {
             Some(file) => file,
             None => &database::download(new, &self.options.dir).await?,

@@ -96,18 +96,37 @@ impl Growth {
             return Ok(Copying::CurrentKeys);
         }
         let needed = Space::taken_by(self.without_history);
-        let message = format!(
-            "the old primary may exceed its quota: the new primary's changes may take {}, but only \
-             {} of {} is free; hint: restart the old primary's members with \
-             --quota-backend-bytes={}",
+        let why = format!(
+            "the new primary's changes may take {}, but only {} is free",
             HumanBytes(needed),
-            HumanBytes(space.free()),
-            HumanBytes(space.quota),
-            // Leaves room for growth.
-            (space.used + 2 * needed).next_multiple_of(1 << 20)
+            HumanBytes(space.free())
         );
-        Err(Fatal::new(Cause::StandbyRefuses, message).with_id("standby-too-small"))
+        Err(too_small(space, &why, needed))
     }
+}
+
+/// Fails if `attach` would refuse the old primary for a new primary whose database uses `bytes`.
+pub(super) fn require_quota(space: Space, bytes: u64) -> Result<(), Fatal> {
+    let as_copy = Space {
+        used: bytes,
+        ..space
+    };
+    if !as_copy.is_nearly_full() {
+        return Ok(());
+    }
+    let why = format!("the new primary's database uses {}", HumanBytes(bytes));
+    Err(too_small(space, &why, Space::taken_by(bytes)))
+}
+
+fn too_small(space: Space, why: &str, needed: u64) -> Fatal {
+    let message = format!(
+        "the old primary may exceed its quota of {}: {why}; hint: restart the old primary's \
+         members with --quota-backend-bytes={}",
+        HumanBytes(space.quota),
+        // Leaves room for growth.
+        (space.used + 2 * needed).next_multiple_of(1 << 20)
+    );
+    Fatal::new(Cause::StandbyRefuses, message).with_id("standby-too-small")
 }
 
 #[cfg(test)]
