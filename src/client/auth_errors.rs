@@ -49,6 +49,27 @@ impl Cluster {
         Ok(())
     }
 
+    /// Logs in, at the first endpoint that responds, if requests would otherwise be served as the
+    /// client certificate's user. Their success would then say nothing about the password.
+    pub async fn require_password_login(&self) -> Result<(), Failure> {
+        let _only_login = self.session.lock_login().await;
+        if !self.session.has_unused_password() {
+            return Ok(());
+        }
+        let mut first = None;
+        for _ in self.endpoints() {
+            let login = async { self.log_in(&self.connection_without_login().await?).await };
+            match login.await {
+                Err(failure) if failure.is_retryable() => {
+                    first.get_or_insert(failure);
+                    self.switch_endpoint();
+                }
+                outcome => return outcome.map(drop),
+            }
+        }
+        first.map_or(Ok(()), Err)
+    }
+
     /// The warning for a primary that rejected the password, but accepts the client certificate.
     /// On a standby this is normal, because a promotion removes the user.
     #[must_use]

@@ -205,6 +205,15 @@ impl ClusterConfig {
         }
     }
 
+    /// The same settings, for clients that try `endpoint` first.
+    #[must_use]
+    pub fn starting_at(&self, endpoint: &str) -> Self {
+        let mut config = self.clone();
+        let position = self.endpoints.iter().position(|it| it == endpoint);
+        config.endpoints.rotate_left(position.unwrap_or_default());
+        config
+    }
+
     /// Creates a client that retries requests for up to `patience`. Does not connect yet.
     #[must_use]
     pub fn cluster(&self, role: Role, patience: Duration) -> Cluster {

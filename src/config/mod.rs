@@ -366,10 +366,10 @@ impl Config {
     /// yet.
     #[must_use]
     pub fn standby_client(&self, first: Option<&String>) -> EtcdStandby {
-        let mut standby = self.standby.clone();
-        let endpoints = &mut standby.endpoints;
-        let first = first.and_then(|first| endpoints.iter().position(|one| one == first));
-        endpoints.rotate_left(first.unwrap_or_default());
+        let standby = match first {
+            Some(endpoint) => self.standby.starting_at(endpoint),
+            None => self.standby.clone(),
+        };
         // No retries in the client: the stream's writer has its own retry policy.
         let cluster = standby.cluster(Role::STANDBY, Duration::ZERO);
         EtcdStandby::new(cluster).with_peer_port(standby.peer_port)

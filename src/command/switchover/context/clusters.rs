@@ -7,6 +7,7 @@ use crate::command::freeze_alarms::{frozen_by, half_frozen_by};
 use crate::command::primary_status::sort_endpoints;
 use crate::command::wait_for_stream;
 use crate::config::{ClusterConfig, Hook};
+use crate::etcd::auth_session::AuthSession;
 use crate::etcd::command_hints::Connections;
 use crate::etcd::ids::{ClusterId, MemberId};
 use crate::etcd::pager::Landmarks;
@@ -105,6 +106,13 @@ pub(crate) struct EarlierFreezes {
     pub(crate) has_any: bool,
 }
 
+/// What a connection does if the standby rejects its password.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum OnRejection {
+    Fail,
+    UseCertificate,
+}
+
 /// No stream has this name.
 const ALL_STREAMS: &str = "\0all";
 
@@ -145,23 +153,59 @@ impl Clusters {
 
     /// Connects to the standby as the stream's user, or else as the user that replaces it in a
     /// promotion: an unfinished promotion may already have removed the stream's user.
+    ///
+    /// The client certificate's user is the last resort. It may be able to read and write, but the
+    /// steps that manage users need a password that the standby accepts.
     pub async fn connect_standby(
         &self,
     ) -> Result<(ClusterConfig, EtcdStandby, ClusterId), Failure> {
-        let user = &self.standby.user;
-        let mut first = None;
-        for name in [user.clone(), promoted_user(user)] {
-            let client = ClusterConfig {
-                session: self.group.session(&self.standby.session, &name),
-                ..self.standby.clone()
-            };
-            let standby = client.open();
-            match standby.cluster().find_reachable_endpoint().await {
-                Ok(about) => return Ok((client, standby, about.cluster)),
-                Err(failure) => first = first.or(Some(failure)),
-            }
+        let (user, base) = (&self.standby.user, &self.standby.session);
+        let log_in = |name: &str| {
+            let session = self.group.session(base, name);
+            Box::pin(self.connect_standby_as(session, OnRejection::Fail))
+        };
+        let as_own = match log_in(user).await {
+            Ok(connected) => return Ok(connected),
+            Err(failure) => failure,
+        };
+        let as_promoted = match log_in(&promoted_user(user)).await {
+            Ok(connected) => return Ok(connected),
+            Err(failure) => failure,
+        };
+        if as_own.is_retryable() {
+            return Err(as_own);
         }
-        Err(first.unwrap_or(Failure::Unknown("no user".to_owned())))
+        if as_promoted.is_retryable() {
+            return Err(as_promoted);
+        }
+        // A new session, because the shared one may still have the token of a removed user.
+        let session = base.as_user(user);
+        if !session.has_unused_password() {
+            return Err(as_own);
+        }
+        Box::pin(self.connect_standby_as(session, OnRejection::UseCertificate)).await
+    }
+
+    async fn connect_standby_as(
+        &self,
+        session: AuthSession,
+        on_rejection: OnRejection,
+    ) -> Result<(ClusterConfig, EtcdStandby, ClusterId), Failure> {
+        let client = ClusterConfig {
+            session,
+            ..self.standby.clone()
+        };
+        let standby = client.open();
+        match standby.cluster().require_password_login().await {
+            Err(Failure::Refused(_)) if on_rejection == OnRejection::UseCertificate => {}
+            login => login?,
+        }
+        let header = standby.cluster().find_reachable_endpoint().await?;
+        Ok((
+            client.starting_at(standby.endpoint()),
+            standby,
+            header.cluster,
+        ))
     }
 
     /// The stream's user, if it logs in with a password that a replacement user can share. With

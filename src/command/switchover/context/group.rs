@@ -93,11 +93,8 @@ impl Group {
         self.turn.lock().await
     }
 
-    /// A login for a user. Several streams share it, because each login costs a password hash.
+    /// A login for a user. All steps and streams share it, because each login costs a password hash.
     pub(crate) fn session(&self, base: &AuthSession, user: &str) -> AuthSession {
-        if !self.is_all_streams() {
-            return base.as_user(user);
-        }
         let mut sessions = self.sessions.lock().unwrap_or_else(PoisonError::into_inner);
         let session = sessions.entry(user.to_owned());
         session.or_insert_with(|| base.as_user(user)).clone()
