@@ -55,7 +55,7 @@ struct Cli {
         value_name = "FILE"
     )]
     config: Option<PathBuf>,
-    /// For a failback: exchange the two clusters of --config. The logins stay, the instance's ports
+    /// For a failback: exchange the two clusters of --config. The users stay, the instance's ports
     /// are 100 higher, and its data directory is a subdirectory. Flags are not exchanged.
     #[arg(long, global = true, help_heading = PROCESS)]
     reverse: bool,

@@ -57,13 +57,14 @@ pub(super) fn parse<P: Parser>(
         // `config` has every option that the file may set.
         file = File::read(path, &find("config"))?;
         data_dir = data_dir.or_else(|| file.value("data-dir").map(OsString::from));
+        let overridden = given_options(&find(verb), given);
         if is_reversed {
-            file = file.reversed();
+            file = file.reversed(&overridden);
         }
         config_file = file.absolute_path().map(|path| ConfigFile {
             path,
             is_reversed,
-            overridden: given_options(&find(verb), given),
+            overridden,
             decides_fencing: file.value("fence-primary").is_some(),
         });
         file = file.in_effect(&find(verb), given);

@@ -100,7 +100,10 @@ impl Cluster {
         if self.session.has_rejected_password() {
             return self.login_rejected_message(what);
         }
-        let named = self.session.credentials().map(|user| user.name.clone());
+        let named = match self.session.has_token() {
+            true => self.session.user(),
+            false => self.session.credentials().map(|user| user.name.clone()),
+        };
         // On a standby, the client certificate's user may not exist yet.
         let certified = self
             .session

@@ -19,6 +19,7 @@ use crate::etcd::command_hints::{ConnectionFlags, Connections};
 use crate::etcd::secret::Credentials;
 use crate::exit::{Cause, Fatal};
 use crate::pipeline::plan::auth::StandbyLogin;
+use crate::replica::promoted_user;
 use crate::standby::{EtcdStandby, PeerPort};
 use crate::tls::{Link, MinVersion, Tls, TlsSettings};
 
@@ -315,7 +316,12 @@ impl PrimaryArgs {
             password: login::password(self.primary_password_file, PRIMARY_PASSWORD)?,
             timeout: PRIMARY_TIMEOUT,
         };
-        client.check().map(Some)
+        let mut client = client.check()?;
+        // The primary may be a former standby, whose promotion has replaced this user.
+        client.session = client
+            .session
+            .with_fallback_user(promoted_user(&client.user));
+        Ok(Some(client))
     }
 
     /// Like `check`, for a command that needs the primary. `missing` is the error message if no

@@ -16,7 +16,7 @@ use clap::{Arg, ArgMatches, Command};
 use serde::de::{self, DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_saphyr::Spanned;
 
-use super::misspelled_names::nearest;
+use super::misspelled_names::{is_set, nearest};
 use super::values::is_unset;
 use super::{ConfigError, Urls, encoding, reverse};
 use crate::tls::shown_path as shown;
@@ -69,14 +69,22 @@ impl File {
         }
     }
 
-    /// The options for replicating from the standby to the primary.
+    /// The options for replicating from the standby to the primary. `overridden` has the names of
+    /// the options that a flag or a variable sets.
     #[must_use]
-    pub fn reversed(mut self) -> Self {
+    pub fn reversed(mut self, overridden: &[String]) -> Self {
+        // A command without the standby's options does not list this variable as an override.
+        let has_other_login = is_set("ETCD_SYNCER_STANDBY_USER")
+            || overridden
+                .iter()
+                .any(|it| reverse::LOGIN_OPTIONS.contains(&it.as_str()));
+        let exchanges_passwords =
+            !has_other_login && reverse::has_one_user_name(|name| self.value(name));
         let defaults = reverse::defaults(|name| self.value(name));
         self.entries.retain(|entry| !entry.values.is_empty());
         for Entry { name, values, .. } in &mut self.entries {
             *values = values.iter().map(|it| reverse::value(name, it)).collect();
-            *name = reverse::name(name).to_owned();
+            *name = reverse::name(name, exchanges_passwords).to_owned();
         }
         for (name, value) in defaults {
             if self.value(name).is_none() {

@@ -44,7 +44,7 @@ pub(super) struct Password {
 }
 
 /// The default name of etcd-syncer's user.
-const USER: &str = "etcd-syncer";
+pub(super) const USER: &str = "etcd-syncer";
 
 /// Determines the user's name and login method. `certified` is the common name of the client
 /// certificate, which etcd uses as the user name for a request without a token.

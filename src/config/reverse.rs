@@ -2,9 +2,11 @@
 //! primary. Pure.
 //!
 //! The logins are not exchanged: the primary's user was replicated to the standby, and `switch
-//! --back` creates the standby's user in the old primary.
+//! --back` creates the standby's user in the old primary. If both users have one name, neither
+//! happens, so each password stays with its cluster.
 
 use super::STATUS_ADDRESS;
+use super::login::USER;
 use super::url::AUTO;
 use crate::etcd::url::with_port_offset;
 
@@ -41,9 +43,27 @@ const ADDRESSES: [&str; 5] = [
 const DIRECTORIES: [&str; 2] = ["data-dir", "capture"];
 const PORT_OFFSET: u16 = 100;
 
-pub(super) fn name(option: &str) -> &str {
+const PASSWORD_FILES: (&str, &str) = ("primary-password-file", "standby-password-file");
+pub(super) const LOGIN_OPTIONS: [&str; 4] = [
+    "primary-user",
+    "primary-password-file",
+    "standby-user",
+    "standby-password-file",
+];
+
+/// True if the file has a password for each cluster, and one user name for both. `original` looks
+/// up an option in the file.
+pub(super) fn has_one_user_name<'a>(original: impl Fn(&str) -> Option<&'a str>) -> bool {
+    let user = |option| original(option).unwrap_or(USER);
+    original("primary-password-file").is_some()
+        && original("standby-password-file").is_some()
+        && user("primary-user") == user("standby-user")
+}
+
+pub(super) fn name(option: &str, exchanges_passwords: bool) -> &str {
     let mut pairs = PAIRS
         .iter()
+        .chain(exchanges_passwords.then_some(&PASSWORD_FILES))
         .flat_map(|&(one, other)| [(one, other), (other, one)]);
     pairs.find(|it| it.0 == option).map_or(option, |it| it.1)
 }
@@ -87,10 +107,10 @@ mod tests {
     #[test]
     fn clusters_are_exchanged_and_logins_are_not() {
         for (one, other) in PAIRS {
-            assert_eq!((name(one), name(other)), (other, one));
+            assert_eq!((name(one, false), name(other, false)), (other, one));
         }
         for same in ["primary-user", "standby-password-file", "stream"] {
-            assert_eq!(name(same), same);
+            assert_eq!(name(same, false), same);
         }
     }
 

@@ -47,6 +47,7 @@ pub const RESPONSE_BYTES_MAX: usize = 512 << 20;
 pub struct AuthSession {
     credentials: Option<Credentials>,
     second_password: Option<Secret>,
+    second_user: Option<String>,
     tls: Option<Tls>,
     network: Option<Arc<dyn Network>>,
     token: Token,
@@ -76,6 +77,7 @@ impl AuthSession {
         Self {
             credentials,
             second_password: None,
+            second_user: None,
             tls: None,
             network: None,
             token: Token::default(),
@@ -110,6 +112,15 @@ impl AuthSession {
         }
     }
 
+    /// Sets a fallback user with the same password, which is tried if the cluster rejects the first.
+    #[must_use]
+    pub fn with_fallback_user(self, name: String) -> Self {
+        Self {
+            second_user: Some(name),
+            ..self
+        }
+    }
+
     /// Returns a session for another user, with the same password and TLS configuration. It logs in
     /// before its first request, because etcd would otherwise attribute the request to the client
     /// certificate's user.
@@ -125,6 +136,7 @@ impl AuthSession {
         let is_other = self.credentials.as_ref().is_some_and(|it| it.name != name);
         session.token.lock_state().is_refused = is_other && self.certificate_user().is_some();
         Self {
+            second_user: self.second_user.clone().filter(|_| !is_other),
             users_changed_at: self.users_changed_at.clone(),
             network: self.network.clone(),
             ..session
@@ -165,10 +177,8 @@ impl AuthSession {
     /// certificate.
     #[must_use]
     pub fn user(&self) -> Option<String> {
-        match &self.credentials {
-            Some(credentials) if self.has_token() => Some(credentials.name.clone()),
-            Some(_) | None => self.certificate_user(),
-        }
+        let logged_in = self.token.lock_state().user.clone();
+        logged_in.or_else(|| self.certificate_user())
     }
 
     /// Returns a connection to `endpoint`, which is established lazily with the first request.
@@ -284,34 +294,59 @@ impl AuthSession {
             }
             return Err(Status::unauthenticated("no user is configured"));
         };
-        let request = |password: &Secret| etcdpb::AuthenticateRequest {
-            name: credentials.name.clone(),
-            password: String::from_utf8_lossy(password.expose()).into_owned(),
-            simple_token: String::new(),
-        };
-        let mut answer = connection
-            .call(AUTHENTICATE, request(&credentials.password))
-            .await;
-        if let (Err(status), Some(second)) = (&answer, &self.second_password)
-            && status.message().contains("authentication failed")
+        let mut user = &credentials.name;
+        let password = &credentials.password;
+        let mut answer = self.authenticate(connection, user, password).await;
+        if let Some(second) = &self.second_user
+            && answer.as_ref().is_err_and(is_rejected)
         {
-            answer = connection.call(AUTHENTICATE, request(second)).await;
+            let second_answer = self.authenticate(connection, second, password).await;
+            // If both are rejected, the error is about the configured user.
+            if !second_answer.as_ref().is_err_and(is_rejected) {
+                user = second;
+                answer = second_answer;
+            }
         }
-        let answer: etcdpb::AuthenticateResponse = match answer {
+        let answer = match answer {
             Ok(answer) => answer,
             Err(status) if is_auth_off(&status) => {
                 self.clear_token();
                 return Ok(LoginOutcome::AuthIsOff);
             }
             Err(status) => {
-                let is_rejected = status.message().contains("authentication failed");
-                self.token.lock_state().is_password_rejected |= is_rejected;
+                self.token.lock_state().is_password_rejected |= is_rejected(&status);
                 return Err(status);
             }
         };
-        *self.token.lock_state() = TokenState::of(&answer.token)?;
+        *self.token.lock_state() = TokenState::of(user, &answer.token)?;
         Ok(LoginOutcome::Done)
     }
+
+    /// Tries `password`, and then the fallback password.
+    async fn authenticate(
+        &self,
+        connection: &Connection,
+        user: &str,
+        password: &Secret,
+    ) -> Result<etcdpb::AuthenticateResponse, Status> {
+        let request = |password: &Secret| etcdpb::AuthenticateRequest {
+            name: user.to_owned(),
+            password: String::from_utf8_lossy(password.expose()).into_owned(),
+            simple_token: String::new(),
+        };
+        let answer = connection.call(AUTHENTICATE, request(password)).await;
+        match &self.second_password {
+            Some(second) if answer.as_ref().is_err_and(is_rejected) => {
+                connection.call(AUTHENTICATE, request(second)).await
+            }
+            Some(_) | None => answer,
+        }
+    }
+}
+
+/// True for etcd's response to a wrong password or an unknown user.
+fn is_rejected(status: &Status) -> bool {
+    status.message().contains("authentication failed")
 }
 
 /// True if the request was not executed because it needs a new token.
@@ -394,7 +429,7 @@ mod tests {
             password: Secret::new("p"),
         };
         let session = AuthSession::new(Some(credentials));
-        *session.token.lock_state() = TokenState::of(token).unwrap();
+        *session.token.lock_state() = TokenState::of("n", token).unwrap();
         session
     }
 

@@ -28,6 +28,8 @@ pub(super) struct Token(Arc<Mutex<TokenState>>);
 #[derive(Default)]
 pub(super) struct TokenState {
     pub(super) text: Option<HeaderValue>,
+    /// The user for whom the token was issued.
+    pub(super) user: Option<String>,
     is_renewed_by_use: bool,
     pub(super) fresh_at: Option<Instant>,
     pub(super) is_refused: bool,
@@ -39,12 +41,13 @@ pub(super) struct TokenState {
 }
 
 impl TokenState {
-    pub(super) fn of(token: &str) -> Result<Self, Status> {
+    pub(super) fn of(user: &str, token: &str) -> Result<Self, Status> {
         let mut text = HeaderValue::from_str(token)
             .map_err(|_| Status::internal("the auth token is not a valid header value"))?;
         text.set_sensitive(true);
         Ok(Self {
             text: Some(text),
+            user: Some(user.to_owned()),
             // A JWT has two dots. A simple token is a word, a dot and a number, and each use renews
             // it.
             is_renewed_by_use: token.matches('.').count() < 2,
