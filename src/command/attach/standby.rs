@@ -31,6 +31,17 @@ pub(super) async fn check(
         report.warning("scope", doubt, None);
     }
     let mut standby = config.standby_client(None);
+    // `first_contact` explains a refusal.
+    if let Err(failure) = standby.cluster().find_reachable_endpoint().await
+        && failure.is_retryable()
+    {
+        return report.error("standby", ContactError::Unreachable(failure), None);
+    }
+    // Some checks send their requests only once, so all start at the member that responded.
+    let config = &Config {
+        standby: config.standby.starting_at(standby.endpoint()),
+        ..config.clone()
+    };
     let claim = Claim {
         stream: &config.replica.stream,
         primary: primary.cluster,
@@ -53,20 +64,7 @@ pub(super) async fn check(
     if !check_endpoints(config, &contact, report).await {
         return;
     }
-    let found = match &contact.checkpoint {
-        None if config.replica.scope.is_shared() => {
-            "does not have this stream yet; its existing keys and users are kept"
-        }
-        None if !config.replica.scope.is_whole() => {
-            "is writable, and has no key in the stream's scope"
-        }
-        None => "is empty and writable",
-        Some(checkpoint) => &format!(
-            "has replicated this primary up to index {}; replication resumes from there",
-            checkpoint.index
-        ),
-    };
-    report.ok("standby", format!("{} {found}", contact.cluster));
+    report_contents(config, &contact, report);
     let checkpoint = contact.checkpoint.as_ref();
     // A stream that waits for a snapshot does not resume from its checkpoint's index.
     if checkpoint.is_none_or(|checkpoint| {
@@ -89,6 +87,23 @@ pub(super) async fn check(
     if let Err(fatal) = check_limits(config, &contact, primary, used_bytes, report).await {
         report.error("standby", fatal.message, None);
     }
+}
+
+fn report_contents(config: &Config, contact: &Contact, report: &mut Checklist<'_>) {
+    let found = match &contact.checkpoint {
+        None if config.replica.scope.is_shared() => {
+            "does not have this stream yet; its existing keys and users are kept"
+        }
+        None if !config.replica.scope.is_whole() => {
+            "is writable, and has no key in the stream's scope"
+        }
+        None => "is empty and writable",
+        Some(checkpoint) => &format!(
+            "has replicated this primary up to index {}; replication resumes from there",
+            checkpoint.index
+        ),
+    };
+    report.ok("standby", format!("{} {found}", contact.cluster));
 }
 
 const SWAP_REMEDY: &str = "swap the URLs of --standby-endpoints and --primary-endpoints, and \

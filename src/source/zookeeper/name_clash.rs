@@ -11,6 +11,7 @@ use crate::pipeline::scope::Mode;
 /// checkpoint later.
 pub async fn name_clash(config: &Config) -> Option<Fatal> {
     let (standby, stream) = (config.standby_client(None), &config.replica.stream);
+    standby.cluster().find_reachable_endpoint().await.ok()?;
     let stored = standby
         .cluster()
         .read(&reserved::checkpoint_key(stream))
