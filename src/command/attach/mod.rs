@@ -15,6 +15,7 @@
 
 mod add_learner;
 mod archive;
+mod chain;
 mod check_rules;
 mod checklist;
 mod data_dir;
@@ -80,6 +81,7 @@ impl AttachOptions {
             if let Some(open) = &open {
                 watch_source::check_distribution(&open.cluster, &primary.members, &mut report)
                     .await;
+                chain::check(&open.cluster, &mut report).await;
             }
             // Reachability is tested only if the learner has not been added yet.
             if primary.learner_id.is_none() {

@@ -3,7 +3,7 @@
 
 use super::checklist::{Check, Checklist};
 use super::primary::PrimaryMembers;
-use super::{data_dir, standby};
+use super::{chain, data_dir, standby};
 use crate::client::Cluster;
 use crate::command::primary_status::require_one_cluster;
 use crate::config::{ClusterConfig, Config};
@@ -82,6 +82,7 @@ async fn check(
         .map(|(status, members)| (u64::try_from(status.db_size()).ok(), members))
         .unwrap_or_default();
     check_learners(&members, report);
+    chain::check(cluster, report).await;
     data_dir::check(config, used_bytes, report);
     let primary = PrimaryMembers {
         cluster: watched.id,

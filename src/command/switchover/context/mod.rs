@@ -5,4 +5,5 @@ pub(super) mod assessment;
 pub(super) mod clusters;
 pub(super) mod group;
 pub(super) mod promotion_signal;
+mod shared_cluster_id;
 pub(super) mod streams;

@@ -8,6 +8,7 @@ use itertools::Itertools as _;
 use super::assessment::Assessment;
 use super::clusters::{Clusters, Surroundings};
 use super::group::Group;
+use super::shared_cluster_id;
 use crate::command::primary_status::PrimaryStatus;
 use crate::etcd::ids::ClusterId;
 use crate::etcd::plural::pluralize;
@@ -36,6 +37,7 @@ pub struct Streams {
     pub selected: Vec<Clusters>,
     /// The streams that are not selected and still replicate into the standby.
     pub others: Vec<String>,
+    wanted: Wanted,
 }
 
 impl Streams {
@@ -76,7 +78,11 @@ impl Streams {
         for clusters in &mut selected {
             clusters.surroundings = surroundings;
         }
-        Ok(Self { selected, others })
+        Ok(Self {
+            selected,
+            others,
+            wanted,
+        })
     }
 
     /// A stream of the cluster at `--primary-endpoints` if there is one, with its item of `items`.
@@ -107,10 +113,20 @@ impl Streams {
             .selected
             .iter()
             .map(|clusters| Box::pin(check(clusters)));
-        let results = self.selected.iter().zip(join_all(checks).await);
-        results
-            .map(|(clusters, result)| result.map_err(|error| naming(clusters, error)))
-            .collect()
+        let results = join_all(checks).await;
+        let has_any_passed = results.iter().any(Result::is_ok);
+        let mut passed = Vec::new();
+        for (clusters, result) in self.selected.iter().zip(results) {
+            match result {
+                Ok(value) => passed.push(value),
+                Err(error) if has_any_passed && self.wanted == Wanted::AllOfPrimary => {
+                    let error = Box::pin(shared_cluster_id::explain(clusters, error)).await;
+                    return Err(naming(clusters, error));
+                }
+                Err(error) => return Err(naming(clusters, error)),
+            }
+        }
+        Ok(passed)
     }
 
     /// Fails if a stream was moved from the standby to the primary, and does not replicate back. A

@@ -1,0 +1,42 @@
+//! Recognises a stream that `switch --all-streams` has selected only because its primary has the
+//! same cluster id as another.
+
+use super::clusters::Clusters;
+use crate::exit::Fatal;
+use crate::ledger::HistorySample;
+use crate::text::message;
+
+/// Adds the cause to the error of a failed check, if the stream seems to have another primary.
+pub(super) async fn explain(clusters: &Clusters, error: Fatal) -> Fatal {
+    match lacks_replicated_keys(clusters).await {
+        Ok(true) => {}
+        Ok(false) => return error,
+        Err(why) => {
+            tracing::debug!(%why, "cannot compare the stream's keys with the primary's");
+            return error;
+        }
+    }
+    let message = message![
+        "its keys are not in the cluster at --primary-endpoints, so it probably replicates another \
+         cluster with the same cluster ID: ",
+        error,
+        "; hint: in that case, ignore the other hints, and switch each stream with --stream and \
+         its own primary; hint: clusters from one template need different values of \
+         --initial-cluster-token"
+    ];
+    Fatal::new(error.cause, message).with_id("shared-cluster-id")
+}
+
+async fn lacks_replicated_keys(clusters: &Clusters) -> Result<bool, Fatal> {
+    let (mut standby, _) = clusters.standby().await?;
+    let ledger = clusters.ledger();
+    let recorded = ledger.read(&mut standby, &clusters.stream).await?;
+    let sample = HistorySample::of(&recorded.state);
+    if sample.0.is_empty() {
+        return Ok(false);
+    }
+    let primary = clusters.connect_primary().await?;
+    Ok(!primary
+        .is_old_primary(&sample, &recorded.checkpoint)
+        .await?)
+}
