@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
-use etcd_client::{Client, StatusResponse};
+use etcd_client::{Client, ConnectOptions, StatusResponse};
 
 use super::binaries::{Binaries, Version};
 use super::client::{connect, remember_access};
@@ -57,6 +57,18 @@ impl Cluster {
             remember_access(url.to_owned(), security.access(true)?);
         }
         Ok(())
+    }
+
+    /// Fails unless this secured cluster denies a client whose certificate names no user.
+    pub async fn require_auth(&self) -> Result<()> {
+        let security = self.security().context("the cluster is not secured")?;
+        let options = ConnectOptions::new().with_tls(security.as_user("a-stranger")?);
+        let mut client = Box::pin(Client::connect(self.client_endpoints(), Some(options))).await?;
+        match client.get("any", None).await {
+            Ok(_) => bail!("auth is disabled"),
+            Err(error) if error.to_string().contains("permission denied") => Ok(()),
+            Err(error) => Err(error.into()),
+        }
     }
 
     /// The CA and login method, if the cluster is secured.

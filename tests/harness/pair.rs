@@ -5,11 +5,12 @@ use std::process::Output;
 use anyhow::{Context, Result};
 use serde_json::Value;
 
+use super::binaries::Version;
 use super::cluster::Cluster;
 use super::cluster_builder::ClusterBuilder;
 use super::compare::wait_same;
 use super::poll::PATIENCE;
-use super::secured_cluster::Security;
+use super::secured_cluster::{Login, Security};
 use super::source::Source;
 use super::start_replication::{attach_within, primary_args, seed, wait_in_sync};
 use super::subcommand::{command, report};
@@ -179,6 +180,22 @@ impl Pair {
     pub async fn run_move(&self, subcommand: &str, more: &[&str]) -> Result<Value> {
         report(subcommand, &self.standby, &as_strs(&self.move_args(more)?)).await
     }
+}
+
+/// Starts two clusters with the certificates, names and logins of `docs/production.md`, and an
+/// instance that is in sync. The primary has the key `before`.
+pub async fn secured_pair(version: Version, source: Source, args: &[&str]) -> Result<Pair> {
+    let secured = |login| Cluster::builder(version).secured(login);
+    let pair = Pair::builder(
+        secured(Login::ProductionPrimary),
+        secured(Login::ProductionStandby),
+    );
+    let pair = pair.source(source).with_primary_endpoints().args(args);
+    let mut pair = Box::pin(pair.start()).await?;
+    pair.primary.client().await?.put("before", "", None).await?;
+    pair.wait_in_sync().await?;
+    pair.standby.require_auth().await?;
+    Ok(pair)
 }
 
 /// Borrows owned arguments, for the functions that take `&[&str]`.

@@ -11,7 +11,7 @@ use anyhow::{Context, Result};
 const CANDIDATES: Range<u16> = 10_240..32_768;
 const BLOCK_SIZE: u16 = 64;
 
-/// Consecutive ports that belong to this process until it exits.
+/// Consecutive ports that belong to this process until they are dropped.
 struct Block {
     /// A UDP socket on the block's first port. The kernel grants it to one process at a time, and
     /// it does not conflict with TCP.
@@ -20,18 +20,53 @@ struct Block {
 }
 
 impl Block {
-    /// Starts at a random block, so that a process is unlikely to inherit the ports of a test that
-    /// has just finished.
     fn reserve() -> Result<Self> {
-        let mut firsts: Vec<u16> = CANDIDATES.step_by(BLOCK_SIZE.into()).collect();
-        fastrand::shuffle(&mut firsts);
-        let block = firsts.into_iter().find_map(|first| {
-            Some(Self {
-                _lock: UdpSocket::bind((Ipv4Addr::LOCALHOST, first)).ok()?,
-                unused: first..first + BLOCK_SIZE,
-            })
-        });
+        let block = first_ports().into_iter().find_map(Self::at);
         block.with_context(|| format!("all ports in {CANDIDATES:?} are reserved"))
+    }
+
+    fn at(first: u16) -> Option<Self> {
+        Some(Self {
+            _lock: UdpSocket::bind((Ipv4Addr::LOCALHOST, first)).ok()?,
+            unused: first..first + BLOCK_SIZE,
+        })
+    }
+}
+
+/// The first port of each block. The order is random, so that a process is unlikely to inherit the
+/// ports of a test that has just finished.
+fn first_ports() -> Vec<u16> {
+    let mut firsts: Vec<u16> = CANDIDATES.step_by(BLOCK_SIZE.into()).collect();
+    fastrand::shuffle(&mut firsts);
+    firsts
+}
+
+/// The ports of an instance. Those that `--reverse` derives from them are reserved too.
+pub(super) struct ReversiblePorts {
+    pub(super) peer: u16,
+    pub(super) status: u16,
+    _blocks: [Block; 2],
+}
+
+impl ReversiblePorts {
+    pub(super) fn reserve() -> Result<Self> {
+        const OFFSET: u16 = 100;
+        let found = first_ports().into_iter().find_map(|first| {
+            let ports = Self {
+                peer: first,
+                status: first + 1,
+                _blocks: [Block::at(first)?, Block::at(first + BLOCK_SIZE)?],
+            };
+            let all = [
+                ports.peer,
+                ports.status,
+                ports.peer + OFFSET,
+                ports.status + OFFSET,
+            ];
+            let is_usable = |port| CANDIDATES.contains(&port) && is_free(port);
+            all.into_iter().all(is_usable).then_some(ports)
+        });
+        found.context("no two adjacent blocks of ports are free")
     }
 }
 

@@ -19,12 +19,20 @@ pub enum Login {
     Passwords,
     /// A certificate is needed to connect, and a password to log in.
     Both,
+    /// Cluster A of `docs/production.md`. etcd-syncer logs in with the certificate of [`HOST`],
+    /// which it also uses on the peer ports.
+    ProductionPrimary,
+    /// Cluster B of that guide. It starts without users or auth, and etcd-syncer has a certificate
+    /// of [`HOST`] and the password of [`SYNCER`].
+    ProductionStandby,
 }
 
 /// The password of every user that the harness creates.
 pub const PASSWORD: &str = "Vb7-of-the-harness";
 /// etcd-syncer's user, which has the root role.
 pub const SYNCER: &str = "etcd-syncer";
+/// The common name of etcd-syncer's certificates in `docs/production.md`.
+pub const HOST: &str = "etcd-syncer-host";
 /// The base name of the certificate and key files that etcd-syncer uses on the primary's peer
 /// ports.
 pub const LEARNER: &str = "learner";
@@ -79,6 +87,14 @@ impl Security {
         Ok(files)
     }
 
+    /// etcd-syncer's certificate for one purpose. The production guide has one for all purposes.
+    fn issue_to_syncer(&self, name: &str) -> Result<Files> {
+        match self.login {
+            Login::ProductionPrimary | Login::ProductionStandby => self.issue(HOST),
+            Login::Certificates | Login::Passwords | Login::Both => self.issue(name),
+        }
+    }
+
     /// Issues a custom certificate, replacing any earlier one. `name` is the base name of the files.
     pub fn issue_like(&self, spec: &CertificateSpec, name: &str) -> Result<Files> {
         self.ca.issue(spec, &self.directory, name)
@@ -126,7 +142,10 @@ impl Security {
     pub fn access(&self, is_auth_enabled: bool) -> Result<Access> {
         let tls = match self.login {
             Login::Passwords => self.trusting(),
-            Login::Certificates | Login::Both => self.as_user(ROOT)?,
+            Login::Certificates
+            | Login::Both
+            | Login::ProductionPrimary
+            | Login::ProductionStandby => self.as_user(ROOT)?,
         };
         let needs_password = self.login == Login::Passwords && is_auth_enabled;
         let password = needs_password.then_some(PASSWORD);
@@ -159,7 +178,7 @@ impl Security {
 
     /// etcd-syncer's flags for the peer ports of this cluster as a primary.
     pub fn peer_args(&self) -> Result<Vec<String>> {
-        let Files { cert, key } = self.issue(LEARNER)?;
+        let Files { cert, key } = self.issue_to_syncer(LEARNER)?;
         let ca = self.ca.write(&self.peer_ca_file())?;
         Ok(vec![
             format!("--peer-cert-file={}", cert.display()),
@@ -170,7 +189,7 @@ impl Security {
 
     /// etcd-syncer's flags for the peer ports of this cluster as a standby.
     pub fn standby_peer_args(&self) -> Result<Vec<String>> {
-        let Files { cert, key } = self.issue("proposer")?;
+        let Files { cert, key } = self.issue_to_syncer("proposer")?;
         Ok(vec![
             format!("--standby-peer-cert-file={}", cert.display()),
             format!("--standby-peer-key-file={}", key.display()),
@@ -192,7 +211,7 @@ impl Security {
     fn client_args(&self, side: &str) -> Result<Vec<String>> {
         let mut args = vec![format!("--{side}-cacert={}", self.ca_file())];
         if self.login != Login::Passwords {
-            let Files { cert, key } = self.issue(SYNCER)?;
+            let Files { cert, key } = self.issue_to_syncer(SYNCER)?;
             args.push(format!("--{side}-cert={}", cert.display()));
             args.push(format!("--{side}-key={}", key.display()));
         }
@@ -201,7 +220,10 @@ impl Security {
 
     /// etcd-syncer's password, if the login method uses one.
     pub fn password(&self) -> Option<&'static str> {
-        (self.login != Login::Certificates).then_some(PASSWORD)
+        match self.login {
+            Login::Certificates | Login::ProductionPrimary => None,
+            Login::Passwords | Login::Both | Login::ProductionStandby => Some(PASSWORD),
+        }
     }
 
     /// Like `password`, but returns the path of a file that contains the password.
@@ -216,14 +238,20 @@ impl Security {
         Ok(Some(file))
     }
 
-    /// Creates the users root and etcd-syncer, and enables auth.
+    /// Creates root and etcd-syncer's user, and enables auth, unless replication is to do that.
     pub async fn enable_auth(&self, client: &Client) -> Result<()> {
         let mut auth = client.auth_client();
-        for user in [ROOT, SYNCER] {
+        let own_user = match self.login {
+            Login::ProductionStandby => return Ok(()),
+            Login::ProductionPrimary => HOST,
+            Login::Certificates | Login::Passwords | Login::Both => SYNCER,
+        };
+        for user in [ROOT, own_user] {
+            let has_password = self.login != Login::Certificates && user != HOST;
             let options = etcd_client::UserAddOptions::new().with_no_pwd();
-            let added = match self.password() {
-                Some(password) => auth.user_add(user, password, None).await,
-                None => auth.user_add(user, "", Some(options)).await,
+            let added = match has_password {
+                true => auth.user_add(user, PASSWORD, None).await,
+                false => auth.user_add(user, "", Some(options)).await,
             };
             added.with_context(|| format!("cannot create user {user}"))?;
             let granted = auth.user_grant_role(user, ROOT).await;

@@ -7,6 +7,7 @@ use anyhow::{Context, Result, ensure};
 
 use super::cluster::Cluster;
 use super::poll::PATIENCE;
+use super::secured_cluster::Login;
 use super::source::Source;
 use super::subcommand::STREAM;
 use super::syncer::{Syncer, SyncerBuilder};
@@ -73,7 +74,10 @@ pub async fn seed(primary: &Cluster, standby: &mut Cluster, args: &[&str]) -> Re
     // The seed file contains the primary's users, but auth is disabled in it.
     standby.remember_access(false)?;
     standby.restore(&file).await?;
-    if standby.security().is_some() {
+    if standby
+        .security()
+        .is_some_and(|it| it.login != Login::ProductionStandby)
+    {
         standby.client().await?.auth_client().auth_enable().await?;
         standby.remember_access(true)?;
     }

@@ -135,7 +135,7 @@ pub async fn run_until_step_with(
 
 impl BlockedCommand {
     /// Consumes `program`, so that only the child keeps the pipe open for writing.
-    fn start(mut program: Command) -> Result<Self> {
+    pub(super) fn start(mut program: Command) -> Result<Self> {
         let (reader, writer) = narrow_pipe()?;
         program
             .arg("--verbose")
@@ -149,7 +149,7 @@ impl BlockedCommand {
     }
 
     /// Returns the identifier of the next step, or `None` if the subcommand has exited.
-    async fn next_step(&mut self) -> Result<Option<String>> {
+    pub async fn next_step(&mut self) -> Result<Option<String>> {
         while let Some(line) = self.lines.next_line().await? {
             self.stderr += &line;
             self.stderr.push('\n');
@@ -158,6 +158,11 @@ impl BlockedCommand {
             }
         }
         Ok(None)
+    }
+
+    /// Kills the subcommand with SIGKILL, and waits for it to exit.
+    pub async fn kill(mut self) -> Result<()> {
+        Ok(self.child.kill().await?)
     }
 
     /// Lets the subcommand run to its end. Returns whether it succeeded, and its complete stderr.

@@ -1,11 +1,12 @@
-//! Tests that etcd-syncer's client logs in again whenever etcd's own client would, and that a
-//! password takes precedence over a certificate.
+//! Tests that etcd-syncer's client logs in again whenever etcd's own client would, that a password
+//! takes precedence over a certificate, and that the logins outlast moves.
 
 use anyhow::{Context, Result, ensure};
 
+use crate::harness::Direction::{Forward, Reverse};
 use crate::harness::{
-    Cluster, Login, PASSWORD, PATIENCE, Pair, Version, as_strs, attach, clusters, command,
-    error_id, program, wait_in_sync, wait_same_keys_and_values,
+    Cluster, HOST, Installation, Login, PASSWORD, PATIENCE, Pair, Version, as_strs, assert_fails,
+    attach, clusters, command, error_id, program, wait_in_sync, wait_same_keys_and_values,
 };
 
 /// A simple token ends in a raft index, and etcd blocks a request until its log reaches that index.
@@ -98,4 +99,46 @@ async fn a_wrong_password_for_the_standby_is_not_reported_as_a_missing_role() ->
     let text = String::from_utf8(output.stderr)?;
     ensure!(error_id(&text) == Some("login-rejected"), "{text}");
     Ok(())
+}
+
+/// The user of B's certificate does not exist, so only the right password gives access there.
+#[tokio::test]
+async fn logins_with_one_name_and_two_passwords_fail_back_twice() -> Result<()> {
+    let secured = |login| Cluster::builder(Version::V3_6).secured(login);
+    let (a, b) = clusters(secured(Login::Both), secured(Login::ProductionStandby)).await?;
+    let mut site = Installation::configure(a, b)?;
+    site.seed().await?;
+    site.attach().await?;
+    for _ in 0..2 {
+        site.run(Forward, "switch --yes").await?;
+        site.run(Reverse, "switch --back --yes").await?;
+        site.start_instance(Reverse)?;
+        site.wait_replicating(Reverse).await?;
+        site.run(Reverse, "switch --yes").await?;
+        site.stop_instance(Reverse).await?;
+        site.run(Forward, "switch --back --yes").await?;
+        site.run(Reverse, "detach --yes").await?;
+        site.start_instance(Forward)?;
+        site.wait_replicating(Forward).await?;
+        site.run(Forward, "check").await?;
+    }
+    // An operator who overrides the logins gets the file's passwords as they are written.
+    site.run(Forward, "switch --yes").await?;
+    let overridden = "switch --back --yes --primary-user=root --standby-user=another";
+    site.run(Reverse, overridden).await.map(drop)
+}
+
+/// `--forget` removes the last user that has etcd-syncer's password.
+#[tokio::test]
+async fn the_certificate_is_used_once_no_user_has_the_password() -> Result<()> {
+    let site = Installation::production(Version::V3_6).await?;
+    site.run(Forward, "switch --yes").await?;
+    site.run(Forward, "promote --forget --yes").await?;
+    let users = site.b.client().await?.user_list().await?;
+    ensure!(users.users() == [HOST, "root"], "{users:?}");
+    assert_fails(
+        &site.try_run(Forward, "promote --dry-run").await?,
+        1,
+        "no-such-stream",
+    )
 }

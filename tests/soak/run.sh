@@ -9,7 +9,7 @@
 # size. TEST_THREADS sets how many tests run at once. tests/README.md lists the parts.
 set -euo pipefail
 
-parts=(faults timings bounds versions workloads leases losses histories simulation kubernetes)
+parts=(faults timings bounds versions workloads leases losses interruptions histories simulation kubernetes)
 binary=$(realpath "${1:?usage: $0 BINARY [PART...]}")
 chosen=("${@:2}")
 ((${#chosen[@]} > 0)) || chosen=("${parts[@]}")
@@ -39,9 +39,9 @@ timed='test(/^(auth_changes|bursts|certificates::certificates_are|exact_history|
 # The tests in tests/real that call `bound`.
 bounded='test(/e2e::bad_input::(joining|messages|standby|startup|status)|lease_grants_revocations|rolling_upgrade_is|passive_instance_takes_over|damaged_wal_and_snap/)'
 
-# Arguments: TARGET TESTS_AT_ONCE FILTER
+# Arguments: TARGET TESTS_AT_ONCE FILTER [OPTION...]
 run() {
-  tests/nextest.sh --test "$1" --test-threads "${TEST_THREADS:-$2}" --filterset "$3" ${ONLY:+"$ONLY"}
+  tests/nextest.sh --test "$1" --test-threads "${TEST_THREADS:-$2}" --filterset "$3" "${@:4}" ${ONLY:+"$ONLY"}
 }
 
 run_part() {
@@ -59,6 +59,7 @@ run_part() {
       ;;
     leases) ETCD_SYNCER_TEST_LEASES=${ETCD_SYNCER_TEST_LEASES:-$leases} run main 1 'test(leases_of_living)' ;;
     losses) ETCD_SYNCER_TEST_LOSSES=${ETCD_SYNCER_TEST_LOSSES:-$losses} run main 2 'test(replay::lost)' ;;
+    interruptions) run main 2 'test(interrupted_moves::)' --run-ignored only ;;
     histories)
       ETCD_SYNCER_TEST_RELEASES=all ETCD_SYNCER_TEST_MINUTES=${MINUTES:-$minutes} \
         run main 1 'test(histories::random)'

@@ -8,23 +8,11 @@ use etcd_client::{AlarmAction, AlarmOptions, AlarmType, Client, PutOptions};
 use serde_json::Value;
 
 use crate::harness::{
-    Cluster, Login, PATIENCE, Pair, Source, Version, as_strs, binary, command, eventually, on,
-    primary_args, report, run_until_step, wait_phase, wait_same_keys_and_values,
+    Cluster, PATIENCE, Pair, Source, Version, as_strs, binary, command, eventually, on,
+    primary_args, report, run_until_step, secured_pair, wait_phase, wait_same_keys_and_values,
 };
 
 const STAY: &str = "--after-promotion=stay";
-
-/// Starts two clusters with TLS and auth, and an instance that is in sync. The standby requires a
-/// certificate and a password.
-pub(super) async fn secured_pair(version: Version, source: Source, args: &[&str]) -> Result<Pair> {
-    let secured = |login| Cluster::builder(version).secured(login);
-    let pair = Pair::builder(secured(Login::Certificates), secured(Login::Both));
-    let pair = pair.source(source).with_primary_endpoints().args(args);
-    let mut pair = Box::pin(pair.start()).await?;
-    pair.primary.client().await?.put("before", "", None).await?;
-    pair.wait_in_sync().await?;
-    Ok(pair)
-}
 
 pub(super) async fn wait_guard(pair: &mut Pair, state: &str, freezes: u64) -> Result<Value> {
     let what = format!("the old primary is {state}, after {freezes} freezes");
@@ -64,12 +52,6 @@ async fn switch_back(pair: &Pair) -> Result<()> {
     let new = primary_args(&pair.standby)?;
     let mut args = vec!["--back", "--yes", &directory];
     args.extend(new.iter().map(String::as_str));
-    // The promotion has removed the user in etcd-syncer's certificate, so connect as root.
-    let root = pair.standby.security().expect("secured").issue("root")?;
-    let files = [("cert", root.cert), ("key", root.key)];
-    let files = files.map(|(name, file)| format!("--primary-{name}={}", file.display()));
-    args.retain(|it| !it.starts_with("--primary-cert") && !it.starts_with("--primary-key"));
-    args.extend(files.iter().map(String::as_str));
     let dry_run = [&args[..], &["--dry-run"]].concat();
     let previewed = command("switch", &pair.primary, &dry_run).await?;
     ensure!(previewed.status.success(), "{previewed:?}");

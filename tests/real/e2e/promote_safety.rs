@@ -9,10 +9,10 @@ use etcd_syncer::replica::Signal;
 use serde_json::Value;
 
 use super::mvcc_history::wait_signal;
-use super::old_primary::secured_pair;
 use crate::harness::{
-    Cluster, Login, PASSWORD, PATIENCE, Pair, STREAM, SYNCER, Source, Syncer, Version, as_strs,
-    clusters, command, free_port, report, run_quoted_commands, run_until_step, wait_in_sync,
+    Cluster, HOST, Login, PASSWORD, PATIENCE, Pair, STREAM, SYNCER, Source, Syncer, Version,
+    as_strs, clusters, command, free_port, report, run_quoted_commands, run_until_step,
+    secured_pair, wait_in_sync,
 };
 
 async fn open_key(cluster: &Cluster) -> Result<Option<String>> {
@@ -62,12 +62,12 @@ async fn forced_promotion_can_freeze_a_healthy_primary() -> Result<()> {
     let mut pair = secured_pair(Version::V3_6, Source::Raft, &[]).await?;
     pair.syncer.kill()?;
     let mut client = pair.primary.client().await?;
-    client.user_revoke_role(SYNCER, "root").await?;
+    client.user_revoke_role(HOST, "root").await?;
     let dry_run = ["--force", "--fence-primary", "--dry-run"];
     let refused = pair.try_move("promote", &dry_run).await?;
     let printed = String::from_utf8(refused.stderr)?;
     ensure!(printed.contains("--fence-primary needs"), "{printed}");
-    client.user_grant_role(SYNCER, "root").await?;
+    client.user_grant_role(HOST, "root").await?;
     pair.run_move("promote", &["--force", "--fence-primary"])
         .await?;
     let written = pair.primary.client().await?.put("a", "", None).await;

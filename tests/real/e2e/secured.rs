@@ -102,7 +102,7 @@ async fn rejections_are_explained(version: Version, login: Login) -> Result<()> 
             vec!["--standby-user", "--standby-password-file"],
             vec!["--client-cert-auth"],
         ),
-        Certificates | Both => (
+        Certificates | Both | Login::ProductionPrimary | Login::ProductionStandby => (
             vec![address.as_str(), "--standby-cert"],
             vec!["\"another CA\""],
         ),

@@ -1,0 +1,233 @@
+//! Two clusters and one configuration file, set up by the steps of `docs/production.md`. Commands
+//! and instances get no options but those that the runbooks show.
+
+use std::fmt::Write as _;
+use std::path::Path;
+use std::process::{Command, Output};
+
+use anyhow::{Context, Result, ensure};
+
+use super::binaries::Version;
+use super::cluster::Cluster;
+use super::compare::wait_same_keys_and_values;
+use super::pair::clusters;
+use super::poll::{PATIENCE, eventually};
+use super::ports::ReversiblePorts;
+use super::process::{Process, read_log};
+use super::secured_cluster::Login;
+use super::subcommand::{BlockedCommand, SMALL_MARGIN};
+use super::syncer::binary;
+use super::test_dir::TestDir;
+
+const CONFIG: &str = "etcd-syncer.yaml";
+
+/// The direction in which a command reads the configuration file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Direction {
+    /// A is the primary.
+    Forward,
+    /// B is the primary.
+    Reverse,
+}
+
+pub struct Installation {
+    // Field order is drop order: the processes must exit before their directory is deleted.
+    forward: Option<Process>,
+    reverse: Option<Process>,
+    pub a: Cluster,
+    pub b: Cluster,
+    ports: ReversiblePorts,
+    directory: TestDir,
+}
+
+impl Installation {
+    /// Follows the whole guide, with one member in each cluster.
+    pub async fn production(version: Version) -> Result<Self> {
+        let secured = |login| Cluster::builder(version).secured(login);
+        let b = secured(Login::ProductionStandby).extra_args(["--max-request-bytes=3211264"]);
+        let (a, b) = clusters(secured(Login::ProductionPrimary), b).await?;
+        let mut installation = Self::configure(a, b)?;
+        installation.seed().await?;
+        installation.attach().await?;
+        installation.b.require_auth().await?;
+        Ok(installation)
+    }
+
+    /// Writes the configuration file. Both users have their default names, and B's has a password
+    /// of its own.
+    pub fn configure(a: Cluster, b: Cluster) -> Result<Self> {
+        let installation = Self {
+            forward: None,
+            reverse: None,
+            a,
+            b,
+            ports: ReversiblePorts::reserve()?,
+            directory: TestDir::new("installation")?,
+        };
+        let directory = installation.directory();
+        std::fs::write(directory.join("standby-password"), "only-for-the-standby\n")?;
+        std::fs::write(directory.join(CONFIG), installation.configuration()?)?;
+        Ok(installation)
+    }
+
+    fn configuration(&self) -> Result<String> {
+        let a = self.a.security().context("A is not secured")?;
+        let b = self.b.security().context("B is not secured")?;
+        let mut text = format!(
+            "advertise-peer-url: https://127.0.0.1:{}\n\
+             listen-status: 127.0.0.1:{}\n\
+             data-dir: data\n\
+             fence-primary: true\n\
+             primary-endpoints: {}\n\
+             standby-endpoints: {}\n\
+             standby-peer-urls: auto\n\
+             standby-password-file: standby-password\n",
+            self.ports.peer,
+            self.ports.status,
+            self.a.endpoints(),
+            self.b.endpoints(),
+        );
+        for flag in [a.primary_args()?, b.standby_args()?].concat() {
+            writeln!(
+                text,
+                "{}",
+                flag.trim_start_matches('-').replacen('=', ": ", 1)
+            )?;
+        }
+        if let Some(file) = a.password_file()? {
+            writeln!(text, "primary-password-file: {}", file.display())?;
+        }
+        Ok(text)
+    }
+
+    pub async fn seed(&mut self) -> Result<()> {
+        self.run(Direction::Forward, "seed seed.db").await?;
+        let file = self.directory().join("seed.db");
+        self.b.restore(&file).await?;
+        Ok(std::fs::remove_file(file)?)
+    }
+
+    /// Adds the learner, starts the service, and waits until B is in sync.
+    pub async fn attach(&mut self) -> Result<()> {
+        self.run(Direction::Forward, "attach --yes").await?;
+        self.start_instance(Direction::Forward)?;
+        self.wait_status(Direction::Forward).await
+    }
+
+    /// The working directory of all commands.
+    pub fn directory(&self) -> &Path {
+        self.directory.path()
+    }
+
+    pub fn primary(&self, direction: Direction) -> &Cluster {
+        match direction {
+            Direction::Forward => &self.a,
+            Direction::Reverse => &self.b,
+        }
+    }
+
+    pub fn standby(&self, direction: Direction) -> &Cluster {
+        match direction {
+            Direction::Forward => &self.b,
+            Direction::Reverse => &self.a,
+        }
+    }
+
+    fn command(&self, direction: Direction, words: &str) -> Command {
+        let mut command = Command::new(binary());
+        command
+            .args(words.split(' '))
+            .args((direction == Direction::Reverse).then_some("--reverse"))
+            .current_dir(self.directory())
+            .env("ETCD_SYNCER_CONFIG", CONFIG)
+            .envs(SMALL_MARGIN);
+        command
+    }
+
+    fn subcommand(&self, direction: Direction, words: &str) -> tokio::process::Command {
+        let mut command = tokio::process::Command::from(self.command(direction, words));
+        command.kill_on_drop(true);
+        command
+    }
+
+    /// Runs a subcommand, and returns its output whatever its exit code.
+    pub async fn try_run(&self, direction: Direction, words: &str) -> Result<Output> {
+        Ok(self.subcommand(direction, words).output().await?)
+    }
+
+    /// Runs a subcommand that must succeed, and returns its stdout.
+    pub async fn run(&self, direction: Direction, words: &str) -> Result<String> {
+        let output = self.try_run(direction, words).await?;
+        let stdout = String::from_utf8(output.stdout)?;
+        let stderr = String::from_utf8(output.stderr)?;
+        ensure!(
+            output.status.success(),
+            "{words} ({direction:?}):\n{stdout}{stderr}"
+        );
+        Ok(stdout)
+    }
+
+    /// Starts a subcommand that blocks until the test reads its steps.
+    pub fn run_stepwise(&self, direction: Direction, words: &str) -> Result<BlockedCommand> {
+        BlockedCommand::start(self.subcommand(direction, words))
+    }
+
+    fn instance(&mut self, direction: Direction) -> &mut Option<Process> {
+        match direction {
+            Direction::Forward => &mut self.forward,
+            Direction::Reverse => &mut self.reverse,
+        }
+    }
+
+    /// Starts the service, or the instance of the failback runbook, unless it is running.
+    pub fn start_instance(&mut self, direction: Direction) -> Result<()> {
+        if let Some(process) = self.instance(direction)
+            && process.exit_status()?.is_none()
+        {
+            return Ok(());
+        }
+        let words = match direction {
+            Direction::Forward => "run --after-promotion stay",
+            Direction::Reverse => "run",
+        };
+        let log = self.directory().join(format!("{direction:?}.log"));
+        let process = Process::spawn("etcd-syncer", self.command(direction, words), &log)?;
+        *self.instance(direction) = Some(process);
+        Ok(())
+    }
+
+    pub async fn stop_instance(&mut self, direction: Direction) -> Result<()> {
+        if let Some(mut process) = self.instance(direction).take()
+            && process.exit_status()?.is_none()
+        {
+            process.terminate(PATIENCE).await?;
+        }
+        Ok(())
+    }
+
+    /// Waits until `status` succeeds.
+    pub async fn wait_status(&self, direction: Direction) -> Result<()> {
+        let status = async || self.run(direction, "status").await.map(drop);
+        let waited = eventually("the standby is in sync", PATIENCE, status).await;
+        waited.with_context(|| self.log(direction))
+    }
+
+    /// Writes to the primary, and waits until the standby has the same keys and is in sync.
+    pub async fn wait_replicating(&self, direction: Direction) -> Result<()> {
+        let primary = self.primary(direction);
+        let value = fastrand::u64(..).to_string();
+        primary
+            .client()
+            .await?
+            .put("replicated", value, None)
+            .await?;
+        let same = wait_same_keys_and_values(primary, self.standby(direction), PATIENCE).await;
+        same.with_context(|| self.log(direction))?;
+        self.wait_status(direction).await
+    }
+
+    fn log(&self, direction: Direction) -> String {
+        let log = read_log(&self.directory().join(format!("{direction:?}.log")));
+        log.unwrap_or_else(|error| error.to_string())
+    }
+}
