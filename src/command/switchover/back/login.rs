@@ -63,7 +63,8 @@ impl RejoinOptions {
             Ok(_) | Err(_) => {}
         }
         // A user of the same name with another password is not etcd-syncer's, and gets no role.
-        let own = self.standby.cluster(OLD_PRIMARY, self.standby.timeout);
+        let own = self.standby.starting_at(old.endpoint());
+        let own = own.cluster(OLD_PRIMARY, self.standby.timeout);
         let connection = own.connection_without_login().await?;
         own.log_in(&connection).await.map_err(|it| failed(&it))?;
         let granting = old.call_with_retry(|to| async move {
