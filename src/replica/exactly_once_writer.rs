@@ -31,7 +31,7 @@ use crate::standby::{
     Failure, Guard, KeyRevisions, KeyValue, Leases, Link, Pages, Standby, StoredValue, Transaction,
     TxnOutcome, request,
 };
-use crate::text::{Escape as _, Message, ToMessage};
+use crate::text::{Message, ToMessage};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Written {
