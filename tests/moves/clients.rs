@@ -4,11 +4,19 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_syncer::text::Side;
 use tokio::time::{Instant, sleep};
 
-use crate::fake_etcd::{FakeEtcd, Renewal};
-use crate::world::World;
+use crate::fake_etcd::Renewal;
+use crate::world::{Site, World};
 
+/// The tenant without a stream, which never leaves its cluster.
+pub(crate) const OTHER_TENANT: &str = "other";
+/// etcd's minimum.
+const SHORT_TTL: u64 = 2;
+/// The shortest TTL with which the guard waits until it has seen a renewal.
+pub(crate) const MEDIUM_TTL: u64 = 7;
+const LONG_TTL: u64 = 16;
 const WRITE_EVERY: Duration = Duration::from_millis(400);
 /// How often a client checks where its load balancer routes to.
 const ROUTE_EVERY: Duration = Duration::from_millis(200);
@@ -17,7 +25,10 @@ const ROUTE_EVERY: Duration = Duration::from_millis(200);
 pub(crate) struct Lock {
     pub(crate) stream: &'static str,
     pub(crate) key: String,
+    pub(crate) lease: i64,
+    pub(crate) ttl: Duration,
     pub(crate) habit: Habit,
+    pub(crate) taken_at: Instant,
     /// Until when the holder believes that it has the lock.
     pub(crate) held_until: Instant,
 }
@@ -30,83 +41,146 @@ pub(crate) enum Habit {
     Dies,
 }
 
-pub(crate) fn start(world: &Arc<World>) {
-    for stream in world.streams() {
-        tokio::spawn(write(Arc::clone(world), stream));
-        lock(world, stream, 2, Habit::Moves);
-        lock(world, stream, 30, Habit::Moves);
-        lock(world, stream, 7, Habit::Dies);
-        if world.scenario.clients_stay {
-            lock(world, stream, 2, Habit::Stays);
-            lock(world, stream, 9, Habit::Stays);
-        }
+impl Lock {
+    pub(crate) fn is_held(&self) -> bool {
+        self.held_until > Instant::now()
     }
-    if world.scenario.has_tenant_without_stream {
-        tokio::spawn(write(Arc::clone(world), "other"));
+
+    pub(crate) fn is_held_on_old_primary(&self) -> bool {
+        self.habit == Habit::Stays && self.is_held()
     }
 }
 
-/// Writes new keys to the primary, until the standby is open for the tenant.
-async fn write(world: Arc<World>, tenant: &'static str) {
-    for number in 0.. {
-        if world.opened_in(tenant).is_some() {
-            return;
+pub(crate) fn locks(world: &World) -> Vec<Lock> {
+    world.state().locks.values().cloned().collect()
+}
+
+fn next_serial(world: &World) -> i64 {
+    let mut state = world.state();
+    state.serial += 1;
+    state.serial
+}
+
+/// Writes for all tenants, wherever their load balancer routes to.
+pub(crate) async fn keep_writing(world: Arc<World>) {
+    for round in 0.. {
+        for stream in world.streams() {
+            write(&world, world.serving(stream), stream, round);
         }
-        write_once(&world, format!("/{tenant}/key{number}"));
+        if world.scenario.has_tenant_without_stream {
+            write(&world, Site::A, OTHER_TENANT, round);
+        }
         // Fewer writes during a long outage keep the run fast.
-        sleep(WRITE_EVERY * (1 + number / 20)).await;
+        sleep(WRITE_EVERY * (1 + round / 8)).await;
     }
 }
 
-pub(crate) fn write_once(world: &World, key: String) {
-    let mut primary = world.primary.lock();
-    if primary.is_running && primary.put(&key, "", 0).is_ok() {
-        world.state().acknowledged.push(key);
+/// Creates, overwrites or deletes a key, if the cluster accepts that.
+fn write(world: &World, site: Site, tenant: &str, round: u32) {
+    let serial = next_serial(world).to_string();
+    let mut cluster = world.cluster(site).lock();
+    if !cluster.is_running {
+        return;
+    }
+    let _may_be_rejected = match round % 5 {
+        0 | 2 => cluster.put(&format!("/{tenant}/key{serial}"), &serial, 0),
+        1 | 3 => cluster.put(&format!("/{tenant}/job"), &serial, 0),
+        _ => cluster.delete(&format!("/{tenant}/job")),
+    };
+}
+
+/// Creates a key in the primary for each stream, even if the stream has moved.
+pub(crate) fn write_to_all_streams(world: &World) {
+    for stream in world.streams() {
+        write(world, world.site(Side::Primary), stream, 0);
+    }
+}
+
+/// Takes each kind of lock that no client still holds from an earlier move.
+pub(crate) fn take_locks(world: &Arc<World>) {
+    world.state().locks.retain(|_, lock| lock.is_held());
+    let held = locks(world);
+    for stream in world.streams() {
+        let take = |habit, ttl| {
+            let mut own = held.iter().filter(|it| it.stream == *stream);
+            if !own.any(|it| it.habit == habit && it.ttl.as_secs() == ttl) {
+                take_lock(world, stream, ttl, habit);
+            }
+        };
+        take(Habit::Moves, SHORT_TTL);
+        take(Habit::Moves, LONG_TTL);
+        take(Habit::Dies, MEDIUM_TTL);
+        if world.scenario.clients_stay {
+            take(Habit::Stays, SHORT_TTL);
+            take(Habit::Stays, MEDIUM_TTL);
+        }
     }
 }
 
 /// Takes a lock on the primary, and keeps it.
-pub(crate) fn lock(world: &Arc<World>, stream: &'static str, ttl: u64, habit: Habit) {
-    let number = world.state().locks.len();
-    let (key, lease) = (format!("/{stream}/lock{number:02}"), 100 + number as i64);
-    let mut primary = world.primary.lock();
-    primary.grant(lease, ttl.cast_signed()).unwrap();
-    primary.put(&key, "", lease).unwrap();
+pub(crate) fn take_lock(world: &Arc<World>, stream: &'static str, ttl: u64, habit: Habit) {
+    let lease = next_serial(world);
+    let key = format!("/{stream}/lock{lease:04}");
+    world.primary().grant(lease, ttl.cast_signed()).unwrap();
+    world.primary().put(&key, "", lease).unwrap();
     let ttl = Duration::from_secs(ttl);
-    world.state().locks.push(Lock {
+    let taken_at = Instant::now();
+    let lock = Lock {
         stream,
         key,
+        lease,
+        ttl,
         habit,
-        held_until: Instant::now() + ttl,
-    });
-    tokio::spawn(hold(Arc::clone(world), number, lease, ttl));
+        taken_at,
+        held_until: taken_at + ttl,
+    };
+    world.state().locks.insert(lease, lock.clone());
+    tokio::spawn(hold(Arc::clone(world), lock));
+}
+
+/// Stops the clients that have stayed on the old primary.
+pub(crate) fn stop_those_left_behind(world: &World) {
+    tracing::info!("the operator stops the clients of the old primary");
+    for lock in world.state().locks.values_mut() {
+        if lock.is_held_on_old_primary() {
+            lock.held_until = Instant::now();
+        }
+    }
 }
 
 /// Renews the lease after a third of its TTL and after moving, as etcd's client does. Gives up once
 /// the lease is gone, or could not be renewed for its TTL.
-async fn hold(world: Arc<World>, number: usize, lease: i64, ttl: Duration) {
-    let mut lock = world.state().locks[number].clone();
-    let (mut has_moved, mut due) = (false, Instant::now() + ttl / 3);
-    while Instant::now() < lock.held_until {
+async fn hold(world: Arc<World>, taken: Lock) {
+    let mut site = world.site(Side::Primary);
+    let mut due = Instant::now() + taken.ttl / 3;
+    loop {
         sleep(ROUTE_EVERY).await;
         let now = Instant::now();
-        if !has_moved && lock.habit != Habit::Stays && world.opened_in(lock.stream).is_some() {
-            (has_moved, due) = (true, now);
-        }
-        let cluster: &FakeEtcd = match has_moved {
-            true => &world.standby,
-            false => &world.primary,
+        let mut state = world.state();
+        let Some(lock) = state.locks.get_mut(&taken.lease).filter(|it| it.is_held()) else {
+            break;
         };
-        if has_moved && lock.habit == Habit::Dies {
-            lock.held_until = now;
-        } else if now >= due && now < lock.held_until && cluster.lock().is_running {
-            match cluster.lock().renew(lease) {
-                Renewal::Renewed { .. } => (lock.held_until, due) = (now + ttl, now + ttl / 3),
+        if site != world.serving(lock.stream) {
+            match lock.habit {
+                Habit::Moves => (site, due) = (site.other(), now),
+                Habit::Dies => lock.held_until = now,
+                Habit::Stays => {}
+            }
+        }
+        let mut cluster = world.cluster(site).lock();
+        if now >= due && lock.is_held() && cluster.is_running {
+            match cluster.renew(lock.lease) {
+                Renewal::Renewed { .. } => {
+                    lock.held_until = now + lock.ttl;
+                    due = now + lock.ttl / 3;
+                }
                 Renewal::NotFound => lock.held_until = now,
                 Renewal::Hangs => {}
             }
         }
-        world.state().locks[number].held_until = lock.held_until;
     }
-    tracing::info!("the client has lost {} ({:?})", lock.key, lock.habit);
+    let Lock {
+        key, habit, ttl, ..
+    } = taken;
+    tracing::info!("the client has lost {key} ({habit:?}, {ttl:?})");
 }

@@ -2,7 +2,6 @@
 //! status.
 
 use std::convert::Infallible;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,16 +9,39 @@ use etcd_syncer::config::{Config, RunArgs, SourceConfig};
 use etcd_syncer::daemon::Instance;
 use etcd_syncer::source::{Configured, Control, Environment, OpenSource};
 use etcd_syncer::status::Board;
+use etcd_syncer::text::Side;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument as _;
 
+use crate::checks;
 use crate::learner::Learner;
-use crate::network::{PRIMARY_URL, Process, Role, STANDBY_URL};
+use crate::process::{Process, Role};
 use crate::scenario::Source;
-use crate::world::World;
+use crate::world::{Site, World};
 
 const RESTART_AFTER: Duration = Duration::from_secs(3);
+
+/// An instance that is restarted until it exits after a promotion.
+#[derive(Clone)]
+pub(crate) struct Service {
+    pub(crate) name: Name,
+    /// The status of its latest process.
+    pub(crate) board: Option<Arc<Board>>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Name {
+    pub(crate) primary: Site,
+    pub(crate) stream: &'static str,
+    number: usize,
+}
+
+impl std::fmt::Display for Name {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}{}-from-{:?}", self.stream, self.number, self.primary)
+    }
+}
 
 /// Parses options as the command line does.
 pub(crate) fn parse<T: clap::Args>(options: &[String]) -> T {
@@ -27,24 +49,40 @@ pub(crate) fn parse<T: clap::Args>(options: &[String]) -> T {
     T::from_arg_matches(&command.try_get_matches_from(options).unwrap()).unwrap()
 }
 
-/// Starts the instances of all streams, each with a data directory in `directory`.
-pub(crate) fn start(world: &Arc<World>, directory: &Path) {
+/// Starts the instances of the current direction, except those that still run.
+pub(crate) fn start(world: &Arc<World>) {
+    let primary = world.site(Side::Primary);
+    let services = &mut world.state().services;
     for stream in world.streams() {
         for number in 0..world.scenario.instances {
-            let config = config(world, stream, &directory.join(format!("{stream}{number}")));
-            let span = tracing::info_span!("instance", stream, number);
-            tokio::spawn(supervise(Arc::clone(world), config).instrument(span));
+            let name = Name {
+                primary,
+                stream,
+                number,
+            };
+            if services.iter().all(|it| it.name != name) {
+                services.push(Service { name, board: None });
+                let span = tracing::info_span!("instance", %name);
+                tokio::spawn(supervise(Arc::clone(world), name).instrument(span));
+            }
         }
     }
 }
 
-fn config(world: &World, stream: &str, data_dir: &Path) -> Config {
-    let scenario = &world.scenario;
+/// The status of each instance of a stream in the current direction.
+pub(crate) fn boards(world: &World, stream: &str) -> Vec<Arc<Board>> {
+    let mut services = world.state().services.clone();
+    services.retain(|it| it.name.stream == stream && world.side(it.name.primary) == Side::Primary);
+    services.into_iter().filter_map(|it| it.board).collect()
+}
+
+fn config(world: &World, name: Name) -> Config {
+    let (scenario, stream) = (&world.scenario, name.stream);
     let mut options = vec![
-        format!("--primary-endpoints={PRIMARY_URL}"),
-        format!("--standby-endpoints={STANDBY_URL}"),
+        format!("--primary-endpoints={}", name.primary.url()),
+        format!("--standby-endpoints={}", name.primary.other().url()),
         format!("--stream={stream}"),
-        format!("--data-dir={}", data_dir.display()),
+        format!("--data-dir={}/{name}", world.directory.display()),
         // The stand-in for the learner needs no peer URLs.
         "--source=watch".to_owned(),
     ];
@@ -56,49 +94,64 @@ fn config(world: &World, stream: &str, data_dir: &Path) -> Config {
 }
 
 /// Starts the instance again whenever it is killed, or exits although the standby is not open.
-async fn supervise(world: Arc<World>, config: Config) {
-    while !world.state().needs_snapshot {
-        let process = Process::start(&world, Role::Instance);
-        let has_exited = process.run(Box::pin(run(&process, config.clone()))).await;
-        if has_exited.is_some() && world.opened_in(&config.replica.stream).is_some() {
-            return;
+async fn supervise(world: Arc<World>, name: Name) {
+    let config = config(&world, name);
+    loop {
+        let process = Process::start(&world, Role::Instance, None);
+        let running = Box::pin(run(&process, name, config.clone()));
+        if process.run(running).await.is_some() {
+            checks::guard::exit(&world, name);
+            if world.serving(name.stream) != name.primary {
+                return world.state().services.retain(|it| it.name != name);
+            }
         }
-        world.heal_after(RESTART_AFTER + config.lock_ttl);
+        world.heal_after(RESTART_AFTER);
         sleep(RESTART_AFTER).await;
+        world.until_booted().await;
+        world.heal_after(config.lock_ttl);
     }
 }
 
-async fn run(process: &Process, mut config: Config) {
+async fn run(process: &Process, name: Name, mut config: Config) {
     process.connect_through(&mut config.standby);
     process.connect_through(config.primary.as_mut().unwrap());
     if let SourceConfig::Watch(primary, _) = &mut config.source {
         process.connect_through(primary);
     }
     let source: Box<dyn OpenSource> = match process.world.scenario.source {
-        Source::Learner => Box::new(Learner(process.clone())),
+        Source::Learner => Box::new(Learner {
+            process: process.clone(),
+            primary: name.primary,
+        }),
         Source::Watch => Box::new(Configured),
     };
-    let control = Control::new(Board::new(&config.replica.stream, String::new(), vec![]));
+    let control = Control::new(Board::new(name.stream, String::new(), vec![]));
     let env = Environment::new(config, control, CancellationToken::new());
     let board = Arc::clone(env.board());
+    for service in &mut process.world.state().services {
+        if service.name == name {
+            service.board = Some(Arc::clone(&board));
+        }
+    }
     // Ends the tasks of a killed instance.
     let _shutdown = env.shutdown.clone().drop_guard();
     let instance = Instance::new(env, source, &prometheus::Registry::new()).unwrap();
     tokio::select! {
         biased;
         exit = Box::pin(instance.run()) => tracing::info!("exited: {exit:?}"),
-        never = read_status(&process.world, &board) => match never {},
+        never = read_status(&process.world, name, &board) => match never {},
     }
 }
 
 /// Records the locks that the status lists as expired.
-async fn read_status(world: &World, board: &Board) -> Infallible {
+async fn read_status(world: &World, name: Name, board: &Board) -> Infallible {
     let mut page = board.promotion.subscribe();
     loop {
         page.changed().await.unwrap();
         let page = page.borrow();
+        checks::guard::status_changed(world, name, &page);
         for lease in page.leases.iter().filter(|lease| lease.has_expired) {
-            world.state().warnings.extend(lease.keys.iter().cloned());
+            world.history().warnings.extend(lease.keys.iter().cloned());
         }
     }
 }

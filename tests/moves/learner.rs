@@ -13,27 +13,35 @@ use etcd_syncer::ledger::checkpoint;
 use etcd_syncer::pipeline::entry::Committed;
 use etcd_syncer::pipeline::resolve::Rules;
 use etcd_syncer::pipeline::{ApplyRules, CommittedEntry};
+use etcd_syncer::replica::install::InstallError;
 use etcd_syncer::replica::{Input, Replica};
+use etcd_syncer::source::raft::fetch_snapshot::fetch_target;
 use etcd_syncer::source::{
     Context, Environment, Event, OpenSource, Primary, Session, Source, Stop,
 };
 use etcd_syncer::standby::EtcdStandby;
-use etcd_syncer::text::Side;
+use tempfile::NamedTempFile;
 use tokio::sync::{Notify, mpsc, watch};
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
+use crate::fake_etcd::FakeEtcd;
 use crate::fake_etcd::grpc::Route as _;
-use crate::network::Process;
+use crate::process::Process;
+use crate::world::Site;
 
 const HEARTBEAT_EVERY: Duration = Duration::from_millis(250);
 /// As in the real learner.
 const SILENCE_MAX: Duration = Duration::from_millis(700);
 
 #[derive(Clone)]
-pub(crate) struct Learner(pub(crate) Process);
+pub(crate) struct Learner {
+    pub(crate) process: Process,
+    pub(crate) primary: Site,
+}
 
 struct LearnerSession<'a> {
     process: &'a Process,
+    site: Site,
     cx: &'a Context,
     rules: Rules,
 }
@@ -48,9 +56,13 @@ impl OpenSource for Learner {
 #[async_trait]
 impl Source for Learner {
     async fn connect<'a>(&'a self, cx: &'a Context) -> Result<Box<dyn Session + 'a>, Stop> {
-        let version = Version::parse(self.0.world.scenario.version).unwrap();
-        let (process, rules) = (&self.0, Rules::of(version).unwrap());
-        Ok(Box::new(LearnerSession { process, cx, rules }))
+        let version = Version::parse(self.process.world.scenario.version).unwrap();
+        Ok(Box::new(LearnerSession {
+            process: &self.process,
+            site: self.primary,
+            cx,
+            rules: Rules::of(version).unwrap(),
+        }))
     }
 }
 
@@ -58,7 +70,7 @@ impl Source for Learner {
 impl Session for LearnerSession<'_> {
     fn primary(&self) -> Primary {
         Primary {
-            cluster: ClusterId(self.process.world.primary.lock().cluster_id),
+            cluster: ClusterId(self.cluster().lock().cluster_id),
             member: Some(MemberId(2)),
             rules: self.rules,
             sees_all_revisions: true,
@@ -69,10 +81,12 @@ impl Session for LearnerSession<'_> {
 
     async fn replicate(&mut self, replica: &mut Replica<EtcdStandby>) -> Stop {
         if replica.checkpoint().phase != checkpoint::Phase::Streaming {
-            tracing::info!("the instance needs a snapshot");
-            self.process.world.state().needs_snapshot = true;
-            self.process.killed.cancel();
-            return std::future::pending().await;
+            let installing = Box::pin(self.install_snapshot(replica));
+            match self.cx.stop.run_until_cancelled(installing).await {
+                Some(Ok(())) => {}
+                Some(Err(error)) => return Stop::Halt(error.halt()),
+                None => return Stop::Cancelled,
+            }
         }
         let (sender, entries) = mpsc::unbounded_channel();
         let (_rules, judge) = watch::channel(Ok(ApplyRules::Fixed(self.rules)));
@@ -95,17 +109,35 @@ impl Session for LearnerSession<'_> {
 }
 
 impl LearnerSession<'_> {
+    fn cluster(&self) -> &FakeEtcd {
+        self.process.world.cluster(self.site)
+    }
+
+    /// The real learner gets this snapshot once the operator has added it again, as advised.
+    async fn install_snapshot(
+        &self,
+        replica: &mut Replica<EtcdStandby>,
+    ) -> Result<(), InstallError> {
+        let primary = self.cx.config.primary.as_ref().unwrap();
+        let file = NamedTempFile::new_in(&self.cx.config.data_dir).unwrap();
+        let target = loop {
+            match fetch_target(primary, file.as_file(), file.path(), None).await {
+                Ok(target) => break target,
+                Err(_) => sleep(HEARTBEAT_EVERY).await,
+            }
+        };
+        self.cx.control.report(Event::InstallsSnapshot);
+        Box::pin(replica.install(target, self.rules)).await
+    }
+
     /// Receives the entries after `last`, and heartbeats.
     async fn receive(
         &self,
         mut last: RaftIndex,
         sender: mpsc::UnboundedSender<Vec<CommittedEntry>>,
     ) -> Infallible {
-        let (primary, link) = (
-            &self.process.world.primary,
-            self.process.link(Side::Primary),
-        );
-        let mut changed = primary.lock().changed.subscribe();
+        let link = self.process.link(self.site);
+        let mut changed = self.cluster().lock().changed.subscribe();
         loop {
             link.carry_event().await;
             changed.mark_unchanged();
@@ -125,7 +157,7 @@ impl LearnerSession<'_> {
 
     /// `None` if the primary is not running.
     fn entries_after(&self, last: RaftIndex) -> Option<Vec<CommittedEntry>> {
-        let primary = self.process.world.primary.lock();
+        let primary = self.cluster().lock();
         let entries = primary.log.iter().zip(1..).skip(last.0 as usize);
         let entries = entries.map(|((term, data), index)| CommittedEntry {
             entry: Committed {

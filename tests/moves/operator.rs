@@ -1,85 +1,123 @@
-//! The operator: runs the real commands, and follows their advice until the move has ended.
+//! The operators: the first follows the printed advice until a move has ended, and the second
+//! interferes.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd_syncer::command::switchover::step_timings::{FinishedStep, StepKind};
-use etcd_syncer::command::switchover::{Clusters, Margins, Move, MoveKind, PromotionReport};
-use etcd_syncer::config::{PrimaryArgs, StandbyArgs};
 use etcd_syncer::exit::Fatal;
 use futures_util::stream::{self, StreamExt as _};
 use tokio::sync::mpsc::UnboundedReceiver;
-use tokio::time::{sleep, timeout};
-use tracing::Instrument as _;
+use tokio::time::sleep;
 
-use crate::checks;
-use crate::instances::parse;
-use crate::network::{PRIMARY_URL, Process, Role, STANDBY_URL};
+use crate::commands::{self, Outcome};
+use crate::process::Role;
 use crate::scenario::{Situation, Verb};
 use crate::world::World;
+use crate::{clients, faults};
 
-/// The time within which a command ends, for a small database: see docs/guarantees.md.
-const COMMAND_MAX: Duration = Duration::from_secs(120);
 /// How many commands the advice may take, once no fault is in effect.
 const ATTEMPTS_MAX: usize = 6;
+/// Longer than the shortest TTL.
+const READS_ERROR_FOR: Duration = Duration::from_secs(3);
 
-pub(crate) enum Outcome {
-    Moved(Vec<PromotionReport>),
-    Aborted,
-    Failed(Fatal),
-    Killed,
+struct Operator<'a> {
+    world: &'a World,
+    /// The command that the situation calls for.
+    goal: Verb,
 }
 
-/// Runs a command, and then whatever the last command advised. Among several choices, the operator
-/// always takes the first or always the last, so that each must work by itself.
-pub(crate) async fn follow_advice(world: &Arc<World>, mut verb: Verb) {
-    let (situation, mut attempts) = (world.scenario.situation, 0);
+/// Runs a command, and then whatever the last command advised.
+pub(crate) async fn follow_advice(world: &Arc<World>, goal: Verb) {
+    let mut operator = Operator { world, goal };
+    let mut verb = goal;
+    let mut attempts = 0;
     while attempts < ATTEMPTS_MAX {
+        world.until_booted().await;
         attempts += usize::from(world.is_healed());
-        let advice = match run(world, Role::Operator, verb).await {
-            Outcome::Moved(_) => return,
-            Outcome::Aborted if situation == Situation::Switchover => return,
-            Outcome::Aborted => vec![situation.command()],
-            // As the runbooks say.
-            Outcome::Killed => vec![Verb::Abort, verb],
-            Outcome::Failed(error) => advice(&error, verb, situation.command()),
-        };
-        let cannot_resume = world.state().needs_snapshot && world.primary.lock().accepts_writes();
-        if cannot_resume || world.state().is_unchecked {
-            return;
+        let outcome = commands::run(world, Role::Operator, verb).await;
+        match operator.next(verb, &outcome) {
+            Some(next) => verb = next,
+            None => return,
         }
-        verb = match world.scenario.prefers_abort {
-            true => advice[0],
-            false => advice[advice.len() - 1],
-        };
-        // The operator waits longer while something is visibly broken.
-        let pause = if world.is_healed() { 2 } else { 15 };
-        sleep(Duration::from_secs(pause)).await;
+        sleep(READS_ERROR_FOR).await;
     }
-    let detail = || format!("{ATTEMPTS_MAX} commands failed without a fault");
-    world.require(false, "the advice leads to an end", detail);
+    require!(world, false, "the advice after {goal:?} leads to no end");
 }
 
-/// The commands that an error suggests. Without any, the operator tries again.
-fn advice(error: &Fatal, last: Verb, first: Verb) -> Vec<Verb> {
-    let mut advice = Vec::new();
-    for command in error.message.commands().map(ToString::to_string) {
-        if command.contains("--abort") {
+impl Operator<'_> {
+    fn next(&mut self, last: Verb, outcome: &Outcome) -> Option<Verb> {
+        let is_lost = !self.world.primary().is_running;
+        let is_planned = matches!(self.goal, Verb::Switch | Verb::Abort);
+        let choices = match outcome {
+            Outcome::Moved(_) | Outcome::Rejoined(_) => return None,
+            _ if self.goal == Verb::FAILBACK => return Some(self.next_failback(last, outcome)),
+            _ if is_lost && is_planned => {
+                self.goal = Situation::FAILOVER.command();
+                vec![self.goal]
+            }
+            Outcome::Aborted if is_planned || self.is_failover_needless() => return None,
+            Outcome::Aborted => vec![self.goal],
+            // As the runbooks say.
+            Outcome::Killed => vec![Verb::Abort, last],
+            Outcome::Failed(_) if self.is_failover_needless() => {
+                if self.world.scenario.prefers_abort && !self.world.is_any_open() {
+                    return Some(Verb::Abort);
+                }
+                faults::lose_primary(self.world);
+                vec![self.goal]
+            }
+            Outcome::Failed(error) => self.advice(error, last),
+        };
+        // Always the first or always the last, so that each choice must work by itself.
+        match self.world.scenario.prefers_abort {
+            true => choices.first().copied(),
+            false => choices.last().copied(),
+        }
+    }
+
+    /// True if the operator must either stop the primary or return to it.
+    fn is_failover_needless(&self) -> bool {
+        matches!(self.goal, Verb::Promote { force: false, .. })
+            && self.world.primary().accepts_writes()
+    }
+
+    fn next_failback(&self, last: Verb, outcome: &Outcome) -> Verb {
+        if matches!(outcome, Outcome::Failed(it) if it.message.id() == Some("clients-left-behind"))
+        {
+            if self.world.scenario.forces_failback {
+                return Verb::Failback { force: true };
+            }
+            clients::stop_those_left_behind(self.world);
+        }
+        last
+    }
+
+    /// The commands that an error suggests. Without any, the operator tries again.
+    fn advice(&self, error: &Fatal, last: Verb) -> Vec<Verb> {
+        let message = &error.message;
+        let suggests = |option| message.commands().any(|it| it.to_string().contains(option));
+        let mut advice = Vec::new();
+        if suggests("--abort") {
             advice.push(Verb::Abort);
         }
+        if suggests("--fence-primary") {
+            advice.push(Situation::FAILOVER.command());
+        }
+        if message.contains("--accept-loss") {
+            advice.push(Verb::Promote {
+                force: matches!(self.goal, Verb::Promote { force: true, .. }),
+                fence: matches!(self.goal, Verb::Promote { fence: true, .. }),
+                accept_loss: true,
+            });
+        }
+        let cannot_return = self.world.is_any_open() || !self.world.primary().is_running;
+        if last == Verb::Abort && cannot_return {
+            advice.push(self.goal);
+        } else if advice.is_empty() || message.contains("command again") {
+            advice.push(last);
+        }
+        advice
     }
-    if error.message.contains("--accept-loss") {
-        advice.push(Verb::PromoteAcceptingLoss);
-    }
-    let is_lost = first == Situation::LostPrimary.command();
-    if error.message.contains("cannot abort")
-        || is_lost && error.message.contains("if the primary is lost")
-    {
-        advice.push(first);
-    } else if advice.is_empty() || error.message.contains("command again") {
-        advice.push(last);
-    }
-    advice
 }
 
 /// The second operator, who runs each command that a fault asks for. Commands are not `Send`, so
@@ -87,98 +125,10 @@ fn advice(error: &Fatal, last: Verb, first: Verb) -> Vec<Verb> {
 pub(crate) async fn interfere(world: &Arc<World>, mut verbs: UnboundedReceiver<Verb>) {
     let verbs = stream::poll_fn(|cx| verbs.poll_recv(cx));
     let run = async |verb| {
-        if let Outcome::Failed(_) | Outcome::Killed = run(world, Role::SecondOperator, verb).await {
-            world.state().is_left_unfinished = true;
+        let outcome = commands::run(world, Role::SecondOperator, verb).await;
+        if let Outcome::Failed(_) | Outcome::Killed = outcome {
+            world.history().is_left_unfinished = true;
         }
     };
     verbs.for_each_concurrent(None, run).await;
-}
-
-/// Runs one command, and checks its statements.
-pub(crate) async fn run(world: &Arc<World>, role: Role, verb: Verb) -> Outcome {
-    let span = tracing::info_span!("command", ?role, ?verb);
-    let (process, before) = (Process::start(world, role), world.state().commands);
-    world.state().commands.0 += 1;
-    let running = timeout(COMMAND_MAX, Box::pin(command(&process, verb)));
-    let ended = process.run(running).instrument(span.clone()).await;
-    let _entered = span.enter();
-    let detail = || format!("{verb:?} still runs after {COMMAND_MAX:?}");
-    world.require(!matches!(ended, Some(Err(_))), "a command ends", detail);
-    let outcome = match ended {
-        Some(Ok(outcome)) => outcome.unwrap_or_else(Outcome::Failed),
-        Some(Err(_)) | None => Outcome::Killed,
-    };
-    match &outcome {
-        Outcome::Moved(_) => tracing::info!("moved"),
-        Outcome::Aborted => tracing::info!("aborted"),
-        Outcome::Failed(error) => tracing::info!("error: {}", error.message.to_lines()),
-        Outcome::Killed => tracing::info!("killed"),
-    }
-    let was_alone = before.0 == before.1 && world.state().commands.0 == before.0 + 1;
-    checks::statements(world, &outcome, was_alone);
-    world.state().commands.1 += 1;
-    world.shorten_faults();
-    outcome
-}
-
-/// Does what the command line does, without the output.
-async fn command(process: &Process, verb: Verb) -> Result<Outcome, Fatal> {
-    let world = &process.world;
-    let (mut options, is_all) = (options(process), world.scenario.streams > 1);
-    let mut kind = MoveKind::Failover;
-    match verb {
-        Verb::Switch | Verb::Abort => (kind, options.force) = (MoveKind::Switchover, true),
-        Verb::Promote { force, fence } => {
-            (options.force, options.handover.fences_primary) = (force, fence);
-        }
-        Verb::PromoteAcceptingLoss => {
-            options.recovery.accepts_loss = true;
-            if let Verb::Promote { force, fence } = world.scenario.situation.command() {
-                (options.force, options.handover.fences_primary) = (force, fence);
-            }
-        }
-    }
-    let show = |stream: &str, step: &FinishedStep| {
-        tracing::info!("{stream}: {}", step.what);
-        if !step.id.starts_with("checkpoint-") {
-            world.state().last_step = step.id;
-        }
-        if step.kind == StepKind::Warning {
-            world.state().warnings.insert(step.what.clone());
-        }
-    };
-    if verb == Verb::Abort {
-        let aborting = Move::abort(options, kind, is_all, |step| show("all", step));
-        return Box::pin(aborting).await.map(|()| Outcome::Aborted);
-    }
-    let plan = Box::pin(Move::check(options, kind, is_all)).await?;
-    let is_unchecked = plan
-        .checks
-        .iter()
-        .any(|it| !it.assessment.primary.has_quorum());
-    if kind == MoveKind::Failover && world.scenario.situation == Situation::Switchover {
-        world.state().is_unchecked |= is_unchecked;
-    }
-    let signal = plan.announce().await;
-    let reports = Box::pin(plan.execute(show)).await;
-    signal.end().await;
-    reports.map(Outcome::Moved)
-}
-
-fn options(process: &Process) -> Clusters {
-    let standby: StandbyArgs = parse(&[format!("--standby-endpoints={STANDBY_URL}")]);
-    let primary: PrimaryArgs = parse(&[format!("--primary-endpoints={PRIMARY_URL}")]);
-    let mut primary = primary.check(standby.min_version()).unwrap().unwrap();
-    let mut standby = standby.check().unwrap();
-    process.connect_through(&mut primary);
-    process.connect_through(&mut standby);
-    Clusters {
-        primary: Some(primary),
-        margins: Margins {
-            entries: 1,
-            unseen_revisions: 1,
-            later_revisions: 1,
-        },
-        ..Clusters::of_standby(standby, process.world.streams()[0].to_owned())
-    }
 }

@@ -1,31 +1,29 @@
-//! Runs one scenario on a paused clock, from the start of the clusters to the final checks.
+//! Runs one scenario on a paused clock, and collects its log and its violations.
 
 use std::fmt::Write as _;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
-use etcd_client::AlarmAction;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
+use tracing::Level;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::FormatTime;
 
-use crate::clients::{self, Habit};
-use crate::network::{CallKind, Role};
-use crate::operator::Outcome;
-use crate::scenario::{Aftermath, Scenario, Situation, Verb};
+use crate::commands::Ending;
+use crate::play::play;
+use crate::scenario::Scenario;
+use crate::schedule::Schedule;
 use crate::world::World;
-use crate::{checks, instances, operator};
-
-/// Long enough for a dead client's lease to expire, and for the guard to notice a live one.
-const SETTLE: Duration = Duration::from_secs(15);
+use crate::{clock, operator};
 
 pub(crate) struct Run {
     pub(crate) scenario: Scenario,
-    /// The calls of the commands, in order.
-    pub(crate) calls: Vec<CallKind>,
+    /// The calls of the last move or failback.
+    pub(crate) schedule: Schedule,
+    /// How each command has ended.
+    pub(crate) endings: Vec<Ending>,
     pub(crate) violations: Vec<String>,
     /// The log of all processes, with the faults and the violations.
-    pub(crate) trace: String,
+    trace: String,
 }
 
 #[derive(Clone, Default)]
@@ -53,16 +51,19 @@ impl Run {
     pub(crate) fn of(scenario: Scenario) -> Self {
         fastrand::seed(scenario.seed);
         let (directory, trace) = (tempfile::tempdir().unwrap(), Trace::default());
-        let mut runtime = tokio::runtime::Builder::new_current_thread();
-        let runtime = runtime.enable_time().start_paused(true).build().unwrap();
-        let world = runtime.block_on(async {
+        let level = match std::env::var_os("ETCD_SYNCER_TEST_LOG_CALLS") {
+            Some(_) => Level::DEBUG,
+            None => Level::INFO,
+        };
+        let world = clock::runtime(scenario.hook.is_some()).block_on(async {
             let (writer, log) = (trace.clone(), tracing_subscriber::fmt().with_target(false));
             let log = log.with_ansi(false).with_timer(Since(Instant::now()));
-            let log = log.with_writer(move || writer.clone()).finish();
-            let _logging = tracing::subscriber::set_default(log);
+            let log = log
+                .with_max_level(level)
+                .with_writer(move || writer.clone());
+            let _logging = tracing::subscriber::set_default(log.finish());
             let (second_operator, verbs) = tokio::sync::mpsc::unbounded_channel();
-            let world = World::new(scenario.clone(), second_operator);
-            instances::start(&world, directory.path());
+            let world = World::new(scenario.clone(), directory.path().into(), second_operator);
             tokio::select! {
                 biased;
                 () = Box::pin(play(&world)) => {}
@@ -70,11 +71,12 @@ impl Run {
             }
             world
         });
-        let (state, trace) = (world.state(), trace.0.lock().unwrap());
+        let (mut state, trace) = (world.state(), trace.0.lock().unwrap());
         Self {
             scenario,
-            calls: state.command_calls.clone(),
-            violations: state.violations.clone(),
+            schedule: std::mem::take(&mut state.schedule),
+            endings: state.endings.clone(),
+            violations: world.violations().clone(),
             trace: String::from_utf8_lossy(&trace).into_owned(),
         }
     }
@@ -86,138 +88,4 @@ impl Run {
         }
         text
     }
-}
-
-async fn play(world: &Arc<World>) {
-    let second = Duration::from_secs(1);
-    sleep(second * (1 + world.scenario.delay as u32 / 10)).await;
-    if world.scenario.has_merged {
-        merge_revisions(world).await;
-    }
-    clients::start(world);
-    sleep(2 * second).await;
-    if world.scenario.situation == Situation::LostPrimary {
-        tracing::info!("the primary stops");
-        world.primary.lock().stop();
-    }
-    world.state().is_counting = true;
-    let watching = tokio::spawn(observe(Arc::clone(world)));
-    let situation = world.scenario.situation;
-    Box::pin(operator::follow_advice(world, situation.command())).await;
-    until_healed(world).await;
-    world.state().is_counting = false;
-    until_healed(world).await;
-    if world.state().is_left_unfinished && world.open_streams() == 0 {
-        Box::pin(operator::follow_advice(world, Verb::Abort)).await;
-    }
-    watching.abort();
-    if world.open_streams() > 0 {
-        if world.state().faults > 0 && world.scenario.aftermath != Aftermath::Nothing {
-            // The guard needs some renewals to name the locks that an outage has cost.
-            sleep(SETTLE).await;
-        }
-        Box::pin(aftermath(world)).await;
-    } else {
-        for stream in world.streams() {
-            clients::write_once(world, format!("/{stream}/last"));
-        }
-    }
-    sleep(SETTLE).await;
-    until_healed(world).await;
-    checks::end(world);
-}
-
-async fn until_healed(world: &World) {
-    while !world.is_healed() {
-        sleep(Duration::from_secs(1)).await;
-    }
-}
-
-/// Looks at both clusters after each change.
-async fn observe(world: Arc<World>) {
-    let mut primary = world.primary.lock().changed.subscribe();
-    let mut standby = world.standby.lock().changed.subscribe();
-    while checks::at_most_one_is_writable(&world) {
-        let is_writable = world.primary.lock().accepts_writes();
-        match (is_writable, &mut world.state().pause) {
-            (false, (time @ None, _)) | (true, (Some(_), time @ None)) => {
-                *time = Some(Instant::now());
-            }
-            _ => {}
-        }
-        tokio::select! {
-            biased;
-            _ = primary.changed() => {}
-            _ = standby.changed() => {}
-        }
-    }
-}
-
-/// Writes a key in a burst that the standby merges, and again after the standby has caught up.
-async fn merge_revisions(world: &World) {
-    let key = format!("/{}/often", world.streams()[0]);
-    let put = |key: &str| world.primary.lock().put(key, "", 0).unwrap();
-    (0..600).for_each(|_| put(&key));
-    for key in ["/blue/between"; 8].into_iter().chain([key.as_str()]) {
-        sleep(Duration::from_millis(300 + 10 * world.scenario.delay)).await;
-        put(key);
-    }
-    sleep(Duration::from_secs(1)).await;
-    let mut primary = world.primary.lock();
-    let revision = primary.store.revision;
-    primary.compact(revision).unwrap();
-}
-
-async fn aftermath(world: &Arc<World>) {
-    let aftermath = world.scenario.aftermath;
-    tracing::info!("afterwards: {aftermath:?}");
-    match aftermath {
-        Aftermath::Nothing => {}
-        Aftermath::Writable => {
-            {
-                let mut primary = world.primary.lock();
-                if !primary.is_running {
-                    primary.start();
-                }
-                for (member, kind) in primary.alarms.clone() {
-                    primary.alarm(AlarmAction::Deactivate, member, kind);
-                }
-            }
-            clients::lock(world, world.streams()[0], 9, Habit::Stays);
-        }
-        Aftermath::Restarts => {
-            for _ in 0..10 {
-                sleep(Duration::from_secs(4)).await;
-                world.primary.lock().start();
-            }
-            checks::dead_locks_have_ended(world);
-        }
-        Aftermath::Rebuilt => {
-            {
-                let mut primary = world.primary.lock();
-                let changes = primary.store.changes.clone();
-                primary.rebuild();
-                for change in changes.iter().filter(|change| change.version == 1) {
-                    let key = std::str::from_utf8(&change.key).unwrap();
-                    primary.put(key, "another value", 0).unwrap();
-                }
-                (0..changes.len()).for_each(|_| primary.put("/new", "", 0).unwrap());
-            }
-            repeat_command(world).await;
-        }
-        Aftermath::Redirected => {
-            world.state().is_redirected = true;
-            repeat_command(world).await;
-        }
-    }
-}
-
-/// As an operator does to repeat `--on-open`.
-async fn repeat_command(world: &Arc<World>) {
-    let command = world.scenario.situation.command();
-    let outcome = Box::pin(operator::run(world, Role::Operator, command)).await;
-    let has_worked = matches!(outcome, Outcome::Moved(_));
-    world.require(has_worked, "a command can be repeated", || {
-        format!("{command:?}")
-    });
 }

@@ -1,7 +1,6 @@
-//! What one simulated run contains: the set-up, the command, what happens afterwards, and the
-//! faults.
+//! What one simulated run contains: the set-up, and a sequence of moves with their faults.
 
-use fastrand::Rng;
+use crate::faults::Injection;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Scenario {
@@ -12,7 +11,7 @@ pub(crate) struct Scenario {
     /// One stream replicates all keys. Several have one tenant's prefix each.
     pub(crate) streams: usize,
     pub(crate) has_tenant_without_stream: bool,
-    /// For each stream.
+    /// For each stream and direction.
     pub(crate) instances: usize,
     /// `--after-promotion stay`.
     pub(crate) instances_stay: bool,
@@ -24,9 +23,23 @@ pub(crate) struct Scenario {
     pub(crate) clients_stay: bool,
     /// Whether the operator aborts where the advice allows it, instead of repeating the command.
     pub(crate) prefers_abort: bool,
+    /// Whether the operator forces a failback, instead of stopping the clients that prevent it.
+    pub(crate) forces_failback: bool,
+    pub(crate) hook: Option<Hook>,
+    /// `switch --hold`.
+    pub(crate) holds_leases: bool,
+    /// The direction reverses with each failback. A finished move without one ends the run.
+    pub(crate) moves: Vec<Move>,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Move {
     pub(crate) situation: Situation,
-    pub(crate) aftermath: Aftermath,
-    pub(crate) faults: Vec<(Trigger, Fault)>,
+    pub(crate) faults: Vec<Injection>,
+    /// `None` if the failback follows at once.
+    pub(crate) afterwards: Option<Afterwards>,
+    /// The faults of `switch --back`, or `None` if it is not run.
+    pub(crate) failback: Option<Vec<Injection>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,11 +48,28 @@ pub(crate) enum Source {
     Watch,
 }
 
+/// What the `--on-open` command does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Hook {
+    Succeeds,
+    Fails,
+    Hangs,
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Situation {
     Switchover,
-    /// `promote --fence-primary` for a primary that has stopped.
-    LostPrimary,
+    /// `promote` for a primary that has stopped. `fences` is `--fence-primary`.
+    LostPrimary {
+        fences: bool,
+    },
+    /// The same, after a switchover was interrupted and then aborted, or its alarms were cleared
+    /// manually. No instance has seen the primary since it was frozen.
+    LostAfterAbandonedSwitchover {
+        was_aborted: bool,
+    },
+    /// `promote` for a healthy primary, which it must refuse.
+    FalseAlarm,
     /// `promote --force` for a healthy primary.
     Forced {
         fences: bool,
@@ -48,11 +78,17 @@ pub(crate) enum Situation {
 
 /// What happens to the old primary after the move.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Aftermath {
+pub(crate) enum Afterwards {
     Nothing,
-    /// It accepts writes again, because it returns or its alarms are cleared. A client takes a lock
-    /// there at once.
+    /// It accepts writes again, because it returns or its alarms are cleared. A client writes and
+    /// takes a lock there at once.
     Writable,
+    /// The same, while the instances' host reboots.
+    WritableDuringReboot,
+    /// A job clears only its NOSPACE alarms, which unfreezes etcd 3.5.
+    Defragmented,
+    /// The instances cannot reach it for a while, but its clients can.
+    Unreachable,
     /// A liveness probe restarts it again and again.
     Restarts,
     /// It is emptied, and new clients write the same keys with other values, and more revisions.
@@ -61,111 +97,87 @@ pub(crate) enum Aftermath {
     Redirected,
 }
 
-/// The call at which a fault happens. Calls are numbered from the start of the move.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Trigger {
-    Command(usize),
-    Instance(usize),
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Fault {
-    LoseRequest,
-    LoseResponse,
-    /// The request arrives after the caller's timeout.
-    DeliverLate,
-    /// The call's cluster is unreachable, for the caller's kind of process or for all of them.
-    CutOff {
-        is_for_all: bool,
-        seconds: u64,
-    },
-    /// The request arrives, and then its cluster is unreachable for the caller, for long.
-    CutOffAfterwards,
-    /// The caller is killed, right after its request has arrived.
-    Kill,
-    KillInstances,
-    RestartPrimary,
-    /// The standby has a NOSPACE alarm for 25 s.
-    FillStandby,
-    /// Another operator, on another host, runs this command.
-    Run(Verb),
-}
-
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verb {
     Switch,
     Promote {
         force: bool,
         fence: bool,
+        accept_loss: bool,
     },
-    /// The scenario's `promote`, or a plain one, with `--accept-loss`.
-    PromoteAcceptingLoss,
     Abort,
+    Failback {
+        force: bool,
+    },
 }
 
 impl Verb {
-    pub(crate) const PROMOTE: Self = Self::Promote {
-        force: false,
-        fence: false,
-    };
+    pub(crate) const PROMOTE: Self = Situation::LostPrimary { fences: false }.command();
+    pub(crate) const FAILBACK: Self = Self::Failback { force: false };
 }
 
-impl Fault {
-    /// Longer than the shorter TTLs, and than the timeout of a request.
-    const SHORT_CUT: Self = Self::CutOff {
-        is_for_all: true,
-        seconds: 8,
-    };
-    /// Longer than any command may take.
-    pub(crate) const LONG_CUT: Self = Self::CutOff {
-        is_for_all: false,
-        seconds: 150,
-    };
-
-    /// At a read, the other faults differ little from those at the neighbouring writes.
-    pub(crate) const AT_READS: [Self; 2] = [Self::LoseRequest, Self::LONG_CUT];
-
-    pub(crate) const ALL: [Self; 13] = [
-        Self::LoseRequest,
-        Self::LoseResponse,
-        Self::DeliverLate,
-        Self::SHORT_CUT,
-        Self::LONG_CUT,
-        Self::CutOffAfterwards,
-        Self::Kill,
-        Self::KillInstances,
-        Self::RestartPrimary,
-        Self::FillStandby,
-        Self::Run(Verb::Switch),
-        Self::Run(Verb::PROMOTE),
-        Self::Run(Verb::Abort),
-    ];
+impl Hook {
+    pub(crate) const ALL: [Self; 3] = [Self::Succeeds, Self::Fails, Self::Hangs];
 }
 
-impl Aftermath {
-    pub(crate) const ALL: [Self; 5] = [
+impl Afterwards {
+    pub(crate) const ALL: [Self; 8] = [
         Self::Nothing,
         Self::Writable,
+        Self::WritableDuringReboot,
+        Self::Defragmented,
+        Self::Unreachable,
         Self::Restarts,
         Self::Rebuilt,
         Self::Redirected,
     ];
+
+    /// True if the old primary is no longer at its URL.
+    pub(crate) fn replaces_primary(self) -> bool {
+        matches!(self, Self::Rebuilt | Self::Redirected)
+    }
 }
 
 impl Situation {
-    pub(crate) fn command(self) -> Verb {
-        let (force, fence) = match self {
+    /// The failover of the runbook.
+    pub(crate) const FAILOVER: Self = Self::LostPrimary { fences: true };
+
+    pub(crate) const fn command(self) -> Verb {
+        let fence = match self {
             Self::Switchover => return Verb::Switch,
-            Self::LostPrimary => (false, true),
-            Self::Forced { fences } => (true, fences),
+            Self::LostPrimary { fences } | Self::Forced { fences } => fences,
+            Self::LostAfterAbandonedSwitchover { .. } | Self::FalseAlarm => true,
         };
-        Verb::Promote { force, fence }
+        Verb::Promote {
+            force: matches!(self, Self::Forced { .. }),
+            fence,
+            accept_loss: false,
+        }
+    }
+}
+
+impl Move {
+    pub(crate) fn plain(situation: Situation) -> Self {
+        Self {
+            situation,
+            faults: Vec::new(),
+            afterwards: Some(Afterwards::Nothing),
+            failback: None,
+        }
+    }
+
+    pub(crate) fn and_failback(situation: Situation) -> Self {
+        Self {
+            afterwards: None,
+            failback: Some(Vec::new()),
+            ..Self::plain(situation)
+        }
     }
 }
 
 impl Scenario {
-    /// The usual set-up, without faults.
-    pub(crate) fn plain(situation: Situation) -> Self {
+    /// The usual set-up.
+    pub(crate) fn of(moves: impl Into<Vec<Move>>) -> Self {
         Self {
             seed: 0,
             source: Source::Learner,
@@ -178,52 +190,31 @@ impl Scenario {
             delay: 2,
             clients_stay: true,
             prefers_abort: false,
-            situation,
-            aftermath: Aftermath::Nothing,
-            faults: Vec::new(),
+            forces_failback: false,
+            hook: None,
+            holds_leases: false,
+            moves: moves.into(),
         }
     }
 
-    /// A random set-up with up to four faults.
-    pub(crate) fn of_seed(seed: u64) -> Self {
-        let mut rng = Rng::with_seed(seed);
-        let situation = match rng.u8(..8) {
-            0 => Situation::Forced { fences: rng.bool() },
-            1 | 2 => Situation::LostPrimary,
-            _ => Situation::Switchover,
-        };
-        let streams = pick(&mut rng, &[1, 1, 1, 2, 3]);
-        let source = pick(&mut rng, &[Source::Learner, Source::Watch]);
-        // Faults come in bursts, so that one meets the handling of another.
-        let mut call = rng.usize(..130 * streams);
-        let faults = (0..rng.u8(..=4)).map(|_| {
-            call += rng.usize(1..25);
-            let trigger = match rng.u8(..4) {
-                0 => Trigger::Instance(call),
-                _ => Trigger::Command(call),
-            };
-            (trigger, pick(&mut rng, &Fault::ALL))
-        });
-        let faults = faults.collect();
-        Self {
-            seed,
-            source,
-            version: pick(&mut rng, &["3.5.33", "3.6.14"]),
-            streams,
-            has_tenant_without_stream: streams > 1 && rng.bool(),
-            instances: rng.usize(1..=2),
-            instances_stay: rng.bool(),
-            has_merged: rng.u8(..4) == 0,
-            delay: pick(&mut rng, &[2, 2, 10, 80]),
-            clients_stay: rng.bool(),
-            situation,
-            aftermath: pick(&mut rng, &Aftermath::ALL),
-            prefers_abort: rng.bool(),
-            faults,
-        }
+    /// One move, without faults.
+    pub(crate) fn plain(situation: Situation) -> Self {
+        Self::of([Move::plain(situation)])
     }
-}
 
-fn pick<T: Copy>(rng: &mut Rng, choices: &[T]) -> T {
-    choices[rng.usize(..choices.len())]
+    pub(crate) fn has_no_faults(&self) -> bool {
+        self.moves
+            .iter()
+            .all(|it| it.faults.is_empty() && it.failback.iter().all(Vec::is_empty))
+    }
+
+    /// Adds a fault to the last move, or to its failback if it has one.
+    pub(crate) fn with(mut self, fault: Injection) -> Self {
+        let last = self.moves.last_mut().unwrap();
+        last.failback
+            .as_mut()
+            .unwrap_or(&mut last.faults)
+            .push(fault);
+        self
+    }
 }

@@ -1,90 +1,166 @@
-//! The state of one run that all its parts share: the clusters, the faults in effect, and the
-//! record of what happened.
+//! The state of one run that all its parts share: the clusters, the processes and the faults in
+//! effect.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use bytes::Bytes;
-use etcd_syncer::pipeline::reserved;
 use etcd_syncer::text::Side;
 use tokio::sync::mpsc::UnboundedSender;
-use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
+use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::clients::Lock;
-use crate::fake_etcd::FakeEtcd;
-use crate::network::{CallKind, Cut, Role};
+use crate::commands::Ending;
+use crate::fake_etcd::{FakeEtcd, Member};
+use crate::history::History;
+use crate::instances::Service;
+use crate::process::{Handle, Role};
 use crate::scenario::{Scenario, Verb};
+use crate::schedule::Schedule;
 
+/// One of the two clusters, whatever its role.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Site {
+    A,
+    B,
+}
+
+pub(crate) struct Cut {
+    pub(crate) site: Site,
+    /// `None` for all processes.
+    pub(crate) role: Option<Role>,
+    pub(crate) until: Instant,
+}
+
+/// A run has one thread, so a lock that is taken already is a bug, and panics.
 pub(crate) struct World {
     pub(crate) scenario: Scenario,
     pub(crate) started: Instant,
-    pub(crate) primary: FakeEtcd,
-    pub(crate) standby: FakeEtcd,
+    pub(crate) directory: PathBuf,
     pub(crate) second_operator: UnboundedSender<Verb>,
+    clusters: [FakeEtcd; 2],
+    /// A replaced primary remains "the primary" until its failback has finished.
+    primary: Mutex<Site>,
     state: Mutex<State>,
+    history: Mutex<History>,
+    violations: Mutex<Vec<String>>,
 }
 
-#[derive(Default)]
 pub(crate) struct State {
-    /// Set once an operator fails over from a running primary that the command could not reach. The
-    /// command has warned of split brain then, and nothing more is promised.
-    pub(crate) is_unchecked: bool,
-    /// Set if a command of the second operator has failed.
-    pub(crate) is_left_unfinished: bool,
-    /// True while calls are numbered, and can trigger faults.
-    pub(crate) is_counting: bool,
-    pub(crate) command_calls: Vec<CallKind>,
-    /// How often commands have sent each request, by the last finished step and the method.
-    pub(crate) sent: BTreeMap<(&'static str, String, Bytes), usize>,
-    pub(crate) instance_calls: usize,
-    /// Set once the primary's URL leads to the standby.
-    pub(crate) is_redirected: bool,
+    pub(crate) schedule: Schedule,
     pub(crate) cuts: Vec<Cut>,
-    /// The number of faults that have happened.
-    pub(crate) faults: usize,
-    /// When the last of them ends.
-    pub(crate) healed_at: Option<Instant>,
-    /// Cancelling a token kills the process.
-    pub(crate) processes: Vec<(Role, CancellationToken)>,
-    /// The number of commands that have started, and of those that have ended.
-    pub(crate) commands: (usize, usize),
-    /// The id of the last step that a command has finished.
-    pub(crate) last_step: &'static str,
-    /// When the primary stopped accepting writes, and when it accepted them again.
-    pub(crate) pause: (Option<Instant>, Option<Instant>),
-    /// Set once replication could resume only from a snapshot, which the fake does not have.
-    pub(crate) needs_snapshot: bool,
-    /// The keys whose put the primary has acknowledged. Each is written once.
-    pub(crate) acknowledged: Vec<String>,
-    pub(crate) locks: Vec<Lock>,
-    /// The warnings of all commands, and the keys that any status has listed as expired.
-    pub(crate) warnings: BTreeSet<String>,
-    pub(crate) violations: Vec<String>,
+    /// When the last fault ends.
+    healed_at: Instant,
+    /// When the instances' host is up again.
+    pub(crate) boots_at: Instant,
+    /// By id.
+    pub(crate) processes: Vec<Handle>,
+    pub(crate) services: Vec<Service>,
+    pub(crate) running_commands: usize,
+    /// How each command has ended.
+    pub(crate) endings: Vec<Ending>,
+    /// For the member id of each alarm, the process that raised it first.
+    pub(crate) alarm_owners: BTreeMap<u64, usize>,
+    /// By lease id.
+    pub(crate) locks: BTreeMap<i64, Lock>,
+    /// Makes the clients' keys, values and lease ids unique.
+    pub(crate) serial: i64,
+}
+
+impl Site {
+    pub(crate) fn other(self) -> Self {
+        match self {
+            Self::A => Self::B,
+            Self::B => Self::A,
+        }
+    }
+
+    pub(crate) fn url(self) -> &'static str {
+        match self {
+            Self::A => "http://a:2379",
+            Self::B => "http://b:2379",
+        }
+    }
 }
 
 impl World {
-    pub(crate) fn new(scenario: Scenario, second_operator: UnboundedSender<Verb>) -> Arc<Self> {
+    pub(crate) fn new(
+        scenario: Scenario,
+        directory: PathBuf,
+        second_operator: UnboundedSender<Verb>,
+    ) -> Arc<Self> {
+        let started = Instant::now();
+        let state = State {
+            schedule: Schedule::default(),
+            cuts: Vec::new(),
+            healed_at: started,
+            boots_at: started,
+            processes: Vec::new(),
+            services: Vec::new(),
+            running_commands: 0,
+            endings: Vec::new(),
+            alarm_owners: BTreeMap::new(),
+            locks: BTreeMap::new(),
+            serial: 0,
+        };
         Arc::new(Self {
-            primary: FakeEtcd::start(0xa, scenario.version),
-            standby: FakeEtcd::start(0xb, scenario.version),
+            clusters: [0xa, 0xb].map(|id| FakeEtcd::start(id, scenario.version)),
             scenario,
-            started: Instant::now(),
+            started,
+            directory,
             second_operator,
-            state: Mutex::default(),
+            primary: Mutex::new(Site::A),
+            state: Mutex::new(state),
+            history: Mutex::default(),
+            violations: Mutex::default(),
         })
     }
 
     pub(crate) fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap()
+        self.state.try_lock().unwrap()
     }
 
-    pub(crate) fn cluster(&self, side: Side) -> &FakeEtcd {
+    pub(crate) fn history(&self) -> MutexGuard<'_, History> {
+        self.history.try_lock().unwrap()
+    }
+
+    pub(crate) fn violations(&self) -> MutexGuard<'_, Vec<String>> {
+        self.violations.try_lock().unwrap()
+    }
+
+    pub(crate) fn site(&self, side: Side) -> Site {
+        let primary = *self.primary.try_lock().unwrap();
         match side {
-            Side::Primary => &self.primary,
-            Side::Standby => &self.standby,
+            Side::Primary => primary,
+            Side::Standby => primary.other(),
         }
+    }
+
+    pub(crate) fn side(&self, site: Site) -> Side {
+        match site == self.site(Side::Primary) {
+            true => Side::Primary,
+            false => Side::Standby,
+        }
+    }
+
+    pub(crate) fn cluster(&self, site: Site) -> &FakeEtcd {
+        &self.clusters[site as usize]
+    }
+
+    pub(crate) fn primary(&self) -> MutexGuard<'_, Member> {
+        self.cluster(self.site(Side::Primary)).lock()
+    }
+
+    pub(crate) fn standby(&self) -> MutexGuard<'_, Member> {
+        self.cluster(self.site(Side::Standby)).lock()
+    }
+
+    /// Exchanges the roles of the clusters, after a failback.
+    pub(crate) fn reverse(&self) {
+        let new = self.site(Side::Standby);
+        *self.primary.try_lock().unwrap() = new;
+        *self.history() = History::default();
     }
 
     /// The tenants that have a stream, which has the tenant's name.
@@ -92,50 +168,70 @@ impl World {
         &["blue", "green", "red"][..self.scenario.streams]
     }
 
-    /// The revision at which the standby was opened for a stream's clients.
-    pub(crate) fn opened_in(&self, stream: &str) -> Option<i64> {
-        let standby = self.standby.lock();
-        let key = standby.store.keys.get(&*reserved::open_key(stream));
-        key.map(|key| key.create_revision)
-    }
-
-    /// The number of streams for which the standby is open.
-    pub(crate) fn open_streams(&self) -> usize {
-        let streams = self.streams().iter();
-        streams.filter_map(|it| self.opened_in(it)).count()
-    }
-
-    /// Records a violation of the named property, unless it `holds`.
-    pub(crate) fn require(&self, holds: bool, property: &str, detail: impl FnOnce() -> String) {
-        if !holds && !self.state().is_unchecked {
-            let violation = format!("{property}: {}", detail());
-            tracing::error!("VIOLATION: {violation}");
-            self.state().violations.push(violation);
+    /// Where the load balancer routes a stream's clients.
+    pub(crate) fn serving(&self, stream: &str) -> Site {
+        match self.history().openings.contains_key(stream) {
+            true => self.site(Side::Standby),
+            false => self.site(Side::Primary),
         }
+    }
+
+    pub(crate) fn is_any_open(&self) -> bool {
+        !self.history().openings.is_empty()
+    }
+
+    pub(crate) fn are_all_open(&self) -> bool {
+        self.history().openings.len() == self.streams().len()
+    }
+
+    /// The `--dir` of `switch --back`.
+    pub(crate) fn failback_directory(&self) -> PathBuf {
+        self.directory.join("failback")
+    }
+
+    pub(crate) fn kill(&self, role: Role) {
+        for process in self.state().processes.iter().filter(|it| it.role == role) {
+            process.killed.cancel();
+        }
+    }
+
+    pub(crate) fn is_cut(&self, role: Role, site: Site) -> bool {
+        let state = self.state();
+        let mut cuts = state.cuts.iter().filter(|cut| cut.site == site);
+        cuts.any(|cut| cut.role.is_none_or(|it| it == role) && cut.until > Instant::now())
     }
 
     /// Records that a fault is in effect for this long.
     pub(crate) fn heal_after(&self, time: Duration) {
         let mut state = self.state();
-        state.healed_at = state.healed_at.max(Some(Instant::now() + time));
+        state.healed_at = state.healed_at.max(Instant::now() + time);
     }
 
-    /// Lets the next command meet the current faults too, and then ends them. Simulating the rest
-    /// of a long outage would only take time.
-    pub(crate) fn shorten_faults(&self) {
-        let (mut state, end) = (self.state(), Instant::now() + Duration::from_secs(25));
-        if state.commands.0 == state.commands.1 {
-            state
-                .cuts
-                .iter_mut()
-                .for_each(|cut| cut.until = cut.until.min(end));
-            state.healed_at = state.healed_at.map(|at| at.min(end));
+    /// Ends all cuts within this time. Simulating the rest of a long outage would only take time.
+    pub(crate) fn shorten_cuts(&self, time: Duration) {
+        for cut in &mut self.state().cuts {
+            cut.until = cut.until.min(Instant::now() + time);
         }
     }
 
     pub(crate) fn is_healed(&self) -> bool {
         let state = self.state();
-        let (started, ended) = state.commands;
-        started == ended && state.healed_at.is_none_or(|at| at <= Instant::now())
+        let mut ends = state
+            .cuts
+            .iter()
+            .map(|cut| cut.until)
+            .chain([state.healed_at]);
+        state.running_commands == 0 && ends.all(|end| end < Instant::now())
+    }
+
+    pub(crate) async fn until_healed(&self) {
+        while !self.is_healed() {
+            sleep(Duration::from_millis(500)).await;
+        }
+    }
+
+    pub(crate) async fn until_booted(&self) {
+        let boots_at = self.state().boots_at;
+        sleep_until(boots_at).await;
     }
 }

@@ -14,6 +14,7 @@ use etcd_client::{
     LeaseTimeToLiveOptions, PutOptions, Txn, TxnOp, WatchOptions,
 };
 use etcd_syncer::client::parse_alarm;
+use etcd_syncer::snapshot;
 
 use crate::fake_etcd::FakeEtcd;
 use crate::fake_etcd::grpc::{self, Call, Reply, Route};
@@ -133,6 +134,38 @@ impl Subject {
         self.note("revoke", revoked.map(drop));
     }
 
+    /// Notes what etcd-syncer reads from a snapshot.
+    async fn snapshot(&mut self) -> Result<()> {
+        let before = self.client.status().await?;
+        let mut parts = self.client.snapshot().await?;
+        let mut file = Vec::new();
+        while let Some(part) = parts.message().await? {
+            file.extend(part.blob());
+        }
+        let after = self.client.status().await?;
+        self.note("form", Ok(snapshot::check_hash(&file[..])?));
+        let found = snapshot::read(&file[..])?;
+        let applied = before.raft_applied_index()..=after.raft_index();
+        ensure!(applied.contains(&found.raft.index.0));
+        ensure!(found.raft.term.map(|term| term.0) == Some(after.raft_term()));
+        let listed = self.client.member_list().await?;
+        let listed = Vec::from_iter(listed.members().iter().map(|it| it.id()));
+        ensure!(listed == [after.leader()]);
+        ensure!(found.cluster.members.iter().map(|it| it.id.0).eq(listed));
+        let compacted = found.compaction.revision();
+        self.note("revisions", Ok([compacted, found.revision]));
+        self.note("version", Ok(&found.cluster.version));
+        self.note("leases", Ok(&found.leases));
+        self.note("alarms", Ok(&found.alarms));
+        for mut key in found.keys.iter() {
+            let place = std::mem::take(&mut key.value);
+            self.note("key", Ok(key));
+            self.note("value", Ok(snapshot::value(&file[..], place)?));
+        }
+        snapshot::revisions(&file[..], compacted, |it| self.note("history", Ok(it)))?;
+        Ok(())
+    }
+
     async fn remaining(&mut self, lease: i64) -> Result<(i64, i64, Vec<Vec<u8>>)> {
         let options = LeaseTimeToLiveOptions::new().with_keys();
         let found = self.client.lease_time_to_live(lease, Some(options)).await?;
@@ -208,6 +241,7 @@ async fn leases(it: &mut Subject) -> Result<()> {
     it.put("lock", PutOptions::new().with_lease(2)).await;
     it.alarm(Activate, 7, Nospace).await;
     it.alarm(Activate, 7, Corrupt).await;
+    Box::pin(it.snapshot()).await?;
     eventually("the lease has expired", PATIENCE, async || {
         ensure!(it.remaining(2).await?.0 < 0);
         Ok(())

@@ -19,7 +19,7 @@ use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::{self, HeaderMap, Response};
 
-use super::{FakeEtcd, MEMBER, Member, Renewal, store, watch};
+use super::{FakeEtcd, MEMBER, Member, Renewal, snapshot, store, watch};
 
 /// An encoded response or an error. `None` if etcd never responds.
 pub(crate) type Reply = Option<Result<Bytes, Status>>;
@@ -128,7 +128,8 @@ impl Call {
         match self.method.as_str() {
             "Txn" => !store::is_read_only(&self.decode()),
             "Alarm" => self.decode::<etcdpb::AlarmRequest>().action != AlarmAction::Get as i32,
-            method => ["Compact", "LeaseGrant", "LeaseKeepAlive", "LeaseRevoke"].contains(&method),
+            "Put" | "DeleteRange" | "Compact" => true,
+            method => ["LeaseGrant", "LeaseKeepAlive", "LeaseRevoke"].contains(&method),
         }
     }
 
@@ -167,7 +168,7 @@ impl Call {
             "DeleteRange" => drop(member.apply(Request::RequestDeleteRange(self.decode()))?),
             "Compact" => member.compact(self.decode::<etcdpb::CompactionRequest>().revision)?,
             "LeaseRevoke" => member.revoke(self.decode::<etcdpb::LeaseRevokeRequest>().id)?,
-            "UserList" | "RoleList" | "Downgrade" | "MemberList" => {}
+            "UserList" | "RoleList" | "Downgrade" => {}
             _ => return self.apply_to_leases(member),
         }
         let header = member.header();
@@ -250,7 +251,17 @@ impl Call {
                 let text = "etcdserver: authentication is not enabled";
                 return Err(Status::failed_precondition(text));
             }
-            "Snapshot" => return Err(Status::unimplemented("the fake has no database file")),
+            "MemberList" => {
+                let members = vec![pb::PbMember {
+                    id: MEMBER,
+                    ..pb::PbMember::default()
+                }];
+                encode(&pb::PbMemberListResponse { header, members })
+            }
+            "Snapshot" => encode(&pb::PbSnapshotResponse {
+                blob: snapshot::save(member),
+                ..pb::PbSnapshotResponse::default()
+            }),
             other => panic!("the fake has no method {other}"),
         })
     }

@@ -1,8 +1,9 @@
 //! An etcd cluster of one member in memory, without auth: keys, leases, alarms, a raft log,
-//! restarts. It serves gRPC, so etcd-syncer's own client talks to it.
+//! snapshots, restarts. It serves gRPC, so etcd-syncer's own client talks to it.
 //! `tests/real/fake_etcd_suite.rs` holds it to real etcd.
 
 pub(crate) mod grpc;
+mod snapshot;
 pub(crate) mod store;
 mod watch;
 
@@ -15,8 +16,8 @@ use etcd_client::proto::{PbResponseHeader, PbTxnResponse};
 use etcd_client::{AlarmAction, AlarmType};
 use etcd_syncer::etcd::pb::etcdpb::request_op::Request;
 use etcd_syncer::etcd::pb::etcdpb::{
-    AlarmRequest, CompactionRequest, InternalRaftRequest, LeaseGrantRequest, LeaseRevokeRequest,
-    PutRequest, RequestHeader, RequestOp, TxnRequest,
+    AlarmRequest, CompactionRequest, DeleteRangeRequest, InternalRaftRequest, LeaseGrantRequest,
+    LeaseRevokeRequest, PutRequest, RequestHeader, RequestOp, TxnRequest,
 };
 use prost::Message as _;
 use tokio::time::Instant;
@@ -24,7 +25,7 @@ use tonic::Status;
 
 use self::store::Store;
 
-const MEMBER: u64 = 1;
+pub(crate) const MEMBER: u64 = 1;
 /// Follows from etcd's default election timeout.
 const TTL_MIN: i64 = 2;
 /// A new leader adds its election timeout to every lease.
@@ -94,7 +95,7 @@ impl FakeEtcd {
     }
 
     pub(crate) fn lock(&self) -> MutexGuard<'_, Member> {
-        self.0.lock().unwrap()
+        self.0.try_lock().expect("only one thread uses the cluster")
     }
 }
 
@@ -149,6 +150,11 @@ impl Member {
 
     pub(crate) fn accepts_writes(&self) -> bool {
         self.is_running && self.effective.is_empty()
+    }
+
+    /// `None` if the lease does not exist.
+    pub(crate) fn granted_ttl(&self, lease: i64) -> Option<i64> {
+        self.leases.get(&lease).map(|lease| lease.ttl)
     }
 
     fn header(&self) -> Option<PbResponseHeader> {
@@ -226,6 +232,14 @@ impl Member {
             ..PutRequest::default()
         };
         self.apply(Request::RequestPut(put)).map(drop)
+    }
+
+    pub(crate) fn delete(&mut self, key: &str) -> Result<(), Status> {
+        let delete = DeleteRangeRequest {
+            key: key.to_owned().into(),
+            ..DeleteRangeRequest::default()
+        };
+        self.apply(Request::RequestDeleteRange(delete)).map(drop)
     }
 
     pub(crate) fn compact(&mut self, revision: i64) -> Result<(), Status> {

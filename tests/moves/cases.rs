@@ -1,0 +1,243 @@
+//! The scenarios that are tested.
+
+use etcd_syncer::exit::Aftermath;
+use etcd_syncer::text::Side;
+use itertools::iproduct;
+
+use crate::commands::Ending;
+use crate::faults::Fault;
+use crate::random;
+use crate::run::Run;
+use crate::scenario::{Afterwards, Hook, Move, Scenario, Situation, Source};
+use crate::sweep::{assert_all_hold, at_each_call};
+
+const SOURCES: [Source; 2] = [Source::Learner, Source::Watch];
+const SITUATIONS: [Situation; 5] = [
+    Situation::Switchover,
+    Situation::LostPrimary { fences: false },
+    Situation::LostPrimary { fences: true },
+    Situation::Forced { fences: false },
+    Situation::Forced { fences: true },
+];
+/// The faults after which a command cannot simply retry.
+const INTERRUPTIONS: [Fault; 2] = [Fault::Kill, Fault::LONG_CUT];
+const ALL: usize = usize::MAX;
+
+fn switchover() -> Scenario {
+    Scenario::plain(Situation::Switchover)
+}
+
+/// Also asserts how the first commands end, so that the scenario cannot miss its subject.
+fn assert_begins_with(scenario: Scenario, endings: &[Ending]) {
+    let run = Run::of(scenario);
+    assert!(run.violations.is_empty(), "{}", run.describe());
+    assert!(
+        run.endings.starts_with(endings),
+        "{}{:?}",
+        run.describe(),
+        run.endings
+    );
+}
+
+/// The usual set-up, and two that differ from it in most respects.
+fn set_ups(moves: &[Move]) -> [Scenario; 3] {
+    let usual = Scenario::of(moves);
+    let several_streams = Scenario {
+        streams: 2,
+        has_tenant_without_stream: true,
+        instances_stay: false,
+        forces_failback: true,
+        delay: 80,
+        ..usual.clone()
+    };
+    let older_etcd = Scenario {
+        source: Source::Watch,
+        version: "3.5.33",
+        has_merged: true,
+        instances_stay: false,
+        clients_stay: false,
+        ..usual.clone()
+    };
+    [usual, several_streams, older_etcd]
+}
+
+#[test]
+fn every_single_fault_in_a_switchover() {
+    assert_all_hold(at_each_call(&switchover(), &Fault::in_moves(), ALL));
+}
+
+#[test]
+fn every_single_fault_in_a_failover() {
+    let base = Scenario::plain(Situation::FAILOVER);
+    assert_all_hold(at_each_call(&base, &Fault::in_moves(), ALL));
+}
+
+#[test]
+fn every_single_fault_in_a_failback() {
+    let bases = [
+        Situation::Switchover,
+        Situation::LostPrimary { fences: false },
+    ]
+    .map(|it| Scenario {
+        clients_stay: false,
+        ..Scenario::of([Move::and_failback(it)])
+    });
+    assert_all_hold(
+        bases
+            .iter()
+            .flat_map(|it| at_each_call(it, &Fault::in_failbacks(), ALL)),
+    );
+}
+
+#[test]
+fn a_primary_accepts_writes_again_at_each_call() {
+    let bases = [Situation::FAILOVER, Situation::Switchover].map(|it| Scenario {
+        prefers_abort: true,
+        ..Scenario::plain(it)
+    });
+    assert_all_hold(
+        bases
+            .iter()
+            .flat_map(|it| at_each_call(it, &[Fault::RevivePrimary], 1)),
+    );
+}
+
+#[test]
+fn a_failover_is_cut_off_from_a_healthy_primary() {
+    let base = Scenario {
+        prefers_abort: true,
+        ..Scenario::plain(Situation::FalseAlarm)
+    };
+    assert_all_hold(at_each_call(&base, &[Fault::LONG_CUT], 1));
+}
+
+#[test]
+fn a_second_fault_in_an_abort_or_a_repeated_switchover() {
+    let bases = [false, true].map(|prefers_abort| Scenario {
+        prefers_abort,
+        ..switchover().with(Fault::Kill.after("keys-attached", Side::Standby))
+    });
+    assert_all_hold(
+        bases
+            .iter()
+            .flat_map(|it| at_each_call(it, &INTERRUPTIONS, ALL)),
+    );
+}
+
+#[test]
+fn every_event_after_a_move() {
+    let moves = iproduct!(SITUATIONS, Afterwards::ALL).map(|(situation, event)| Move {
+        afterwards: Some(event),
+        failback: (!event.replaces_primary()).then(Vec::new),
+        ..Move::plain(situation)
+    });
+    assert_all_hold(moves.flat_map(|it| set_ups(&[it])));
+}
+
+#[test]
+fn there_and_back_and_there_again() {
+    let sequences = iproduct!(SITUATIONS, [Situation::Switchover, Situation::FAILOVER]);
+    assert_all_hold(sequences.flat_map(|(there, back)| {
+        set_ups(&[
+            Move::and_failback(there),
+            Move::and_failback(back),
+            Move::plain(there),
+        ])
+    }));
+}
+
+#[test]
+fn the_hook_runs_once_after_the_opening() {
+    let all = iproduct!(
+        [Situation::Switchover, Situation::FAILOVER],
+        Hook::ALL,
+        [1, 2]
+    );
+    assert_all_hold(all.map(|(situation, hook, streams)| Scenario {
+        hook: Some(hook),
+        streams,
+        ..Scenario::plain(situation)
+    }));
+}
+
+#[test]
+fn a_repeated_command_runs_the_hook() {
+    let killed = switchover().with(Fault::Kill.after("standby-opened", Side::Standby));
+    let scenario = Scenario {
+        hook: Some(Hook::Succeeds),
+        ..killed
+    };
+    assert_begins_with(scenario, &[Ending::Killed, Ending::Moved]);
+}
+
+#[test]
+fn a_rollback_restores_the_checkpoint() {
+    for (step, streams) in iproduct!(["standby-fenced", "leases-granted"], [1, 2]) {
+        let unfrozen = switchover().with(Fault::RevivePrimary.after(step, Side::Standby));
+        let endings = [Ending::Failed(Some(Aftermath::RolledBack))];
+        assert_begins_with(
+            Scenario {
+                streams,
+                ..unfrozen
+            },
+            &endings,
+        );
+    }
+}
+
+#[test]
+fn a_rollback_leaves_the_alarms_of_another_command() {
+    let scenario = switchover()
+        .with(Fault::Kill.after("primary-frozen", Side::Standby))
+        .with(Fault::LONG_CUT.after("primary-frozen", Side::Standby));
+    assert_begins_with(
+        scenario,
+        &[
+            Ending::Killed,
+            Ending::Failed(Some(Aftermath::PrimaryFrozen)),
+        ],
+    );
+}
+
+#[test]
+fn leases_are_renewed_during_a_slow_step_and_during_a_hold() {
+    let slow = switchover().with(Fault::LoseRequest.after("keys-attached", Side::Primary));
+    assert_begins_with(slow, &[Ending::Moved]);
+    for streams in [1, 2] {
+        assert_begins_with(
+            Scenario {
+                holds_leases: true,
+                streams,
+                ..switchover()
+            },
+            &[Ending::Moved],
+        );
+    }
+}
+
+#[test]
+fn a_failover_after_an_abandoned_switchover_reports_the_loss() {
+    let all = iproduct!(SOURCES, [false, true]);
+    assert_all_hold(all.map(|(source, was_aborted)| Scenario {
+        source,
+        ..Scenario::plain(Situation::LostAfterAbandonedSwitchover { was_aborted })
+    }));
+}
+
+/// `ETCD_SYNCER_TEST_SEEDS` is one seed, or a range such as `0..50000`.
+#[test]
+fn random_faults() {
+    let seeds = std::env::var("ETCD_SYNCER_TEST_SEEDS").unwrap_or("0..60".to_owned());
+    let number = |text: &str| text.parse::<u64>().expect("a seed");
+    let seeds = match seeds.split_once("..") {
+        Some((first, end)) => number(first)..number(end),
+        None => number(&seeds)..number(&seeds) + 1,
+    };
+    let threads = 1 + usize::from(seeds.end - seeds.start > 1_000);
+    std::thread::scope(|scope| {
+        for thread in 0..threads {
+            let own = seeds.clone().skip(thread).step_by(threads);
+            scope.spawn(|| assert_all_hold(own.map(random::scenario)));
+        }
+    });
+}

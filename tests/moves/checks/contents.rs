@@ -1,0 +1,73 @@
+//! Reads what a cluster contains, for the other checks.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use etcd_client::proto::PbKeyValue;
+use etcd_syncer::ledger::checkpoint::StreamRecord;
+use etcd_syncer::pipeline::reserved;
+
+use crate::fake_etcd::Member;
+use crate::fake_etcd::store::Keys;
+
+pub(super) type TenantKeys = BTreeMap<String, PbKeyValue>;
+
+/// `None` for etcd-syncer's own keys.
+pub(super) fn tenant_of(key: &[u8]) -> Option<&str> {
+    str::from_utf8(key)
+        .ok()?
+        .strip_prefix('/')?
+        .split('/')
+        .next()
+}
+
+pub(super) fn of_tenant(keys: &Keys, tenant: &str) -> TenantKeys {
+    let own = keys
+        .values()
+        .filter(|it| tenant_of(&it.key) == Some(tenant));
+    own.map(|it| (String::from_utf8_lossy(&it.key).into_owned(), it.clone()))
+        .collect()
+}
+
+pub(super) fn is_lock(key: &str) -> bool {
+    key.contains("/lock")
+}
+
+/// The keys that only one side has, or whose values differ.
+pub(super) fn differences(one: &TenantKeys, other: &TenantKeys) -> BTreeSet<String> {
+    let differs =
+        |key: &&String| one.get(*key).map(|it| &it.value) != other.get(*key).map(|it| &it.value);
+    one.keys()
+        .chain(other.keys())
+        .filter(differs)
+        .cloned()
+        .collect()
+}
+
+pub(super) fn has_key(cluster: &Member, key: impl AsRef<[u8]>) -> bool {
+    cluster.store.keys.contains_key(key.as_ref())
+}
+
+/// True if an instance can write to this cluster, as opposed to a promoted or an unused one.
+pub(super) fn has_checkpoint(cluster: &Member, stream: &str) -> bool {
+    let stored = cluster.store.keys.get(&*reserved::checkpoint_key(stream));
+    stored.is_some_and(|it| {
+        matches!(
+            StreamRecord::decode(&it.value),
+            Ok(StreamRecord::Following(_))
+        )
+    })
+}
+
+/// What keeps a cluster from being a standby of the stream.
+pub(super) fn flaw_as_standby(cluster: &Member, stream: &str) -> Option<&'static str> {
+    let keys = of_tenant(&cluster.store.keys, stream);
+    if !has_checkpoint(cluster, stream) {
+        Some("has no checkpoint")
+    } else if has_key(cluster, reserved::open_key(stream)) {
+        Some("is marked as open")
+    } else if keys.values().any(|it| it.lease != 0) {
+        Some("has keys that can expire")
+    } else {
+        None
+    }
+}

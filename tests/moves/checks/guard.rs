@@ -1,0 +1,187 @@
+//! Checks the instances after a move: what they do to the old primary, what their status says, and
+//! when they exit. docs/old-primary.md has the promises.
+
+use std::time::Duration;
+
+use etcd_syncer::status::{OldPrimaryState, PromotionPage, Writability};
+use etcd_syncer::text::Side;
+use tokio::time::sleep;
+
+use super::contents::has_key;
+use crate::clients::{self, Habit, MEDIUM_TTL};
+use crate::instances::{self, Name};
+use crate::scenario::{Afterwards, Verb};
+use crate::world::World;
+
+/// How long an instance may take to react to a change of the old primary.
+fn reaction_time(world: &World) -> Duration {
+    Duration::from_millis(1_000 + 60 * world.scenario.delay)
+}
+
+fn is_frozen_if_promised(world: &World) {
+    let is_kept_frozen = |stream: &&str| {
+        world.history().must_stay_frozen(stream) && !instances::boards(world, stream).is_empty()
+    };
+    if world.streams().iter().any(is_kept_frozen) {
+        let primary = world.primary();
+        let is_safe = primary.is_frozen() || !primary.is_running;
+        require!(
+            world,
+            is_safe,
+            "split brain: the guard has not frozen the old primary"
+        );
+    }
+}
+
+/// Called when the old primary may just have become writable.
+pub(crate) async fn freezes_promptly(world: &World) {
+    sleep(reaction_time(world)).await;
+    is_frozen_if_promised(world);
+}
+
+/// Called when nothing has happened for longer than a TTL.
+pub(crate) fn settled(world: &World) {
+    if !world.history().is_primary_replaced() {
+        is_frozen_if_promised(world);
+    }
+    // An instance may still have a connection to the real old primary.
+    if world.history().afterwards == Some(Afterwards::Redirected) {
+        return;
+    }
+    for stream in world.streams() {
+        for board in instances::boards(world, stream) {
+            let page = board.promotion.borrow().clone();
+            shows_old_primary(world, &page);
+            if world.primary().is_running {
+                shows_clients(world, stream, &page);
+            }
+        }
+    }
+}
+
+fn shows_old_primary(world: &World, page: &PromotionPage) {
+    let primary = world.primary();
+    let expected = if world.history().is_primary_replaced() {
+        OldPrimaryState::Released
+    } else if !primary.is_running {
+        OldPrimaryState::Unreachable
+    } else if primary.is_frozen() {
+        OldPrimaryState::Frozen
+    } else {
+        OldPrimaryState::Writable
+    };
+    let is_true = match page.writability {
+        Writability::Writable => primary.accepts_writes(),
+        Writability::Unable(_) => !primary.accepts_writes(),
+        Writability::Unknown(_) => !primary.is_running || expected == OldPrimaryState::Released,
+    };
+    require!(
+        world,
+        is_true,
+        "the status wrongly shows {:?}",
+        page.writability
+    );
+    let shown = page.old_primary;
+    require!(
+        world,
+        shown == expected,
+        "the status shows {shown:?} instead of {expected:?}"
+    );
+}
+
+fn shows_clients(world: &World, stream: &str, page: &PromotionPage) {
+    for lock in clients::locks(world)
+        .iter()
+        .filter(|it| it.stream == stream)
+    {
+        let key = &lock.key;
+        let listed = page.leases.iter().find(|it| it.keys.contains(key));
+        if lock.habit != Habit::Stays {
+            require!(
+                world,
+                listed.is_none(),
+                "the status lists a client that has left: {key}"
+            );
+        } else if lock.is_held() && lock.ttl.as_secs() == MEDIUM_TTL {
+            let has_expired = !has_key(&world.standby(), key);
+            let is_true = listed.is_some_and(|it| it.has_expired || !has_expired);
+            require!(
+                world,
+                is_true,
+                "the status omits a client or its expiry: {key}"
+            );
+        }
+    }
+}
+
+/// Called whenever an instance's status changes.
+pub(crate) fn status_changed(world: &World, name: Name, page: &PromotionPage) {
+    let history = world.history();
+    let is_current = world.side(name.primary) == Side::Primary;
+    if is_current && page.old_primary == OldPrimaryState::Writable {
+        let is_quiet = history.commands == [Verb::Switch, Verb::FAILBACK]
+            && history.afterwards.is_none()
+            && world.scenario.has_no_faults();
+        require!(
+            world,
+            !is_quiet,
+            "the status reports a failback as a split brain"
+        );
+    }
+}
+
+/// Called when an instance exits by itself.
+pub(crate) fn exit(world: &World, name: Name) {
+    let history = world.history();
+    if world.side(name.primary) != Side::Primary || history.is_failing_back {
+        return;
+    }
+    let Some(opening) = history.openings.get(name.stream) else {
+        require!(
+            world,
+            !history.incidents.is_empty(),
+            "an instance exited without a reason"
+        );
+        return;
+    };
+    require!(
+        world,
+        !world.scenario.instances_stay,
+        "an instance exited instead of staying"
+    );
+    if history.is_primary_replaced() {
+        return;
+    }
+    let is_recent = history
+        .revived_at
+        .is_some_and(|at| at.elapsed() < reaction_time(world));
+    let primary = world.primary();
+    if primary.is_running && !is_recent {
+        for lock in clients::locks(world)
+            .iter()
+            .filter(|it| it.stream == name.stream)
+        {
+            let is_abandoned = lock.is_held_on_old_primary() && lock.taken_at < opening.at;
+            require!(
+                world,
+                !is_abandoned,
+                "the guard exited while a client holds {}",
+                lock.key
+            );
+        }
+    }
+    if history.must_stay_frozen(name.stream) && !is_recent {
+        require!(
+            world,
+            primary.is_frozen(),
+            "the guard exited before the old primary was frozen"
+        );
+        let can_thaw = primary.is_running && primary.version.starts_with("3.5.");
+        let is_early = can_thaw && !history.were_instances_hindered();
+        require!(
+            world,
+            !is_early,
+            "the guard exited while a frozen etcd 3.5 runs"
+        );
+    }
+}

@@ -1,0 +1,104 @@
+//! Checks both clusters at the moment at which a command opens the standby.
+
+use tokio::time::Instant;
+
+use super::contents::{differences, has_key, is_lock, of_tenant};
+use crate::history::Opening;
+use crate::process::Process;
+use crate::scenario::Verb;
+use crate::world::World;
+use crate::{clients, hook};
+
+/// Called when a command queries the primary, or changes the standby. It must query the primary
+/// after its last change, so either way it must notice if the primary accepts writes now.
+pub(super) fn note_chance_to_notice(process: &Process) {
+    let world = &process.world;
+    if process.verb.is_some() && world.primary().accepts_writes() {
+        process.notes().could_notice_writes_at = Some(Instant::now());
+    }
+}
+
+pub(super) fn check(process: &Process, stream: &'static str) {
+    let world = &process.world;
+    let verb = process.verb.expect("only a command opens the standby");
+    let is_forced = matches!(verb, Verb::Promote { force: true, .. });
+    let is_split = world.primary().accepts_writes();
+    // The streams of one command share its last query.
+    let sibling = world
+        .history()
+        .openings
+        .values()
+        .find(|it| it.process == process.id)
+        .cloned();
+    let is_blind = match sibling {
+        Some(sibling) => sibling.is_blind || is_split,
+        None => is_split && could_not_know(process),
+    };
+    require!(
+        world,
+        !is_split || is_forced || is_blind,
+        "split brain: {verb:?} opened the standby"
+    );
+    require!(
+        world,
+        hook::runs(process).is_empty(),
+        "the hook ran before the opening"
+    );
+    let primary_revision = world.primary().store.revision;
+    let opening = Opening {
+        at: Instant::now(),
+        verb,
+        process: process.id,
+        revision: world.standby().store.revision,
+        primary_keys: world.primary().store.keys.clone(),
+        primary_revision,
+        is_blind,
+    };
+    if verb == Verb::Switch && !is_blind {
+        nothing_is_lost(world, stream);
+    }
+    locks_have_their_leases(world, stream);
+    let mut history = world.history();
+    history.pause = history.pause.or(history.frozen_at.map(|at| at.elapsed()));
+    history.openings.insert(stream, opening);
+}
+
+fn could_not_know(process: &Process) -> bool {
+    let history = process.world.history();
+    let notes = process.notes();
+    let last_chance = notes.could_notice_writes_at.unwrap_or(process.started);
+    let has_just_returned = history.revived_at.is_some_and(|at| at > last_chance);
+    // A failover cannot tell a primary that it is cut off from apart from a stopped one, unless an
+    // instance is in contact with it.
+    let has_witness = !history.was_primary_interrupted && !history.were_instances_hindered();
+    let seems_lost = notes.has_missed_primary && !has_witness;
+    has_just_returned || seems_lost && process.verb != Some(Verb::Switch)
+}
+
+fn nothing_is_lost(world: &World, stream: &str) {
+    let (primary, standby) = (world.primary(), world.standby());
+    let [old, new] = [&primary, &standby].map(|it| of_tenant(&it.store.keys, stream));
+    let mut lost = differences(&old, &new);
+    // A lease can expire while the opening is on its way. The report must then say so.
+    lost.retain(|key| !is_lock(key));
+    require!(world, lost.is_empty(), "a switchover lost {lost:?}");
+    let is_ahead = standby.store.revision >= primary.store.revision;
+    require!(world, is_ahead, "a switchover lowered the revision");
+}
+
+fn locks_have_their_leases(world: &World, stream: &str) {
+    let standby = world.standby();
+    for lock in clients::locks(world) {
+        if lock.stream == stream && has_key(&standby, &lock.key) {
+            let lease = standby.store.keys[lock.key.as_bytes()].lease;
+            let ttl = standby.granted_ttl(lease).map(i64::unsigned_abs);
+            let is_same = lease == lock.lease && ttl == Some(lock.ttl.as_secs());
+            require!(
+                world,
+                is_same,
+                "a lock has another lease or TTL: {}",
+                lock.key
+            );
+        }
+    }
+}

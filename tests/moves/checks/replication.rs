@@ -1,0 +1,52 @@
+//! Checks that an abort or a failback leaves a writable primary with a working standby.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use super::contents::{differences, flaw_as_standby, of_tenant};
+use crate::clients;
+use crate::world::World;
+
+/// An instance that has stayed waits for 10 s after a failback.
+const RESUMES_WITHIN: Duration = Duration::from_secs(15);
+
+/// Called when no fault is in effect.
+pub(crate) async fn resumes(world: &World) {
+    require!(
+        world,
+        world.primary().alarms.is_empty(),
+        "the primary is left with an alarm"
+    );
+    clients::write_to_all_streams(world);
+    let calls = Duration::from_millis(100 * world.scenario.delay);
+    let deadline = Instant::now() + RESUMES_WITHIN + calls;
+    while !unreplicated(world).is_empty() && Instant::now() < deadline {
+        sleep(Duration::from_millis(200)).await;
+    }
+    require!(
+        world,
+        world.standby().alarms.is_empty(),
+        "the standby is left with an alarm"
+    );
+    let keys = unreplicated(world);
+    require!(
+        world,
+        keys.is_empty(),
+        "replication has not resumed: {keys:?}"
+    );
+    for stream in world.streams() {
+        if let Some(flaw) = flaw_as_standby(&world.standby(), stream) {
+            require!(world, false, "in the end, the standby {flaw}");
+        }
+    }
+}
+
+fn unreplicated(world: &World) -> BTreeSet<String> {
+    let of_stream = |stream: &&str| {
+        let original = of_tenant(&world.primary().store.keys, stream);
+        differences(&original, &of_tenant(&world.standby().store.keys, stream))
+    };
+    world.streams().iter().flat_map(of_stream).collect()
+}
