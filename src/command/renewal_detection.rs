@@ -104,6 +104,19 @@ impl RenewalDetector {
         leases
     }
 
+    /// The leases that a client renews on the old primary, and then those that one may renew.
+    pub(crate) fn possibly_renewed(&self, now: Instant) -> impl Iterator<Item = LeaseId> {
+        let undecided = self.all.iter().filter(move |(lease, doubts)| {
+            let is_early =
+                self.is_suspended || self.watched.get(lease).is_some_and(|it| it.is_early(now));
+            is_early && **doubts <= DOUBTS_MAX && !self.left_behind.contains(lease)
+        });
+        self.left_behind
+            .iter()
+            .chain(undecided.map(|(lease, _)| lease))
+            .copied()
+    }
+
     /// Stops counting a lease as left behind, until its next renewal is seen.
     pub(crate) fn forget_client(&mut self, lease: LeaseId) {
         self.left_behind.remove(&lease);

@@ -5,9 +5,11 @@
 //! short outage. After that it may expire, or a stopped client would keep its lock forever, and the
 //! status names its keys.
 
+use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::time::Duration;
 
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::client::{Cluster, Failure};
 use crate::command::renewal_detection::{AWAITED_TTL_MAX, RenewalDetector, seconds};
@@ -21,10 +23,16 @@ const LISTED_KEYS: usize = 10;
 const CHECK_EVERY: Duration = Duration::from_millis(500);
 /// etcd revokes an expired lease within half a second.
 const REVOKED_WITHIN: Duration = Duration::from_secs(2);
+/// Half of the shortest TTL.
+pub(super) const SILENT_AFTER: Duration = Duration::from_secs(1);
+/// The timeouts of an examination add up to less.
+const UNREACHABLE_WITHIN: Duration = Duration::from_secs(10);
 
 pub(super) struct Outage {
     /// The leases that have not been looked up in the new primary yet.
     unread: Vec<LeaseId>,
+    /// The leases that the status listed before the outage.
+    listed: BTreeMap<LeaseId, LeaseLeftBehind>,
     open: Vec<LeaseInDoubt>,
     expired: Vec<LeaseLeftBehind>,
     next_check: Instant,
@@ -40,9 +48,10 @@ struct LeaseInDoubt {
 }
 
 impl Outage {
-    pub(super) fn new(leases: Vec<LeaseId>) -> Self {
+    pub(super) fn new(leases: Vec<LeaseId>, listed: BTreeMap<LeaseId, LeaseLeftBehind>) -> Self {
         Self {
             unread: leases,
+            listed,
             open: Vec::new(),
             expired: Vec::new(),
             next_check: Instant::now(),
@@ -86,7 +95,7 @@ impl Outage {
             }
             renewals.forget_client(lease.id);
             if ttl.is_none() && !lease.keys.is_empty() {
-                self.report_expired(lease);
+                self.report_expired(lease.id, lease.keys);
             }
         }
         self.next_check = Instant::now() + CHECK_EVERY;
@@ -101,9 +110,12 @@ impl Outage {
     ) -> Result<(), Failure> {
         let ttls = new.remaining_ttls(&self.unread).await?;
         let mut found = Vec::new();
-        for (&id, ttl) in self.unread.iter().zip(ttls) {
+        for (id, ttl) in self.unread.clone().into_iter().zip(ttls) {
             let Some(ttl) = ttl else {
                 renewals.forget_client(id);
+                if let Some(listed) = self.listed.remove(&id) {
+                    self.report_expired(id, listed.keys);
+                }
                 continue;
             };
             let has_client = renewals.is_left_behind(id);
@@ -132,21 +144,39 @@ impl Outage {
         Ok(())
     }
 
-    fn report_expired(&mut self, lease: LeaseInDoubt) {
+    fn report_expired(&mut self, lease: LeaseId, keys: Vec<String>) {
         tracing::warn!(
             event = "lease-expired-in-outage",
-            lease = %lease.id,
-            keys = lease.keys.join(", "),
+            %lease,
+            keys = keys.join(", "),
             "a lease has ended in the new primary while the old primary is unreachable: if a client \
              still renews it there, its locks can have two owners; hint: make sure that the old \
              primary's members are stopped"
         );
         self.expired.push(LeaseLeftBehind {
-            id: lease.id.to_string(),
-            keys: lease.keys,
+            id: lease.to_string(),
+            keys,
             has_expired: true,
         });
     }
+}
+
+/// Renews leases while the old primary is silent, but not yet found unreachable. That takes longer
+/// than a short TTL.
+pub(super) async fn bridge_silence(
+    new: &Cluster,
+    leases: &[LeaseId],
+    heard_at: Instant,
+) -> Infallible {
+    sleep_until(heard_at + SILENT_AFTER).await;
+    while heard_at.elapsed() < UNREACHABLE_WITHIN {
+        if let Err(failure) = new.renew(leases).await {
+            tracing::debug!(%failure, "cannot renew the leases of a silent old primary");
+            new.switch_endpoint();
+        }
+        sleep(CHECK_EVERY).await;
+    }
+    std::future::pending().await
 }
 
 /// The first keys of a lease, escaped. Empty if the user may not read them.

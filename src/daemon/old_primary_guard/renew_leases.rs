@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
@@ -14,7 +15,7 @@ use tokio::time::Instant;
 use super::Context;
 use super::examine::OldPrimaryMembers;
 use super::exit_condition::OldPrimaryFinding;
-use super::outage::{LISTED_LEASES, Outage, listed_keys};
+use super::outage::{LISTED_LEASES, Outage, SILENT_AFTER, bridge_silence, listed_keys};
 use crate::client::{Cluster, Failure};
 use crate::command::renewal_detection::RenewalDetector;
 use crate::etcd::ids::LeaseId;
@@ -43,6 +44,17 @@ struct LeaseGuard<'a> {
     /// False after a failover, until the old primary has returned.
     may_have_clients: bool,
     outage: Option<Outage>,
+    /// When the last round ended without a failure.
+    protected_at: Instant,
+    bridge: Bridge,
+}
+
+/// What to renew if the old primary falls silent in the middle of a round.
+struct Bridge {
+    new: Arc<Cluster>,
+    leases: Vec<LeaseId>,
+    /// Choosing takes a pass over all leases, which is too slow for every round.
+    chosen_at: Option<Instant>,
 }
 
 pub(super) async fn guard(context: &Context<'_>, members: &OldPrimaryMembers) -> Infallible {
@@ -63,6 +75,12 @@ pub(super) async fn guard(context: &Context<'_>, members: &OldPrimaryMembers) ->
         confirm_at: Instant::now(),
         may_have_clients: context.last.frozen.is_some(),
         outage: None,
+        protected_at: Instant::now(),
+        bridge: Bridge {
+            new: Arc::new(context.new_cluster()),
+            leases: Vec::new(),
+            chosen_at: None,
+        },
     };
     loop {
         let mut is_busy = false;
@@ -70,13 +88,16 @@ pub(super) async fn guard(context: &Context<'_>, members: &OldPrimaryMembers) ->
             Some(old) => {
                 guard.may_have_clients = true;
                 guard.outage = None;
-                let count = Box::pin(guard.protect(old, members.revision())).await;
+                let count = Box::pin(guard.protect_or_bridge(old, members.revision())).await;
                 count.map(|count| is_busy = count == ROUND_MAX)
             }
             None => Box::pin(guard.protect_without_contact()).await,
         };
         match protected {
-            Ok(()) => context.page.send_modify(|page| page.lease_error = None),
+            Ok(()) => {
+                guard.protected_at = Instant::now();
+                context.page.send_modify(|page| page.lease_error = None);
+            }
             Err(failure) => retry(context, guard.new.cluster(), &failure).await,
         }
         guard.publish();
@@ -107,19 +128,49 @@ impl LeaseGuard<'_> {
             for lease in self.renewals.suspend(Instant::now()) {
                 self.renewals.forget_client(lease);
             }
-            self.outage = Some(Outage::new(Vec::new()));
+            self.outage = Some(Outage::new(Vec::new(), BTreeMap::new()));
         }
         let outage = self.outage.get_or_insert_with(|| {
             let leases = self.renewals.suspend(Instant::now());
-            Outage::new(if self.may_have_clients {
+            let leases = if self.may_have_clients {
                 leases
             } else {
                 Vec::new()
-            })
+            };
+            Outage::new(leases, self.listed.clone())
         });
         outage
             .protect(self.new.cluster(), &mut self.renewals, duties.has_command)
             .await
+    }
+
+    /// Like `protect`, and keeps the leases alive while a request to the old primary hangs.
+    async fn protect_or_bridge(
+        &mut self,
+        old: &Cluster,
+        revision: Option<i64>,
+    ) -> Result<usize, Failure> {
+        let now = Instant::now();
+        if self
+            .bridge
+            .chosen_at
+            .is_none_or(|at| now >= at + SILENT_AFTER)
+        {
+            self.bridge.leases = self
+                .renewals
+                .possibly_renewed(now)
+                .take(LISTED_LEASES)
+                .collect();
+            self.bridge.chosen_at = Some(now);
+        }
+        let new = Arc::clone(&self.bridge.new);
+        let leases = self.bridge.leases.clone();
+        let bridging = bridge_silence(&new, &leases, self.protected_at);
+        tokio::select! {
+            biased;
+            count = self.protect(old, revision) => count,
+            never = bridging => match never {},
+        }
     }
 
     /// Observes and renews the leases that are due, and looks for new ones. Returns the number of
