@@ -9,6 +9,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future;
 use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
 use tokio::time::Instant;
 
@@ -248,8 +249,9 @@ impl LeaseGuard<'_> {
         has_expired: bool,
     ) -> Result<(), Failure> {
         if let Some(listed) = self.listed.get_mut(&lease) {
-            listed.has_expired = has_expired;
+            listed.has_expired |= has_expired;
         } else if self.renewals.is_left_behind(lease) && self.listed.len() < LISTED_LEASES {
+            let has_expired = has_expired || self.has_lost_keys(old, lease).await?;
             let cluster = if has_expired { old } else { self.new.cluster() };
             let keys = listed_keys(cluster, lease).await?;
             tracing::warn!(
@@ -267,6 +269,21 @@ impl LeaseGuard<'_> {
             self.listed.insert(lease, listed);
         }
         Ok(())
+    }
+
+    /// True if the lease expired during an interrupted promotion, which then granted it again.
+    async fn has_lost_keys(&self, old: &Cluster, lease: LeaseId) -> Result<bool, Failure> {
+        let scope = self.context.last.checked_scope();
+        let scope = scope.map_err(|error| Failure::Refused(error.message))?;
+        let reading = future::try_join(
+            old.keys_of_lease(lease),
+            self.new.cluster().keys_of_lease(lease),
+        );
+        match reading.await {
+            Ok((held, moved)) => Ok(moved.is_empty() && held.iter().any(|key| scope.contains(key))),
+            Err(failure) if failure.is_permission_denied() => Ok(false),
+            Err(failure) => Err(failure),
+        }
     }
 
     fn publish(&mut self) {
