@@ -170,8 +170,12 @@ impl Instance {
             session: None,
         };
         let records = read_first_records(&mut new, cause).await;
+        // An abort or a failback may have undone the promotion since this instance saw it.
+        let was_promoted = matches!(cause, Cause::Promoted | Cause::AlreadyPromoted);
         let is_promoting = |records: &Records| {
-            records.promotion().is_some() || (records.has_command && cause.is_fenced())
+            records.promotion().is_some()
+                || (was_promoted && records.record.is_some())
+                || (records.has_command && cause.is_fenced())
         };
         let Some(mut records) = records.filter(is_promoting) else {
             if cause.is_fenced() && ended.is_ok() {
