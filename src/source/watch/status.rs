@@ -35,10 +35,13 @@ impl WatchSession<'_> {
                 behind_since = progress.note_durable(durable);
             });
             let view = self.view(&progress.borrow(), durable, behind_since);
-            if behind_since
-                .into_iter()
-                .chain(view.last_heard)
-                .any(|since| since.elapsed() > FLUSH_AFTER)
+            // A frozen primary creates no next revision, and its clients are waiting.
+            let is_last = behind_since.is_some() && progress.borrow().is_frozen;
+            if is_last
+                || behind_since
+                    .into_iter()
+                    .chain(view.last_heard)
+                    .any(|since| since.elapsed() > FLUSH_AFTER)
             {
                 self.flush.notify_waiters();
             }
