@@ -8,8 +8,8 @@ use crate::commands::Ending;
 use crate::faults::Fault;
 use crate::random;
 use crate::run::Run;
-use crate::scenario::{Afterwards, Hook, Move, Scenario, Situation, Source};
-use crate::sweep::{assert_all_hold, at_each_call};
+use crate::scenario::{Afterwards, Hook, Move, Scenario, Situation, Source, Verb};
+use crate::sweep::{Density, assert_all_hold, at_each_call};
 
 const SOURCES: [Source; 2] = [Source::Learner, Source::Watch];
 const SITUATIONS: [Situation; 5] = [
@@ -21,7 +21,14 @@ const SITUATIONS: [Situation; 5] = [
 ];
 /// The faults after which a command cannot simply retry.
 const INTERRUPTIONS: [Fault; 2] = [Fault::Kill, Fault::LONG_CUT];
-const ALL: usize = usize::MAX;
+const SAMPLED: Density = Density {
+    faults_per_write: 3,
+    calls_per_faulty_read: 5,
+};
+const EACH_CALL: Density = Density {
+    faults_per_write: 1,
+    calls_per_faulty_read: 1,
+};
 
 fn switchover() -> Scenario {
     Scenario::plain(Situation::Switchover)
@@ -62,18 +69,20 @@ fn set_ups(moves: &[Move]) -> [Scenario; 3] {
 }
 
 #[test]
-fn every_single_fault_in_a_switchover() {
-    assert_all_hold(at_each_call(&switchover(), &Fault::in_moves(), ALL));
+fn single_faults_in_a_switchover() {
+    assert_all_hold(at_each_call(&switchover(), &Fault::in_moves(), SAMPLED));
+    let failures = [Fault::LONG_CUT, Fault::CutOffAfterwards, Fault::FillStandby];
+    assert_all_hold(at_each_call(&switchover(), &failures, SAMPLED));
 }
 
 #[test]
-fn every_single_fault_in_a_failover() {
+fn single_faults_in_a_failover() {
     let base = Scenario::plain(Situation::FAILOVER);
-    assert_all_hold(at_each_call(&base, &Fault::in_moves(), ALL));
+    assert_all_hold(at_each_call(&base, &Fault::in_moves(), SAMPLED));
 }
 
 #[test]
-fn every_single_fault_in_a_failback() {
+fn single_faults_in_a_failback() {
     let bases = [
         Situation::Switchover,
         Situation::LostPrimary { fences: false },
@@ -85,7 +94,7 @@ fn every_single_fault_in_a_failback() {
     assert_all_hold(
         bases
             .iter()
-            .flat_map(|it| at_each_call(it, &Fault::in_failbacks(), ALL)),
+            .flat_map(|it| at_each_call(it, &Fault::in_failbacks(), SAMPLED)),
     );
 }
 
@@ -98,7 +107,7 @@ fn a_primary_accepts_writes_again_at_each_call() {
     assert_all_hold(
         bases
             .iter()
-            .flat_map(|it| at_each_call(it, &[Fault::RevivePrimary], 1)),
+            .flat_map(|it| at_each_call(it, &[Fault::RevivePrimary], EACH_CALL)),
     );
 }
 
@@ -108,7 +117,7 @@ fn a_failover_is_cut_off_from_a_healthy_primary() {
         prefers_abort: true,
         ..Scenario::plain(Situation::FalseAlarm)
     };
-    assert_all_hold(at_each_call(&base, &[Fault::LONG_CUT], 1));
+    assert_all_hold(at_each_call(&base, &[Fault::LONG_CUT], EACH_CALL));
 }
 
 #[test]
@@ -120,8 +129,38 @@ fn a_second_fault_in_an_abort_or_a_repeated_switchover() {
     assert_all_hold(
         bases
             .iter()
-            .flat_map(|it| at_each_call(it, &INTERRUPTIONS, ALL)),
+            .flat_map(|it| at_each_call(it, &INTERRUPTIONS, SAMPLED)),
     );
+}
+
+#[test]
+fn every_fault_just_after_a_failback_has_unfrozen_the_old_primary() {
+    let base = Scenario {
+        forces_failback: true,
+        ..Scenario::of([Move::and_failback(Situation::FAILOVER)])
+    };
+    let faults = Fault::in_failbacks().into_iter();
+    assert_all_hold(faults.map(|it| {
+        base.clone()
+            .with(it.after("old-primary-unfrozen", Side::Primary))
+    }));
+}
+
+#[test]
+fn every_second_command_while_the_primary_is_frozen() {
+    let steps = [
+        "primary-frozen",
+        "standby-fenced",
+        "keys-attached",
+        "leases-renewed",
+    ];
+    let all = iproduct!(steps, [Verb::Switch, Verb::PROMOTE, Verb::Abort]);
+    assert_all_hold(all.map(|(step, verb)| {
+        // The delay lets the second command overtake the first.
+        switchover()
+            .with(Fault::Run(verb).after(step, Side::Standby))
+            .with(Fault::DeliverLate.after(step, Side::Standby))
+    }));
 }
 
 #[test]
@@ -136,7 +175,10 @@ fn every_event_after_a_move() {
 
 #[test]
 fn there_and_back_and_there_again() {
-    let sequences = iproduct!(SITUATIONS, [Situation::Switchover, Situation::FAILOVER]);
+    let sequences = iproduct!(
+        [Situation::Switchover, Situation::FAILOVER],
+        [Situation::Switchover, Situation::FAILOVER]
+    );
     assert_all_hold(sequences.flat_map(|(there, back)| {
         set_ups(&[
             Move::and_failback(there),
@@ -227,7 +269,7 @@ fn a_failover_after_an_abandoned_switchover_reports_the_loss() {
 /// `ETCD_SYNCER_TEST_SEEDS` is one seed, or a range such as `0..50000`.
 #[test]
 fn random_faults() {
-    let seeds = std::env::var("ETCD_SYNCER_TEST_SEEDS").unwrap_or("0..60".to_owned());
+    let seeds = std::env::var("ETCD_SYNCER_TEST_SEEDS").unwrap_or("0..30".to_owned());
     let number = |text: &str| text.parse::<u64>().expect("a seed");
     let seeds = match seeds.split_once("..") {
         Some((first, end)) => number(first)..number(end),

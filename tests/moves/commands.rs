@@ -80,6 +80,9 @@ pub(crate) async fn run(world: &Arc<World>, role: Role, verb: Verb) -> Outcome {
     };
     if let Outcome::Failed(error) = &outcome {
         tracing::info!("error: {}", error.message.to_lines());
+        if error.message.id() == Some("leases-expired") {
+            world.history().warnings.insert(error.to_string());
+        }
     }
     tracing::info!("{:?}", outcome.ending());
     let was_alone = starts_alone && world.history().commands.len() == started_commands;

@@ -70,6 +70,10 @@ impl History {
         self.commands.iter().copied().any(freezes)
     }
 
+    pub(crate) fn has_warned_of(&self, key: &str) -> bool {
+        self.warnings.iter().any(|it| it.contains(key))
+    }
+
     pub(crate) fn is_primary_replaced(&self) -> bool {
         self.afterwards.is_some_and(Afterwards::replaces_primary)
     }

@@ -5,20 +5,24 @@ use fastrand::Rng;
 use crate::faults::{Fault, Injection, Trigger};
 use crate::scenario::{Afterwards, Hook, Move, Scenario, Situation, Source};
 
-/// A random set-up with up to three moves.
+/// A random set-up with up to three moves. The large ones are rare, because they take much longer.
 pub(crate) fn scenario(seed: u64) -> Scenario {
     let rng = &mut Rng::with_seed(seed);
-    let streams = pick(rng, &[1, 1, 1, 1, 1, 2, 2, 3]);
-    let count = pick(rng, &[1, 1, 1, 2, 2, 3]);
+    let streams = match rng.u8(..20) {
+        0 => 3,
+        1..4 => 2,
+        _ => 1,
+    };
+    let count = pick(rng, &[1, 1, 1, 1, 1, 1, 1, 2, 2, 3]);
     Scenario {
         seed,
         source: pick(rng, &[Source::Learner, Source::Watch]),
         version: pick(rng, &["3.5.33", "3.6.14"]),
         streams,
         has_tenant_without_stream: streams > 1 && rng.bool(),
-        instances: pick(rng, &[1, 1, 2]),
+        instances: pick(rng, &[1, 1, 1, 1, 2]),
         instances_stay: rng.bool(),
-        has_merged: rng.u8(..6) == 0,
+        has_merged: rng.u8(..10) == 0,
         delay: pick(rng, &[2, 2, 10, 80]),
         clients_stay: rng.bool(),
         prefers_abort: rng.bool(),

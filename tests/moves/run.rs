@@ -50,6 +50,8 @@ impl FormatTime for Since {
 impl Run {
     pub(crate) fn of(scenario: Scenario) -> Self {
         fastrand::seed(scenario.seed);
+        // Commands leave their files of stray writes in the temporary directory.
+        let _is_first = tempfile::env::override_temp_dir(env!("CARGO_TARGET_TMPDIR").as_ref());
         let (directory, trace) = (tempfile::tempdir().unwrap(), Trace::default());
         let level = match std::env::var_os("ETCD_SYNCER_TEST_LOG_CALLS") {
             Some(_) => Level::DEBUG,

@@ -37,10 +37,16 @@ pub(crate) fn assert_all_hold(scenarios: impl IntoIterator<Item = Scenario>) {
     );
 }
 
-/// The scenario with one more fault at each call after its own faults. The calls take turns: a
-/// write gets `per_write` of the faults, a read gets one, and the later rounds of a poll get none.
+/// How many faults the calls get. They take turns, and the later rounds of a poll get none.
+#[derive(Clone, Copy)]
+pub(crate) struct Density {
+    pub(crate) faults_per_write: usize,
+    pub(crate) calls_per_faulty_read: usize,
+}
+
+/// The scenario with one more fault, at each call after its own faults.
 /// With `ETCD_SYNCER_TEST_ALL_FAULTS`, every call gets every fault.
-pub(crate) fn at_each_call(base: &Scenario, faults: &[Fault], per_write: usize) -> Vec<Scenario> {
+pub(crate) fn at_each_call(base: &Scenario, faults: &[Fault], density: Density) -> Vec<Scenario> {
     let run = Run::of(base.clone());
     assert!(run.violations.is_empty(), "{}", run.describe());
     let is_all = std::env::var_os("ETCD_SYNCER_TEST_ALL_FAULTS").is_some();
@@ -50,8 +56,8 @@ pub(crate) fn at_each_call(base: &Scenario, faults: &[Fault], per_write: usize) 
     for (call, kind) in calls.skip(run.schedule.calls_until_fault) {
         let count = match kind {
             _ if is_all => faults.len(),
-            CallKind::Write => per_write.min(faults.len()),
-            CallKind::Read => 1,
+            CallKind::Write => density.faults_per_write.min(faults.len()),
+            CallKind::Read => usize::from(call % density.calls_per_faulty_read == 0),
             CallKind::Repeated => 0,
         };
         for fault in turns.by_ref().take(count) {

@@ -83,8 +83,7 @@ pub(super) fn failed(process: &Process, error: &Fatal) {
     let is_reachable = lost_calls.all(|it| world.side(it.site) == Side::Standby);
     if is_reachable && process.notes().has_unfrozen {
         let old = world.primary();
-        let is_safe =
-            !old.accepts_writes() || world.streams().iter().any(|it| has_checkpoint(&old, it));
+        let is_safe = old.is_frozen() || world.streams().iter().any(|it| has_checkpoint(&old, it));
         require!(
             world,
             is_safe,

@@ -161,7 +161,10 @@ pub(crate) fn exit(world: &World, name: Name) {
             .iter()
             .filter(|it| it.stream == name.stream)
         {
-            let is_abandoned = lock.is_held_on_old_primary() && lock.taken_at < opening.at;
+            // After an outage, naming an expired lock is all that the guard can do.
+            let is_named = history.were_instances_hindered() && history.has_warned_of(&lock.key);
+            let is_abandoned =
+                !is_named && lock.is_held_on_old_primary() && lock.taken_at < opening.at;
             require!(
                 world,
                 !is_abandoned,

@@ -98,7 +98,7 @@ fn missing_lock(world: &World, lock: &Lock) {
     }
     // `guard::exit` has checked that the instances were entitled to exit.
     let is_unseen = is_late && instances::boards(world, lock.stream).is_empty();
-    let is_named = history.warnings.iter().any(|it| it.contains(key));
+    let is_named = history.has_warned_of(key);
     require!(
         world,
         is_named || is_unseen,
