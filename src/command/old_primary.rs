@@ -56,6 +56,9 @@ impl Cluster {
             return Ok(header.is_some_and(|header| header.revision() > 1));
         }
         let digests = DigestKey::new(&last.ledger.digest_key);
+        // From a revision that wrote another value, equal create revisions are a coincidence. The
+        // sample is in the order of creation.
+        let mut diverged_at = i64::MAX;
         for revision in [0, last.revision.0] {
             for known in &sample.0 {
                 let options = GetOptions::new().with_revision(revision);
@@ -67,12 +70,19 @@ impl Cluster {
                     Err(Failure::AlreadyDone(_) | Failure::Refused(_)) if revision > 0 => break,
                     Err(failure) => return Err(failure),
                 };
-                if let Some(key) = found.kvs().first()
-                    && key.create_revision() == known.create_revision
-                    && (key.mod_revision() != known.mod_revision
-                        || known.value[..] == digests.digest(key.value()).to_bytes())
-                {
+                let found = found.kvs().first();
+                let Some(key) = found.filter(|it| it.create_revision() == known.create_revision)
+                else {
+                    continue;
+                };
+                if key.mod_revision() != known.mod_revision {
+                    if known.create_revision < diverged_at {
+                        return Ok(true);
+                    }
+                } else if known.value[..] == digests.digest(key.value()).to_bytes() {
                     return Ok(true);
+                } else {
+                    diverged_at = diverged_at.min(known.mod_revision);
                 }
             }
         }
