@@ -17,6 +17,7 @@ use crate::exit::Fatal;
 use crate::pipeline::resolve::PrimaryState;
 use crate::pipeline::scope::Scope;
 use crate::replica::{LedgerParts, promoted_user, state_at};
+use crate::standby::Leases as _;
 
 /// The old primary at one point in time, for all streams.
 pub(super) struct OldCluster {
@@ -56,6 +57,32 @@ impl OldCluster {
 }
 
 impl RejoinOptions {
+    /// The moved leases that the old primary still has, without keys. They remain if a failback is
+    /// interrupted before it revokes them, and an instance then completes the standby.
+    pub(super) async fn leftover_leases(
+        &self,
+        records: &Records,
+        both: &mut ClusterPair,
+    ) -> Result<Vec<LeaseId>, Fatal> {
+        let wanted = LedgerParts::Everything;
+        let recorded = state_at(
+            &mut both.new_keys,
+            &self.stream,
+            &records.promoted_at,
+            wanted,
+        )
+        .await?;
+        let moved = leases_in_scope(&recorded, &records.scope);
+        let mut leases = both.old.leases().await?;
+        leases.retain(|lease| moved.contains_key(lease));
+        let found = both.old_keys.query_leases(&leases).await?;
+        let leftovers = leases
+            .into_iter()
+            .zip(found)
+            .filter_map(|(lease, found)| (!found?.has_keys).then_some(lease));
+        Ok(leftovers.collect())
+    }
+
     /// `None` if the old primary is already a standby.
     pub(super) async fn compare(
         &self,

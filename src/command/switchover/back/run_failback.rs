@@ -221,7 +221,12 @@ impl Run<'_> {
             if records.stage() == Stage::Standby {
                 freezes.retain(|by| freeze::is_for(*by, plan.both.new_id, &options.stream));
             }
-            return plan.both.old.thaw(&freezes).await;
+            plan.both.old.thaw(&freezes).await?;
+            if plan.both.old.frozen_by().await?.is_empty() {
+                let leases = Box::pin(options.leftover_leases(records, &mut plan.both)).await?;
+                plan.both.old.revoke(&leases).await?;
+            }
+            return Ok(());
         };
         let is_aligned = records.promoted_at.is_aligned() && plan.old.revision <= plan.new_revision;
         let aligned_at = is_aligned.then_some(Revision(plan.old.revision));
