@@ -266,6 +266,16 @@ fn a_failover_after_an_abandoned_switchover_reports_the_loss() {
     }));
 }
 
+#[test]
+fn an_instance_completes_a_failback_that_has_not_revoked_the_leases() {
+    let twice = [Situation::Switchover; 2].map(Move::and_failback);
+    let base = Scenario {
+        forces_failback: true,
+        ..Scenario::of(twice)
+    };
+    assert_all_hold([base.with(Fault::Reboot.after("keys-detached", Side::Primary))]);
+}
+
 /// `ETCD_SYNCER_TEST_SEEDS` is one seed, or a range such as `0..50000`.
 #[test]
 fn random_faults() {

@@ -132,7 +132,7 @@ pub(crate) fn status_changed(world: &World, name: Name, page: &PromotionPage) {
 
 /// Called when an instance exits by itself.
 pub(crate) fn exit(world: &World, name: Name) {
-    let history = world.history();
+    let history = &mut *world.history();
     if world.side(name.primary) != Side::Primary || history.is_failing_back {
         return;
     }
@@ -156,6 +156,9 @@ pub(crate) fn exit(world: &World, name: Name) {
         .revived_at
         .is_some_and(|at| at.elapsed() < reaction_time(world));
     let primary = world.primary();
+    if (!primary.is_running || is_recent) && !history.must_stay_frozen(name.stream) {
+        history.left_unguarded.insert(name.stream);
+    }
     if primary.is_running && !is_recent {
         for lock in clients::locks(world)
             .iter()
