@@ -129,6 +129,11 @@ async fn freeze_again(
     if read_guard_policy(new, context.stream).await? != Some(GuardPolicy::Freeze) {
         return Ok(Signal::Freezing.lower(new, &name).await?);
     }
+    // Another instance may have been faster. Up to etcd 3.5, freezing begins with unfreezing, to
+    // which that instance would react in turn.
+    if !old.frozen_by().await?.is_empty() {
+        return Ok(Signal::Freezing.lower(new, &name).await?);
+    }
     let member = freeze::member(context.new_id, context.stream, fastrand::u16(..));
     let frozen = old.freeze_again(member).await;
     // A load balancer in front of the old primary may have redirected the connection to the new
