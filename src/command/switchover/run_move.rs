@@ -12,7 +12,9 @@ use super::report::promotion::PromotionReport;
 use super::report::step_timings::Steps;
 use super::step::{MoveKind, Start, Step};
 use super::steps::hold_leases::{hand_over_leases, renew_in_background};
-use super::steps::lost_primary::{LostPrimary, RETURNED_WARNING};
+use super::steps::lost_primary::{
+    LostPrimary, RETURNED_WARNING, returned_while_opening, unless_returned,
+};
 use super::steps::margins::{outgoing_primary, raise_index_beyond, report_raise};
 use super::steps::open_standby::{self, Opening, OutgoingPrimary};
 use super::steps::prepare_switch::CatchUpMode;
@@ -130,7 +132,13 @@ impl Run<'_> {
     }
 
     async fn recover(&mut self) -> Result<(), Fatal> {
-        self.recovered = promote::recover(self.clusters, self.assessment, &mut self.steps).await?;
+        self.recovered = promote::recover(
+            self.clusters,
+            self.assessment,
+            self.lost_primary.as_ref(),
+            &mut self.steps,
+        )
+        .await?;
         // Up to here, replication continues without an abort.
         self.lost_primary
             .iter()
@@ -249,7 +257,9 @@ impl Run<'_> {
 
     async fn open(&mut self) -> Result<(), Fatal> {
         let promoting = from_earlier_step(self.promoting.as_mut())?;
-        self.opening = Some(open_standby::open(promoting, &mut self.steps).await?);
+        let opening = Box::pin(open_standby::open(promoting, &mut self.steps));
+        let opened = unless_returned(self.lost_primary.as_ref(), opening).await;
+        self.opening = Some(opened.ok_or_else(returned_while_opening)??);
         Ok(())
     }
 

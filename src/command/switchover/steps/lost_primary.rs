@@ -80,13 +80,34 @@ impl LostPrimary {
     }
 }
 
+/// Runs `work`, and abandons it with `None` if it is slow and the primary has returned.
+pub(crate) async fn unless_returned<T>(
+    primary: Option<&LostPrimary>,
+    work: impl Future<Output = T>,
+) -> Option<T> {
+    let mut work = std::pin::pin!(work);
+    loop {
+        match tokio::time::timeout(POLL_EVERY, &mut work).await {
+            Ok(done) => return Some(done),
+            Err(_) if primary.is_some_and(LostPrimary::has_returned) => return None,
+            Err(_) => {}
+        }
+    }
+}
+
 async fn until_writable(members: Arc<PrimaryMembers>, standby: ClusterId) {
     while members.poll(Patience::POLL, standby).await.writability() != Writability::Writable {
         tokio::time::sleep(POLL_EVERY).await;
     }
 }
 
-fn returned() -> Fatal {
+pub(crate) fn returned_while_opening() -> Fatal {
+    let message = "the primary has begun to accept writes, and THE STANDBY MAY ALREADY BE OPEN \
+                   (split brain); hint: stop the primary's members and run this command again";
+    Fatal::new(Cause::Failed, message).with_id("primary-unfrozen")
+}
+
+pub(crate) fn returned() -> Fatal {
     let message = message![
         "the standby was not opened, because the primary has begun to accept writes: clients would \
          write to both clusters (split brain); hint: roll back with ",

@@ -1,6 +1,7 @@
 //! The steps that only a failover has: recovers what is left of a lost primary, and keeps a primary
 //! that is not lost from accepting writes.
 
+use super::lost_primary::{LostPrimary, returned, unless_returned};
 use super::recover_entries::recover_entries;
 use super::refuse_live_primary::check_primary_is_lost;
 use super::take_over;
@@ -25,6 +26,7 @@ const NOT_GUARDED: &str = "ignored --fence-primary: the old primary was made a s
 pub(crate) async fn recover(
     clusters: &Clusters,
     assessment: &Assessment,
+    lost_primary: Option<&LostPrimary>,
     steps: &mut Steps<'_>,
 ) -> Result<u64, Fatal> {
     let (mut standby, _) = clusters.standby().await?;
@@ -41,7 +43,11 @@ pub(crate) async fn recover(
         &assessment.primary,
         clusters.force,
     );
-    let index = log_if_slow("waiting for replication to stop", waiting).await?;
+    let waiting = Box::pin(log_if_slow("waiting for replication to stop", waiting));
+    // Replication from a primary that has returned never stops.
+    let index = unless_returned(lost_primary, waiting)
+        .await
+        .ok_or_else(returned)??;
     steps.progress(
         "replication-stopped",
         format!("replication has stopped at index {index}"),
