@@ -1,7 +1,7 @@
 //! Reads the old primary's state, and compares it with the state that the new primary received.
 //! Changes nothing.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -35,6 +35,8 @@ pub(super) struct Comparison {
     pub(super) lost_writes: LostWrites,
     /// The leases that have or had keys in the stream's scope, each with the first of those keys.
     pub(super) leases: BTreeMap<LeaseId, Bytes>,
+    /// Those of `leases` that the new primary has received.
+    pub(super) moved_leases: BTreeSet<LeaseId>,
 }
 
 impl OldCluster {
@@ -100,6 +102,7 @@ impl RejoinOptions {
                     is_unchanged: checkpoint.is_consistent(),
                     lost_writes: LostWrites::default(),
                     leases: BTreeMap::new(),
+                    moved_leases: BTreeSet::new(),
                 }));
             }
             (Stage::Replaced | Stage::Claimed | Stage::Installing, _) => {}
@@ -114,6 +117,7 @@ impl RejoinOptions {
             && promoted_at.revision.0 == old.revision
             && !(recorded.auth().is_enabled() && both.old.alarms_disable_auth_checks().await?);
         let mut leases = leases_in_scope(&recorded, &records.scope);
+        let moved_leases = leases.keys().copied().collect();
         let mut lost_writes = LostWrites::default();
         let state = if is_unchanged {
             recorded
@@ -137,6 +141,7 @@ impl RejoinOptions {
             is_unchanged,
             lost_writes,
             leases,
+            moved_leases,
         }))
     }
 }

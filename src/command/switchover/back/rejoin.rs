@@ -101,6 +101,12 @@ impl RejoinOptions {
         let mut rejoining = Rejoining::begin(keys, &self.stream, checkpoint).await?;
         old.thaw(&old.half_frozen_by().await?).await?;
         steps.progress("old-primary-unfrozen", "unfroze the old primary");
+        // Once their keys are detached, a repeated command could not find these leases.
+        let (moved, unreplicated): (Vec<_>, Vec<_>) = leases
+            .iter()
+            .copied()
+            .partition(|id| comparison.moved_leases.contains(id));
+        old.revoke(&unreplicated).await?;
         let count = leased.len();
         let gone = rejoining.detach(leased).await?;
         let detached = pluralize(count - gone.len(), "key");
@@ -109,7 +115,7 @@ impl RejoinOptions {
             format!("detached {detached} from the old primary's leases"),
         );
         // A client that has stayed loses its session before its lock expires in the new primary.
-        old.revoke(&leases).await?;
+        old.revoke(&moved).await?;
         let revoked = pluralize(leases.len(), "lease");
         steps.detail(
             "leases-revoked",
