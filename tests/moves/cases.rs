@@ -276,6 +276,19 @@ fn an_instance_completes_a_failback_that_has_not_revoked_the_leases() {
     assert_all_hold([base.with(Fault::Reboot.after("keys-detached", Side::Primary))]);
 }
 
+#[test]
+fn seeds_with_rare_sequences() {
+    let seeds = [
+        47,   // A failback ends while an instance is still reading the promotion.
+        201,  // The last revision before the freeze is outside a watch's scope.
+        647,  // A failback is killed while a client holds an unreplicated lock.
+        1258, // Three guards find etcd 3.5 writable.
+        1359, // The primary returns while a failover waits for replication to stop.
+        1389, // The primary returns before a lost opening is sent again.
+    ];
+    assert_all_hold(seeds.map(random::scenario));
+}
+
 /// `ETCD_SYNCER_TEST_SEEDS` is one seed, or a range such as `0..50000`.
 #[test]
 fn random_faults() {

@@ -40,7 +40,9 @@ pub(crate) struct Notes {
     pub(crate) has_unfrozen: bool,
     /// True if the network has lost one of its calls to the primary.
     pub(crate) has_missed_primary: bool,
-    /// When it last queried a writable primary, or did work that must precede its last query.
+    /// When a failover first queried a writable primary, which it also does in the background.
+    pub(crate) saw_writes_at: Option<Instant>,
+    /// When it last did something that the opening waits for, while the primary was writable.
     pub(crate) could_notice_writes_at: Option<Instant>,
 }
 

@@ -53,7 +53,7 @@ pub(crate) fn apply(process: &Process, site: Site, call: &Call) -> Reply {
     let after = View::of(&cluster.lock());
     let is_primary = world.side(site) == Side::Primary;
     if is_primary && call.method == "Status" {
-        opening::note_chance_to_notice(process);
+        opening::note_query(process);
     }
     if before == after {
         return reply;

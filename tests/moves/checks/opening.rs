@@ -1,5 +1,7 @@
 //! Checks both clusters at the moment at which a command opens the standby.
 
+use std::time::Duration;
+
 use tokio::time::Instant;
 
 use super::contents::{differences, has_key, is_lock, of_tenant};
@@ -15,6 +17,17 @@ pub(super) fn note_chance_to_notice(process: &Process) {
     let world = &process.world;
     if process.verb.is_some() && world.primary().accepts_writes() {
         process.notes().could_notice_writes_at = Some(Instant::now());
+    }
+}
+
+pub(super) fn note_query(process: &Process) {
+    if process.verb == Some(Verb::Switch) {
+        note_chance_to_notice(process);
+    } else if process.world.primary().accepts_writes() {
+        process
+            .notes()
+            .saw_writes_at
+            .get_or_insert_with(Instant::now);
     }
 }
 
@@ -67,7 +80,14 @@ fn could_not_know(process: &Process) -> bool {
     let history = process.world.history();
     let notes = process.notes();
     let last_chance = notes.could_notice_writes_at.unwrap_or(process.started);
-    let has_just_returned = history.revived_at.is_some_and(|at| at > last_chance);
+    // A query in the background cannot stop an opening that is already on its way.
+    let reaction = Duration::from_millis(500 + 10 * process.world.scenario.delay);
+    let has_ignored_it = notes
+        .saw_writes_at
+        .is_some_and(|at| at.elapsed() > reaction)
+        && !process.killed.is_cancelled();
+    let has_just_returned =
+        !has_ignored_it && history.revived_at.is_some_and(|at| at > last_chance);
     // A failover cannot tell a primary that it is cut off from apart from a stopped one, unless an
     // instance is in contact with it.
     let has_witness = !history.was_primary_interrupted && !history.were_instances_hindered();
