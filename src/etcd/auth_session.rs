@@ -112,7 +112,7 @@ impl AuthSession {
         }
     }
 
-    /// Sets a fallback user with the same password, which is tried if the cluster rejects the first.
+    /// Sets a user with the same password, which is tried if the cluster rejects the first.
     #[must_use]
     pub fn with_fallback_user(self, name: String) -> Self {
         Self {

@@ -93,7 +93,7 @@ impl Group {
         self.turn.lock().await
     }
 
-    /// A login for a user. All steps and streams share it, because each login costs a password hash.
+    /// A login for a user. All steps and streams share it, because each costs a password hash.
     pub(crate) fn session(&self, base: &AuthSession, user: &str) -> AuthSession {
         let mut sessions = self.sessions.lock().unwrap_or_else(PoisonError::into_inner);
         let session = sessions.entry(user.to_owned());
