@@ -221,7 +221,8 @@ impl Installation {
             .await?
             .put("replicated", value, None)
             .await?;
-        let same = wait_same_keys_and_values(primary, self.standby(direction), PATIENCE).await;
+        let standby = self.standby(direction);
+        let same = Box::pin(wait_same_keys_and_values(primary, standby, PATIENCE)).await;
         same.with_context(|| self.log(direction))?;
         self.wait_status(direction).await
     }
