@@ -4,14 +4,82 @@
 use etcd_client::GetOptions;
 use tokio::time::Instant;
 
+use super::primary_status::Status;
 use super::renewal_detection::Observation;
 use crate::client::{Cluster, Failure};
-use crate::etcd::ids::LeaseId;
+use crate::etcd::ids::{ClusterId, LeaseId};
 use crate::ledger::HistorySample;
-use crate::ledger::checkpoint::Checkpoint;
+use crate::ledger::checkpoint::{Checkpoint, StreamRecord};
 use crate::pipeline::reserved;
 use crate::pipeline::resolve::DigestKey;
 use crate::standby::Standby;
+use crate::standby::shared::stream_names;
+
+/// What a cluster at the old primary's endpoints is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Identity {
+    /// The old primary, or a cluster that was restored from its backup.
+    OldPrimary,
+    /// A standby of the new primary, or a cluster that has replaced the new primary since.
+    Rejoined,
+    /// No key was ever written to the cluster.
+    Empty,
+    /// The cluster may be unrelated, or the old primary without any of the sampled keys.
+    Unknown,
+}
+
+/// What the new primary records about the cluster that it has replaced.
+pub(crate) struct Replaced<'a> {
+    pub(crate) stream: &'a str,
+    pub(crate) new_primary: ClusterId,
+    pub(crate) last: &'a Checkpoint,
+    pub(crate) sample: &'a HistorySample,
+}
+
+impl Replaced<'_> {
+    /// Identifies the cluster that has reported `status`.
+    pub(crate) async fn identify(
+        &self,
+        cluster: &Cluster,
+        status: &Status,
+    ) -> Result<Identity, Failure> {
+        if status.revision <= 1 {
+            return Ok(Identity::Empty);
+        }
+        if self.has_rejoined(cluster).await? {
+            return Ok(Identity::Rejoined);
+        }
+        // A restore with a new cluster token changes the id. Another standby of the old primary and
+        // a copy of the new primary have the same data, but also the records of a stream.
+        let is_old_primary = cluster.is_old_primary(self.sample, self.last).await?
+            && (status.cluster == self.last.primary
+                || !self.sample.0.is_empty() && stream_names(cluster).await?.is_empty());
+        Ok(if is_old_primary {
+            Identity::OldPrimary
+        } else {
+            Identity::Unknown
+        })
+    }
+
+    async fn has_rejoined(&self, cluster: &Cluster) -> Result<bool, Failure> {
+        let stored = match cluster.read(&reserved::checkpoint_key(self.stream)).await {
+            // A user without this permission cannot freeze the cluster either.
+            Err(failure) if failure.is_permission_denied() => None,
+            stored => stored?,
+        };
+        let record = stored.and_then(|stored| StreamRecord::decode(&stored.value).ok());
+        let record = record.filter(|record| record.checkpoint().primary == self.new_primary);
+        Ok(match record {
+            Some(StreamRecord::Following(_)) => true,
+            Some(StreamRecord::Promoted(promotion)) => promotion.is_later_than(self.last),
+            None => false,
+        })
+    }
+}
+
+/// Completes a sentence about the endpoint of an [unknown](Identity::Unknown) cluster.
+pub(crate) const UNKNOWN_CLUSTER: &str =
+    "accepts writes, and may belong to the old primary or to another cluster";
 
 /// Reads the sample that the stream's promotion stored. Empty after a promotion by version 0.2 or
 /// earlier.

@@ -106,7 +106,7 @@ impl Summary<'_> {
                 "NOT CHECKED: the members that respond have no quorum, but the others may have one"
             }
             Writability::Unknown(Doubt::Unverifiable) => {
-                "NOT CHECKED: it is running, but does not report its state"
+                "NOT CHECKED: a server is running there, and may accept writes"
             }
             Writability::Writable if self.is_switchover => {
                 "accepts writes; the switchover freezes it"

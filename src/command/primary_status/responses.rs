@@ -159,18 +159,19 @@ impl PrimaryStatus {
     }
 
     /// Replaces the responses of the members of `cluster` with an error.
-    pub(crate) fn disregard(&mut self, cluster: ClusterId, why: &str) {
+    pub(crate) fn disregard(&mut self, cluster: ClusterId, why: &QueryError) {
         for QueriedMember { response, .. } in &mut self.members {
             let status = response.as_ref().ok().and_then(|it| it.status.as_ref());
             if status.is_some_and(|status| status.cluster == cluster) {
-                *response = Err(QueryError::Silent(why.to_owned()));
+                *response = Err(why.clone());
             }
         }
     }
 
     /// A DNS name or a load balancer of the old primary may have been pointed at the new one.
     pub(crate) fn disregard_new_primary(&mut self, cluster: ClusterId) {
-        self.disregard(cluster, "now leads to the new primary");
+        let why = QueryError::Silent("now leads to the new primary".to_owned());
+        self.disregard(cluster, &why);
     }
 
     pub fn responses(&self) -> impl Iterator<Item = &MemberResponse> {

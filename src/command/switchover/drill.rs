@@ -90,7 +90,7 @@ pub async fn drill(
         ..Clusters::of_standby(standby, clusters.stream.clone())
     };
     let assessment = loop {
-        match Box::pin(assess(&rehearsal)).await {
+        match Box::pin(assess(&rehearsal, MoveKind::Failover)).await {
             Ok(assessment) => break assessment,
             Err(error) if started.elapsed() > START_MAX => return Err(copy.explain(&error)),
             Err(_) => tokio::time::sleep(POLL_EVERY).await,

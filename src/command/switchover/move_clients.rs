@@ -171,7 +171,7 @@ async fn select(mut options: Clusters, kind: MoveKind, is_all: bool) -> Result<S
 async fn preflight(streams: &Streams, kind: MoveKind) -> Result<Vec<Preflight>, Fatal> {
     let is_switchover = kind == MoveKind::Switchover;
     let checking = streams.check(async |clusters| {
-        let assessing = Box::pin(assess(clusters));
+        let assessing = Box::pin(assess(clusters, kind));
         let assessment = log_if_slow("querying both clusters", assessing).await?;
         let mut mode = CatchUpMode::Exact;
         if is_switchover {

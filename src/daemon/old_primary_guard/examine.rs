@@ -8,13 +8,12 @@ use super::Context;
 use super::exit_condition::OldPrimaryFinding;
 use crate::client::{Cluster, Failure};
 use crate::command::freeze_alarms::nospace_lifts_corrupt;
+use crate::command::old_primary::{Identity, Replaced, UNKNOWN_CLUSTER};
 use crate::command::primary_status::{Patience, PrimaryMembers, PrimaryStatus, Status};
 use crate::config::ClusterConfig;
 use crate::etcd::auth_session::AuthSession;
 use crate::ledger::HistorySample;
-use crate::ledger::checkpoint::StreamRecord;
-use crate::pipeline::reserved;
-use crate::standby::shared::stream_names;
+use crate::pipeline::freeze;
 use crate::status::Writability;
 
 pub(super) struct OldPrimaryMembers {
@@ -100,7 +99,9 @@ impl Examination {
     }
 
     fn of_frozen(status: &Status) -> Self {
-        let can_thaw = nospace_lifts_corrupt(&status.version);
+        // An operator clears an alarm that etcd has raised itself.
+        let is_own = status.frozen_by.iter().any(|by| freeze::is_member(*by));
+        let can_thaw = nospace_lifts_corrupt(&status.version) || !is_own;
         Self {
             finding: OldPrimaryFinding::Frozen { can_thaw },
             writability: Writability::FROZEN,
@@ -136,45 +137,17 @@ async fn identify(
     status: &Status,
     sample: &HistorySample,
 ) -> Result<Examination, Failure> {
-    if has_rejoined(context, cluster).await? {
-        return Ok(Examination::reused());
-    }
-    let has_old_data = cluster.is_old_primary(sample, context.last).await?;
-    if status.cluster == context.last.primary {
-        return Ok(if has_old_data {
-            Examination::WRITABLE
-        } else {
-            Examination::reused()
-        });
-    }
-    // A restore with a new cluster token changes the id. Another standby of the old primary and a
-    // copy of the new primary have the same data, but also the records of a stream.
-    if has_old_data && !sample.0.is_empty() && stream_names(cluster).await?.is_empty() {
-        return Ok(Examination::WRITABLE);
-    }
-    Ok(Examination::unverifiable(format!(
-        "{} belongs to another cluster, {}, which accepts writes",
-        cluster.endpoint(),
-        status.cluster
-    )))
-}
-
-/// True if the cluster is a standby of the new primary, or has replaced it since.
-async fn has_rejoined(context: &Context<'_>, cluster: &Cluster) -> Result<bool, Failure> {
-    let stored = match cluster
-        .read(&reserved::checkpoint_key(context.stream))
-        .await
-    {
-        // A user without this permission cannot freeze the cluster either.
-        Err(failure) if failure.is_permission_denied() => None,
-        stored => stored?,
+    let replaced = Replaced {
+        stream: context.stream,
+        new_primary: context.new_id,
+        last: context.last,
+        sample,
     };
-    let record = stored.and_then(|stored| StreamRecord::decode(&stored.value).ok());
-    Ok(
-        match record.filter(|record| record.checkpoint().primary == context.new_id) {
-            Some(StreamRecord::Following(_)) => true,
-            Some(StreamRecord::Promoted(promotion)) => promotion.is_later_than(context.last),
-            None => false,
-        },
-    )
+    Ok(match replaced.identify(cluster, status).await? {
+        Identity::OldPrimary => Examination::WRITABLE,
+        Identity::Rejoined | Identity::Empty => Examination::reused(),
+        Identity::Unknown => {
+            Examination::unverifiable(format!("{} {UNKNOWN_CLUSTER}", cluster.endpoint()))
+        }
+    })
 }

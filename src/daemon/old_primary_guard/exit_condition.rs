@@ -18,7 +18,7 @@ pub(super) enum OldPrimaryFinding {
     Unreachable {
         since: Instant,
     },
-    /// `can_thaw`: up to etcd 3.5, clearing NOSPACE alone ends the freeze.
+    /// `can_thaw`: routine work can end the freeze, as clearing NOSPACE does up to etcd 3.5.
     Frozen {
         can_thaw: bool,
     },

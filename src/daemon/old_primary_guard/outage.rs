@@ -149,9 +149,9 @@ impl Outage {
             event = "lease-expired-in-outage",
             %lease,
             keys = keys.join(", "),
-            "a lease has ended in the new primary while the old primary is unreachable: if a client \
-             still renews it there, its locks can have two owners; hint: make sure that the old \
-             primary's members are stopped"
+            "a lease has ended in the new primary while the old primary is unreachable: if a \
+             client still renews it there, its locks can have two owners; hint: make sure that the \
+             old primary's members are stopped"
         );
         self.expired.push(LeaseLeftBehind {
             id: lease.to_string(),

@@ -62,7 +62,7 @@ pub(crate) fn settled(world: &World) {
 fn shows_old_primary(world: &World, page: &PromotionPage) {
     let primary = world.primary();
     let expected = if world.history().is_primary_replaced() {
-        OldPrimaryState::Released
+        OldPrimaryState::Unknown
     } else if !primary.is_running {
         OldPrimaryState::Unreachable
     } else if primary.is_frozen() {
@@ -73,7 +73,8 @@ fn shows_old_primary(world: &World, page: &PromotionPage) {
     let is_true = match page.writability {
         Writability::Writable => primary.accepts_writes(),
         Writability::Unable(_) => !primary.accepts_writes(),
-        Writability::Unknown(_) => !primary.is_running || expected == OldPrimaryState::Released,
+        Writability::UNVERIFIABLE => expected == OldPrimaryState::Unknown,
+        Writability::Unknown(_) => !primary.is_running,
     };
     require!(
         world,

@@ -12,7 +12,7 @@ use crate::harness::{
     primary_args, report, run_until_step, secured_pair, wait_phase, wait_same_keys_and_values,
 };
 
-const STAY: &str = "--after-promotion=stay";
+pub(super) const STAY: &str = "--after-promotion=stay";
 
 pub(super) async fn wait_guard(pair: &mut Pair, state: &str, freezes: u64) -> Result<Value> {
     let what = format!("the old primary is {state}, after {freezes} freezes");

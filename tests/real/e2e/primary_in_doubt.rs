@@ -8,10 +8,11 @@ use etcd_client::PutOptions;
 use serde_json::Value;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::old_primary::{wait_guard, wait_unverifiable};
+use super::old_primary::{STAY, wait_guard, wait_unverifiable};
 use super::split_brain::accept_writes;
 use crate::harness::{
-    Cluster, Link, Login, PATIENCE, Pair, Version, as_strs, command, error_id, run_until_step,
+    Cluster, Link, Login, PATIENCE, Pair, Version, as_strs, command, error_id, primary_args,
+    report, run_until_step,
 };
 
 /// Puts the key `lock` with a lease, and renews it until the handle is dropped or the lease ends.
@@ -106,7 +107,9 @@ async fn a_server_that_cannot_be_checked_is_not_absent() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_old_primary_that_is_restored_with_another_id_is_frozen() -> Result<()> {
     let secured = || Cluster::builder(Version::V3_6).secured(Login::Passwords);
-    let pair = Pair::builder(secured(), secured()).key("a", "1");
+    let pair = Pair::builder(secured(), secured())
+        .key("a", "1")
+        .args([STAY]);
     let mut pair = Box::pin(pair.with_primary_endpoints().start()).await?;
     pair.wait_in_sync().await?;
     let directory = tempfile::tempdir()?;
@@ -126,6 +129,11 @@ async fn an_old_primary_that_is_restored_with_another_id_is_frozen() -> Result<(
     pair.syncer.resume()?;
     wait_guard(&mut pair, "frozen", 1).await?;
     ensure!(accept_writes(&pair).await? == [false, true]);
+    let directory = format!("--dir={}", directory.path().display());
+    let new = primary_args(&pair.standby)?;
+    let args = [&["--back", "--yes", &directory], &as_strs(&new)[..]].concat();
+    report("switch", &pair.primary, &args).await?;
+    wait_guard(&mut pair, "released", 1).await?;
     Ok(())
 }
 
@@ -160,5 +168,34 @@ async fn the_guard_protects_a_lock_through_an_outage_of_the_old_primary() -> Res
     let warning = pair.syncer.wait_logged("lease-expired-in-outage").await?;
     ensure!(warning.contains("keys=\"lock\""), "{warning}");
     ensure!(pair.syncer.wait_exit(PATIENCE).await? == Some(18));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cluster_with_unrecognised_data_is_reported_and_not_changed() -> Result<()> {
+    for token in [&[][..], &["--initial-cluster-token=rebuilt"]] {
+        let pair = Pair::builder(Version::V3_6, Version::V3_6).key("older", "");
+        let mut pair = Box::pin(pair.with_primary_endpoints().start()).await?;
+        let directory = tempfile::tempdir()?;
+        let backup = directory.path().join("backup.db");
+        pair.primary
+            .etcdctl(&["snapshot", "save", &backup.to_string_lossy()])
+            .await?;
+        pair.wait_same().await?;
+        pair.syncer.kill()?;
+        pair.primary.restore_with(&backup, token).await?;
+        ensure!(!pair.try_move("promote", &[]).await?.status.success());
+        pair.run_move("promote", &["--force"]).await?;
+        let repeated = pair
+            .run_move("promote", &["--force", "--fence-primary"])
+            .await?;
+        ensure!(
+            repeated["steps"].to_string().contains("primary-not-frozen"),
+            "{repeated}"
+        );
+        pair.syncer.respawn()?;
+        wait_unverifiable(&mut pair).await?;
+        ensure!(accept_writes(&pair).await? == [true, true]);
+    }
     Ok(())
 }

@@ -147,10 +147,13 @@ impl RejoinOptions {
                 self.stream
             )));
         };
-        if record.checkpoint.primary != old {
+        if record.checkpoint.primary != old && !self.is_restored_old_primary(both).await? {
             let primary = record.checkpoint.primary;
-            let what = format!("cluster {new} replaced {primary}, not {old}");
-            return Err(failed(what));
+            return Err(failed(format!(
+                "cluster {new} replaced {primary}, not {old}; hint: if {old} was restored from a \
+                 backup of {primary}, first repeat the failover with --fence-primary; hint: \
+                 otherwise empty {old}, and attach it as a new standby"
+            )));
         }
         if !record.is_open() {
             let message = "the promotion of the new primary is not finished; hint: finish it first \
@@ -168,6 +171,16 @@ impl RejoinOptions {
             return Err(failed(what));
         }
         Ok(record)
+    }
+
+    /// True if the guard or `promote` has recognised the old primary under a new id and frozen it,
+    /// or an earlier failback has already made it a standby.
+    async fn is_restored_old_primary(&self, both: &mut ClusterPair) -> Result<bool, Fatal> {
+        let freezes = both.old.frozen_by().await?;
+        let is_frozen = freezes
+            .iter()
+            .any(|by| freeze::is_for(*by, both.new_id, &self.stream));
+        Ok(is_frozen || self.existing_checkpoint(both).await?.is_some())
     }
 
     /// Returns the stream's scope. Fails if another stream writes to that scope in the old primary.

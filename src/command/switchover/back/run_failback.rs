@@ -193,7 +193,7 @@ impl Run<'_> {
     /// Ends with the last checks, which no other failback can outdate while the suspension lasts.
     async fn suspend_guard(&mut self) -> Result<(), Fatal> {
         let both = &self.plan.both;
-        let begun = Suspension::begin(both).await;
+        let begun = Suspension::begin(both, self.stream().records.promoted_at.primary).await;
         self.suspension = Some(begun.map_err(|why| both.new.fatal("suspend the guard in", &why))?);
         self.require_same_records().await?;
         if self.is_frozen() {
@@ -243,9 +243,13 @@ impl Run<'_> {
     }
 
     async fn end_guard(&mut self) -> Result<(), Fatal> {
+        let records = &self.plan.streams[self.current].records;
+        let replaced = records.promoted_at.primary;
         let both = &mut self.plan.both;
-        if self.current == 0 {
-            let deleted = guard::delete_policies(both).await;
+        // A complete standby with another id says nothing about the old primary.
+        let is_old_primary = both.old_id == replaced || records.stage() != Stage::Standby;
+        if self.current == 0 && is_old_primary {
+            let deleted = guard::delete_policies(both, replaced).await;
             deleted.map_err(|failure| both.new.fatal("end the guard in", &failure))?;
         }
         from_earlier_step(self.suspension.take())?.end(both).await;
@@ -266,7 +270,7 @@ impl Run<'_> {
         }
         let both = &self.plan.both;
         options
-            .reverse_ownership((both.old_id, both.new_id))
+            .reverse_ownership((records.promoted_at.primary, both.new_id))
             .await?;
         let target = from_earlier_step(self.fetched.as_ref())?.target.clone();
         options

@@ -1,15 +1,17 @@
 //! The preflight checks of `promote` and `switch`: inspects both clusters and decides whether the
 //! standby may be promoted. Changes nothing.
 
-use crate::command::old_primary;
-use crate::command::primary_status::PrimaryStatus;
+use crate::command::old_primary::{self, Identity, Replaced, UNKNOWN_CLUSTER};
+use crate::command::primary_status::{PrimaryStatus, QueryError};
 use crate::command::switchover::context::assessment::{
     Assessment, half_installed, require_free_space,
 };
 use crate::command::switchover::context::clusters::Clusters;
+use crate::command::switchover::step::MoveKind;
 use crate::command::switchover::steps::recover_entries::{can_complete, check_survivor};
 use crate::command::switchover::steps::refuse_live_primary::check_primary_is_lost;
 use crate::command::switchover::steps::wait_for_instance;
+use crate::etcd::ids::ClusterId;
 use crate::exit::{Cause, Fatal};
 use crate::ledger::checkpoint::{Checkpoint, StreamRecord};
 use crate::pipeline::freeze::{self, GuardPolicy};
@@ -18,7 +20,7 @@ use crate::standby::{EtcdStandby, Leases as _, Standby as _, lock_lease_id};
 use crate::text::{Command, message};
 
 /// Inspects the standby and the primary, and fails if the standby must not be promoted.
-pub(crate) async fn assess(clusters: &Clusters) -> Result<Assessment, Fatal> {
+pub(crate) async fn assess(clusters: &Clusters, kind: MoveKind) -> Result<Assessment, Fatal> {
     let (mut standby, cluster) = clusters.standby().await?;
     let record = clusters.record(&mut standby).await?;
     let (mut checkpoint, promotion) =
@@ -30,16 +32,13 @@ pub(crate) async fn assess(clusters: &Clusters) -> Result<Assessment, Fatal> {
         };
     let mut primary = PrimaryStatus::query(clusters.primary.as_ref()).await;
     let is_open = matches!(&promotion, Some((record, _)) if record.is_open());
+    let mut expected = checkpoint.primary;
     if is_open {
         primary.disregard_new_primary(cluster);
-        Box::pin(disregard_rebuilt(
-            clusters,
-            &checkpoint,
-            &mut primary,
-            &mut standby,
-        ))
-        .await?;
+        expected = Box::pin(identify_old_primary(clusters, &checkpoint, &mut primary)).await?;
     }
+    let may_ignore = kind == MoveKind::Failover && clusters.force;
+    require_cluster(&mut primary, expected, may_ignore)?;
     // The primary may have been unfrozen since, which the checkpoint does not show.
     let frozen = checkpoint.frozen;
     let is_unchanged = primary.revision() <= Some(checkpoint.revision.0);
@@ -84,21 +83,63 @@ pub(crate) async fn assess(clusters: &Clusters) -> Result<Assessment, Fatal> {
     Ok(assessment)
 }
 
-/// Keeps a cluster that was emptied since the promotion from being taken for the old primary.
-async fn disregard_rebuilt(
+/// Identifies the cluster at the old primary's endpoints as the guard does, so that no other is
+/// frozen. Returns the old primary's id, which a restore may have changed.
+async fn identify_old_primary(
     clusters: &Clusters,
     last: &Checkpoint,
     primary: &mut PrimaryStatus,
-    standby: &mut EtcdStandby,
-) -> Result<(), Fatal> {
-    if !primary.accepts_writes() || primary.furthest().is_none() {
-        return Ok(());
+) -> Result<ClusterId, Fatal> {
+    let Some((endpoint, status)) = primary.serving() else {
+        return Ok(last.primary);
+    };
+    let found = status.cluster;
+    let (mut standby, new_primary) = clusters.standby().await?;
+    if !primary.accepts_writes() {
+        let is_own = status
+            .frozen_by
+            .iter()
+            .any(|by| clusters.owns_freeze(*by, new_primary));
+        return Ok(if is_own { found } else { last.primary });
     }
-    let sample = old_primary::read_sample(standby, &clusters.stream).await?;
-    let old = clusters.connect_primary().await?;
-    let found = old.is_old_primary(&sample, last).await;
-    if !found.map_err(|failure| old.fatal("read", &failure))? {
-        primary.disregard(last.primary, "has none of the old primary's data");
+    let replaced = Replaced {
+        stream: &clusters.stream,
+        new_primary,
+        last,
+        sample: &old_primary::read_sample(&mut standby, &clusters.stream).await?,
+    };
+    let old = clusters.connect_primary().await?.member(endpoint);
+    let identity = replaced.identify(&old, status).await;
+    let why = match identity.map_err(|failure| old.fatal("read", &failure))? {
+        Identity::OldPrimary => return Ok(found),
+        Identity::Rejoined => return Ok(last.primary),
+        Identity::Empty => QueryError::Silent("has none of the old primary's data".to_owned()),
+        Identity::Unknown => QueryError::Rejected(UNKNOWN_CLUSTER.to_owned()),
+    };
+    primary.disregard(last.primary, &why);
+    Ok(last.primary)
+}
+
+/// Fails if an endpoint belongs to another cluster, or with `may_ignore` disregards its response.
+fn require_cluster(
+    primary: &mut PrimaryStatus,
+    expected: ClusterId,
+    may_ignore: bool,
+) -> Result<(), Fatal> {
+    let found = primary.statuses().map(|status| status.cluster);
+    for other in Vec::from_iter(found.filter(|cluster| *cluster != expected)) {
+        if !may_ignore {
+            let message = format!(
+                "--primary-endpoints belong to cluster {other}, but the stream's primary is \
+                 {expected}; hint: correct the URLs; hint: if the primary was lost and rebuilt \
+                 there, stop those members before a failover, or fail over with --force"
+            );
+            return Err(Fatal::new(Cause::ClusterMismatch, message));
+        }
+        primary.disregard(
+            other,
+            &QueryError::Rejected(format!("belongs to cluster {other}")),
+        );
     }
     Ok(())
 }
@@ -172,21 +213,9 @@ fn check_emptied(clusters: &Clusters, assessment: &Assessment) -> Result<(), Fat
     Ok(())
 }
 
-/// Fails if the primary is the wrong cluster or is frozen for another standby, or if a
-/// half-installed snapshot cannot be completed.
+/// Fails if the primary is frozen for another standby, or if a half-installed snapshot cannot be
+/// completed.
 fn check(clusters: &Clusters, assessment: &Assessment, will_be_whole: bool) -> Result<(), Fatal> {
-    let expected = assessment.checkpoint.primary;
-    if let Some(other) = assessment
-        .primary
-        .statuses()
-        .find(|status| status.cluster != expected)
-    {
-        let message = format!(
-            "--primary-endpoints belong to cluster {}, but the stream's primary is {expected}",
-            other.cluster
-        );
-        return Err(Fatal::new(Cause::ClusterMismatch, message));
-    }
     let promotion = assessment.promotion.as_ref();
     if promotion.is_some_and(|(record, _)| record.is_open()) {
         return Ok(());

@@ -91,6 +91,12 @@ pub(crate) async fn secure_primary(
                     format!("COULD NOT FREEZE THE PRIMARY: {error}; hint: stop its members"),
                 ),
             }
+        } else if assessment.primary.writability() == Writability::UNVERIFIABLE {
+            let why = assessment.primary.problems();
+            steps.warning(
+                "primary-not-frozen",
+                format!("DID NOT FREEZE THE PRIMARY: {why}; hint: stop its members"),
+            );
         }
     }
     if promoting.record().is_open() {
