@@ -40,7 +40,7 @@ struct Common {
     all_streams: bool,
     /// Roll back an unfinished failover or switchover. Not possible once the standby has been
     /// opened for clients.
-    #[arg(long)]
+    #[arg(long, conflicts_with = "dry_run")]
     abort: bool,
     /// Do not prompt for confirmation.
     #[arg(long)]

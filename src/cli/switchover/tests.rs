@@ -81,6 +81,7 @@ fn failover(members: &[Response]) -> Input {
     });
     let assessment = Assessment {
         is_unguarded: false,
+        are_survivors_frozen: false,
         cluster: ClusterId(0xb),
         checkpoint: Checkpoint {
             index: RaftIndex(10),
@@ -196,6 +197,7 @@ fn summary_of_a_failover() {
     case("the same with --fence-primary", fenced);
     let frozen = failover(&[member(0, true, &[FREEZE])]).with(|it| {
         it.assessment.checkpoint.frozen = Some(FREEZE);
+        it.assessment.are_survivors_frozen = true;
         (it.clients, it.is_detailed) = (Some(ClientImpact::Same), true);
     });
     case("the standby has replicated a freeze; --dry-run", frozen);

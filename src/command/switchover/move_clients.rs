@@ -148,7 +148,7 @@ impl Move {
             Ok::<_, Fatal>(streams.max_by_key(|it| it.primary.is_some()))
         };
         match log_if_slow("querying both clusters", Box::pin(selecting)).await? {
-            Some(it) => log_if_slow("aborting", Box::pin(abort_promotion(&it, show))).await,
+            Some(it) => log_if_slow("aborting", Box::pin(abort_promotion(&it, kind, show))).await,
             None => Ok(()),
         }
     }

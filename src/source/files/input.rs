@@ -216,6 +216,19 @@ pub fn check_data_dirs(dirs: &[PathBuf]) -> Result<(), Fatal> {
     Ok(())
 }
 
+/// True unless a replay of these data directories is certain to add nothing to `checkpoint`.
+pub fn have_entries_after(dirs: &[PathBuf], checkpoint: &Checkpoint) -> Result<bool, Fatal> {
+    let dirs = dirs.iter().map(|path| MemberDir::open(path));
+    let recovery = Recovery::of(dirs.collect::<Result<_, _>>()?)?;
+    if checkpoint.is_from_watch() {
+        return Ok(true);
+    }
+    Ok(match recovery.entries_after(checkpoint) {
+        Ok(mut entries) => entries.next().is_some(),
+        Err(error) => !matches!(error, RecoveryError::NothingNew { .. }),
+    })
+}
+
 pub(super) fn unreadable(path: &Path, error: &snapshot::DatabaseError) -> Fatal {
     let text = format!("{}: {}", path.display(), with_causes(error));
     Fatal::new(Cause::Failed, text)

@@ -36,7 +36,7 @@ use feed::FileFeed;
 use input::ReplayFiles;
 use plan::ReplayPlan;
 
-pub use input::check_data_dirs;
+pub use input::{check_data_dirs, have_entries_after};
 pub use report::{ReplayReport, Tail, TailEntry};
 
 /// The files to replay.

@@ -108,7 +108,8 @@ impl ActiveLearner<'_> {
              one only after compacting its raft log past the checkpoint; hint: to get a snapshot \
              now, remove this learner from the primary and add it again"
         );
-        let what = "waiting for a snapshot of the primary";
+        let what = "waiting for a snapshot of the primary; hint: if none arrives, remove the \
+                    learner, add it again, and restart etcd-syncer";
         self.cx.control.report(Event::WaitsForSnapshot(what.into()));
         self.cx.unless_stopped(channels.deliveries.recv()).await?
     }

@@ -119,7 +119,7 @@ async fn a_lost_primary_is_replaced_by_its_standby() -> Result<()> {
     let refused = command("promote", &standby, &args).await?;
     let printed = String::from_utf8_lossy(&refused.stderr);
     ensure!(!refused.status.success(), "{refused:?}");
-    ensure!(printed.contains("the primary accepts writes"), "{printed}");
+    ensure!(printed.contains("[primary-unverifiable]"), "{printed}");
 
     primary.kill_all()?;
     let unconfirmed = command("promote", &standby, &[]).await?;

@@ -250,3 +250,48 @@ async fn forget_does_not_remove_the_last_user_that_can_log_in() -> Result<()> {
     ensure!(forced.status.success(), "{forced:?}");
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn commands_after_an_interrupted_or_finished_failover_ignore_nothing() -> Result<()> {
+    let mut pair = Pair::start(Version::V3_6, Version::V3_6).await?;
+    pair.wait_same().await?;
+    pair.syncer.kill()?;
+    pair.primary
+        .client()
+        .await?
+        .put("on-disk", "", None)
+        .await?;
+    pair.primary.stop(0).await?;
+    drop(run_until_step("promote", &pair.standby, &["--yes"], "standby-fenced").await?);
+    let preview = pair.try_move("promote", &["--abort", "--dry-run"]).await?;
+    ensure!(preview.status.code() == Some(64), "{preview:?}");
+
+    let data_dir = format!("--data-dir={}", pair.primary.data_dir(0)?.display());
+    let printed = String::from_utf8(pair.try_move("promote", &[&data_dir]).await?.stderr)?;
+    ensure!(printed.contains("[data-dir-too-late]"), "{printed}");
+    run_quoted_commands(&printed).await?;
+    drop(
+        run_until_step(
+            "promote",
+            &pair.standby,
+            &["--yes", &data_dir],
+            "standby-fenced",
+        )
+        .await?,
+    );
+    pair.run_move("promote", &[&data_dir]).await?;
+    ensure!(
+        pair.standby
+            .client()
+            .await?
+            .get("on-disk", None)
+            .await?
+            .count()
+            == 1
+    );
+
+    pair.primary.restart(0).await?;
+    let printed = String::from_utf8(pair.try_move("switch", &[]).await?.stderr)?;
+    ensure!(printed.contains("[already-promoted]"), "{printed}");
+    Ok(())
+}

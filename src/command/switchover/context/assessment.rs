@@ -22,6 +22,9 @@ pub struct Assessment {
     /// A promotion that has already started, and the guard for writing its record.
     pub promotion: Option<(Promotion, Guard)>,
     pub primary: PrimaryStatus,
+    /// The members that respond are still at the standby's freeze, and have nothing to recover.
+    /// Unless they have a quorum, the others may have been unfrozen.
+    pub are_survivors_frozen: bool,
     /// A failover is meant to fence the primary, and no instance holds the lock.
     pub is_unguarded: bool,
 }
@@ -55,7 +58,7 @@ impl Assessment {
     }
 
     pub(crate) fn missing_after(&self, checkpoint: &Checkpoint) -> Option<u64> {
-        if self.promotion.is_some() || self.checkpoint.frozen.is_some() {
+        if self.promotion.is_some() || self.are_survivors_frozen {
             return None;
         }
         let ahead = self

@@ -7,8 +7,10 @@ use crate::command::switchover::context::assessment::{
     Assessment, half_installed, require_free_space,
 };
 use crate::command::switchover::context::clusters::Clusters;
-use crate::command::switchover::step::MoveKind;
-use crate::command::switchover::steps::recover_entries::{can_complete, check_survivor};
+use crate::command::switchover::step::{MoveKind, Start};
+use crate::command::switchover::steps::recover_entries::{
+    can_complete, check_data_dirs_are_usable, check_survivor,
+};
 use crate::command::switchover::steps::refuse_live_primary::check_primary_is_lost;
 use crate::command::switchover::steps::wait_for_instance;
 use crate::etcd::ids::ClusterId;
@@ -43,28 +45,42 @@ pub(crate) async fn assess(clusters: &Clusters, kind: MoveKind) -> Result<Assess
     let frozen = checkpoint.frozen;
     let is_unchanged = primary.revision() <= Some(checkpoint.revision.0);
     checkpoint.frozen = frozen.filter(|by| is_open || primary.is_frozen_by(*by) && is_unchanged);
+    let furthest = primary.furthest().map(|(_, status)| status).zip(frozen);
+    let are_survivors_frozen =
+        is_unchanged && furthest.is_some_and(|(status, by)| status.frozen_by.contains(&by));
     // A missing instance does not prevent a failover, so an error only omits the warning.
     let is_unguarded = clusters.handover.fences_primary
         && promotion.is_none()
         && standby.is_granted(lock_lease_id(&clusters.stream)).await == Ok(false);
     let assessment = Assessment {
         is_unguarded,
+        are_survivors_frozen,
         cluster,
         checkpoint,
         promotion,
         primary,
     };
+    Box::pin(require_promotable(clusters, &assessment, &mut standby)).await?;
+    Ok(assessment)
+}
+
+async fn require_promotable(
+    clusters: &Clusters,
+    assessment: &Assessment,
+    standby: &mut EtcdStandby,
+) -> Result<(), Fatal> {
+    check_data_dirs_are_usable(clusters, assessment)?;
     let will_be_whole = assessment.promotion.is_some()
         || assessment.checkpoint.is_consistent()
-        || can_complete(clusters, &assessment)
-        || wait_for_instance::is_being_completed(&mut standby, &clusters.stream).await?;
-    check(clusters, &assessment, will_be_whole)?;
-    match is_open {
+        || can_complete(clusters, assessment)
+        || wait_for_instance::is_being_completed(standby, &clusters.stream).await?;
+    check(clusters, assessment, will_be_whole)?;
+    match assessment.start() == Start::Open {
         true => {
-            check_not_replaced(&mut standby).await?;
-            check_still_frozen(clusters, &assessment, &mut standby).await?;
+            check_not_replaced(standby).await?;
+            check_still_frozen(clusters, assessment, standby).await?;
         }
-        false => check_primary_is_lost(clusters, &assessment.primary, &mut standby).await?,
+        false => check_primary_is_lost(clusters, &assessment.primary, standby).await?,
     }
     if clusters.handover.fences_primary && assessment.primary.accepts_writes() {
         let primary = clusters.connect_primary().await?;
@@ -73,14 +89,14 @@ pub(crate) async fn assess(clusters: &Clusters, kind: MoveKind) -> Result<Assess
         })?;
     }
     if assessment.promotion.is_none() {
-        check_emptied(clusters, &assessment)?;
-        check_survivor(clusters, &assessment)?;
-        require_free_space(&mut standby).await?;
+        check_emptied(clusters, assessment)?;
+        check_survivor(clusters, assessment)?;
+        require_free_space(standby).await?;
         if !clusters.surroundings.keeps_history {
-            check_may_compact(&mut standby).await?;
+            check_may_compact(standby).await?;
         }
     }
-    Ok(assessment)
+    Ok(())
 }
 
 /// Identifies the cluster at the old primary's endpoints as the guard does, so that no other is

@@ -3,9 +3,11 @@
 
 use std::time::Duration;
 
+use crate::command::primary_status::PrimaryStatus;
 use crate::command::switchover::context::clusters::{Clusters, disarm_hint};
 use crate::command::switchover::deadline::limit;
 use crate::command::switchover::report::step_timings::{FinishedStep, Steps};
+use crate::command::switchover::step::MoveKind;
 use crate::command::switchover::steps::take_over;
 use crate::command::switchover::steps::thaw_lock::acquire_thaw_lock;
 use crate::etcd::ids::{ClusterId, MemberId};
@@ -24,6 +26,7 @@ const RESTORE_DEADLINE: Duration = Duration::from_secs(600);
 /// [`Fatal`]; running the same command again resumes the abort.
 pub(crate) async fn abort_promotion(
     clusters: &Clusters,
+    kind: MoveKind,
     mut show: impl FnMut(&FinishedStep),
 ) -> Result<(), Fatal> {
     let mut steps = Steps::new(&mut show);
@@ -43,6 +46,17 @@ pub(crate) async fn abort_promotion(
                 return Err(Fatal::new(Cause::Failed, message)
                     .with_aftermath(Aftermath::PrimaryMayBeFrozen));
             }
+            return Ok(());
+        }
+        if kind == MoveKind::Failover
+            && !was_frozen
+            && !PrimaryStatus::query(clusters.primary.as_ref())
+                .await
+                .has_quorum()
+        {
+            let what = "the primary is still unavailable; hint: if it rejects writes after its \
+                        return, run this command again";
+            steps.warning("primary-not-checked", what);
             return Ok(());
         }
         let thaw = acquire_thaw_lock(clusters).await;
@@ -158,8 +172,8 @@ pub(crate) async fn restore_checkpoint(
     if needs_snapshot {
         steps.warning(
             "keys-expired",
-            "some keys expired with their leases; hint: remove the learner from the primary and \
-             add it again, so that a snapshot restores them",
+            "some keys expired with their leases; hint: remove the learner from the primary, add \
+             it again and restart etcd-syncer, so that a snapshot restores them",
         );
     }
     Ok(())

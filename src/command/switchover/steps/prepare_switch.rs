@@ -83,6 +83,16 @@ pub(crate) async fn ready_to_switch(
                            replicate again with `etcd-syncer switch --back`";
             return Err(Fatal::new(Cause::Failed, message));
         }
+        if is_stale {
+            let message = message![
+                "the standby was promoted earlier, so nothing can be switched, and the cluster at \
+                 --primary-endpoints accepts writes; hint: if that cluster is a standby by now, \
+                 move clients to it with --reverse; hint: otherwise this is a split brain: freeze \
+                 it with ",
+                Command::syncer("promote --fence-primary")
+            ];
+            return Err(Fatal::new(Cause::Failed, message).with_id("already-promoted"));
+        }
         return Ok(CatchUpMode::Exact);
     }
     if assessment.checkpoint.is_marked_diverged() {

@@ -20,6 +20,7 @@ use crate::command::primary_status::Status;
 use crate::command::switchover::context::assessment::Assessment;
 use crate::command::switchover::context::clusters::Clusters;
 use crate::command::switchover::report::step_timings::Steps;
+use crate::command::switchover::step::Start;
 use crate::command::temporary_database::TemporaryDatabase;
 use crate::command::wait_for_stream;
 use crate::config::ClusterConfig;
@@ -28,7 +29,7 @@ use crate::exit::{Cause, Fatal};
 use crate::ledger::checkpoint::Checkpoint;
 use crate::replica::{self, ReplicaStatus};
 use crate::source::{files, watch};
-use crate::text::without_hints;
+use crate::text::{Command, message, without_hints};
 
 /// The remedy for entries that cannot be fetched.
 const REMEDY: &str = "stop that member and pass its data directory with --data-dir, or pass \
@@ -121,7 +122,7 @@ fn survivor<'a>(
     }
     let (ahead, completes) = (status.ahead_of(checkpoint)?, !checkpoint.is_consistent());
     // After the freeze, the log contains only rejected writes.
-    let has_more = assessment.checkpoint.frozen.is_none() && (ahead > 0 || may_lack_polls);
+    let has_more = !assessment.are_survivors_frozen && (ahead > 0 || may_lack_polls);
     (completes || has_more).then_some((endpoint, status))
 }
 
@@ -149,6 +150,32 @@ pub(crate) fn check_survivor(clusters: &Clusters, assessment: &Assessment) -> Re
         }
         Some(_) | None => Ok(()),
     }
+}
+
+/// Fails if `--data-dir` has entries that the standby can no longer take, because it is fenced.
+pub(crate) fn check_data_dirs_are_usable(
+    clusters: &Clusters,
+    assessment: &Assessment,
+) -> Result<(), Fatal> {
+    let dirs = &clusters.recovery.data_dirs;
+    if dirs.is_empty()
+        || assessment.start() == Start::Replicating
+        || assessment.checkpoint.frozen.is_some()
+        || !files::have_entries_after(dirs, &assessment.checkpoint)?
+    {
+        return Ok(());
+    }
+    let mut message =
+        message!["an earlier command has ended replication without the entries in --data-dir"];
+    if assessment.start() == Start::Fenced {
+        message.push(&message![
+            "; hint: to recover them, run ",
+            Command::syncer("promote --abort"),
+            ", and then this command again"
+        ]);
+    }
+    let error = Fatal::new(Cause::Failed, message).with_id("data-dir-too-late");
+    Err(error.followed_by("; hint: to continue without them, omit --data-dir"))
 }
 
 async fn replay(

@@ -68,8 +68,12 @@ pub(super) fn unverifiable(primary: &PrimaryStatus) -> Fatal {
          again; hint: or pass --force and lose all later writes to the primary",
         primary.problems()
     );
-    // Scripts know the refusal by this identifier, whatever its cause.
-    Fatal::new(Cause::Failed, message).with_id("primary-certificate-error")
+    // Scripts know a rejected connection by the second identifier, whatever its cause.
+    let id = match primary.has_response() {
+        true => "primary-unverifiable",
+        false => "primary-certificate-error",
+    };
+    Fatal::new(Cause::Failed, message).with_id(id)
 }
 
 /// True if the leader-contact signal outlives its TTL, which means that an instance renewed it.
