@@ -201,7 +201,7 @@ fn options(args: &Common) -> Result<Clusters, Fatal> {
 fn forget(args: &Common, options: &Clusters) -> Result<Exit, Fatal> {
     let runtime = super::runtime()?;
     runtime.block_on(log_if_slow(
-        "reading the promotion record",
+        "checking the promotion, and for clients on the old primary",
         Box::pin(switchover::check_forget(options, args.all_streams)),
     ))?;
     if args.dry_run {

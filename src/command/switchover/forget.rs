@@ -7,15 +7,20 @@ use itertools::Itertools as _;
 
 use super::context::clusters::Clusters;
 use super::context::streams::{Streams, Wanted, list_of_streams, naming};
+use super::preflight::remaining_clients::{find_renewals, leases_in_scope};
 use super::report::step_timings::{FinishedStep, Steps};
 use crate::client::{Cluster, Role};
+use crate::command::primary_status::PrimaryStatus;
 use crate::etcd::plural::pluralize;
 use crate::exit::{Cause, Fatal};
 use crate::ledger::checkpoint::{Promotion, StreamRecord};
 use crate::pipeline::plan::auth::{AuthCall, Owners, ROOT};
 use crate::pipeline::reserved;
 use crate::pipeline::resolve::User;
-use crate::replica::{Promoting, is_replaceable, promoted_user, update_owners};
+use crate::replica::{
+    LedgerParts, Promoting, is_replaceable, promoted_user, read_guard_policy, state_at,
+    update_owners,
+};
 use crate::standby::shared::stream_names;
 use crate::standby::{Auth as _, EtcdStandby, Guard};
 use crate::text::{Command, Escape as _, Side, message};
@@ -108,8 +113,47 @@ fn not_promoted(clusters: &Clusters) -> Fatal {
 pub async fn check_forget(base: &Clusters, is_all: bool) -> Result<(), Fatal> {
     for clusters in selected(base, is_all).await? {
         Box::pin(check_root_login(&clusters)).await?;
+        Box::pin(check_no_clients_remain(&clusters)).await?;
     }
     Ok(())
+}
+
+/// Fails while the guard, which ends with the records, protects a client's lock.
+async fn check_no_clients_remain(clusters: &Clusters) -> Result<(), Fatal> {
+    let (mut standby, new_primary) = clusters.standby().await?;
+    let Some((promotion, _)) = finished_promotion(clusters, &mut standby).await? else {
+        return Ok(());
+    };
+    if clusters.force
+        || read_guard_policy(&mut standby, &clusters.stream)
+            .await?
+            .is_none()
+    {
+        return Ok(());
+    }
+    let mut primary = PrimaryStatus::query(clusters.primary.as_ref()).await;
+    primary.disregard_new_primary(new_primary);
+    let Some((endpoint, _)) = primary.serving() else {
+        return Ok(());
+    };
+    let last = &promotion.checkpoint;
+    let state = state_at(
+        &mut standby,
+        &clusters.stream,
+        last,
+        LedgerParts::Everything,
+    )
+    .await?;
+    let leases = leases_in_scope(&state, &last.checked_scope()?);
+    let old = clusters.connect_primary().await?.member(endpoint);
+    let Some(renewals) = find_renewals(&old, &leases).await? else {
+        return Ok(());
+    };
+    let message = format!(
+        "{renewals}; hint: move those clients, or stop the old primary's members; hint: with \
+         --force, their locks can get two owners"
+    );
+    Err(Fatal::new(Cause::Failed, message).with_id("clients-left-behind"))
 }
 
 /// Fails if etcd-syncer's user may be the only one with role root that can log in.

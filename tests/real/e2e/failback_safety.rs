@@ -58,6 +58,17 @@ impl Moved {
         Ok(printed)
     }
 
+    async fn restart_old_with(&mut self, quota: &str) -> Result<()> {
+        self.pair.primary.add_arg(quota);
+        self.pair.primary.stop(0).await?;
+        self.pair.primary.spawn(0)?;
+        eventually("the frozen cluster serves reads", PATIENCE, async || {
+            self.old_value("a").await
+        })
+        .await?;
+        Ok(())
+    }
+
     fn files(&self) -> Result<usize> {
         Ok(std::fs::read_dir(self.directory.path())?.count())
     }
@@ -130,6 +141,12 @@ async fn a_client_on_the_old_primary_is_named_or_loses_its_lease() -> Result<()>
         printed.contains("\"lock\"") && !holder.is_finished(),
         "{printed}"
     );
+    let forgotten = moved.pair.try_move("promote", &["--forget"]).await?;
+    let printed = String::from_utf8(forgotten.stderr)?;
+    ensure!(
+        error_id(&printed) == Some("clients-left-behind"),
+        "{printed}"
+    );
     moved.back(&["--yes", "--force"]).await?;
     tokio::time::timeout(PATIENCE, holder)
         .await
@@ -150,13 +167,7 @@ async fn only_what_fits_is_copied_to_the_old_primary() -> Result<()> {
     let printed = moved.refusal("standby-too-small").await?;
     let advised = printed.split_whitespace().last().context("no advice")?;
     for (quota, warnings) in [(advised, 0), ("--quota-backend-bytes=40000000", 1)] {
-        moved.pair.primary.add_arg(quota);
-        moved.pair.primary.stop(0).await?;
-        moved.pair.primary.spawn(0)?;
-        eventually("the frozen cluster serves reads", PATIENCE, async || {
-            moved.old_value("a").await
-        })
-        .await?;
+        moved.restart_old_with(quota).await?;
         let forecast = moved.back(&["--dry-run"]).await?;
         ensure!(
             forecast["warnings"].as_array().map(Vec::len) == Some(warnings),
@@ -199,5 +210,47 @@ async fn a_killed_failback_leaves_no_database() -> Result<()> {
     ensure!(moved.files()? == 0);
     moved.back(&["--yes"]).await?;
     ensure!(moved.files()? == 0);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_full_old_primary_needs_only_the_advised_quota() -> Result<()> {
+    let small = Cluster::builder(Version::V3_6).extra_args(["--quota-backend-bytes=1000000"]);
+    let pair = Pair::builder(small, Version::V3_6).with_primary_endpoints();
+    let pair = Box::pin(pair.start()).await?;
+    let mut old = pair.primary.client().await?;
+    eventually("the primary is full", PATIENCE, async || {
+        ensure!(old.put("a", vec![0; 100_000], None).await.is_err());
+        Ok(())
+    })
+    .await?;
+    let mut moved = Moved::by(pair, "promote", &["--force", "--fence-primary"]).await?;
+    let printed = moved.refusal("standby-too-small").await?;
+    moved
+        .restart_old_with(printed.split_whitespace().last().context("no advice")?)
+        .await?;
+    moved.back(&["--yes"]).await?;
+    ensure!(
+        moved
+            .pair
+            .primary
+            .etcdctl(&["alarm", "list"])
+            .await?
+            .trim()
+            .is_empty()
+    );
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_user_that_was_added_to_the_frozen_primary_is_listed() -> Result<()> {
+    let pair = Pair::start(Version::V3_6, Version::V3_6).await?;
+    let mut old = pair.primary.client().await?;
+    old.user_add("early", "password", None).await?;
+    let moved = Moved::by(pair, "switch", &[]).await?;
+    old.user_add("late", "password", None).await?;
+    let done = moved.back(&["--yes"]).await?;
+    ensure!(done["lost"]["users"] == json!(["user late"]), "{done}");
+    ensure!(moved.files()? == 1);
     Ok(())
 }

@@ -11,11 +11,11 @@ use super::lost_writes::LostWrites;
 use super::options::RejoinOptions;
 use super::records::{ClusterPair, Records, Stage};
 use crate::client::Cluster;
+use crate::command::switchover::preflight::remaining_clients::leases_in_scope;
 use crate::command::temporary_database::TemporaryDatabase;
 use crate::etcd::ids::{LeaseId, MemberId};
 use crate::exit::Fatal;
 use crate::pipeline::resolve::PrimaryState;
-use crate::pipeline::scope::Scope;
 use crate::replica::{LedgerParts, promoted_user, state_at};
 use crate::standby::Leases as _;
 
@@ -119,7 +119,8 @@ impl RejoinOptions {
         let mut leases = leases_in_scope(&recorded, &records.scope);
         let moved_leases = leases.keys().copied().collect();
         let mut lost_writes = LostWrites::default();
-        let state = if is_unchanged {
+        // A frozen cluster still accepts changes to users.
+        let state = if is_unchanged && !recorded.auth().is_used() {
             recorded
         } else {
             let file = match &mut old.database {
@@ -134,7 +135,7 @@ impl RejoinOptions {
                 let own_users = [self.standby.user.clone(), promoted_user(&self.standby.user)];
                 lost_writes = LostWrites::of(&state, &recorded, &records.scope, &own_users);
             }
-            state
+            if is_unchanged { recorded } else { state }
         };
         Ok(Some(Comparison {
             state: Arc::new(state),
@@ -144,12 +145,4 @@ impl RejoinOptions {
             moved_leases,
         }))
     }
-}
-
-fn leases_in_scope(state: &PrimaryState, scope: &Scope) -> BTreeMap<LeaseId, Bytes> {
-    let leases = state.leases().filter_map(|(id, lease)| {
-        let key = lease.keys().find(|key| scope.contains(key))?;
-        Some((id, Bytes::copy_from_slice(key)))
-    });
-    leases.collect()
 }

@@ -33,7 +33,8 @@ impl LostWrites {
         let mut lost = Self::default();
         let name = |key: &[u8]| key.escaped();
         for (key, meta) in old.keys().filter(|(key, _)| scope.contains(key)) {
-            if recorded.key(key).map(|recorded| recorded.digest) != Some(meta.digest) {
+            let known = recorded.key(key);
+            if known.is_none_or(|known| known.digest != meta.digest || known.lease != meta.lease) {
                 lost.written.push(name(key));
             }
         }
@@ -41,7 +42,7 @@ impl LostWrites {
             if old.key(key).is_some() {
                 continue;
             }
-            if recorded.lease(meta.lease).is_some() {
+            if recorded.lease(meta.lease).is_some() && old.lease(meta.lease).is_none() {
                 lost.expired += 1;
             } else {
                 lost.deleted.push(name(key));
@@ -103,7 +104,9 @@ mod tests {
             voters: 1,
         };
         let mut state = PrimaryState::new(settings, Position::START);
-        state.restore_lease(LeaseId(5), 10, 0);
+        if keys.iter().any(|(_, _, lease)| *lease == 5) {
+            state.restore_lease(LeaseId(5), 10, 0);
+        }
         for (key, value, lease) in keys {
             let meta = KeyMeta {
                 created: Revision(1),
@@ -151,5 +154,9 @@ mod tests {
         assert_eq!(found.deleted, ["c"]);
         assert_eq!(found.expired, 1);
         assert_eq!(found.users, ["user bob"]);
+
+        let lease_is_alive = of(&state(&[("a", "1", 5), ("b", "1", 0), ("c", "1", 0)], &[]));
+        assert_eq!(lease_is_alive.written, ["a"]);
+        assert_eq!(lease_is_alive.deleted, ["held"]);
     }
 }

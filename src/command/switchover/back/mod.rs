@@ -10,7 +10,6 @@
 //! If no client has changed the old primary since the switchover, it stays aligned: the new
 //! primary's later revisions are replayed one by one, unless they are compacted.
 
-mod clients;
 mod compare;
 mod database;
 mod guard;

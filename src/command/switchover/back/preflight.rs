@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use futures_util::future;
 
-use super::clients::find_renewals;
 use super::compare::{Comparison, OldCluster};
 use super::database;
 use super::lost_writes::LostWrites;
@@ -15,6 +14,7 @@ use super::records::{ClusterPair, Records, Stage};
 use super::space::{Copying, Growth, require_quota};
 use crate::client::log_if_slow;
 use crate::command::primary_status::sort_endpoints;
+use crate::command::switchover::preflight::remaining_clients::find_renewals;
 use crate::command::temporary_database::TemporaryDatabase;
 use crate::etcd::ids::ClusterId;
 use crate::exit::{Cause, Fatal};

@@ -1,8 +1,11 @@
 //! Connects to both clusters for `switch --back`, and checks by their records that the old primary
 //! may become the standby of the new one. Changes nothing.
 
+use etcd_client::AlarmType;
+
 use super::login::OLD_PRIMARY;
 use super::options::RejoinOptions;
+use super::space::require_space_again;
 use crate::client::{Cluster, Role};
 use crate::etcd::ids::{ClusterId, MemberId};
 use crate::exit::{Cause, Fatal};
@@ -10,12 +13,14 @@ use crate::ledger::checkpoint::{Checkpoint, Phase, Promotion, StreamRecord};
 use crate::pipeline::freeze;
 use crate::pipeline::scope::Scope;
 use crate::replica::{Claim, ContactError, check_no_overlap};
-use crate::standby::EtcdStandby;
+use crate::standby::{EtcdStandby, Space};
 
 pub(super) struct ClusterPair {
     pub(super) old: Cluster,
     pub(super) old_keys: EtcdStandby,
     pub(super) old_id: ClusterId,
+    /// The old primary's members that were full, and have space again.
+    pub(super) full_members: Vec<MemberId>,
     pub(super) new: Cluster,
     pub(super) new_keys: EtcdStandby,
     pub(super) new_id: ClusterId,
@@ -111,16 +116,9 @@ impl RejoinOptions {
             );
             return Err(Fatal::new(Cause::SameCluster, message));
         }
-        let is_ours = |member: &MemberId| freeze::is_member(*member);
-        let alarms = old.alarms().await?;
-        if let Some((member, alarm)) = alarms.iter().find(|(member, _)| !is_ours(member)) {
-            let message = format!(
-                "the old primary has an alarm ({alarm:?} on member {member}); hint: free space if \
-                 the member is full, then clear that alarm"
-            );
-            return Err(Fatal::new(Cause::Failed, message));
-        }
+        let full_members = Box::pin(clearable_alarms(&old)).await?;
         Ok(ClusterPair {
+            full_members,
             old,
             old_keys,
             old_id,
@@ -243,4 +241,28 @@ fn scope(promoted_at: &Checkpoint) -> Result<Scope, Fatal> {
         return Err(Fatal::new(Cause::ForeignCheckpoint, message));
     }
     promoted_at.checked_scope()
+}
+
+/// The members whose own NOSPACE alarms the failback clears: `etcdctl` would also end the freeze.
+/// Fails for any other alarm that is no freeze.
+async fn clearable_alarms(old: &Cluster) -> Result<Vec<MemberId>, Fatal> {
+    let mut alarms = old.alarms().await?;
+    alarms.retain(|(member, _)| !freeze::is_member(*member));
+    if let Some((member, alarm)) = alarms
+        .iter()
+        .find(|(_, alarm)| *alarm != AlarmType::Nospace)
+    {
+        let message = format!(
+            "the old primary has an alarm ({alarm:?} on member {member}); hint: replace that \
+             member, then clear the alarm"
+        );
+        return Err(Fatal::new(Cause::Failed, message));
+    }
+    if !alarms.is_empty() {
+        let status = old.status().await?;
+        if let Some(space) = Space::of(old, &status).await {
+            require_space_again(space, status.db_size().unsigned_abs())?;
+        }
+    }
+    Ok(alarms.into_iter().map(|(member, _)| member).collect())
 }

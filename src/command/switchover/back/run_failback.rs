@@ -209,6 +209,7 @@ impl Run<'_> {
     async fn unfreeze(&mut self) -> Result<(), Fatal> {
         let is_frozen = self.is_frozen();
         let plan = &mut self.plan;
+        plan.both.old.thaw(&plan.both.full_members).await?;
         let StreamPlan {
             options,
             records,

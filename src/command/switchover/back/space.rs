@@ -118,6 +118,19 @@ pub(super) fn require_quota(space: Space, bytes: u64) -> Result<(), Fatal> {
     Err(too_small(space, &why, Space::taken_by(bytes)))
 }
 
+/// Fails if a member that was full, and whose file has this size, would soon be full again. A
+/// frozen cluster cannot be compacted.
+pub(super) fn require_space_again(space: Space, file_bytes: u64) -> Result<(), Fatal> {
+    let file = Space {
+        used: file_bytes,
+        ..space
+    };
+    match file.is_nearly_full() {
+        true => Err(too_small(file, "it has the alarm NOSPACE", file_bytes)),
+        false => Ok(()),
+    }
+}
+
 fn too_small(space: Space, why: &str, needed: u64) -> Fatal {
     let message = format!(
         "the old primary may exceed its quota of {}: {why}; hint: restart the old primary's \

@@ -7,3 +7,4 @@ pub(super) mod elevated_user;
 pub(super) mod left_behind;
 pub(super) mod other_tenants;
 pub(super) mod pause_and_space;
+pub(super) mod remaining_clients;

@@ -1,5 +1,5 @@
 //! Finds the clients that still renew a lease on the old primary. The guard repeats their renewals
-//! in the new primary only until the old one becomes a standby. Changes nothing.
+//! in the new primary only until a failback or `promote --forget`. Changes nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,6 +13,8 @@ use crate::command::renewal_detection::{AWAITED_TTL_MAX, Observation, RenewalDet
 use crate::etcd::ids::LeaseId;
 use crate::etcd::plural::pluralize;
 use crate::exit::Fatal;
+use crate::pipeline::resolve::PrimaryState;
+use crate::pipeline::scope::Scope;
 use crate::text::Escape as _;
 
 const POLL_EVERY: Duration = Duration::from_secs(1);
@@ -26,7 +28,7 @@ const LEASES_NAMED: usize = 10;
 
 /// Observes the leases until each was renewed or is overdue. Returns the sentence that names the
 /// renewed ones, if there are any.
-pub(super) async fn find_renewals(
+pub(crate) async fn find_renewals(
     old: &Cluster,
     leases: &BTreeMap<LeaseId, Bytes>,
 ) -> Result<Option<String>, Fatal> {
@@ -68,4 +70,13 @@ fn is_overdue(seen: Observation) -> bool {
         false => LONG_TTL_SILENCE,
     };
     seen.remaining < 0 || seen.granted - seen.remaining > awaited
+}
+
+/// The leases with keys in `scope`, each with the first of those keys.
+pub(crate) fn leases_in_scope(state: &PrimaryState, scope: &Scope) -> BTreeMap<LeaseId, Bytes> {
+    let leases = state.leases().filter_map(|(id, lease)| {
+        let key = lease.keys().find(|key| scope.contains(key))?;
+        Some((id, Bytes::copy_from_slice(key)))
+    });
+    leases.collect()
 }
