@@ -69,6 +69,15 @@ groups:
             accept writes.
           runbook: split-brain.md
 
+      - alert: EtcdSyncerGuardInterrupted
+        expr: max by (namespace, job, stream) (etcd_syncer_guard_interrupted) == 1
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: The old primary of stream {{ or $labels.stream $labels.job }} is not guarded.
+          runbook: split-brain.md
+
       - alert: EtcdSyncerClientsLeftBehind
         expr: max by (namespace, job, stream) (etcd_syncer_leases_left_behind) > 0
         for: 2m

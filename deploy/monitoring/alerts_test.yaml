@@ -38,7 +38,18 @@ tests:
         values: 0x40 1x19
       - series: etcd_syncer_old_primary_unverifiable{job="orders"}
         values: 0x20 1x5 0x33
+      - series: etcd_syncer_guard_interrupted{job="orders"}
+        values: 0x20 1x5 0x33
     alert_rule_test:
+      - alertname: EtcdSyncerGuardInterrupted
+        eval_time: 21m
+      - alertname: EtcdSyncerGuardInterrupted
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: orders}
+            exp_annotations:
+              summary: The old primary of stream orders is not guarded.
+              runbook: split-brain.md
       - alertname: EtcdSyncerOldPrimaryUnverifiable
         eval_time: 20m
       - alertname: EtcdSyncerOldPrimaryUnverifiable

@@ -20,6 +20,7 @@ mod flush_standby_log;
 mod halt_and_new_history;
 mod instance;
 mod instance_signals;
+mod known_members;
 mod leader_contact_signal;
 mod lifecycle;
 mod lock_supervisor;
@@ -91,6 +92,7 @@ pub async fn run(
     let result = tokio::select! {
         result = Box::pin(instance.run()) => result,
         never = Box::pin(check_clusters::run(&config, &instance.env.control)) => match never {},
+        never = known_members::record(&instance.env) => match never {},
         never = return_memory::while_idle(instance.env.board()) => match never {},
         never = Box::pin(tend_standby(&config, &board)), if config.has_standby() => match never {},
         Some(fatal) = Box::pin(zookeeper::name_clash(&instance.env.config)) => Err(fatal),

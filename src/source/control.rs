@@ -29,7 +29,7 @@ pub struct Control {
     pub archiver: OnceLock<Arc<Archiver>>,
     /// Client URLs from the primary's member list, if the configured ones are outdated.
     pub discovered_endpoints: watch::Sender<Vec<String>>,
-    /// The primary's member list as the watch source last read it. It outlives the lock.
+    /// The primary's member list as the source last read it. It outlives the lock.
     pub primary_members: watch::Sender<Option<MemberUrls>>,
 }
 

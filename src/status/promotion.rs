@@ -77,6 +77,11 @@ impl PromotionPage {
         };
     }
 
+    pub(super) fn is_interrupted(&self) -> bool {
+        self.old_primary != OldPrimaryState::Released
+            && (self.error.is_some() || self.lease_error.is_some())
+    }
+
     pub(super) fn summarize(&self) -> String {
         let mut text = self.old_primary.name().to_owned();
         if self.keeps_frozen && self.old_primary == OldPrimaryState::Unreachable {

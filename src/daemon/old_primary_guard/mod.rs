@@ -25,6 +25,7 @@ use tokio::time::{Instant, sleep};
 
 use self::exit_condition::GuardDuties;
 use super::instance::Instance;
+use super::known_members;
 use crate::client::{Cluster, Failure, RetryTimer, Role};
 use crate::command::switchover::Clusters;
 use crate::config::{AfterPromotion, ClusterConfig};
@@ -292,7 +293,7 @@ impl Instance {
         let mut duties = context.duties.subscribe();
         loop {
             let show = |state| context.page.send_modify(|page| page.stop_guarding(state));
-            let Some(primary) = self.env.primary() else {
+            let Some(primary) = known_members::primary(&self.env) else {
                 tracing::warn!("the old primary is not guarded: --primary-endpoints is not set");
                 show(OldPrimaryState::Unknown);
                 return std::future::pending().await;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::Context;
 use super::examine::{Examination, OldPrimaryMembers};
 use super::exit_condition::OldPrimaryFinding;
-use crate::client::Cluster;
+use crate::client::{Cluster, Failure};
 use crate::command::old_primary;
 use crate::exit::{Cause, Fatal};
 use crate::pipeline::freeze::{self, GuardPolicy};
@@ -122,8 +122,11 @@ async fn freeze_again(
     // Up to etcd 3.5, two interleaved freezes can leave both alarms raised and deletes allowed.
     // The signal is named after the old primary, which several streams may guard.
     let name = context.last.primary.to_string();
-    if !Signal::Freezing.claim(new, &name).await? {
-        return Ok(());
+    match Signal::Freezing.claim(new, &name).await {
+        // A full cluster grants the signal to no process.
+        Ok(true) | Err(Failure::NoSpace(_)) => {}
+        Ok(false) => return Ok(()),
+        Err(failure) => return Err(failure.into()),
     }
     // Read the policy only now: `switch --back` deletes it before it releases the signal.
     if read_guard_policy(new, context.stream).await? != Some(GuardPolicy::Freeze) {

@@ -61,15 +61,19 @@ pub(super) async fn client_urls(
     configured: &ClusterConfig,
     primary: ClusterId,
 ) -> Option<Vec<String>> {
-    let voters = transport.members().into_iter().filter(|it| !it.is_learner);
-    let urls = voters.flat_map(|member| member.client_urls);
-    let urls: Vec<String> = urls
-        .filter(|url| is_as_secure(url, &configured.endpoints))
-        .collect();
+    let urls = advertised_urls(transport, configured);
     if urls.iter().all(|url| configured.endpoints.contains(url)) {
         return None;
     }
     let members = MemberClients::new(urls.clone(), &configured.session);
     let readings = members.read(primary).await.unwrap_or_default();
     (!readings.is_empty()).then_some(urls)
+}
+
+/// The voters' client URLs in the member list, except those that would give up TLS.
+pub(super) fn advertised_urls(transport: &Transport, configured: &ClusterConfig) -> Vec<String> {
+    let voters = transport.members().into_iter().filter(|it| !it.is_learner);
+    let urls = voters.flat_map(|member| member.client_urls);
+    urls.filter(|url| is_as_secure(url, &configured.endpoints))
+        .collect()
 }

@@ -16,6 +16,7 @@ use crate::exit::{Cause, Halt};
 use crate::peer::Transport;
 use crate::replica::RevisionVerifier;
 use crate::source::Control;
+use crate::source::control::MemberUrls;
 use crate::status::Board;
 
 const PERIOD: Duration = Duration::from_secs(1);
@@ -43,6 +44,7 @@ pub(super) async fn watch(
     let mut proof = RevisionVerifier::default();
     loop {
         ticks.tick().await;
+        publish_members(&transport, &client, primary, &control);
         let held = history.borrow().last();
         let asked = Instant::now();
         let readings = match read_status(&members, primary, board).await {
@@ -63,13 +65,7 @@ pub(super) async fn watch(
             searched = Some(Instant::now());
             let found = discover_urls::client_urls(&transport, &client, primary).await;
             if let Some(urls) = found.filter(|urls| *urls != *discovered.borrow()) {
-                tracing::warn!(
-                    event = "primary-endpoints-outdated",
-                    members = urls.join(","),
-                    "--primary-endpoints is outdated, or a proxy there is down: using the \
-                     members' own URLs; hint: update the option or repair the proxy, because \
-                     promote and switch use only the configured URLs"
-                );
+                warn_of_outdated_endpoints(&urls);
                 members =
                     MemberClients::new([&urls[..], &client.endpoints].concat(), &client.session);
                 discovered.send_replace(urls);
@@ -96,6 +92,23 @@ pub(super) async fn watch(
             proof.note(Instant::now(), (&*followed, held), &readings);
         }
         board.proof.send_replace(Some(proof.clone()));
+    }
+}
+
+/// Advertised URLs count only if one of them is in use. Otherwise they may be internal to the
+/// primary's network, and lead elsewhere from here.
+fn publish_members(
+    transport: &Transport,
+    client: &ClusterConfig,
+    cluster: ClusterId,
+    control: &Control,
+) {
+    let urls = discover_urls::advertised_urls(transport, client);
+    let in_use = control.with_discovered(client.clone()).endpoints;
+    if urls.iter().any(|url| in_use.contains(url)) {
+        control
+            .primary_members
+            .send_replace(Some(MemberUrls { cluster, urls }));
     }
 }
 
@@ -131,4 +144,14 @@ impl ActiveLearner<'_> {
             None => std::future::pending().await,
         }
     }
+}
+
+fn warn_of_outdated_endpoints(urls: &[String]) {
+    tracing::warn!(
+        event = "primary-endpoints-outdated",
+        members = urls.join(","),
+        "--primary-endpoints is outdated, or a proxy there is down: using the \
+         members' own URLs; hint: update the option or repair the proxy, because \
+         promote and switch use only the configured URLs"
+    );
 }

@@ -3,6 +3,7 @@
 use super::row::Samples::{Computed, Path};
 use super::row::{Family, metric};
 use crate::status::json_schema::Page;
+use crate::status::promotion::PromotionPage;
 use crate::status::writability::Writability;
 
 pub(super) const FAMILIES: &[Family] = &[
@@ -15,6 +16,11 @@ pub(super) const FAMILIES: &[Family] = &[
         "old_primary_unverifiable",
         "1 while a server runs at the old primary's endpoints, and cannot be checked.",
         Computed(|page| is(page, Writability::UNVERIFIABLE)),
+    ),
+    metric(
+        "guard_interrupted",
+        "1 while an error keeps the instance from guarding the old primary.",
+        Computed(|page| f64::from(page.promotion.iter().any(PromotionPage::is_interrupted))),
     ),
     metric(
         "old_primary_freezes_total",

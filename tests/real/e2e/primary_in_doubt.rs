@@ -11,8 +11,8 @@ use tokio_util::task::AbortOnDropHandle;
 use super::old_primary::{STAY, wait_guard, wait_unverifiable};
 use super::split_brain::accept_writes;
 use crate::harness::{
-    Cluster, Link, Login, PATIENCE, Pair, Version, as_strs, command, error_id, primary_args,
-    report, run_until_step,
+    Cluster, Link, Login, PATIENCE, Pair, Version, as_strs, command, error_id, eventually,
+    primary_args, report, run_until_step,
 };
 
 /// Puts the key `lock` with a lease, and renews it until the handle is dropped or the lease ends.
@@ -198,4 +198,47 @@ async fn a_cluster_with_unrecognised_data_is_reported_and_not_changed() -> Resul
         ensure!(accept_writes(&pair).await? == [true, true]);
     }
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restarted_guard_covers_unlisted_members_and_reports_its_interruption() -> Result<()> {
+    let primary = Cluster::builder(Version::V3_6).members(3);
+    let mut pair = Pair::start(primary, Version::V3_6).await?;
+    let first = format!("--primary-endpoints={}", pair.primary.client_endpoints()[0]);
+    pair.syncer.respawn_with([STAY, &first])?;
+    pair.wait_same().await?;
+    eventually("the members are recorded", PATIENCE, async || {
+        let known = std::fs::read_to_string(pair.syncer.data_dir().join("primary-members.json"))?;
+        ensure!(
+            pair.primary
+                .client_endpoints()
+                .iter()
+                .all(|url| known.contains(url))
+        );
+        Ok(())
+    })
+    .await?;
+    pair.syncer.kill()?;
+    pair.primary.kill_all()?;
+    pair.run_move("promote", &["--fence-primary"]).await?;
+    pair.syncer.respawn_with([STAY, &first])?;
+    pair.primary.spawn(1)?;
+    pair.primary.spawn(2)?;
+    wait_guard(&mut pair, "frozen", 1).await?;
+    ensure!(
+        pair.primary
+            .client_of(1)
+            .await?
+            .put("late", "", None)
+            .await
+            .is_err()
+    );
+
+    ensure!(pair.syncer.metric("etcd_syncer_guard_interrupted").await? == 0.0);
+    pair.standby.kill(0)?;
+    eventually("the interruption is exported", PATIENCE, async || {
+        ensure!(pair.syncer.metric("etcd_syncer_guard_interrupted").await? == 1.0);
+        Ok(())
+    })
+    .await
 }
