@@ -80,7 +80,8 @@ mod tests {
     fn a_stored_list_is_read() {
         let stored = include_str!("../../fixtures/primary-members.json");
         let known: KnownMembers = serde_json::from_str(stored).unwrap();
-        assert_eq!(known.configured, ["http://a:2379"]);
-        assert_eq!(known.urls, ["http://a:2379", "http://b:2379"]);
+        assert_eq!(known.configured, ["http://127.0.0.1:18001"]);
+        let urls = [1, 2, 3].map(|member| format!("http://127.0.0.1:1800{member}"));
+        itertools::assert_equal(known.urls.into_iter().sorted(), urls);
     }
 }

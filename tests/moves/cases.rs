@@ -298,11 +298,6 @@ fn random_faults() {
         Some((first, end)) => number(first)..number(end),
         None => number(&seeds)..number(&seeds) + 1,
     };
-    let threads = 1 + usize::from(seeds.end - seeds.start > 1_000);
-    std::thread::scope(|scope| {
-        for thread in 0..threads {
-            let own = seeds.clone().skip(thread).step_by(threads);
-            scope.spawn(|| assert_all_hold(own.map(random::scenario)));
-        }
-    });
+    // One thread: a hook that another thread forks would briefly hold the data directories' locks.
+    assert_all_hold(seeds.map(random::scenario));
 }

@@ -77,10 +77,7 @@ fn result(flags: &[&str], reports: Vec<PromotionReport>, others: &[&str]) -> Str
     let mut clusters = options(&args).unwrap();
     // With auth enabled, the command has logged in with a password.
     clusters.standby.connection_flags.user = reports[0].user.as_ref().map(|_| "etcd-syncer".into());
-    let streams = Streams {
-        selected: vec![clusters; reports.len()],
-        others: strings(others),
-    };
+    let streams = Streams::example(vec![clusters; reports.len()], strings(others));
     let reports = several::with_common_figures(reports);
     printed(|out| print_result(&args, None, &streams, &reports, out))
 }

@@ -244,6 +244,17 @@ async fn group(
 }
 
 #[cfg(test)]
+impl Streams {
+    pub(crate) fn example(selected: Vec<Clusters>, others: Vec<String>) -> Self {
+        Self {
+            selected,
+            others,
+            wanted: Wanted::One,
+        }
+    }
+}
+
+#[cfg(test)]
 mod tests {
     use clap::{Args as _, FromArgMatches as _};
 
