@@ -19,7 +19,7 @@ use crate::status::Writability;
 pub(super) struct OldPrimaryMembers {
     members: PrimaryMembers,
     session: AuthSession,
-    /// Set while the old primary is frozen or writable.
+    /// Set while a cluster that may be the old primary has a quorum.
     serving: watch::Sender<Option<ServingMember>>,
 }
 
@@ -74,8 +74,9 @@ impl OldPrimaryMembers {
             false => Box::pin(identify(context, client, status, sample)).await,
         };
         let found = found.unwrap_or_else(|why| Examination::unverifiable(why.reason().to_owned()));
+        let may_have_clients = found.finding != OldPrimaryFinding::Reused;
         self.serving
-            .send_replace(found.writability.is_known().then(|| ServingMember {
+            .send_replace(may_have_clients.then(|| ServingMember {
                 endpoint: endpoint.to_owned(),
                 revision: status.revision,
             }));

@@ -219,6 +219,8 @@ impl Call {
                 let describe = |(id, kind): &(u64, AlarmType)| {
                     format!("memberID:{id} alarm:{}", kind.as_str_name())
                 };
+                let quota = 2 << 30;
+                let is_full = member.alarms.contains(&(MEMBER, AlarmType::Nospace));
                 encode(&pb::PbStatusResponse {
                     header,
                     version: member.version.to_owned(),
@@ -226,7 +228,8 @@ impl Call {
                     raft_index: member.log.len() as u64,
                     raft_applied_index: member.log.len() as u64,
                     raft_term: member.term,
-                    db_size_quota: 2 << 30,
+                    db_size_quota: quota,
+                    db_size: if is_full { quota } else { 0 },
                     errors: member.alarms.iter().map(describe).collect(),
                     ..pb::PbStatusResponse::default()
                 })

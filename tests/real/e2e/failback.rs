@@ -21,7 +21,7 @@ const LEASE: i64 = 5;
 const LEASE_TTL: i64 = 15;
 
 /// Returns the options for connecting and logging in to `primary`.
-fn login_args(primary: &Cluster, directory: &Path) -> Result<Vec<String>> {
+pub(super) fn login_args(primary: &Cluster, directory: &Path) -> Result<Vec<String>> {
     let security = primary.security().context("the cluster is not secured")?;
     let password = directory.join("password");
     std::fs::write(&password, PASSWORD)?;

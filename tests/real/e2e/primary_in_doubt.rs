@@ -8,11 +8,12 @@ use etcd_client::PutOptions;
 use serde_json::Value;
 use tokio_util::task::AbortOnDropHandle;
 
+use super::failback::login_args;
 use super::old_primary::{STAY, wait_guard, wait_unverifiable};
 use super::split_brain::accept_writes;
 use crate::harness::{
-    Cluster, Link, Login, PATIENCE, Pair, Version, as_strs, command, error_id, eventually,
-    primary_args, report, run_until_step,
+    Cluster, Link, Login, PATIENCE, Pair, Version, as_strs, command, error_id, eventually, report,
+    run_until_step,
 };
 
 /// Puts the key `lock` with a lease, and renews it until the handle is dropped or the lease ends.
@@ -129,9 +130,8 @@ async fn an_old_primary_that_is_restored_with_another_id_is_frozen() -> Result<(
     pair.syncer.resume()?;
     wait_guard(&mut pair, "frozen", 1).await?;
     ensure!(accept_writes(&pair).await? == [false, true]);
-    let directory = format!("--dir={}", directory.path().display());
-    let new = primary_args(&pair.standby)?;
-    let args = [&["--back", "--yes", &directory], &as_strs(&new)[..]].concat();
+    let new = login_args(&pair.standby, directory.path())?;
+    let args = [&["--back"], &as_strs(&new)[..]].concat();
     report("switch", &pair.primary, &args).await?;
     wait_guard(&mut pair, "released", 1).await?;
     Ok(())
