@@ -11,6 +11,7 @@ use futures_util::stream::{self, StreamExt as _};
 use prost::Message;
 
 use super::EtcdStandby;
+use super::auth_waves::send_in_waves;
 use crate::etcd::auth_session::{Connection, LoginOutcome};
 use crate::etcd::base64;
 use crate::etcd::pb::etcdpb;
@@ -24,10 +25,6 @@ type Done = etcdpb::AuthDone;
 
 /// Concurrent auth reads. Up to etcd 3.6, each one costs the standby a commit.
 const CONCURRENT_READS: usize = 32;
-
-/// Concurrent auth changes. Hashing a new user's password occupies one CPU of the standby for about
-/// 60 ms.
-const CONCURRENT_CHANGES: usize = 4;
 
 impl EtcdStandby {
     /// A login that is expected to fail. Only etcd's error text matters.
@@ -118,11 +115,7 @@ impl Auth for EtcdStandby {
             Ok(connection) => connection,
             Err(failure) => return all(&failure),
         };
-        let (this, to) = (&*self, &connection);
-        let attempts = calls.iter().cloned();
-        let attempts = attempts.map(|call| async move { this.attempt(to, &call).await });
-        let attempts = stream::iter(attempts).buffered(CONCURRENT_CHANGES);
-        let mut answers: Vec<_> = attempts.collect().await;
+        let mut answers = send_in_waves(calls, |call| self.attempt(&connection, call)).await;
         if self.cluster.session().is_refused() {
             if let Err(failure) = self.cluster.log_in(&connection).await {
                 return all(&failure);

@@ -3,6 +3,7 @@
 //! revision or the raft index.
 
 mod auth;
+mod auth_waves;
 mod flush_log;
 mod raise_revision;
 mod read;
