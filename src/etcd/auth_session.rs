@@ -52,6 +52,7 @@ pub struct AuthSession {
     network: Option<Arc<dyn Network>>,
     token: Token,
     users_changed_at: watch::Sender<Option<Instant>>,
+    padded_at: watch::Sender<Option<Instant>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -82,6 +83,7 @@ impl AuthSession {
             network: None,
             token: Token::default(),
             users_changed_at: watch::Sender::default(),
+            padded_at: watch::Sender::default(),
         }
     }
 
@@ -138,6 +140,7 @@ impl AuthSession {
         Self {
             second_user: self.second_user.clone().filter(|_| !is_other),
             users_changed_at: self.users_changed_at.clone(),
+            padded_at: self.padded_at.clone(),
             network: self.network.clone(),
             ..session
         }
@@ -209,6 +212,16 @@ impl AuthSession {
     /// Records that the cluster applied a change of users or roles from this session.
     pub fn note_users_changed(&self) {
         self.users_changed_at.send_replace(Some(Instant::now()));
+    }
+
+    /// Records that the cluster applied a write of padding, for any user of this session.
+    pub fn note_padded(&self) {
+        self.padded_at.send_replace(Some(Instant::now()));
+    }
+
+    #[must_use]
+    pub fn padded_at(&self) -> Option<Instant> {
+        *self.padded_at.borrow()
     }
 
     /// True if a denied request may succeed when it is repeated.

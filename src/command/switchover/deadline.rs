@@ -81,6 +81,7 @@ fn until_stuck<'a>(
 /// Lists the standby's alarms again and again. That request passes through its raft log.
 async fn until_unwritable(clusters: &Clusters) -> Fatal {
     let (mut heard, mut connected) = (Instant::now(), None);
+    let session = &clusters.standby.session;
     loop {
         let probing = async {
             sleep(PROBE_EVERY).await;
@@ -101,6 +102,10 @@ async fn until_unwritable(clusters: &Clusters) -> Fatal {
             Ok(Ok(Some(error))) => return error,
             Ok(Err(failure)) if failure.is_retryable() => {}
             Ok(Ok(None) | Err(_)) => heard = Instant::now(),
+            // Each request of a probe, with its login, queues behind hundreds of the step's own.
+            Err(_) if let Some(padded) = session.padded_at().filter(|at| *at > heard) => {
+                heard = padded
+            }
             Err(_) => {
                 let message = format!(
                     "the standby did not respond within {SILENCE_MAX:?}; hint: check that it has a \

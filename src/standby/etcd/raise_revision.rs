@@ -108,6 +108,7 @@ impl EtcdStandby {
             let mut latest = PbTxnResponse::default();
             while let Some(response) = responses.next().await {
                 let response: PbTxnResponse = response?;
+                cluster.session().note_padded();
                 latest.succeeded = response.succeeded;
                 if revision(&response) > revision(&latest) {
                     latest.header = response.header;
