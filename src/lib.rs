@@ -30,6 +30,7 @@ pub mod ledger;
 pub mod peer;
 pub mod pipeline;
 pub mod replica;
+mod service_files;
 pub mod snapshot;
 pub mod source;
 pub mod standby;

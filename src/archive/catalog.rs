@@ -1,172 +1,139 @@
-//! Derives from an archive's listing what can be restored, and what retention may delete. Pure.
+//! An archive's listing, and lookups in its notes. Pure.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use itertools::Itertools as _;
-
-use super::object::{Base, Object, Segment, Timeline};
-use super::time::Timestamp;
-use crate::etcd::ids::{RaftIndex, Revision};
+use super::note::{Link, Note, Origin, Verdict};
+use super::object::{Base, Object, ObjectId, Segment, Tag, Timeline};
 
 #[derive(Clone, Debug, Default)]
 pub struct Catalog {
     pub bases: BTreeSet<Object<Base>>,
     pub segments: BTreeSet<Object<Segment>>,
+    pub notes: BTreeSet<Note>,
+    pub tags: BTreeMap<ObjectId, Tag>,
     /// Names that this version does not write. They are never read or deleted.
     pub unknown: Vec<String>,
 }
 
-/// A base, and the log that follows it without a gap.
-#[derive(Clone, Debug)]
-pub struct Range<'a> {
-    pub first: &'a Object<Base>,
-    /// In log order, starting with `first`.
-    pub bases: Vec<&'a Object<Base>>,
-    /// In log order. Segments of two instances may overlap.
-    pub segments: Vec<&'a Object<Segment>>,
-    pub last: RaftIndex,
-    pub until: Timestamp,
-}
-
-/// A time that cannot be restored.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
-pub struct Gap {
-    pub from: Timestamp,
-    pub until: Timestamp,
-}
-
-impl Range<'_> {
-    #[must_use]
-    pub fn from(&self) -> Timestamp {
-        self.first.content.time
-    }
-
-    #[must_use]
-    pub fn last_base(&self) -> &Object<Base> {
-        self.bases.last().unwrap_or(&self.first)
-    }
-
-    /// No revision of the range is higher, because an entry creates at most one.
-    #[must_use]
-    pub fn revision_bound(&self) -> Revision {
-        let base = self.last_base().content;
-        Revision(
-            base.revision
-                .0
-                .saturating_add_unsigned(base.index.distance_to(self.last)),
-        )
-    }
-}
-
 impl Catalog {
-    pub fn add(&mut self, name: &str, bytes: u64) {
+    /// Ignores an empty object with an unknown name, which consoles create to show a directory.
+    pub fn add(&mut self, name: &str, bytes: u64, tag: Tag) {
         if let Some(segment) = Object::parse(name, bytes) {
             self.segments.insert(segment);
+            self.tags.insert(segment.id(), tag);
         } else if let Some(base) = Object::parse(name, bytes) {
             self.bases.insert(base);
-        } else {
+            self.tags.insert(base.id(), tag);
+        } else if bytes > 0 {
             self.unknown.push(name.to_owned());
+        }
+    }
+
+    pub(super) fn remove(&mut self, gone: &Self) {
+        for base in &gone.bases {
+            self.bases.remove(base);
+            self.tags.remove(&base.id());
+        }
+        for segment in &gone.segments {
+            self.segments.remove(segment);
+            self.tags.remove(&segment.id());
+        }
+        self.notes.retain(|note| !gone.notes.contains(note));
+    }
+
+    pub(super) fn extend(&mut self, more: Self) {
+        self.bases.extend(more.bases);
+        self.segments.extend(more.segments);
+        self.notes.extend(more.notes);
+        self.tags.extend(more.tags);
+    }
+
+    /// The objects and notes that `other` does not have.
+    pub(super) fn without(&self, other: &Self) -> Self {
+        Self {
+            bases: &self.bases - &other.bases,
+            segments: &self.segments - &other.segments,
+            notes: &self.notes - &other.notes,
+            ..Self::default()
         }
     }
 
     #[must_use]
     pub fn timelines(&self) -> BTreeSet<Timeline> {
-        let segments = self.segments.iter().map(|it| it.timeline);
-        segments
-            .chain(self.bases.iter().map(|it| it.timeline))
-            .collect()
+        let of_segments = self.segments.iter().map(|segment| segment.timeline);
+        let of_bases = self.bases.iter().map(|base| base.timeline);
+        of_segments.chain(of_bases).collect()
     }
 
-    /// Ordered by their end.
+    pub(super) fn bases_of(
+        &self,
+        timeline: Timeline,
+    ) -> impl DoubleEndedIterator<Item = &Object<Base>> {
+        self.bases
+            .iter()
+            .filter(move |base| base.timeline == timeline)
+    }
+
+    pub(super) fn segments_of(
+        &self,
+        timeline: Timeline,
+    ) -> impl DoubleEndedIterator<Item = &Object<Segment>> {
+        self.segments
+            .iter()
+            .filter(move |segment| segment.timeline == timeline)
+    }
+
+    pub(super) fn has_verdict(&self, object: ObjectId, verdict: Verdict) -> bool {
+        self.notes.contains(&Note::Verdict { object, verdict })
+    }
+
+    /// The objects at which an instance's verification has failed.
+    pub(super) fn unusable(&self) -> BTreeSet<ObjectId> {
+        let objects = self.notes.iter().filter_map(|note| {
+            let Note::Verdict { object, verdict } = note else {
+                return None;
+            };
+            let is_unusable = match verdict {
+                Verdict::Damaged(tag) => self.tags.get(object) == Some(tag),
+                Verdict::Undecidable => true,
+                Verdict::Matches | Verdict::Differs => false,
+            };
+            is_unusable.then_some(*object)
+        });
+        objects.collect()
+    }
+
+    /// `None` for a timeline of version 0.3.0 that no later version has examined.
     #[must_use]
-    pub fn ranges(&self) -> Vec<Range<'_>> {
-        let mut ranges: Vec<Range<'_>> = Vec::new();
-        let mut segments = self.segments.iter().peekable();
-        for base in &self.bases {
-            let (timeline, Base { index, time, .. }) = (base.timeline, base.content);
-            if let Some(range) = ranges.last_mut()
-                && range.first.timeline == timeline
-                && index <= range.last
-            {
-                range.bases.push(base);
-                range.until = range.until.max(time);
-                continue;
-            }
-            let (mut last, mut until, mut log) = (index, time, Vec::new());
-            let mut candidates = BTreeSet::new();
-            loop {
-                let next = segments
-                    .peeking_take_while(|it| (it.timeline, it.content.after) <= (timeline, last));
-                candidates.extend(
-                    next.filter(|it| it.timeline == timeline)
-                        .map(|it| (it.content.time, it)),
-                );
-                // An entry that was received twice keeps its first arrival time.
-                let Some((time, segment)) = candidates.pop_first() else {
-                    break;
-                };
-                if segment.content.last >= last {
-                    (last, until) = (segment.content.last, until.max(time));
-                    log.push(segment);
-                }
-            }
-            ranges.push(Range {
-                first: base,
-                bases: vec![base],
-                segments: log,
-                last,
-                until,
-            });
-        }
-        ranges.sort_by_key(|it| it.until);
-        ranges
-    }
-
-    /// The segments that are newer than every restorable state, and that no base leads to.
-    pub fn stranded(&self, newest: Option<&Range<'_>>) -> impl Iterator<Item = &Object<Segment>> {
-        let end = newest.map(|it| (it.first.timeline, it.last, it.until));
-        self.segments.iter().filter(move |it| match end {
-            Some((timeline, last, _)) if timeline == it.timeline => it.content.after > last,
-            Some((_, _, until)) => it.content.time > until,
-            None => true,
-        })
+    pub fn origin(&self, of: Timeline) -> Option<Origin> {
+        let first = Note::Link {
+            timeline: of,
+            origin: Origin::Pending,
+        };
+        let origins = self.notes.range(first..).map_while(|note| match note {
+            Note::Link { timeline, origin } if *timeline == of => Some(*origin),
+            Note::Link { .. } | Note::Verdict { .. } => None,
+        });
+        origins.max()
     }
 
     #[must_use]
-    pub fn gaps(&self) -> Vec<Gap> {
-        let ranges = self.ranges();
-        let end = self.stranded(ranges.last()).map(|it| it.content.time).max();
-        let spans = ranges.iter().map(|it| (it.from(), it.until)).sorted();
-        let (mut gaps, mut covered) = (Vec::new(), None);
-        for (start, end) in spans.chain(end.map(|it| (it, it))) {
-            let from = covered.filter(|it| *it < start);
-            gaps.extend(from.map(|from| Gap { from, until: start }));
-            covered = covered.max(Some(end));
+    pub fn link(&self, of: Timeline) -> Option<Link> {
+        match self.origin(of)? {
+            Origin::Follows(link) => Some(link),
+            Origin::Pending | Origin::Unrelated => None,
         }
-        gaps
     }
 
-    /// The objects that are needed neither for a time from `since` on, nor for the newest state.
+    /// The timeline, followed by its predecessors.
     #[must_use]
-    pub fn expired(&self, since: Timestamp) -> Self {
-        let mut old = self.clone();
-        old.unknown.clear();
-        old.bases.retain(|it| it.content.time < since);
-        old.segments.retain(|it| it.content.time < since);
-        let ranges = self.ranges();
-        let since = ranges.last().map_or(since, |it| it.until.min(since));
-        for range in ranges.iter().filter(|it| it.until >= since) {
-            let first = range.bases.iter().rfind(|it| it.content.time <= since);
-            let first = first.unwrap_or(&range.first).content;
-            for base in range.bases.iter().filter(|it| it.content >= first) {
-                old.bases.remove(*base);
-            }
-            for segment in &range.segments {
-                if (segment.content.last, segment.content.time) > (first.index, first.time) {
-                    old.segments.remove(*segment);
-                }
-            }
+    pub fn ancestry(&self, of: Timeline) -> Vec<Timeline> {
+        let mut ancestry = vec![of];
+        while let Some(link) = ancestry.last().and_then(|last| self.link(*last))
+            && !ancestry.contains(&link.predecessor)
+        {
+            ancestry.push(link.predecessor);
         }
-        old
+        ancestry
     }
 }

@@ -8,26 +8,34 @@
 //! ```
 //!
 //! Objects are immutable, and their names say what they contain, so the listing is the manifest.
-//! Entries are stored as the primary committed them, and are evaluated only when they are read.
+//! Entries are stored as the primary committed them, and are evaluated only when they are read. The
+//! instance therefore reads back what it has stored, and records its findings as notes.
 
 mod catalog;
-mod credentials;
-mod location;
+mod lineage;
+mod moment;
+mod note;
 mod object;
+mod range;
 pub mod read;
+mod read_error;
+mod retention;
 mod schedule;
+mod scratch;
 mod segment;
 mod store;
 mod target;
 mod time;
 pub mod write;
 
-pub use catalog::{Catalog, Gap, Range};
-pub use location::Location;
+pub use catalog::Catalog;
+pub use lineage::Gap;
+pub use note::{Course, Link, Origin, Relation};
 pub use object::{Base, Object, Segment, Timeline};
-pub use store::Store;
+pub use range::Range;
+pub use store::{Location, Store};
 pub use target::Target;
-pub use time::Timestamp;
+pub use time::{Clock, Timestamp};
 
 #[cfg(test)]
 mod tests;

@@ -20,7 +20,7 @@ use crate::etcd::version::Version;
 use crate::pipeline::VersionRange;
 
 /// One history of one cluster, in which an index identifies an entry.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Timeline {
     pub cluster: ClusterId,
     id: u64,
@@ -144,7 +144,32 @@ pub struct Object<C> {
     pub bytes: u64,
 }
 
+/// Identifies a base or a segment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ObjectId {
+    pub(super) timeline: Timeline,
+    pub(super) checksum: u64,
+}
+
+/// Changes when an object is overwritten in the store.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Tag(pub(super) u64);
+
+impl Tag {
+    pub(super) fn of(e_tag: Option<&str>, bytes: u64) -> Self {
+        let e_tag = e_tag.unwrap_or_default().trim_matches('"');
+        Self(xxh3_64_with_seed(e_tag.as_bytes(), bytes))
+    }
+}
+
 impl<C: Content> Object<C> {
+    pub(super) fn id(&self) -> ObjectId {
+        ObjectId {
+            timeline: self.timeline,
+            checksum: self.checksum,
+        }
+    }
+
     /// `hash` is the XXH3 of the stored bytes.
     pub(super) fn new(timeline: Timeline, content: C, hash: u64, bytes: u64) -> Self {
         let name = format!("{timeline}/{}", content.fields());
@@ -190,6 +215,6 @@ impl<C: Content> fmt::Display for Object<C> {
     }
 }
 
-fn hexadecimal(text: &str) -> Option<u64> {
+pub(super) fn hexadecimal(text: &str) -> Option<u64> {
     u64::from_str_radix(text, 16).ok()
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::catalog::Catalog;
 use super::object::Timeline;
-use super::time::Timestamp;
+use super::time::{RECORDED_STEP_MAX, Timestamp};
 
 const BASE_EVERY: Duration = Duration::from_secs(24 * 3600);
 /// A longer log makes a restore noticeably slower.
@@ -13,7 +13,7 @@ const LOG_BYTES_MAX: u64 = 1 << 30;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum BaseReason {
-    /// No base leads to the latest entries.
+    /// The latest entries cannot be restored from any base.
     Gap,
     /// An entry of the upgrade may be impossible to evaluate.
     Upgrade,
@@ -33,14 +33,8 @@ impl Catalog {
             .iter()
             .rfind(|it| it.timeline == timeline)?
             .content;
-        let ranges = self
-            .ranges()
-            .into_iter()
-            .filter(|it| it.first.timeline == timeline);
-        let Some(range) = ranges
-            .max_by_key(|it| it.last)
-            .filter(|it| it.last >= newest.last)
-        else {
+        let range = self.last_usable_range(timeline);
+        let Some(range) = range.filter(|range| self.reaches_end_of_log(range)) else {
             return Some(BaseReason::Gap);
         };
         let base = range.last_base();
@@ -54,9 +48,15 @@ impl Catalog {
         let is_long =
             base.content.index.distance_to(range.last) > ENTRIES_MAX || bytes > LOG_BYTES_MAX;
         let has_one_version = newest.versions.lowest == newest.versions.highest;
+        // A base with a date in the future was taken with a wrong clock, and has an unknown age.
+        let has_recent_base = range.bases.iter().any(|other| {
+            other.content.index == base.content.index
+                && now.since(other.content.time) <= BASE_EVERY.min(retention / 2)
+                && other.content.time.since(now) <= RECORDED_STEP_MAX
+        });
         if has_one_version && log().any(|it| it.content.versions != newest.versions) {
             Some(BaseReason::Upgrade)
-        } else if now.since(base.content.time) > BASE_EVERY.min(retention / 2) {
+        } else if !has_recent_base {
             Some(BaseReason::Age)
         } else {
             (is_long && bytes > base.bytes).then_some(BaseReason::LogSize)

@@ -2,8 +2,11 @@
 
 use itertools::Itertools as _;
 
-use super::catalog::{Catalog, Range};
+use super::catalog::Catalog;
+use super::moment::Moment;
+use super::note::Course;
 use super::object::{Base, Object, Timeline};
+use super::range::Range;
 use super::time::Timestamp;
 use crate::etcd::ids::Revision;
 use crate::exit::{Cause, Fatal};
@@ -21,14 +24,34 @@ fn refusal(id: &'static str, message: String) -> Fatal {
     Fatal::new(Cause::Failed, message).with_id(id)
 }
 
-impl Target {
-    fn is_at_or_after(self, base: Base) -> bool {
-        match self {
-            Self::Latest => true,
-            Self::Time(time) => base.time <= time,
-            Self::Revision(revision) => base.revision <= revision,
-        }
+/// How a target is restored.
+#[derive(Debug)]
+pub struct Choice<'a> {
+    pub range: Range<'a>,
+    pub base: &'a Object<Base>,
+    /// Set for a time.
+    pub(super) moment: Option<Moment>,
+    /// The clock was set back, so the time may also mean another state.
+    pub is_time_ambiguous: bool,
+}
+
+/// Fails unless one range is left.
+fn only<'r, 'a>(ranges: &[&'r Range<'a>]) -> Result<Option<&'r Range<'a>>, Fatal> {
+    if ranges.iter().map(|range| range.timeline()).all_equal() {
+        return Ok(ranges.last().copied());
     }
+    let mut choices = ranges.iter().map(|range| {
+        let revision = range.last_base().content.revision;
+        format!(
+            "{} ({} to {}, last base at revision {revision})",
+            range.timeline(),
+            range.from(),
+            range.until
+        )
+    });
+    let list = choices.join(", ");
+    let text = format!("several timelines match: {list}; hint: choose one with --timeline");
+    Err(refusal("timeline-ambiguous", text))
 }
 
 impl Catalog {
@@ -53,41 +76,97 @@ impl Catalog {
         ranges.ok_or_else(|| refusal("archive-empty", text.to_owned()))
     }
 
-    /// The range that contains `target`, and its last base before the target. Whether the range
-    /// reaches a revision is certain only once its entries are evaluated.
-    pub fn choose(&self, target: Target) -> Result<(Range<'_>, &Object<Base>), Fatal> {
+    /// Whether the chosen range reaches a revision is certain only once its entries are evaluated.
+    pub fn choose(&self, target: Target) -> Result<Choice<'_>, Fatal> {
         let ranges = self.required_ranges()?;
-        let contains = |range: &&Range<'_>| match target {
-            // Timelines that were written at the same time belong to different clusters.
-            Target::Latest => ranges.last().is_some_and(|it| it.from() <= range.until),
-            Target::Time(time) => time <= range.until,
-            Target::Revision(revision) => revision <= range.revision_bound(),
+        let choice = match target {
+            Target::Latest => self.choose_latest(&ranges)?,
+            Target::Time(time) => self.choose_time(&ranges, time)?,
+            Target::Revision(revision) => self.choose_revision(&ranges, revision)?,
         };
-        let found = ranges.iter().filter(contains);
-        let found: Vec<_> = found
-            .filter(|it| target.is_at_or_after(it.first.content))
-            .collect();
-        if !found.iter().map(|it| it.first.timeline).all_equal() {
-            let describe =
-                |it: &&Range<'_>| format!("{} ({} to {})", it.first.timeline, it.from(), it.until);
-            let list = found.iter().map(describe).join(", ");
-            let text = format!("several timelines match: {list}; hint: choose one with --timeline");
-            return Err(refusal("timeline-ambiguous", text));
+        choice.ok_or_else(|| self.not_restorable(target))
+    }
+
+    fn choose_latest<'a>(&self, ranges: &[Range<'a>]) -> Result<Option<Choice<'a>>, Fatal> {
+        let Some(range) = only(&self.ends(ranges))? else {
+            return Ok(None);
+        };
+        self.check_is_end(range)?;
+        Ok(Some(self.last_base_of(range, |_| true)))
+    }
+
+    /// Prefers a recorded moment, and then the later one, since most steps correct the clock.
+    fn choose_time<'a>(
+        &self,
+        ranges: &[Range<'a>],
+        time: Timestamp,
+    ) -> Result<Option<Choice<'a>>, Fatal> {
+        let mut found: Vec<(&Range<'_>, Moment)> = Vec::new();
+        for range in ranges {
+            found.extend(
+                range
+                    .moments(time)
+                    .into_iter()
+                    .map(|moment| (range, moment)),
+            );
         }
-        let range = *found.last().ok_or_else(|| self.not_restorable(target))?;
-        if target == Target::Latest {
-            self.check_is_end(range)?;
+        let is_current = |range: &&Range<'_>| {
+            !found
+                .iter()
+                .any(|(later, _)| self.replaces(later.timeline(), range.timeline()))
+        };
+        let matching = found.iter().map(|(range, _)| *range);
+        only(&matching.filter(is_current).collect_vec())?;
+        if found.iter().any(|(_, moment)| moment.is_recorded) {
+            found.retain(|(_, moment)| moment.is_recorded);
         }
-        let base = range
-            .bases
-            .iter()
-            .rfind(|it| target.is_at_or_after(it.content));
-        Ok((range.clone(), base.copied().unwrap_or(range.first)))
+        let chosen = found.iter().rfind(|(range, _)| {
+            !found
+                .iter()
+                .any(|(later, _)| self.replaces(later.timeline(), range.timeline()))
+        });
+        Ok(chosen.map(|(range, moment)| Choice {
+            moment: Some(*moment),
+            is_time_ambiguous: found.len() > 1 || !moment.is_recorded && range.has_step_back(),
+            ..self.last_base_of(range, |base| range.is_before(base, *moment))
+        }))
+    }
+
+    fn choose_revision<'a>(
+        &self,
+        ranges: &[Range<'a>],
+        revision: Revision,
+    ) -> Result<Option<Choice<'a>>, Fatal> {
+        let found = ranges.iter().filter(|range| {
+            (range.first.content.revision..=range.revision_bound()).contains(&revision)
+        });
+        let mut found = found.collect_vec();
+        let continued = found.iter().flat_map(|range| {
+            let links = self.links_before(range.timeline());
+            links.take_while(|link| link.course == Course::Continues && !self.is_fork(link))
+        });
+        let continued = continued.map(|link| link.predecessor).collect_vec();
+        found.retain(|range| !continued.contains(&range.timeline()));
+        let range = only(&found)?;
+        Ok(range.map(|range| self.last_base_of(range, |base| base.revision <= revision)))
+    }
+
+    /// An earlier base stands in for one that is known to be damaged.
+    fn last_base_of<'a>(&self, range: &Range<'a>, is_early: impl Fn(Base) -> bool) -> Choice<'a> {
+        let unusable = self.unusable();
+        let mut bases = range.bases.iter();
+        let base = bases.rfind(|base| is_early(base.content) && !unusable.contains(&base.id()));
+        Choice {
+            base: base.unwrap_or(&range.first),
+            range: range.clone(),
+            moment: None,
+            is_time_ambiguous: false,
+        }
     }
 
     /// Fails if the archive has later entries, so that a lost object cannot pass for its end.
     pub fn check_is_end(&self, newest: &Range<'_>) -> Result<(), Fatal> {
-        let Some(next) = self.stranded(Some(newest)).next() else {
+        let Some(next) = self.stranded(newest).into_iter().next() else {
             return Ok(());
         };
         let missing = match next.timeline == newest.first.timeline {
@@ -107,8 +186,13 @@ impl Catalog {
     }
 
     pub(super) fn not_restorable(&self, target: Target) -> Fatal {
+        let starts_earlier = |range: &Range<'_>| match target {
+            Target::Latest => true,
+            Target::Time(time) => range.from() <= time,
+            Target::Revision(revision) => range.first.content.revision <= revision,
+        };
         let (earlier, later): (Vec<_>, Vec<_>) =
-            (self.ranges().into_iter()).partition(|it| target.is_at_or_after(it.first.content));
+            self.usable_ranges().into_iter().partition(starts_earlier);
         let before = earlier.last().map(|it| format!("{} (earlier)", it.until));
         let after = later.iter().map(Range::from).min();
         let nearest = before

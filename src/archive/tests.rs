@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::credentials::{Variables, client, with_credentials};
-use super::location::Bucket;
+use super::note::{Note, Verdict};
+use super::object::Tag;
+use super::retention::Retention;
 use super::schedule::BaseReason;
 use super::*;
 use crate::etcd::ids::{RaftIndex, Revision};
@@ -39,18 +40,31 @@ fn log(line: u64, after: u64, last: u64, patch: u32) -> Object<Segment> {
     Object::of(timeline(line), content, b"segment")
 }
 
+fn link(line: u64, relation: Relation, predecessor: u64) -> Note {
+    let link = Link {
+        relation,
+        predecessor: timeline(predecessor),
+        time: Timestamp(line * 100),
+        course: Course::Continues,
+    };
+    Note::Link {
+        timeline: timeline(line),
+        origin: Origin::Follows(link),
+    }
+}
+
 /// A listing with gaps and overlaps, and the times that it can restore.
 fn random_catalog(random: &mut fastrand::Rng) -> (Catalog, BTreeSet<u64>) {
     let (mut catalog, mut entries, mut times) =
         (Catalog::default(), BTreeSet::new(), BTreeSet::new());
     for _ in 0..random.usize(1..6) {
         let base = base(random.u64(..2), random.u64(..40));
-        catalog.add(&base.to_string(), 1);
+        catalog.add(&base.to_string(), 1, Tag(0));
         times.insert(base.content.time.0);
     }
     for _ in 0..random.usize(..40) {
         let (line, after, length) = (random.u64(..2), random.u64(..40), random.u64(..8));
-        catalog.add(&log(line, after, after + length, 0).to_string(), 1);
+        catalog.add(&log(line, after, after + length, 0).to_string(), 1, Tag(0));
         entries.extend((1..=length).map(|it| line * 100 + after + it));
     }
     for entry in entries {
@@ -87,9 +101,13 @@ fn a_time_is_restorable_or_in_a_gap_and_retention_keeps_its_window() {
         );
 
         let since = random.u64(..200);
-        let expired = catalog.expired(Timestamp(since));
-        catalog.bases = &catalog.bases - &expired.bases;
-        catalog.segments = &catalog.segments - &expired.segments;
+        catalog.notes.insert(link(1, Relation::SameCluster, 0));
+        let retention = Retention {
+            period: Duration::from_millis(200 - since),
+            now: Timestamp(200),
+            stalled_for: Duration::ZERO,
+        };
+        catalog.remove(&catalog.expired(timeline(1), retention));
         assert!(
             times
                 .split_off(&since.min(newest))
@@ -97,7 +115,11 @@ fn a_time_is_restorable_or_in_a_gap_and_retention_keeps_its_window() {
             "seed {seed}"
         );
         let old = catalog.bases.iter().filter(|it| it.content.time.0 < since);
-        assert!(old.count() <= 1, "seed {seed}");
+        // The horizon is the end of a segment, which has up to eight entries.
+        assert!(
+            old.filter(|base| base.content.time.0 + 8 < since).count() <= 1,
+            "seed {seed}"
+        );
     }
 }
 
@@ -108,7 +130,7 @@ fn entries_that_arrive_again_keep_their_first_times() {
     let catalog = Catalog {
         bases: [base(0, 4)].into(),
         segments: [first[0], first[1], again].into(),
-        unknown: Vec::new(),
+        ..Catalog::default()
     };
     assert_eq!(catalog.ranges()[0].segments, [&first[0], &first[1], &again]);
 }
@@ -129,7 +151,7 @@ fn a_base_is_due_after_a_gap_an_upgrade_a_day_or_a_long_log() {
         let catalog = Catalog {
             bases: [base(0, 10)].into(),
             segments: [log(0, 5, 20, 0), next].into(),
-            unknown: Vec::new(),
+            ..Catalog::default()
         };
         let due = catalog.why_base_is_due(
             next.timeline,
@@ -177,62 +199,52 @@ fn a_time_needs_its_zone() {
     assert_eq!(Timestamp::now().since(earlier).as_secs() / 60, 10);
 }
 
-fn variables(pairs: &[(&str, &str)]) -> Variables {
-    pairs
-        .iter()
-        .map(|it| (it.0.to_owned(), it.1.to_owned()))
-        .collect()
-}
-
 #[test]
-fn instance_metadata_is_used_only_on_request() {
-    let has = |pair| with_credentials(&Bucket::default(), &variables(&[pair])).is_ok();
-    assert!(has(("AWS_EC2_METADATA_DISABLED", "false")));
-    for name in [
-        "AWS_EC2_METADATA_DISABLED",
-        "AWS_ROLE_ARN",
-        "AWS_WEB_IDENTITY_TOKEN_FILE",
-        "AWS_CONTAINER_CREDENTIALS_FULL_URI",
-        "AWS_SHARED_CREDENTIALS_FILE",
+fn a_promoted_branch_wins_and_any_other_fork_is_ambiguous() {
+    use Relation::{Promoted, Restored, SameCluster};
+    // Timeline 0 goes on until `last`, and timeline 1 starts at 100.
+    for (links, last, expected) in [
+        (vec![(Restored, 0)], 50, Some(1)),
+        (vec![(Restored, 0)], 500, None),
+        (vec![(Promoted, 0)], 500, Some(1)),
+        (vec![(Promoted, 0), (SameCluster, 0)], 50, Some(1)),
+        (vec![(Promoted, 0), (Promoted, 1)], 500, Some(2)),
+        (vec![(Promoted, 0), (Promoted, 0)], 50, None),
+        (vec![(Restored, 0), (SameCluster, 0)], 50, None),
     ] {
-        assert!(!has((name, "/dev/null")), "{name}");
+        let mut catalog = Catalog {
+            bases: [base(0, 1)].into(),
+            segments: [log(0, 1, last, 0)].into(),
+            ..Catalog::default()
+        };
+        for (line, (relation, predecessor)) in (1..).zip(&links) {
+            catalog.bases.insert(base(line, 1));
+            catalog.notes.insert(link(line, *relation, *predecessor));
+        }
+        let chosen = catalog
+            .choose(Target::Latest)
+            .ok()
+            .map(|choice| choice.range.timeline());
+        assert_eq!(chosen, expected.map(timeline), "{links:?} {last}");
     }
 }
 
 #[test]
-fn a_profile_is_read_from_a_file_as_windows_saves_it() {
-    let file = tempfile::NamedTempFile::new().unwrap();
-    let text = "\u{feff}[own]\r\n# note\r\naws_access_key_id = id\r\naws_secret_access_key=a=b\r\n\
-                [default]\r\naws_access_key_id=other\r\n";
-    std::fs::write(&file, text).unwrap();
-    let given = [
-        ("AWS_SHARED_CREDENTIALS_FILE", file.path().to_str().unwrap()),
-        ("AWS_PROFILE", "own"),
+fn a_note_is_read_from_its_name_and_a_folder_marker_is_ignored() {
+    let object = base(0, 1).id();
+    let verdicts = [
+        Verdict::Damaged(Tag(7)),
+        Verdict::Undecidable,
+        Verdict::Matches,
+        Verdict::Differs,
     ];
-    let found = with_credentials(&Bucket::default(), &variables(&given)).unwrap();
-    assert_eq!(
-        [&found["AWS_ACCESS_KEY_ID"], &found["AWS_SECRET_ACCESS_KEY"]],
-        ["id", "a=b"]
-    );
-}
-
-#[test]
-fn errors_show_no_credentials() {
-    for (id, endpoint) in [
-        ("SECRET\n.", "http://127.0.0.1:1"),
-        ("id", "http://a:SECRET@127.0.0.1:1"),
-    ] {
-        let given = [
-            ("AWS_ACCESS_KEY_ID", id),
-            ("AWS_SECRET_ACCESS_KEY", "SECRET"),
-            ("AWS_ENDPOINT_URL", endpoint),
-        ];
-        assert!(
-            !client(&Bucket::default(), &variables(&given))
-                .unwrap_err()
-                .contains("SECRET")
-        );
+    let verdicts = verdicts.map(|verdict| Note::Verdict { object, verdict });
+    for note in verdicts.into_iter().chain([link(1, Relation::Promoted, 0)]) {
+        assert_eq!(Note::parse(&note.to_string()), Some(note));
+        assert_eq!(Note::parse(&format!("{note}_more")), None);
     }
-    let response = "403: <?xml?><Error><Code>ExpiredToken</Code><Token-0>SECRET</Token-0></Error>";
-    assert_eq!(store::without_response_body(response), "403: ExpiredToken");
+    let mut catalog = Catalog::default();
+    catalog.add(&format!("{}/log", timeline(0)), 0, Tag(0));
+    catalog.add("notes.txt", 1, Tag(0));
+    assert_eq!(catalog.unknown, ["notes.txt"]);
 }

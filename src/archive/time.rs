@@ -1,6 +1,7 @@
 //! Points in time as the archive records, prints and parses them.
 
 use std::fmt;
+use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use chrono::{DateTime, SecondsFormat};
@@ -8,6 +9,34 @@ use chrono::{DateTime, SecondsFormat};
 /// Milliseconds since the Unix epoch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Timestamp(pub u64);
+
+/// The instance's wall clock, which may be wrong and may be stepped at any moment.
+#[derive(Clone)]
+pub struct Clock(pub Arc<dyn Fn() -> Timestamp + Send + Sync>);
+
+impl Clock {
+    #[must_use]
+    pub fn system() -> Self {
+        Self(Arc::new(Timestamp::now))
+    }
+
+    #[must_use]
+    pub fn now(&self) -> Timestamp {
+        (self.0)()
+    }
+}
+
+impl fmt::Debug for Clock {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Clock")
+    }
+}
+
+/// While an instance records, its segments are closer together than this. A larger step between two
+/// segments is downtime, or a step of the clock.
+pub(super) const RECORDED_STEP_MAX: Duration = Duration::from_secs(90);
+/// The clocks of two instances may differ by this much without counting as a step.
+const SKEW_MAX: Duration = Duration::from_secs(1);
 
 fn milliseconds(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
@@ -43,6 +72,11 @@ impl Timestamp {
     #[must_use]
     pub fn since(self, earlier: Self) -> Duration {
         Duration::from_millis(self.0.saturating_sub(earlier.0))
+    }
+
+    /// True if the clock must have been set back to show this time after `previous`.
+    pub(super) fn is_step_back_from(self, previous: Self) -> bool {
+        previous.since(self) > SKEW_MAX
     }
 
     #[must_use]

@@ -6,7 +6,7 @@ use super::error::ConfigError;
 use super::units::{period, size};
 use super::values::required;
 use crate::archive::write::Settings;
-use crate::archive::{Location, Store};
+use crate::archive::{Clock, Location, Store};
 
 /// Which archive is meant.
 #[derive(Clone, Debug, clap::Args)]
@@ -70,6 +70,7 @@ impl ArchiveArgs {
             store,
             retention: self.archive_retention,
             spool_bytes_max: self.archive_spool_bytes_max,
+            clock: Clock::system(),
         }))
     }
 }

@@ -90,12 +90,33 @@ async fn primary_reach(primary: &ClusterConfig, control: &Control) -> Infallible
         let is_heard = board
             .last_heard()
             .is_some_and(|at| at.elapsed() < HEARD_WITHIN);
-        let reach = match is_heard {
-            true => Reach::Unchecked,
-            false => reach_of(members.statuses().await),
-        };
+        let mut reach = Reach::Unchecked;
+        let mut is_emptied = false;
+        if !is_heard {
+            let archived = control
+                .archiver
+                .get()
+                .map_or(0, |archiver| archiver.last_index().0);
+            let known = board.committed().max(archived);
+            let responses = members.statuses().await;
+            let mut statuses = responses.iter().flat_map(|(_, response)| response);
+            is_emptied = statuses.any(|status| leads_emptied_cluster(status, known));
+            reach = reach_of(responses);
+        }
+        board
+            .checks
+            .send_modify(|checks| checks.is_primary_emptied = is_emptied);
         publish_reach(board, Side::Primary, reach, &mut was_down);
     }
+}
+
+/// A leader has all committed entries. A restored cluster has a short log too, but more revisions
+/// than entries.
+fn leads_emptied_cluster(status: &StatusResponse, committed: u64) -> bool {
+    status.header().is_some_and(|header| {
+        header.member_id() == status.leader()
+            && (header.revision().unsigned_abs()..committed).contains(&status.raft_index())
+    })
 }
 
 async fn standby_reach(standby: &ClusterConfig, board: &Board) -> Infallible {

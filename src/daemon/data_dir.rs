@@ -6,6 +6,7 @@ use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use crate::exit::{Cause, Fatal};
+use crate::service_files;
 
 /// The file lock is released when this value is dropped or the process dies.
 #[derive(Debug)]
@@ -34,6 +35,9 @@ impl DataDir {
             .create(true)
             .open(path.join("lock"));
         let mut file = file.map_err(|error| failed("cannot open the lock file", &error))?;
+        service_files::find_service_user(path)
+            .and_then(|()| service_files::hand_over(&path.join("lock")))
+            .map_err(|error| failed("cannot set the lock file's owner", &error))?;
         match file.try_lock() {
             Ok(()) => {
                 let instance_id = read_instance_id(&mut file)

@@ -8,6 +8,7 @@ use itertools::Itertools as _;
 use serde::{Deserialize, Serialize};
 
 use crate::config::{ClusterConfig, Config};
+use crate::service_files;
 use crate::source::Environment;
 
 const FILE: &str = "primary-members.json";
@@ -69,6 +70,7 @@ fn write(config: &Config, known: &KnownMembers) -> io::Result<()> {
     let path = config.data_dir.join(FILE);
     let partial = path.with_extension("partial");
     std::fs::write(&partial, serde_json::to_vec(known)?)?;
+    service_files::hand_over(&partial)?;
     std::fs::rename(partial, path)
 }
 

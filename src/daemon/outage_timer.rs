@@ -15,6 +15,7 @@ use super::instance::ActiveInstance;
 use crate::ledger::checkpoint::Checkpoint;
 use crate::replica::install::Stage;
 use crate::replica::unix_now;
+use crate::service_files;
 use crate::source::Control;
 use crate::status::{Board, Page, Phase};
 
@@ -100,7 +101,8 @@ async fn measure(mut outage: Outage, control: Arc<Control>, path: PathBuf) {
 /// A failure, as on a full disk, only makes the next outage seem longer.
 fn record(path: &Path) {
     let file = File::options().create(true).append(true).open(path);
-    if let Err(error) = file.and_then(|file| file.set_modified(SystemTime::now())) {
+    let recorded = file.and_then(|file| file.set_modified(SystemTime::now()));
+    if let Err(error) = recorded.and_then(|()| service_files::hand_over(path)) {
         tracing::debug!(%error, "cannot record the time of replication in --data-dir");
     }
 }

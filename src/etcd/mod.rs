@@ -12,6 +12,7 @@ pub mod grpc_channel;
 mod grpc_codec;
 pub mod ids;
 pub mod member;
+pub mod membership;
 pub mod pager;
 pub mod pb;
 pub mod plural;

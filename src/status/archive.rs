@@ -1,9 +1,10 @@
 //! The archive's section of the status page. Pure.
 
 use indicatif::HumanBytes;
+use itertools::Itertools as _;
 use serde::{Deserialize, Serialize};
 
-use crate::archive::write::ArchiveStatus;
+use crate::archive::write::{ArchiveStatus, Restorable};
 use crate::text::{Message, message, without_hints};
 
 /// An idle primary's archive advances twice in this time.
@@ -16,11 +17,17 @@ pub struct ArchivePage {
     /// The newest restorable time, in seconds since the Unix epoch. Only the active instance knows
     /// it.
     pub restorable_until: Option<f64>,
+    /// The start of the range that ends at `restorable_until`. Earlier ranges may precede a gap.
+    #[serde(default)]
+    pub restorable_from: Option<f64>,
     pub summary: String,
     /// Entries that wait for their upload.
     pub spool_bytes: u64,
     /// Why the latest writes cannot be restored, or another failure of archiving.
     pub problem: Option<Message>,
+    /// Why a plain `restore` would not choose this instance's timeline.
+    #[serde(default)]
+    pub warning: Option<Message>,
 }
 
 /// The configured archive of an instance.
@@ -37,37 +44,71 @@ impl ArchivePage {
         is_passive: bool,
         now: f64,
     ) -> Self {
-        let until = status.restorable_until().filter(|_| !is_passive);
-        let age = until.map(|it| (now - it.unix_seconds()).max(0.0));
-        let delay = match age {
-            _ if is_passive => None,
-            Some(age) if age > AGE_MAX_SECONDS => {
-                let why = message!["the archive has not advanced for {age:.0} s"];
-                Some(why.with_id("archive-behind"))
+        let restorable = status.restorable.filter(|_| !is_passive);
+        let range = match restorable {
+            Some(Restorable { from, until, .. }) => {
+                let age = (now - until.unix_seconds()).max(0.0);
+                format!("restorable until {until} ({age:.0} s ago), without a gap since {from}")
             }
-            Some(_) if !status.needs_base => None,
-            _ => {
-                let why = message!["the latest writes cannot be restored from the archive yet"];
-                Some(why.with_id("archive-starting"))
-            }
+            None if is_passive => "written by the active instance".to_owned(),
+            None => "no restorable state is verified".to_owned(),
         };
         let pending = match status.spool_bytes {
             0 => String::new(),
             bytes => format!("; {} not uploaded yet", HumanBytes(bytes)),
         };
+        // All tasks fail with an unavailable store, and the first one's error is enough.
+        let errors = status
+            .errors
+            .values()
+            .unique_by(|error| error.id().unwrap_or(error));
+        let failure = errors
+            .cloned()
+            .reduce(|all, next| all.with_detail(&format!("; {}", without_hints(&next))));
         Self {
             url: setup.url.clone(),
             has_standby: setup.has_standby,
-            restorable_until: until.map(|it| it.unix_seconds()),
-            summary: match until.zip(age) {
-                Some((until, age)) => format!("restorable until {until} ({age:.0} s ago){pending}"),
-                None if is_passive => "written by the active instance".to_owned(),
-                None => "no restorable state is known".to_owned(),
-            },
+            restorable_until: restorable.map(|range| range.until.unix_seconds()),
+            restorable_from: restorable.map(|range| range.from.unix_seconds()),
+            summary: range + &pending,
             spool_bytes: status.spool_bytes,
-            problem: (status.errors.values().cloned())
-                .reduce(|all, it| all.with_detail(&format!("; {}", without_hints(&it))))
-                .or(delay),
+            problem: failure.or_else(|| why_not_current(status, now).filter(|_| !is_passive)),
+            warning: restorable.and_then(|own| warn_of_rivals(status, own)),
         }
     }
+}
+
+fn why_not_current(status: &ArchiveStatus, now: f64) -> Option<Message> {
+    if let Some(obstacle) = status.obstacle.as_ref().filter(|_| status.needs_base) {
+        let why = message!["the latest writes cannot be restored until the next base: {obstacle}"];
+        return Some(why.with_id("archive-unrestorable"));
+    }
+    match status
+        .restorable
+        .map(|range| now - range.until.unix_seconds())
+    {
+        Some(age) if age > AGE_MAX_SECONDS => {
+            Some(message!["the archive has not advanced for {age:.0} s"].with_id("archive-behind"))
+        }
+        Some(age) if age < -AGE_MAX_SECONDS => {
+            let why = message!["the archive has not advanced since the clock was set back"];
+            Some(why.with_id("archive-behind"))
+        }
+        Some(_) if !status.needs_base => None,
+        Some(_) | None => {
+            let why = message!["the latest writes are not verified to be restorable yet"];
+            Some(why.with_id("archive-starting"))
+        }
+    }
+}
+
+fn warn_of_rivals(status: &ArchiveStatus, own: Restorable) -> Option<Message> {
+    let rivals = status.rivals.iter().join(", ");
+    let own = own.timeline;
+    let warning = message![
+        "the primary does not continue the archive's timeline {rivals}, which is kept; restoring \
+         the primary's own data needs --timeline={own}; hint: if the primary has lost its data, \
+         restore that timeline; otherwise give each cluster its own --archive or --stream"
+    ];
+    (!rivals.is_empty()).then(|| warning.with_id("archive-other-history"))
 }

@@ -60,6 +60,8 @@ pub struct Checks {
     pub standby: ClusterChecks,
     /// The primary at its peer URLs, until the learner has joined.
     pub primary_peers: Reach,
+    /// The primary is a new cluster, whose log is shorter than the one that was replicated.
+    pub is_primary_emptied: bool,
     /// True while the standby is known to have no checkpoint, and so cannot be promoted.
     pub is_standby_new: bool,
     /// Since when a voter has been sending to this instance without connecting to its peer port.

@@ -39,6 +39,13 @@ impl Page {
         let found = facts.decide();
         let state = found.as_ref().map_or(State::InSync, |it| it.state);
         self.not_in_sync = found.map(|it| it.why);
+        let is_emptied = checks.is_primary_emptied && traits.has_learner;
+        if is_emptied && matches!(state, State::Disconnected | State::Starting) {
+            let has_archive = self.archive.is_some();
+            let why = self.not_in_sync.take();
+            self.not_in_sync =
+                why.map(|why| with_recovery_first(&why, facts.can_fail_over, has_archive));
+        }
         if self.phase == PhaseName::Waiting {
             self.not_ready = self
                 .not_ready
@@ -66,6 +73,20 @@ impl Page {
         };
         self.verdict = Verdict::new(state, has_warnings, self.archive.as_ref());
     }
+}
+
+/// Attaching to an emptied primary would only replicate the loss.
+fn with_recovery_first(why: &Message, can_fail_over: bool, has_archive: bool) -> Message {
+    let recovery = match (can_fail_over, has_archive) {
+        (true, _) => "fail over to the standby (runbook promote.md)",
+        (false, true) => "restore it from the archive (runbook restore.md)",
+        (false, false) => return why.clone(),
+    };
+    message![
+        "the primary seems to have lost its data: its log is shorter than the one that was \
+         received; hint: if so, {recovery} before anything else; hint: otherwise, note that ",
+        why.clone()
+    ]
 }
 
 /// Why a passive instance would not reach the primary either.

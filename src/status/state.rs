@@ -133,7 +133,7 @@ impl Verdict {
         let (headline, severity) = match (state, has_warnings) {
             (State::InSync, _) if archive.is_some_and(|it| !it.has_standby) => (
                 "Archiving",
-                if has_warnings {
+                if has_warnings || archive.is_some_and(|archive| archive.warning.is_some()) {
                     Severity::Busy
                 } else {
                     Severity::Good

@@ -58,6 +58,15 @@ impl Command {
         Self::new("etcdutl", words, None)
     }
 
+    /// The same command of etcdutl for etcd 3.4, where it is a part of etcdctl.
+    #[must_use]
+    pub fn without_etcdutl(self) -> Self {
+        Self {
+            program: "etcdctl",
+            ..self
+        }
+    }
+
     /// The etcdctl command that adds this stream's learner to the primary.
     #[must_use]
     pub fn add_learner() -> Self {

@@ -4,12 +4,15 @@
 use std::sync::Arc;
 
 use rustls::client::Resumption;
+use rustls::pki_types::CertificateDer;
 use rustls::server::NoServerSessionStorage;
 use rustls::sign::SingleCertAndKey;
 use rustls::{ClientConfig, ServerConfig, SupportedProtocolVersion};
 
+use super::pem_files::Material;
 use super::provider;
 use super::settings::MinVersion;
+use super::trust::{Revoked, Trust};
 use super::verifier::Verifier;
 
 pub(super) fn client(
@@ -31,6 +34,23 @@ pub(super) fn client(
     config.resumption = Resumption::disabled();
     config.alpn_protocols = protocol.map(<[u8]>::to_vec).into_iter().collect();
     Ok(config)
+}
+
+/// A client without a certificate, for a library that makes its own connections.
+pub fn client_trusting(roots: Vec<CertificateDer<'static>>) -> Result<ClientConfig, rustls::Error> {
+    let trust = Trust {
+        roots,
+        trusted: "the CA file".to_owned(),
+        revoked: Revoked::default(),
+        allowed_names: Vec::new(),
+        allowed_hosts: Vec::new(),
+        accepts_common_name: false,
+    };
+    let material = Material {
+        trust: Some(trust),
+        ..Material::default()
+    };
+    client(MinVersion::Tls12, &Verifier::new(&Arc::new(material)), None)
 }
 
 pub(super) fn server(

@@ -18,7 +18,7 @@ pub(crate) struct Args {
     #[arg(
         long,
         value_delimiter = ',',
-        default_value = "copy,follow,recover,large,restore"
+        default_value = "copy,follow,recover,large,restore,restore-day,archive-costs"
     )]
     pub(crate) parts: Vec<Part>,
     #[arg(long, value_delimiter = ',', default_value = "full,paced")]
@@ -53,6 +53,9 @@ pub(crate) struct Args {
     /// The absolute path of Gardener's etcdbrctl, for the part `restore`.
     #[arg(long, value_name = "FILE")]
     pub(crate) etcdbrctl: Option<PathBuf>,
+    /// The absolute path of another etcd-syncer, for `restore-day` and `archive-costs`.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) baseline: Option<String>,
     /// Write all figures to this file as JSON.
     #[arg(long, value_name = "FILE")]
     pub(crate) json: Option<PathBuf>,
@@ -68,4 +71,6 @@ pub(crate) enum Part {
     Recover,
     Large,
     Restore,
+    RestoreDay,
+    ArchiveCosts,
 }

@@ -9,6 +9,7 @@
 //! 4. **Large** (`large`). The slowest put and the pause of a switchover, by the size of the
 //!    database.
 //! 5. **Restore** (`restore`). A restore from the archive, beside `replay` and etcdbrctl.
+//! 6. **Archive** (`archive`). A day's log from a distant store, and the cost of archiving.
 //!
 //! The primary, the standby, the tool and the writers share one machine's CPUs.
 
@@ -17,6 +18,7 @@
 #[path = "../harness/mod.rs"]
 mod harness;
 
+mod archive;
 mod args;
 mod copy;
 mod follow;
@@ -90,7 +92,17 @@ async fn run(args: &Args) -> Result<()> {
     if args.parts.contains(&Part::Restore) {
         restore = Box::pin(restore::run(&setup, args.etcdbrctl.as_deref())).await?;
     }
+    let mut restore_day = Vec::new();
+    if args.parts.contains(&Part::RestoreDay) {
+        restore_day = Box::pin(archive::restore_day(&setup, args.baseline.as_deref())).await?;
+    }
+    let mut archive_costs = Vec::new();
+    if args.parts.contains(&Part::ArchiveCosts) {
+        archive_costs = Box::pin(archive::instance_costs(&setup, args.baseline.as_deref())).await?;
+    }
     let figures = Figures {
+        restore_day,
+        archive_costs,
         restore,
         conditions: setup.conditions,
         copy,

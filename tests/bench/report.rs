@@ -22,15 +22,37 @@ pub(crate) fn tables(figures: &Figures) -> String {
                     pause | attaching";
         parts.push(table(head, figures.large.iter().map(large)));
     }
-    if !figures.restore.is_empty() {
-        let rows = figures.restore.iter().map(|it| {
+    let restores = [
+        ("tool", &figures.restore),
+        ("a day's log at 30 ms per request", &figures.restore_day),
+    ];
+    for (title, restores) in restores.into_iter().filter(|(_, rows)| !rows.is_empty()) {
+        let rows = restores.iter().map(|it| {
             let (what, revisions, seconds) = (it.what, it.revisions, it.seconds);
             format!(
                 "{what} | {revisions} | {seconds:.1} | {}",
                 it.peak_rss_bytes >> 20
             )
         });
-        parts.push(table("tool | revisions | seconds | peak MiB", rows));
+        parts.push(table(
+            &format!("{title} | revisions | seconds | peak MiB"),
+            rows,
+        ));
+    }
+    if !figures.archive_costs.is_empty() {
+        let rows = figures.archive_costs.iter().map(|cost| {
+            format!(
+                "{} | {} | {:.1} | {:.0} | {} | {}",
+                cost.program,
+                cost.keys,
+                cost.first_base_cpu_seconds,
+                cost.cpu_micros_per_write,
+                cost.steady_bytes >> 20,
+                cost.peak_rss_bytes >> 20
+            )
+        });
+        let head = "instance | keys | CPU s, first base | CPU µs per write | steady MiB | peak MiB";
+        parts.push(table(head, rows));
     }
     parts.join("\n\n")
 }

@@ -3,11 +3,13 @@
 
 use std::path::Path;
 use std::process::Command;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Error, Result, ensure};
 use etcd_syncer::archive::write::{Archiver, LogEnd, Recorder, Settings};
-use etcd_syncer::archive::{Location, Store};
+use etcd_syncer::archive::{Clock, Location, Store, Timestamp};
 use etcd_syncer::etcd::ids::{MemberId, Term};
 use etcd_syncer::etcd::pb::etcdpb::PutRequest;
 use etcd_syncer::pipeline::CommittedEntry;
@@ -20,7 +22,7 @@ use crate::harness::{
 use crate::load::{self, Until};
 use crate::setup::Setup;
 
-const PREFIX: &str = "load/";
+pub(crate) const PREFIX: &str = "load/";
 /// How often each key is overwritten after the base.
 const ROUNDS: u64 = 10;
 /// More than etcdbrctl's default period of deltas.
@@ -35,7 +37,7 @@ pub(crate) struct Restore {
 }
 
 /// Runs a command to its end.
-async fn measure(
+pub(crate) async fn measure(
     what: &'static str,
     revisions: u64,
     command: Command,
@@ -102,7 +104,8 @@ pub(crate) async fn run(setup: &Setup, etcdbrctl: Option<&Path>) -> Result<Vec<R
         seconds,
         ..file
     };
-    assert_identical(&expected, &read_keys(&cluster.client().await?).await?)?;
+    let (_, restored) = read_keys(&cluster.client().await?).await?;
+    assert_identical(&expected, &(expected.0, restored))?;
 
     cluster = setup.standby().start().await?;
     let mut replay = Command::new(binary());
@@ -122,10 +125,15 @@ pub(crate) async fn run(setup: &Setup, etcdbrctl: Option<&Path>) -> Result<Vec<R
         let command = gardener(program, &archive, &["restore", "--data-dir=gardener.etcd"]);
         rows.push(measure("`etcdbrctl restore`", revisions, command, &archive).await?);
     }
-    extend_log(setup, &archive, 9 * revisions).await?;
+    extend_log(setup, &archive, 9 * revisions, 50_000).await?;
     rows.push(restore(&archive, 10 * revisions).await?);
     let file = etcd_syncer::snapshot::DbFile::open(&archive.path("restored.db"))?;
-    let reached = etcd_syncer::snapshot::read(file)?.revision.0;
+    let keys = etcd_syncer::snapshot::read(file)?.keys;
+    let reached = keys
+        .iter()
+        .map(|key| key.modified.0)
+        .max()
+        .context("no keys")?;
     ensure!(
         reached == expected.0 + i64::try_from(9 * revisions)?,
         "revision {reached}"
@@ -173,8 +181,14 @@ async fn record_history(
     Ok(())
 }
 
-/// Appends generated puts, because an instance would take another base long before.
-async fn extend_log(setup: &Setup, archive: &Archive, puts: u64) -> Result<()> {
+/// Appends generated puts, because an instance would take another base long before. Each segment
+/// has `per_segment` of them at most, and is dated four seconds after the previous one.
+pub(crate) async fn extend_log(
+    setup: &Setup,
+    archive: &Archive,
+    puts: u64,
+    per_segment: u64,
+) -> Result<()> {
     let location = Location::parse(&archive.url).map_err(Error::msg)?;
     let store = Store::open(&location, STREAM).map_err(Error::msg)?;
     let last = store
@@ -183,10 +197,13 @@ async fn extend_log(setup: &Setup, archive: &Archive, puts: u64) -> Result<()> {
         .segments
         .pop_last()
         .context("no segment")?;
+    let time = Arc::new(AtomicU64::new(last.content.time.0));
+    let shown = Arc::clone(&time);
     let settings = Settings {
         store,
         retention: Duration::MAX,
         spool_bytes_max: u64::MAX,
+        clock: Clock(Arc::new(move || Timestamp(shown.load(Ordering::Relaxed)))),
     };
     let archiver = Archiver::start(settings, &archive.path("data"), Default::default())?;
     let (index, term) = (last.content.last, Term(2));
@@ -218,7 +235,8 @@ async fn extend_log(setup: &Setup, archive: &Archive, puts: u64) -> Result<()> {
             entry,
             members: None,
         }]);
-        if number % 50_000 == 0 {
+        if number % per_segment == 0 {
+            time.fetch_add(4000, Ordering::Relaxed);
             archiver.finish().await;
         }
     }

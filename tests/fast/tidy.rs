@@ -4,9 +4,10 @@
 use super::import_graph::{ImportGraph, cycles};
 use super::sources::{Source, sources};
 
-/// Each top-level module, bottom up, with the modules that it may import besides `text`.
+/// Each top-level module, bottom up, with the modules that it may import besides `HELPERS`.
 const LAYERS: &[(&str, &str)] = &[
     ("text", ""),
+    ("service_files", ""),
     ("tls", ""),
     ("etcd", "tls"),
     ("exit", "etcd"),
@@ -14,7 +15,7 @@ const LAYERS: &[(&str, &str)] = &[
     ("pipeline", "etcd"),
     ("ledger", "etcd exit pipeline"),
     ("snapshot", "etcd pipeline"),
-    ("archive", "client etcd exit pipeline snapshot"),
+    ("archive", "client etcd exit ledger pipeline snapshot tls"),
     ("peer", "etcd exit tls"),
     ("zookeeper", "etcd tls"),
     ("standby", "client etcd exit peer pipeline tls"),
@@ -50,6 +51,8 @@ const LAYERS: &[(&str, &str)] = &[
          status tls zookeeper",
     ),
 ];
+
+const HELPERS: [&str; 2] = ["text", "service_files"];
 
 /// Directories in which every file is pure. Any other pure file says "Pure." in its first comment.
 const PURE_DIRECTORIES: [&str; 7] = [
@@ -108,7 +111,7 @@ fn modules_import_only_lower_layers() {
     for (from, to) in ImportGraph::of(&sources("src")).between_siblings() {
         let allowed = LAYERS.iter().find(|(name, _)| *name == from);
         let is_allowed = allowed.is_some_and(|(_, it)| it.split_whitespace().any(|it| it == to));
-        if !from.contains('/') && to != "text" && !is_allowed {
+        if !from.contains('/') && !HELPERS.contains(&&*to) && !is_allowed {
             violations.push(format!("{from} imports {to}"));
         }
     }

@@ -111,15 +111,16 @@ impl Archive {
         Ok(undo.with_context(|| text.clone())?.to_owned())
     }
 
-    /// Replaces the data of `cluster` with a state of the archive, and returns that state.
+    /// Replaces the data of `cluster` with a state of the archive, and returns that state with its
+    /// original revision.
     pub async fn restore_into(&self, cluster: &mut Cluster, args: &[&str]) -> Result<(i64, Keys)> {
         let report = self
             .json(&[&["restore", "restored.db", "--force"], args].concat())
             .await?;
         cluster.restore(&self.path("restored.db")).await?;
-        let state = read_keys(&cluster.client().await?).await?;
-        ensure!(report["revision"] == state.0, "{report}: {}", state.0);
-        Ok(state)
+        let (bumped, keys) = read_keys(&cluster.client().await?).await?;
+        ensure!(report["bump_revision"] == bumped, "{report}: {bumped}");
+        Ok((report["revision"].as_i64().context("no revision")?, keys))
     }
 }
 

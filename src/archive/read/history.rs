@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
-use super::roll_forward::{Reader, Step};
+use super::reader::Reader;
+use super::replay::{Step, Until};
 use super::selection::Selection;
 use crate::archive::object::Timeline;
-use crate::archive::target::Target;
 use crate::archive::time::Timestamp;
 use crate::etcd::ids::Revision;
 use crate::exit::Fatal;
@@ -54,20 +54,23 @@ pub async fn history(
         // Starting again at each base bounds the temporary file.
         for (place, base) in range.bases.iter().enumerate().skip(first) {
             let reading = async {
-                let mut past = reader.load(base).await?;
-                let keys = past.state.keys().filter(|it| selection.contains(it.0));
+                let mut replay = Box::pin(reader.start(base)).await?;
+                let keys = replay
+                    .past
+                    .state
+                    .keys()
+                    .filter(|it| selection.contains(it.0));
                 let mut live = keys.map(|it| Bytes::copy_from_slice(it.0)).collect();
-                let mut note = |step: Step<'_>| {
+                let note = |step: Step<'_>| {
                     let changes = changes_of(&step, base.timeline, selection, &mut live);
                     changes
                         .filter(|it| it.time >= since)
                         .map_or(Ok(()), &mut *visit)
                 };
-                let end = (
-                    Target::Latest,
-                    range.bases.get(place + 1).map(|it| it.content.index),
-                );
-                reader.roll(&mut past, (range, base), end, &mut note).await
+                let next = range.bases.get(place + 1);
+                let until = next.map_or(Until::End, |next| Until::Index(next.content.index));
+                let rolled = replay.roll_and_visit(&range.segments, until, note).await;
+                rolled.map_err(Fatal::from)
             };
             problems.extend(reading.await.err().map(|it| it.message));
         }

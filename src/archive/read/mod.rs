@@ -2,14 +2,24 @@
 //! or lists the result. Memory depends on the number of keys; values stay in a temporary file.
 
 mod history;
+mod loader;
 mod log;
 mod past_state;
-mod roll_forward;
+mod predecessor;
+mod reader;
+mod replay;
 mod selection;
+mod value_file;
 mod verify;
 
 pub use history::{KeyChanges, history};
+pub(super) use loader::Loader;
+pub use loader::Progress;
 pub use past_state::PastState;
-pub use roll_forward::{Reached, Reader};
+pub(super) use predecessor::find_origin;
+pub use reader::Reader;
+pub use replay::Reached;
+pub(super) use replay::{CONFIRMED_WITHIN, Replay, Until};
 pub use selection::Selection;
 pub use verify::verify;
+pub(super) use verify::{compare_with_log, differs};

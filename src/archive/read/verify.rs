@@ -2,37 +2,45 @@
 
 use itertools::Itertools as _;
 
+use super::loader::Loader;
 use super::past_state::PastState;
-use super::roll_forward::Reader;
-use crate::archive::catalog::Range;
-use crate::archive::object::{Base, Object};
-use crate::archive::target::Target;
+use super::reader::Reader;
+use super::replay::{Replay, Until};
+use crate::archive::object::{Base, Object, Segment};
+use crate::archive::range::Range;
+use crate::archive::read_error::ReadError;
 use crate::exit::{Cause, Fatal};
 use crate::pipeline::resolve::AuthState;
 use crate::text::{Escape as _, Message};
 
 /// Returns the problems. Continues after each with the next base.
 pub async fn verify(reader: &Reader) -> Vec<Message> {
-    let (ranges, mut problems) = (reader.catalog.ranges(), Vec::new());
+    let ranges = reader.catalog.ranges();
+    let mut problems = Vec::new();
     for range in &ranges {
         problems.extend(find_lost_segments(&ranges, range));
-        let mut rolled = None;
+        let mut rolled: Option<PastState> = None;
         for (place, base) in range.bases.iter().enumerate() {
-            let loaded = reader.load(base).await;
-            if let (Some(rolled), Ok(loaded)) = (rolled.take(), &loaded) {
-                problems.extend(compare(&rolled, loaded, base).err());
-            }
-            match async { roll_to_next(reader, loaded?, range, place).await }.await {
+            let previous = rolled.take();
+            let rolling = async {
+                let mut replay = Box::pin(Replay::start(&reader.loader, **base)).await?;
+                replay.skipped = reader.catalog.unusable();
+                let difference = previous.and_then(|previous| difference(&previous, &replay.past));
+                problems.extend(difference.map(|what| differs(base, Some(&what))));
+                let next = range.bases.get(place + 1);
+                let until = next.map_or(Until::End, |next| Until::Index(next.content.index));
+                replay.roll(&range.segments, until).await?;
+                Ok::<_, Fatal>(replay.past)
+            };
+            match rolling.await {
                 Ok(past) => rolled = Some(past),
                 Err(error) => problems.push(error),
             }
         }
     }
-    problems.extend(
-        ranges
-            .last()
-            .and_then(|it| reader.catalog.check_is_end(it).err()),
-    );
+    for end in reader.catalog.ends(&ranges) {
+        problems.extend(reader.catalog.check_is_end(end).err());
+    }
     let unknown = reader.catalog.unknown.iter().map(|name| {
         let name = name.in_quotes();
         format!("the archive contains the foreign object {name}; hint: move it elsewhere").into()
@@ -55,30 +63,28 @@ fn find_lost_segments(ranges: &[Range<'_>], range: &Range<'_>) -> Option<Fatal> 
     Some(Fatal::new(Cause::Failed, text))
 }
 
-async fn roll_to_next(
-    reader: &Reader,
-    mut past: PastState,
-    range: &Range<'_>,
-    place: usize,
-) -> Result<PastState, Fatal> {
-    let end = (
-        Target::Latest,
-        range.bases.get(place + 1).map(|it| it.content.index),
-    );
-    reader
-        .roll(&mut past, (range, range.bases[place]), end, &mut |_| Ok(()))
-        .await?;
-    Ok(past)
+/// Returns what differs between `base`, and `previous` with its log.
+pub(in crate::archive) async fn compare_with_log(
+    loader: &Loader,
+    previous: Object<Base>,
+    log: &[&Object<Segment>],
+    base: Object<Base>,
+) -> Result<Option<String>, ReadError> {
+    let mut replay = Box::pin(Replay::start(loader, previous)).await?;
+    replay.roll(log, Until::Index(base.content.index)).await?;
+    replay.past.values = None;
+    let stored = loader.load(base).await?;
+    Ok(difference(&replay.past, &stored))
 }
 
-fn compare(rolled: &PastState, stored: &PastState, base: &Object<Base>) -> Result<(), Fatal> {
+fn difference(rolled: &PastState, stored: &PastState) -> Option<String> {
     let (ours, theirs) = (&rolled.state, &stored.state);
     let mut keys = ours.keys().chain(theirs.keys()).map(|it| it.0);
     let difference = if let Some(key) = keys.find(|it| ours.key(it) != theirs.key(it)) {
         format!("key {}", key.in_quotes())
     } else if ours.position().revision != theirs.position().revision {
         "the revision".to_owned()
-    } else if stored.has_exact_leases
+    } else if !stored.is_of_etcd_3_4
         && ours
             .leases()
             .map(|it| it.0)
@@ -88,13 +94,18 @@ fn compare(rolled: &PastState, stored: &PastState, base: &Object<Base>) -> Resul
     } else if comparable(ours.auth()) != comparable(theirs.auth()) {
         "the users or roles".to_owned()
     } else {
-        return Ok(());
+        return None;
     };
+    Some(difference)
+}
+
+pub(in crate::archive) fn differs(base: &Object<Base>, what: Option<&str>) -> Fatal {
+    let what = what.map(|what| format!(" in {what}")).unwrap_or_default();
     let text = format!(
-        "{base} differs in {difference} from the previous base with its log, so the states between \
-         them may be wrong; hint: check whether the primary's members differ from each other"
+        "{base} differs{what} from the previous base with its log, so the states between them may \
+         be wrong; hint: check whether the primary's members differ from each other"
     );
-    Err(Fatal::new(Cause::Failed, text))
+    Fatal::new(Cause::Failed, text).with_id("archive-base-differs")
 }
 
 /// Omits what may differ between members: the salts of passwords, and the order of permissions.

@@ -1,4 +1,4 @@
-//! Uploads the spool, and keeps track of what the store contains. IO.
+//! Starts the archive's tasks that last as long as the process, and uploads the spool. IO.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -8,10 +8,16 @@ use tokio::runtime::{Builder, Handle};
 use tokio::sync::{Mutex, Notify, watch};
 use tokio::time::{Instant, timeout, timeout_at};
 
+use super::inventory::Inventory;
+use super::scrub;
 use super::spool::{Closing, Spool};
 use super::status::{ArchiveStatus, Task};
-use crate::archive::catalog::Catalog;
+use super::verifier::Verifier;
+use crate::archive::read::Loader;
+use crate::archive::scratch::Scratch;
 use crate::archive::store::Store;
+use crate::archive::time::Clock;
+use crate::etcd::ids::RaftIndex;
 use crate::exit::{Cause, Fatal};
 use crate::text::Message;
 
@@ -25,6 +31,7 @@ pub struct Settings {
     pub store: Store,
     pub retention: Duration,
     pub spool_bytes_max: u64,
+    pub clock: Clock,
 }
 
 #[derive(Debug)]
@@ -33,14 +40,21 @@ pub struct Archiver {
     /// The spool's directory.
     pub directory: PathBuf,
     pub(super) spool: Spool,
-    pub(super) status: watch::Sender<ArchiveStatus>,
-    /// The last listing, and the uploads since.
-    pub(super) catalog: watch::Sender<Catalog>,
+    pub(super) inventory: Arc<Inventory>,
+    pub(super) loader: Loader,
     /// Runs the archive's tasks, which compress and hash, on a thread that replication does not
     /// use.
     pub(super) runtime: Handle,
     pub(super) upload_now: Notify,
     uploading: Mutex<()>,
+    uploads: watch::Sender<Uploads>,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Uploads {
+    None,
+    SucceededAt(Instant),
+    FailingSince(Instant),
 }
 
 impl Archiver {
@@ -51,43 +65,80 @@ impl Archiver {
         status: watch::Sender<ArchiveStatus>,
     ) -> Result<Arc<Self>, Fatal> {
         let failed = |error| Fatal::new(Cause::Failed, format!("cannot start archiving: {error}"));
-        let directory = data_dir.join("archive-spool");
-        let spool = Spool::start(directory.clone(), settings.spool_bytes_max, status.clone())?;
         let runtime = Builder::new_current_thread()
             .enable_all()
             .build()
             .map_err(failed)?;
-        let archiver = Arc::new(Self {
-            settings,
-            directory,
-            spool,
-            status,
-            catalog: watch::Sender::default(),
-            runtime: runtime.handle().clone(),
-            upload_now: Notify::new(),
-            uploading: Mutex::default(),
-        });
-        let uploading = Box::pin(Arc::clone(&archiver).keep_uploading());
+        let archiver = Self::new(settings, data_dir, status, runtime.handle().clone())?;
+        let running = Arc::clone(&archiver).run();
         let thread = std::thread::Builder::new().name("archive".to_owned());
         thread
-            .spawn(move || runtime.block_on(uploading))
+            .spawn(move || runtime.block_on(running))
             .map_err(failed)?;
         Ok(archiver)
     }
 
-    async fn keep_uploading(self: Arc<Self>) {
+    /// The caller must drive [`Self::run`] on `runtime`.
+    pub fn new(
+        settings: Settings,
+        data_dir: &Path,
+        status: watch::Sender<ArchiveStatus>,
+        runtime: Handle,
+    ) -> Result<Arc<Self>, Fatal> {
+        let directory = data_dir.join("archive-spool");
+        let scratch = Scratch::of_instance(data_dir.to_owned());
+        Ok(Arc::new(Self {
+            spool: Spool::start(directory.clone(), settings.spool_bytes_max, status.clone())?,
+            inventory: Arc::new(Inventory::new(settings.store.clone(), status)),
+            loader: Loader::for_instance(settings.store.clone(), scratch),
+            settings,
+            directory,
+            runtime,
+            upload_now: Notify::new(),
+            uploading: Mutex::default(),
+            uploads: watch::Sender::new(Uploads::None),
+        }))
+    }
+
+    pub async fn run(self: Arc<Self>) {
+        let inventory = &self.inventory;
         while Task::Upload
-            .report(&self.status, self.refresh().await)
+            .report(&inventory.status, inventory.refresh().await)
             .is_none()
         {
             tokio::time::sleep(UPLOAD_EVERY).await;
         }
+        let verifier = Verifier::new(Arc::clone(inventory), self.loader.clone());
+        tokio::join!(
+            Box::pin(self.keep_uploading()),
+            Box::pin(inventory.keep_listing()),
+            Box::pin(verifier.run()),
+            Box::pin(scrub::run(inventory)),
+        );
+    }
+
+    async fn keep_uploading(&self) {
         let mut closing = Closing::IfDue;
         loop {
             let next = Instant::now() + UPLOAD_EVERY;
-            Task::Upload.report(&self.status, self.upload(closing).await);
+            let uploaded = Task::Upload.report(&self.inventory.status, self.upload(closing).await);
+            if uploaded.is_none() && !matches!(*self.uploads.borrow(), Uploads::FailingSince(_)) {
+                self.uploads
+                    .send_replace(Uploads::FailingSince(Instant::now()));
+            }
             let requested = timeout_at(next, self.upload_now.notified()).await;
             closing = requested.map_or(Closing::IfDue, |()| Closing::Always);
+        }
+    }
+
+    pub(super) fn has_uploaded_since(&self, since: Instant) -> bool {
+        matches!(*self.uploads.borrow(), Uploads::SucceededAt(at) if at >= since)
+    }
+
+    pub(super) fn stalled_for(&self) -> Duration {
+        match *self.uploads.borrow() {
+            Uploads::FailingSince(since) => since.elapsed(),
+            Uploads::None | Uploads::SucceededAt(_) => Duration::ZERO,
         }
     }
 
@@ -95,13 +146,26 @@ impl Archiver {
     async fn upload(&self, closing: Closing) -> Result<(), Fatal> {
         let _only_upload = self.uploading.lock().await;
         for closing in [Closing::Never, closing] {
-            for file in self.spool.run(move |it| it.pending(closing)).await? {
+            let now = Instant::now();
+            let pending = self
+                .spool
+                .run(move |files| files.pending(closing, now))
+                .await?;
+            for file in pending {
                 match file.seal() {
                     Ok(Some((segment, content))) => {
+                        let putting = self.settings.store.put_segment(&segment, &content);
+                        let tag = self.report_if_slow(putting).await?;
+                        let before = self
+                            .uploads
+                            .send_replace(Uploads::SucceededAt(Instant::now()));
+                        if !matches!(before, Uploads::SucceededAt(_)) {
+                            self.inventory.recovered.notify_waiters();
+                        }
                         let name = segment.to_string();
-                        self.report_if_slow(self.settings.store.put(&name, content))
-                            .await?;
-                        self.update(|it| it.segments.extend([segment]));
+                        self.inventory
+                            .catalog
+                            .send_modify(|catalog| catalog.add(&name, segment.bytes, tag));
                     }
                     Ok(None) => {}
                     // A retry would keep all later entries from the archive.
@@ -125,31 +189,21 @@ impl Archiver {
         let url = &self.settings.store.location;
         let text = format!("cannot write to the archive within {SLOW_AFTER:?}; hint: check {url}");
         Task::Upload.report::<()>(
-            &self.status,
+            &self.inventory.status,
             Err(Message::from(text).with_id("archive-slow")),
         );
         request.await
     }
 
-    /// Lists the store, which another instance or an operator may have changed.
-    pub(super) async fn refresh(&self) -> Result<(), Fatal> {
-        let before = self.catalog.borrow().clone();
-        let mut listed = self.settings.store.list().await?;
-        self.update(|known| {
-            // The listing may have missed concurrent uploads.
-            listed
-                .segments
-                .extend(known.segments.difference(&before.segments));
-            listed.bases.extend(known.bases.difference(&before.bases));
-            *known = listed;
-        });
-        Ok(())
-    }
-
-    pub(super) fn update(&self, change: impl FnOnce(&mut Catalog)) {
-        self.catalog.send_modify(change);
-        let until = self.catalog.borrow().ranges().last().map(|it| it.until);
-        self.status.send_modify(|it| it.stored_until = until);
+    /// Where the newest timeline in the store ends.
+    #[must_use]
+    pub fn last_index(&self) -> RaftIndex {
+        let catalog = self.inventory.catalog.borrow();
+        catalog
+            .ranges()
+            .last()
+            .map(|range| range.last)
+            .unwrap_or_default()
     }
 
     /// Syncs the spool to disk. `first` is 0, or the result of the previous call.

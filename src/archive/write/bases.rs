@@ -1,172 +1,180 @@
-//! The active instance's task that stores bases and deletes expired objects. IO.
+//! The active instance's task that stores bases. IO.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::archiver::Archiver;
-use super::fetch_base::{choose_member, fetch};
+use super::fetch_base::{Fetch, Snapshots};
 use super::status::{ArchiveStatus, Task};
+use super::upkeep::Upkeep;
+use crate::archive::note::{Note, Origin};
 use crate::archive::object::Timeline;
 use crate::archive::schedule::BaseReason;
-use crate::archive::time::Timestamp;
-use crate::client::Cluster;
 use crate::etcd::command_hints::Connections;
 use crate::etcd::ids::MemberId;
 use crate::exit::Fatal;
 use crate::text::message;
 
 const RETRY_AFTER: Duration = Duration::from_secs(4);
-const EXPIRE_EVERY: Duration = Duration::from_secs(3600);
 /// Whatever keeps failing, the primary spends at most a tenth of its time on snapshots.
 const PAUSE_FACTOR: u32 = 9;
+/// While each base is soon followed by another gap, as during some alarms, the pause between bases
+/// doubles up to this limit. They would otherwise fill the store.
+const GAP_PAUSE_MAX: Duration = Duration::from_secs(900);
+const GAP_PAUSE_MIN: Duration = Duration::from_secs(1);
+const GAP_NOTICED_WITHIN: Duration = Duration::from_secs(60);
 
 pub struct BaseKeeper {
     pub archiver: Arc<Archiver>,
     pub timeline: Timeline,
     pub learner: MemberId,
-    /// Creates a client with the primary's current endpoints.
-    pub primary: Box<dyn Fn() -> Cluster + Send + Sync>,
+    pub primary: Box<dyn Snapshots>,
     /// Completes the commands that an error suggests.
     pub connections: Connections,
 }
 
+/// Limits how often the primary is asked for a snapshot.
+struct Pace {
+    next: Instant,
+    gap_pause: Duration,
+    failures: u32,
+}
+
 impl BaseKeeper {
     pub fn spawn(self) -> AbortOnDropHandle<()> {
-        self.archiver.status.send_modify(|it| {
-            it.needs_base = true;
-            it.errors
-                .retain(|task, _| matches!(task, Task::Upload | Task::Spool));
-        });
-        AbortOnDropHandle::new(self.archiver.runtime.clone().spawn(Box::pin(self.run())))
+        let inventory = &self.archiver.inventory;
+        inventory.timeline.send_replace(Some(self.timeline));
+        let runtime = self.archiver.runtime.clone();
+        AbortOnDropHandle::new(runtime.spawn(async move {
+            let upkeep = Upkeep {
+                archiver: &self.archiver,
+                timeline: self.timeline,
+                learner: self.learner,
+            };
+            tokio::join!(Box::pin(self.run()), Box::pin(upkeep.run()));
+        }))
     }
 
-    /// Acts after each upload, so it takes no snapshot while the store is unavailable.
-    async fn run(self) {
-        let (archiver, started) = (&self.archiver, Timestamp::now());
-        let (mut uploads, status) = (archiver.catalog.subscribe(), &archiver.status);
-        let (mut next_base, mut next_expiry, mut failures) = (Instant::now(), Instant::now(), 0);
+    /// Acts only after an upload, so it takes no snapshot while the store is unavailable.
+    async fn run(&self) {
+        let status = &self.archiver.inventory.status;
+        let mut changes = self.archiver.inventory.catalog.subscribe();
+        let started = Instant::now();
+        let mut pace = Pace {
+            next: started,
+            gap_pause: Duration::ZERO,
+            failures: 0,
+        };
         loop {
-            uploads.mark_unchanged();
-            let has_uploaded = (uploads.borrow().segments.iter().rev())
-                .any(|it| it.timeline == self.timeline && it.content.time >= started);
-            if has_uploaded && self.why_due().is_some() {
-                tokio::time::sleep_until(next_base).await;
-                let stored = Box::pin(self.store_base(failures, &mut next_base)).await;
-                let stored = stored.map_err(|it| {
-                    message!["cannot store a base: ", it.completed(&self.connections)]
+            changes.mark_unchanged();
+            if self.archiver.has_uploaded_since(started) && self.why_due().is_some() {
+                sleep_until(pace.next).await;
+                let stored = Box::pin(self.store_base(&mut pace)).await;
+                let stored = stored.map_err(|error| {
+                    message!["cannot store a base: ", error.completed(&self.connections)]
                 });
                 if Task::Base.report(status, stored).is_none() {
-                    failures += 1;
-                    sleep(RETRY_AFTER * u32::try_from(failures.min(8)).unwrap_or(1)).await;
+                    pace.failures += 1;
+                    sleep(RETRY_AFTER * pace.failures.min(8)).await;
                 }
                 continue;
             }
-            if has_uploaded && next_expiry <= Instant::now() {
-                Task::Retention.report(status, Box::pin(self.expire()).await);
-                next_expiry = Instant::now() + EXPIRE_EVERY.min(archiver.settings.retention / 2);
-            }
-            failures = 0;
-            Task::Base.report(status, Box::pin(self.check_base_exists()).await);
-            if uploads.changed().await.is_err() {
+            pace.failures = 0;
+            Task::Base.report(status, Ok::<_, Fatal>(()));
+            if changes.changed().await.is_err() {
                 return;
             }
         }
     }
 
-    /// An operator or a bucket's lifecycle rule may have deleted the archive.
-    async fn check_base_exists(&self) -> Result<(), Fatal> {
-        let archiver = &self.archiver;
-        let newest = (archiver.catalog.borrow().bases.iter())
-            .rfind(|it| it.timeline == self.timeline)
-            .copied();
-        match newest {
-            Some(base) if !archiver.settings.store.has(&base).await? => {
-                tracing::warn!(event = "base-missing", %base, "a base was deleted from the archive");
-                archiver.refresh().await
-            }
-            Some(_) | None => Ok(()),
-        }
-    }
-
     fn why_due(&self) -> Option<BaseReason> {
-        let (archiver, now) = (&self.archiver, Timestamp::now());
-        let retention = archiver.settings.retention;
-        let reason = archiver
-            .catalog
-            .borrow()
-            .why_base_is_due(self.timeline, retention, now);
-        archiver
-            .status
-            .send_modify(|it| it.needs_base = reason == Some(BaseReason::Gap));
-        reason
+        let settings = &self.archiver.settings;
+        let catalog = self.archiver.inventory.catalog.borrow();
+        catalog.why_base_is_due(self.timeline, settings.retention, settings.clock.now())
     }
 
-    async fn store_base(&self, attempt: usize, next: &mut Instant) -> Result<(), Fatal> {
-        let archiver = &self.archiver;
+    async fn store_base(&self, pace: &mut Pace) -> Result<(), Fatal> {
+        let inventory = &self.archiver.inventory;
         // The previously active instance may have closed the gap.
-        if attempt == 0 {
-            archiver.refresh().await?;
+        if pace.failures == 0 {
+            inventory.refresh().await?;
         }
         let Some(reason) = self.why_due() else {
             return Ok(());
         };
-        let (member, started) = (
-            choose_member(&(self.primary)(), attempt).await?,
-            Instant::now(),
-        );
-        let fetched = fetch(
-            &member,
-            (self.timeline, self.learner),
-            reason == BaseReason::Gap,
-            &archiver.directory,
-        )
-        .await;
-        *next = Instant::now() + started.elapsed() * PAUSE_FACTOR;
-        let (base, file) = fetched?;
-        // Had the primary been restored meanwhile, the learner would accept no leader any more.
-        let is_same_history = |it: &ArchiveStatus| it.complete_at >= Some(base.content.time);
-        let mut status = archiver.status.subscribe();
-        status
-            .wait_for(is_same_history)
-            .await
-            .map(drop)
-            .map_err(|_| Fatal::panicked())?;
-        let (store, mut wait) = (&archiver.settings.store, RETRY_AFTER);
-        while Task::Base
-            .report(&archiver.status, store.put_base(&base, &file).await)
-            .is_none()
-        {
-            sleep(wait).await;
-            wait = (wait * 2).min(RETRY_AFTER * 8);
+        self.announce_timeline().await?;
+        let fetch = Fetch {
+            timeline: self.timeline,
+            is_first: reason == BaseReason::Gap,
+            scratch: &self.archiver.loader.scratch,
+            clock: &self.archiver.settings.clock,
+        };
+        let member = self.primary.choose_member(pace.failures as usize).await?;
+        let disk = self.archiver.loader.disk.lock().await;
+        let started = Instant::now();
+        if started > pace.next + pace.gap_pause + GAP_NOTICED_WITHIN {
+            pace.gap_pause = Duration::ZERO;
         }
-        archiver.update(|it| it.bases.extend([base]));
-        archiver.upload_now.notify_one();
-        let (revision, bytes) = (base.content.revision.0, base.bytes);
+        let fetched = fetch.run(&*member).await;
+        drop(disk);
+        pace.next = Instant::now() + started.elapsed() * PAUSE_FACTOR;
+        let (base, file) = fetched?;
+        self.confirm_history().await?;
+        let store = inventory.store.patient();
+        let mut wait = RETRY_AFTER;
+        let tag = loop {
+            if let Some(tag) =
+                Task::Base.report(&inventory.status, store.put_base(&base, &file).await)
+            {
+                break tag;
+            }
+            inventory.pause(wait).await;
+            wait = (wait * 2).min(RETRY_AFTER * 8);
+        };
+        inventory
+            .catalog
+            .send_modify(|catalog| catalog.add(&base.to_string(), base.bytes, tag));
+        self.archiver.upload_now.notify_one();
+        if reason == BaseReason::Gap {
+            pace.gap_pause = (pace.gap_pause * 2).clamp(GAP_PAUSE_MIN, GAP_PAUSE_MAX);
+            pace.next = pace.next.max(Instant::now() + pace.gap_pause);
+        }
+        let revision = base.content.revision.0;
         tracing::info!(
             event = "base-stored",
             revision,
-            bytes,
+            bytes = base.bytes,
             ?reason,
             "archived a base"
         );
         Ok(())
     }
 
-    async fn expire(&self) -> Result<(), Fatal> {
-        let (archiver, settings) = (&self.archiver, &self.archiver.settings);
-        archiver.refresh().await?;
-        let expired = archiver
+    /// Without this note, readers would order a new timeline by the clock until it is linked.
+    async fn announce_timeline(&self) -> Result<(), Fatal> {
+        let inventory = &self.archiver.inventory;
+        let timeline = self.timeline;
+        if inventory
             .catalog
             .borrow()
-            .expired(Timestamp::now().minus(settings.retention));
-        settings.store.delete(&expired).await?;
-        archiver.update(|it| {
-            it.bases = &it.bases - &expired.bases;
-            it.segments = &it.segments - &expired.segments;
-        });
-        Ok(())
+            .bases_of(timeline)
+            .next()
+            .is_some()
+        {
+            return Ok(());
+        }
+        let origin = Origin::Pending;
+        inventory.store_link(Note::Link { timeline, origin }).await
+    }
+
+    /// Had the primary been restored before the snapshot, the learner would accept no leader now.
+    async fn confirm_history(&self) -> Result<(), Fatal> {
+        let now = Some(Instant::now());
+        let mut status = self.archiver.inventory.status.subscribe();
+        let confirmed = status.wait_for(|status: &ArchiveStatus| status.confirmed_at >= now);
+        confirmed.await.map(drop).map_err(|_| Fatal::panicked())
     }
 }

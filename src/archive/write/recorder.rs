@@ -2,8 +2,11 @@
 
 use std::sync::Arc;
 
+use tokio::time::Instant;
+
 use super::archiver::Archiver;
 use crate::archive::object::Timeline;
+use crate::archive::read::CONFIRMED_WITHIN;
 use crate::archive::time::Timestamp;
 use crate::etcd::fingerprint::Fingerprint;
 use crate::etcd::ids::{MemberId, RaftIndex, Term};
@@ -27,7 +30,7 @@ pub struct Recorder {
     pub end: LogEnd,
     /// The etcd versions that may have applied the next entry.
     pub versions: VersionRange,
-    is_confirmed: bool,
+    confirmed_at: Option<Instant>,
 }
 
 impl Recorder {
@@ -43,7 +46,7 @@ impl Recorder {
             timeline,
             end,
             versions,
-            is_confirmed: false,
+            confirmed_at: None,
         }
     }
 
@@ -54,13 +57,19 @@ impl Recorder {
     }
 
     /// Records that every entry that was committed before `time` has been appended.
-    pub fn confirm(&mut self, time: Timestamp) {
-        self.write(&[], time);
-        self.archiver
-            .status
-            .send_modify(|it| it.complete_at = Some(time));
-        // The first segment shows whether a base is needed.
-        if !std::mem::replace(&mut self.is_confirmed, true) {
+    pub fn confirm(&mut self, time: Instant) {
+        self.write(
+            &[],
+            self.archiver.settings.clock.now().minus(time.elapsed()),
+        );
+        let status = &self.archiver.inventory.status;
+        status.send_modify(|status| status.confirmed_at = Some(time));
+        // The first segment shows whether a base is needed. After a delay, the stored entries count
+        // as current only with this record.
+        let previous = self.confirmed_at.replace(time);
+        if previous.is_none_or(|previous| {
+            previous.elapsed() > CONFIRMED_WITHIN && time.elapsed() < CONFIRMED_WITHIN
+        }) {
             self.archiver.upload_now.notify_one();
         }
     }
@@ -77,13 +86,13 @@ impl Recorder {
         let end = &mut self.end;
         let record = archivepb::Record {
             // Rounded up, so that a restore never includes a write from after its target.
-            time: Timestamp::now().0 + 1,
+            time: self.archiver.settings.clock.now().0 + 1,
             after: end.index.0,
             after_fingerprint: end.fingerprint,
             entries: entries.collect(),
             voters: end.voters.len() as u64,
             complete_at: complete_at.0,
-            is_backlog: !self.is_confirmed && !run.is_empty(),
+            is_backlog: self.confirmed_at.is_none() && !run.is_empty(),
         };
         self.archiver
             .spool

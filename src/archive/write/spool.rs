@@ -2,10 +2,10 @@
 //! disk delays nothing else. A record that does not fit is dropped, which leaves a gap. IO.
 
 use std::collections::VecDeque;
-use std::fs::{self, DirBuilder, File, OpenOptions};
+use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
-use std::path::{Path, PathBuf};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,14 +14,18 @@ use tokio::time::Instant;
 
 use super::spool_file::{Origin, SpoolFile};
 use super::status::{ArchiveStatus, Task};
+use crate::archive::time::Timestamp;
 use crate::etcd::pb::archivepb::Record;
 use crate::exit::{Cause, Fatal};
+use crate::service_files;
 
 const FILE_BYTES_MAX: u64 = 4 << 20;
 /// The limit for records that wait for the thread.
 const QUEUE_BYTES_MAX: u32 = 256 << 20;
 /// While the primary is idle, a segment without entries advances the restorable time this often.
 const IDLE_SEGMENT_EVERY: Duration = Duration::from_secs(30);
+/// Retention and the search for a time rely on segments that are short, also during an outage.
+const FILE_SPAN_MAX: Duration = Duration::from_secs(60);
 
 const FULL: &str = "the archive's spool is full, so new entries are dropped and leave a gap; hint: \
                     repair the connection to the archive, or raise --archive-spool-bytes-max";
@@ -45,6 +49,8 @@ pub(super) struct Files {
     next_number: u64,
     /// The origin and the last index of the previous record.
     end: Option<(Origin, u64)>,
+    /// The time of the previous record.
+    time: Timestamp,
     /// Set when a record did not fit, until the spool is empty, so that an outage causes one gap.
     is_full: bool,
     status: watch::Sender<ArchiveStatus>,
@@ -54,6 +60,8 @@ struct OpenFile {
     name: SpoolFile,
     file: File,
     due: Instant,
+    /// The time of the first record.
+    since: Timestamp,
 }
 
 fn unusable(error: &io::Error) -> Fatal {
@@ -65,20 +73,14 @@ fn dropped(why: &str) -> Result<(), Fatal> {
     Err(Fatal::new(Cause::Failed, why).with_id("archive-spool-full"))
 }
 
-fn create_directory(directory: &Path) -> io::Result<()> {
-    DirBuilder::new()
-        .recursive(true)
-        .mode(0o700)
-        .create(directory)
-}
-
 impl Spool {
     pub(super) fn start(
         directory: PathBuf,
         bytes_max: u64,
         status: watch::Sender<ArchiveStatus>,
     ) -> Result<Self, Fatal> {
-        let closed = create_directory(&directory).and_then(|()| SpoolFile::find_all(&directory));
+        let closed = service_files::create_private_directory(&directory)
+            .and_then(|()| SpoolFile::find_all(&directory));
         let closed = closed.map_err(|error| unusable(&error))?;
         let mut files = Files {
             directory,
@@ -88,6 +90,7 @@ impl Spool {
             closed: closed.into(),
             open: None,
             end: None,
+            time: Timestamp(0),
             is_full: false,
             status: status.clone(),
         };
@@ -109,9 +112,10 @@ impl Spool {
     }
 
     pub(super) fn append(&self, origin: Origin, record: Record) {
+        let now = Instant::now();
         let queued = self.reserve(&record).is_some_and(|permit| {
             let job = move |files: &mut Files| {
-                let appended = files.append(origin, &record);
+                let appended = files.append(origin, &record, now);
                 Task::Spool.report(&files.status, appended);
                 drop(permit);
             };
@@ -143,47 +147,57 @@ impl Spool {
             .jobs
             .send(Box::new(|files| drop(result.send(job(files)))));
         sent.map_err(|_| Fatal::panicked())?;
-        received
-            .await
-            .map_err(|_| Fatal::panicked())?
-            .map_err(|error| unusable(&error))
+        // Unlike a plain await, a blocking task keeps a paused clock from running ahead.
+        let received = tokio::task::spawn_blocking(|| received.blocking_recv().ok()).await;
+        let result = received.ok().flatten().ok_or_else(Fatal::panicked)?;
+        result.map_err(|error| unusable(&error))
     }
 }
 
 impl Files {
-    fn append(&mut self, origin: Origin, record: &Record) -> Result<(), Fatal> {
+    fn append(&mut self, origin: Origin, record: &Record, now: Instant) -> Result<(), Fatal> {
         let bytes = self.closed_bytes + self.open.as_ref().map_or(0, |it| it.name.bytes);
         self.is_full = bytes >= self.bytes_max || self.is_full && bytes > 0;
         if self.is_full {
             return dropped(FULL);
         }
-        self.write(origin, record).map_err(|error| unusable(&error))
+        self.write(origin, record, now)
+            .map_err(|error| unusable(&error))
     }
 
-    fn write(&mut self, origin: Origin, record: &Record) -> io::Result<()> {
+    fn write(&mut self, origin: Origin, record: &Record, now: Instant) -> io::Result<()> {
         // After an error `end` stays unset, so no record follows a torn one.
         let continues = self.end.take() == Some((origin, record.after));
-        if !continues
-            || self
-                .open
-                .as_ref()
-                .is_some_and(|it| it.name.bytes >= FILE_BYTES_MAX)
-        {
+        let time = Timestamp(record.time);
+        let previous = std::mem::replace(&mut self.time, time);
+        // The record after a step of the clock gets its own segment, whose name shows the step.
+        let is_step = time.is_step_back_from(previous) || time.since(previous) > FILE_SPAN_MAX;
+        let is_complete = self.open.as_ref().is_some_and(|open| {
+            open.name.bytes >= FILE_BYTES_MAX || time.since(open.since) > FILE_SPAN_MAX
+        });
+        if !continues || is_step || is_complete {
             self.close()?;
         }
-        let open = self.open.take().map_or_else(|| self.create(origin), Ok)?;
-        let (open, frame) = (self.open.insert(open), record.framed());
+        let open = self
+            .open
+            .take()
+            .map_or_else(|| self.create(origin, now), Ok)?;
+        let open = self.open.insert(open);
         if !continues || !record.entries.is_empty() {
-            open.due = Instant::now();
+            open.due = now;
         }
+        let frame = record.framed();
         open.file.write_all(&frame)?;
         open.name.bytes += frame.len() as u64;
         self.end = Some((origin, record.last()));
+        if is_step {
+            self.close()?;
+        }
         Ok(())
     }
 
-    fn create(&mut self, origin: Origin) -> io::Result<OpenFile> {
-        create_directory(&self.directory)?;
+    fn create(&mut self, origin: Origin, now: Instant) -> io::Result<OpenFile> {
+        service_files::create_private_directory(&self.directory)?;
         let name = SpoolFile::new(&self.directory, self.next_number, origin);
         self.next_number += 1;
         let file = OpenOptions::new()
@@ -191,8 +205,13 @@ impl Files {
             .create_new(true)
             .mode(0o600)
             .open(&name.path)?;
-        let due = Instant::now() + IDLE_SEGMENT_EVERY;
-        Ok(OpenFile { name, file, due })
+        service_files::hand_over(&name.path)?;
+        Ok(OpenFile {
+            name,
+            file,
+            due: now + IDLE_SEGMENT_EVERY,
+            since: self.time,
+        })
     }
 
     fn close(&mut self) -> io::Result<()> {
@@ -224,11 +243,8 @@ impl Files {
     }
 
     /// The files to upload. During an outage of the store, the open file keeps growing instead.
-    pub(super) fn pending(&mut self, closes: Closing) -> io::Result<Vec<SpoolFile>> {
-        let is_due = self
-            .open
-            .as_ref()
-            .is_some_and(|it| it.due <= Instant::now());
+    pub(super) fn pending(&mut self, closes: Closing, now: Instant) -> io::Result<Vec<SpoolFile>> {
+        let is_due = self.open.as_ref().is_some_and(|it| it.due <= now);
         if closes == Closing::Always || closes == Closing::IfDue && (is_due || self.is_full) {
             self.close()?;
         }

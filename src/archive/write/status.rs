@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use tokio::sync::watch;
+use tokio::time::Instant;
 
+use crate::archive::object::Timeline;
 use crate::archive::time::Timestamp;
 use crate::text::{Message, ToMessage};
 
@@ -11,29 +13,35 @@ use crate::text::{Message, ToMessage};
 pub enum Task {
     Upload,
     Spool,
+    Listing,
     Base,
+    Verification,
+    Link,
+    Comparison,
     Retention,
+}
+
+/// The newest range of this instance's timeline, as far as the instance has read it back.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Restorable {
+    pub timeline: Timeline,
+    pub from: Timestamp,
+    pub until: Timestamp,
 }
 
 #[derive(Clone, Debug, Default)]
 pub struct ArchiveStatus {
-    /// The end of the newest range in the store.
-    pub stored_until: Option<Timestamp>,
-    /// When this instance last had every committed entry.
-    pub complete_at: Option<Timestamp>,
-    /// The latest entries cannot be restored until a base is stored.
+    pub restorable: Option<Restorable>,
+    /// When this instance last had every committed entry, by its monotonic clock.
+    pub confirmed_at: Option<Instant>,
+    /// The latest entries cannot be restored until a base is stored and verified.
     pub needs_base: bool,
+    /// Why verification has failed, while a base is needed for that reason.
+    pub obstacle: Option<Message>,
+    /// Timelines that are, or may be, the archive's latest state instead of this instance's.
+    pub rivals: Vec<Timeline>,
     pub spool_bytes: u64,
     pub errors: BTreeMap<Task, Message>,
-}
-
-impl ArchiveStatus {
-    /// Entries that arrive late extend a range, but do not make it current.
-    #[must_use]
-    pub fn restorable_until(&self) -> Option<Timestamp> {
-        let stored = self.stored_until?;
-        Some(self.complete_at.map_or(stored, |it| it.min(stored)))
-    }
 }
 
 impl Task {

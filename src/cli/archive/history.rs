@@ -6,7 +6,8 @@ use std::io::{self, Write};
 use bytes::Bytes;
 use itertools::Itertools as _;
 
-use super::options::{KeyArgs, ReaderArgs, with_progress};
+use super::options::{KeyArgs, ReaderArgs};
+use super::progress::with_progress;
 use crate::archive::Timestamp;
 use crate::archive::read::{KeyChanges, Reader, history};
 use crate::cli::output::{ignore_broken_pipe, print_wrapped};
@@ -49,9 +50,10 @@ pub(in crate::cli) fn main(args: &Args, file: Option<ConfigFile>) -> Result<Exit
         count += 1;
         ignore_broken_pipe(print(&changes, args.reader.json, &mut io::stdout().lock()))
     };
-    let problems = runtime.block_on(with_progress(Box::pin(history(
-        &reader, &selection, args.since, &mut show,
-    ))))?;
+    let problems = runtime.block_on(with_progress(
+        &reader,
+        Box::pin(history(&reader, &selection, args.since, &mut show)),
+    ))?;
     let exit = report_unlisted(&reader, args.since, &problems);
     if args.reader.json {
         return Ok(exit);

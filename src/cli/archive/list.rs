@@ -1,18 +1,23 @@
 //! `etcd-syncer archive`: lists the restorable ranges and the gaps, and verifies the archive.
 
 use std::io::{self, Write};
+use std::time::Duration;
 
 use indicatif::HumanBytes;
 use itertools::Itertools as _;
 
-use super::options::{ReaderArgs, with_progress};
+use super::options::ReaderArgs;
+use super::progress::with_progress;
 use crate::archive::read::verify;
-use crate::archive::{Gap, Range, Timeline, Timestamp};
+use crate::archive::{Catalog, Gap, Range, Timeline, Timestamp};
 use crate::cli::output;
 use crate::etcd::ids::Revision;
 use crate::etcd::plural::pluralize;
 use crate::exit::{Exit, Fatal};
 use crate::text::{Message, with_hint_lines};
+
+/// An idle primary's archive advances twice in this time.
+const CURRENT_WITHIN: Duration = Duration::from_secs(75);
 
 /// Options of `archive`.
 #[derive(Debug, clap::Args)]
@@ -28,6 +33,10 @@ pub(in crate::cli) struct Args {
 struct Listing {
     ranges: Vec<Row>,
     gaps: Vec<Gap>,
+    /// The last timeline of each history. With several, `restore` needs `--timeline`.
+    latest: Vec<Timeline>,
+    /// The start of a gap that lasts until now.
+    stopped_at: Option<Timestamp>,
     /// `None` without `--verify`.
     problems: Option<Vec<Message>>,
 }
@@ -35,6 +44,7 @@ struct Listing {
 #[derive(serde::Serialize)]
 struct Row {
     timeline: Timeline,
+    predecessor: Option<Timeline>,
     from: Timestamp,
     until: Timestamp,
     first_revision: Revision,
@@ -44,10 +54,11 @@ struct Row {
 }
 
 impl Row {
-    fn of(range: &Range<'_>) -> Self {
+    fn of(range: &Range<'_>, catalog: &Catalog) -> Self {
         let bases = range.bases.iter().map(|it| it.bytes);
         Self {
             timeline: range.first.timeline,
+            predecessor: catalog.link(range.timeline()).map(|link| link.predecessor),
             from: range.from(),
             until: range.until,
             first_revision: range.first.content.revision,
@@ -61,17 +72,19 @@ impl Row {
 pub(in crate::cli) fn main(args: &Args) -> Result<Exit, Fatal> {
     let runtime = crate::cli::runtime()?;
     let reader = runtime.block_on(args.reader.open())?;
+    let catalog = &reader.catalog;
+    catalog.required_ranges()?;
+    let ranges = catalog.usable_ranges();
+    let ends = catalog.ends(&ranges);
+    let until = ends.iter().map(|end| end.until).max();
     let listing = Listing {
-        ranges: reader
-            .catalog
-            .required_ranges()?
-            .iter()
-            .map(Row::of)
-            .collect(),
+        ranges: ranges.iter().map(|range| Row::of(range, catalog)).collect(),
+        latest: ends.iter().map(|end| end.timeline()).collect(),
+        stopped_at: until.filter(|until| Timestamp::now().since(*until) > CURRENT_WITHIN),
         gaps: reader.catalog.gaps(),
         problems: args
             .verify
-            .then(|| runtime.block_on(with_progress(Box::pin(verify(&reader))))),
+            .then(|| runtime.block_on(with_progress(&reader, Box::pin(verify(&reader))))),
     };
     output::print(&listing, args.reader.json, print)?;
     let has_problems = listing.problems.is_some_and(|it| !it.is_empty());
@@ -92,12 +105,16 @@ fn print(listing: &Listing, out: &mut impl Write) -> io::Result<()> {
     });
     let ranges = listing.ranges.iter().map(|it| {
         let (bases, entries) = (pluralize(it.bases, "base"), pluralize(it.entries, "entry"));
+        let link = it
+            .predecessor
+            .map(|timeline| format!(", follows {timeline}"));
         let text = format!(
-            "restorable  {} to {}\n            timeline {}\n            from revision {}: {bases}, \
-             {entries}, {}",
+            "restorable  {} to {}\n            timeline {}{}\n            from revision {}: \
+             {bases}, {entries}, {}",
             it.from,
             it.until,
             it.timeline,
+            link.unwrap_or_default(),
             it.first_revision,
             HumanBytes(it.bytes)
         );
@@ -107,6 +124,17 @@ fn print(listing: &Listing, out: &mut impl Write) -> io::Result<()> {
         .chain(gaps)
         .sorted()
         .try_for_each(|it| writeln!(out, "{}", it.1))?;
+    if let Some(time) = listing.stopped_at {
+        writeln!(out, "GAP         {time} to now")?;
+    }
+    if listing.latest.len() > 1 {
+        let timelines = listing.latest.iter().join(", ");
+        writeln!(
+            out,
+            "\nWARNING: these timelines do not continue each other, so a restore needs --timeline: \
+             {timelines}"
+        )?;
+    }
     match listing.problems.as_deref() {
         None => Ok(()),
         Some([]) => {

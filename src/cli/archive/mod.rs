@@ -4,5 +4,6 @@
 pub(super) mod history;
 pub(super) mod list;
 pub(super) mod options;
+mod progress;
 pub(super) mod restore;
 pub(super) mod undo;

@@ -2,8 +2,6 @@
 
 use std::io::{self, Write};
 
-use tokio_util::task::AbortOnDropHandle;
-
 use crate::archive::read::{Reached, Reader, Selection};
 use crate::archive::{Target, Timeline, Timestamp};
 use crate::client::log_if_slow;
@@ -37,13 +35,6 @@ impl ReaderArgs {
     }
 }
 
-/// Reports the wait from another task, because `work` computes for long without yielding.
-pub(super) async fn with_progress<T>(work: impl Future<Output = T>) -> T {
-    let reporting = log_if_slow("reading the archive", std::future::pending::<()>());
-    let _reporter = AbortOnDropHandle::new(tokio::spawn(reporting));
-    work.await
-}
-
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct TargetArgs {
     /// Use the state at this time (2026-03-01T14:05:00Z) or age (10m).
@@ -62,14 +53,27 @@ impl TargetArgs {
 }
 
 pub(super) fn warn_if_incomplete(at: &Reached, out: &mut impl Write) -> io::Result<()> {
-    let Some(time) = at.complete_until else {
-        return Ok(());
-    };
-    writeln!(
-        out,
-        "WARNING: etcd-syncer was stopped or behind then, so this state may lack writes after \
-         {time}. --until-revision is exact."
-    )
+    if at.is_time_ambiguous {
+        writeln!(
+            out,
+            "WARNING: the clock of etcd-syncer's host was set back, so this state may be earlier or \
+             later than that time. --until-revision is exact."
+        )?;
+    } else if let Some(time) = at.complete_until {
+        writeln!(
+            out,
+            "WARNING: etcd-syncer was stopped or behind then, so this state may lack writes after \
+             {time}. --until-revision is exact."
+        )?;
+    }
+    if let Some(time) = at.users_until {
+        writeln!(
+            out,
+            "WARNING: a change of users at {time} cannot be evaluated, so users and roles are as \
+             they were before it. The keys are not affected."
+        )?;
+    }
+    Ok(())
 }
 
 #[derive(Debug, clap::Args)]

@@ -3,7 +3,8 @@
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-use super::options::{ReaderArgs, TargetArgs, warn_if_incomplete, with_progress};
+use super::options::{ReaderArgs, TargetArgs, warn_if_incomplete};
+use super::progress::with_progress;
 use crate::archive::{Target, Timestamp};
 use crate::cli::initial_cluster::{self, restore_commands};
 use crate::cli::output;
@@ -49,19 +50,20 @@ pub(in crate::cli) fn main(args: &Args) -> Result<Exit, Fatal> {
     let (runtime, file) = (crate::cli::runtime()?, &args.output);
     let reader = runtime.block_on(args.reader.open())?;
     let target = args.target.target().unwrap_or(Target::Latest);
-    let restored = runtime.block_on(with_progress(restore(&reader, target, file, args.force)))?;
+    let restored = runtime.block_on(with_progress(
+        &reader,
+        restore(&reader, target, file, args.force),
+    ))?;
     let members = match args.initial_cluster.is_empty() {
         true => &restored.members,
         false => &args.initial_cluster,
     };
     // Another token gives another cluster ID, which keeps surviving members out.
     let token = format!("restored-{}", Timestamp::now().0);
-    let restore = restore_commands(file, members, &token).into_iter();
-    let bump = |it: Command| {
-        it.option("bump-revision", restored.bump_revision)
-            .arg("--mark-compacted")
-    };
-    let restore = restore.map(bump).collect();
+    let mut restore = restore_commands(file, members, &token);
+    if !restored.has_etcdutl {
+        restore = restore.into_iter().map(Command::without_etcdutl).collect();
+    }
     output::print(
         &Report {
             file,
@@ -97,8 +99,9 @@ fn print(report: &Report<'_>, out: &mut impl Write) -> io::Result<()> {
     writeln!(
         out,
         "\nStop all members, restore the file on each, and start etcd with the new data directory. \
-         The bump makes clients such as Kubernetes discard their caches; it needs etcdutl 3.5.10 or \
-         etcdctl 3.4.27.\n"
+         The cluster will start at revision {}, which makes clients such as Kubernetes discard \
+         their caches.\n",
+        report.restored.bump_revision
     )?;
     report
         .restore

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 
-use super::options::{KeyArgs, ReaderArgs, TargetArgs, warn_if_incomplete, with_progress};
+use super::options::{KeyArgs, ReaderArgs, TargetArgs, warn_if_incomplete};
+use super::progress::with_progress;
 use crate::archive::read::Reached;
 use crate::cli::confirm::confirm;
 use crate::cli::output;
@@ -77,7 +78,7 @@ pub(in crate::cli) fn main(args: Args) -> Result<Exit, Fatal> {
         let header = header.map_err(|it| cluster.fatal("read", &it))?;
         Ok::<_, Fatal>((cluster, header.cluster))
     }))?;
-    let (past, at) = runtime.block_on(with_progress(Box::pin(reader.state_at(target))))?;
+    let (past, at) = runtime.block_on(with_progress(&reader, Box::pin(reader.state_at(target))))?;
     let previewing = Box::pin(Undo::preview(
         &past,
         &cluster,

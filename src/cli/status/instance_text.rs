@@ -332,6 +332,11 @@ fn warnings(page: &Page) -> Vec<String> {
             .filter(|it| page.not_in_sync.as_deref() != Some(it))
             .map(str::to_owned),
     );
+    let other_history = page
+        .archive
+        .as_ref()
+        .and_then(|archive| archive.warning.as_deref());
+    warnings.extend(other_history.map(str::to_owned));
     let ordered = page.ordered_writes.as_ref();
     if let Some(why) = ordered.and_then(|it| it.fallback.as_ref()) {
         warnings.push(format!(

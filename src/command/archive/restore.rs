@@ -5,6 +5,7 @@ use std::path::Path;
 use crate::archive::Target;
 use crate::archive::read::{Reached, Reader};
 use crate::command::output_file;
+use crate::etcd::ids::Revision;
 use crate::exit::Fatal;
 
 /// etcd's manual suggests this bump. It covers the revisions that the archive has not received.
@@ -18,11 +19,15 @@ pub struct Restored {
     pub leases: usize,
     pub users: usize,
     pub bytes: u64,
-    /// Raises the revision above any that a client has seen, on any timeline.
+    /// The revision at which the restored cluster starts: above any that a client has seen, on any
+    /// timeline. It is in the file, because not every tool can bump the revision.
     pub bump_revision: i64,
     /// Each voter's name, once with each of its peer URLs.
     #[serde(skip)]
     pub members: Vec<(String, String)>,
+    /// False for etcd 3.4, whose etcdctl restores snapshots.
+    #[serde(skip)]
+    pub has_etcdutl: bool,
 }
 
 pub async fn restore(
@@ -35,8 +40,11 @@ pub async fn restore(
     // Reports an unusable directory before the download.
     output_file::unnamed(output)?;
     let (past, at) = Box::pin(reader.state_at(target)).await?;
-    let bytes = output_file::write(output, overwrite, |out| past.write_database(out).map(drop))?;
-    let voters = past.members.iter().filter(|it| !it.is_learner);
+    let bump_revision = reader.revision_bound.0.saturating_add(BUMP_MARGIN);
+    let bytes = output_file::write(output, overwrite, |out| {
+        past.write_database(Revision(bump_revision), out).map(drop)
+    })?;
+    let voters = past.membership.members().filter(|it| !it.is_learner);
     let members = voters.flat_map(|it| {
         // etcd 3.5.1 to 3.5.19 do not store the name of an added member.
         let name = Some(it.name.clone())
@@ -53,6 +61,7 @@ pub async fn restore(
         leases: past.state.leases().len(),
         users: past.state.auth().users().len(),
         bytes,
-        bump_revision: reader.revision_bound.0.saturating_add(BUMP_MARGIN),
+        bump_revision,
+        has_etcdutl: !past.is_of_etcd_3_4,
     })
 }

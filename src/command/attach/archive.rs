@@ -1,21 +1,49 @@
-//! The check of `attach` that the archive can be written. IO.
+//! The checks of `attach` that the archive can be written, and belongs to this primary. IO.
 
 use super::checklist::Checklist;
+use crate::archive::Catalog;
+use crate::client::Cluster;
 use crate::config::Config;
 use crate::etcd::plural::pluralize;
 
-pub(super) async fn check(config: &Config, report: &mut Checklist<'_>) {
+pub(super) async fn check(config: &Config, primary: Option<&Cluster>, report: &mut Checklist<'_>) {
     let Some(archive) = &config.archive else {
         return;
     };
-    match archive.store.check_access().await {
-        Ok(catalog) => {
-            let (url, bases) = (
-                &archive.store.location,
-                pluralize(catalog.bases.len(), "base"),
+    let catalog = match archive.store.check_access().await {
+        Ok(catalog) => catalog,
+        Err(error) => return report.error("archive", error, None),
+    };
+    let url = &archive.store.location;
+    let bases = pluralize(catalog.bases.len(), "base");
+    report.ok("archive", format!("{url} is writable, and has {bases}"));
+    if let Some(primary) = primary {
+        check_history(&catalog, primary, report).await;
+    }
+}
+
+/// Uses only the listing. The instance later compares the keys.
+async fn check_history(catalog: &Catalog, primary: &Cluster, report: &mut Checklist<'_>) {
+    let ranges = catalog.ranges();
+    for end in catalog.ends(&ranges) {
+        let status = match primary.status().await {
+            Ok(status) => status,
+            Err(error) => return report.warning("archive", error, None),
+        };
+        let timeline = end.timeline();
+        let continues = status.header().is_some_and(|header| {
+            // A restore raises the revision.
+            header.revision() > end.revision_bound().0
+                || header.cluster_id() == timeline.cluster.0 && status.raft_index() >= end.last.0
+        });
+        if !continues {
+            let found = format!(
+                "the archive has timeline {timeline} until {}, which this primary may not continue",
+                end.until
             );
-            report.ok("archive", format!("{url} is writable, and has {bases}"));
+            let remedy = "if the primary has lost its data, restore it or fail over first; if the \
+                          timeline is another cluster's, specify another --archive or --stream";
+            report.warning("archive", found, Some(remedy.into()));
         }
-        Err(error) => report.error("archive", error, None),
     }
 }

@@ -92,7 +92,8 @@ impl AttachOptions {
         }
         let used_bytes = open.as_ref().map(|open| open.used_bytes);
         data_dir::check(config, used_bytes, &mut report);
-        Box::pin(archive::check(config, &mut report)).await;
+        let cluster = open.as_ref().map(|open| &open.cluster);
+        Box::pin(archive::check(config, cluster, &mut report)).await;
         if let Some(primary) = &primary {
             if config.has_standby() {
                 Box::pin(standby::check(config, primary, used_bytes, &mut report)).await;

@@ -10,9 +10,9 @@
 //! The leader keeps a bbolt read transaction open while it sends, which can make its database grow.
 //! So the file is not synced until the whole body has arrived.
 
-use std::fs::{self, DirBuilder, File, OpenOptions};
+use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
@@ -21,6 +21,7 @@ use tokio::sync::mpsc;
 use tokio::task::{JoinHandle, spawn_blocking};
 
 use super::progress::SnapshotOffer;
+use crate::service_files;
 
 pub(crate) const BLOCK_BYTES: usize = 1 << 20;
 
@@ -92,7 +93,7 @@ impl SpoolName {
 
 /// Readable by the owner only: the spool contains the primary's data and password hashes.
 fn create_private_dir(folder: &Path) -> Result<(), SpoolError> {
-    let made = DirBuilder::new().recursive(true).mode(0o700).create(folder);
+    let made = service_files::create_private_directory(folder);
     made.map_err(io_error("create", folder))
 }
 

@@ -111,7 +111,16 @@ fn decode_v2(data: &Bytes) -> Result<Op, DecodeProblem> {
         method: text(&request.method),
         path: text(&request.path),
         version: Version::parse(&text(&request.val)).filter(|_| request.path == "/0/version"),
+        name: member_name(&request.path, &request.val),
     })
+}
+
+fn member_name(path: &[u8], attributes: &[u8]) -> Option<String> {
+    if !path.starts_with(b"/0/members/") {
+        return None;
+    }
+    let attributes: serde_json::Value = serde_json::from_slice(attributes).ok()?;
+    Some(attributes["name"].as_str()?.to_owned())
 }
 
 fn decode_request(data: &Bytes) -> Result<(Header, Op, StrippedParts), DecodeProblem> {

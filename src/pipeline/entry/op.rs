@@ -46,6 +46,8 @@ pub enum Op {
         path: String,
         /// The cluster version, if the request sets it.
         version: Option<Version>,
+        /// The member's name, if the request sets a member's attributes.
+        name: Option<String>,
     },
     Range(etcdpb::RangeRequest),
     Put(etcdpb::PutRequest),
@@ -104,6 +106,18 @@ impl Op {
         };
         let (_, id) = path.strip_suffix("/attributes")?.rsplit_once('/')?;
         u64::from_str_radix(id, 16).ok().map(MemberId)
+    }
+
+    /// The name of [`Self::started_member`].
+    #[must_use]
+    pub fn started_member_name(&self) -> Option<&str> {
+        if let Self::ClusterMemberAttrSet(request) = self {
+            return Some(&request.member_attributes.as_ref()?.name);
+        }
+        let Self::V2 { name, .. } = self else {
+            return None;
+        };
+        name.as_deref()
     }
 
     /// The name of the request kind, for messages and counters.

@@ -420,6 +420,7 @@ fn v2_requests_are_recognized() {
         assert_eq!(
             entry.op,
             Op::V2 {
+                name: path.ends_with("/attributes").then(|| "m1".to_owned()),
                 version: crate::etcd::version::Version::parse(value),
                 method: method.into(),
                 path: path.into()

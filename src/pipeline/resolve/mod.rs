@@ -51,6 +51,7 @@ mod resolved;
 mod split_tail;
 mod state;
 mod txn;
+mod unknown_users;
 mod version_rules;
 
 #[cfg(test)]
@@ -67,6 +68,7 @@ pub use digest::{Digest, DigestKey, Values};
 pub use error::{DisplayKey, ResolveError, ResolveProblem};
 pub use resolved::{Cause, Disagreement, EntryOutcome, Resolved};
 pub use state::{DEFAULT_LEASE_TTL_MIN, KeyMeta, Lease, Position, PrimaryState, ResolverSettings};
+pub use unknown_users::UnknownUsers;
 pub(in crate::pipeline) use version_rules::{LAST_KNOWN, known_versions};
 pub use version_rules::{Rules, UnknownVersion};
 

@@ -10,6 +10,7 @@ use serde_json::json;
 
 use super::suspects::StrayWrite;
 use crate::etcd::base64;
+use crate::service_files;
 use crate::text::Escape as _;
 
 /// Nothing is appended once the file has this size. It is never rotated, because it may contain the
@@ -35,6 +36,7 @@ pub fn temporary_stray_file() -> PathBuf {
 pub(super) fn append(path: &Path, writes: &[StrayWrite]) -> io::Result<()> {
     let mut options = OpenOptions::new();
     let mut file = options.append(true).create(true).mode(MODE).open(path)?;
+    service_files::hand_over(path)?;
     let before = file.metadata()?;
     if before.len() >= FILE_BYTES_MAX {
         let full = format!(

@@ -11,6 +11,7 @@ use crate::archive::write::LogEnd;
 use crate::client::Cluster;
 use crate::etcd::ids::{MemberId, RaftIndex, Term};
 use crate::exit::{Cause, Fatal};
+use crate::service_files;
 
 const FILE: &str = "position.json";
 
@@ -45,6 +46,7 @@ impl Position {
         let saving = tokio::task::spawn_blocking(move || {
             let partial = owned.join(FILE).with_extension("new");
             let mut file = File::create(&partial)?;
+            service_files::hand_over(&partial)?;
             file.write_all(&serde_json::to_vec(&position)?)?;
             file.sync_data()?;
             fs::rename(partial, owned.join(FILE))?;

@@ -3,11 +3,12 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::shared_state::ActiveLearner;
-use crate::archive::write::{BaseKeeper, LogEnd, Recorder};
-use crate::archive::{Timeline, Timestamp};
+use crate::archive::Timeline;
+use crate::archive::write::{BaseKeeper, LivePrimary, LogEnd, Recorder};
 use crate::client::Role;
 use crate::etcd::ids::{MemberId, RaftIndex};
 use crate::ledger::checkpoint::Checkpoint;
@@ -69,7 +70,7 @@ impl ActiveLearner<'_> {
         let versions = versions.reduce(VersionRange::union)?;
         let recorder = Recorder::new(Arc::clone(&archiver), timeline, end, versions);
         let (recorder, board) = (Arc::new(Mutex::new(recorder)), Arc::clone(self.cx.board()));
-        let primary = Box::new(move || {
+        let connect = Box::new(move || {
             control
                 .with_discovered(primary.clone())
                 .cluster(Role::PRIMARY, Duration::ZERO)
@@ -78,7 +79,7 @@ impl ActiveLearner<'_> {
             archiver,
             timeline,
             learner,
-            primary,
+            primary: Box::new(LivePrimary { connect, learner }),
             connections: board.connections.clone(),
         }
         .spawn();
@@ -115,7 +116,7 @@ async fn keep_confirming(recorder: Arc<Mutex<Recorder>>, board: Arc<Board>, tran
 }
 
 /// The primary's commit index with its time, if the leader has just been heard.
-fn current_commit_index(board: &Board) -> Option<(Timestamp, RaftIndex)> {
+fn current_commit_index(board: &Board) -> Option<(Instant, RaftIndex)> {
     let learner = board.learner.borrow().clone();
     let (since, heard) = learner.following_since.zip(learner.last_heard)?;
     // A learner that waits for its standby gets heartbeats, but no new commit index.
@@ -124,6 +125,5 @@ fn current_commit_index(board: &Board) -> Option<(Timestamp, RaftIndex)> {
             .behind_since
             .is_none_or(|it| it.elapsed() < 4 * CONFIRM_EVERY);
     let is_current = heard >= since + COMMIT_INDEX_KNOWN_AFTER && heard.elapsed() < CONFIRM_EVERY;
-    let time = Timestamp::now().minus(heard.elapsed());
-    (is_receiving && is_current).then(|| (time, RaftIndex(board.committed())))
+    (is_receiving && is_current).then(|| (heard, RaftIndex(board.committed())))
 }

@@ -16,6 +16,11 @@ pub(super) const FAMILIES: &[Family] = &[
         Path("/archive/problem"),
     ),
     metric(
+        "archive_other_history",
+        "1 while the archive has a history that the primary does not continue.",
+        Path("/archive/warning"),
+    ),
+    metric(
         "archive_spool_bytes",
         "Size of the pending uploads.",
         Path("/archive/spool_bytes"),

@@ -10,6 +10,7 @@ function verdict(status) {
   const { primary, standby } = status.scope_keys ?? {};
   const risks = status.failover_risks.map(({ text }) => sentence(text));
   if (status.archive?.problem && hasStandby(status)) risks.push(sentence(status.archive.problem));
+  if (status.archive?.warning) risks.push(sentence(status.archive.warning));
   if (state === "in_sync" && standby === 0 && !primary) {
     const why = `No key of the primary is in scope: ${status.scope}.`;
     return { state: "busy", word: "In sync, but no keys", why: [why, ...risks] };

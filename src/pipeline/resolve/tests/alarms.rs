@@ -31,6 +31,7 @@ fn add_role(name: &str) -> Op {
 
 fn published() -> Op {
     Op::V2 {
+        name: None,
         version: None,
         method: "PUT".into(),
         path: "/0/members/2d273ed66ea46b0e/attributes".into(),

@@ -911,3 +911,35 @@ fn stale_record_may_hide_a_new_admin() {
     let cause = resolved.disagreement.map(|disagreement| disagreement.cause);
     assert_eq!(cause, Some(Cause::FormerRecord));
 }
+
+#[test]
+fn omitted_changes_of_users_block_only_the_writes_that_may_depend_on_them() {
+    let mut state = PrimaryState::new(settings(), Position::START);
+    let set_up = [
+        add_user("root", "aGFzaA=="),
+        grant_role("root", "root"),
+        add_user("app", "aGFzaA=="),
+        add_role("writer"),
+        grant_role("app", "writer"),
+        Op::AuthEnable,
+    ];
+    for (index, op) in (1..).zip(set_up) {
+        state.resolve(&entry(index, op)).unwrap();
+    }
+    let mut unknown = UnknownUsers::default();
+    assert!(!unknown.omit(&entry(7, Op::AuthDisable)));
+    assert!(unknown.omit(&entry(7, delete_role("writer"))));
+    for (user, later_revisions, is_affected) in
+        [("root", 1, false), ("root", 0, true), ("app", 1, true)]
+    {
+        let mut write = entry(8, Op::Put(put("key", "value")));
+        write.header.username = user.to_owned();
+        write.header.auth_revision = state.auth().revision() + later_revisions;
+        assert_eq!(
+            unknown.may_affect(&write, state.auth()),
+            is_affected,
+            "{user}"
+        );
+        assert!(!unknown.may_affect(&write, &AuthState::default()));
+    }
+}

@@ -621,6 +621,7 @@ fn kinds_without_effect_are_counted() {
         })
     };
     let v2 = Op::V2 {
+        name: None,
         version: None,
         method: "PUT".into(),
         path: "/0/version".into(),

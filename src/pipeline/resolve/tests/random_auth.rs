@@ -141,6 +141,7 @@ fn any_proposal() -> impl Strategy<Value = Proposal> {
         1 => Just(Age::Ahead),
     ];
     let published = Op::V2 {
+        name: None,
         version: None,
         method: "PUT".into(),
         path: "/0/members/1/attributes".into(),

@@ -6,9 +6,9 @@
 //! Entries contain values and passwords, so only the owner may read the files. A file is synced
 //! when it is full and at shutdown; syncing more often would slow down a standby on the same disk.
 
-use std::fs::{DirBuilder, File, TryLockError};
+use std::fs::{File, TryLockError};
 use std::io::{self, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
 use super::advance;
@@ -20,6 +20,7 @@ use crate::etcd::wal::{
     WalWriter,
 };
 use crate::pipeline::CommittedEntry;
+use crate::service_files;
 
 #[derive(Debug)]
 pub(super) struct CaptureFiles<'a> {
@@ -74,8 +75,9 @@ pub(super) enum CaptureError {
 
 impl<'a> CaptureFiles<'a> {
     pub(super) fn open(path: &'a Path, us: Metadata) -> Result<Self, CaptureError> {
-        DirBuilder::new().recursive(true).mode(0o700).create(path)?;
+        service_files::create_private_directory(path)?;
         let lock = File::create(path.join("lock"))?;
+        service_files::hand_over(&path.join("lock"))?;
         lock.try_lock().map_err(|error| match error {
             TryLockError::WouldBlock => CaptureError::Locked,
             TryLockError::Error(error) => error.into(),
@@ -201,6 +203,7 @@ impl<'a> CaptureFiles<'a> {
             .truncate(true)
             .mode(0o600)
             .open(&unfinished)?;
+        service_files::hand_over(&unfinished)?;
         file.write_all(&head)?;
         file.sync_data()?;
         std::fs::rename(unfinished, self.path.join(name.to_string()))?;

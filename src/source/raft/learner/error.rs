@@ -1,8 +1,9 @@
 //! Errors in the primary's raft messages that halt replication, with their remedies.
 
+use super::convert;
 use super::restore_check::NewHistory;
-use super::{convert, membership};
 use crate::etcd::ids::{MemberId, RaftIndex};
+use crate::etcd::membership;
 use crate::text::{Command, Message, ToMessage, message};
 
 /// All of these are permanent; a retry does not help.

@@ -40,7 +40,6 @@ mod error;
 mod lag;
 mod log_match;
 mod logger;
-mod membership;
 mod memory_log;
 mod node;
 mod outbound;
@@ -53,11 +52,11 @@ mod task;
 #[cfg(test)]
 mod tests;
 
+pub use crate::etcd::membership::{MemberChange, Membership, MembershipError, conf_change};
 pub use ack_gate::{Ack, AckGate};
 pub use convert::{ConvertError, conf_state_to_raft};
 pub use delivery::{Delivery, Installed};
 pub use error::LearnerError;
-pub use membership::{MemberChange, Membership, MembershipError, conf_change};
 pub use memory_log::LogStart;
 pub use node::{Event, RaftNode, SnapshotOutcome};
 pub use receive::ReceiveBuffer;

@@ -1,5 +1,5 @@
-//! Tracks the primary's membership through the conf changes in its log, for `RaftNode` and for
-//! replaying WAL files. Pure.
+//! Tracks the primary's membership through the conf changes in its log, for `RaftNode`, for
+//! replaying WAL files and for restoring from the archive. Pure.
 //!
 //! etcd commits a conf change first and validates it at apply time, so a refused change stays in
 //! the log as a no-op. This module repeats that validation, with one exception: since 3.6 the
@@ -95,6 +95,23 @@ impl Membership {
     pub fn with_removed(mut self, removed: impl IntoIterator<Item = MemberId>) -> Self {
         self.removed.extend(removed);
         self
+    }
+
+    /// Records the name that a member publishes when it starts.
+    pub fn set_name(&mut self, id: MemberId, name: &str) {
+        if let Some(member) = self
+            .members
+            .get_mut(&id)
+            .or(self.second_learners.get_mut(&id))
+        {
+            name.clone_into(&mut member.name);
+        }
+    }
+
+    /// True for a current or a removed member.
+    #[must_use]
+    pub fn has_ever_had(&self, id: MemberId) -> bool {
+        self.members.contains_key(&id) || self.removed.contains(&id)
     }
 
     /// The members, sorted by id.

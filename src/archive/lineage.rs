@@ -1,0 +1,145 @@
+//! Derives from the links between timelines where each history ends, and where it has gaps. Pure.
+
+use itertools::Itertools as _;
+
+use super::catalog::Catalog;
+use super::note::{Course, Link, Relation};
+use super::object::{Object, Segment, Timeline};
+use super::range::Range;
+use super::time::Timestamp;
+
+/// A time that cannot be restored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
+pub struct Gap {
+    pub from: Timestamp,
+    pub until: Timestamp,
+}
+
+impl Catalog {
+    /// True if the predecessor's cluster kept running beside the successor's.
+    pub(super) fn is_fork(&self, link: &Link) -> bool {
+        let mut log = self.segments_of(link.predecessor);
+        link.course == Course::Forks || log.any(|segment| segment.content.time > link.time)
+    }
+
+    /// The links from a timeline back to the start of its history, the newest first.
+    pub(super) fn links_before(&self, timeline: Timeline) -> impl Iterator<Item = Link> {
+        let ancestry = self.ancestry(timeline).into_iter().dropping_back(1);
+        ancestry.filter_map(|successor| self.link(successor))
+    }
+
+    /// True if the cluster of `later` has taken over the clients of `earlier`.
+    pub(super) fn replaces(&self, later: Timeline, earlier: Timeline) -> bool {
+        let shared = self.ancestry(earlier);
+        if shared.contains(&later) {
+            return false;
+        }
+        let Some(branch) = self
+            .links_before(later)
+            .find(|link| shared.contains(&link.predecessor))
+        else {
+            return false;
+        };
+        // If both branches were promoted, neither wins.
+        let other_branch = self
+            .links_before(earlier)
+            .find(|link| link.predecessor == branch.predecessor);
+        match other_branch {
+            Some(other) => {
+                branch.relation == Relation::Promoted && other.relation != Relation::Promoted
+            }
+            None => branch.relation == Relation::Promoted || !self.is_fork(&branch),
+        }
+    }
+
+    /// The last range of each history. There are several if the archive has unrelated clusters, or
+    /// a cluster and its copy.
+    #[must_use]
+    pub fn ends<'r, 'a>(&self, ranges: &'r [Range<'a>]) -> Vec<&'r Range<'a>> {
+        let by_timeline = ranges.chunk_by(|one, next| one.timeline() == next.timeline());
+        let last_ranges: Vec<&Range<'_>> = by_timeline.filter_map(<[_]>::last).collect();
+        let is_replaced = |earlier: &Range<'_>| {
+            last_ranges.iter().any(|later| {
+                // Version 0.3.0 wrote no links, so only the clock orders its timelines.
+                let is_unexamined = self.origin(later.timeline()).is_none()
+                    && self.origin(earlier.timeline()).is_none();
+                self.replaces(later.timeline(), earlier.timeline())
+                    || is_unexamined && earlier.until < later.from()
+            })
+        };
+        last_ranges
+            .iter()
+            .copied()
+            .filter(|range| !is_replaced(range))
+            .collect()
+    }
+
+    /// The segments that follow the end of a history, and that no base leads to.
+    pub(super) fn stranded(&self, end: &Range<'_>) -> Vec<&Object<Segment>> {
+        let own = self.segments_of(end.timeline());
+        let mut stranded: Vec<_> = own
+            .filter(|segment| segment.content.last > end.last)
+            .collect();
+        let ancestry = self.ancestry(end.timeline());
+        let link_times = self.links_before(end.timeline()).map(|link| link.time);
+        let known_until = link_times.fold(end.until, Timestamp::max);
+        for timeline in self.timelines() {
+            if self.bases_of(timeline).next().is_some() || ancestry.contains(&timeline) {
+                continue;
+            }
+            let is_successor = self.replaces(timeline, end.timeline());
+            let log = self.segments_of(timeline);
+            stranded
+                .extend(log.filter(|segment| is_successor || segment.content.time > known_until));
+        }
+        stranded
+    }
+
+    /// The ranges of one cluster do not hide the gaps of another.
+    #[must_use]
+    pub fn gaps(&self) -> Vec<Gap> {
+        let ranges = self.usable_ranges();
+        let mut gaps = Vec::new();
+        for (place, range) in ranges.iter().enumerate() {
+            let ancestry = self.ancestry(range.timeline());
+            let earlier = &ranges[..place];
+            let until = range.start_time();
+            let related = earlier
+                .iter()
+                .rfind(|other| ancestry.contains(&other.timeline()));
+            let previous = related.or(earlier.last()).filter(|previous| {
+                previous.until < until || previous.timeline() == range.timeline()
+            });
+            gaps.extend(previous.map(|previous| Gap {
+                from: start_of_gap(previous, until),
+                until,
+            }));
+        }
+        for end in self.ends(&ranges) {
+            let times = self
+                .stranded(end)
+                .into_iter()
+                .map(|segment| segment.content.time);
+            gaps.extend(times.max().map(|until| Gap {
+                from: end.until,
+                until,
+            }));
+        }
+        gaps
+    }
+}
+
+/// An idle primary's last segments are sorted by time, so one from a fast clock may end the range.
+fn start_of_gap(before: &Range<'_>, end_of_gap: Timestamp) -> Timestamp {
+    let idle = before
+        .segments
+        .iter()
+        .rev()
+        .take_while(|segment| segment.content.last == before.last);
+    let mut times = [before.until]
+        .into_iter()
+        .chain(idle.map(|segment| segment.content.time));
+    times
+        .find(|time| *time <= end_of_gap)
+        .unwrap_or(before.until)
+}

@@ -1,0 +1,191 @@
+//! Notes: empty objects whose names record what an instance has found out about the archive. They
+//! lie beside the bases and segments, in a directory that version 0.3.0 ignores. Pure.
+//!
+//! ```text
+//! TIMELINE/link/pending
+//! TIMELINE/link/unrelated
+//! TIMELINE/link/(restored|same|promoted)_PREDECESSOR_TIME_(continues|diverges|forks)
+//! TIMELINE/verdict/CHECKSUM_(damaged_TAG|undecidable|matches|differs)
+//! ```
+
+use std::fmt;
+
+use super::object::{ObjectId, Tag, Timeline, hexadecimal};
+use super::time::Timestamp;
+
+/// Displayed as its name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Note {
+    Link { timeline: Timeline, origin: Origin },
+    Verdict { object: ObjectId, verdict: Verdict },
+}
+
+/// Where a timeline comes from. Of several notes, the greatest applies.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Origin {
+    /// Stored before the first base, to distinguish the timeline from those of version 0.3.0.
+    Pending,
+    /// No other timeline was shown to precede this one.
+    Unrelated,
+    Follows(Link),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Link {
+    pub relation: Relation,
+    pub predecessor: Timeline,
+    /// A later segment of the predecessor shows that both clusters kept running.
+    pub time: Timestamp,
+    pub course: Course,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Course {
+    /// The successor shares all of the predecessor's revisions.
+    Continues,
+    Diverges,
+    /// The predecessor's instance has seen the link while its primary was still running.
+    Forks,
+}
+
+/// The evidence for a link, from the weakest to the strongest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Relation {
+    /// The cluster has the predecessor's keys. It may also be a copy for a test.
+    Restored,
+    /// The cluster has, or has removed, the predecessor's learner.
+    SameCluster,
+    /// The cluster's promotion record identifies the predecessor.
+    Promoted,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Verdict {
+    /// Applies while the object has this tag, so it ends if an intact copy replaces the object.
+    Damaged(Tag),
+    /// The segment has an entry whose effect is unknown.
+    Undecidable,
+    /// The base equals the previous base with its log.
+    Matches,
+    Differs,
+}
+
+impl Note {
+    pub(super) fn parse(name: &str) -> Option<Self> {
+        let fields: Vec<&str> = name.split(['/', '_']).collect();
+        let (timeline, fields) = fields.split_first()?;
+        let timeline = Timeline::parse(timeline).ok()?;
+        let note = match fields {
+            ["link", origin @ ..] => Self::Link {
+                timeline,
+                origin: Origin::parse(origin)?,
+            },
+            ["verdict", checksum, verdict @ ..] => Self::Verdict {
+                object: ObjectId {
+                    timeline,
+                    checksum: hexadecimal(checksum)?,
+                },
+                verdict: Verdict::parse(verdict)?,
+            },
+            _ => return None,
+        };
+        (note.to_string() == name).then_some(note)
+    }
+}
+
+impl Origin {
+    fn parse(fields: &[&str]) -> Option<Self> {
+        match fields {
+            ["pending"] => Some(Self::Pending),
+            ["unrelated"] => Some(Self::Unrelated),
+            [relation, predecessor, time, course] => Some(Self::Follows(Link {
+                relation: [
+                    Relation::Restored,
+                    Relation::SameCluster,
+                    Relation::Promoted,
+                ]
+                .into_iter()
+                .find(|known| known.name() == *relation)?,
+                predecessor: Timeline::parse(predecessor).ok()?,
+                time: Timestamp(time.parse().ok()?),
+                course: [Course::Continues, Course::Diverges, Course::Forks]
+                    .into_iter()
+                    .find(|known| known.name() == *course)?,
+            })),
+            _ => None,
+        }
+    }
+}
+
+impl Relation {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Restored => "restored",
+            Self::SameCluster => "same",
+            Self::Promoted => "promoted",
+        }
+    }
+}
+
+impl Course {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Continues => "continues",
+            Self::Diverges => "diverges",
+            Self::Forks => "forks",
+        }
+    }
+}
+
+impl Verdict {
+    fn parse(fields: &[&str]) -> Option<Self> {
+        match fields {
+            ["damaged", tag] => Some(Self::Damaged(Tag(hexadecimal(tag)?))),
+            ["undecidable"] => Some(Self::Undecidable),
+            ["matches"] => Some(Self::Matches),
+            ["differs"] => Some(Self::Differs),
+            _ => None,
+        }
+    }
+}
+
+impl fmt::Display for Note {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Link { timeline, origin } => write!(f, "{timeline}/link/{origin}"),
+            Self::Verdict { object, verdict } => {
+                let ObjectId { timeline, checksum } = object;
+                write!(f, "{timeline}/verdict/{checksum:016x}_{verdict}")
+            }
+        }
+    }
+}
+
+impl fmt::Display for Origin {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Pending => f.write_str("pending"),
+            Self::Unrelated => f.write_str("unrelated"),
+            Self::Follows(link) => {
+                let relation = link.relation.name();
+                let course = link.course.name();
+                write!(
+                    f,
+                    "{relation}_{}_{}_{course}",
+                    link.predecessor, link.time.0
+                )
+            }
+        }
+    }
+}
+
+impl fmt::Display for Verdict {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Damaged(tag) => write!(f, "damaged_{:016x}", tag.0),
+            Self::Undecidable => f.write_str("undecidable"),
+            Self::Matches => f.write_str("matches"),
+            Self::Differs => f.write_str("differs"),
+        }
+    }
+}

@@ -1,0 +1,194 @@
+//! Joins bases and segments into the ranges that can be restored. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use itertools::Itertools as _;
+
+use super::catalog::Catalog;
+use super::object::{Base, Object, ObjectId, Segment, Timeline};
+use super::time::Timestamp;
+use crate::etcd::ids::{RaftIndex, Revision};
+
+/// A base, and the log that follows it without a gap.
+#[derive(Clone, Debug)]
+pub struct Range<'a> {
+    pub first: &'a Object<Base>,
+    /// In log order, starting with `first`.
+    pub bases: Vec<&'a Object<Base>>,
+    /// In log order. Segments of two instances may overlap.
+    pub segments: Vec<&'a Object<Segment>>,
+    pub last: RaftIndex,
+    /// What the clock showed at the end of the range.
+    pub until: Timestamp,
+}
+
+impl<'a> Range<'a> {
+    #[must_use]
+    pub fn timeline(&self) -> Timeline {
+        self.first.timeline
+    }
+
+    /// What the clock showed at the start of the range. That is before the first base was taken if
+    /// the log had already reached its index.
+    pub(super) fn start_time(&self) -> Timestamp {
+        let of_base = self.first.content.time;
+        let first = self.segments.first();
+        first.map_or(of_base, |segment| segment.content.time.min(of_base))
+    }
+
+    /// Every time from this one to `until` is in the range, even if the clock was set back.
+    #[must_use]
+    pub fn from(&self) -> Timestamp {
+        if self.start_time() <= self.until {
+            return self.start_time();
+        }
+        let times = self.segments.iter().map(|segment| segment.content.time);
+        times.min().unwrap_or(self.until)
+    }
+
+    #[must_use]
+    pub fn last_base(&self) -> &'a Object<Base> {
+        self.bases.last().unwrap_or(&self.first)
+    }
+
+    /// No revision of the range is higher, because an entry creates at most one.
+    #[must_use]
+    pub fn revision_bound(&self) -> Revision {
+        let base = self.last_base().content;
+        let entries = base.index.distance_to(self.last);
+        Revision(base.revision.0.saturating_add_unsigned(entries))
+    }
+
+    fn append(&mut self, segment: &'a Object<Segment>) {
+        let time = segment.content.time;
+        self.until = match self.segments.is_empty() || time.is_step_back_from(self.until) {
+            true => time,
+            false => time.max(self.until),
+        };
+        self.last = segment.content.last;
+        self.segments.push(segment);
+    }
+}
+
+/// A segment that continues the log. The least one is read first.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Candidate<'a> {
+    is_unusable: bool,
+    /// A segment without new entries precedes the next entry, whatever the clock showed.
+    adds_entries: bool,
+    /// An entry that was received twice keeps its first arrival time.
+    time: Timestamp,
+    segment: &'a Object<Segment>,
+}
+
+impl Catalog {
+    /// The ranges that a command attempts to read, oldest first. They include the objects that an
+    /// instance could not read, because another option or version may succeed.
+    #[must_use]
+    pub fn ranges(&self) -> Vec<Range<'_>> {
+        self.in_order(join(
+            self.bases.iter(),
+            self.segments.iter(),
+            &self.unusable(),
+        ))
+    }
+
+    /// The ranges that are reported as restorable, oldest first.
+    #[must_use]
+    pub fn usable_ranges(&self) -> Vec<Range<'_>> {
+        let unusable = self.unusable();
+        let bases = self
+            .bases
+            .iter()
+            .filter(|base| !unusable.contains(&base.id()));
+        let segments = self
+            .segments
+            .iter()
+            .filter(|segment| !unusable.contains(&segment.id()));
+        self.in_order(join(bases, segments, &unusable))
+    }
+
+    pub(super) fn last_usable_range(&self, timeline: Timeline) -> Option<Range<'_>> {
+        let mut ranges = self.usable_ranges().into_iter();
+        ranges.rfind(|range| range.timeline() == timeline)
+    }
+
+    /// True if the range's timeline has no later entry.
+    pub(super) fn reaches_end_of_log(&self, range: &Range<'_>) -> bool {
+        let mut log = self.segments_of(range.timeline());
+        log.all(|segment| segment.content.last <= range.last)
+    }
+
+    /// Sorts by the log within a timeline, and by links between timelines. The clock orders only
+    /// the timelines that have no link between them.
+    fn in_order<'a>(&self, mut ranges: Vec<Range<'a>>) -> Vec<Range<'a>> {
+        let ends: BTreeMap<Timeline, Timestamp> = ranges
+            .iter()
+            .map(|range| (range.timeline(), range.until))
+            .collect();
+        ranges.sort_by_cached_key(|range| {
+            let ancestry = self.ancestry(range.timeline());
+            let end = ancestry
+                .iter()
+                .filter_map(|timeline| ends.get(timeline))
+                .max();
+            (end, ancestry.len())
+        });
+        ranges
+    }
+}
+
+/// Both arguments, and the result, are sorted by timeline and index.
+fn join<'a>(
+    bases: impl Iterator<Item = &'a Object<Base>>,
+    segments: impl Iterator<Item = &'a Object<Segment>>,
+    unusable: &BTreeSet<ObjectId>,
+) -> Vec<Range<'a>> {
+    let mut ranges: Vec<Range<'_>> = Vec::new();
+    let mut segments = segments.peekable();
+    for base in bases {
+        if let Some(range) = ranges.last_mut()
+            && range.timeline() == base.timeline
+            && base.content.index <= range.last
+        {
+            range.bases.push(base);
+            continue;
+        }
+        let mut range = Range {
+            first: base,
+            bases: vec![base],
+            segments: Vec::new(),
+            last: base.content.index,
+            until: base.content.time,
+        };
+        let mut candidates = BTreeSet::new();
+        loop {
+            let adjacent = segments.peeking_take_while(|segment| {
+                (segment.timeline, segment.content.after) <= (base.timeline, range.last)
+            });
+            let adjacent = adjacent.filter(|segment| segment.timeline == base.timeline);
+            candidates.extend(adjacent.map(|segment| Candidate {
+                is_unusable: unusable.contains(&segment.id()),
+                adds_entries: segment.content.last > range.last,
+                time: segment.content.time,
+                segment,
+            }));
+            let Some(next) = candidates.pop_first() else {
+                break;
+            };
+            let last = next.segment.content.last;
+            let adds_time = !next.adds_entries || next.time >= range.until;
+            if last > range.last || last == range.last && adds_time && !next.is_unusable {
+                range.append(next.segment);
+            }
+        }
+        ranges.push(range);
+    }
+    for range in &mut ranges {
+        let base = range.last_base().content;
+        if base.index == range.last {
+            range.until = range.until.max(base.time);
+        }
+    }
+    ranges
+}

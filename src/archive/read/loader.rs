@@ -1,0 +1,151 @@
+//! Loads a base from the store, and has the settings with which its log is then evaluated. IO.
+
+use std::fs::File;
+use std::io::{self, BufReader, BufWriter, Seek as _, Write as _};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use lz4_flex::frame::FrameDecoder;
+use raft::eraftpb::ConfState;
+use tokio::sync::Mutex;
+
+use super::past_state::PastState;
+use super::value_file::ValueFile;
+use crate::archive::object::{Base, Object};
+use crate::archive::read_error::ReadError;
+use crate::archive::scratch::{Scratch, ScratchFile};
+use crate::archive::store::Store;
+use crate::etcd::membership::Membership;
+use crate::etcd::version::Version;
+use crate::exit::Fatal;
+use crate::pipeline::resolve::{
+    DEFAULT_LEASE_TTL_MIN, DigestKey, Position, ResolverSettings, Rules,
+};
+use crate::snapshot::{self, DbFile};
+
+/// In stored bytes.
+#[derive(Debug, Default)]
+pub struct Progress {
+    pub done: AtomicU64,
+    /// 0 if unknown.
+    pub total: AtomicU64,
+}
+
+#[derive(Clone, Debug)]
+pub(in crate::archive) struct Loader {
+    pub(super) store: Store,
+    pub(in crate::archive) scratch: Scratch,
+    /// Held while a base is on disk twice, so that the disk needs that space only once.
+    pub(in crate::archive) disk: Arc<Mutex<()>>,
+    /// Decides the entries that the recorded versions apply differently.
+    pub(super) version: Option<Version>,
+    pub(super) progress: Arc<Progress>,
+    /// An instance keeps values only once an entry has needed them, since they take as much disk
+    /// space as the log.
+    pub(super) keeps_values: Arc<AtomicBool>,
+    digest_key: DigestKey,
+}
+
+impl Loader {
+    pub(in crate::archive) fn for_instance(store: Store, scratch: Scratch) -> Self {
+        Self {
+            store,
+            scratch,
+            disk: Arc::default(),
+            version: None,
+            progress: Arc::default(),
+            keeps_values: Arc::default(),
+            digest_key: DigestKey::new(&std::array::from_fn(|_| fastrand::u8(..))),
+        }
+    }
+
+    pub(super) fn for_command(store: Store, version: Option<Version>) -> Self {
+        Self {
+            version,
+            ..Self::for_instance(store, Scratch::of_command()).with_values()
+        }
+    }
+
+    pub(super) fn with_values(&self) -> Self {
+        Self {
+            keeps_values: Arc::new(AtomicBool::new(true)),
+            ..self.clone()
+        }
+    }
+
+    pub(in crate::archive) async fn load(
+        &self,
+        base: Object<Base>,
+    ) -> Result<PastState, ReadError> {
+        let disk = Arc::clone(&self.disk).lock_owned().await;
+        let failed = |error: io::Error| self.scratch.failed(&error);
+        let mut compressed = self.scratch.create().map_err(failed)?;
+        let mut receive = |part: &[u8]| {
+            self.progress
+                .done
+                .fetch_add(part.len() as u64, Ordering::Relaxed);
+            compressed.write_all(part).map_err(failed)
+        };
+        Box::pin(self.store.patient().get(base, &mut receive)).await?;
+        let ScratchFile(compressed) = compressed
+            .into_inner()
+            .map_err(|error| failed(error.into()))?;
+        let loader = self.clone();
+        let reading = tokio::task::spawn_blocking(move || {
+            let _disk = disk;
+            loader.read(&base, compressed)
+        });
+        reading.await.map_err(|_| Fatal::panicked())?
+    }
+
+    fn read(&self, base: &Object<Base>, compressed: File) -> Result<PastState, ReadError> {
+        let failed = |error: io::Error| self.scratch.failed(&error);
+        let mut file = self.scratch.create().map_err(failed)?;
+        let bytes = decompress(compressed, &mut file).map_err(failed)?;
+        let database = file
+            .get_ref()
+            .0
+            .try_clone()
+            .and_then(DbFile::of)
+            .map_err(failed)?;
+        let contents =
+            snapshot::read(&database).map_err(|error| ReadError::damaged(base, &error))?;
+        let digests = snapshot::digests(&database, &contents.keys, &self.digest_key);
+        let digests = digests.map_err(|error| ReadError::damaged(base, &error))?;
+        // Each record sets the rules and the voters.
+        let settings = ResolverSettings {
+            digest_key: self.digest_key.clone(),
+            lease_ttl_min: DEFAULT_LEASE_TTL_MIN,
+            rules: Rules::newest(),
+            voters: 1,
+        };
+        let mut state = contents.primary_state(settings, |place, _| digests[place]);
+        state.restore_position(Position {
+            index: base.content.index,
+            ..contents.position()
+        });
+        let values = self.keeps_values.load(Ordering::Relaxed).then(|| {
+            let places = contents.keys.iter().map(|key| key.value);
+            ValueFile {
+                places: digests.into_iter().zip(places).collect(),
+                file,
+                bytes,
+            }
+        });
+        let membership = Membership::new(contents.cluster.members, &ConfState::default());
+        Ok(PastState {
+            state,
+            membership: membership.with_removed(contents.cluster.removed),
+            is_of_etcd_3_4: contents.raft.term.is_none(),
+            values,
+            scratch: self.scratch.clone(),
+        })
+    }
+}
+
+fn decompress(mut compressed: File, out: &mut BufWriter<ScratchFile>) -> io::Result<u64> {
+    compressed.rewind()?;
+    let bytes = io::copy(&mut FrameDecoder::new(BufReader::new(compressed)), out)?;
+    out.flush()?;
+    Ok(bytes)
+}

@@ -1,0 +1,224 @@
+//! Finds the timeline that a new one continues, by comparing their states. IO.
+//!
+//! A cluster ID is no evidence, because an emptied cluster gets its old ID again. Neither are
+//! revisions, because a script that refills the cluster creates them again.
+
+use itertools::Itertools as _;
+
+use super::loader::Loader;
+use super::past_state::PastState;
+use super::replay::{Replay, Until};
+use crate::archive::catalog::Catalog;
+use crate::archive::note::{Course, Link, Origin, Relation};
+use crate::archive::object::{Base, Object, Timeline};
+use crate::archive::range::Range;
+use crate::archive::read_error::ReadError;
+use crate::archive::time::Timestamp;
+use crate::etcd::ids::Revision;
+use crate::exit::Fatal;
+use crate::ledger::checkpoint::StreamRecord;
+use crate::pipeline::reserved;
+use crate::pipeline::resolve::{KeyMeta, PrimaryState};
+
+/// `first` is the oldest usable base of the new timeline.
+pub(in crate::archive) async fn find_origin(
+    loader: &Loader,
+    catalog: &Catalog,
+    first: Object<Base>,
+) -> Result<Origin, ReadError> {
+    let is_dated = catalog.origin(first.timeline).is_none();
+    let mut ranges = catalog.usable_ranges();
+    ranges.retain(|range| {
+        // A timeline of version 0.3.0 may be older than the others.
+        let is_later = is_dated && range.start_time() > first.content.time;
+        !is_later && !catalog.ancestry(range.timeline()).contains(&first.timeline)
+    });
+    if ranges.is_empty() {
+        return Ok(Origin::Unrelated);
+    }
+    let mut new = loader.with_values().load(first).await?;
+    let promoted_from = promoted_from(&new)?;
+    new.values = None;
+    let mut restores = Vec::new();
+    for candidate in candidates(catalog, &ranges) {
+        let predecessor = candidate.timeline();
+        let mut end = Box::pin(Replay::start(loader, *candidate.last_base())).await?;
+        let has_same_learner =
+            predecessor.cluster == first.timeline.cluster && shares_learner(&end.past, &new);
+        end.roll(&candidate.segments, Until::End).await?;
+        let end = end.past.state;
+        let link = |relation| Link {
+            relation,
+            predecessor,
+            time: known_until(catalog, predecessor).max(first.content.time),
+            course: match continues(&new.state, &end) {
+                true => Course::Continues,
+                false => Course::Diverges,
+            },
+        };
+        if promoted_from.contains(&predecessor) && !was_promoted_from(catalog, predecessor) {
+            return Ok(Origin::Follows(link(Relation::Promoted)));
+        }
+        if has_same_learner {
+            return Ok(Origin::Follows(link(Relation::SameCluster)));
+        }
+        let ancestry = catalog.ancestry(predecessor);
+        let history = ranges
+            .iter()
+            .filter(|range| ancestry.contains(&range.timeline()))
+            .collect_vec();
+        if let Some(shared) =
+            Box::pin(restored_revision(loader, &history, &end, &new.state)).await?
+        {
+            restores.push(Restore {
+                shared,
+                is_end: catalog
+                    .ends(&ranges)
+                    .iter()
+                    .any(|end| end.timeline() == predecessor),
+                is_original: !catalog
+                    .links_before(predecessor)
+                    .any(|link| link.relation == Relation::Restored && catalog.is_fork(&link)),
+                link: link(Relation::Restored),
+            });
+        }
+    }
+    let best = restores.into_iter().max();
+    Ok(best.map_or(Origin::Unrelated, |best| Origin::Follows(best.link)))
+}
+
+/// A timeline from which the new cluster may have been restored. A cluster and its copy for a test
+/// can both qualify, and the greatest is chosen.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Restore {
+    is_end: bool,
+    shared: Revision,
+    is_original: bool,
+    link: Link,
+}
+
+/// The last range of each timeline that may be continued, the most likely one first.
+fn candidates<'r, 'a>(catalog: &Catalog, ranges: &'r [Range<'a>]) -> Vec<&'r Range<'a>> {
+    let mut candidates = catalog.ends(ranges);
+    candidates.reverse();
+    // An instance has stopped before it could link such a timeline, so that is the newest.
+    candidates.sort_by_key(|range| catalog.origin(range.timeline()) != Some(Origin::Pending));
+    // A replaced cluster may return.
+    let others = ranges
+        .iter()
+        .rev()
+        .unique_by(|range| range.timeline().cluster);
+    candidates.extend(others);
+    candidates
+        .into_iter()
+        .unique_by(|range| range.timeline())
+        .collect()
+}
+
+/// etcd derives the ID of an added member from the time, so no other cluster has had it.
+fn shares_learner(old: &PastState, new: &PastState) -> bool {
+    let mut learners = old.membership.members().filter(|member| member.is_learner);
+    learners.any(|learner| new.membership.has_ever_had(learner.id))
+}
+
+/// The timelines of the streams that were promoted in this cluster.
+fn promoted_from(past: &PastState) -> Result<Vec<Timeline>, Fatal> {
+    let mut timelines = Vec::new();
+    for (key, meta) in past.state.keys_in(&reserved::range()) {
+        if reserved::stream_of(key).is_none_or(|stream| reserved::checkpoint_key(stream) != key) {
+            continue;
+        }
+        // A record that cannot be read is no evidence.
+        let record = StreamRecord::decode(&past.value(meta)?).ok();
+        if let Some(promotion) = record.and_then(StreamRecord::promotion) {
+            let checkpoint = promotion.checkpoint;
+            let learner = checkpoint.member.stored_id();
+            timelines.push(Timeline::new(
+                checkpoint.primary,
+                learner,
+                &checkpoint.ledger.digest_key,
+            ));
+        }
+    }
+    Ok(timelines)
+}
+
+/// The record outlives the promotion, and is also in every copy of the promoted cluster.
+fn was_promoted_from(catalog: &Catalog, predecessor: Timeline) -> bool {
+    let mut links = catalog
+        .timelines()
+        .into_iter()
+        .flat_map(|timeline| catalog.links_before(timeline));
+    links.any(|link| link.predecessor == predecessor && link.relation == Relation::Promoted)
+}
+
+/// The latest time among the segments that the new timeline is known to follow.
+fn known_until(catalog: &Catalog, predecessor: Timeline) -> Timestamp {
+    let timelines = catalog.timelines().into_iter();
+    let earlier = timelines
+        .filter(|other| *other == predecessor || catalog.bases_of(*other).next().is_none());
+    let segments = earlier.flat_map(|timeline| catalog.segments_of(timeline));
+    segments
+        .map(|segment| segment.content.time)
+        .max()
+        .unwrap_or_default()
+}
+
+/// The keys that were last written at or before `revision`.
+fn keys_until(state: &PrimaryState, revision: Revision) -> impl Iterator<Item = (&[u8], &KeyMeta)> {
+    state.keys().filter(move |(key, meta)| {
+        meta.modified <= revision && !key.starts_with(reserved::PREFIX.as_bytes())
+    })
+}
+
+/// True if nothing in `new` contradicts that it has passed through the state `old`.
+fn continues(new: &PrimaryState, old: &PrimaryState) -> bool {
+    let revision = old.position().revision;
+    new.position().revision >= revision
+        && keys_until(new, revision).all(|(key, meta)| old.key(key) == Some(meta))
+}
+
+/// The highest revision among the keys that `new` has from the time of `history`, if all of those
+/// keys were in one archived state.
+async fn restored_revision(
+    loader: &Loader,
+    history: &[&Range<'_>],
+    end: &PrimaryState,
+    new: &PrimaryState,
+) -> Result<Option<Revision>, ReadError> {
+    let old_keys = || keys_until(new, end.position().revision);
+    let Some(revision) = old_keys().map(|(_, meta)| meta.modified).max() else {
+        return Ok(None);
+    };
+    // The first keys that an application writes to an emptied cluster can equal the original ones.
+    let is_rolled_back = new.position().revision < end.position().revision;
+    if is_rolled_back && 2 * new.keys().len() < end.keys().len() {
+        return Ok(None);
+    }
+    let has_old_keys =
+        |old: &PrimaryState| old_keys().all(|(key, meta)| old.key(key) == Some(meta));
+    if has_old_keys(end) {
+        return Ok(Some(revision));
+    }
+    for range in history.iter().rev() {
+        if range.revision_bound() < revision {
+            continue;
+        }
+        let base = range
+            .bases
+            .iter()
+            .rfind(|base| base.content.revision <= revision);
+        let base = **base.unwrap_or(&range.first);
+        let mut replay = Box::pin(Replay::start(loader, base)).await?;
+        replay
+            .roll(
+                &range.segments,
+                Until::Revision(revision.max(base.content.revision)),
+            )
+            .await?;
+        if has_old_keys(&replay.past.state) {
+            return Ok(Some(revision));
+        }
+    }
+    Ok(None)
+}

@@ -1,0 +1,337 @@
+//! Applies an archive's log to a base, each entry once. Commands and the instance's verification
+//! share this code, so that they agree on what can be restored. IO.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures_util::TryStreamExt as _;
+
+use super::loader::Loader;
+use super::log::{self, Arrival, Source};
+use super::past_state::PastState;
+use crate::archive::moment::Moment;
+use crate::archive::object::{Base, Object, ObjectId, Segment, Timeline};
+use crate::archive::read_error::{Obstacle, ReadError};
+use crate::archive::time::Timestamp;
+use crate::etcd::fingerprint::Fingerprint;
+use crate::etcd::ids::{RaftIndex, Revision};
+use crate::exit::{Cause, Fatal};
+use crate::pipeline::VersionRange;
+use crate::pipeline::entry::Entry;
+use crate::pipeline::resolve::{Change, Position, UnknownUsers};
+use crate::text::without_hints;
+
+/// An instance that follows the primary confirms its log more often.
+pub(in crate::archive) const CONFIRMED_WITHIN: Duration = Duration::from_secs(3);
+
+/// Where a roll forward has stopped.
+#[derive(Clone, Copy, Debug, serde::Serialize)]
+pub struct Reached {
+    pub timeline: Timeline,
+    pub revision: Revision,
+    pub index: RaftIndex,
+    /// The state contains no write after this time.
+    pub time: Timestamp,
+    /// Set if the instance was behind at the target: writes after this time may be missing.
+    pub complete_until: Option<Timestamp>,
+    /// Set if a change of users could not be evaluated. Users and roles are those of this time.
+    pub users_until: Option<Timestamp>,
+    /// The instance's clock was set back, so the time may also mean another state.
+    pub is_time_ambiguous: bool,
+}
+
+/// An applied entry.
+pub(super) struct Step<'a> {
+    pub(super) entry: &'a Entry,
+    pub(super) change: &'a Change,
+    pub(super) revision: Revision,
+    pub(super) time: Timestamp,
+    /// The entry may have been committed long before it arrived.
+    pub(super) is_late: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::archive) enum Until {
+    End,
+    Index(RaftIndex),
+    Revision(Revision),
+    Moment(Moment),
+}
+
+impl Until {
+    fn moment(self) -> Option<Moment> {
+        match self {
+            Self::Moment(moment) => Some(moment),
+            Self::End | Self::Index(_) | Self::Revision(_) => None,
+        }
+    }
+}
+
+/// The first change of users that could not be evaluated, and all later ones.
+struct Omission {
+    time: Timestamp,
+    reason: String,
+    unknown: UnknownUsers,
+}
+
+pub(in crate::archive) struct Replay {
+    pub(in crate::archive) base: Object<Base>,
+    pub(super) past: PastState,
+    /// The versions under which the last segment was evaluated.
+    pub(in crate::archive) versions: Option<VersionRange>,
+    /// Segments that need not be read unless they have further entries.
+    pub(super) skipped: BTreeSet<ObjectId>,
+    /// Continue past a change of users that cannot be evaluated, in order to deliver the keys.
+    pub(super) may_omit_users: bool,
+    omission: Option<Omission>,
+    loader: Loader,
+    /// Of the last applied entry.
+    fingerprint: Option<Fingerprint>,
+    /// The arrival of the last applied record.
+    time: Timestamp,
+    complete_at: Timestamp,
+    is_backlog: bool,
+}
+
+impl Replay {
+    pub(in crate::archive) async fn start(
+        loader: &Loader,
+        base: Object<Base>,
+    ) -> Result<Self, ReadError> {
+        Ok(Self {
+            base,
+            past: loader.load(base).await?,
+            versions: None,
+            skipped: BTreeSet::new(),
+            may_omit_users: false,
+            omission: None,
+            loader: loader.clone(),
+            fingerprint: None,
+            time: base.content.time,
+            complete_at: base.content.time,
+            is_backlog: false,
+        })
+    }
+
+    pub(in crate::archive) fn index(&self) -> RaftIndex {
+        self.past.state.position().index
+    }
+
+    /// `log` is in log order, and may start before the state's index.
+    pub(in crate::archive) async fn roll(
+        &mut self,
+        log: &[&Object<Segment>],
+        until: Until,
+    ) -> Result<Reached, ReadError> {
+        self.roll_and_visit(log, until, |_| Ok(())).await
+    }
+
+    pub(super) async fn roll_and_visit(
+        &mut self,
+        log: &[&Object<Segment>],
+        until: Until,
+        mut visit: impl FnMut(Step<'_>) -> Result<(), Fatal>,
+    ) -> Result<Reached, ReadError> {
+        let mut segments = log::read(&self.loader.store, self.sources(log, until));
+        while !self.is_at(until)
+            && let Some(decoded) = segments.try_next().await?
+        {
+            let source = decoded.source;
+            for arrival in decoded.arrivals {
+                if arrival.record.after + (arrival.entries.len() as u64) < self.index().0 {
+                    continue;
+                }
+                self.is_backlog = arrival.record.is_backlog;
+                let passed = until.moment().filter(|moment| {
+                    source.place >= moment.segments_before && arrival.record.time > moment.time.0
+                });
+                // After a jump of the clock, a confirmation says nothing about the skipped times.
+                if arrival.record.complete_at > 0 && passed.is_none_or(|moment| moment.is_recorded)
+                {
+                    self.complete_at = Timestamp(arrival.record.complete_at);
+                }
+                if passed.is_some() {
+                    return Ok(self.reached(until));
+                }
+                self.apply_arrival(&arrival, &source, until, &mut visit)?;
+                if self.is_at(until) {
+                    return Ok(self.reached(until));
+                }
+            }
+            self.skipped.insert(source.segment.id());
+            self.loader
+                .progress
+                .done
+                .fetch_add(source.segment.bytes, Ordering::Relaxed);
+            // An instance uploads on the same thread.
+            tokio::task::yield_now().await;
+        }
+        Ok(self.reached(until))
+    }
+
+    fn sources(&self, log: &[&Object<Segment>], until: Until) -> Vec<Source> {
+        let end = until
+            .moment()
+            .map_or(log.len(), |moment| moment.segments_needed);
+        let needed = (0..end).filter(|place| self.needs(log[*place]));
+        needed.map(|place| Source::at(place, log)).collect()
+    }
+
+    /// A segment without further entries still shows until when the state was current.
+    pub(in crate::archive) fn needs(&self, segment: &Object<Segment>) -> bool {
+        let last = segment.content.last;
+        last > self.index() || last == self.index() && !self.skipped.contains(&segment.id())
+    }
+
+    fn is_at(&self, until: Until) -> bool {
+        let at = self.past.state.position();
+        until == Until::Revision(at.revision) || until == Until::Index(at.index)
+    }
+
+    fn is_behind_at(&self, time: Timestamp) -> bool {
+        self.is_backlog || time.since(self.complete_at) > CONFIRMED_WITHIN
+    }
+
+    pub(in crate::archive) fn reached(&self, until: Until) -> Reached {
+        let time = until.moment().map_or(self.time, |moment| moment.time);
+        let is_incomplete = self.is_behind_at(time) && !self.is_at(until);
+        Reached {
+            timeline: self.base.timeline,
+            revision: self.past.state.position().revision,
+            index: self.index(),
+            time,
+            complete_until: is_incomplete.then_some(self.complete_at),
+            users_until: self.omission.as_ref().map(|omission| omission.time),
+            is_time_ambiguous: false,
+        }
+    }
+
+    fn apply_arrival(
+        &mut self,
+        arrival: &Arrival,
+        source: &Source,
+        until: Until,
+        visit: &mut dyn FnMut(Step<'_>) -> Result<(), Fatal>,
+    ) -> Result<(), ReadError> {
+        let known = self.count_known_entries(arrival, &source.segment)?;
+        self.time = Timestamp(arrival.record.time);
+        if self.versions != Some(source.versions) {
+            let chosen = self.loader.version.map(|version| vec![version]);
+            let candidates = chosen.unwrap_or_else(|| source.versions.candidates());
+            let set = self.past.state.set_candidate_versions(&candidates);
+            set.map_err(|error| self.undecided(source, &error.to_string(), UPGRADE))?;
+            self.versions = Some(source.versions);
+        }
+        let voters = usize::try_from(arrival.record.voters).unwrap_or(usize::MAX);
+        self.past.state.set_voters(voters);
+        for (fingerprint, entry) in &arrival.entries[known..] {
+            let entry = entry.as_ref();
+            let entry =
+                entry.map_err(|error| self.undecided(source, &error.to_string(), UPGRADE))?;
+            let change = self.apply_entry(entry, source)?;
+            self.fingerprint = Some(*fingerprint);
+            visit(Step {
+                entry,
+                change: &change,
+                revision: self.past.state.position().revision,
+                time: self.time,
+                is_late: self.is_behind_at(self.time),
+            })?;
+            if self.is_at(until) {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails unless the record continues the entries that were applied.
+    fn count_known_entries(
+        &self,
+        arrival: &Arrival,
+        segment: &Object<Segment>,
+    ) -> Result<usize, ReadError> {
+        let broken = || {
+            let why = format!("it does not continue the log at entry {}", self.index());
+            ReadError::damaged(segment, &why)
+        };
+        let known = self
+            .index()
+            .0
+            .checked_sub(arrival.record.after)
+            .ok_or_else(broken)?;
+        let known = usize::try_from(known).map_err(|_| broken())?;
+        let last_known = arrival.entries[..known]
+            .last()
+            .map(|(fingerprint, _)| *fingerprint);
+        let recorded = last_known.or(arrival.record.after_fingerprint.map(Fingerprint));
+        match recorded.zip(self.fingerprint) {
+            Some((recorded, applied)) if recorded != applied => Err(broken()),
+            Some(_) | None => Ok(known),
+        }
+    }
+
+    fn apply_entry(&mut self, entry: &Entry, source: &Source) -> Result<Change, ReadError> {
+        if let Some(omission) = &mut self.omission {
+            if omission.unknown.omit(entry) {
+                return Ok(self.pass_over(entry));
+            }
+            if omission.unknown.may_affect(entry, self.past.state.auth()) {
+                let why = format!(
+                    "entry {} depends on the users: {}",
+                    entry.index, omission.reason
+                );
+                return Err(self.undecided(source, &why, ""));
+            }
+        }
+        let applied = self.past.apply(entry).inspect_err(|failure| {
+            if failure.obstacle == Obstacle::NeedsValues {
+                self.loader.keeps_values.store(true, Ordering::Relaxed);
+            }
+        });
+        let error = match applied? {
+            Ok(change) => return Ok(change),
+            Err(error) => error,
+        };
+        let mut unknown = UnknownUsers::default();
+        if self.may_omit_users && unknown.omit(entry) {
+            self.omission = Some(Omission {
+                time: self.time,
+                reason: error.to_string(),
+                unknown,
+            });
+            return Ok(self.pass_over(entry));
+        }
+        let remedy = if error.is_version_ambiguity() {
+            CHOOSE_VERSION
+        } else {
+            ""
+        };
+        Err(self.undecided(source, &error.to_string(), remedy))
+    }
+
+    fn pass_over(&mut self, entry: &Entry) -> Change {
+        self.past.state.restore_position(Position {
+            index: entry.index,
+            ..self.past.state.position()
+        });
+        Change::default()
+    }
+
+    fn undecided(&self, source: &Source, why: &str, remedy: &str) -> ReadError {
+        // The errors' own hints are for a standby.
+        let text = format!(
+            "{}{remedy}; hint: --until-revision={} stops before this entry, and the times from the \
+             next base on do not need it",
+            without_hints(why),
+            self.past.state.position().revision
+        );
+        ReadError {
+            obstacle: Obstacle::Undecidable(source.segment.id()),
+            error: Fatal::new(Cause::Failed, text).with_id("archive-entry-undecided"),
+        }
+    }
+}
+
+const UPGRADE: &str = "; hint: upgrade etcd-syncer";
+const CHOOSE_VERSION: &str = "; hint: if you know that version, pass it as --primary-version";

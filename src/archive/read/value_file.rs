@@ -1,0 +1,65 @@
+//! The values of a past state, found by their digests in one temporary file: the base, followed by
+//! the values of later entries. IO.
+
+use std::collections::HashMap;
+use std::io::{self, BufWriter, Write as _};
+use std::os::unix::fs::FileExt as _;
+
+use bytes::Bytes;
+use itertools::Itertools as _;
+
+use crate::archive::scratch::ScratchFile;
+use crate::pipeline::resolve::{Change, Digest, DigestKey, PrimaryState, Value};
+use crate::snapshot::ValueAt;
+use crate::snapshot::bbolt::PageSource;
+
+pub(super) struct ValueFile {
+    pub(super) places: HashMap<Digest, ValueAt>,
+    pub(super) file: BufWriter<ScratchFile>,
+    pub(super) bytes: u64,
+}
+
+impl ValueFile {
+    /// `state` already includes the change.
+    pub(super) fn append(&mut self, change: &Change, state: &PrimaryState) -> io::Result<()> {
+        for row in change.puts.values() {
+            if let Some(Value::Given(value)) = &row.value {
+                let place = ValueAt {
+                    offset: self.bytes,
+                    bytes: u32::try_from(value.len()).map_err(io::Error::other)?,
+                };
+                self.file.write_all(value)?;
+                self.bytes += u64::from(place.bytes);
+                self.places.insert(row.meta.digest, place);
+            }
+        }
+        if self.places.len() > 2 * state.keys().len() + 1000 {
+            let live = state
+                .keys()
+                .filter_map(|(_, key)| self.places.get_key_value(&key.digest));
+            let live = live.map(|(digest, place)| (*digest, *place)).collect_vec();
+            // Unlike `retain`, this leaves no tombstones, which would make the table grow.
+            self.places.clear();
+            self.places.extend(live);
+        }
+        Ok(())
+    }
+
+    pub(super) fn read(&self, digest: Digest, digest_key: &DigestKey) -> io::Result<Bytes> {
+        let lost = || io::Error::other("a value is missing or damaged");
+        let place = self.places.get(&digest).ok_or_else(lost)?;
+        let mut value = vec![0; place.bytes as usize];
+        let buffer = self.file.buffer();
+        // A value is either in the file or in the writer's buffer.
+        match place.offset.checked_sub(self.bytes - buffer.len() as u64) {
+            Some(start) => PageSource::read_exact_at(buffer, &mut value, start)?,
+            None => self
+                .file
+                .get_ref()
+                .0
+                .read_exact_at(&mut value, place.offset)?,
+        }
+        let is_intact = digest_key.digest(&value) == digest;
+        is_intact.then(|| value.into()).ok_or_else(lost)
+    }
+}

@@ -1,0 +1,55 @@
+//! Why a state could not be read from the archive, in a form on which an instance can act. Pure.
+
+use std::fmt::Display;
+
+use super::object::{Content, Object, ObjectId};
+use crate::exit::{Cause, Fatal};
+
+#[derive(Debug)]
+pub(super) struct ReadError {
+    pub(super) obstacle: Obstacle,
+    pub(super) error: Fatal,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Obstacle {
+    Damaged(ObjectId),
+    /// The segment has an entry whose effect is unknown.
+    Undecidable(ObjectId),
+    /// The object has disappeared since the listing.
+    Missing,
+    /// The store has failed. A roll forward can continue where it stopped.
+    Unavailable,
+    /// An entry compares values by their order, and the values were not kept.
+    NeedsValues,
+    /// A failure on this host, such as a full disk.
+    Local,
+}
+
+impl ReadError {
+    pub(super) fn damaged<C: Content>(object: &Object<C>, why: &dyn Display) -> Self {
+        let text = format!(
+            "the archive's object {object} is damaged or foreign: {why}; hint: replace it with an \
+             intact copy, or move it out of the archive to use the states that do not need it"
+        );
+        Self {
+            obstacle: Obstacle::Damaged(object.id()),
+            error: Fatal::new(Cause::Failed, text).with_id("archive-object-damaged"),
+        }
+    }
+}
+
+impl From<Fatal> for ReadError {
+    fn from(error: Fatal) -> Self {
+        Self {
+            obstacle: Obstacle::Local,
+            error,
+        }
+    }
+}
+
+impl From<ReadError> for Fatal {
+    fn from(failure: ReadError) -> Self {
+        failure.error
+    }
+}

@@ -1,0 +1,214 @@
+//! Builds the S3 clients of a bucket, and finds out which form of request its store accepts. IO.
+//!
+//! Some stores need the bucket in the host name, and Object Lock needs a checksum header that other
+//! stores reject. A rejected request is therefore repeated in the other forms.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use object_store::ObjectStore;
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key, Checksum};
+use object_store::client::HttpClient;
+use object_store::path::Path;
+use object_store::prefix::PrefixStore;
+use reqwest::Url;
+
+use super::credentials::{self, CredentialsFile, Variables};
+use super::http::{self, Connector, Patience};
+use super::location::Bucket;
+use super::response::is_rejection;
+use crate::exit::with_causes;
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Operation {
+    /// Finds the addressing. With the wrong addressing, a write could succeed under a wrong name.
+    List,
+    /// Finds out whether a checksum is needed.
+    Write,
+    Other,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Form {
+    /// An endpoint whose host name includes the bucket.
+    virtual_host: Option<Url>,
+    has_checksum: bool,
+}
+
+pub(super) struct Clients {
+    builder: AmazonS3Builder,
+    http: HttpClient,
+    prefix: Path,
+    virtual_host: Option<Url>,
+    variables: Variables,
+    file: Option<CredentialsFile>,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// `None` until a request has succeeded.
+    accepted: Option<Form>,
+    built: BTreeMap<(Form, Patience), Arc<dyn ObjectStore>>,
+}
+
+impl Clients {
+    /// Sends no request.
+    pub(super) fn new(
+        bucket: &Bucket,
+        prefix: Path,
+        variables: &Variables,
+    ) -> Result<Self, String> {
+        let file = CredentialsFile::find(bucket, variables)?;
+        let mut settings = variables.clone();
+        settings.retain(|name, _| name.starts_with("AWS_"));
+        settings.extend(
+            bucket
+                .region
+                .clone()
+                .map(|region| ("AWS_REGION".to_owned(), region)),
+        );
+        let mut builder = AmazonS3Builder::new();
+        if let Some(file) = &file {
+            settings.extend(file.read()?);
+            builder = builder.with_credentials(Arc::new(file.clone()));
+        }
+        for (name, value) in &settings {
+            if let Ok(key) = name.to_ascii_lowercase().parse() {
+                credentials::check_is_printable(name, value)?;
+                builder = builder.with_config(key, value);
+            }
+        }
+        let inherited = [Key::S3Endpoint, Key::Endpoint].map(|key| builder.get_config_value(&key));
+        let endpoint = bucket
+            .endpoint
+            .iter()
+            .chain(inherited.iter().flatten())
+            .next();
+        let endpoint = endpoint.map(|text| endpoint_url(text)).transpose()?;
+        if let Some(endpoint) = &endpoint {
+            builder = with_endpoint(builder, endpoint);
+        }
+        let region = builder.get_config_value(&Key::Region).unwrap_or_default();
+        let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
+        if !region.chars().chain(bucket.name.chars()).all(is_plain) {
+            return Err("the name of the bucket or the region is invalid".to_owned());
+        }
+        let is_http = endpoint.as_ref().is_some_and(|url| url.scheme() == "http");
+        let ca_file = bucket.ca_file.as_ref().or(variables.get("AWS_CA_BUNDLE"));
+        let clients = Self {
+            builder: builder
+                .with_bucket_name(&bucket.name)
+                .with_allow_http(is_http),
+            http: http::client(is_http, ca_file)?,
+            prefix,
+            virtual_host: endpoint.and_then(|url| virtual_host(url, &bucket.name)),
+            variables: settings,
+            file,
+            state: Mutex::default(),
+        };
+        let built = clients.client(&Form::default(), Patience::Brief);
+        built.map_err(|error| with_causes(&error))?;
+        Ok(clients)
+    }
+
+    /// If the other form fails too, the result is the first error.
+    pub(super) async fn request<T, F: Future<Output = io::Result<T>>>(
+        &self,
+        operation: Operation,
+        patience: Patience,
+        send: impl Fn(Arc<dyn ObjectStore>) -> F,
+    ) -> io::Result<T> {
+        let accepted = self.state().accepted.clone();
+        let form = accepted.clone().unwrap_or_default();
+        let error = match send(self.client(&form, patience)?).await {
+            Ok(response) => {
+                self.state().accepted.get_or_insert(form);
+                return Ok(response);
+            }
+            Err(error) => error,
+        };
+        let mut other = form.clone();
+        match operation {
+            Operation::List if accepted.is_none() => {
+                other.virtual_host.clone_from(&self.virtual_host)
+            }
+            Operation::Write => other.has_checksum = !form.has_checksum,
+            Operation::List | Operation::Other => {}
+        }
+        if other == form || !is_rejection(&error) {
+            return Err(error);
+        }
+        // The virtual host may not exist, which is no reason to wait.
+        let response = send(self.client(&other, Patience::Brief)?)
+            .await
+            .map_err(|_| error)?;
+        self.state().accepted = Some(other);
+        Ok(response)
+    }
+
+    /// The values that no message may contain.
+    pub(super) fn secrets(&self) -> Vec<String> {
+        let renewed = self.file.as_ref().and_then(|file| file.read().ok());
+        renewed
+            .iter()
+            .chain([&self.variables])
+            .flat_map(credentials::secrets)
+            .collect()
+    }
+
+    fn client(
+        &self,
+        form: &Form,
+        patience: Patience,
+    ) -> object_store::Result<Arc<dyn ObjectStore>> {
+        let key = (form.clone(), patience);
+        if let Some(client) = self.state().built.get(&key) {
+            return Ok(Arc::clone(client));
+        }
+        let connector = Connector {
+            client: self.http.clone(),
+            patience,
+        };
+        let mut builder = self
+            .builder
+            .clone()
+            .with_http_connector(connector)
+            .with_retry(patience.retries());
+        if let Some(endpoint) = &form.virtual_host {
+            builder = with_endpoint(builder, endpoint).with_virtual_hosted_style_request(true);
+        }
+        if form.has_checksum {
+            builder = builder.with_checksum_algorithm(Checksum::SHA256);
+        }
+        let client = Arc::new(PrefixStore::new(builder.build()?, self.prefix.clone()));
+        Ok(Arc::clone(self.state().built.entry(key).or_insert(client)))
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn with_endpoint(builder: AmazonS3Builder, endpoint: &Url) -> AmazonS3Builder {
+    builder.with_config(Key::S3Endpoint, endpoint.as_str().trim_end_matches('/'))
+}
+
+/// `None` for an IP address. Providers' consoles show the endpoint with or without the bucket.
+fn virtual_host(mut endpoint: Url, bucket: &str) -> Option<Url> {
+    let domain = endpoint.domain()?;
+    let domain = domain.strip_prefix(&format!("{bucket}.")).unwrap_or(domain);
+    endpoint
+        .set_host(Some(&format!("{bucket}.{domain}")))
+        .ok()?;
+    Some(endpoint)
+}
+
+fn endpoint_url(text: &str) -> Result<Url, &'static str> {
+    let url = Url::parse(text).ok().filter(|it| {
+        let is_uri = it.as_str().parse::<hyper::Uri>().is_ok();
+        is_uri && ["http", "https"].contains(&it.scheme()) && !text.contains('@')
+    });
+    url.ok_or("the endpoint is invalid: expected https://HOST:PORT or http://HOST:PORT")
+}

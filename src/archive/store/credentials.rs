@@ -1,0 +1,135 @@
+//! Finds the credentials for a bucket: in AWS's usual variables, or in its credentials file. IO.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use object_store::CredentialProvider;
+use object_store::aws::AwsCredential;
+
+use super::location::Bucket;
+
+pub(super) type Variables = BTreeMap<String, String>;
+
+const KEY_ID: &str = "AWS_ACCESS_KEY_ID";
+const SECRET_KEY: &str = "AWS_SECRET_ACCESS_KEY";
+const TOKEN: &str = "AWS_SESSION_TOKEN";
+
+const NO_CREDENTIALS: &str = "no credentials; hint: set AWS_ACCESS_KEY_ID and \
+    AWS_SECRET_ACCESS_KEY, or append ?credentials-file=FILE to the URL; hint: to use the role of \
+    an EC2 instance, set AWS_EC2_METADATA_DISABLED=false";
+
+pub(super) fn environment() -> Variables {
+    let all = std::env::vars_os().filter_map(|(name, value)| {
+        Some((name.into_string().ok()?, value.to_str()?.trim().to_owned()))
+    });
+    all.filter(|it| !it.1.is_empty()).collect()
+}
+
+pub(super) fn secrets(variables: &Variables) -> impl Iterator<Item = String> {
+    let values = [TOKEN, SECRET_KEY, KEY_ID]
+        .into_iter()
+        .filter_map(|name| variables.get(name));
+    values.filter(|value| !value.is_empty()).cloned()
+}
+
+/// object_store panics at a value that is invalid in an HTTP header.
+pub(super) fn check_is_printable(name: &str, value: &str) -> Result<(), String> {
+    match value.contains(|c: char| !c.is_ascii() || c.is_control()) {
+        true => Err(format!(
+            "{name} contains a character that is not printable ASCII"
+        )),
+        false => Ok(()),
+    }
+}
+
+/// Read for each request, because agents renew temporary keys in place.
+#[derive(Clone, Debug)]
+pub(super) struct CredentialsFile {
+    path: String,
+    profile: String,
+}
+
+impl CredentialsFile {
+    /// `None` if the variables provide the credentials. Fails without any credentials, because
+    /// object_store would then query the address of the cloud's instance metadata.
+    pub(super) fn find(bucket: &Bucket, variables: &Variables) -> Result<Option<Self>, String> {
+        let has = |name: &str| variables.contains_key(name);
+        let has_credentials = has(KEY_ID)
+            || has("AWS_WEB_IDENTITY_TOKEN_FILE") && has("AWS_ROLE_ARN")
+            || has("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI")
+            || has("AWS_CONTAINER_CREDENTIALS_FULL_URI")
+                && has("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE")
+            || variables
+                .get("AWS_EC2_METADATA_DISABLED")
+                .is_some_and(|value| value == "false");
+        if has_credentials && bucket.credentials_file.is_none() {
+            return Ok(None);
+        }
+        let default = variables
+            .get("HOME")
+            .map(|home| format!("{home}/.aws/credentials"));
+        let default = default.filter(|path| std::path::Path::new(path).exists());
+        let path = bucket
+            .credentials_file
+            .as_ref()
+            .or(variables.get("AWS_SHARED_CREDENTIALS_FILE"));
+        let profile = variables
+            .get("AWS_PROFILE")
+            .map_or("default", String::as_str);
+        Ok(Some(Self {
+            path: path.cloned().or(default).ok_or(NO_CREDENTIALS)?,
+            profile: profile.to_owned(),
+        }))
+    }
+
+    pub(super) fn read(&self) -> Result<Variables, String> {
+        let Self {
+            path,
+            profile: name,
+        } = self;
+        let text = std::fs::read_to_string(path);
+        let text = text.map_err(|error| format!("cannot read {path}: {error}"))?;
+        let keys = profile(&text, name);
+        if !keys.contains_key(KEY_ID) || !keys.contains_key(SECRET_KEY) {
+            return Err(format!(
+                "{path} has no section [{name}] with aws_access_key_id and aws_secret_access_key"
+            ));
+        }
+        secrets(&keys).try_for_each(|value| check_is_printable(path, &value))?;
+        Ok(keys)
+    }
+}
+
+#[async_trait::async_trait]
+impl CredentialProvider for CredentialsFile {
+    type Credential = AwsCredential;
+
+    async fn get_credential(&self) -> object_store::Result<Arc<AwsCredential>> {
+        let mut keys = self.read().map_err(|why| object_store::Error::Generic {
+            store: "S3",
+            source: why.into(),
+        })?;
+        Ok(Arc::new(AwsCredential {
+            key_id: keys.remove(KEY_ID).unwrap_or_default(),
+            secret_key: keys.remove(SECRET_KEY).unwrap_or_default(),
+            token: keys.remove(TOKEN),
+        }))
+    }
+}
+
+/// One section of a credentials file, under the names of the matching variables.
+fn profile(text: &str, name: &str) -> Variables {
+    let (lines, header) = (
+        text.trim_start_matches('\u{feff}').lines(),
+        format!("[{name}]"),
+    );
+    let lines = lines
+        .map(str::trim)
+        .skip_while(|line| *line != header)
+        .skip(1);
+    let pairs = lines
+        .take_while(|it| !it.starts_with('['))
+        .filter_map(|it| it.split_once('='));
+    let pairs = pairs.map(|(key, value)| (key.trim().to_uppercase(), value.trim().to_owned()));
+    pairs.filter(|it| it.0.starts_with("AWS_")).collect()
+}

@@ -1,0 +1,45 @@
+//! Reads an S3 server's response from an error of object_store, which has it only as text. Pure.
+
+use std::error::Error;
+
+use itertools::Itertools as _;
+
+use crate::text::printable;
+
+const MESSAGE_CHARS_MAX: usize = 400;
+/// Session tokens are longer than this, and resource names are shorter.
+const WORD_BYTES_MAX: usize = 200;
+/// The prefix of the temporary access keys that object_store obtains for a role.
+const TEMPORARY_KEY: &str = "ASIA";
+const HIDDEN: &str = "[hidden]";
+
+pub(super) fn root_cause(error: &(dyn Error + 'static)) -> String {
+    let causes = std::iter::successors(Some(error), |&cause| cause.source());
+    causes.last().unwrap_or(error).to_string()
+}
+
+/// True for an HTTP status from 400 to 499.
+pub(super) fn is_rejection(error: &(dyn Error + 'static)) -> bool {
+    root_cause(error).contains("status code: 4")
+}
+
+/// Keeps only the code and the message of a response. Its other elements can repeat the request,
+/// with the access key and the session token.
+pub(super) fn explain(cause: &str, secrets: &[String]) -> String {
+    let (status, body) = cause.split_once('<').unwrap_or((cause, ""));
+    let element = |tag: &str| body.split_once(tag)?.1.split('<').next();
+    let elements = ["<Code>", "<Message>"]
+        .into_iter()
+        .filter_map(element)
+        .join(": ");
+    let mut text = format!("{status}{elements}");
+    for secret in secrets {
+        text = text.replace(secret, HIDDEN);
+    }
+    let mut words = text.split_whitespace().map(|word| {
+        let may_be_secret = word.len() > WORD_BYTES_MAX || word.contains(TEMPORARY_KEY);
+        if may_be_secret { HIDDEN } else { word }
+    });
+    let text: String = words.join(" ").chars().take(MESSAGE_CHARS_MAX).collect();
+    printable(text.trim_end_matches('.'))
+}

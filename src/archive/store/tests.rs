@@ -1,0 +1,81 @@
+//! Tests how credentials are found, and that no message shows them.
+
+use super::bucket::Clients;
+use super::credentials::{CredentialsFile, Variables};
+use super::location::Bucket;
+use super::response::explain;
+
+fn clients(pairs: &[(&str, &str)]) -> Result<Clients, String> {
+    let bucket = Bucket {
+        name: "bucket".to_owned(),
+        ..Bucket::default()
+    };
+    Clients::new(&bucket, "etcd".into(), &variables(pairs))
+}
+
+fn variables(pairs: &[(&str, &str)]) -> Variables {
+    pairs
+        .iter()
+        .map(|it| (it.0.to_owned(), it.1.to_owned()))
+        .collect()
+}
+
+#[test]
+fn instance_metadata_is_used_only_on_request() {
+    let has = |pair| {
+        matches!(
+            CredentialsFile::find(&Bucket::default(), &variables(&[pair])),
+            Ok(None)
+        )
+    };
+    assert!(has(("AWS_EC2_METADATA_DISABLED", "false")));
+    for name in [
+        "AWS_EC2_METADATA_DISABLED",
+        "AWS_ROLE_ARN",
+        "AWS_WEB_IDENTITY_TOKEN_FILE",
+        "AWS_CONTAINER_CREDENTIALS_FULL_URI",
+        "AWS_SHARED_CREDENTIALS_FILE",
+    ] {
+        assert!(!has((name, "/dev/null")), "{name}");
+    }
+}
+
+#[test]
+fn a_profile_is_read_from_a_file_as_windows_saves_it() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let text = "\u{feff}[own]\r\n# note\r\naws_access_key_id = id\r\naws_secret_access_key=a=b\r\n\
+                [default]\r\naws_access_key_id=other\r\n";
+    std::fs::write(&file, text).unwrap();
+    let given = [
+        ("AWS_SHARED_CREDENTIALS_FILE", file.path().to_str().unwrap()),
+        ("AWS_PROFILE", "own"),
+    ];
+    let file = CredentialsFile::find(&Bucket::default(), &variables(&given)).unwrap();
+    let found = file.unwrap().read().unwrap();
+    assert_eq!(
+        [&found["AWS_ACCESS_KEY_ID"], &found["AWS_SECRET_ACCESS_KEY"]],
+        ["id", "a=b"]
+    );
+}
+
+#[test]
+fn errors_show_no_credentials() {
+    for (id, endpoint) in [
+        ("SECRET\n.", "http://127.0.0.1:1"),
+        ("id", "http://a:SECRET@127.0.0.1:1"),
+    ] {
+        let given = [
+            ("AWS_ACCESS_KEY_ID", id),
+            ("AWS_SECRET_ACCESS_KEY", "SECRET"),
+            ("AWS_ENDPOINT_URL", endpoint),
+        ];
+        assert!(!clients(&given).err().unwrap().contains("SECRET"));
+    }
+    let response = "403: <?xml?><Error><Code>ExpiredToken</Code><Token-0>SECRET</Token-0></Error>";
+    assert_eq!(explain(response, &[]), "403: ExpiredToken");
+    let response = "403: <Error><Code>Denied</Code><Message>Key 'SECRET' or ASIA1.</Message>";
+    assert_eq!(
+        explain(response, &["SECRET".to_owned()]),
+        "403: Denied: Key '[hidden]' or [hidden]"
+    );
+}

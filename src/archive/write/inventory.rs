@@ -1,0 +1,236 @@
+//! What an instance knows about its store: the last listing, its own changes since, and the objects
+//! that it could not read. IO.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, timeout};
+
+use super::status::{ArchiveStatus, Task};
+use crate::archive::catalog::Catalog;
+use crate::archive::note::{Note, Verdict};
+use crate::archive::object::{Content, Object, Timeline};
+use crate::archive::read_error::{Obstacle, ReadError};
+use crate::archive::store::{Store, Tail};
+use crate::exit::Fatal;
+use crate::text::{message, without_hints};
+
+/// A longer listing takes more requests, and is repeated less often.
+const LIST_TAIL_AFTER_MIN: Duration = Duration::from_secs(10);
+const LIST_TAIL_AFTER_MAX: Duration = Duration::from_secs(45);
+const LIST_DELAY_PER_OBJECT: Duration = Duration::from_millis(5);
+const LIST_ALL_EVERY: Duration = Duration::from_secs(900);
+
+#[derive(Debug)]
+pub(super) struct Inventory {
+    pub(super) store: Store,
+    pub(super) catalog: watch::Sender<Catalog>,
+    pub(super) status: watch::Sender<ArchiveStatus>,
+    /// The timeline that the instance records, or has recorded last.
+    pub(super) timeline: watch::Sender<Option<Timeline>>,
+    /// Notified when uploads succeed again.
+    pub(super) recovered: Notify,
+    /// Verdicts that count although the store has not accepted them yet.
+    unsaved: watch::Sender<BTreeSet<Note>>,
+}
+
+impl Inventory {
+    pub(super) fn new(store: Store, status: watch::Sender<ArchiveStatus>) -> Self {
+        Self {
+            store,
+            catalog: watch::Sender::default(),
+            status,
+            timeline: watch::Sender::default(),
+            recovered: Notify::new(),
+            unsaved: watch::Sender::default(),
+        }
+    }
+
+    /// Ends early if the store recovers, so that no task's error outlasts an outage.
+    pub(super) async fn pause(&self, duration: Duration) {
+        let _has_recovered = timeout(duration, self.recovered.notified()).await;
+    }
+
+    /// Notices within a minute that an object of the latest state was deleted or overwritten, as
+    /// by an operator or a bucket's lifecycle rule.
+    pub(super) async fn keep_listing(&self) {
+        let mut listed_all = Instant::now();
+        let mut pause = LIST_TAIL_AFTER_MIN;
+        loop {
+            self.pause(pause).await;
+            let Some(timeline) = *self.timeline.borrow() else {
+                continue;
+            };
+            let listing = async {
+                let notes = self.catalog.borrow().notes.clone();
+                let objects = self.refresh_part(Some(self.tail_of(timeline))).await?;
+                let delay = LIST_DELAY_PER_OBJECT * u32::try_from(objects).unwrap_or(u32::MAX);
+                pause = LIST_TAIL_AFTER_MAX.min(LIST_TAIL_AFTER_MIN + delay);
+                // Another instance's note announces objects outside of the tail.
+                let has_other_notes = self.catalog.borrow().notes != notes;
+                if has_other_notes || listed_all.elapsed() >= LIST_ALL_EVERY {
+                    self.refresh().await?;
+                    listed_all = Instant::now();
+                }
+                self.save_verdicts().await
+            };
+            Task::Listing.report(&self.status, Box::pin(listing).await);
+        }
+    }
+
+    fn tail_of(&self, timeline: Timeline) -> Tail {
+        let catalog = self.catalog.borrow();
+        let range = catalog.last_usable_range(timeline);
+        let index = range
+            .map(|range| range.last_base().content.index)
+            .unwrap_or_default();
+        let first = catalog
+            .segments_of(timeline)
+            .find(|segment| segment.content.last >= index);
+        Tail {
+            timeline,
+            after: first.map_or(index, |segment| segment.content.after.min(index)),
+        }
+    }
+
+    pub(super) async fn refresh(&self) -> Result<(), Fatal> {
+        Box::pin(self.refresh_part(None)).await.map(drop)
+    }
+
+    /// Returns the number of listed objects.
+    async fn refresh_part(&self, tail: Option<Tail>) -> Result<usize, Fatal> {
+        let before = self.known_part(tail);
+        let listed = match tail {
+            Some(tail) => self.store.list_tail(tail).await?,
+            None => self.store.list().await?,
+        };
+        // The comparison with `before` keeps the uploads and deletions that the listing has missed.
+        let gone = before.without(&listed);
+        let mut added = listed.without(&before);
+        let mut damage = Vec::new();
+        for base in &listed.bases {
+            damage.extend(self.read_if_overwritten(*base, &listed).await?);
+        }
+        for segment in &listed.segments {
+            damage.extend(self.read_if_overwritten(*segment, &listed).await?);
+        }
+        let count = listed.tags.len();
+        added.tags = listed.tags;
+        self.catalog.send_modify(|known| {
+            let own = *self.timeline.borrow();
+            for base in gone
+                .bases
+                .intersection(&known.bases)
+                .filter(|base| Some(base.timeline) == own)
+            {
+                tracing::warn!(event = "base-missing", %base, "a base has disappeared");
+            }
+            known.remove(&gone);
+            known.extend(added);
+        });
+        damage
+            .iter()
+            .for_each(|failure| self.mark_unusable(failure));
+        Ok(count)
+    }
+
+    fn known_part(&self, tail: Option<Tail>) -> Catalog {
+        let known = self.catalog.borrow();
+        let bases = known
+            .bases
+            .iter()
+            .filter(|base| tail.is_none_or(|tail| base.timeline == tail.timeline));
+        let segments = known.segments.iter().filter(|segment| {
+            tail.is_none_or(|tail| {
+                segment.timeline == tail.timeline && segment.content.after >= tail.after
+            })
+        });
+        Catalog {
+            bases: bases.copied().collect(),
+            segments: segments.copied().collect(),
+            notes: &known.notes - &self.unsaved.borrow(),
+            ..Catalog::default()
+        }
+    }
+
+    /// Returns the damage, if there is any.
+    async fn read_if_overwritten<C: Content>(
+        &self,
+        object: Object<C>,
+        listed: &Catalog,
+    ) -> Result<Option<ReadError>, Fatal> {
+        let known = self.catalog.borrow().tags.get(&object.id()).copied();
+        if known.is_none() || known.as_ref() == listed.tags.get(&object.id()) {
+            return Ok(None);
+        }
+        match Box::pin(self.store.get(object, &mut |_| Ok(()))).await {
+            Ok(()) => Ok(None),
+            Err(failure) if matches!(failure.obstacle, Obstacle::Damaged(_)) => Ok(Some(failure)),
+            Err(failure) => Err(failure.error),
+        }
+    }
+
+    /// Returns `Ok` if the failure was explained, so that another attempt can avoid it.
+    pub(super) async fn learn_from(&self, failure: ReadError) -> Result<(), Fatal> {
+        match failure.obstacle {
+            Obstacle::Damaged(_) | Obstacle::Undecidable(_) => {
+                self.mark_unusable(&failure);
+                self.save_verdicts().await
+            }
+            Obstacle::NeedsValues => Ok(()),
+            Obstacle::Missing => self.refresh().await.and(Err(failure.error)),
+            Obstacle::Unavailable | Obstacle::Local => Err(failure.error),
+        }
+    }
+
+    /// The object then counts as a gap, after which the instance takes a base.
+    pub(super) fn mark_unusable(&self, failure: &ReadError) {
+        let note = match failure.obstacle {
+            Obstacle::Damaged(object) => {
+                let tag = self.catalog.borrow().tags.get(&object).copied();
+                let verdict = Verdict::Damaged(tag.unwrap_or_default());
+                Note::Verdict { object, verdict }
+            }
+            Obstacle::Undecidable(object) => Note::Verdict {
+                object,
+                verdict: Verdict::Undecidable,
+            },
+            Obstacle::Missing | Obstacle::Unavailable | Obstacle::NeedsValues | Obstacle::Local => {
+                return;
+            }
+        };
+        let why = without_hints(&failure.error.message);
+        tracing::warn!(
+            event = "archive-unrestorable",
+            "a part of the archive cannot be restored: {why}"
+        );
+        self.status
+            .send_modify(|status| status.obstacle = Some(message!["{why}"]));
+        self.add_verdict(note);
+    }
+
+    pub(super) fn add_verdict(&self, note: Note) {
+        self.unsaved.send_modify(|unsaved| unsaved.extend([note]));
+        self.catalog
+            .send_modify(|catalog| catalog.notes.extend([note]));
+    }
+
+    pub(super) async fn save_verdicts(&self) -> Result<(), Fatal> {
+        let notes = self.unsaved.borrow().clone();
+        for note in notes {
+            self.store.put_note(&note).await?;
+            self.unsaved
+                .send_modify(|unsaved| unsaved.retain(|other| *other != note));
+        }
+        Ok(())
+    }
+
+    /// Unlike a verdict, a link counts only once it is stored.
+    pub(super) async fn store_link(&self, note: Note) -> Result<(), Fatal> {
+        self.store.put_note(&note).await?;
+        self.catalog
+            .send_modify(|catalog| catalog.notes.extend([note]));
+        Ok(())
+    }
+}

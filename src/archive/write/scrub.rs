@@ -1,0 +1,59 @@
+//! Reads the objects of earlier processes once, and compares them with their checksums. A listing
+//! cannot show what happened to them while no instance was running. IO.
+
+use std::time::Duration;
+
+use itertools::Itertools as _;
+use tokio::time::sleep;
+
+use super::inventory::Inventory;
+use crate::archive::object::{Content, Object};
+use crate::archive::read_error::Obstacle;
+
+/// An instance that keeps crashing does not download the archive each time.
+const START_AFTER: Duration = Duration::from_secs(300);
+const RETRY_AFTER: Duration = Duration::from_secs(60);
+
+pub(super) async fn run(inventory: &Inventory) {
+    sleep(START_AFTER).await;
+    let own = loop {
+        if let Some(own) = *inventory.timeline.borrow() {
+            break own;
+        }
+        sleep(START_AFTER).await;
+    };
+    let ancestry = inventory.catalog.borrow().ancestry(own);
+    for timeline in ancestry {
+        let bases = inventory
+            .catalog
+            .borrow()
+            .bases_of(timeline)
+            .rev()
+            .copied()
+            .collect_vec();
+        for base in bases {
+            check(inventory, base).await;
+        }
+        let segments = inventory
+            .catalog
+            .borrow()
+            .segments_of(timeline)
+            .rev()
+            .copied()
+            .collect_vec();
+        for segment in segments {
+            check(inventory, segment).await;
+        }
+    }
+}
+
+/// The listing reports an object that is missing.
+async fn check<C: Content>(inventory: &Inventory, object: Object<C>) {
+    while let Err(failure) = Box::pin(inventory.store.get(object, &mut |_| Ok(()))).await {
+        if failure.obstacle != Obstacle::Unavailable {
+            return inventory.mark_unusable(&failure);
+        }
+        tracing::warn!(error = %failure.error, "cannot check an archived object, retrying");
+        inventory.pause(RETRY_AFTER).await;
+    }
+}

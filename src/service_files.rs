@@ -1,0 +1,45 @@
+//! Keeps an instance that root has started by hand from locking the service out of its files. IO.
+//!
+//! The service's user is the owner of `--data-dir`. Whatever root creates in a directory of that
+//! user is given to that user.
+
+use std::fs::DirBuilder;
+use std::io;
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, lchown};
+use std::path::Path;
+use std::sync::OnceLock;
+
+/// Set only if this process runs as root, and the service as another user.
+static SERVICE_USER: OnceLock<u32> = OnceLock::new();
+
+pub(crate) fn find_service_user(data_dir: &Path) -> io::Result<()> {
+    let owner = data_dir.metadata()?.uid();
+    if owner != 0 && rustix::process::geteuid().is_root() {
+        SERVICE_USER.get_or_init(|| owner);
+    }
+    Ok(())
+}
+
+/// Gives a new file or directory to the service's user, if that user owns its parent.
+pub(crate) fn hand_over(path: &Path) -> io::Result<()> {
+    let Some(user) = SERVICE_USER.get().copied() else {
+        return Ok(());
+    };
+    let parent = path.with_file_name(".").metadata()?;
+    if parent.uid() != user || path.symlink_metadata()?.uid() == user {
+        return Ok(());
+    }
+    match lchown(path, Some(user), Some(parent.gid())) {
+        // In a container, root may lack the capability. It is then the service's user itself.
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
+        changed => changed,
+    }
+}
+
+/// Creates a directory and its missing parents, which only their owner can read.
+pub(crate) fn create_private_directory(path: &Path) -> io::Result<()> {
+    let is_missing = |path: &&Path| !path.as_os_str().is_empty() && !path.exists();
+    let missing: Vec<&Path> = path.ancestors().take_while(is_missing).collect();
+    DirBuilder::new().recursive(true).mode(0o700).create(path)?;
+    missing.into_iter().rev().try_for_each(hand_over)
+}
