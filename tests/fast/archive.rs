@@ -199,3 +199,28 @@ async fn unusable_options_are_refused_without_quoting_a_secret() -> Result<()> {
     }
     Ok(())
 }
+
+#[tokio::test]
+async fn the_stored_links_separate_a_successor_from_an_emptied_cluster() -> Result<()> {
+    let archive = Archive::at(FIXTURE.replace("fixtures/archive", "fixtures/linked-archive"))?;
+    let listing = archive
+        .json(&["archive", "--verify", "--stream=default"])
+        .await?;
+    let timeline = |place: usize| &listing["ranges"][place]["timeline"];
+    ensure!(
+        listing["ranges"][1]["predecessor"] == *timeline(0),
+        "{listing}"
+    );
+    ensure!(
+        listing["latest"] == json!([timeline(1), timeline(2)]),
+        "{listing}"
+    );
+    ensure!(
+        listing["stopped_at"] == listing["ranges"][2]["until"],
+        "{listing}"
+    );
+    let refused = archive
+        .run(&["restore", "none.db", "--stream=default"])
+        .await?;
+    assert_fails(&refused, 1, "timeline-ambiguous")
+}
