@@ -4,6 +4,7 @@
 
 mod aligned;
 mod archive;
+mod archive_simulation;
 mod auth_crash;
 mod auth_faults;
 pub(crate) mod auth_model;

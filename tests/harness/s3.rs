@@ -41,9 +41,13 @@ impl S3 {
         format!("http://{}", self.address)
     }
 
+    pub fn credentials_file(&self) -> std::path::PathBuf {
+        self.directory.path().join("credentials")
+    }
+
     /// The value of `--archive`.
     pub fn url_via(&self, endpoint: &str) -> String {
-        let file = self.directory.path().join("credentials");
+        let file = self.credentials_file();
         format!(
             "s3://bucket/etcd?endpoint={endpoint}&credentials-file={}",
             file.display()
@@ -63,6 +67,7 @@ async fn serve(directory: &TestDir, address: &str) -> Result<Process> {
         ("MINIO_ROOT_USER", "tester"),
         ("MINIO_ROOT_PASSWORD", S3_SECRET),
         ("MINIO_UPDATE", "off"),
+        ("MINIO_DOMAIN", "localhost"),
         ("MINIO_BROWSER", "off"),
     ]);
     let process = Process::spawn("MinIO", minio, &directory.path().join("log"))?;

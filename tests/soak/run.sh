@@ -9,7 +9,7 @@
 # size. TEST_THREADS sets how many tests run at once. tests/README.md lists the parts.
 set -euo pipefail
 
-parts=(faults timings bounds versions workloads leases losses interruptions histories simulation kubernetes)
+parts=(faults timings bounds versions workloads leases losses interruptions histories simulation archive kubernetes)
 binary=$(realpath "${1:?usage: $0 BINARY [PART...]}")
 chosen=("${@:2}")
 ((${#chosen[@]} > 0)) || chosen=("${parts[@]}")
@@ -62,11 +62,15 @@ run_part() {
     interruptions) run main 2 'test(interrupted_moves::)' --run-ignored only ;;
     histories)
       ETCD_SYNCER_TEST_RELEASES=all ETCD_SYNCER_TEST_MINUTES=${MINUTES:-$minutes} \
-        run main 1 'test(histories::random)'
+        run main 1 'test(/histories::(random|archived)/)'
       ;;
     simulation)
       ETCD_SYNCER_TEST_ALL_FAULTS=1 ETCD_SYNCER_TEST_SEEDS=${ETCD_SYNCER_TEST_SEEDS:-0..$seeds} \
         run moves 2 'all()'
+      ;;
+    archive)
+      ETCD_SYNCER_TEST_SEEDS=${ETCD_SYNCER_TEST_SEEDS:-0..$((seeds / 20))} \
+        run fast 2 'test(archive_simulation::)' --run-ignored all
       ;;
     kubernetes) make soak-kubernetes BINARY="$binary" ;;
   esac

@@ -150,7 +150,11 @@ struct StoredAlarm {
 impl MemberContents {
     /// Reads the database of a stopped member.
     pub(crate) fn of_database(data_dir: &Path) -> Result<Self> {
-        let database = Database::read(&data_dir.join("member/snap/db"))?;
+        Self::of_file(&data_dir.join("member/snap/db"))
+    }
+
+    pub(crate) fn of_file(path: &Path) -> Result<Self> {
+        let database = Database::read(path)?;
         let mut contents = Self::default();
         contents.read_keys(&database)?;
         for (_, lease) in database.bucket("lease")? {

@@ -10,6 +10,7 @@
 //! | [`log_resolver`], [`compare`] | resolve a log, and compare the result with the database |
 //! | [`cluster_pair`] | replicate a history to a standby with etcd-syncer |
 //! | [`standby_check`], [`logins`], [`secret_leaks`] | check the standby, and search all output for secrets |
+//! | [`archived`] | archive a history, and restore each time that the status reports |
 //! | [`replicate_log`] | replicate a recorded log deterministically |
 //! | [`large_value`] | replicate and compare values above the default gRPC limits |
 //! | [`shrink`], [`fixture`] | minimize a failing log, and save it |
@@ -17,6 +18,7 @@
 //! `ETCD_SYNCER_TEST_SEED=7` repeats one history, and `ETCD_SYNCER_TEST_MINUTES=10` makes a long
 //! run.
 
+mod archived;
 mod bbolt;
 mod catalogue;
 mod catalogue_rows;

@@ -119,6 +119,16 @@ async fn a_full_spool_leaves_one_gap_and_the_standby_in_sync() -> Result<()> {
     let bytes: Result<u64> = files.map(|it| Ok(it?.metadata()?.len())).sum();
     ensure!(bytes? < (1 << 20) + 310_000);
 
+    syncer.respawn()?;
+    let shows_spool = |status: &Value| {
+        status["archive"]["summary"]
+            .to_string()
+            .contains("not uploaded")
+    };
+    syncer
+        .wait_status("the spool is shown", PATIENCE, shows_spool)
+        .await?;
+
     s3.restart().await?;
     flush_archive(&mut syncer, &primary).await?;
     work(&primary, 2).await?;

@@ -2,5 +2,8 @@
 //! does so on a real S3 server under faults, and `undo` follows the runbook for deleted keys.
 
 mod faults;
+mod hosts;
 mod restore;
+mod stores;
+mod timelines;
 mod undo;

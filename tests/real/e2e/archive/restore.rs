@@ -103,6 +103,11 @@ async fn the_printed_commands_restore_a_lost_cluster_as_of_a_time() -> Result<()
         .await?;
     let (archive, mut client) = (Archive::in_directory()?, primary.client().await?);
     let mut syncer = archive.attach(&primary, None, &[]).await?;
+    let new_url = "https://127.0.0.1:1".to_owned();
+    let urls = [primary.peer_urls(), vec![new_url.clone()]].concat();
+    client
+        .member_update(primary.status(0).await?.leader(), urls)
+        .await?;
     client.put("a", "wanted", None).await?;
     flush_archive(&mut syncer, &primary).await?;
     let (expected, time) = (read_keys(&client).await?, Timestamp::now());
@@ -116,8 +121,14 @@ async fn the_printed_commands_restore_a_lost_cluster_as_of_a_time() -> Result<()
         .await?;
     let terminal = Terminal::new(primary.binaries()?)?;
     let command = report["restore"][0].as_str().context("no command")?;
+    ensure!(command.contains(&new_url), "{command}");
+    // Scripts for version 0.3.0 bump the revision themselves.
+    let bump = format!(
+        "--bump-revision={} --mark-compacted",
+        report["bump_revision"]
+    );
     terminal
-        .run(&format!("{command}\nmv *.etcd new"), "")
+        .run(&format!("{command} {bump}\nmv *.etcd new"), "")
         .await?;
     primary.restore_files(0, &terminal.directory().join("new"))?;
     primary.restart(0).await?;

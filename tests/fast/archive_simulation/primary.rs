@@ -1,0 +1,213 @@
+//! A model of a primary: its keys, its log and its snapshots.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, Cursor, Write as _};
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use bytes::Bytes;
+use etcd_syncer::archive::write::{Applied, SnapshotMember, Snapshots};
+use etcd_syncer::etcd::ids::{ClusterId, MemberId, RaftIndex, Revision, Term};
+use etcd_syncer::etcd::pb::etcdpb::{DeleteRangeRequest, PutRequest};
+use etcd_syncer::etcd::pb::storagepb::KeyValue;
+use etcd_syncer::exit::Fatal;
+use etcd_syncer::pipeline::CommittedEntry;
+use etcd_syncer::pipeline::entry::Committed;
+use etcd_syncer::snapshot::{self, bbolt::BboltWriter};
+use itertools::Itertools as _;
+use prost::Message;
+
+pub(super) const TERM: Term = Term(2);
+/// Fields of etcd's `InternalRaftRequest`.
+const PUT: u32 = 4;
+const DELETE_RANGE: u32 = 5;
+pub(super) const TXN: u32 = 6;
+pub(super) const ROLE_ADD: u32 = 1200;
+pub(super) const UNKNOWN_REQUEST: u32 = 77;
+
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct State {
+    pub(super) revision: i64,
+    pub(super) keys: BTreeMap<Bytes, KeyValue>,
+}
+
+pub(super) struct Model {
+    pub(super) id: ClusterId,
+    pub(super) learner: MemberId,
+    pub(super) removed: Vec<MemberId>,
+    pub(super) state: State,
+    pub(super) log: Vec<CommittedEntry>,
+}
+
+#[derive(Clone)]
+pub(super) struct Primary(Arc<Mutex<Model>>);
+
+impl Primary {
+    /// Clusters from one template have the same ID, keys and revisions, and differ in one value.
+    pub(super) fn from_template(unique: u64) -> Self {
+        let empty = State {
+            revision: 1,
+            keys: BTreeMap::new(),
+        };
+        let primary = Self::of(ClusterId(0xc1), MemberId(unique), empty);
+        primary.lock().put("schema", "1");
+        primary.lock().put("secret", &unique.to_string());
+        primary
+    }
+
+    pub(super) fn restored(mut state: State, unique: u64) -> Self {
+        state.revision += 1_000_000_000;
+        Self::of(ClusterId(unique), MemberId(unique), state)
+    }
+
+    fn of(id: ClusterId, learner: MemberId, state: State) -> Self {
+        Self(Arc::new(Mutex::new(Model {
+            id,
+            learner,
+            removed: Vec::new(),
+            state,
+            log: Vec::new(),
+        })))
+    }
+
+    pub(super) fn lock(&self) -> MutexGuard<'_, Model> {
+        self.0.lock().unwrap()
+    }
+}
+
+impl Model {
+    pub(super) fn index(&self) -> RaftIndex {
+        RaftIndex(self.log.len() as u64)
+    }
+
+    pub(super) fn put(&mut self, key: &str, value: &str) {
+        let request = PutRequest {
+            key: key.to_owned().into(),
+            value: value.to_owned().into(),
+            ..PutRequest::default()
+        };
+        self.append(PUT, &request);
+        self.state.revision += 1;
+        let stored = self
+            .state
+            .keys
+            .entry(request.key.clone())
+            .or_insert(KeyValue {
+                key: request.key,
+                create_revision: self.state.revision,
+                ..KeyValue::default()
+            });
+        stored.value = request.value;
+        stored.mod_revision = self.state.revision;
+        stored.version += 1;
+    }
+
+    pub(super) fn delete(&mut self, key: &str) {
+        let request = DeleteRangeRequest {
+            key: key.to_owned().into(),
+            ..DeleteRangeRequest::default()
+        };
+        self.append(DELETE_RANGE, &request);
+        self.state.revision += i64::from(self.state.keys.remove(&request.key).is_some());
+    }
+
+    /// Does not change the state.
+    pub(super) fn append(&mut self, field: u32, request: &impl Message) {
+        // The header, with a request ID.
+        let mut data = vec![0xa2, 0x06, 2, 0x08, 1];
+        prost::encoding::message::encode(field, request, &mut data);
+        let entry = Committed {
+            index: self.index().next(),
+            term: TERM,
+            kind: 0,
+            data: data.into(),
+        };
+        self.log.push(CommittedEntry {
+            entry,
+            members: None,
+        });
+    }
+
+    fn database(&self) -> io::Result<Vec<u8>> {
+        let revision_key = |revision: i64| [&revision.to_be_bytes()[..], b"_", &[0; 8]].concat();
+        let mut writer = BboltWriter::new(Cursor::new(Vec::new()))?;
+        let mut write = |name, records: Vec<(Vec<u8>, Vec<u8>)>| {
+            let mut bucket = writer.bucket(name);
+            for (key, value) in records.iter().sorted() {
+                bucket.put(key, value)?;
+            }
+            bucket.finish()
+        };
+        let keys = self.state.keys.values();
+        write(
+            "key",
+            keys.map(|key| (revision_key(key.mod_revision), key.encode_to_vec()))
+                .collect(),
+        )?;
+        write(
+            "meta",
+            vec![
+                (
+                    "consistent_index".into(),
+                    self.index().0.to_be_bytes().into(),
+                ),
+                (
+                    "finishedCompactRev".into(),
+                    revision_key(self.state.revision),
+                ),
+                (
+                    "scheduledCompactRev".into(),
+                    revision_key(self.state.revision),
+                ),
+            ],
+        )?;
+        let learner = format!(r#"{{"id":{},"isLearner":true}}"#, self.learner.0);
+        write(
+            "members",
+            vec![(self.learner.to_string().into(), learner.into())],
+        )?;
+        let removed = self
+            .removed
+            .iter()
+            .map(|id| (id.to_string().into(), "removed".into()));
+        write("members_removed", removed.collect())?;
+        for name in [
+            "alarm",
+            "auth",
+            "authRoles",
+            "authUsers",
+            "cluster",
+            "lease",
+        ] {
+            write(name, Vec::new())?;
+        }
+        Ok(writer.finish()?.into_inner())
+    }
+}
+
+#[async_trait::async_trait]
+impl Snapshots for Primary {
+    async fn choose_member(&self, _: usize) -> Result<Box<dyn SnapshotMember>, Fatal> {
+        Ok(Box::new(self.clone()))
+    }
+}
+
+#[async_trait::async_trait]
+impl SnapshotMember for Primary {
+    async fn applied(&self) -> Result<Applied, Fatal> {
+        let model = self.lock();
+        Ok(Applied {
+            index: model.index(),
+            revision: Revision(model.state.revision),
+            database_bytes: 0,
+        })
+    }
+
+    async fn save(&self, mut file: File) -> Result<(), Fatal> {
+        let database = self.lock().database().unwrap();
+        let hash = snapshot::hash(&database[..], database.len() as u64).unwrap();
+        file.write_all(&[&database[..], &hash].concat()).unwrap();
+        tokio::time::sleep(std::time::Duration::from_millis(5)).await;
+        Ok(())
+    }
+}

@@ -1,0 +1,156 @@
+//! A primary, and the host on which the real archiver records it.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::Duration;
+
+use etcd_syncer::archive::write::{
+    ArchiveStatus, Archiver, BaseKeeper, LogEnd, Recorder, Settings,
+};
+use etcd_syncer::archive::{Clock, Location, Store, Timeline, Timestamp};
+use etcd_syncer::etcd::ids::{MemberId, RaftIndex};
+use etcd_syncer::etcd::version::Version;
+use etcd_syncer::pipeline::VersionRange;
+use object_store::ObjectStore;
+use tempfile::TempDir;
+use tokio::runtime::Handle;
+use tokio::sync::watch;
+use tokio::time::Instant;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::primary::{Primary, TERM};
+use super::store::FaultyStore;
+
+/// 2027-01-15T08:00:00Z.
+const START: u64 = 1_800_000_000_000;
+
+pub(super) struct Site {
+    pub(super) primary: Primary,
+    pub(super) store: Arc<FaultyStore>,
+    pub(super) retention: Duration,
+    pub(super) clock: Clock,
+    /// The clock's error, in milliseconds.
+    pub(super) clock_error: Arc<AtomicI64>,
+    /// The timelines of the primary's history, the current one last.
+    pub(super) timelines: Vec<Timeline>,
+    pub(super) data_dir: TempDir,
+    recorded: RaftIndex,
+    instance: Option<Instance>,
+}
+
+struct Instance {
+    archiver: Arc<Archiver>,
+    recorder: Recorder,
+    status: watch::Sender<ArchiveStatus>,
+    tasks: [AbortOnDropHandle<()>; 2],
+}
+
+pub(super) fn open(objects: Arc<dyn ObjectStore>) -> Store {
+    Store::of_objects(objects, &Location::parse("/simulated").unwrap(), "default")
+}
+
+impl Site {
+    pub(super) fn new(
+        primary: Primary,
+        store: Arc<FaultyStore>,
+        retention: Duration,
+        began: Instant,
+    ) -> Self {
+        let clock_error = Arc::new(AtomicI64::new(0));
+        let error = Arc::clone(&clock_error);
+        let clock = Clock(Arc::new(move || {
+            let exact = START + began.elapsed().as_millis() as u64;
+            Timestamp(exact.saturating_add_signed(error.load(Ordering::Relaxed)))
+        }));
+        let mut site = Self {
+            primary,
+            store,
+            retention,
+            clock,
+            clock_error,
+            timelines: Vec::new(),
+            data_dir: TempDir::new().unwrap(),
+            recorded: RaftIndex(0),
+            instance: None,
+        };
+        site.begin_timeline();
+        site.start();
+        site
+    }
+
+    pub(super) fn timeline(&self) -> Timeline {
+        *self.timelines.last().unwrap()
+    }
+
+    /// The instance must be stopped.
+    pub(super) fn begin_timeline(&mut self) {
+        let model = self.primary.lock();
+        let history = self.timelines.len().to_be_bytes();
+        self.timelines
+            .push(Timeline::new(model.id, model.learner, &history));
+        self.recorded = model.index();
+    }
+
+    pub(super) fn start(&mut self) {
+        let settings = Settings {
+            store: open(self.store.clone()),
+            retention: self.retention,
+            spool_bytes_max: 10_000,
+            clock: self.clock.clone(),
+        };
+        let status = watch::Sender::default();
+        let archiver = Archiver::new(
+            settings,
+            self.data_dir.path(),
+            status.clone(),
+            Handle::current(),
+        )
+        .unwrap();
+        let learner = self.primary.lock().learner;
+        let end = LogEnd {
+            index: self.recorded,
+            term: TERM,
+            fingerprint: None,
+            voters: vec![MemberId(1)],
+            learners: vec![learner],
+        };
+        let versions = VersionRange::exactly(Version::new(3, 6, 5));
+        let keeper = BaseKeeper {
+            archiver: Arc::clone(&archiver),
+            timeline: self.timeline(),
+            learner,
+            primary: Box::new(self.primary.clone()),
+            connections: Default::default(),
+        };
+        let running = AbortOnDropHandle::new(tokio::spawn(Arc::clone(&archiver).run()));
+        self.instance = Some(Instance {
+            recorder: Recorder::new(Arc::clone(&archiver), self.timeline(), end, versions),
+            archiver,
+            status,
+            tasks: [running, keeper.spawn()],
+        });
+    }
+
+    pub(super) async fn kill(&mut self) {
+        let instance = self.instance.take().unwrap();
+        for task in instance.tasks {
+            task.abort();
+            assert!(task.await.unwrap_err().is_cancelled());
+        }
+        // Waits for the spool's thread, without syncing any file.
+        instance.archiver.sync(u64::MAX).await.unwrap();
+    }
+
+    /// Delivers the new entries to the instance.
+    pub(super) fn record(&mut self) {
+        let recorder = &mut self.instance.as_mut().unwrap().recorder;
+        let model = self.primary.lock();
+        recorder.append(&model.log[self.recorded.0 as usize..]);
+        recorder.confirm(Instant::now());
+        self.recorded = model.index();
+    }
+
+    pub(super) fn status(&self) -> ArchiveStatus {
+        self.instance.as_ref().unwrap().status.borrow().clone()
+    }
+}

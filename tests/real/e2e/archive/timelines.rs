@@ -1,0 +1,88 @@
+//! Links the timelines of real clusters: after a loss of all data, a restore and a promotion.
+
+use anyhow::{Context, Result, ensure};
+use serde_json::Value;
+
+use crate::harness::program::assert_contains_all;
+use crate::harness::{
+    Archive, Cluster, PATIENCE, Terminal, Version, Workload, assert_fails, clusters, flush_archive,
+    read_keys, report,
+};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_emptied_primary_is_not_the_latest_state_and_its_restore_is_linked() -> Result<()> {
+    let mut primary = Cluster::builder(Version::V3_4).start().await?;
+    let archive = Archive::in_directory()?;
+    let mut syncer = archive.attach(&primary, None, &[]).await?;
+    Workload::new(1).operations(60).run(&primary).await?;
+    flush_archive(&mut syncer, &primary).await?;
+    let (seen, lost) = read_keys(&primary.client().await?).await?;
+    primary.rebuild().await?;
+    let suggests_restore =
+        |status: &Value| status.to_string().contains("restore it from the archive");
+    syncer
+        .wait_status("a restore is suggested", PATIENCE, suggests_restore)
+        .await?;
+    syncer.kill()?;
+    let endpoints = format!("--primary-endpoints={}", primary.endpoints());
+    let own_url = format!("--advertise-peer-url={}", syncer.peer_url());
+    let checks = archive
+        .text(&["attach", "--dry-run", "--json", &endpoints, &own_url])
+        .await?;
+    assert_contains_all(&checks, &["may not continue"])?;
+
+    syncer = archive.attach(&primary, None, &[]).await?;
+    ensure!(syncer.metric("etcd_syncer_archive_other_history").await? == 1.0);
+    syncer.kill()?;
+    assert_fails(
+        &archive.run(&["restore", "none.db"]).await?,
+        1,
+        "timeline-ambiguous",
+    )?;
+
+    let listing = archive.json(&["archive"]).await?;
+    let original = listing["latest"][0].as_str().context("no timeline")?;
+    let file = archive.path("restored.db").display().to_string();
+    let restored = archive
+        .json(&["restore", &file, "--timeline", original])
+        .await?;
+    let command = restored["restore"][0].as_str().context("no command")?;
+    let terminal = Terminal::new(primary.binaries()?)?;
+    terminal
+        .run(&format!("{command}\nmv *.etcd new"), "")
+        .await?;
+    primary.kill(0)?;
+    primary.restore_files(0, &terminal.directory().join("new"))?;
+    primary.restart(0).await?;
+    let (revision, keys) = read_keys(&primary.client().await?).await?;
+    ensure!(revision > seen && keys == lost, "{revision}");
+    archive.attach(&primary, None, &[]).await?;
+    let listing = archive.json(&["archive"]).await?;
+    ensure!(listing["ranges"][2]["predecessor"] == original, "{listing}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_promoted_standby_stays_the_latest_state_when_the_old_primary_returns() -> Result<()> {
+    let (mut old, new) = clusters(Version::V3_6, Version::V3_6).await?;
+    let archive = Archive::in_directory()?;
+    let mut syncer = archive.attach(&old, Some(&new), &[]).await?;
+    old.client().await?.put("key", "value", None).await?;
+    flush_archive(&mut syncer, &old).await?;
+    let learner = syncer.status().await?["member_id"].clone();
+    syncer.kill()?;
+    old.kill(0)?;
+    report("promote", &new, &["--yes"]).await?;
+    archive.attach(&new, None, &[]).await?;
+
+    old.restart(0).await?;
+    old.etcdctl(&["member", "remove", learner.as_str().context("no learner")?])
+        .await?;
+    let returned = archive.attach(&old, None, &[]).await?;
+    ensure!(returned.status().await?["archive"]["warning"].is_string());
+    let restored = archive.json(&["restore", "restored.db"]).await?;
+    assert_contains_all(
+        &restored["timeline"].to_string(),
+        &[&format!("{:x}", new.cluster_id().await?)],
+    )
+}
