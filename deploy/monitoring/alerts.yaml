@@ -256,6 +256,15 @@ groups:
           summary: The archive of stream {{ or $labels.stream $labels.job }} is stale or failing.
           runbook: archive-stale.md
 
+      - alert: EtcdSyncerArchiveOtherHistory
+        expr: max by (namespace, job, stream) (etcd_syncer_archive_other_history) == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: The primary of stream {{ or $labels.stream $labels.job }} does not continue its archive.
+          runbook: archive-stale.md
+
       - alert: EtcdSyncerCheckOld
         expr: |
           time() - max by (namespace, job, stream) (etcd_syncer_check_timestamp_seconds)

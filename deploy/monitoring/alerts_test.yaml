@@ -397,6 +397,22 @@ tests:
               summary: The archive of stream failing is stale or failing.
               runbook: archive-stale.md
 
+  - name: an archive has another history
+    interval: 1m
+    input_series:
+      - series: etcd_syncer_archive_other_history{job="emptied"}
+        values: 1x10
+      - series: etcd_syncer_archive_other_history{job="healthy"}
+        values: 0x10
+    alert_rule_test:
+      - alertname: EtcdSyncerArchiveOtherHistory
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: emptied}
+            exp_annotations:
+              summary: The primary of stream emptied does not continue its archive.
+              runbook: archive-stale.md
+
   - name: ordered writes fall back for longer than an election
     interval: 1m
     input_series:
