@@ -1,5 +1,5 @@
-# The image contains one static binary and runs as an unprivileged user. `make image` builds it from
-# this file without Docker. With BuildKit or buildah:
+# The image contains one static binary and public CA roots, and runs as an unprivileged user.
+# `make image` builds it from this file without Docker. With BuildKit or buildah:
 #
 #   make dist && docker build -f deploy/Dockerfile -t etcd-syncer .
 #
@@ -8,6 +8,9 @@
 FROM scratch
 ARG TARGETARCH
 COPY target/dist/etcd-syncer-linux-${TARGETARCH} /usr/local/bin/etcd-syncer
+# Mozilla's roots, for an archive in S3, and their licence.
+COPY target/dist/ca-roots/ca-certificates.crt /etc/ssl/certs/ca-certificates.crt
+COPY target/dist/ca-roots/copyright /usr/share/doc/ca-certificates/copyright
 # An empty directory that the user owns.
 COPY --chown=65532:65532 target/dist/data /var/lib/etcd-syncer
 USER 65532:65532

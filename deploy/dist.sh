@@ -51,6 +51,7 @@ binary=$out/etcd-syncer-linux-$name
 mkdir -p "$out/data"
 echo "$commit" > "$out/COMMIT"
 cp "$built" "$binary"
+deploy/ca-roots.sh "$out/ca-roots" || echo "no CA roots: the container image cannot be built" >&2
 deploy/package.sh "$binary" "$name" "$out" "$native"
 cd "$out"
 sha256sum etcd-syncer* > SHA256SUMS

@@ -2,7 +2,7 @@
 #
 # Builds the image that deploy/Dockerfile describes, without a container runtime, and prints the
 # path of the archive. The archive is an OCI image layout that `docker load` accepts too. The same
-# binary always yields the same bytes.
+# binary and CA roots (see ca-roots.sh) always yield the same bytes.
 #
 #   deploy/image.sh BINARY [ARCHIVE]
 #
@@ -40,13 +40,18 @@ archive=${2:-$(dirname "$deploy")/target/image/etcd-syncer-$architecture.tar}
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 mkdir -p "$work/root" "$work/image/blobs/sha256"
+"$deploy/ca-roots.sh" "$work/ca-roots"
 tar=(tar --format=ustar --sort=name --mtime="@$epoch" --numeric-owner)
+
+declare -A in_layer
 
 # Arguments: OWNER:GROUP PATH. Appends the path to the layer, after its parents, which root owns.
 add_to_layer() {
   local path=${2#/}
+  [[ -z ${in_layer[$path]:-} ]] || return 0
+  in_layer[$path]=1
   [[ $path != */* ]] || add_to_layer 0:0 "${path%/*}"
-  "${tar[@]}" --owner="${1%:*}" --group="${1#*:}" --mode=0755 --no-recursion \
+  "${tar[@]}" --owner="${1%:*}" --group="${1#*:}" --mode=u=rwX,go=rX,a-s --no-recursion \
     -C "$work/root" -rf "$work/layer.tar" "$path"
 }
 
@@ -59,6 +64,7 @@ copy() {
   fi
   case $1 in
     target/dist/etcd-syncer-linux-*) install -D "$binary" "$work/root$2" ;;
+    target/dist/ca-roots/*) install -D -m 644 "$work/${1#target/dist/}" "$work/root$2" ;;
     target/dist/data) mkdir -p "$work/root$2" ;;
     *) fail "the Dockerfile copies $1, which this script does not support" ;;
   esac

@@ -4,7 +4,7 @@
 #   tests/setup.sh build    protoc
 #   tests/setup.sh fast     also openssl
 #   tests/setup.sh lint     the linters
-#   tests/setup.sh chart    jq, helm, kustomize, yq (needs micromamba or Go)
+#   tests/setup.sh chart    jq, CA roots, helm, kustomize, yq (needs micromamba or Go)
 #   tests/setup.sh cluster  a Kubernetes cluster with nodes (needs micromamba)
 #   tests/setup.sh soak     PostgreSQL, Patroni, libfaketime, a Kubernetes control plane (needs micromamba)
 #   tests/setup.sh          protoc, openssl, HAProxy, socat, four versions of etcd, two of ZooKeeper, promtool,
@@ -44,7 +44,7 @@ case ${1:-all} in
     [ node_modules -nt package-lock.json ] || npm ci --no-audit --no-fund
     ;;
   chart)
-    need jq:jq
+    need jq:jq update-ca-certificates:ca-certificates
     "$here/kubernetes/tools.sh" > /dev/null
     ;;
   cluster)

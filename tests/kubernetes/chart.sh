@@ -264,7 +264,7 @@ a_thousand_streams() {
 }
 
 image() {
-  local blob
+  local blob layer
   # The ELF header of a binary for amd64.
   printf '\x7fELF\2\1\1\0\0\0\0\0\0\0\0\0\2\0\x3e\0' > "$work/binary"
   deploy/image.sh "$work/binary" "$work/first.tar" > /dev/null
@@ -279,13 +279,42 @@ image() {
   cp "$work/image/$(jq -r '.[0].Config' "$work/image/manifest.json")" "$work/objects.json"
   check "the image's configuration" '[.architecture, (.config | .User, .Entrypoint, .Cmd, (.Env | length))]' \
     '["amd64", "65532:65532", ["/usr/local/bin/etcd-syncer"], ["run"], 3]'
+  layer=$work/image/$(jq -r '.[0].Layers[0]' "$work/image/manifest.json")
+  diff <(tar -tvf "$layer" | awk '!/^drwxr-xr-x 0\/0/ { print $1, $2, $6 }') - << 'END' || fail "the image's files"
+-rwxr-xr-x 0/0 usr/local/bin/etcd-syncer
+-rw-r--r-- 0/0 etc/ssl/certs/ca-certificates.crt
+-rw-r--r-- 0/0 usr/share/doc/ca-certificates/copyright
+drwxr-xr-x 65532/65532 var/lib/etcd-syncer/
+END
+  [[ -z $(tar -tf "$layer" | sort | uniq -d) ]] || fail "the layer has duplicate entries"
+  [[ $(tar -xOf "$layer" etc/ssl/certs/ca-certificates.crt) == \
+    *"$(< "${CA_PACKAGE_DIR:-}/usr/share/ca-certificates/mozilla/Amazon_Root_CA_1.crt")"* ]] ||
+    fail "the image does not trust AWS"
   printf /lib64/ld-linux-x86-64.so.2 >> "$work/binary"
   ! deploy/image.sh "$work/binary" "$work/third.tar" 2> /dev/null || fail "accepted a dynamically linked binary"
 }
 
+only_public_roots() {
+  local -x CA_PACKAGE_DIR=$work/host
+  local mozilla=usr/share/ca-certificates/mozilla
+  mkdir -p "$work"/host/{"$mozilla",usr/share/doc/ca-certificates,etc/ssl/certs,var/lib/dpkg/info}
+  ! deploy/ca-roots.sh "$work/roots" 2> /dev/null || fail "accepted a host without roots"
+  (
+    cd "$work/host"
+    echo licence > usr/share/doc/ca-certificates/copyright
+    printf public | tee "$mozilla/a.crt" > "$mozilla/b.crt"
+    md5sum "$mozilla"/* > var/lib/dpkg/info/ca-certificates.md5sums
+    echo private | tee "$mozilla/added.crt" > etc/ssl/certs/ca-certificates.crt
+  )
+  deploy/ca-roots.sh "$work/roots"
+  [[ $(< "$work/roots/ca-certificates.crt") == $'public\npublic' ]] || fail "the roots are not those of the package"
+  echo private >> "$work/host/$mozilla/a.crt"
+  ! deploy/ca-roots.sh "$work/roots" 2> /dev/null || fail "accepted a modified root"
+}
+
 for test in lint schema_lists_every_option merging sources_and_secrets upgrades_restart_only_changed_streams \
   jobs_and_monitoring rejections chart_and_kustomize_agree a_job_has_the_values_of_its_release \
-  the_manual_saves_every_secret a_thousand_streams image; do
+  the_manual_saves_every_secret a_thousand_streams image only_public_roots; do
   "$test"
   echo "chart.sh: $test ... ok"
 done
