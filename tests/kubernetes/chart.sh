@@ -147,6 +147,27 @@ END
   check "probes use TLS" '[set("raft", "watch") | pod.containers[0].readinessProbe.httpGet.scheme]' '["HTTPS", "HTTP"]'
 }
 
+service_accounts() {
+  render --set job.stream=own --set 'job.args={archive}' << 'END'
+streams:
+  plain: {}
+  removed: {serviceAccount: null}
+  existing: {serviceAccount: {name: "backup-{stream}"}}
+  own: {serviceAccount: {create: true, annotations: {role: "etcd-{stream}"}}}
+  a: {serviceAccount: {create: true, name: shared}}
+  b: {serviceAccount: {create: true, name: shared}}
+END
+  check "the pods' accounts" '[set("plain", "removed", "existing", "own", "a", "b") | pod.serviceAccountName]' \
+    '[null, null, "backup-existing", "dr-own", "shared", "shared"]'
+  check "a Job's account" '.[] | select(.kind == "Job") | pod.serviceAccountName' '"dr-own"'
+  check "created accounts" 'map(select(.kind == "ServiceAccount").metadata | [.name, .annotations]) | sort' \
+    '[["dr-own", {role: "etcd-own"}], ["shared", {}]]'
+  rejects 'streams: {a: {serviceAccount: backup}}' serviceAccount
+  rejects 'streams: {a: {serviceAccount: {annotations: {role: x}}}}' serviceAccount.create
+  rejects '{streams: {a: {}, b: {}}, defaults: {serviceAccount: {create: true, name: x, annotations: {role: "{stream}"}}}}' \
+    "different annotations"
+}
+
 upgrades_restart_only_changed_streams() {
   local pods='[set("a", "b").spec.template]' before
   render <<< 'streams: {a: {}, b: {}}'
@@ -314,6 +335,7 @@ only_public_roots() {
 
 for test in lint schema_lists_every_option merging sources_and_secrets upgrades_restart_only_changed_streams \
   jobs_and_monitoring rejections chart_and_kustomize_agree a_job_has_the_values_of_its_release \
+  service_accounts \
   the_manual_saves_every_secret a_thousand_streams image only_public_roots; do
   "$test"
   echo "chart.sh: $test ... ok"

@@ -7,7 +7,7 @@ defaults:
   # The options of etcd-syncer, as in its configuration file (docs/options.md). `stream` defaults to
   # the stream's name. The chart sets the listen and advertise addresses and the data directory.
   # Recommended: `standby-peer-urls: auto` and `fence-primary: true`.
-  # For `archive` (docs/archive.md), pass the credentials in `env` and mount the store's CA. Without
+  # For `archive` (docs/archive.md), pass the credentials in `env` or use `serviceAccount`. Without
   # `standby-endpoints`, the stream only archives, and needs `instances: 1`.
   config: {}
 
@@ -37,6 +37,14 @@ defaults:
     tag: 0.4.0
     pullPolicy: IfNotPresent
   imagePullSecrets: []
+
+  # The account of the instances and Jobs, for a cloud role. Its API token is not mounted.
+  serviceAccount:
+    create: false
+    # Defaults to RELEASE-STREAM with `create`, and otherwise to the namespace's default account.
+    name: ""
+    # For a created account, such as eks.amazonaws.com/role-arn.
+    annotations: {}
 
   # The host at which the primary's members reach an instance. It may contain $(POD_NAME).
   # The default is the pod's DNS name, or with hostNetwork the node's address.

@@ -68,6 +68,11 @@ volumeMounts:
 {{/* The pod fields that instances and Jobs share. */}}
 {{- define "etcd-syncer.pod" -}}
 automountServiceAccountToken: false
+{{- with (.serviceAccount).name }}
+serviceAccountName: {{ quote . }}
+{{- /* Kubernetes would otherwise fill in this alias, and keep the account after its removal from the values. */}}
+serviceAccount: {{ quote . }}
+{{- end }}
 enableServiceLinks: false
 securityContext: {{ toJson .podSecurityContext }}
 terminationGracePeriodSeconds: 30

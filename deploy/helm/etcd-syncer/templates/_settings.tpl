@@ -42,6 +42,9 @@ The settings of the stream .key as JSON: its values over the defaults, and these
   {{- $_ := set $s "domain" (printf "%s.%s.svc.%s" $s.name $root.Release.Namespace $root.Values.clusterDomain) -}}
   {{- $_ := set $s "labels" (set (include "etcd-syncer.labels" $root | fromJson) "etcd-syncer/stream" .key) -}}
   {{- $_ := set $s "source" (get $config "zookeeper-servers" | empty | ternary ($config.source | default "raft") "zookeeper") -}}
+  {{- if and ($s.serviceAccount).create (not ($s.serviceAccount).name) -}}
+    {{- $_ := set $s.serviceAccount "name" $s.name -}}
+  {{- end -}}
   {{- include "etcd-syncer.secrets" $s -}}
   {{- include "etcd-syncer.validate" $s -}}
   {{- toJson $s -}}
@@ -116,6 +119,9 @@ The settings of the stream .key as JSON: its values over the defaults, and these
     {{- if not (get $s.config .) -}}
       {{- fail (printf "streams.%s: a %s stream needs config.%s; hint: set it in the stream or in defaults" $s.key $s.source .) -}}
     {{- end -}}
+  {{- end -}}
+  {{- if and (.serviceAccount).annotations (not (.serviceAccount).name) -}}
+    {{- fail (printf "streams.%s: serviceAccount.annotations has no account to apply to; hint: set serviceAccount.create to true" .key) -}}
   {{- end -}}
   {{- if eq (int .ports.peer) (int .ports.status) -}}
     {{- fail (printf "streams.%s: ports.peer and ports.status are equal" .key) -}}

@@ -1,3 +1,5 @@
+{{- /* The annotations of each service account so far. Streams may share an account. */}}
+{{- $accounts := dict }}
 {{- range $key, $_ := .Values.streams }}
 {{- $s := include "etcd-syncer.stream" (dict "root" $ "key" $key) | fromJson }}
 {{- $instances := set (deepCopy $s.labels) "app.kubernetes.io/component" "instance" }}
@@ -6,6 +8,24 @@
 {{- $_ := set $s "affinity" ($s.affinity | default dict) }}
 {{- if not (hasKey $s.affinity "podAntiAffinity") }}
 {{- $_ := set $s.affinity "podAntiAffinity" (dict "requiredDuringSchedulingIgnoredDuringExecution" $spread) }}
+{{- end }}
+{{- if ($s.serviceAccount).create }}
+{{- $account := $s.serviceAccount.name }}
+{{- $annotations := $s.serviceAccount.annotations | default dict | toJson }}
+{{- if not (hasKey $accounts $account) }}
+{{- $_ := set $accounts $account $annotations }}
+---
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: {{ quote $account }}
+  namespace: {{ quote $.Release.Namespace }}
+  labels: {{ include "etcd-syncer.labels" $ }}
+  annotations: {{ $annotations }}
+automountServiceAccountToken: false
+{{- else if ne (get $accounts $account) $annotations }}
+{{- fail (printf "streams.%s: another stream creates the service account %q with different annotations; hint: use {stream} in serviceAccount.name" $key $account) }}
+{{- end }}
 {{- end }}
 ---
 apiVersion: v1
