@@ -168,6 +168,33 @@ END
     "different annotations"
 }
 
+data_directories() {
+  local volume='[pod.volumes[] | select(.name == "data")]'
+  render --set job.stream=claims --set 'job.args={archive}' << 'END'
+streams:
+  plain: {persistence: null}
+  one: {instances: 1, dataVolume: {persistentVolumeClaim: {claimName: spool}}}
+  host: {dataVolume: {hostPath: {path: /spool}}}
+  two: {dataVolume: {persistentVolumeClaim: {claimName: spool}}}
+  nfs: {dataVolume: {nfs: {server: nfs, path: /spool}}}
+  claims: {persistence: {enabled: true}}
+  fast: {persistence: {enabled: true, size: 20Gi, storageClass: fast}}
+  static: {persistence: {enabled: true, storageClass: "-"}}
+END
+  check "an unshared volume is used at its root" \
+    '[set("plain", "one", "host", "claims") | variables.DATA_DIR] | unique' '["/var/lib/etcd-syncer"]'
+  check "a shared volume has a directory per instance" '[set("two", "nfs") | variables.DATA_DIR]' \
+    '["/var/lib/etcd-syncer/dr-two-0", "/var/lib/etcd-syncer/dr-nfs-0"]'
+  check "dataVolume sets no immutable field" '[set("plain", "one", "two").spec.volumeClaimTemplates] | unique' '[null]'
+  check "a claim per instance" '[set("claims", "fast", "static").spec.volumeClaimTemplates[] |
+      [.metadata.name, .spec.resources.requests.storage, .spec.storageClassName]]' \
+    '[["data", "8Gi", null], ["data", "20Gi", "fast"], ["data", "8Gi", ""]]'
+  check "the claim replaces the emptyDir" "set(\"claims\") | $volume" '[]'
+  check "a Job needs no claim" ".[] | select(.kind == \"Job\") | $volume" '[{name: "data", emptyDir: {}}]'
+  rejects 'streams: {a: {persistence: {enabled: true}, dataVolume: {emptyDir: {}}}}' "are both set"
+  rejects 'streams: {a: {persistence: {size: 8GB}}}' size
+}
+
 upgrades_restart_only_changed_streams() {
   local pods='[set("a", "b").spec.template]' before
   render <<< 'streams: {a: {}, b: {}}'
@@ -335,7 +362,7 @@ only_public_roots() {
 
 for test in lint schema_lists_every_option merging sources_and_secrets upgrades_restart_only_changed_streams \
   jobs_and_monitoring rejections chart_and_kustomize_agree a_job_has_the_values_of_its_release \
-  service_accounts \
+  service_accounts data_directories \
   the_manual_saves_every_secret a_thousand_streams image only_public_roots; do
   "$test"
   echo "chart.sh: $test ... ok"

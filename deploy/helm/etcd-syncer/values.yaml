@@ -63,8 +63,18 @@ defaults:
     requests:
       cpu: 15m
       memory: 64Mi
-  # Receives snapshots, so it needs as much space as the primary's database. It need not persist,
-  # except that an archive has a gap when its spool is lost. An emptyDir if not set.
+  # The data directory receives snapshots, so it needs as much space as the primary's database. It is
+  # an emptyDir by default. An archive needs more space, and has a gap when its spool is lost.
+  # `persistence` creates a claim for each instance. To change it, first delete the StatefulSet.
+  persistence:
+    enabled: false
+    size: 8Gi
+    # "" is the cluster's default class, and "-" is no class.
+    storageClass: ""
+    accessModes: [ReadWriteOnce]
+    annotations: {}
+  # Instead of `persistence`: any volume source, such as an existing claim. Two instances that share
+  # a volume (ReadWriteMany) each use a subdirectory with the pod's name.
   dataVolume: {}
 
   podSecurityContext:

@@ -24,7 +24,13 @@
   valueFrom: {fieldRef: {fieldPath: status.hostIP}}
 {{- end }}
 - {name: ETCD_SYNCER_CONFIG, value: /etc/etcd-syncer/etcd-syncer.yaml}
+{{- /* Each instance locks its directory. The mount stays the same, because options may refer to other files on it. */}}
+{{- $shared := omit (.dataVolume | default dict) "name" "emptyDir" "ephemeral" "hostPath" }}
+{{- if and $shared (eq (int .instances) 2) (not .job) }}
+- {name: ETCD_SYNCER_DATA_DIR, value: /var/lib/etcd-syncer/$(POD_NAME)}
+{{- else }}
 - {name: ETCD_SYNCER_DATA_DIR, value: /var/lib/etcd-syncer}
+{{- end }}
 - {name: ETCD_SYNCER_LISTEN_STATUS, value: "{{ $listen }}:{{ int .ports.status }}"}
 - name: ETCD_SYNCER_ADVERTISE_STATUS
   value: {{ include "etcd-syncer.everyInstance" (list . (printf "%s:%d" $host (int .ports.status))) }}
@@ -87,7 +93,10 @@ dnsPolicy: ClusterFirstWithHostNet
 {{- end }}
 volumes:
   - {name: config, configMap: {name: {{ .name }}}}
+  {{- /* A Job cannot use an instance's claim, which may not exist yet or be attached to another node. */}}
+  {{- if or .job (not (.persistence).enabled) }}
   - {{ set (.dataVolume | default (dict "emptyDir" dict) | deepCopy) "name" "data" | toJson }}
+  {{- end }}
   {{- range $name, $secret := .secrets }}
   - {name: {{ $name }}, secret: {{ set (deepCopy $secret) "defaultMode" 0440 | toJson }}}
   {{- end }}

@@ -123,6 +123,9 @@ The settings of the stream .key as JSON: its values over the defaults, and these
   {{- if and (.serviceAccount).annotations (not (.serviceAccount).name) -}}
     {{- fail (printf "streams.%s: serviceAccount.annotations has no account to apply to; hint: set serviceAccount.create to true" .key) -}}
   {{- end -}}
+  {{- if and (.persistence).enabled .dataVolume -}}
+    {{- fail (printf "streams.%s: persistence and dataVolume are both set; hint: set persistence.enabled to false, or dataVolume to null" .key) -}}
+  {{- end -}}
   {{- if eq (int .ports.peer) (int .ports.status) -}}
     {{- fail (printf "streams.%s: ports.peer and ports.status are equal" .key) -}}
   {{- end -}}

@@ -81,6 +81,23 @@ spec:
   podManagementPolicy: Parallel
   selector:
     matchLabels: {{ toJson $instances }}
+  {{- if ($s.persistence).enabled }}
+  {{- /* `helm upgrade --reuse-values` ignores new defaults in values.yaml, so they are repeated here. */}}
+  volumeClaimTemplates:
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata:
+        name: data
+        {{- with $s.persistence.annotations }}
+        annotations: {{ toJson . }}
+        {{- end }}
+      spec:
+        accessModes: {{ $s.persistence.accessModes | default (list "ReadWriteOnce") | toJson }}
+        resources: {requests: {storage: {{ $s.persistence.size | default "8Gi" }}}}
+        {{- with $s.persistence.storageClass }}
+        storageClassName: {{ eq . "-" | ternary "" . | quote }}
+        {{- end }}
+  {{- end }}
   template:
     {{- /* Nothing here may depend on other streams or on the chart's version: a change restarts the pods. */}}
     metadata:
