@@ -297,6 +297,12 @@ the_manual_saves_every_secret() {
   done < <(grep -oE "$work/save/orders/(primary|standby)[^\" ]*" "$work/save/orders/etcd-syncer.yaml")
 }
 
+the_manual_configures_an_archive() {
+  sed -n '/^# Archive values$/,/^```/p' docs/kubernetes.md | sed '$d' | render
+  check "the account and the claims" 'set("orders") | [pod.serviceAccountName, .spec.volumeClaimTemplates[].metadata.name]' \
+    '["dr-orders", "data"]'
+}
+
 a_thousand_streams() {
   {
     yq 'del(.streams)' "$work/manual.yaml"
@@ -362,7 +368,7 @@ only_public_roots() {
 
 for test in lint schema_lists_every_option merging sources_and_secrets upgrades_restart_only_changed_streams \
   jobs_and_monitoring rejections chart_and_kustomize_agree a_job_has_the_values_of_its_release \
-  service_accounts data_directories \
+  service_accounts data_directories the_manual_configures_an_archive \
   the_manual_saves_every_secret a_thousand_streams image only_public_roots; do
   "$test"
   echo "chart.sh: $test ... ok"
