@@ -87,6 +87,15 @@ impl Catalog {
         self.notes.contains(&Note::Verdict { object, verdict })
     }
 
+    /// The verdict that the object, as it is stored now, is damaged.
+    pub(super) fn damage_of(&self, object: ObjectId) -> Note {
+        let tag = self.tags.get(&object).copied().unwrap_or_default();
+        Note::Verdict {
+            object,
+            verdict: Verdict::Damaged(tag),
+        }
+    }
+
     /// The objects at which an instance's verification has failed.
     pub(super) fn unusable(&self) -> BTreeSet<ObjectId> {
         let objects = self.notes.iter().filter_map(|note| {

@@ -202,7 +202,7 @@ fn a_time_needs_its_zone() {
 #[test]
 fn a_promoted_branch_wins_and_any_other_fork_is_ambiguous() {
     use Relation::{Promoted, Restored, SameCluster};
-    // Timeline 0 goes on until `last`, and timeline 1 starts at 100.
+    // Timeline 0 continues until `last`, and timeline 1 starts at 100.
     for (links, last, expected) in [
         (vec![(Restored, 0)], 50, Some(1)),
         (vec![(Restored, 0)], 500, None),

@@ -165,7 +165,7 @@ fn execute(command: Command, sources: &parse::Sources) -> Result<Exit, Fatal> {
         Command::AllowDeletions(args) => zookeeper::allow_deletions(args),
         Command::Resync(args) => resync::main(args, file),
         Command::Archive(args) => archive::list::main(&args),
-        Command::Restore(args) => archive::restore::main(&args),
+        Command::Restore(args) => archive::restore::main(&args, sources.data_dir.as_deref()),
         Command::History(args) => archive::history::main(&args, file),
         Command::Undo(args) => archive::undo::main(*args),
         Command::Dump(command) => dump::main(&command),

@@ -14,10 +14,16 @@ use crate::harness::{Archive, STREAM, assert_fails};
 
 const FIXTURE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/archive");
 
+const LINKED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/linked-archive");
+
 fn copy_of_fixture() -> Result<Archive> {
+    copy_of(FIXTURE)
+}
+
+fn copy_of(fixture: &str) -> Result<Archive> {
     let (archive, mut copy) = (Archive::in_directory()?, std::process::Command::new("cp"));
     fs::create_dir(archive.path("store"))?;
-    copy.args(["-r", &format!("{FIXTURE}/default")])
+    copy.args(["-r", &format!("{fixture}/default")])
         .arg(archive.path("store").join(STREAM));
     ensure!(copy.status()?.success());
     Ok(archive)
@@ -202,10 +208,8 @@ async fn unusable_options_are_refused_without_quoting_a_secret() -> Result<()> {
 
 #[tokio::test]
 async fn the_stored_links_separate_a_successor_from_an_emptied_cluster() -> Result<()> {
-    let archive = Archive::at(FIXTURE.replace("fixtures/archive", "fixtures/linked-archive"))?;
-    let listing = archive
-        .json(&["archive", "--verify", "--stream=default"])
-        .await?;
+    let archive = copy_of(LINKED)?;
+    let listing = archive.json(&["archive", "--verify"]).await?;
     let timeline = |place: usize| &listing["ranges"][place]["timeline"];
     ensure!(
         listing["ranges"][1]["predecessor"] == *timeline(0),
@@ -219,8 +223,35 @@ async fn the_stored_links_separate_a_successor_from_an_emptied_cluster() -> Resu
         listing["stopped_at"] == listing["ranges"][2]["until"],
         "{listing}"
     );
-    let refused = archive
-        .run(&["restore", "none.db", "--stream=default"])
-        .await?;
-    assert_fails(&refused, 1, "timeline-ambiguous")
+    let refused = archive.run(&["restore", "none.db"]).await?;
+    assert_fails(&refused, 1, "timeline-ambiguous")?;
+    // Without notes, as in an archive of version 0.3.0, the clock decides.
+    fs::remove_dir_all(archive.path(&format!("store/{STREAM}/v2")))?;
+    assert_warns(
+        &archive,
+        &["restore", "restored.db"],
+        "choose with --timeline",
+    )
+    .await
+}
+
+async fn assert_warns(archive: &Archive, args: &[&str], warning: &str) -> Result<()> {
+    let output = archive.run(args).await?;
+    ensure!(output.status.success(), "{output:?}");
+    let text = String::from_utf8(output.stderr)?;
+    assert_contains_all(
+        &text.split_whitespace().collect::<Vec<_>>().join(" "),
+        &[warning],
+    )
+}
+
+#[tokio::test]
+async fn the_other_base_stands_in_for_a_damaged_or_lost_one() -> Result<()> {
+    let archive = copy_of_fixture()?;
+    fs::write(&archive.files("base")?[1], "damaged")?;
+    assert_warns(&archive, &["restore", "restored.db"], "starting again").await?;
+    assert_restored(&archive)?;
+    let archive = copy_of_fixture()?;
+    fs::remove_file(&archive.files("base")?[0])?;
+    assert_warns(&archive, &["archive", "--verify"], "has lost its base").await
 }

@@ -54,7 +54,7 @@ pub async fn history(
         // Starting again at each base bounds the temporary file.
         for (place, base) in range.bases.iter().enumerate().skip(first) {
             let reading = async {
-                let mut replay = Box::pin(reader.start(base)).await?;
+                let mut replay = Box::pin(reader.start(&reader.catalog, base)).await?;
                 let keys = replay
                     .past
                     .state

@@ -1,7 +1,7 @@
 //! Finds the timeline that a new one continues, by comparing their states. IO.
 //!
 //! A cluster ID is no evidence, because an emptied cluster gets its old ID again. Neither are
-//! revisions, because a script that refills the cluster creates them again.
+//! equal keys alone, because a script that refills the cluster creates them again.
 
 use itertools::Itertools as _;
 
@@ -39,6 +39,10 @@ pub(in crate::archive) async fn find_origin(
     let mut new = loader.with_values().load(first).await?;
     let promoted_from = promoted_from(&new)?;
     new.values = None;
+    // Only a cluster that began with a snapshot has more revisions than entries.
+    let began_with_snapshot =
+        first.content.revision.0.unsigned_abs() > first.content.index.next().0;
+    let is_copy = began_with_snapshot || !promoted_from.is_empty();
     let mut restores = Vec::new();
     for candidate in candidates(catalog, &ranges) {
         let predecessor = candidate.timeline();
@@ -59,8 +63,13 @@ pub(in crate::archive) async fn find_origin(
         if promoted_from.contains(&predecessor) && !was_promoted_from(catalog, predecessor) {
             return Ok(Origin::Follows(link(Relation::Promoted)));
         }
-        if has_same_learner {
+        // A cluster that has returned with old data files must not replace its own later state.
+        if has_same_learner && continues(&new.state, &end) {
             return Ok(Origin::Follows(link(Relation::SameCluster)));
+        }
+        let has_gone_back = new.state.position().revision < end.position().revision;
+        if has_same_learner || has_gone_back || !is_copy {
+            continue;
         }
         let ancestry = catalog.ancestry(predecessor);
         let history = ranges
@@ -190,11 +199,6 @@ async fn restored_revision(
     let Some(revision) = old_keys().map(|(_, meta)| meta.modified).max() else {
         return Ok(None);
     };
-    // The first keys that an application writes to an emptied cluster can equal the original ones.
-    let is_rolled_back = new.position().revision < end.position().revision;
-    if is_rolled_back && 2 * new.keys().len() < end.keys().len() {
-        return Ok(None);
-    }
     let has_old_keys =
         |old: &PrimaryState| old_keys().all(|(key, meta)| old.key(key) == Some(meta));
     if has_old_keys(end) {

@@ -1,5 +1,6 @@
 //! Opens an archive for a command, and reads the state at a target. IO.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -7,19 +8,24 @@ use super::loader::{Loader, Progress};
 use super::past_state::PastState;
 use super::replay::{Reached, Replay, Until};
 use crate::archive::catalog::Catalog;
-use crate::archive::object::{Base, Object, Timeline};
+use crate::archive::object::{Base, Object, ObjectId, Timeline};
 use crate::archive::range::Range;
+use crate::archive::read_error::{Obstacle, ReadError};
 use crate::archive::store::Store;
 use crate::archive::target::{Choice, Target};
+use crate::archive::time::Timestamp;
 use crate::etcd::ids::Revision;
 use crate::etcd::version::Version;
 use crate::exit::Fatal;
+use crate::text::without_hints;
 
 pub struct Reader {
     pub store: Store,
     pub catalog: Catalog,
     /// No restorable revision of any timeline is higher.
     pub revision_bound: Revision,
+    /// The end of the range that has the highest revision.
+    pub revision_bound_at: Timestamp,
     pub(super) loader: Loader,
 }
 
@@ -35,7 +41,12 @@ impl Reader {
         if catalog.timelines().is_empty() {
             return Err(store.not_found());
         }
-        let revision_bound = catalog.ranges().iter().map(Range::revision_bound).max();
+        let highest = catalog
+            .ranges()
+            .into_iter()
+            .max_by_key(Range::revision_bound);
+        let revision_bound = highest.as_ref().map(Range::revision_bound);
+        let revision_bound_at = highest.map(|range| range.until);
         if let Some(timeline) = timeline {
             catalog.keep_only(timeline)?;
         }
@@ -44,6 +55,7 @@ impl Reader {
             store,
             catalog,
             revision_bound: revision_bound.unwrap_or_default(),
+            revision_bound_at: revision_bound_at.unwrap_or_default(),
         })
     }
 
@@ -52,24 +64,70 @@ impl Reader {
         Arc::clone(&self.loader.progress)
     }
 
+    /// Does without a damaged object if others lead to the same state.
     pub async fn state_at(&self, target: Target) -> Result<(PastState, Reached), Fatal> {
-        let choice = self.catalog.choose(target)?;
-        let timeline = choice.range.timeline();
-        if self.catalog.ends(&self.catalog.ranges()).len() > 1 {
+        let timeline = self.catalog.choose(target)?.range.timeline();
+        self.warn_of_other_clusters(timeline);
+        let mut catalog = Cow::Borrowed(&self.catalog);
+        loop {
+            let failure = match Box::pin(self.read(&catalog, target)).await {
+                Ok(state) => return Ok(state),
+                Err(failure) => failure,
+            };
+            let Obstacle::Damaged(object) = failure.obstacle else {
+                return Err(failure.error);
+            };
+            let is_new = catalog
+                .to_mut()
+                .notes
+                .insert(self.catalog.damage_of(object));
+            if !is_new
+                || !catalog
+                    .choose(target)
+                    .is_ok_and(|other| !needs(&other, object))
+            {
+                return Err(failure.error);
+            }
+            let why = without_hints(&failure.error.message);
+            tracing::warn!("{why}; starting again without that object");
+        }
+    }
+
+    fn warn_of_other_clusters(&self, chosen: Timeline) {
+        let ranges = self.catalog.ranges();
+        let is_unrelated = |other: Timeline| {
+            other != chosen
+                && !self.catalog.replaces(chosen, other)
+                && !self.catalog.replaces(other, chosen)
+        };
+        if let Some(other) = ranges
+            .iter()
+            .map(Range::timeline)
+            .rfind(|other| is_unrelated(*other))
+        {
             tracing::warn!(
-                "the archive contains several clusters, and this state is that of timeline \
-                 {timeline}"
+                "WARNING: this state is that of timeline {chosen}, which is not known to be of the \
+                 same cluster as timeline {other}; hint: choose with --timeline"
             );
         }
+    }
+
+    async fn read(
+        &self,
+        catalog: &Catalog,
+        target: Target,
+    ) -> Result<(PastState, Reached), ReadError> {
+        let choice = catalog.choose(target)?;
         let until = match target {
             Target::Revision(revision) => Until::Revision(revision),
             Target::Latest | Target::Time(_) => choice.moment.map_or(Until::End, Until::Moment),
         };
-        self.loader
-            .progress
+        let progress = &self.loader.progress;
+        progress
             .total
             .store(bytes_to_read(&choice), Ordering::Relaxed);
-        let mut replay = Box::pin(self.start(choice.base)).await?;
+        progress.done.store(0, Ordering::Relaxed);
+        let mut replay = Box::pin(self.start(catalog, choice.base)).await?;
         let reached = Reached {
             is_time_ambiguous: choice.is_time_ambiguous,
             ..replay.roll(&choice.range.segments, until).await?
@@ -77,18 +135,29 @@ impl Reader {
         match target {
             Target::Revision(wanted) if wanted != reached.revision => {
                 let detail = format!(": the log before it ends at revision {}", reached.revision);
-                Err(self.catalog.not_restorable(target).with_detail(&detail))
+                Err(catalog.not_restorable(target).with_detail(&detail).into())
             }
             Target::Latest | Target::Time(_) | Target::Revision(_) => Ok((replay.past, reached)),
         }
     }
 
-    pub(super) async fn start(&self, base: &Object<Base>) -> Result<Replay, Fatal> {
+    pub(super) async fn start(
+        &self,
+        catalog: &Catalog,
+        base: &Object<Base>,
+    ) -> Result<Replay, ReadError> {
         let mut replay = Replay::start(&self.loader, *base).await?;
-        replay.skipped = self.catalog.unusable();
+        replay.skipped = catalog.unusable();
         replay.may_omit_users = true;
         Ok(replay)
     }
+}
+
+fn needs(choice: &Choice<'_>, object: ObjectId) -> bool {
+    let base = choice.base;
+    let mut log = choice.range.segments.iter();
+    base.id() == object
+        || log.any(|segment| segment.id() == object && segment.content.last > base.content.index)
 }
 
 /// An upper bound, if the target is a revision.

@@ -19,6 +19,7 @@ pub async fn verify(reader: &Reader) -> Vec<Message> {
     let mut problems = Vec::new();
     for range in &ranges {
         problems.extend(find_lost_segments(&ranges, range));
+        warn_of_lost_base(reader, range.first);
         let mut rolled: Option<PastState> = None;
         for (place, base) in range.bases.iter().enumerate() {
             let previous = rolled.take();
@@ -51,6 +52,19 @@ pub async fn verify(reader: &Reader) -> Vec<Message> {
         .dedup()
         .chain(unknown)
         .collect()
+}
+
+/// Only a warning, because an interrupted expiry leaves the same objects.
+fn warn_of_lost_base(reader: &Reader, base: &Object<Base>) {
+    let is_oldest = reader.catalog.bases_of(base.timeline).next() == Some(base);
+    let first = reader.catalog.segments_of(base.timeline).next();
+    if let Some(first) = first.filter(|first| first.content.last < base.content.index)
+        && is_oldest
+        && !base.content.is_first
+    {
+        let since = first.content.time;
+        tracing::warn!("WARNING: the log from {since} up to {base} has lost its base");
+    }
 }
 
 fn find_lost_segments(ranges: &[Range<'_>], range: &Range<'_>) -> Option<Fatal> {

@@ -11,8 +11,10 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::inventory::Inventory;
 use super::scrub;
 use super::spool::{Closing, Spool};
+use super::spool_file::SpoolFile;
 use super::status::{ArchiveStatus, Task};
 use super::verifier::Verifier;
+use crate::archive::object::Timeline;
 use crate::archive::read::Loader;
 use crate::archive::scratch::Scratch;
 use crate::archive::store::Store;
@@ -21,6 +23,7 @@ use crate::etcd::ids::RaftIndex;
 use crate::exit::{Cause, Fatal};
 use crate::text::Message;
 
+const SPOOL_DIRECTORY: &str = "archive-spool";
 /// Leaves a second for the upload, so that a write is stored within five.
 const UPLOAD_EVERY: Duration = Duration::from_secs(4);
 const SLOW_AFTER: Duration = Duration::from_secs(10);
@@ -85,7 +88,7 @@ impl Archiver {
         status: watch::Sender<ArchiveStatus>,
         runtime: Handle,
     ) -> Result<Arc<Self>, Fatal> {
-        let directory = data_dir.join("archive-spool");
+        let directory = data_dir.join(SPOOL_DIRECTORY);
         let scratch = Scratch::of_instance(data_dir.to_owned());
         Ok(Arc::new(Self {
             spool: Spool::start(directory.clone(), settings.spool_bytes_max, status.clone())?,
@@ -223,4 +226,19 @@ impl Archiver {
             "entries remain in the archive's spool until the next start"
         );
     }
+}
+
+/// The last entry of a timeline that waits for its upload in `data_dir`.
+pub fn last_spooled(data_dir: &Path, timeline: Timeline) -> std::io::Result<Option<RaftIndex>> {
+    for file in SpoolFile::find_all(&data_dir.join(SPOOL_DIRECTORY))?
+        .iter()
+        .rev()
+    {
+        if file.origin.0 == timeline
+            && let Some((segment, _)) = file.seal()?
+        {
+            return Ok(Some(segment.content.last));
+        }
+    }
+    Ok(None)
 }

@@ -187,11 +187,7 @@ impl Inventory {
     /// The object then counts as a gap, after which the instance takes a base.
     pub(super) fn mark_unusable(&self, failure: &ReadError) {
         let note = match failure.obstacle {
-            Obstacle::Damaged(object) => {
-                let tag = self.catalog.borrow().tags.get(&object).copied();
-                let verdict = Verdict::Damaged(tag.unwrap_or_default());
-                Note::Verdict { object, verdict }
-            }
+            Obstacle::Damaged(object) => self.catalog.borrow().damage_of(object),
             Obstacle::Undecidable(object) => Note::Verdict {
                 object,
                 verdict: Verdict::Undecidable,

@@ -136,9 +136,10 @@ impl Verifier {
         let ends = catalog.ends(&ranges).into_iter().map(Range::timeline);
         let rivals = ends.filter(|end| *end != timeline && is_linked && !own.is_empty());
         let is_current = verified.is_some_and(|(range, _)| catalog.reaches_end_of_log(range));
+        let reported = verified.filter(|_| is_linked);
+        let reported = reported.map(|(range, replay)| restorable(range, replay));
         inventory.status.send_modify(|status| {
-            let verified = verified.filter(|_| is_linked);
-            status.restorable = verified.map(|(range, replay)| restorable(range, replay));
+            status.restorable = reported;
             status.needs_base = !is_current;
             status.obstacle.take_if(|_| is_current);
             status.rivals = rivals.collect();

@@ -5,6 +5,8 @@ use std::path::{Path, PathBuf};
 
 use super::options::{ReaderArgs, TargetArgs, warn_if_incomplete};
 use super::progress::with_progress;
+use crate::archive::read::Reached;
+use crate::archive::write::last_spooled;
 use crate::archive::{Target, Timestamp};
 use crate::cli::initial_cluster::{self, restore_commands};
 use crate::cli::output;
@@ -45,7 +47,7 @@ struct Report<'a> {
     restore: Vec<Command>,
 }
 
-pub(in crate::cli) fn main(args: &Args) -> Result<Exit, Fatal> {
+pub(in crate::cli) fn main(args: &Args, data_dir: Option<&Path>) -> Result<Exit, Fatal> {
     initial_cluster::check(&args.initial_cluster)?;
     let (runtime, file) = (crate::cli::runtime()?, &args.output);
     let reader = runtime.block_on(args.reader.open())?;
@@ -54,6 +56,9 @@ pub(in crate::cli) fn main(args: &Args) -> Result<Exit, Fatal> {
         &reader,
         restore(&reader, target, file, args.force),
     ))?;
+    if let Some(data_dir) = data_dir.filter(|_| target == Target::Latest) {
+        warn_of_spool(data_dir, &restored.at);
+    }
     let members = match args.initial_cluster.is_empty() {
         true => &restored.members,
         false => &args.initial_cluster,
@@ -74,6 +79,21 @@ pub(in crate::cli) fn main(args: &Args) -> Result<Exit, Fatal> {
         print,
     )?;
     Ok(Exit::Ok)
+}
+
+fn warn_of_spool(data_dir: &Path, restored: &Reached) {
+    let shown = data_dir.display();
+    match last_spooled(data_dir, restored.timeline) {
+        Ok(Some(last)) if last > restored.index => tracing::warn!(
+            "WARNING: the file lacks {} that {shown} has not uploaded yet; hint: run the instance \
+             until its status shows no pending upload, and restore again",
+            pluralize(restored.index.distance_to(last), "entry")
+        ),
+        Err(error) if error.kind() != io::ErrorKind::NotFound => {
+            tracing::warn!("cannot check {shown} for pending uploads: {error}");
+        }
+        Ok(_) | Err(_) => {}
+    }
 }
 
 fn print(report: &Report<'_>, out: &mut impl Write) -> io::Result<()> {

@@ -2,14 +2,19 @@
 
 use std::path::Path;
 
-use crate::archive::Target;
 use crate::archive::read::{Reached, Reader};
+use crate::archive::{Target, Timestamp};
 use crate::command::output_file;
 use crate::etcd::ids::Revision;
+use crate::etcd::membership::Membership;
 use crate::exit::Fatal;
+use crate::text::Escape as _;
 
 /// etcd's manual suggests this bump. It covers the revisions that the archive has not received.
 const BUMP_MARGIN: i64 = 1_000_000_000;
+/// More than any cluster writes. It covers a cluster that an earlier restore has created, and that
+/// was never archived.
+const REVISIONS_PER_MILLISECOND: u128 = 100;
 
 #[derive(Debug, serde::Serialize)]
 pub struct Restored {
@@ -40,22 +45,17 @@ pub async fn restore(
     // Reports an unusable directory before the download.
     output_file::unnamed(output)?;
     let (past, at) = Box::pin(reader.state_at(target)).await?;
-    let bump_revision = reader.revision_bound.0.saturating_add(BUMP_MARGIN);
+    let unarchived = Timestamp::now().since(reader.revision_bound_at).as_millis();
+    let unarchived = i64::try_from(unarchived * REVISIONS_PER_MILLISECOND).unwrap_or_default();
+    let bump_revision = reader
+        .revision_bound
+        .0
+        .saturating_add(BUMP_MARGIN + unarchived);
     let bytes = output_file::write(output, overwrite, |out| {
         past.write_database(Revision(bump_revision), out).map(drop)
     })?;
-    let voters = past.membership.members().filter(|it| !it.is_learner);
-    let members = voters.flat_map(|it| {
-        // etcd 3.5.1 to 3.5.19 do not store the name of an added member.
-        let name = Some(it.name.clone())
-            .filter(|it| !it.is_empty())
-            .unwrap_or_else(|| it.id.to_string());
-        it.peer_urls
-            .iter()
-            .map(move |url| (name.clone(), url.clone()))
-    });
     Ok(Restored {
-        members: members.collect(),
+        members: started_voters(&past.membership),
         at,
         keys: past.state.keys().len(),
         leases: past.state.leases().len(),
@@ -64,4 +64,34 @@ pub async fn restore(
         bump_revision,
         has_etcdutl: !past.is_of_etcd_3_4,
     })
+}
+
+/// A member that never started would cost the new cluster its quorum too.
+fn started_voters(membership: &Membership) -> Vec<(String, String)> {
+    let voters = || membership.members().filter(|member| !member.is_learner);
+    // etcd 3.5.1 to 3.5.19 do not store the name of an added member.
+    let has_names = voters().any(|voter| !voter.name.is_empty());
+    let mut members = Vec::new();
+    for voter in voters() {
+        let name = if has_names {
+            voter.name.clone()
+        } else {
+            voter.id.to_string()
+        };
+        if name.is_empty() {
+            tracing::warn!(
+                "WARNING: the member at {} is not known to have started, so only --initial-cluster \
+                 includes it in the commands",
+                voter.peer_urls.join(",").escaped()
+            );
+            continue;
+        }
+        members.extend(
+            voter
+                .peer_urls
+                .iter()
+                .map(|url| (name.clone(), url.clone())),
+        );
+    }
+    members
 }

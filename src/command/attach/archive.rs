@@ -32,8 +32,12 @@ async fn check_history(catalog: &Catalog, primary: &Cluster, report: &mut Checkl
         };
         let timeline = end.timeline();
         let continues = status.header().is_some_and(|header| {
-            // A restore raises the revision.
-            header.revision() > end.revision_bound().0
+            // A restore raises the revision above the archive's, and above the number of entries.
+            header.revision()
+                > end
+                    .revision_bound()
+                    .0
+                    .max(status.raft_index().cast_signed())
                 || header.cluster_id() == timeline.cluster.0 && status.raft_index() >= end.last.0
         });
         if !continues {

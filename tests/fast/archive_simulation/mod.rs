@@ -15,7 +15,7 @@ use std::time::Duration;
 use etcd_syncer::archive::Target;
 use etcd_syncer::etcd::pb::etcdpb::{Compare, TxnRequest, compare};
 
-use primary::{ROLE_ADD, TXN};
+use primary::{Primary, ROLE_ADD, TXN};
 use store::Health;
 use world::{Fault, HOUR, Harm, MINUTE, World, lose_data_dir};
 
@@ -104,6 +104,8 @@ async fn each_fault_is_survived() {
 async fn another_cluster_is_neither_expired_nor_taken_for_the_latest() {
     for fault in OTHER_CLUSTERS {
         let mut world = started(0, 5 * MINUTE).await;
+        // The other cluster's times are then later than the primary's.
+        world.inject(Fault::Clock(-1)).await;
         survive(&mut world, fault).await;
         survive(&mut world, Fault::LostDataDir).await;
     }
@@ -244,4 +246,21 @@ async fn constant_undecidable_entries_do_not_fill_the_store_with_bases() {
     }
     let bases = world.catalog().await.bases.len();
     assert!((5..20).contains(&bases), "{bases}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cluster_that_is_refilled_with_identical_keys_is_not_linked() {
+    let mut world = World::new(0, RETENTION);
+    let secret = world.site.primary.lock().learner.0;
+    world.is_idle = true;
+    world.pass(MINUTE).await;
+    world.site.primary.lock().put("orders", "many");
+    world.pass(MINUTE).await;
+    let refilled = Primary::from_template(secret);
+    refilled.lock().learner.0 += 1;
+    (0..5).for_each(|_| refilled.lock().put("heartbeat", ""));
+    world.replace_primary(refilled).await;
+    world.has_other_history = true;
+    world.pass(2 * MINUTE).await;
+    world.check_recovered().await;
 }

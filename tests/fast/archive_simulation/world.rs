@@ -209,7 +209,7 @@ impl World {
         self.site.start();
     }
 
-    async fn replace_primary(&mut self, primary: Primary) {
+    pub(super) async fn replace_primary(&mut self, primary: Primary) {
         let replace = |site: &mut Site| {
             site.primary = primary;
             site.begin_timeline();

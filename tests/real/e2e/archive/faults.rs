@@ -235,7 +235,18 @@ async fn rolled_back_primary(has_standby: bool) -> Result<()> {
             .await?,
     )?;
     let current = read_keys(&primary.client().await?).await?;
-    assert_identical(&current, &archive.restore_into(&mut other, &[]).await?)?;
+    let new = listing["latest"][1].as_str().context("no second history")?;
+    assert_identical(
+        &current,
+        &archive
+            .restore_into(&mut other, &["--timeline", new])
+            .await?,
+    )?;
+    assert_fails(
+        &archive.run(&["restore", "none.db"]).await?,
+        1,
+        "timeline-ambiguous",
+    )?;
     let refused = archive
         .run(&["restore", "none.db", "--until-revision=10"])
         .await?;

@@ -189,3 +189,63 @@ async fn retention_deletes_old_bases_and_each_base_matches_the_log_before_it() -
     );
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_allows_for_the_spool_an_unstarted_member_and_an_earlier_restore() -> Result<()> {
+    let primary = Cluster::builder(Version::V3_6).start().await?;
+    let archive = Archive::in_directory()?;
+    let mut syncer = archive.attach(&primary, None, &[]).await?;
+    let store = archive.path("store");
+    std::fs::rename(&store, archive.path("away"))?;
+    std::fs::write(&store, "")?;
+    let typo = "http://127.0.0.1:1";
+    primary
+        .client()
+        .await?
+        .member_add([typo.to_owned()], None)
+        .await?;
+    let index = primary.status(0).await?.raft_index();
+    let is_spooled =
+        |status: &serde_json::Value| status["raft"]["committed"].as_u64() >= Some(index);
+    syncer
+        .wait_status("the entry has arrived", PATIENCE, is_spooled)
+        .await?;
+    syncer.wait_logged("archive-unavailable").await?;
+    syncer.terminate()?;
+    syncer.wait_exit(PATIENCE).await?;
+    std::fs::remove_file(&store)?;
+    std::fs::rename(archive.path("away"), &store)?;
+
+    std::fs::write(
+        archive.path("file.yaml"),
+        format!("data-dir: {}", syncer.data_dir().display()),
+    )?;
+    let restore = ["restore", "--config=file.yaml", "--force", "restored.db"];
+    let warnings = async || anyhow::Ok(String::from_utf8(archive.run(&restore).await?.stderr)?);
+    ensure!(warnings().await?.contains("the file lacks"));
+    syncer.respawn()?;
+    eventually("the spool is uploaded", PATIENCE, async || {
+        let warnings = warnings().await?;
+        ensure!(
+            warnings.contains(typo) && !warnings.contains("the file lacks"),
+            "{warnings}"
+        );
+        Ok(())
+    })
+    .await?;
+    syncer.kill()?;
+
+    let first = archive.json(&restore).await?;
+    ensure!(
+        first["restore"].as_array().map(Vec::len) == Some(1),
+        "{first}"
+    );
+    tokio::time::sleep(Duration::from_millis(100)).await;
+    let second = archive.json(&restore).await?;
+    let reachable = first["bump_revision"].as_i64().map(|start| start + 10_000);
+    ensure!(
+        second["bump_revision"].as_i64() >= reachable,
+        "{first} {second}"
+    );
+    Ok(())
+}
