@@ -6,6 +6,7 @@
 //! `status/source_kinds.rs`. [`files`] replays snapshots and logs once and without the lock, so it
 //! does not implement the trait.
 
+mod blocking;
 mod context;
 mod control;
 pub mod files;

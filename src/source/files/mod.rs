@@ -31,6 +31,7 @@ use crate::pipeline;
 use crate::pipeline::ApplyRules;
 use crate::pipeline::resolve::Rules;
 use crate::replica::{self, Claimable, Replica, ReplicaStatus, dump_state};
+use crate::source::blocking::block_in_place;
 use crate::standby::EtcdStandby;
 use feed::FileFeed;
 use input::ReplayFiles;
@@ -78,15 +79,15 @@ pub async fn run(
     stop: CancellationToken,
 ) -> Result<ReplayReport, Fatal> {
     let started = Instant::now();
-    let source = tokio::task::block_in_place(|| ReplayFiles::open(&options))?;
+    let source = block_in_place(|| ReplayFiles::open(&options))?;
     let primary = source.cluster(options.primary_cluster)?;
     let rules = etcd_version::rules(&source)?;
     let replica = options.replica.clone();
     let searching = Claimable::inspect(standby, replica, (primary, rules), &stop, |_| {});
     let found = Box::pin(searching).await?.ok_or_else(stopped)?;
     let planned = || ReplayPlan::of(&source, found.checkpoint(), found.is_first(), &options);
-    let plan = tokio::task::block_in_place(planned)?;
-    let tails = tokio::task::block_in_place(|| source.undetermined(&plan.checkpoint))?;
+    let plan = block_in_place(planned)?;
+    let tails = block_in_place(|| source.undetermined(&plan.checkpoint))?;
     let (primary, from) = (found.checkpoint().primary, found.checkpoint().index);
     let shown = ReplicaStatus::default();
     let taking = found.take(shown.clone(), &stop);

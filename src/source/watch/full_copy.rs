@@ -14,7 +14,6 @@ use std::path::Path;
 use bytes::Bytes;
 use etcd_client::{GetOptions, ResponseHeader};
 use prost::Message as _;
-use tokio::task::block_in_place;
 
 use super::leases::UNKNOWN_TTL;
 use super::namespace_check::verify;
@@ -27,6 +26,7 @@ use crate::etcd::pager::{PageSize, PageSummary, Pager};
 use crate::etcd::pb::storagepb::KeyValue;
 use crate::replica::install::SnapshotFile;
 use crate::snapshot::{self, DbFile};
+use crate::source::blocking::block_in_place;
 
 /// The lowest index of a copy: 0 and 1 denote a standby that has never replicated anything.
 pub const FIRST_INDEX: RaftIndex = RaftIndex(2);
