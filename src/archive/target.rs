@@ -204,10 +204,14 @@ impl Catalog {
             Target::Time(time) => format!("the state at {time}"),
             Target::Revision(revision) => format!("revision {revision}"),
         };
-        let text = format!(
-            "the archive does not contain {what}; hint: the nearest --until-time that works is \
-             {nearest}"
-        );
+        let mut text = format!("the archive does not contain {what}");
+        if let Target::Revision(_) = target
+            && let Some(next) = later.first()
+        {
+            let revision = next.first.content.revision;
+            text += &format!("; hint: the next revision that it contains is {revision}");
+        }
+        text += &format!("; hint: the nearest --until-time that works is {nearest}");
         refusal("not-restorable", text)
     }
 }

@@ -248,3 +248,32 @@ fn a_note_is_read_from_its_name_and_a_folder_marker_is_ignored() {
     catalog.add("notes.txt", 1, Tag(0));
     assert_eq!(catalog.unknown, ["notes.txt"]);
 }
+
+#[test]
+fn times_are_accepted_as_people_and_tools_write_them() {
+    for text in [
+        "2026-03-01 14:05:00 UTC",
+        "2026-03-01 14:05 utc",
+        "2026-03-01T14:05Z",
+        "2026-03-01T15:05:00+0100",
+        "2026-03-01 15:05 +01",
+        "2026-03-01 15:05:00.000 +0100 CET",
+        "Sun Mar  1 14:05:00 UTC 2026",
+        "Sun Mar  1 02:05:00 PM UTC 2026",
+        "Sun 2026-03-01 14:05:00 UTC",
+        "Sun, 01 Mar 2026 09:05:00 -0500",
+    ] {
+        assert_eq!(
+            Timestamp::parse(text),
+            Timestamp::parse("2026-03-01T14:05:00Z"),
+            "{text}"
+        );
+    }
+    for text in [
+        "2026-03-01 14:05:00 CST",
+        "2026-03-01 14:05:00 UTC+1",
+        "2026-03-01 14:05",
+    ] {
+        assert!(Timestamp::parse(text).is_err(), "{text}");
+    }
+}

@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use chrono::{DateTime, SecondsFormat};
+use chrono::{DateTime, FixedOffset, SecondsFormat};
 
 /// Milliseconds since the Unix epoch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -42,6 +42,28 @@ fn milliseconds(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
+/// Accepts ISO 8601, and what `date`, kubectl and Go print. Other names of zones are ambiguous.
+fn parse_with_zone(text: &str) -> Option<DateTime<FixedOffset>> {
+    const FORMATS: [&str; 9] = [
+        "%FT%T%.f %#z",
+        "%F %T%.f %#z",
+        "%FT%R %#z",
+        "%F %R %#z",
+        "%F %T%.f %z %Z",
+        "%a %b %e %T %#z %Y",
+        "%a %b %e %r %#z %Y",
+        "%a %F %T %#z",
+        "%a, %d %b %Y %T %#z",
+    ];
+    let text = text
+        .to_ascii_uppercase()
+        .replace("UTC", "Z")
+        .replace("GMT", "Z");
+    FORMATS
+        .iter()
+        .find_map(|format| DateTime::parse_from_str(&text, format).ok())
+}
+
 impl Timestamp {
     #[must_use]
     pub fn now() -> Self {
@@ -49,14 +71,14 @@ impl Timestamp {
         Self(milliseconds(since.unwrap_or_default()))
     }
 
-    /// Parses RFC 3339, or a duration before now. A time without a zone is rejected, because a
+    /// Parses a time, or a duration before now. A time without a zone is rejected, because a
     /// wrong guess would restore another hour.
     pub fn parse(text: &str) -> Result<Self, &'static str> {
         let text = text.trim();
         if let Ok(ago) = crate::text::parse_duration(text.trim_end_matches("ago")) {
             return Ok(Self::now().minus(ago));
         }
-        let time = DateTime::parse_from_rfc3339(text).ok();
+        let time = parse_with_zone(text);
         let time = time.and_then(|it| u64::try_from(it.timestamp_millis()).ok());
         time.map(Self).ok_or(
             "expected a time with its zone, such as 2026-03-01T14:05:00Z, or an age, such as 10m",

@@ -167,7 +167,7 @@ fn execute(command: Command, sources: &parse::Sources) -> Result<Exit, Fatal> {
         Command::Archive(args) => archive::list::main(&args),
         Command::Restore(args) => archive::restore::main(&args, sources.data_dir.as_deref()),
         Command::History(args) => archive::history::main(&args, file),
-        Command::Undo(args) => archive::undo::main(*args),
+        Command::Undo(args) => archive::undo::main(&args),
         Command::Dump(command) => dump::main(&command),
         Command::Version(args) => version::main(&args),
         Command::Completions(args) => version::completions(&args),

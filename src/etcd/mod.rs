@@ -18,6 +18,7 @@ pub mod pb;
 pub mod plural;
 pub mod range;
 pub mod range_set;
+pub mod revision_range;
 pub mod schema;
 pub mod secret;
 pub mod url;

@@ -25,6 +25,20 @@ impl Escape for [u8] {
     }
 }
 
+/// Reads one escape of a printed key from the start of `text`. Returns its byte, and the rest.
+#[must_use]
+pub fn unescape(text: &[u8]) -> Option<(u8, &[u8])> {
+    let digit = |digit: &u8| u8::try_from(char::from(*digit).to_digit(16)?).ok();
+    match text.strip_prefix(b"\\")? {
+        [b'x', high, low, rest @ ..] => Some((digit(high)? << 4 | digit(low)?, rest)),
+        [b'n', rest @ ..] => Some((b'\n', rest)),
+        [b'r', rest @ ..] => Some((b'\r', rest)),
+        [b't', rest @ ..] => Some((b'\t', rest)),
+        [byte @ (b'\\' | b'\'' | b'"'), rest @ ..] => Some((*byte, rest)),
+        _ => None,
+    }
+}
+
 /// For names: printable characters of all scripts are kept.
 impl Escape for str {
     fn escaped(&self) -> String {

@@ -13,7 +13,7 @@ mod message;
 
 pub use command::{Command, Side, Target};
 pub use duration::parse_duration;
-pub use escape::{Escape, printable, shell_word};
+pub use escape::{Escape, printable, shell_word, unescape};
 pub use hint::{
     by_cause, join_by_cause, join_failures, with_detail, with_hint_lines, without_hints,
 };

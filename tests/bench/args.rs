@@ -18,7 +18,7 @@ pub(crate) struct Args {
     #[arg(
         long,
         value_delimiter = ',',
-        default_value = "copy,follow,recover,large,restore,restore-day,archive-costs"
+        default_value = "copy,follow,recover,large,restore,restore-day,archive-costs,undo"
     )]
     pub(crate) parts: Vec<Part>,
     #[arg(long, value_delimiter = ',', default_value = "full,paced")]
@@ -73,4 +73,5 @@ pub(crate) enum Part {
     Restore,
     RestoreDay,
     ArchiveCosts,
+    Undo,
 }

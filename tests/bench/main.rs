@@ -31,6 +31,7 @@ mod restore;
 mod results;
 mod setup;
 mod tool;
+mod undo;
 
 use std::process::ExitCode;
 
@@ -100,7 +101,12 @@ async fn run(args: &Args) -> Result<()> {
     if args.parts.contains(&Part::ArchiveCosts) {
         archive_costs = Box::pin(archive::instance_costs(&setup, args.baseline.as_deref())).await?;
     }
+    let mut undo = Vec::new();
+    if args.parts.contains(&Part::Undo) {
+        undo = Box::pin(undo::run(&setup)).await?;
+    }
     let figures = Figures {
+        undo,
         restore_day,
         archive_costs,
         restore,

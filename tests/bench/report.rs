@@ -23,8 +23,12 @@ pub(crate) fn tables(figures: &Figures) -> String {
         parts.push(table(head, figures.large.iter().map(large)));
     }
     let restores = [
-        ("tool", &figures.restore),
-        ("a day's log at 30 ms per request", &figures.restore_day),
+        ("command | deleted keys", &figures.undo),
+        ("tool | revisions", &figures.restore),
+        (
+            "a day's log at 30 ms per request | revisions",
+            &figures.restore_day,
+        ),
     ];
     for (title, restores) in restores.into_iter().filter(|(_, rows)| !rows.is_empty()) {
         let rows = restores.iter().map(|it| {
@@ -34,10 +38,7 @@ pub(crate) fn tables(figures: &Figures) -> String {
                 it.peak_rss_bytes >> 20
             )
         });
-        parts.push(table(
-            &format!("{title} | revisions | seconds | peak MiB"),
-            rows,
-        ));
+        parts.push(table(&format!("{title} | seconds | peak MiB"), rows));
     }
     if !figures.archive_costs.is_empty() {
         let rows = figures.archive_costs.iter().map(|cost| {

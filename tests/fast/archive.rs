@@ -129,7 +129,7 @@ async fn a_damaged_object_does_not_hide_the_deletions_after_the_next_base() -> R
         let output = archive.run(&args).await?;
         ensure!(output.status.code() == Some(1), "{output:?}");
         assert_contains_all(&String::from_utf8(output.stderr)?, &[name(file)?])?;
-        let undo = "undo --until-revision=28";
+        let undo = "undo --deletions=29";
         assert_contains_all(&String::from_utf8(output.stdout)?, &[undo])?;
     }
     Ok(())
@@ -193,6 +193,12 @@ async fn unusable_options_are_refused_without_quoting_a_secret() -> Result<()> {
         ("undo --until-time=5m", "--prefix"),
         ("undo --until-time=5m --prefix=", "empty"),
         ("undo --prefix=a", "--until-time"),
+        ("undo --prefix=a --deletions=9-7", "earlier revision"),
+        ("undo --prefix=a --changes=FIRST-LAST", "120-135"),
+        (
+            "undo --prefix=a --changes=7 --until-time=5m",
+            "--until-time",
+        ),
     ] {
         let line = line.replace("URL", "http://127.0.0.1:1");
         let output = archive.run(&line.split(' ').collect::<Vec<_>>()).await?;

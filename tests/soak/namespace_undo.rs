@@ -1,148 +1,223 @@
-//! Undoes the deletion of a namespace under a running Kubernetes API server and controller manager.
+//! Follows the runbook for deleted keys under a real Kubernetes API server and controller manager,
+//! with encrypted Secrets. No container runs: the test acts as the kubelet, and as the operator
+//! that removes finalizers.
 
 use std::cell::Cell;
+use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
+use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use crate::go_client::install;
 use crate::harness::{
-    Archive, Cluster, PATIENCE, Process, Terminal, Version, eventually, flush_archive, read_keys,
+    Archive, Cluster, PATIENCE, Process, Terminal, Version, eventually, read_keys,
 };
 use crate::kubernetes::api_server::ApiServer;
 
-/// Longer than the controllers take to delete a terminating namespace or an orphan.
-const OBSERVED: Duration = Duration::from_secs(20);
+const OBSERVED: Duration = Duration::from_secs(60);
+const FILES: &str = "tests/soak/undo";
 
-async fn kubectl(api: &ApiServer, line: &str) -> Result<String> {
-    api.kubectl(&line.split(' ').collect::<Vec<_>>()).await
+struct Scene {
+    api: ApiServer,
+    archive: Archive,
+    primary: Cluster,
+    binaries: PathBuf,
 }
 
-/// Identifies owned objects by their owner. The garbage collector remembers deleted owners, and may
-/// delete their restored dependents, which the controllers then replace.
-async fn content(api: &ApiServer) -> Result<String> {
-    let mut content = String::new();
-    for (kinds, columns) in [
-        (
-            "deploy,configmaps,secrets",
-            "NAME:.metadata.name,UID:.metadata.uid,DATA:.data",
-        ),
-        (
-            "rs",
-            "NAME:.metadata.name,OWNER:.metadata.ownerReferences[0].uid",
-        ),
-        ("pods", "OWNER:.metadata.ownerReferences[0].name"),
-    ] {
-        let line = format!("-n shop get {kinds} -o=custom-columns=KIND:.kind,{columns}");
-        content += &kubectl(api, &line).await?;
+impl Scene {
+    async fn kubectl(&self, line: &str) -> Result<String> {
+        self.api.kubectl(&line.split(' ').collect::<Vec<_>>()).await
     }
-    Ok(content)
-}
 
-async fn create_namespaces(api: &ApiServer) -> Result<String> {
-    for line in [
-        "create namespace shop",
-        "create namespace other",
-        "-n shop create deployment web --image=none --replicas=2",
-        "-n shop create deployment db --image=none",
-        "-n shop create configmap settings --from-literal=a=1",
-        "-n shop create secret generic token --from-literal=b=2",
-        "-n other create configmap unwanted",
-    ] {
-        kubectl(api, line).await?;
+    async fn helm(&self, line: &str) -> Result<String> {
+        let program = install("tests/kubernetes/tools.sh").await?.join("helm");
+        let mut helm = tokio::process::Command::new(program);
+        helm.args(line.split(' '))
+            .args(["--namespace=shop", "--kubeconfig"]);
+        let output = helm
+            .arg(self.api.kubeconfig()?)
+            .env("HOME", self.archive.path(""))
+            .output()
+            .await?;
+        ensure!(output.status.success(), "helm {line}: {output:?}");
+        Ok(String::from_utf8(output.stdout)?)
     }
-    eventually(
-        "the controllers have created their objects",
-        PATIENCE,
-        async || {
-            let content = content(api).await?;
-            ensure!(
-                content.matches("\nPod ").count() == 3 && content.contains("kube-root-ca.crt"),
-                "{content}"
-            );
-            Ok(content)
-        },
-    )
-    .await
-}
 
-async fn keep_changing(api: &ApiServer, count: &Cell<usize>) -> Result<()> {
-    loop {
-        kubectl(
-            api,
-            &format!("-n other create configmap change-{}", count.get()),
+    fn start_controllers(&self) -> Result<Process> {
+        let mut manager = Command::new(self.binaries.join("kube-controller-manager"));
+        // The node sends no heartbeats.
+        manager.args([
+            "--secure-port=0",
+            "--leader-elect=false",
+            "--controllers=*,-nodelifecycle",
+        ]);
+        manager.arg("--kubeconfig").arg(self.api.kubeconfig()?);
+        Process::spawn(
+            "kube-controller-manager",
+            manager,
+            &self.archive.path("log"),
         )
+    }
+
+    async fn content(&self) -> Result<String> {
+        let kinds = "deploy,rs,pods,configmaps,secrets,pvc,widgets";
+        let columns = "KIND:.kind,NAME:.metadata.name,UID:.metadata.uid,PHASE:.status.phase,\
+                       MARK:.metadata.deletionTimestamp,STATUS:.metadata.labels.status,DATA:.data.a";
+        self.kubectl(&format!("-n shop get {kinds} -o=custom-columns={columns}"))
+            .await
+    }
+
+    async fn create_shop(&self) -> Result<String> {
+        self.kubectl(&format!("-n shop create -f {FILES}/shop.yaml"))
+            .await?;
+        self.helm(&format!("install web {FILES}/chart")).await?;
+        let uid = self
+            .kubectl("-n shop get widget owner -o=jsonpath={.metadata.uid}")
+            .await?;
+        let owner =
+            json!({"apiVersion": "example.com/v1", "kind": "Widget", "name": "owner", "uid": uid});
+        let patch = json!({"metadata": {"ownerReferences": [owner]}});
+        self.kubectl(&format!(
+            "-n shop patch secret token --type=merge -p={patch}"
+        ))
         .await?;
-        count.update(|it| it + 1);
-        sleep(Duration::from_millis(300)).await;
+        eventually(
+            "the pods run, and the claim is bound",
+            PATIENCE,
+            async || {
+                let content = self.content().await?;
+                ensure!(content.matches("Running").count() == 3, "{content}");
+                ensure!(
+                    content.contains("Bound") && content.contains("kube-root-ca"),
+                    "{content}"
+                );
+                Ok(content)
+            },
+        )
+        .await
+    }
+
+    /// Also writes to another namespace, and counts those writes.
+    async fn act_as_kubelet_and_operator(&self, writes: &Cell<usize>) -> Result<()> {
+        loop {
+            self.kubectl(&format!(
+                "-n default create configmap change-{}",
+                writes.get()
+            ))
+            .await?;
+            writes.update(|count| count + 1);
+            let list = self
+                .kubectl("-n shop get pods,secrets,widgets -o=json")
+                .await?;
+            let list: Value = serde_json::from_str(&list)?;
+            sleep(Duration::from_secs(2)).await;
+            for object in list["items"].as_array().context("no items")? {
+                let is_marked = object["metadata"]["deletionTimestamp"].is_string();
+                let kind = object["kind"].as_str().context("no kind")?;
+                let name = object["metadata"]["name"].as_str().context("no name")?;
+                let action = match (kind, is_marked) {
+                    ("Pod", true) => "delete --force --grace-period=0 --ignore-not-found",
+                    (_, true) => r#"patch --type=merge -p={"metadata":{"finalizers":null}}"#,
+                    _ if object["status"]["phase"] == "Pending" => {
+                        r#"patch --subresource=status -p={"status":{"phase":"Running"}}"#
+                    }
+                    _ => continue,
+                };
+                self.kubectl(&format!("-n shop {action} {kind} {name}"))
+                    .await?;
+            }
+        }
+    }
+
+    async fn follow_runbook(&self, controllers: &mut Process, expected: &str) -> Result<()> {
+        eventually("the pods are gone", PATIENCE, async || {
+            ensure!(self.kubectl("-n shop get pods -o=name").await?.is_empty());
+            Ok(())
+        })
+        .await?;
+        let mut client = self.primary.client().await?;
+        client.compact(read_keys(&client).await?.0, None).await?;
+        controllers.kill()?;
+        *controllers = self.start_controllers()?;
+        let args = [
+            "--pattern=/registry/namespaces/shop",
+            "--pattern=/registry/*/shop/*",
+            "--pattern=/registry/persistentvolumes/*",
+            "--primary-endpoints",
+            &self.primary.endpoints(),
+        ];
+        let undo = self.archive.suggested_undo(&args).await?;
+        let shown = Terminal::new(self.primary.binaries()?)?
+            .run(&undo, "yes\n")
+            .await?;
+        sleep(OBSERVED).await;
+        let content = self.content().await?;
+        ensure!(content == expected, "{shown}\n{expected}\n{content}");
+        ensure!(
+            self.kubectl("get namespace shop -o=jsonpath={.status.phase}")
+                .await?
+                == "Active"
+        );
+        ensure!(controllers.exit_status()?.is_none());
+        Ok(())
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_undo_brings_a_namespace_back() -> Result<()> {
+async fn a_helm_release_and_then_its_namespace_come_back() -> Result<()> {
     let binaries = install("tests/kubernetes/control-plane.sh").await?;
-    let (primary, archive) = (
-        Cluster::builder(Version::V3_6).start().await?,
-        Archive::in_directory()?,
-    );
-    let mut syncer = archive.attach(&primary, None, &[]).await?;
-    let endpoints = primary.endpoints();
-    let api = ApiServer::start_from(
-        binaries.clone(),
-        vec![format!("--etcd-servers={endpoints}")],
-    )
-    .await?;
-    let mut manager = Command::new(binaries.join("kube-controller-manager"));
-    manager
-        .args(["--secure-port=0", "--kubeconfig"])
-        .arg(api.kubeconfig()?);
-    let mut manager = Process::spawn("kube-controller-manager", manager, &archive.path("log"))?;
-    let (before, changes) = (create_namespaces(&api).await?, Cell::new(0));
-
-    let accident = async {
-        kubectl(&api, "delete namespace shop").await?;
-        kubectl(&api, "-n other delete configmap unwanted").await?;
-        ensure!(
-            content(&api)
-                .await?
-                .lines()
-                .all(|it| it.starts_with("KIND"))
-        );
-        let mut client = primary.client().await?;
-        client.compact(read_keys(&client).await?.0, None).await?;
-        flush_archive(&mut syncer, &primary).await?;
-        let args = [
-            "--pattern=/registry/namespaces/shop",
-            "--pattern=/registry/*/shop/*",
-            "--primary-endpoints",
-            &endpoints,
-        ];
-        let undo = archive.suggested_undo(&args).await?;
-        println!(
-            "{}",
-            Terminal::new(primary.binaries()?)?
-                .run(&undo, "yes\n")
-                .await?
-        );
-        sleep(OBSERVED).await;
-        anyhow::Ok(())
+    let primary = Cluster::builder(Version::V3_6).start().await?;
+    let archive = Archive::in_directory()?;
+    let _syncer = archive.attach(&primary, None, &[]).await?;
+    let flags = vec![
+        format!("--etcd-servers={}", primary.endpoints()),
+        format!("--encryption-provider-config={FILES}/encryption.yaml"),
+        "--storage-media-type=application/vnd.kubernetes.protobuf".to_owned(),
+    ];
+    let api = ApiServer::start_from(binaries.clone(), flags).await?;
+    let scene = Scene {
+        api,
+        archive,
+        primary,
+        binaries,
     };
+    scene
+        .kubectl(&format!("create -f {FILES}/cluster.yaml"))
+        .await?;
+    scene.kubectl("create namespace shop").await?;
+    eventually("widgets are served", PATIENCE, async || {
+        scene.kubectl("get widgets").await
+    })
+    .await?;
+    let mut controllers = scene.start_controllers()?;
+
+    let accidents = async {
+        let content = scene.create_shop().await?;
+        scene.helm("uninstall web").await?;
+        scene.follow_runbook(&mut controllers, &content).await?;
+        scene.kubectl("delete namespace shop").await?;
+        scene
+            .kubectl("-n default delete configmap change-0")
+            .await?;
+        scene.follow_runbook(&mut controllers, &content).await?;
+        scene.helm(&format!("upgrade web {FILES}/chart")).await
+    };
+    let writes = Cell::new(0);
     tokio::select! {
-        done = Box::pin(accident) => done?,
-        failed = keep_changing(&api, &changes) => failed?,
+        done = Box::pin(accidents) => drop(done?),
+        failed = scene.act_as_kubelet_and_operator(&writes) => failed?,
     }
 
-    let after = content(&api).await?;
-    ensure!(after == before, "{before}\n{after}");
-    ensure!(kubectl(&api, "get namespace shop -o=jsonpath={.status.phase}").await? == "Active");
-    let other = kubectl(&api, "-n other get configmaps -o=name").await?;
-    let has_all = (0..changes.get()).all(|it| other.contains(&format!("/change-{it}\n")));
+    let release = "-n shop get configmap settings -o=jsonpath={.data.release}";
+    ensure!(scene.kubectl(release).await? == "2");
+    let others = scene.kubectl("-n default get configmaps -o=name").await?;
+    let exists = |number| others.contains(&format!("/change-{number}\n"));
     ensure!(
-        changes.get() > 10 && has_all && !other.contains("unwanted"),
-        "{other}"
+        writes.get() > 10 && (1..writes.get()).all(exists) && !exists(0),
+        "{others}"
     );
-    ensure!(manager.exit_status()?.is_none());
     Ok(())
 }

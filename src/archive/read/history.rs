@@ -1,82 +1,161 @@
-//! Lists when and by whom the selected keys were changed. IO.
-
-use std::collections::BTreeSet;
+//! Follows the selected keys through the log. IO.
 
 use bytes::Bytes;
 
+use super::key_changes::{KeyChange, KeyChanges, KeyVersions, RequestKind};
+use super::past_state::PastState;
 use super::reader::Reader;
-use super::replay::{Step, Until};
+use super::replay::{Reached, Replay, Step, Until};
 use super::selection::Selection;
-use crate::archive::object::Timeline;
+use crate::archive::object::{Base, Object, Timeline};
+use crate::archive::range::Range;
+use crate::archive::target::Target;
 use crate::archive::time::Timestamp;
 use crate::etcd::ids::Revision;
+use crate::etcd::revision_range::RevisionRange;
 use crate::exit::Fatal;
 use crate::pipeline::entry::Op;
 use crate::text::Message;
 
-/// What one revision did to the selected keys.
-#[derive(Clone, Debug)]
-pub struct KeyChanges {
-    pub timeline: Timeline,
-    pub revision: Revision,
-    pub time: Timestamp,
-    /// The change may have happened long before `time`.
-    pub is_late: bool,
-    /// Empty without auth.
-    pub user: String,
-    /// The keys were deleted because their lease expired or was revoked.
-    pub is_lease_end: bool,
-    pub created: Vec<Bytes>,
-    pub updated: Vec<Bytes>,
-    pub deleted: Vec<Bytes>,
+/// Receives the changes, oldest first.
+pub trait Observer {
+    fn observe(&mut self, changes: &KeyChanges) -> Result<(), Fatal>;
+
+    /// The log starts with these keys, or resumes with them after a gap or on another timeline.
+    fn resume(&mut self, _keys: &KeyVersions, _time: Timestamp) {}
 }
 
-/// Visits the changes from `since` on, oldest first. Returns the problems, each of which hides the
-/// changes up to the next base.
+/// Reads from the last base before `since`. Returns the problems, each of which hides the changes
+/// up to the next base.
 pub async fn history(
     reader: &Reader,
     selection: &Selection,
     since: Timestamp,
-    visit: &mut dyn FnMut(KeyChanges) -> Result<(), Fatal>,
+    observer: &mut dyn Observer,
 ) -> Result<Vec<Message>, Fatal> {
-    let mut problems = Vec::new();
-    for range in reader
-        .catalog
-        .required_ranges()?
-        .iter()
-        .filter(|it| it.until >= since)
-    {
-        let first = range
-            .bases
-            .iter()
-            .rposition(|it| it.content.time < since)
-            .unwrap_or(0);
-        // Starting again at each base bounds the temporary file.
-        for (place, base) in range.bases.iter().enumerate().skip(first) {
-            let reading = async {
-                let mut replay = Box::pin(reader.start(&reader.catalog, base)).await?;
-                let keys = replay
-                    .past
-                    .state
-                    .keys()
-                    .filter(|it| selection.contains(it.0));
-                let mut live = keys.map(|it| Bytes::copy_from_slice(it.0)).collect();
-                let note = |step: Step<'_>| {
-                    let changes = changes_of(&step, base.timeline, selection, &mut live);
-                    changes
-                        .filter(|it| it.time >= since)
-                        .map_or(Ok(()), &mut *visit)
-                };
-                let next = range.bases.get(place + 1);
-                let until = next.map_or(Until::End, |next| Until::Index(next.content.index));
-                let rolled = replay.roll_and_visit(&range.segments, until, note).await;
-                rolled.map_err(Fatal::from)
-            };
-            problems.extend(reading.await.err().map(|it| it.message));
+    let mut walk = Walk {
+        reader,
+        selection,
+        observer,
+        problems: Vec::new(),
+    };
+    for range in reader.catalog.required_ranges()? {
+        if range.until >= since {
+            let first = range
+                .bases
+                .iter()
+                .rposition(|base| base.content.time < since);
+            walk.read_bases(&range, first.unwrap_or(0)).await;
         }
     }
-    problems.dedup();
-    Ok(problems)
+    walk.problems.dedup();
+    Ok(walk.problems)
+}
+
+pub struct Aftermath {
+    /// Has every value that a key had during the revisions, or just before them.
+    pub past: PastState,
+    pub before: Reached,
+    /// Each hides some of the changes after the revisions.
+    pub problems: Vec<Message>,
+}
+
+/// Reads the revisions, and all that followed them in the cluster and in its successors.
+pub async fn aftermath(
+    reader: &Reader,
+    selection: &Selection,
+    revisions: RevisionRange,
+    observer: &mut dyn Observer,
+) -> Result<Aftermath, Fatal> {
+    let start = Target::Revision(Revision(revisions.first.0 - 1));
+    let (mut replay, before) = Box::pin(reader.replay_to(start)).await?;
+    let range = reader.catalog.choose(start)?.range;
+    let mut walk = Walk {
+        reader,
+        selection,
+        observer,
+        problems: Vec::new(),
+    };
+    let next = range
+        .bases
+        .partition_point(|base| base.content.revision < revisions.last);
+    let keys = replay.past.versions(selection)?;
+    let followed = walk
+        .follow(&mut replay, keys, &range, range.bases.get(next).copied())
+        .await;
+    let reached = replay.past.state.position().revision;
+    if reached < revisions.last {
+        followed?;
+        let missing = reader
+            .catalog
+            .not_restorable(Target::Revision(revisions.last));
+        return Err(missing.with_detail(&format!(": the log before it ends at revision {reached}")));
+    }
+    walk.problems
+        .extend(followed.err().map(|error| error.message));
+    walk.read_bases(&range, next).await;
+    let catalog = reader.whole_catalog();
+    for other in catalog.ranges() {
+        let is_later = other.timeline() == range.timeline() && other.last > range.last;
+        if is_later || catalog.replaces(other.timeline(), range.timeline()) {
+            walk.read_bases(&other, 0).await;
+        }
+    }
+    Ok(Aftermath {
+        past: replay.past,
+        before,
+        problems: walk.problems,
+    })
+}
+
+struct Walk<'a> {
+    reader: &'a Reader,
+    selection: &'a Selection,
+    observer: &'a mut dyn Observer,
+    problems: Vec<Message>,
+}
+
+impl Walk<'_> {
+    /// Starting again at each base bounds the temporary file.
+    async fn read_bases(&mut self, range: &Range<'_>, first: usize) {
+        let mut is_continuous = false;
+        for (place, base) in range.bases.iter().enumerate().skip(first) {
+            let reading = async {
+                let mut replay = self.reader.start(self.reader.whole_catalog(), base).await?;
+                let keys = replay.past.versions(self.selection)?;
+                if !is_continuous {
+                    self.observer.resume(&keys, base.content.time);
+                }
+                self.follow(
+                    &mut replay,
+                    keys,
+                    range,
+                    range.bases.get(place + 1).copied(),
+                )
+                .await
+            };
+            let result = Box::pin(reading).await;
+            is_continuous = result.is_ok();
+            self.problems
+                .extend(result.err().map(|error| error.message));
+        }
+    }
+
+    async fn follow(
+        &mut self,
+        replay: &mut Replay,
+        mut keys: KeyVersions,
+        range: &Range<'_>,
+        next: Option<&Object<Base>>,
+    ) -> Result<(), Fatal> {
+        let until = next.map_or(Until::End, |next| Until::Index(next.content.index));
+        let visit = |step: Step<'_>| {
+            let changes = changes_of(&step, range.timeline(), self.selection, &mut keys)?;
+            changes.map_or(Ok(()), |changes| self.observer.observe(&changes))
+        };
+        replay.roll_and_visit(&range.segments, until, visit).await?;
+        Ok(())
+    }
 }
 
 /// A change has only the deleted ranges, so `live` tracks the selected keys that exist.
@@ -84,30 +163,57 @@ fn changes_of(
     step: &Step<'_>,
     timeline: Timeline,
     selection: &Selection,
-    live: &mut BTreeSet<Bytes>,
-) -> Option<KeyChanges> {
-    let deleted = step
+    live: &mut KeyVersions,
+) -> Result<Option<KeyChanges>, Fatal> {
+    let mut keys = Vec::new();
+    for range in step.change.deletes.iter() {
+        keys.extend(
+            live.range::<[u8], _>(range.bounds())
+                .map(|(key, before)| KeyChange {
+                    key: key.clone(),
+                    before: Some(*before),
+                    after: None,
+                }),
+        );
+    }
+    for deleted in &keys {
+        live.remove(&deleted.key);
+    }
+    for (key, row) in &step.change.puts {
+        if selection.contains(key) {
+            // The copy does not keep the segment's buffer alive.
+            let key = Bytes::copy_from_slice(key);
+            let after = step.past.version(&row.meta)?;
+            let before = live.insert(key.clone(), after);
+            keys.push(KeyChange {
+                key,
+                before,
+                after: Some(after),
+            });
+        }
+    }
+    if keys.is_empty() {
+        return Ok(None);
+    }
+    let request = if matches!(step.entry.op, Op::LeaseRevoke(_)) {
+        RequestKind::LeaseEnd
+    } else if step
         .change
         .deletes
         .iter()
-        .flat_map(|it| live.range::<[u8], _>(it.bounds()));
-    let deleted: Vec<Bytes> = deleted.cloned().collect();
-    for key in &deleted {
-        live.remove(key);
-    }
-    let puts = step.change.puts.keys().filter(|it| selection.contains(it));
-    // The copy does not keep the segment's buffer alive.
-    let puts = puts.map(|it| Bytes::copy_from_slice(it));
-    let (created, updated): (Vec<_>, Vec<_>) = puts.partition(|it| live.insert(it.clone()));
-    (created.len() + updated.len() + deleted.len() > 0).then(|| KeyChanges {
+        .all(|range| range.as_single().is_some())
+    {
+        RequestKind::Keys
+    } else {
+        RequestKind::RangeDeletion
+    };
+    Ok(Some(KeyChanges {
         timeline,
-        revision: step.revision,
+        revision: step.past.state.position().revision,
         time: step.time,
         is_late: step.is_late,
         user: step.entry.header.username.clone(),
-        is_lease_end: matches!(step.entry.op, Op::LeaseRevoke(_)),
-        created,
-        updated,
-        deleted,
-    })
+        request,
+        keys,
+    }))
 }

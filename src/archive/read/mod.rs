@@ -1,7 +1,9 @@
 //! Reads an archive, without any cluster: evaluates the log on top of a base, and writes, compares
 //! or lists the result. Memory depends on the number of keys; values stay in a temporary file.
 
+mod deletion_mark;
 mod history;
+mod key_changes;
 mod loader;
 mod log;
 mod past_state;
@@ -12,11 +14,14 @@ mod selection;
 mod value_file;
 mod verify;
 
-pub use history::{KeyChanges, history};
+pub use deletion_mark::DeletionMark;
+pub use history::{Aftermath, Observer, aftermath, history};
+pub use key_changes::{KeyChange, KeyChanges, KeyVersion, KeyVersions, RequestKind};
 pub(super) use loader::Loader;
 pub use loader::Progress;
 pub use past_state::PastState;
 pub(super) use predecessor::find_origin;
+pub use predecessor::promoted_timeline;
 pub use reader::Reader;
 pub use replay::Reached;
 pub(super) use replay::{CONFIRMED_WITHIN, Replay, Until};

@@ -7,6 +7,9 @@ use bytes::Bytes;
 use itertools::Itertools as _;
 use prost::Message as _;
 
+use super::deletion_mark::DeletionMark;
+use super::key_changes::{KeyVersion, KeyVersions};
+use super::selection::Selection;
 use super::value_file::ValueFile;
 use crate::archive::read_error::{Obstacle, ReadError};
 use crate::archive::scratch::Scratch;
@@ -93,9 +96,39 @@ impl PastState {
     }
 
     fn read_value(&self, key: &KeyMeta) -> io::Result<Bytes> {
-        let file = self.values.as_ref();
-        let file = file.ok_or_else(|| io::Error::other("the values were not kept"))?;
-        file.read(key.digest, self.state.digest_key())
+        let file = self.value_file()?;
+        file.read(file.place(key.digest)?, key.digest, self.state.digest_key())
+    }
+
+    fn value_file(&self) -> io::Result<&ValueFile> {
+        self.values
+            .as_ref()
+            .ok_or_else(|| io::Error::other("the values were not kept"))
+    }
+
+    /// Also reads the versions that this state has had earlier.
+    pub fn value_of(&self, version: &KeyVersion) -> Result<Bytes, Fatal> {
+        self.value_file()
+            .and_then(|file| file.read(version.value, version.digest, self.state.digest_key()))
+            .map_err(|error| self.scratch.failed(&error))
+    }
+
+    pub(super) fn version(&self, key: &KeyMeta) -> Result<KeyVersion, Fatal> {
+        let place = self.value_file().and_then(|file| file.place(key.digest));
+        Ok(KeyVersion {
+            created: key.created,
+            modified: key.modified,
+            lease: key.lease,
+            digest: key.digest,
+            mark: DeletionMark::of(&self.value(key)?),
+            value: place.map_err(|error| self.scratch.failed(&error))?,
+        })
+    }
+
+    pub fn versions(&self, selection: &Selection) -> Result<KeyVersions, Fatal> {
+        let keys = self.state.keys().filter(|(key, _)| selection.contains(key));
+        keys.map(|(key, meta)| Ok((Bytes::copy_from_slice(key), self.version(meta)?)))
+            .collect()
     }
 
     /// Writes a database without members or alarms. etcd starts from it at `revision`, and treats

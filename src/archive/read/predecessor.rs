@@ -3,6 +3,7 @@
 //! A cluster ID is no evidence, because an emptied cluster gets its old ID again. Neither are
 //! equal keys alone, because a script that refills the cluster creates them again.
 
+use bytes::Bytes;
 use itertools::Itertools as _;
 
 use super::loader::Loader;
@@ -26,13 +27,7 @@ pub(in crate::archive) async fn find_origin(
     catalog: &Catalog,
     first: Object<Base>,
 ) -> Result<Origin, ReadError> {
-    let is_dated = catalog.origin(first.timeline).is_none();
-    let mut ranges = catalog.usable_ranges();
-    ranges.retain(|range| {
-        // A timeline of version 0.3.0 may be older than the others.
-        let is_later = is_dated && range.start_time() > first.content.time;
-        !is_later && !catalog.ancestry(range.timeline()).contains(&first.timeline)
-    });
+    let ranges = earlier_ranges(catalog, first);
     if ranges.is_empty() {
         return Ok(Origin::Unrelated);
     }
@@ -96,6 +91,17 @@ pub(in crate::archive) async fn find_origin(
     Ok(best.map_or(Origin::Unrelated, |best| Origin::Follows(best.link)))
 }
 
+fn earlier_ranges(catalog: &Catalog, first: Object<Base>) -> Vec<Range<'_>> {
+    let is_dated = catalog.origin(first.timeline).is_none();
+    let mut ranges = catalog.usable_ranges();
+    ranges.retain(|range| {
+        // A timeline of version 0.3.0 may be older than the others.
+        let is_later = is_dated && range.start_time() > first.content.time;
+        !is_later && !catalog.ancestry(range.timeline()).contains(&first.timeline)
+    });
+    ranges
+}
+
 /// A timeline from which the new cluster may have been restored. A cluster and its copy for a test
 /// can both qualify, and the greatest is chosen.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -137,19 +143,22 @@ fn promoted_from(past: &PastState) -> Result<Vec<Timeline>, Fatal> {
         if reserved::stream_of(key).is_none_or(|stream| reserved::checkpoint_key(stream) != key) {
             continue;
         }
-        // A record that cannot be read is no evidence.
-        let record = StreamRecord::decode(&past.value(meta)?).ok();
-        if let Some(promotion) = record.and_then(StreamRecord::promotion) {
-            let checkpoint = promotion.checkpoint;
-            let learner = checkpoint.member.stored_id();
-            timelines.push(Timeline::new(
-                checkpoint.primary,
-                learner,
-                &checkpoint.ledger.digest_key,
-            ));
-        }
+        timelines.extend(promoted_timeline(&past.value(meta)?));
     }
     Ok(timelines)
+}
+
+/// The timeline that a stream followed, if its record is that of a promotion. A record that cannot
+/// be read is no evidence.
+#[must_use]
+pub fn promoted_timeline(record: &Bytes) -> Option<Timeline> {
+    let checkpoint = StreamRecord::decode(record).ok()?.promotion()?.checkpoint;
+    let learner = checkpoint.member.stored_id();
+    Some(Timeline::new(
+        checkpoint.primary,
+        learner,
+        &checkpoint.ledger.digest_key,
+    ))
 }
 
 /// The record outlives the promotion, and is also in every copy of the promoted cluster.

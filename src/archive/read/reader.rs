@@ -22,6 +22,8 @@ use crate::text::without_hints;
 pub struct Reader {
     pub store: Store,
     pub catalog: Catalog,
+    /// Set if `catalog` has only the chosen timeline.
+    unfiltered: Option<Catalog>,
     /// No restorable revision of any timeline is higher.
     pub revision_bound: Revision,
     /// The end of the range that has the highest revision.
@@ -47,6 +49,7 @@ impl Reader {
             .max_by_key(Range::revision_bound);
         let revision_bound = highest.as_ref().map(Range::revision_bound);
         let revision_bound_at = highest.map(|range| range.until);
+        let unfiltered = timeline.map(|_| catalog.clone());
         if let Some(timeline) = timeline {
             catalog.keep_only(timeline)?;
         }
@@ -54,6 +57,7 @@ impl Reader {
             loader: Loader::for_command(store.clone(), version),
             store,
             catalog,
+            unfiltered,
             revision_bound: revision_bound.unwrap_or_default(),
             revision_bound_at: revision_bound_at.unwrap_or_default(),
         })
@@ -64,8 +68,23 @@ impl Reader {
         Arc::clone(&self.loader.progress)
     }
 
-    /// Does without a damaged object if others lead to the same state.
+    /// Includes the timelines that were not chosen.
+    #[must_use]
+    pub fn whole_catalog(&self) -> &Catalog {
+        self.unfiltered.as_ref().unwrap_or(&self.catalog)
+    }
+
+    pub async fn state_of_base(&self, base: Object<Base>) -> Result<PastState, Fatal> {
+        Ok(self.loader.load(base).await?)
+    }
+
     pub async fn state_at(&self, target: Target) -> Result<(PastState, Reached), Fatal> {
+        let (replay, reached) = self.replay_to(target).await?;
+        Ok((replay.past, reached))
+    }
+
+    /// Does without a damaged object if others lead to the same state.
+    pub(super) async fn replay_to(&self, target: Target) -> Result<(Replay, Reached), Fatal> {
         let timeline = self.catalog.choose(target)?.range.timeline();
         self.warn_of_other_clusters(timeline);
         let mut catalog = Cow::Borrowed(&self.catalog);
@@ -116,7 +135,7 @@ impl Reader {
         &self,
         catalog: &Catalog,
         target: Target,
-    ) -> Result<(PastState, Reached), ReadError> {
+    ) -> Result<(Replay, Reached), ReadError> {
         let choice = catalog.choose(target)?;
         let until = match target {
             Target::Revision(revision) => Until::Revision(revision),
@@ -137,7 +156,7 @@ impl Reader {
                 let detail = format!(": the log before it ends at revision {}", reached.revision);
                 Err(catalog.not_restorable(target).with_detail(&detail).into())
             }
-            Target::Latest | Target::Time(_) | Target::Revision(_) => Ok((replay.past, reached)),
+            Target::Latest | Target::Time(_) | Target::Revision(_) => Ok((replay, reached)),
         }
     }
 

@@ -45,7 +45,8 @@ pub struct Reached {
 pub(super) struct Step<'a> {
     pub(super) entry: &'a Entry,
     pub(super) change: &'a Change,
-    pub(super) revision: Revision,
+    /// Includes the change.
+    pub(super) past: &'a PastState,
     pub(super) time: Timestamp,
     /// The entry may have been committed long before it arrived.
     pub(super) is_late: bool,
@@ -234,7 +235,7 @@ impl Replay {
             visit(Step {
                 entry,
                 change: &change,
-                revision: self.past.state.position().revision,
+                past: &self.past,
                 time: self.time,
                 is_late: self.is_behind_at(self.time),
             })?;

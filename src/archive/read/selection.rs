@@ -5,6 +5,7 @@ use wildcard::Wildcard;
 
 use crate::pipeline::reserved;
 use crate::pipeline::scope::parse_prefix;
+use crate::text::unescape;
 
 /// Without any prefix or pattern, all keys. etcd-syncer's own keys are never selected.
 #[derive(Debug)]
@@ -23,7 +24,7 @@ impl Selection {
         let prefixes =
             prefixes.map(|it| parse_prefix(it).map_err(|why| format!("--prefix {it:?}: {why}")));
         let patterns = patterns.iter().map(|it| {
-            let pattern = Wildcard::from_owned(it.clone().into_bytes());
+            let pattern = Wildcard::from_owned(unescape_pattern(it));
             pattern.map_err(|why| format!("--pattern {it:?}: {why}"))
         });
         Ok(Self {
@@ -43,5 +44,45 @@ impl Selection {
             && (self.is_everything()
                 || self.prefixes.iter().any(|it| key.starts_with(it))
                 || self.patterns.iter().any(|it| it.is_match(key)))
+    }
+}
+
+/// Replaces the escapes of printed keys, and leaves `\*` and `\?` to the pattern's syntax.
+fn unescape_pattern(text: &str) -> Vec<u8> {
+    let mut pattern = Vec::new();
+    let mut rest = text.as_bytes();
+    while let Some((first, after)) = rest.split_first() {
+        let escape = unescape(rest);
+        let (byte, after) = escape.unwrap_or((*first, after));
+        if escape.is_some() && matches!(byte, b'*' | b'?' | b'\\') {
+            pattern.push(b'\\');
+        }
+        pattern.push(byte);
+        rest = after;
+    }
+    pattern
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::text::Escape as _;
+
+    #[test]
+    fn a_printed_key_selects_itself() {
+        for byte in 0..=u8::MAX {
+            let key = [b'a', byte, b'n'];
+            let printed = [key.escaped()];
+            assert!(
+                Selection::new(&printed, &[]).unwrap().contains(&key),
+                "{printed:?}"
+            );
+            assert!(
+                Selection::new(&[], &printed).unwrap().contains(&key),
+                "{printed:?}"
+            );
+        }
+        let stars = Selection::new(&[], &[r"\x2a\**".to_owned()]).unwrap();
+        assert!(stars.contains(b"**a") && !stars.contains(b"a*") && !stars.contains(b"*a"));
     }
 }

@@ -45,9 +45,17 @@ impl ValueFile {
         Ok(())
     }
 
-    pub(super) fn read(&self, digest: Digest, digest_key: &DigestKey) -> io::Result<Bytes> {
-        let lost = || io::Error::other("a value is missing or damaged");
-        let place = self.places.get(&digest).ok_or_else(lost)?;
+    /// Finds the value of an existing key. The place stays valid after the key has changed.
+    pub(super) fn place(&self, digest: Digest) -> io::Result<ValueAt> {
+        self.places.get(&digest).copied().ok_or_else(lost)
+    }
+
+    pub(super) fn read(
+        &self,
+        place: ValueAt,
+        digest: Digest,
+        digest_key: &DigestKey,
+    ) -> io::Result<Bytes> {
         let mut value = vec![0; place.bytes as usize];
         let buffer = self.file.buffer();
         // A value is either in the file or in the writer's buffer.
@@ -62,4 +70,8 @@ impl ValueFile {
         let is_intact = digest_key.digest(&value) == digest;
         is_intact.then(|| value.into()).ok_or_else(lost)
     }
+}
+
+fn lost() -> io::Error {
+    io::Error::other("a value is missing or damaged")
 }

@@ -1,25 +1,29 @@
 //! The arguments and output of `etcd-syncer history`, which ends with the commands that undo the
 //! deletions.
 
-use std::io::{self, Write};
+use std::io::{self, Write as _};
+use std::time::Duration;
 
-use bytes::Bytes;
 use itertools::Itertools as _;
 
+use super::catch_up::{self, Opened};
+use super::history_rows::{lines, most_important, table, write_json};
 use super::options::{KeyArgs, ReaderArgs};
 use super::progress::with_progress;
-use crate::archive::Timestamp;
-use crate::archive::read::{KeyChanges, Reader, history};
+use crate::archive::read::{KeyChanges, KeyVersions, Observer, Reader, history};
+use crate::archive::{Timeline, Timestamp};
 use crate::cli::output::{ignore_broken_pipe, print_wrapped};
-use crate::command::archive::{Deletion, Deletions};
+use crate::client::Role;
+use crate::command::archive::history::{Deletion, Deletions, Removals, Updates};
 use crate::config::{PrimaryArgs, TlsArgs};
 use crate::etcd::command_hints::{ConfigFile, Connections};
 use crate::etcd::plural::pluralize;
 use crate::exit::{Exit, Fatal};
 use crate::text::{Command, Escape as _, Message};
 
-/// Of each revision's keys. JSON has all of them.
-const KEYS_SHOWN: usize = 5;
+/// A longer history is summarised.
+const LINES_MAX: usize = 60;
+const COMMANDS_MAX: usize = 8;
 
 /// Options of `history`.
 #[derive(Debug, clap::Args)]
@@ -31,71 +35,128 @@ pub(in crate::cli) struct Args {
     keys: KeyArgs,
     #[command(flatten)]
     reader: ReaderArgs,
-    // Only for the printed commands.
+    // For the printed commands, and to tell whether the archive is behind.
     #[command(flatten)]
     primary: PrimaryArgs,
     #[command(flatten)]
     tls: TlsArgs,
 }
 
-pub(in crate::cli) fn main(args: &Args, file: Option<ConfigFile>) -> Result<Exit, Fatal> {
-    let (selection, runtime) = (args.keys.selection()?, crate::cli::runtime()?);
-    let primary = args.primary.clone().check(args.tls.min_version)?;
-    let reader = runtime.block_on(args.reader.open())?;
-    let (mut deletions, mut count) = (Deletions::default(), 0_u64);
-    let mut show = |changes: KeyChanges| {
-        if !selection.is_everything() {
-            deletions.note(&changes);
+#[derive(Default)]
+struct Listing {
+    since: Timestamp,
+    as_json: bool,
+    revisions: u64,
+    /// Stops growing after `LINES_MAX`.
+    lines: Vec<String>,
+    removals: Removals,
+    updates: Updates,
+}
+
+impl Observer for Listing {
+    fn observe(&mut self, changes: &KeyChanges) -> Result<(), Fatal> {
+        if !self.as_json {
+            self.removals.note(changes);
         }
-        count += 1;
-        ignore_broken_pipe(print(&changes, args.reader.json, &mut io::stdout().lock()))
-    };
-    let problems = runtime.block_on(with_progress(
-        &reader,
-        Box::pin(history(&reader, &selection, args.since, &mut show)),
-    ))?;
-    let exit = report_unlisted(&reader, args.since, &problems);
-    if args.reader.json {
-        return Ok(exit);
+        if changes.time < self.since {
+            return Ok(());
+        }
+        if self.as_json {
+            return ignore_broken_pipe(write_json(changes, &mut io::stdout().lock()));
+        }
+        self.revisions += 1;
+        self.updates.note(changes);
+        if self.lines.len() <= LINES_MAX {
+            self.lines.extend(lines(changes));
+        }
+        Ok(())
     }
-    let ranges = reader.catalog.ranges();
-    let from = ranges
-        .iter()
-        .map(|it| it.from())
-        .min()
-        .unwrap_or_default()
-        .max(args.since);
-    let until = ranges.last().map(|it| it.until).unwrap_or_default();
-    let count = pluralize(count, "revision");
-    print_wrapped(&format!(
-        "\nListed {count} since {from}. The archive ends at {until}; a write takes \
-         up to 5 s to appear."
-    ))?;
-    if selection.is_everything() {
-        print_wrapped(
-            "With --prefix or --pattern, this command also prints how to undo a deletion.",
-        )?;
-        return Ok(exit);
+
+    fn resume(&mut self, keys: &KeyVersions, time: Timestamp) {
+        self.removals.resume(keys, time);
     }
-    let connections = Connections {
-        config: file,
-        ..primary
-            .map(|it| it.primary_connections())
+}
+
+impl Listing {
+    fn print(self, reader: &Reader, deletions: &Deletions) -> Result<(), Fatal> {
+        let is_summary = self.lines.len() > LINES_MAX;
+        let mut lines = self.lines;
+        lines.push(String::new());
+        if is_summary {
+            let unusual = deletions
+                .unusual
+                .iter()
+                .map(|it| it.activity.clone())
+                .collect_vec();
+            lines = table("The largest bursts of updates", &self.updates.largest());
+            lines.extend(table("Deletions", &unusual));
+        }
+        lines.extend(table(
+            "Deletions that look routine, and get no command",
+            &deletions.routine,
+        ));
+        ignore_broken_pipe(writeln!(io::stdout(), "{}", lines.join("\n")))?;
+        let ranges = reader.catalog.ranges();
+        let from = ranges
+            .iter()
+            .map(|range| range.from())
+            .min()
             .unwrap_or_default()
-    };
-    for deletion in deletions.most_likely() {
-        let undo = undo_command(args, &reader, &deletion, &connections);
-        let (keys, time) = (pluralize(deletion.keys, "key"), deletion.from);
-        let purpose = match deletion.missing {
-            0 => format!(
-                "Every key that was deleted at {time} was created again. To overwrite {keys} with \
-                 the values from before that deletion"
+            .max(self.since);
+        let until = ranges.last().map(|range| range.until).unwrap_or_default();
+        let count = pluralize(self.revisions, "revision");
+        print_wrapped(&match is_summary {
+            true => format!(
+                "Summarised {count} from {from} to {until}. To list each change, select fewer \
+                 keys or a shorter time, or pass --json."
             ),
-            _ => format!("To undo the deletion of {keys} at {time}"),
-        };
-        print_wrapped(&format!("\n{purpose}:\n\n    {undo}"))?;
+            false => format!("Listed {count} from {from} to {until}."),
+        })
     }
-    Ok(exit)
+}
+
+pub(in crate::cli) fn main(args: &Args, file: Option<ConfigFile>) -> Result<Exit, Fatal> {
+    let selection = args.keys.selection()?;
+    let primary = args.primary.clone().check(args.tls.min_version)?;
+    let runtime = crate::cli::runtime()?;
+    let Opened { reader, doubt } = runtime.block_on(async {
+        let cluster = primary
+            .as_ref()
+            .map(|it| it.cluster(Role::PRIMARY, Duration::ZERO));
+        Box::pin(catch_up::open(&args.reader, cluster.as_ref())).await
+    })?;
+    let mut listing = Listing {
+        since: args.since,
+        as_json: args.reader.json,
+        ..Listing::default()
+    };
+    let reading = Box::pin(history(&reader, &selection, args.since, &mut listing));
+    let problems = runtime.block_on(with_progress(&reader, reading))?;
+    if !args.reader.json {
+        let deletions = Deletions::of(&listing.removals, args.since);
+        listing.print(&reader, &deletions)?;
+        let connections = Connections {
+            config: file,
+            ..primary
+                .map(|it| it.primary_connections())
+                .unwrap_or_default()
+        };
+        match selection.is_everything() {
+            true => print_wrapped(
+                "With --prefix or --pattern, this command also prints how to undo a deletion.",
+            )?,
+            false => Advice {
+                args,
+                reader: &reader,
+                connections,
+            }
+            .print(&deletions)?,
+        }
+    }
+    if let Some(doubt) = doubt {
+        tracing::warn!("WARNING: the latest changes may not be listed, because {doubt}");
+    }
+    Ok(report_unlisted(&reader, args.since, &problems))
 }
 
 fn report_unlisted(reader: &Reader, since: Timestamp, problems: &[Message]) -> Exit {
@@ -112,92 +173,144 @@ fn report_unlisted(reader: &Reader, since: Timestamp, problems: &[Message]) -> E
     problems.first().map_or(Exit::Ok, |_| Exit::Negative)
 }
 
-fn undo_command(args: &Args, reader: &Reader, deletion: &Deletion, to: &Connections) -> Command {
-    let is_needed = |name| {
-        to.config
-            .as_ref()
-            .is_none_or(|it| it.overridden.iter().any(|it| it == name))
-    };
-    let mut options = vec![("until-revision", deletion.before.to_string())];
-    options.extend(args.keys.prefix.iter().map(|it| ("prefix", it.clone())));
-    options.extend(args.keys.pattern.iter().map(|it| ("pattern", it.clone())));
-    if args.reader.timeline.is_some()
-        || !reader
-            .catalog
-            .bases
-            .iter()
-            .map(|it| it.timeline)
-            .all_equal()
-    {
-        options.push(("timeline", deletion.timeline.to_string()));
-    }
-    options.extend(
-        args.reader
-            .primary_version
-            .map(|it| ("primary-version", it.to_string())),
-    );
-    let place = [
-        ("archive", reader.store.location.to_string()),
-        ("stream", args.reader.stream.name.clone()),
-    ];
-    options.extend(place.into_iter().filter(|it| is_needed(it.0)));
-    let undo = options
-        .into_iter()
-        .fold(Command::syncer("undo"), |undo, it| undo.option(it.0, it.1));
-    match to.primary.endpoints.is_empty() {
-        true => to.connect(undo).option("primary-endpoints", "PRIMARY"),
-        false => to.connect(undo),
-    }
+struct Advice<'a> {
+    args: &'a Args,
+    reader: &'a Reader,
+    connections: Connections,
 }
 
-fn print(changes: &KeyChanges, as_json: bool, out: &mut impl Write) -> io::Result<()> {
-    let KeyChanges {
-        time,
-        revision,
-        user,
-        ..
-    } = changes;
-    let deleted = if changes.is_lease_end {
-        "expired"
-    } else {
-        "deleted"
-    };
-    let lists: [(_, &[Bytes]); 3] = [
-        ("created", &changes.created),
-        ("updated", &changes.updated),
-        (deleted, &changes.deleted),
-    ];
-    let mut rows = lists
-        .into_iter()
-        .flat_map(|(action, keys)| keys.iter().map(move |it| (action, it)));
-    if as_json {
-        return rows.try_for_each(|(action, key)| {
-            let row = serde_json::json!({
-                "time": time, "is_late": changes.is_late, "timeline": changes.timeline,
-                "revision": revision, "user": user, "action": action, "key": key.escaped(),
-            });
-            writeln!(out, "{row}")
-        });
+impl Advice<'_> {
+    fn print(&self, deletions: &Deletions) -> Result<(), Fatal> {
+        if let Some(newest) = self.reader.catalog.ranges().last() {
+            let undo = self.undo_command("changes", "FIRST-LAST", newest.timeline());
+            print_wrapped(&format!(
+                "To undo bad writes or any other revisions: `{undo}`"
+            ))?;
+        }
+        if deletions.marked_earlier > 0 {
+            print_wrapped(&format!(
+                "\nThe deletion of {} began earlier, or during a gap. Try an earlier --since.",
+                pluralize(deletions.marked_earlier, "key")
+            ))?;
+        }
+        // An application may have created the last deletion's keys again, with default values.
+        let Some((last, earlier)) = deletions.unusual.split_last() else {
+            return Ok(());
+        };
+        let open = earlier
+            .iter()
+            .filter(|deletion| deletion.activity.missing > 0);
+        let open = open.chain([last]).collect_vec();
+        let shown = most_important(&open, COMMANDS_MAX, |deletion| deletion.activity.missing);
+        if open.len() > 1 {
+            print_wrapped(&format!(
+                "\nThere are {} separate deletions. Undo each one that belongs to the accident, \
+                 the oldest first, or pass one range that covers them.",
+                open.len()
+            ))?;
+        }
+        let omitted = open
+            .iter()
+            .filter(|deletion| !shown.contains(deletion))
+            .collect_vec();
+        if let Some((first, last)) = omitted.first().zip(omitted.last()) {
+            let missing: usize = omitted
+                .iter()
+                .map(|deletion| deletion.activity.missing)
+                .sum();
+            print_wrapped(&format!(
+                "NO COMMAND is shown for {} of them, with {}, at revisions {} to {}.",
+                omitted.len(),
+                pluralize(missing, "missing key"),
+                first.activity.revisions.first,
+                last.activity.revisions.last
+            ))?;
+        }
+        shown
+            .into_iter()
+            .try_for_each(|deletion| self.print_deletion(deletion))
     }
-    let late = if changes.is_late { " or earlier" } else { "" };
-    let by = if user.is_empty() {
-        String::new()
-    } else {
-        format!("  by {}", user.in_quotes())
-    };
-    for (action, key) in rows.by_ref().take(KEYS_SHOWN) {
-        writeln!(
-            out,
-            "{time}{late}  revision {revision}  {action}  {}{by}",
-            key.in_quotes()
-        )?;
+
+    fn print_deletion(&self, deletion: &Deletion) -> Result<(), Fatal> {
+        let activity = &deletion.activity;
+        let keys = match activity.keys {
+            1 => activity.prefix.in_quotes(),
+            count => format!("{count} keys under {}", activity.prefix.in_quotes()),
+        };
+        let what = format!("the deletion of {keys} at {}", activity.from);
+        let purpose = match activity.missing {
+            0 => format!("After {what}, every key was created again. To compare the values"),
+            missing if missing == activity.keys => format!("To undo {what}"),
+            missing => format!("To undo {what} ({missing} still missing)"),
+        };
+        let undo = self.undo_command(
+            "deletions",
+            &activity.revisions.to_string(),
+            activity.timeline,
+        );
+        print_wrapped(&format!("\n{purpose}:\n\n    {undo}"))?;
+        if let Some(routine) = &deletion.routine_inside {
+            print_wrapped(&format!(
+                "\nThis includes {} under {} whose deletion may have been routine. Select fewer \
+                 keys to leave that out.",
+                pluralize(routine.keys, "key"),
+                routine.prefix.in_quotes()
+            ))?;
+        }
+        if let Some(revision) = deletion.later_start {
+            print_wrapped(&format!(
+                "\nThe range starts with the update of an encrypted object, which probably marked \
+                 it for deletion. To keep that update, start at {revision}."
+            ))?;
+        } else if let Some(revision) = deletion.earlier_start {
+            print_wrapped(&format!(
+                "\nAn encrypted object was updated shortly before. If it then waited for a \
+                 finalizer or a Helm hook, start the range at {revision}."
+            ))?;
+        }
+        Ok(())
     }
-    match rows.count() {
-        0 => Ok(()),
-        more => writeln!(
-            out,
-            "{time}{late}  revision {revision}  and {}",
-            pluralize(more, "more key")
-        ),
+
+    fn undo_command(&self, option: &'static str, revisions: &str, timeline: Timeline) -> Command {
+        let Self {
+            args,
+            reader,
+            connections,
+        } = self;
+        let mut undo = Command::syncer("undo").option(option, revisions);
+        for prefix in &args.keys.prefix {
+            undo = undo.option("prefix", prefix);
+        }
+        for pattern in &args.keys.pattern {
+            undo = undo.option("pattern", pattern);
+        }
+        if !reader
+            .whole_catalog()
+            .bases
+            .iter()
+            .map(|base| base.timeline)
+            .all_equal()
+        {
+            undo = undo.option("timeline", timeline);
+        }
+        if let Some(version) = args.reader.primary_version {
+            undo = undo.option("primary-version", version);
+        }
+        let is_needed = |name: &str| {
+            let file = connections.config.as_ref();
+            file.is_none_or(|file| file.overridden.iter().any(|option| option == name))
+        };
+        if is_needed("archive") {
+            undo = undo.option("archive", &reader.store.location);
+        }
+        if is_needed("stream") {
+            undo = undo.option("stream", &args.reader.stream.name);
+        }
+        match connections.primary.endpoints.is_empty() {
+            true => connections
+                .connect(undo)
+                .option("primary-endpoints", "PRIMARY"),
+            false => connections.connect(undo),
+        }
     }
 }

@@ -1,26 +1,38 @@
-//! The arguments, preview, prompt and report of `etcd-syncer undo`.
+//! The arguments and the sequence of `etcd-syncer undo`: preview, checks, prompt and writes.
 
-use std::collections::BTreeMap;
-use std::io::{self, Write};
-
-use super::options::{KeyArgs, ReaderArgs, TargetArgs, warn_if_incomplete};
+use super::catch_up;
+use super::options::{KeyArgs, ReaderArgs, TargetArgs};
 use super::progress::with_progress;
-use crate::archive::read::Reached;
+use super::undo_report::{CurrentValues, Report};
+use crate::archive::read::{Reader, Selection};
 use crate::cli::confirm::confirm;
-use crate::cli::output;
-use crate::client::{Role, log_if_slow};
-use crate::command::archive::{Undo, UndoState};
-use crate::config::{PrimaryArgs, TlsArgs};
+use crate::client::{Cluster, Role, log_if_slow};
+use crate::command::archive::undo::{
+    Extent, Reverted, Undo, UndoState, check_is_primary, check_space, descends,
+};
+use crate::config::{ClusterConfig, PrimaryArgs, TlsArgs};
 use crate::etcd::plural::pluralize;
+use crate::etcd::revision_range::RevisionRange;
 use crate::exit::{Cause, Exit, Fatal};
 use crate::text::Escape as _;
-
-/// Of each list. JSON has all keys.
-const KEYS_SHOWN: usize = 20;
 
 /// Options of `undo`.
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct Args {
+    /// Give each key that was deleted in these revisions its last good value.
+    #[arg(long, value_name = "FIRST-LAST", value_parser = RevisionRange::parse)]
+    #[arg(conflicts_with_all = ["changes", "until_time", "until_revision"])]
+    deletions: Option<RevisionRange>,
+    /// Give each key that was updated or deleted in these revisions the value from before them.
+    #[arg(long, value_name = "FIRST-LAST", value_parser = RevisionRange::parse)]
+    #[arg(conflicts_with_all = ["until_time", "until_revision"])]
+    changes: Option<RevisionRange>,
+    /// Print the values: as a diff in the preview, and as base64 in JSON.
+    #[arg(long)]
+    show_values: bool,
+    /// Overwrite keys in a cluster that is not known to descend from the archived one.
+    #[arg(long)]
+    force: bool,
     /// Overwrite no key that exists.
     #[arg(long)]
     missing_only: bool,
@@ -42,122 +54,142 @@ pub(in crate::cli) struct Args {
     tls: TlsArgs,
 }
 
-#[derive(serde::Serialize)]
-struct Report {
-    #[serde(flatten)]
-    at: Reached,
-    keys: BTreeMap<UndoState, Vec<String>>,
-}
+const INCOMPLETE: &str = "undo needs --prefix or --pattern, and one of --deletions, --changes, \
+                          --until-time and --until-revision; hint: `etcd-syncer history \
+                          --prefix=P` prints the complete command";
 
-impl Report {
-    fn of(undo: &Undo<'_>, at: Reached) -> Self {
-        let mut keys = BTreeMap::<_, Vec<_>>::new();
-        for item in &undo.items {
-            keys.entry(item.state).or_default().push(item.key.escaped());
-        }
-        Self { at, keys }
+impl Args {
+    fn extent(&self) -> Option<Extent> {
+        let deletions = self
+            .deletions
+            .map(|range| Extent::Range(Reverted::Deletions, range));
+        let changes = self
+            .changes
+            .map(|range| Extent::Range(Reverted::Changes, range));
+        deletions
+            .or(changes)
+            .or(self.target.target().map(Extent::Until))
     }
 }
 
-const INCOMPLETE: &str = "undo needs --prefix or --pattern, and --until-time or --until-revision; \
-                          hint: `etcd-syncer history --prefix=P` prints the complete command";
-
-pub(in crate::cli) fn main(args: Args) -> Result<Exit, Fatal> {
-    let (selection, as_json) = (args.keys.selection()?, args.reader.json);
-    let target = args.target.target().filter(|_| !selection.is_everything());
-    let target = target.ok_or_else(|| Fatal::new(Cause::Usage, INCOMPLETE))?;
+pub(in crate::cli) fn main(args: &Args) -> Result<Exit, Fatal> {
+    let selection = args.keys.selection()?;
+    let extent = args.extent().filter(|_| !selection.is_everything());
+    let extent = extent.ok_or_else(|| Fatal::new(Cause::Usage, INCOMPLETE))?;
     let primary = args
         .primary
+        .clone()
         .required(args.tls.min_version, "--primary-endpoints is missing")?;
-    let complete = |fatal: Fatal| fatal.completed(&primary.primary_connections());
-    let runtime = crate::cli::runtime()?;
-    let reader = runtime.block_on(args.reader.open())?;
-    let (cluster, id) = runtime.block_on(log_if_slow("connecting to the primary", async {
-        let cluster = primary.connect(Role::PRIMARY).await?;
-        let header = cluster.find_reachable_endpoint().await;
-        let header = header.map_err(|it| cluster.fatal("read", &it))?;
-        Ok::<_, Fatal>((cluster, header.cluster))
-    }))?;
-    let (past, at) = runtime.block_on(with_progress(&reader, Box::pin(reader.state_at(target))))?;
-    let previewing = Box::pin(Undo::preview(
-        &past,
-        &cluster,
-        &selection,
-        args.missing_only,
-    ));
-    let mut undo = runtime
-        .block_on(log_if_slow("reading the keys", previewing))
-        .map_err(complete)?;
+    let result = crate::cli::runtime()?.block_on(Box::pin(run(args, &primary, &selection, extent)));
+    result.map_err(|error| error.completed(&primary.primary_connections()))
+}
 
-    runtime.block_on(Box::pin(undo.check_is_primary(&args.reader.stream.name)))?;
+async fn run(
+    args: &Args,
+    primary: &ClusterConfig,
+    selection: &Selection,
+    extent: Extent,
+) -> Result<Exit, Fatal> {
+    let cluster = log_if_slow("connecting to the primary", primary.connect(Role::PRIMARY)).await?;
+    let header = cluster.find_reachable_endpoint().await;
+    let id = header
+        .map_err(|failure| cluster.fatal("read", &failure))?
+        .cluster;
     let name = primary.connection_flags.name(id);
-    if id != at.timeline.cluster {
-        tracing::warn!(
-            "WARNING: the keys are from cluster {}, not from {name}",
-            at.timeline.cluster
-        );
-    }
-    let pending = undo.items.iter().filter(|it| it.state.is_pending()).count();
+    let reader = open(args, &cluster, extent).await?;
+    let mut undo = with_progress(&reader, Box::pin(Undo::plan(&reader, selection, extent))).await?;
+
+    let stream = &args.reader.stream.name;
+    let mut values = args.show_values.then(CurrentValues::new);
+    let previewing = async {
+        check_is_primary(&undo, &cluster, stream).await?;
+        undo.preview(&cluster, args.missing_only, |item, value| {
+            if let Some(values) = &mut values {
+                values.insert(item.key.clone(), value.to_vec());
+            }
+        })
+        .await?;
+        descends(&undo, &reader, &cluster, id, stream).await
+    };
+    let is_related = log_if_slow("reading the keys", Box::pin(previewing)).await?;
+    let report = Report {
+        extent,
+        values,
+        as_json: args.reader.json,
+    };
+    let pending = undo.pending().count();
     let is_final = args.dry_run || pending == 0;
-    if is_final || !as_json {
-        output::print(&Report::of(&undo, at), as_json, print_preview)?;
+    if is_final || !report.as_json {
+        report.print_preview(&undo)?;
     }
-    if is_final {
-        return Ok(Exit::Ok);
+    check_start(&undo)?;
+    if !is_related {
+        check_unrelated(&undo, &name, args.force)?;
     }
-    if !args.yes {
-        let question = format!("\nWrite {} to {name}?", pluralize(pending, "key"));
-        confirm(&question, "undo cancelled: nothing was changed")?;
+    if pending > 0 && !check_space(&undo, &cluster).await? {
+        tracing::warn!("WARNING: the free space is unknown, because no member reports a quota");
     }
-    undo.items.retain(|it| as_json || it.state.is_pending());
-    let applied = runtime.block_on(log_if_slow("writing the keys", Box::pin(undo.apply())));
-    undo.items.retain(|it| as_json || !it.state.is_pending());
-    let report = Report::of(&undo, at);
-    output::print(&report, as_json, print_keys)?;
-    applied.map_err(complete)?;
-    let has_conflicts = report.keys.contains_key(&UndoState::Conflict);
-    Ok(if has_conflicts {
-        Exit::Negative
-    } else {
+    if !is_final {
+        if !args.yes {
+            let question = format!("\nWrite {} to {name}?", pluralize(pending, "key"));
+            confirm(&question, "undo cancelled: nothing was changed")?;
+            // The prompt may have waited for hours.
+            check_is_primary(&undo, &cluster, stream).await?;
+            check_space(&undo, &cluster).await?;
+        }
+        undo.items
+            .retain(|item| report.as_json || item.state.is_pending());
+        let applied = log_if_slow("writing the keys", Box::pin(undo.apply(&cluster))).await;
+        undo.items
+            .retain(|item| report.as_json || !item.state.is_pending());
+        report.print_result(&undo)?;
+        applied?;
+    }
+    let is_complete = undo.count(UndoState::Conflict) == 0 && undo.errors.is_empty();
+    Ok(if is_complete {
         Exit::Ok
+    } else {
+        Exit::Negative
     })
 }
 
-fn print_preview(report: &Report, out: &mut impl Write) -> io::Result<()> {
-    let Reached { revision, time, .. } = report.at;
-    writeln!(
-        out,
-        "The keys at revision {revision}, as of {time}. Keys created later are kept."
-    )?;
-    warn_if_incomplete(&report.at, out)?;
-    print_keys(report, out)
+/// Only a range depends on what happened later.
+async fn open(args: &Args, cluster: &Cluster, extent: Extent) -> Result<Reader, Fatal> {
+    if let Extent::Until(_) = extent {
+        return args.reader.open().await;
+    }
+    let opened = catch_up::open(&args.reader, Some(cluster)).await?;
+    if let Some(doubt) = opened.doubt {
+        tracing::warn!("WARNING: a later deletion of these keys may go unnoticed, because {doubt}");
+    }
+    Ok(opened.reader)
 }
 
-fn print_keys(report: &Report, out: &mut impl Write) -> io::Result<()> {
-    for (state, keys) in &report.keys {
-        let (what, shown) = match state {
-            UndoState::Missing => ("To create", KEYS_SHOWN),
-            UndoState::Differs => ("To OVERWRITE, unless you pass --missing-only", KEYS_SHOWN),
-            UndoState::Restored => ("Restored", 0),
-            UndoState::Unchanged => ("Already as they were", 0),
-            UndoState::Kept => ("Kept with a later value", KEYS_SHOWN),
-            UndoState::LeaseExpired => ("Skipped, because the lease has expired", KEYS_SHOWN),
-            UndoState::Conflict => (
-                "NOT RESTORED, because changed since the preview",
-                usize::MAX,
-            ),
-        };
-        writeln!(out, "\n{what}: {}", pluralize(keys.len(), "key"))?;
-        keys.iter()
-            .take(shown)
-            .try_for_each(|key| writeln!(out, "    {key}"))?;
-        if (1..keys.len()).contains(&shown) {
-            writeln!(
-                out,
-                "    and {} more, which --dry-run --json lists",
-                keys.len() - shown
-            )?;
-        }
+fn check_start(undo: &Undo) -> Result<(), Fatal> {
+    let Some(key) = undo.starts_too_late_for() else {
+        return Ok(());
+    };
+    let text = format!(
+        "{} was already marked for deletion at revision {}, so Kubernetes would delete it again; \
+         hint: start earlier: `etcd-syncer history` with the same keys prints the range",
+        key.in_quotes(),
+        undo.at.revision
+    );
+    Err(Fatal::new(Cause::Failed, text).with_id("marked-for-deletion"))
+}
+
+fn check_unrelated(undo: &Undo, name: &str, is_forced: bool) -> Result<(), Fatal> {
+    let timeline = undo.at.timeline;
+    let finding = format!("{name} is not known to descend from the archived timeline {timeline}");
+    let overwritten = undo.count(UndoState::Differs);
+    if overwritten == 0 || is_forced {
+        tracing::warn!("WARNING: {finding}");
+        return Ok(());
     }
-    Ok(())
+    let text = format!(
+        "{finding}, and {} would be overwritten; hint: check --primary-endpoints and --archive; \
+         hint: if both are right, pass --missing-only or --force",
+        pluralize(overwritten, "key")
+    );
+    Err(Fatal::new(Cause::Failed, text).with_id("unrelated-cluster"))
 }

@@ -15,7 +15,12 @@ use crate::harness::{
 use crate::real::manual_steps;
 
 /// Commands that other tests run: the file under `tests/real`, the test's name, and the commands.
-const ELSEWHERE: [(&str, &str, &[&str]); 25] = [
+const ELSEWHERE: [(&str, &str, &[&str]); 26] = [
+    (
+        "e2e/archive/undo_safety.rs",
+        "a_bad_write_is_shown_on_request_and_reverted_in_the_right_cluster",
+        &["undo --changes --prefix --show-values"],
+    ),
     (
         "e2e/archive/undo.rs",
         "two_commands_bring_a_deleted_prefix_back",
@@ -23,6 +28,7 @@ const ELSEWHERE: [(&str, &str, &[&str]); 25] = [
             "history --prefix",
             "history --pattern",
             "undo",
+            "undo --deletions --prefix",
             "undo --prefix --until-time",
         ],
     ),

@@ -144,7 +144,7 @@ fn run(binaries: &Path, directory: &Path, port: u16, etcd: &[String]) -> Result<
     let file = |name: &str| directory.join(name).display().to_string();
     let key = file("api.key");
     let mut command = std::process::Command::new(binaries.join("kube-apiserver"));
-    command.args(etcd).args([
+    command.args([
         "--bind-address=127.0.0.1".to_owned(),
         format!("--secure-port={port}"),
         // The API server rejects a loopback address here. Nothing connects to this address.
@@ -161,5 +161,6 @@ fn run(binaries: &Path, directory: &Path, port: u16, etcd: &[String]) -> Result<
         // Store JSON, so that tests can parse the values in etcd.
         "--storage-media-type=application/json".to_owned(),
     ]);
+    command.args(etcd);
     Process::spawn("kube-apiserver", command, &directory.join("log"))
 }

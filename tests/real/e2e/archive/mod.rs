@@ -7,3 +7,4 @@ mod restore;
 mod stores;
 mod timelines;
 mod undo;
+mod undo_safety;

@@ -1,10 +1,10 @@
 //! Finds a deletion with `history`, and reverts it with `undo`.
 
 use anyhow::{Result, ensure};
-use etcd_client::{DeleteOptions, PutOptions};
+use etcd_client::{Client, DeleteOptions, PutOptions};
 use etcd_syncer::archive::read::{Reader, Selection};
 use etcd_syncer::archive::{Location, Store, Target, Timestamp};
-use etcd_syncer::command::archive::{Undo, UndoState};
+use etcd_syncer::command::archive::undo::{Extent, Undo, UndoState};
 use etcd_syncer::etcd::auth_session::AuthSession;
 use serde_json::json;
 
@@ -14,17 +14,10 @@ use crate::harness::{
     flush_archive, primary_args, read_keys, report, standby,
 };
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn two_commands_bring_a_deleted_prefix_back() -> Result<()> {
-    let primary = Cluster::builder(Version::V3_7)
-        .secured(Login::Certificates)
-        .start()
-        .await?;
-    let (archive, mut client) = (Archive::in_directory()?, primary.client().await?);
+async fn create_keys(client: &mut Client) -> Result<()> {
     client
         .put(b"/app/\x1b`\xff".to_vec(), vec![7; 1_400_000], None)
         .await?;
-    let mut syncer = archive.attach(&primary, None, &[]).await?;
     for number in 0..150 {
         client
             .put(format!("/app/{number}"), number.to_string(), None)
@@ -34,6 +27,18 @@ async fn two_commands_bring_a_deleted_prefix_back() -> Result<()> {
     client
         .put("/app/lock", "", Some(PutOptions::new().with_lease(lease)))
         .await?;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn two_commands_bring_a_deleted_prefix_back() -> Result<()> {
+    let primary = Cluster::builder(Version::V3_7)
+        .secured(Login::Certificates)
+        .start()
+        .await?;
+    let (archive, mut client) = (Archive::in_directory()?, primary.client().await?);
+    let mut syncer = archive.attach(&primary, None, &[]).await?;
+    create_keys(&mut client).await?;
     flush_archive(&mut syncer, &primary).await?;
     let ((_, before), time) = (read_keys(&client).await?, Timestamp::now());
     client
@@ -46,11 +51,10 @@ async fn two_commands_bring_a_deleted_prefix_back() -> Result<()> {
     let deleted = read_keys(&client).await?;
     client.compact(deleted.0, None).await?;
 
-    let shown = archive.text(&["history", "--pattern=/a*"]).await?;
-    assert_contains_all(
-        &shown,
-        &[r#"deleted  "/app/\x1b\x60\xff"  by "root""#, "152 keys"],
-    )?;
+    let shown = archive.text(&["history", r"--pattern=/a*\xff"]).await?;
+    assert_contains_all(&shown, &[r#"deleted  "/app/\x1b\x60\xff"  by "root""#])?;
+    let summary = archive.text(&["history", "--prefix=/a"]).await?;
+    assert_contains_all(&summary, &[r#""root"  152   151      "/app/""#])?;
     let (login, until) = (primary_args(&primary)?, format!("--until-time={time}"));
     let selected = [as_strs(&login), vec!["--prefix=/app/"]].concat();
     let by_time = [&["undo", &until], &selected[..]].concat();
@@ -66,6 +70,8 @@ async fn two_commands_bring_a_deleted_prefix_back() -> Result<()> {
     ensure!(read_keys(&client).await? == deleted);
 
     terminal.run(&undo, "yes\n").await?;
+    let overwritten = archive.json(&[&by_time[..], &["--yes"]].concat()).await?;
+    ensure!(overwritten["keys"]["restored"] == json!(["/app/1"]));
     let after = read_keys(&client).await?;
     for (key, found) in &after.1 {
         match before.get(key) {
@@ -82,7 +88,7 @@ async fn two_commands_bring_a_deleted_prefix_back() -> Result<()> {
     flush_archive(&mut syncer, &primary).await?;
     let shown = archive.text(&["history", "--pattern=/a*"]).await?;
     assert_contains_all(&shown, &["was created again"])?;
-    ensure!(!shown.contains("To undo"), "{shown}");
+    ensure!(!shown.contains("To undo the deletion"), "{shown}");
     let mistyped = [&["undo", &until, "--prefix=/ap/"], &as_strs(&login)[..]].concat();
     assert_fails(&archive.run(&mistyped).await?, 1, "nothing-selected")
 }
@@ -118,23 +124,21 @@ async fn a_key_or_lease_that_changes_after_the_preview_is_left_alone() -> Result
     client.lease_revoke(early).await?;
 
     let store = Store::open(&Location::parse(&archive.url).unwrap(), STREAM).unwrap();
-    let (past, _) = Reader::open(store, None, None)
-        .await?
-        .state_at(Target::Latest)
-        .await?;
+    let reader = Reader::open(store, None, None).await?;
     let (live, all) = (
         standby(primary.client_endpoints(), AuthSession::new(None)),
         Selection::new(&[], &[]).unwrap(),
     );
-    let mut undo = Undo::preview(&past, live.cluster(), &all, false).await?;
-    let states = |undo: &Undo<'_>| undo.items.iter().map(|it| it.state).collect::<Vec<_>>();
+    let mut undo = Box::pin(Undo::plan(&reader, &all, Extent::Until(Target::Latest))).await?;
+    undo.preview(live.cluster(), false, |_, _| ()).await?;
+    let states = |undo: &Undo| undo.items.iter().map(|it| it.state).collect::<Vec<_>>();
     use UndoState::{Conflict, Differs, LeaseExpired, Missing, Restored};
     ensure!(states(&undo) == [Missing, Missing, Differs, LeaseExpired, Missing, Missing]);
     for (key, value) in [("b", "newer"), ("c", "newer"), ("f", "old")] {
         client.put(key, value, None).await?;
     }
     client.lease_revoke(late).await?;
-    undo.apply().await?;
+    undo.apply(live.cluster()).await?;
     ensure!(
         states(&undo)
             == [
@@ -176,9 +180,9 @@ async fn undo_writes_only_to_the_current_primary() -> Result<()> {
         &["--yes", "--primary-endpoints", &primary.endpoints()],
     )
     .await?;
-    other.client().await?.delete("a", None).await?;
+    other.client().await?.put("a", "2", None).await?;
     assert_fails(&undo(&primary).await?, 1, "not-the-primary")?;
     ensure!(undo(&other).await?.status.success());
-    ensure!(other.client().await?.get("a", None).await?.count() == 1);
+    ensure!(other.client().await?.get("a", None).await?.kvs()[0].value() == b"1");
     Ok(())
 }

@@ -1,0 +1,71 @@
+//! What a revision did to the selected keys, with their versions before and after. Pure.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use super::deletion_mark::DeletionMark;
+use crate::archive::object::Timeline;
+use crate::archive::time::Timestamp;
+use crate::etcd::ids::{LeaseId, Revision};
+use crate::pipeline::resolve::Digest;
+use crate::snapshot::ValueAt;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct KeyVersion {
+    pub created: Revision,
+    pub modified: Revision,
+    pub lease: LeaseId,
+    pub digest: Digest,
+    pub mark: DeletionMark,
+    /// In the temporary file of the state from which this version was read.
+    pub value: ValueAt,
+}
+
+impl KeyVersion {
+    #[must_use]
+    pub fn is_marked(self) -> bool {
+        self.mark == DeletionMark::Present
+    }
+}
+
+pub type KeyVersions = BTreeMap<Bytes, KeyVersion>;
+
+#[derive(Clone, Debug)]
+pub struct KeyChange {
+    pub key: Bytes,
+    pub before: Option<KeyVersion>,
+    pub after: Option<KeyVersion>,
+}
+
+impl KeyChange {
+    /// True for the update with which Kubernetes begins to delete an object.
+    #[must_use]
+    pub fn adds_mark(&self) -> bool {
+        self.before.is_some_and(|before| !before.is_marked())
+            && self.after.is_some_and(KeyVersion::is_marked)
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum RequestKind {
+    /// The request named each of its keys.
+    Keys,
+    RangeDeletion,
+    /// A lease expired or was revoked.
+    LeaseEnd,
+}
+
+#[derive(Clone, Debug)]
+pub struct KeyChanges {
+    pub timeline: Timeline,
+    pub revision: Revision,
+    pub time: Timestamp,
+    /// The change may have happened long before `time`.
+    pub is_late: bool,
+    /// Empty without auth.
+    pub user: String,
+    pub request: RequestKind,
+    /// The deletions precede the puts.
+    pub keys: Vec<KeyChange>,
+}

@@ -1,0 +1,108 @@
+//! Formats the changes that `history` lists, and the tables that summarise a long history.
+
+use std::cmp::Reverse;
+use std::io::{self, Write};
+
+use itertools::Itertools as _;
+
+use crate::archive::read::{KeyChange, KeyChanges, RequestKind};
+use crate::command::archive::history::Activity;
+use crate::etcd::plural::pluralize;
+use crate::text::Escape as _;
+
+/// Of each revision's keys. JSON has all of them.
+const KEYS_SHOWN: usize = 5;
+const ROWS_SHOWN: usize = 20;
+
+fn action(change: &KeyChange, request: RequestKind) -> &'static str {
+    match (change.before, change.after) {
+        (None, _) => "created",
+        (Some(_), Some(_)) => "updated",
+        (Some(_), None) if request == RequestKind::LeaseEnd => "expired",
+        (Some(_), None) => "deleted",
+    }
+}
+
+pub(super) fn write_json(changes: &KeyChanges, out: &mut impl Write) -> io::Result<()> {
+    let order = |change: &&KeyChange| (change.after.is_none(), change.before.is_some());
+    for change in changes.keys.iter().sorted_by_key(order) {
+        let row = serde_json::json!({
+            "time": changes.time, "is_late": changes.is_late, "timeline": changes.timeline,
+            "revision": changes.revision, "user": changes.user,
+            "action": action(change, changes.request), "key": change.key.escaped(),
+        });
+        writeln!(out, "{row}")?;
+    }
+    Ok(())
+}
+
+pub(super) fn lines(changes: &KeyChanges) -> Vec<String> {
+    let late = if changes.is_late { " or earlier" } else { "" };
+    let start = format!("{}{late}  revision {}", changes.time, changes.revision);
+    let by = match changes.user.is_empty() {
+        true => String::new(),
+        false => format!("  by {}", changes.user.in_quotes()),
+    };
+    let shown = changes.keys.iter().take(KEYS_SHOWN).map(|change| {
+        let action = match change.adds_mark() {
+            true => "marked for deletion",
+            false => action(change, changes.request),
+        };
+        format!("{start}  {action}  {}{by}", change.key.in_quotes())
+    });
+    let more = changes.keys.len().saturating_sub(KEYS_SHOWN);
+    let rest = (more > 0).then(|| format!("{start}  and {}", pluralize(more, "more key")));
+    shown.chain(rest).collect()
+}
+
+/// Keeps the last row and the ones that miss the most keys, in their order.
+pub(super) fn most_important<T>(rows: &[T], count: usize, missing: fn(&T) -> usize) -> Vec<&T> {
+    let rank = |place: &usize| Reverse((place + 1 == rows.len(), missing(&rows[*place]), *place));
+    let places = (0..rows.len()).sorted_by_key(rank).take(count);
+    places.sorted().map(|place| &rows[place]).collect()
+}
+
+pub(super) fn table(title: &str, rows: &[Activity]) -> Vec<String> {
+    if rows.is_empty() {
+        return Vec::new();
+    }
+    let head = [
+        "FROM",
+        "REVISIONS",
+        "USER",
+        "KEYS",
+        "MISSING",
+        "COMMON PREFIX",
+    ];
+    let mut cells = vec![head.map(str::to_owned)];
+    let shown = most_important(rows, ROWS_SHOWN, |row| row.missing);
+    cells.extend(shown.iter().map(|row| {
+        [
+            row.from.to_string(),
+            row.revisions.to_string(),
+            if row.user.is_empty() {
+                "-".to_owned()
+            } else {
+                row.user.in_quotes()
+            },
+            row.keys.to_string(),
+            row.missing.to_string(),
+            row.prefix.in_quotes(),
+        ]
+    }));
+    let width = |column: usize| cells.iter().map(|row| row[column].len()).max().unwrap_or(0);
+    let mut lines = vec![format!("{title}:")];
+    for row in &cells {
+        let padded = row.iter().enumerate();
+        let mut padded = padded.map(|(column, cell)| format!("{cell:0$}", width(column)));
+        lines.push(padded.join("  ").trim_end().to_owned());
+    }
+    if rows.len() > shown.len() {
+        lines.push(format!(
+            "and {} more, none with more missing keys",
+            rows.len() - shown.len()
+        ));
+    }
+    lines.push(String::new());
+    lines
+}

@@ -1,0 +1,241 @@
+//! Prints the preview and the result of `undo`.
+
+use std::collections::{BTreeMap, HashMap};
+use std::io::{self, Write};
+use std::time::Duration;
+
+use bytes::Bytes;
+use serde::Serialize;
+use similar::TextDiff;
+
+use super::options::warn_if_incomplete;
+use crate::archive::read::Reached;
+use crate::cli::output::{ignore_broken_pipe, output_error, print_json, print_wrapped};
+use crate::command::archive::undo::{Extent, Reverted, Undo, UndoItem, UndoState};
+use crate::etcd::base64;
+use crate::etcd::plural::pluralize;
+use crate::etcd::revision_range::RevisionRange;
+use crate::exit::Fatal;
+use crate::text::{Escape as _, printable};
+
+/// Of each list. JSON has all keys, and whole values.
+const KEYS_SHOWN: usize = 20;
+const DIFF_LINES_SHOWN: usize = 40;
+const LINE_CHARACTERS_SHOWN: usize = 400;
+const DIFF_WITHIN: Duration = Duration::from_millis(200);
+
+pub(super) type CurrentValues = HashMap<Bytes, Vec<u8>>;
+
+pub(super) struct Report {
+    pub(super) extent: Extent,
+    /// `None` unless values are to be shown.
+    pub(super) values: Option<CurrentValues>,
+    pub(super) as_json: bool,
+}
+
+#[derive(Serialize)]
+struct Json<'a> {
+    #[serde(flatten)]
+    at: Reached,
+    keys: BTreeMap<UndoState, Vec<String>>,
+    errors: BTreeMap<String, &'a String>,
+    written: Option<RevisionRange>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    values: BTreeMap<String, JsonValues>,
+}
+
+/// In base64.
+#[derive(Serialize)]
+struct JsonValues {
+    old: Option<String>,
+    /// At the preview.
+    current: Option<String>,
+}
+
+impl Report {
+    pub(super) fn print_preview(&self, undo: &Undo) -> Result<(), Fatal> {
+        if self.as_json {
+            return self.print_json(undo);
+        }
+        let Reached { revision, time, .. } = undo.at;
+        let mut heading = Vec::from(match self.extent {
+            Extent::Until(_) => format!(
+                "The keys at revision {revision}, as of {time}. Keys created later are kept.\n"
+            ),
+            Extent::Range(Reverted::Deletions, range) => {
+                format!(
+                    "The keys that were deleted at revision {range}. No other key is changed.\n"
+                )
+            }
+            Extent::Range(Reverted::Changes, range) => {
+                format!(
+                    "The keys that were changed at revision {range}. No other key is changed.\n"
+                )
+            }
+        });
+        warn_if_incomplete(&undo.at, &mut heading).map_err(output_error)?;
+        print_wrapped(String::from_utf8_lossy(&heading).trim_end())?;
+        print_keys(undo, self.values.as_ref())?;
+        let kept = [UndoState::Kept, UndoState::DeletedLater, UndoState::Lock];
+        if let Extent::Range(..) = self.extent
+            && undo.items.iter().any(|item| kept.contains(&item.state))
+        {
+            print_wrapped(&format!(
+                "\n--show-values shows how the keys differ. To restore a key nevertheless, select \
+                 only that key, and pass --until-revision={revision} in place of the range."
+            ))?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn print_result(&self, undo: &Undo) -> Result<(), Fatal> {
+        match self.as_json {
+            true => self.print_json(undo),
+            false => print_keys(undo, None),
+        }
+    }
+
+    fn print_json(&self, undo: &Undo) -> Result<(), Fatal> {
+        let mut json = Json {
+            at: undo.at,
+            keys: BTreeMap::new(),
+            errors: undo
+                .errors
+                .iter()
+                .map(|(key, reason)| (key.escaped(), reason))
+                .collect(),
+            written: undo.written,
+            values: BTreeMap::new(),
+        };
+        for item in &undo.items {
+            json.keys
+                .entry(item.state)
+                .or_default()
+                .push(item.key.escaped());
+            if let Some(current) = &self.values {
+                let values = JsonValues {
+                    old: old_value(undo, item)?.map(|value| base64::encode(&value)),
+                    current: current.get(&item.key).map(|value| base64::encode(value)),
+                };
+                json.values.insert(item.key.escaped(), values);
+            }
+        }
+        print_json(&json)
+    }
+}
+
+fn old_value(undo: &Undo, item: &UndoItem) -> Result<Option<Bytes>, Fatal> {
+    (item.state != UndoState::Created)
+        .then(|| undo.past.value_of(&item.wanted))
+        .transpose()
+}
+
+fn title(state: UndoState) -> &'static str {
+    match state {
+        UndoState::Missing => "To create",
+        UndoState::Differs => "To OVERWRITE, unless you pass --missing-only",
+        UndoState::Restored => "Restored",
+        UndoState::Unchanged => "Already as they were",
+        UndoState::Kept => "Kept with a later value",
+        UndoState::Leased => "Kept, because another live lease holds the key",
+        UndoState::Created => "Created in these revisions, and kept, because undo deletes nothing",
+        UndoState::DeletedLater => "Skipped, because deleted after these revisions",
+        UndoState::Marked => "Skipped, because marked for deletion earlier",
+        UndoState::Lock => "Skipped, because the owner of this lock may have released it",
+        UndoState::LeaseExpired => "Skipped, because the lease has expired",
+        UndoState::Conflict => "NOT RESTORED, because changed since the preview",
+        UndoState::Failed => "NOT RESTORED, because the primary refuses",
+    }
+}
+
+fn print_keys(undo: &Undo, values: Option<&CurrentValues>) -> Result<(), Fatal> {
+    let mut lists = BTreeMap::<_, Vec<_>>::new();
+    for item in &undo.items {
+        lists.entry(item.state).or_default().push(item);
+    }
+    let mut lines = Vec::new();
+    for (state, items) in lists {
+        let written = undo.written.filter(|_| state == UndoState::Restored);
+        let at = written
+            .map(|range| format!(", at revision {range}"))
+            .unwrap_or_default();
+        lines.push(format!(
+            "\n{}: {}{at}",
+            title(state),
+            pluralize(items.len(), "key")
+        ));
+        if matches!(state, UndoState::Restored | UndoState::Unchanged) {
+            continue;
+        }
+        let is_failure = matches!(state, UndoState::Conflict | UndoState::Failed);
+        let shown = if is_failure { items.len() } else { KEYS_SHOWN };
+        for item in items.iter().take(shown) {
+            let reason = undo
+                .errors
+                .get(&item.key)
+                .map(|reason| format!(": {}", printable(reason)));
+            lines.push(format!(
+                "    {}{}",
+                item.key.escaped(),
+                reason.unwrap_or_default()
+            ));
+            if let Some(values) = values
+                && let Some(old) = old_value(undo, item)?
+            {
+                let current = values.get(&item.key).map_or(&[][..], Vec::as_slice);
+                lines.extend(
+                    diff(current, &old)
+                        .iter()
+                        .map(|line| format!("      {line}")),
+                );
+            }
+        }
+        if items.len() > shown {
+            lines.push(format!(
+                "    and {} more, which --dry-run --json lists",
+                items.len() - shown
+            ));
+        }
+    }
+    ignore_broken_pipe(writeln!(io::stdout(), "{}", lines.join("\n")))
+}
+
+fn diff(current: &[u8], old: &[u8]) -> Vec<String> {
+    let current = as_lines(current);
+    let old = as_lines(old);
+    let diff = TextDiff::configure()
+        .timeout(DIFF_WITHIN)
+        .diff_lines(&current, &old);
+    let mut lines = Vec::new();
+    for operation in diff.grouped_ops(2).iter().flatten() {
+        for change in diff.iter_changes(operation) {
+            let text = printable(change.value().trim_end_matches('\n'));
+            let start: String = text.chars().take(LINE_CHARACTERS_SHOWN).collect();
+            let cut = if start.len() < text.len() {
+                " [cut]"
+            } else {
+                ""
+            };
+            lines.push(format!("{} {start}{cut}", change.tag()));
+        }
+    }
+    if lines.len() > DIFF_LINES_SHOWN {
+        lines.truncate(DIFF_LINES_SHOWN);
+        lines.push("[cut; --dry-run --json has the whole values]".to_owned());
+    }
+    lines
+}
+
+/// Puts each field of a JSON object on its own line, and escapes binary values.
+fn as_lines(value: &[u8]) -> String {
+    if let Ok(object @ serde_json::Value::Object(_)) = serde_json::from_slice(value) {
+        return format!("{object:#}");
+    }
+    match str::from_utf8(value) {
+        Ok(text) => text.to_owned(),
+        Err(_) => {
+            let lines = value.split_inclusive(|byte| *byte == b'\n');
+            lines.map(|line| line.escaped() + "\n").collect()
+        }
+    }
+}

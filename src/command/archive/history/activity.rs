@@ -1,0 +1,78 @@
+//! A row of a history's summary. Pure.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use crate::archive::read::{KeyChanges, RequestKind};
+use crate::archive::{Timeline, Timestamp};
+use crate::command::archive::key_path::shorten_to_common;
+use crate::etcd::ids::Revision;
+use crate::etcd::revision_range::RevisionRange;
+
+/// Requests with shorter pauses belong together.
+pub(super) const PAUSE_MAX: Duration = Duration::from_secs(10);
+
+#[derive(Debug)]
+pub(super) struct Request {
+    pub(super) timeline: Timeline,
+    pub(super) revision: Revision,
+    pub(super) time: Timestamp,
+    pub(super) user: String,
+    pub(super) kind: RequestKind,
+}
+
+impl Request {
+    pub(super) fn of(changes: &KeyChanges) -> Rc<Self> {
+        Rc::new(Self {
+            timeline: changes.timeline,
+            revision: changes.revision,
+            time: changes.time,
+            user: changes.user.clone(),
+            kind: changes.request,
+        })
+    }
+
+    /// True if one script may have sent both requests.
+    pub(super) fn is_like(&self, other: &Self) -> bool {
+        self.user == other.user && self.kind == other.kind
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Activity {
+    pub timeline: Timeline,
+    pub revisions: RevisionRange,
+    pub from: Timestamp,
+    pub until: Timestamp,
+    /// Of the first request.
+    pub user: String,
+    /// What all the keys start with.
+    pub prefix: Bytes,
+    pub keys: usize,
+    /// How many of the keys are still deleted, or marked for deletion.
+    pub missing: usize,
+}
+
+impl Activity {
+    /// Counts no key yet.
+    pub(super) fn begin(request: &Request, key: &Bytes) -> Self {
+        Self {
+            timeline: request.timeline,
+            revisions: RevisionRange::single(request.revision),
+            from: request.time,
+            until: request.time,
+            user: request.user.clone(),
+            prefix: key.clone(),
+            keys: 0,
+            missing: 0,
+        }
+    }
+
+    pub(super) fn extend(&mut self, request: &Request, key: &[u8]) {
+        self.revisions = self.revisions.including(request.revision);
+        self.until = request.time;
+        shorten_to_common(&mut self.prefix, key);
+    }
+}

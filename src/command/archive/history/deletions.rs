@@ -1,0 +1,251 @@
+//! Groups the deleted keys into ranges of revisions, each of which may be one accident. Pure.
+
+use std::collections::{BTreeMap, HashMap};
+use std::ops::Range;
+use std::time::Duration;
+
+use itertools::Itertools as _;
+
+use super::activity::{Activity, PAUSE_MAX, Request};
+use super::removals::{Removal, Removals};
+use super::routine;
+use crate::archive::Timestamp;
+use crate::command::archive::key_path::{collection, directory_name, name};
+use crate::etcd::ids::Revision;
+
+/// This many deletions at a steady pace are the steps of one slow script.
+const STEPS_MIN: usize = 4;
+const STEP_PAUSE_MAX: Duration = Duration::from_secs(300);
+/// A visible mark is the start of a deletion, except that Helm marks its release just before.
+const MARKS_WITHIN: Duration = Duration::from_secs(1);
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Deletion {
+    pub activity: Activity,
+    /// The missing keys within the revisions that look like routine deletions.
+    pub routine_inside: Option<Activity>,
+    /// The first visible deletion, if the range starts earlier, at an encrypted object's update.
+    pub later_start: Option<Revision>,
+    /// An encrypted object's update before the range, which may have been a mark too.
+    pub earlier_start: Option<Revision>,
+}
+
+/// Every deleted key is counted in exactly one of the fields.
+#[derive(Debug)]
+pub struct Deletions {
+    /// Oldest first.
+    pub unusual: Vec<Deletion>,
+    /// One for each user and collection.
+    pub routine: Vec<Activity>,
+    /// Deleted keys whose mark precedes the log that was read.
+    pub marked_earlier: usize,
+}
+
+impl Deletions {
+    /// A deletion that was in progress at `since` is included from its start.
+    #[must_use]
+    pub fn of(removals: &Removals, since: Timestamp) -> Self {
+        let all = &removals.all[..];
+        let mut is_routine = routine::find(all);
+        let groups = group(all, &mut is_routine);
+        let groups = join_possible_marks(all, join_steps(all, &groups));
+        let unusual = groups
+            .iter()
+            .filter_map(|group| group.describe(all, &is_routine));
+        let unusual = unusual
+            .filter(|deletion| deletion.activity.until >= since)
+            .collect();
+        for group in &groups {
+            is_routine[group.whole_revisions(all)].fill(false);
+        }
+        let mut series = BTreeMap::<_, Vec<_>>::new();
+        for (removal, is_routine) in all.iter().zip(is_routine) {
+            if is_routine && removal.request.time >= since {
+                let name = (
+                    removal.stretch,
+                    &removal.request.user,
+                    collection(&removal.key),
+                );
+                series.entry(name).or_default().push(removal);
+            }
+        }
+        Self {
+            unusual,
+            routine: series.into_values().filter_map(summarise).collect(),
+            marked_earlier: removals.marked_earlier,
+        }
+    }
+}
+
+#[derive(Clone, Copy)]
+struct Group<'a> {
+    first: &'a Removal,
+    last: &'a Removal,
+    /// The request of `first`, or an earlier one that may have marked an encrypted object.
+    start: &'a Request,
+}
+
+impl Group<'_> {
+    /// The places of all removals in the group's revisions, routine or not.
+    fn whole_revisions(&self, all: &[Removal]) -> Range<usize> {
+        let position = |removal: &Removal| (removal.stretch, removal.request.revision);
+        let start = (self.first.stretch, self.start.revision);
+        all.partition_point(|removal| position(removal) < start)
+            ..all.partition_point(|removal| position(removal) <= position(self.last))
+    }
+
+    fn pause_before(&self, next: &Request) -> Duration {
+        next.time.since(self.last.request.time)
+    }
+
+    fn describe(&self, all: &[Removal], is_routine: &[bool]) -> Option<Deletion> {
+        let places = self.whole_revisions(all);
+        let removals = &all[places.clone()];
+        let mut activity = summarise(removals)?;
+        activity.revisions.first = self.start.revision;
+        let routine = places.filter(|place| is_routine[*place] && all[*place].is_missing);
+        let earlier = removals.iter().filter_map(|removal| {
+            let mut updates = removal.possible_marks.iter().map(|update| update.revision);
+            updates.rfind(|update| *update < self.start.revision)
+        });
+        let visible = self.first.request.revision;
+        Some(Deletion {
+            activity,
+            routine_inside: summarise(routine.map(|place| &all[place])),
+            later_start: (self.start.revision < visible).then_some(visible),
+            earlier_start: earlier.max().filter(|_| !self.first.began_with_mark()),
+        })
+    }
+}
+
+fn summarise<'a>(removals: impl IntoIterator<Item = &'a Removal>) -> Option<Activity> {
+    let mut summary = None;
+    for removal in removals {
+        let activity =
+            summary.get_or_insert_with(|| Activity::begin(&removal.request, &removal.key));
+        activity.extend(&removal.request, &removal.key);
+        activity.keys += 1;
+        activity.missing += usize::from(removal.is_missing);
+    }
+    summary
+}
+
+/// Joins like requests without a long pause. While a marked key exists, the keys in directories of
+/// its name belong to its deletion too, and are not routine: they are the content of a namespace.
+fn group<'a>(all: &'a [Removal], is_routine: &mut [bool]) -> Vec<Group<'a>> {
+    let mut groups: Vec<Group<'_>> = Vec::new();
+    let mut marked: HashMap<&[u8], &Removal> = HashMap::new();
+    let mut last_removals: HashMap<&[u8], &Removal> = HashMap::new();
+    for (removal, is_routine) in all.iter().zip(is_routine) {
+        let request = &*removal.request;
+        let parent = directory_name(&removal.key).and_then(|name| marked.get(name));
+        let is_content = parent.is_some_and(|it| it.ended.is_none_or(|end| end > request.revision));
+        *is_routine &= !is_content;
+        if *is_routine {
+            continue;
+        }
+        let previous = last_removals.insert(&removal.key, removal);
+        let continues = |group: &&mut Group<'_>| {
+            // The key was created again in between, so this is a second accident.
+            let is_repeated =
+                previous.is_some_and(|it| it.request.revision >= group.start.revision);
+            let follows =
+                group.last.request.is_like(request) && group.pause_before(request) < PAUSE_MAX;
+            let is_same_request = group.last.request.revision == request.revision;
+            group.last.stretch == removal.stretch
+                && (is_same_request || is_content || follows && !is_repeated)
+        };
+        if let Some(group) = groups.last_mut().filter(continues) {
+            group.last = removal;
+        } else {
+            marked.clear();
+            groups.push(Group {
+                first: removal,
+                last: removal,
+                start: request,
+            });
+        }
+        if removal.began_with_mark() && !is_content {
+            marked.insert(name(&removal.key), removal);
+        }
+    }
+    groups
+}
+
+fn join_steps<'a>(all: &[Removal], groups: &[Group<'a>]) -> Vec<Group<'a>> {
+    let is_missing = |group: &Group<'_>| {
+        all[group.whole_revisions(all)]
+            .iter()
+            .any(|it| it.is_missing)
+    };
+    let mut joined = Vec::new();
+    let mut rest = groups;
+    while let Some(first) = rest.first() {
+        let pace = rest
+            .get(1)
+            .map(|next| first.pause_before(next.start))
+            .unwrap_or_default();
+        let steady = (pace * 2 / 3).max(PAUSE_MAX)..(pace * 3 / 2).min(STEP_PAUSE_MAX);
+        let steps = rest.iter().tuple_windows().take_while(|(one, next)| {
+            one.last.stretch == next.last.stretch
+                && one.start.is_like(next.start)
+                && steady.contains(&one.pause_before(next.start))
+                && is_missing(one) == is_missing(next)
+        });
+        let count = Some(1 + steps.count())
+            .filter(|count| *count >= STEPS_MIN)
+            .unwrap_or(1);
+        joined.push(Group {
+            last: rest[count - 1].last,
+            ..*first
+        });
+        rest = &rest[count..];
+    }
+    joined
+}
+
+/// An encrypted object was probably marked by an update just before its group, or during the
+/// previous one. The range must then start before that update.
+fn join_possible_marks<'a>(all: &'a [Removal], groups: Vec<Group<'a>>) -> Vec<Group<'a>> {
+    let mut joined: Vec<Group<'_>> = Vec::new();
+    for mut group in groups {
+        let removals = &all[group.whole_revisions(all)];
+        let is_after_mark = |previous: &mut Group<'_>| {
+            let mut updates = removals.iter().flat_map(|removal| &removal.possible_marks);
+            previous.last.stretch == group.last.stretch
+                && previous.first.is_missing
+                && updates.any(|update| {
+                    update.revision < group.start.revision
+                        && previous.start.time.since(update.time) < MARKS_WITHIN
+                        && previous.pause_before(update) < PAUSE_MAX
+                })
+        };
+        if let Some(previous) = joined.pop_if(is_after_mark) {
+            group = Group {
+                last: group.last,
+                ..previous
+            };
+        }
+        let visible = &group.first.request;
+        let window = if group.first.began_with_mark() {
+            MARKS_WITHIN
+        } else {
+            PAUSE_MAX
+        };
+        let previous = joined
+            .last()
+            .filter(|it| it.last.stretch == group.last.stretch);
+        for removal in removals {
+            let mut updates = removal.possible_marks.iter();
+            if let Some(update) = updates.rfind(|update| update.revision < visible.revision)
+                && visible.time.since(update.time) < window
+                && update.revision < group.start.revision
+                && previous.is_none_or(|previous| previous.last.request.revision < update.revision)
+            {
+                group.start = update;
+            }
+        }
+        joined.push(group);
+    }
+    joined
+}

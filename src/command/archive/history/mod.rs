@@ -1,0 +1,16 @@
+//! Summarises a history, and finds the deletions that may have been accidents. Pure.
+//!
+//! `removals` collects the deleted keys, `routine` sets aside those that an application deletes all
+//! the time, and `deletions` groups the others into ranges of revisions. That grouping is a guess,
+//! so the summary accounts for every deleted key, and `undo` relies only on the range.
+
+mod activity;
+mod deletions;
+mod removals;
+mod routine;
+mod updates;
+
+pub use activity::Activity;
+pub use deletions::{Deletion, Deletions};
+pub use removals::Removals;
+pub use updates::Updates;

@@ -1,0 +1,165 @@
+//! Collects each deleted key of a history, with the facts by which deletions are grouped. Pure.
+
+use std::collections::{HashMap, VecDeque};
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::activity::Request;
+use crate::archive::Timestamp;
+use crate::archive::read::{
+    DeletionMark, KeyChange, KeyChanges, KeyVersion, KeyVersions, RequestKind,
+};
+use crate::command::archive::key_path::collection;
+use crate::etcd::ids::Revision;
+
+/// How long the update of an encrypted object is remembered as a possible mark.
+const FINALIZED_WITHIN: Duration = Duration::from_secs(600);
+const AGE_PRECISION: Duration = Duration::from_secs(1);
+
+/// The deletion of one key.
+#[derive(Debug)]
+pub(super) struct Removal {
+    pub(super) key: Bytes,
+    /// The request that deleted the key, or that marked it for deletion.
+    pub(super) request: Rc<Request>,
+    /// `None` while the marked key exists.
+    pub(super) ended: Option<Revision>,
+    /// Counts the gaps and the changes of the timeline before the request.
+    pub(super) stretch: usize,
+    pub(super) created: Revision,
+    pub(super) age: Duration,
+    /// When a key was last created in the same collection.
+    pub(super) last_creation: Revision,
+    /// The recent updates of an encrypted object, oldest first.
+    pub(super) possible_marks: VecDeque<Rc<Request>>,
+    pub(super) is_missing: bool,
+}
+
+impl Removal {
+    pub(super) fn began_with_mark(&self) -> bool {
+        self.ended != Some(self.request.revision)
+    }
+}
+
+#[derive(Debug, Default)]
+pub struct Removals {
+    /// In log order.
+    pub(super) all: Vec<Removal>,
+    /// Deleted keys that were marked before the log that was read.
+    pub(super) marked_earlier: usize,
+    /// The place in `all` of each key that is missing or marked.
+    missing: HashMap<Bytes, usize>,
+    stretch: Stretch,
+}
+
+/// What is known of the log since its last interruption.
+#[derive(Debug, Default)]
+struct Stretch {
+    number: usize,
+    began: Timestamp,
+    /// Samples from which a key's age follows.
+    clock: Vec<Rc<Request>>,
+    last_creations: HashMap<Vec<u8>, Revision>,
+    possible_marks: HashMap<Bytes, VecDeque<Rc<Request>>>,
+}
+
+impl Stretch {
+    fn time_of(&self, revision: Revision) -> Timestamp {
+        let earlier = self
+            .clock
+            .partition_point(|sample| sample.revision <= revision);
+        self.clock[..earlier]
+            .last()
+            .map_or(self.began, |sample| sample.time)
+    }
+}
+
+impl Removals {
+    /// The log starts or resumes with these keys.
+    pub fn resume(&mut self, keys: &KeyVersions, time: Timestamp) {
+        self.stretch = Stretch {
+            number: self.stretch.number + 1,
+            began: time,
+            ..Stretch::default()
+        };
+        self.missing.retain(|key, place| {
+            let is_missing = keys.get(key).is_none_or(|version| version.is_marked());
+            self.all[*place].is_missing = is_missing;
+            is_missing
+        });
+    }
+
+    pub fn note(&mut self, changes: &KeyChanges) {
+        let request = Request::of(changes);
+        let last_sample = self.stretch.clock.last();
+        if last_sample.is_none_or(|sample| request.time.since(sample.time) >= AGE_PRECISION) {
+            self.stretch.clock.push(Rc::clone(&request));
+        }
+        for change in &changes.keys {
+            match (change.before, change.after) {
+                (Some(before), None) if before.is_marked() => match self.missing.get(&change.key) {
+                    Some(place) => {
+                        self.all[*place].ended.get_or_insert(request.revision);
+                    }
+                    None => self.marked_earlier += 1,
+                },
+                (Some(before), None) if request.kind != RequestKind::LeaseEnd => {
+                    self.add(change, before, &request);
+                }
+                (_, None) => drop(self.stretch.possible_marks.remove(&change.key)),
+                (Some(before), _) if change.adds_mark() => self.add(change, before, &request),
+                (_, Some(after)) if after.is_marked() => {}
+                (_, Some(after)) => self.note_put(change, after, &request),
+            }
+        }
+    }
+
+    fn note_put(&mut self, change: &KeyChange, after: KeyVersion, request: &Rc<Request>) {
+        if let Some(place) = self.missing.remove(&change.key) {
+            self.all[place].is_missing = false;
+            self.all[place].ended.get_or_insert(request.revision);
+        }
+        if change.before.is_none() {
+            self.stretch
+                .last_creations
+                .insert(collection(&change.key), request.revision);
+        } else if after.mark == DeletionMark::Hidden {
+            let updates = self
+                .stretch
+                .possible_marks
+                .entry(change.key.clone())
+                .or_default();
+            updates.push_back(Rc::clone(request));
+            forget_old(updates, request.time);
+        }
+    }
+
+    fn add(&mut self, change: &KeyChange, before: KeyVersion, request: &Rc<Request>) {
+        let stretch = &mut self.stretch;
+        let mut possible_marks = stretch
+            .possible_marks
+            .remove(&change.key)
+            .unwrap_or_default();
+        forget_old(&mut possible_marks, request.time);
+        let last_creation = stretch.last_creations.get(&collection(&change.key));
+        self.missing.insert(change.key.clone(), self.all.len());
+        self.all.push(Removal {
+            key: change.key.clone(),
+            request: Rc::clone(request),
+            ended: change.after.is_none().then_some(request.revision),
+            stretch: stretch.number,
+            created: before.created,
+            age: request.time.since(stretch.time_of(before.created)),
+            last_creation: last_creation.copied().unwrap_or_default(),
+            possible_marks,
+            is_missing: true,
+        });
+    }
+}
+
+fn forget_old(updates: &mut VecDeque<Rc<Request>>, now: Timestamp) {
+    let old = updates.partition_point(|update| now.since(update.time) > FINALIZED_WITHIN);
+    updates.drain(..old);
+}

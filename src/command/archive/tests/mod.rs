@@ -1,0 +1,124 @@
+//! Tests how deletions are grouped, and which value each key gets back.
+
+mod model;
+mod random_accidents;
+
+use super::undo::{Reverted, UndoState};
+use crate::archive::read::DeletionMark::{Absent, Hidden, Present};
+use crate::etcd::revision_range::RevisionRange;
+use model::Model;
+
+const NAMESPACE: &str = "/registry/namespaces/shop";
+const POD: &str = "/registry/pods/shop/web";
+const SECRET: &str = "/registry/secrets/shop/token";
+
+#[test]
+fn a_namespace_returns_without_marks_however_far_its_deletion_has_come() {
+    // A hidden mark shows only once its key is deleted.
+    for steps in [1, 2, 4, 5, 6, 7] {
+        let mut model = Model::default();
+        let good = [
+            model.put(NAMESPACE),
+            model.put(POD),
+            model.put_with(SECRET, 0, Hidden),
+        ];
+        let deletion = [
+            (NAMESPACE, Some(Present)),
+            (POD, Some(Present)),
+            (SECRET, Some(Hidden)),
+            (SECRET, None),
+            (NAMESPACE, Some(Present)),
+            (POD, None),
+            (NAMESPACE, None),
+        ];
+        for (key, mark) in deletion.into_iter().take(steps) {
+            model.wait(30);
+            match mark {
+                Some(mark) => drop(model.put_with(key, 0, mark)),
+                None => model.delete(key),
+            }
+        }
+        assert_eq!(model.undo_suggested(), 1);
+        assert_eq!(
+            [NAMESPACE, POD, SECRET].map(|key| model.value(key)),
+            good,
+            "{steps}"
+        );
+    }
+}
+
+#[test]
+fn an_encrypted_object_gets_its_value_from_before_the_accident() {
+    for seconds_until_deleted in [0, 60] {
+        let mut model = Model::default();
+        model.put_with(SECRET, 0, Hidden);
+        let good = [model.put(POD), model.put_with(SECRET, 0, Hidden)];
+        model.wait(2);
+        model.put_with(SECRET, 0, Hidden);
+        model.delete(POD);
+        model.wait(seconds_until_deleted);
+        model.delete(SECRET);
+        assert_eq!(model.undo_suggested(), 1);
+        assert_eq!([POD, SECRET].map(|key| model.value(key)), good);
+    }
+}
+
+#[test]
+fn a_slow_finalizer_joins_no_other_deletion() {
+    let mut model = Model::default();
+    for key in [POD, "a", "b"] {
+        model.put(key);
+    }
+    model.put_with(POD, 0, Present);
+    model.wait(60);
+    for key in ["a", POD, "b"] {
+        model.delete(key);
+    }
+    let revisions = model.deletions().unusual[1].activity.revisions;
+    let states = model.undo(Reverted::Deletions, revisions);
+    assert_eq!(
+        states,
+        [UndoState::Missing, UndoState::Marked, UndoState::Missing]
+    );
+}
+
+#[test]
+fn a_steady_script_is_one_deletion_and_a_second_accident_is_another() {
+    let mut model = Model::default();
+    for key in ["a", "b", "c", "d", "e"] {
+        model.put(key);
+    }
+    for key in ["a", "b", "c", "d", "e"] {
+        model.wait(30);
+        model.delete(key);
+    }
+    assert_eq!(model.undo_suggested(), 1);
+    model.delete("e");
+    let found = model.deletions().unusual.into_iter();
+    assert!(
+        found
+            .map(|it| (it.activity.keys, it.activity.missing))
+            .eq([(5, 0), (1, 1)])
+    );
+}
+
+#[test]
+fn bad_writes_are_reverted_unless_the_key_has_changed_since() {
+    use UndoState::{Created, DeletedLater, Differs, Kept, Leased, Lock};
+    let mut model = Model::default();
+    let keys = ["twice", "repaired", "removed", "taken"];
+    let good = keys.map(|key| model.put(key));
+    model.put_with("lock/1f", 31, Absent);
+    let first = model.next_revision();
+    for key in keys.into_iter().chain(["twice", "new"]) {
+        model.put(key);
+    }
+    model.put_with("taken", 7, Absent);
+    let last = model.next_revision();
+    model.delete("lock/1f");
+    model.put("repaired");
+    model.delete("removed");
+    let states = model.undo(Reverted::Changes, RevisionRange { first, last });
+    assert_eq!(states, [Differs, Kept, DeletedLater, Leased, Created, Lock]);
+    assert_eq!(model.value("twice"), good[0]);
+}

@@ -1,0 +1,144 @@
+//! A key space that records its changes, and on which the pure parts of `history` and `undo` run.
+
+use bytes::Bytes;
+
+use crate::archive::read::{
+    DeletionMark, KeyChange, KeyChanges, KeyVersion, KeyVersions, Observer as _, RequestKind,
+};
+use crate::archive::{Timeline, Timestamp};
+use crate::command::archive::history::{Deletions, Removals};
+use crate::command::archive::undo::{LiveKey, Revert, Reverted, UndoState};
+use crate::etcd::ids::{LeaseId, Revision};
+use crate::etcd::revision_range::RevisionRange;
+use crate::pipeline::resolve::Digest;
+use crate::snapshot::ValueAt;
+
+#[derive(Default)]
+pub(super) struct Model {
+    pub(super) keys: KeyVersions,
+    pub(super) now: Timestamp,
+    pub(super) user: &'static str,
+    log: Vec<KeyChanges>,
+}
+
+impl Model {
+    pub(super) fn next_revision(&self) -> Revision {
+        self.log
+            .last()
+            .map_or(Revision(2), |last| Revision(last.revision.0 + 1))
+    }
+
+    pub(super) fn wait(&mut self, seconds: u64) {
+        self.now.0 += seconds * 1000;
+    }
+
+    pub(super) fn value(&self, key: &str) -> Option<Digest> {
+        self.keys.get(key.as_bytes()).map(|version| version.digest)
+    }
+
+    pub(super) fn put(&mut self, key: &str) -> Option<Digest> {
+        self.put_with(key, 0, DeletionMark::Absent)
+    }
+
+    /// Writes a value that no key has had, and returns it.
+    pub(super) fn put_with(&mut self, key: &str, lease: i64, mark: DeletionMark) -> Option<Digest> {
+        let revision = self.next_revision();
+        let version = KeyVersion {
+            created: revision,
+            modified: revision,
+            lease: LeaseId(lease),
+            digest: Digest::from_bytes(i128::from(revision.0).to_be_bytes()),
+            mark,
+            value: ValueAt::default(),
+        };
+        self.write(Bytes::from(key.to_owned()), version);
+        Some(version.digest)
+    }
+
+    fn write(&mut self, key: Bytes, mut version: KeyVersion) {
+        version.modified = self.next_revision();
+        version.created = self
+            .keys
+            .get(&key)
+            .map_or(version.modified, |old| old.created);
+        let before = self.keys.insert(key.clone(), version);
+        self.commit(
+            RequestKind::Keys,
+            vec![KeyChange {
+                key,
+                before,
+                after: Some(version),
+            }],
+        );
+    }
+
+    pub(super) fn delete(&mut self, key: &str) {
+        self.delete_all(&[key.to_owned()], RequestKind::Keys);
+    }
+
+    pub(super) fn delete_all(&mut self, keys: &[String], request: RequestKind) {
+        let deleted = keys
+            .iter()
+            .filter_map(|key| self.keys.remove_entry(key.as_bytes()));
+        let changes = deleted.map(|(key, old)| KeyChange {
+            key,
+            before: Some(old),
+            after: None,
+        });
+        let changes = changes.collect();
+        self.commit(request, changes);
+    }
+
+    fn commit(&mut self, request: RequestKind, keys: Vec<KeyChange>) {
+        self.log.push(KeyChanges {
+            timeline: Timeline::parse("1-1").unwrap(),
+            revision: self.next_revision(),
+            time: self.now,
+            is_late: false,
+            user: self.user.to_owned(),
+            request,
+            keys,
+        });
+    }
+
+    pub(super) fn deletions(&self) -> Deletions {
+        let mut removals = Removals::default();
+        self.log.iter().for_each(|changes| removals.note(changes));
+        Deletions::of(&removals, Timestamp(0))
+    }
+
+    /// Runs the command for each deletion, and returns how many there were.
+    pub(super) fn undo_suggested(&mut self) -> usize {
+        let suggested = self.deletions().unusual;
+        for deletion in &suggested {
+            self.undo(Reverted::Deletions, deletion.activity.revisions);
+        }
+        suggested.len()
+    }
+
+    pub(super) fn undo(&mut self, reverted: Reverted, revisions: RevisionRange) -> Vec<UndoState> {
+        let mut revert = Revert::new(reverted, revisions.last);
+        for changes in self
+            .log
+            .iter()
+            .filter(|changes| changes.revision >= revisions.first)
+        {
+            revert.observe(changes).unwrap();
+        }
+        let mut states = Vec::new();
+        for item in revert.into_items() {
+            let live = self.keys.get(&item.key).map(|live| LiveKey {
+                created: live.created,
+                lease: live.lease,
+                digest: live.digest,
+                is_marked: live.is_marked(),
+            });
+            let state = item.decide(live, false);
+            if state.is_pending() {
+                self.write(item.key, item.wanted);
+            }
+            states.push(state);
+        }
+        states
+    }
+}

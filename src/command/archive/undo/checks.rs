@@ -1,0 +1,100 @@
+//! Checks that a cluster has the clients of an undo's keys, and the space for them. IO.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use indicatif::HumanBytes;
+use tokio::time::timeout;
+
+use super::plan::Undo;
+use crate::client::{Cluster, Failure, parse_alarm};
+use crate::exit::{Cause, Fatal};
+use crate::ledger::checkpoint::Checkpoint;
+use crate::pipeline::{freeze, reserved};
+use crate::standby::Space;
+use crate::text::{Command, Side, message};
+
+/// What etcd stores with a key and its value.
+const RECORD_BYTES: u64 = 64;
+const PAGE_BYTES: u64 = 4096;
+const STATUS_WITHIN: Duration = Duration::from_secs(3);
+
+/// After a move, a configuration file still calls the old primary its primary. A user with
+/// permissions for a prefix only may be unable to tell.
+pub async fn check_is_primary(undo: &Undo, cluster: &Cluster, stream: &str) -> Result<(), Fatal> {
+    let unless_denied = |failure: Failure| match failure.is_access_denied() {
+        true => Ok(false),
+        false => Err(cluster.fatal("read", &failure)),
+    };
+    let is_frozen = cluster.try_status().await.map(|status| {
+        let mut alarms = status
+            .errors()
+            .iter()
+            .filter_map(|error| parse_alarm(error));
+        alarms.any(|(member, _)| freeze::is_member(member))
+    });
+    let is_standby = cluster
+        .read(&reserved::checkpoint_key(stream))
+        .await
+        .map(|stored| {
+            // The record of a promotion is no checkpoint.
+            let scope =
+                stored.and_then(|it| Checkpoint::decode(&it.value).ok()?.checked_scope().ok());
+            scope.is_some_and(|scope| {
+                undo.items
+                    .iter()
+                    .any(|item| scope.to_primary(&item.key).is_some())
+            })
+        });
+    let what = if is_frozen.or_else(unless_denied)? {
+        "is frozen, because its clients were moved"
+    } else if is_standby.or_else(unless_denied)? {
+        "is a standby of these keys"
+    } else {
+        return Ok(());
+    };
+    let text = format!(
+        "the cluster at {} {what}; hint: set --primary-endpoints to the current primary, or \
+         add --reverse to --config",
+        cluster.endpoint()
+    );
+    Err(Fatal::new(Cause::Failed, text).with_id("not-the-primary"))
+}
+
+/// A full member makes the whole cluster read-only. Returns false if no member reports its space.
+pub async fn check_space(undo: &Undo, cluster: &Cluster) -> Result<bool, Fatal> {
+    let members = cluster.endpoints().iter().map(|url| async {
+        let member = cluster.member(url);
+        let status = timeout(STATUS_WITHIN, member.try_status())
+            .await
+            .ok()?
+            .ok()?;
+        Some((
+            Space::of(&member, &status).await?,
+            status.header()?.revision(),
+        ))
+    });
+    let members = join_all(members).await.into_iter().flatten();
+    let Some((space, revision)) = members.min_by_key(|(space, _)| space.free()) else {
+        return Ok(false);
+    };
+    let records = undo.pending().map(|item| {
+        let bytes = item.key.len() as u64 + u64::from(item.wanted.value.bytes) + RECORD_BYTES;
+        Space::taken_by(bytes).min(bytes + PAGE_BYTES)
+    });
+    let needed: u64 = records.sum();
+    let for_other_clients = needed.min(space.quota / 10);
+    if needed + for_other_clients <= space.free() {
+        return Ok(true);
+    }
+    let needed = HumanBytes(needed + for_other_clients);
+    let free = HumanBytes(space.free());
+    let text = message![
+        "the keys need {needed}, including a reserve, but only {free} of the primary's quota is \
+         free; hint: deleted values take space until a compaction, which does not affect the \
+         archive: ",
+        Command::etcdctl(Side::Primary, "compaction --physical").arg(revision),
+        "; hint: or select fewer keys, or raise --quota-backend-bytes"
+    ];
+    Err(Fatal::new(Cause::Failed, text).with_id("primary-too-small"))
+}

@@ -1,0 +1,94 @@
+//! Looks for evidence that a running cluster descends from an archived one. IO.
+//!
+//! The cluster ID alone is none, because an emptied cluster gets its old ID again, and clusters
+//! from one template share one.
+
+use itertools::Itertools as _;
+
+use super::live_keys::look_up;
+use super::plan::Undo;
+use crate::archive::Timeline;
+use crate::archive::read::{PastState, Reader, promoted_timeline};
+use crate::client::Cluster;
+use crate::etcd::ids::ClusterId;
+use crate::exit::Fatal;
+use crate::pipeline::reserved;
+
+const SAMPLE_KEYS: usize = 32;
+
+/// A request that the cluster denies is no evidence, and no error.
+pub async fn descends(
+    undo: &Undo,
+    reader: &Reader,
+    cluster: &Cluster,
+    id: ClusterId,
+    stream: &str,
+) -> Result<bool, Fatal> {
+    let archived = undo.at.timeline;
+    let members = cluster.member_list().await.unwrap_or_default();
+    // etcd derives the ID of an added member from the time, so no other cluster has had it.
+    let has_learner_of = |past: &PastState| {
+        let mut learners = past.membership.members().filter(|member| member.is_learner);
+        learners.any(|learner| members.iter().any(|member| member.id == learner.id))
+    };
+    if has_learner_of(&undo.past) {
+        return Ok(true);
+    }
+    let catalog = reader.whole_catalog();
+    let is_descendant = |timeline: Timeline| catalog.ancestry(timeline).contains(&archived);
+    let record = cluster
+        .read(&reserved::checkpoint_key(stream))
+        .await
+        .ok()
+        .flatten();
+    if record
+        .and_then(|record| promoted_timeline(&record.value))
+        .is_some_and(is_descendant)
+    {
+        return Ok(true);
+    }
+    // Only a cluster that began with a snapshot has more revisions than entries.
+    let is_restored = cluster.try_status().await.is_ok_and(|status| {
+        let revision = status.header().map_or(0, |header| header.revision());
+        revision.unsigned_abs() > status.raft_index() + 1
+    });
+    if is_restored && shares_a_write(&undo.past, cluster).await? {
+        return Ok(true);
+    }
+    let mut ranges = catalog.usable_ranges().into_iter();
+    let successor = ranges.rfind(|it| it.timeline().cluster == id && is_descendant(it.timeline()));
+    let Some(successor) = successor else {
+        return Ok(false);
+    };
+    let newest = reader.state_of_base(*successor.last_base()).await?;
+    // After `detach`, only the keys are left as evidence.
+    let has_no_learner = !members.iter().any(|member| member.is_learner);
+    Ok(has_learner_of(&newest) || has_no_learner && shares_a_write(&undo.past, cluster).await?)
+}
+
+/// True if a sampled key is as it was archived, and none has another write from before then.
+async fn shares_a_write(past: &PastState, cluster: &Cluster) -> Result<bool, Fatal> {
+    let step = past.state.keys().len() / SAMPLE_KEYS + 1;
+    let keys = past
+        .state
+        .keys()
+        .step_by(step)
+        .map(|(key, _)| key)
+        .collect_vec();
+    if keys.is_empty() {
+        return Ok(false);
+    }
+    let found = look_up(cluster, &keys)
+        .await?
+        .into_iter()
+        .flatten()
+        .flatten();
+    let old = found.filter(|live| live.mod_revision() <= past.state.position().revision.0);
+    let mut verdicts = old.map(|live| {
+        past.state.key(live.key()).is_some_and(|archived| {
+            archived.modified.0 == live.mod_revision()
+                && archived.digest == past.state.digest_key().digest(live.value())
+        })
+    });
+    Ok(verdicts.all_equal_value() == Ok(true))
+}

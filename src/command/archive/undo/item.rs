@@ -1,0 +1,127 @@
+//! Decides what `undo` does with one key. Pure.
+
+use bytes::Bytes;
+
+use crate::archive::read::KeyVersion;
+use crate::command::archive::key_path::name;
+use crate::etcd::ids::{LeaseId, Revision};
+use crate::pipeline::resolve::Digest;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum UndoState {
+    /// The key does not exist, and is to be created.
+    Missing,
+    /// The key has another value or lease, and is to be overwritten.
+    Differs,
+    Restored,
+    Unchanged,
+    /// The key has a later value.
+    Kept,
+    /// The key has a later value under another lease, whose owner may rely on it.
+    Leased,
+    /// The reverted revisions created the key. Nothing is ever deleted.
+    Created,
+    /// The key was deleted, or deleted again, after the reverted revisions.
+    DeletedLater,
+    /// The key's deletion had begun earlier, so the value is no good one.
+    Marked,
+    /// The key was a place in the queue of a lock or an election. Its owner may have left since,
+    /// and would then never release it.
+    Lock,
+    LeaseExpired,
+    /// A client has changed the key since the preview.
+    Conflict,
+    /// The cluster refuses this key.
+    Failed,
+}
+
+impl UndoState {
+    #[must_use]
+    pub fn is_pending(self) -> bool {
+        matches!(self, Self::Missing | Self::Differs)
+    }
+}
+
+/// The state of a key that may be replaced.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Replaces {
+    Anything,
+    Absence,
+    Value(Digest),
+    /// A marked object, which its finalizers may still update or delete.
+    MarkedValue(Digest),
+    /// The key has changed after the accident.
+    Nothing,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct LiveKey {
+    pub created: Revision,
+    pub lease: LeaseId,
+    pub digest: Digest,
+    pub is_marked: bool,
+}
+
+#[derive(Debug)]
+pub struct UndoItem {
+    pub key: Bytes,
+    pub state: UndoState,
+    pub wanted: KeyVersion,
+    pub(super) replaces: Replaces,
+    /// The mod revision at the preview; 0 for a missing key.
+    pub(super) seen: i64,
+}
+
+impl UndoItem {
+    pub(super) fn new(key: Bytes, wanted: KeyVersion, replaces: Replaces) -> Self {
+        Self {
+            key,
+            state: UndoState::Missing,
+            wanted,
+            replaces,
+            seen: 0,
+        }
+    }
+
+    pub(super) fn is_wanted(&self, live: LiveKey) -> bool {
+        live.digest == self.wanted.digest && live.lease == self.wanted.lease
+    }
+
+    #[must_use]
+    pub fn decide(&self, live: Option<LiveKey>, is_missing_only: bool) -> UndoState {
+        match live {
+            Some(_) if self.state == UndoState::Created => UndoState::Created,
+            Some(live) if self.is_wanted(live) => UndoState::Unchanged,
+            _ if self.wanted.is_marked() => UndoState::Marked,
+            Some(_) if is_missing_only => UndoState::Kept,
+            Some(live) if live.lease.0 != 0 && live.lease != self.wanted.lease => UndoState::Leased,
+            Some(live) if self.may_overwrite(live) => UndoState::Differs,
+            Some(_) => UndoState::Kept,
+            None => match self.replaces {
+                Replaces::Value(_) | Replaces::Nothing => UndoState::DeletedLater,
+                Replaces::Absence if self.is_lock() => UndoState::Lock,
+                Replaces::Anything | Replaces::Absence | Replaces::MarkedValue(_) => {
+                    UndoState::Missing
+                }
+            },
+        }
+    }
+
+    fn may_overwrite(&self, live: LiveKey) -> bool {
+        match self.replaces {
+            Replaces::Anything => true,
+            Replaces::Value(digest) => live.digest == digest,
+            Replaces::MarkedValue(digest) => {
+                live.digest == digest || live.is_marked && live.created == self.wanted.created
+            }
+            Replaces::Absence | Replaces::Nothing => false,
+        }
+    }
+
+    /// etcd's locks and elections name each key after its lease.
+    pub(super) fn is_lock(&self) -> bool {
+        let lease = self.wanted.lease.0;
+        lease != 0 && name(&self.key) == format!("{lease:x}").as_bytes()
+    }
+}

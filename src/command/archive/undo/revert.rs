@@ -1,0 +1,126 @@
+//! Finds the last good value of each key that a range of revisions has damaged, and whether the key
+//! has changed since. Pure.
+
+use std::collections::HashMap;
+
+use bytes::Bytes;
+
+use super::item::{Replaces, UndoItem, UndoState};
+use crate::archive::Timestamp;
+use crate::archive::read::{
+    DeletionMark, KeyChange, KeyChanges, KeyVersion, KeyVersions, Observer, RequestKind,
+};
+use crate::etcd::ids::Revision;
+use crate::exit::Fatal;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reverted {
+    /// Each deleted or marked key gets the value that it had last.
+    Deletions,
+    /// Each changed key gets the value that it had before the range.
+    Changes,
+}
+
+/// Observes the changes from the first revision of the range on.
+pub struct Revert {
+    reverted: Reverted,
+    last: Revision,
+    is_after_range: bool,
+    items: Vec<UndoItem>,
+    places: HashMap<Bytes, usize>,
+    /// Encrypted objects as they were before the range, in which an update may have marked them.
+    unmarked: HashMap<Bytes, KeyVersion>,
+}
+
+impl Observer for Revert {
+    fn observe(&mut self, changes: &KeyChanges) -> Result<(), Fatal> {
+        self.is_after_range |= changes.revision > self.last;
+        for change in &changes.keys {
+            let item = self
+                .places
+                .get(&change.key)
+                .map(|place| &mut self.items[*place]);
+            if let Some(item) = item {
+                let is_finalized = matches!(item.replaces, Replaces::MarkedValue(_))
+                    && change.after.is_none_or(KeyVersion::is_marked);
+                if is_finalized || self.reverted == Reverted::Changes && !self.is_after_range {
+                    item.replaces = result_of(change);
+                    continue;
+                }
+                item.replaces = Replaces::Nothing;
+            }
+            match self.reverted {
+                _ if self.is_after_range => {}
+                Reverted::Deletions => self.note_deletion(change, changes.request),
+                Reverted::Changes => self.add(change, change.before),
+            }
+        }
+        Ok(())
+    }
+
+    /// Another timeline may use the same revisions again.
+    fn resume(&mut self, _keys: &KeyVersions, _time: Timestamp) {
+        self.is_after_range = true;
+    }
+}
+
+impl Revert {
+    #[must_use]
+    pub fn new(reverted: Reverted, last: Revision) -> Self {
+        Self {
+            reverted,
+            last,
+            is_after_range: false,
+            items: Vec::new(),
+            places: HashMap::new(),
+            unmarked: HashMap::new(),
+        }
+    }
+
+    #[must_use]
+    pub fn into_items(mut self) -> Vec<UndoItem> {
+        self.items.retain(|item| {
+            item.state != UndoState::Created || matches!(item.replaces, Replaces::Value(_))
+        });
+        self.items
+    }
+
+    fn note_deletion(&mut self, change: &KeyChange, request: RequestKind) {
+        if change.after.is_none() || change.adds_mark() {
+            let good = self.unmarked.remove(&change.key).or(change.before);
+            if request != RequestKind::LeaseEnd {
+                self.add(change, good);
+            }
+        } else if let Some((before, after)) = change.before.zip(change.after)
+            && after.mark == DeletionMark::Hidden
+        {
+            self.unmarked.entry(change.key.clone()).or_insert(before);
+        }
+    }
+
+    fn add(&mut self, change: &KeyChange, good: Option<KeyVersion>) {
+        let Some(version) = good.or(change.after) else {
+            return;
+        };
+        let mut item = UndoItem::new(change.key.clone(), version, result_of(change));
+        if good.is_none() {
+            item.state = UndoState::Created;
+        }
+        let place = *self
+            .places
+            .entry(change.key.clone())
+            .or_insert(self.items.len());
+        match self.items.get_mut(place) {
+            Some(earlier) => *earlier = item,
+            None => self.items.push(item),
+        }
+    }
+}
+
+fn result_of(change: &KeyChange) -> Replaces {
+    match change.after {
+        None => Replaces::Absence,
+        Some(after) if after.is_marked() => Replaces::MarkedValue(after.digest),
+        Some(after) => Replaces::Value(after.digest),
+    }
+}

@@ -1,0 +1,243 @@
+//! `history` and `undo` do no new damage: to later writes, to locks, to the primary's space, or to
+//! another cluster.
+
+use std::process::Output;
+
+use anyhow::{Context, Result, ensure};
+use etcd_client::{Client, DeleteOptions, PutOptions};
+use serde_json::{Value, json};
+
+use crate::harness::program::assert_contains_all;
+use crate::harness::{
+    Archive, Cluster, PATIENCE, Syncer, Terminal, Version, assert_fails, eventually, read_keys,
+};
+
+struct Scene {
+    syncer: Syncer,
+    archive: Archive,
+    client: Client,
+    primary: Cluster,
+}
+
+impl Scene {
+    async fn start(version: Version, etcd_args: &[&str]) -> Result<Self> {
+        let primary = Cluster::builder(version)
+            .extra_args(etcd_args.to_vec())
+            .start()
+            .await?;
+        let archive = Archive::in_directory()?;
+        let syncer = archive.attach(&primary, None, &[]).await?;
+        Ok(Self {
+            syncer,
+            archive,
+            client: primary.client().await?,
+            primary,
+        })
+    }
+
+    async fn run_on(&self, cluster: &Cluster, line: &str) -> Result<Output> {
+        let line = format!(
+            "{line} --prefix=/app/ --primary-endpoints={}",
+            cluster.endpoints()
+        );
+        self.archive.run(&line.split(' ').collect::<Vec<_>>()).await
+    }
+
+    async fn run(&self, line: &str) -> Result<Output> {
+        self.run_on(&self.primary, line).await
+    }
+
+    async fn text(&self, line: &str) -> Result<String> {
+        let output = self.run(line).await?;
+        ensure!(output.status.success(), "{line}: {output:?}");
+        Ok(String::from_utf8(output.stdout)?)
+    }
+
+    async fn delete_all(&mut self) -> Result<()> {
+        self.client
+            .delete("/app/", Some(DeleteOptions::new().with_prefix()))
+            .await?;
+        Ok(())
+    }
+
+    async fn elect(&mut self, node: &str) -> Result<()> {
+        let lease = self.client.lease_grant(600, None).await?.id();
+        self.client
+            .put(
+                "/app/leader",
+                node,
+                Some(PutOptions::new().with_lease(lease)),
+            )
+            .await?;
+        Ok(())
+    }
+
+    /// In the order of the keys.
+    async fn values(&self) -> Result<Vec<String>> {
+        let keys = read_keys(&self.client).await?.1.into_values();
+        Ok(keys
+            .map(|key| String::from_utf8_lossy(&key.value).into_owned())
+            .collect())
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_printed_command_reverts_only_the_accident() -> Result<()> {
+    const CLAIM: &str = r#"{"kind":"Claim","metadata":{}}"#;
+    const MARKED: &str = r#"{"kind":"Claim","metadata":{"deletionTimestamp":"2026"}}"#;
+    let mut scene = Scene::start(Version::V3_5, &[]).await?;
+    scene.client.put("/app/claim", CLAIM, None).await?;
+    scene.client.put("/app/password", "leaked", None).await?;
+    scene.elect("a").await?;
+    for job in 0..10 {
+        let key = format!("/app/jobs/{job}");
+        scene.client.put(&*key, "done", None).await?;
+        scene.client.delete(key, None).await?;
+    }
+    scene.client.put("/app/claim", MARKED, None).await?;
+    scene.client.put("/app/password", "changed", None).await?;
+    scene.client.delete("/app/leader", None).await?;
+    scene.client.delete("/app/claim", None).await?;
+    scene.elect("b").await?;
+
+    // The archive does not have these writes yet.
+    let args = [
+        "--prefix=/app/",
+        "--primary-endpoints",
+        &scene.primary.endpoints(),
+    ];
+    let undo = scene.archive.suggested_undo(&args).await?;
+    assert_fails(
+        &scene.run("undo --deletions=28 --yes").await?,
+        1,
+        "marked-for-deletion",
+    )?;
+    let shown = Terminal::new(scene.primary.binaries()?)?
+        .run(&undo, "yes\n")
+        .await?;
+    assert_contains_all(&shown, &["/app/leader", "at revision 30"])?;
+    ensure!(scene.values().await? == [CLAIM, "b", "changed"]);
+    scene.text("undo --until-revision=4 --yes").await?;
+    ensure!(scene.values().await? == [CLAIM, "b", "leaked"]);
+
+    scene.syncer.kill()?;
+    scene.delete_all().await?;
+    let warning = String::from_utf8(scene.run("history").await?.stderr)?;
+    assert_contains_all(&warning, &["behind the primary"])
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_bad_write_is_shown_on_request_and_reverted_in_the_right_cluster() -> Result<()> {
+    let mut scene = Scene::start(Version::V3_6, &[]).await?;
+    scene.client.put("/app/a", "same\ngood\x1b", None).await?;
+    scene.client.put("/app/a", "same\nwrong", None).await?;
+    for plain in [
+        "history",
+        "undo --changes=3 --dry-run",
+        "undo --changes=3 --dry-run --json",
+    ] {
+        let shown = scene.text(plain).await?;
+        ensure!(
+            !shown.contains("good") && !shown.contains("c2FtZQ"),
+            "{shown}"
+        );
+    }
+    let preview = scene
+        .text("undo --changes=3 --dry-run --show-values")
+        .await?;
+    assert_contains_all(&preview, &["- wrong", r"+ good\u{1b}"])?;
+    let report = scene
+        .text("undo --changes=3 --show-values --yes --json")
+        .await?;
+    let report: Value = serde_json::from_str(&report)?;
+    ensure!(
+        report["values"]["/app/a"]["old"] == "c2FtZQpnb29kGw==",
+        "{report}"
+    );
+    ensure!(
+        report["written"] == json!({"first": 4, "last": 4}),
+        "{report}"
+    );
+    ensure!(scene.values().await? == ["same\ngood\x1b"]);
+
+    let mut other = Cluster::builder(Version::V3_6).start().await?;
+    let overwrite = "undo --until-revision=2 --yes";
+    ensure!(
+        scene
+            .run_on(&other, "undo --until-revision=3 --yes")
+            .await?
+            .status
+            .success()
+    );
+    assert_fails(
+        &scene.run_on(&other, overwrite).await?,
+        1,
+        "unrelated-cluster",
+    )?;
+    ensure!(read_keys(&other.client().await?).await?.0 == 2);
+    ensure!(
+        scene
+            .run_on(&other, &format!("{overwrite} --force"))
+            .await?
+            .status
+            .success()
+    );
+    ensure!(read_keys(&other.client().await?).await?.0 == 3);
+    // A restored cluster descends from the archived one.
+    scene.client.put("/app/b", "old", None).await?;
+    scene.client.put("/app/b", "new", None).await?;
+    scene.text("history").await?;
+    scene.archive.restore_into(&mut other, &[]).await?;
+    let output = scene
+        .run_on(&other, "undo --until-revision=5 --yes")
+        .await?;
+    ensure!(output.status.success(), "{output:?}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn neither_the_quota_nor_the_largest_value_defeats_an_undo() -> Result<()> {
+    let limits = [
+        "--quota-backend-bytes=8000000",
+        "--max-request-bytes=200000",
+    ];
+    let mut scene = Scene::start(Version::V3_5, &limits).await?;
+    let largest = format!("/app/{}", "x".repeat(200));
+    scene.client.put(&*largest, vec![1; 199_700], None).await?;
+    for number in 0..44 {
+        scene
+            .client
+            .put(format!("/app/{number}"), vec![2; 100_000], None)
+            .await?;
+    }
+    scene.delete_all().await?;
+    let refusal = scene.run("undo --deletions=47 --yes").await?;
+    assert_fails(&refusal, 1, "primary-too-small")?;
+    ensure!(scene.values().await?.is_empty());
+
+    let hints = String::from_utf8(refusal.stderr)?;
+    let compaction = hints
+        .split(['`', '\n'])
+        .find(|part| part.trim().starts_with("etcdctl"));
+    let terminal = Terminal::new(scene.primary.binaries()?)?;
+    terminal
+        .run(compaction.context("no command")?.trim(), "")
+        .await?;
+    eventually("the space is free", PATIENCE, async || {
+        scene.client.clone().put("/other", "", None).await?;
+        scene.text("undo --until-revision=46 --dry-run").await
+    })
+    .await?;
+    let output = scene.run("undo --deletions=47 --yes --json").await?;
+    let report: Value = serde_json::from_slice(&output.stdout)?;
+    ensure!(
+        output.status.code() == Some(1) && report["errors"][&largest].is_string(),
+        "{report}"
+    );
+    scene.client.put("/other", "", None).await?;
+    let all = etcd_client::GetOptions::new()
+        .with_prefix()
+        .with_count_only();
+    ensure!(scene.client.get("/app/", Some(all)).await?.count() == 44);
+    Ok(())
+}
