@@ -67,6 +67,7 @@ pub(crate) fn settled(world: &World) {
 }
 
 fn missing_lock(world: &World, lock: &Lock) {
+    let boots_at = world.state().boots_at;
     let history = world.history();
     let Some(opening) = history.openings.get(lock.stream) else {
         return;
@@ -100,10 +101,17 @@ fn missing_lock(world: &World, lock: &Lock) {
     }
     // `guard::exit` has checked that the instances were entitled to exit.
     let is_unseen = is_late && instances::boards(world, lock.stream).is_empty();
+    // No process ran when the lock expired, and the primary stopped before one could see a renewal.
+    let had_no_witness = history
+        .incidents
+        .iter()
+        .any(|it| it.fault == Fault::LosePrimary)
+        && free_at <= boots_at
+        && lock.held_until <= boots_at + 2 * lock.ttl;
     let is_named = history.has_warned_of(key);
     require!(
         world,
-        is_named || is_unseen,
+        is_named || is_unseen || had_no_witness,
         "no warning names a lock with two holders: {key}"
     );
 }

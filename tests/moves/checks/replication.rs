@@ -9,8 +9,9 @@ use super::contents::{differences, flaw_as_standby, of_tenant};
 use crate::clients;
 use crate::world::World;
 
-/// An instance that has stayed waits for 10 s after a failback.
-const RESUMES_WITHIN: Duration = Duration::from_secs(15);
+/// A request that was lost at the end of a cut times out after 5 s. An instance that has stayed then
+/// waits for 10 s after a failback, and polls twice a second.
+const RESUMES_WITHIN: Duration = Duration::from_secs(17);
 
 /// Called when no fault is in effect.
 pub(crate) async fn resumes(world: &World) {

@@ -21,6 +21,9 @@ use tonic::codegen::http::{self, HeaderMap, Response};
 
 use super::{FakeEtcd, MEMBER, Member, Renewal, snapshot, store, watch};
 
+/// As on a real stream, a message does not wait for the response to the previous one.
+const MESSAGES_IN_FLIGHT: usize = 64;
+
 /// An encoded response or an error. `None` if etcd never responds.
 pub(crate) type Reply = Option<Result<Bytes, Status>>;
 
@@ -77,19 +80,24 @@ pub(crate) fn service(etcd: FakeEtcd, route: Arc<dyn Route>) -> GrpcService {
             if method == "Watch" {
                 return Ok(respond(watch::serve(etcd, route, requests)));
             }
-            let state = (requests, etcd, route, method);
-            Ok(respond(stream::unfold(state, async |mut state| {
-                let request = state.0.next().await?;
+            let requests = stream::unfold(requests, async |mut requests| {
+                Some((requests.next().await?, requests))
+            });
+            let replies = requests.map(move |request| {
                 let call = Call {
-                    etcd: state.1.clone(),
-                    method: state.3.clone(),
+                    etcd: etcd.clone(),
+                    method: method.clone(),
                     request,
                 };
-                match state.2.carry(call).await {
-                    Some(reply) => Some((reply, state)),
-                    None => std::future::pending().await,
+                let route = Arc::clone(&route);
+                async move {
+                    match route.carry(call).await {
+                        Some(reply) => reply,
+                        None => std::future::pending().await,
+                    }
                 }
-            })))
+            });
+            Ok(respond(replies.buffered(MESSAGES_IN_FLIGHT)))
         }
     }))
 }
