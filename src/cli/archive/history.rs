@@ -284,12 +284,13 @@ impl Advice<'_> {
         for pattern in &args.keys.pattern {
             undo = undo.option("pattern", pattern);
         }
-        if !reader
-            .whole_catalog()
-            .bases
-            .iter()
-            .map(|base| base.timeline)
-            .all_equal()
+        if args.reader.timeline.is_some()
+            || !reader
+                .catalog
+                .bases
+                .iter()
+                .map(|base| base.timeline)
+                .all_equal()
         {
             undo = undo.option("timeline", timeline);
         }

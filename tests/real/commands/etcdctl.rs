@@ -94,6 +94,17 @@ impl<'a> Scene<'a> {
         let left = GetOptions::new().with_from_key();
         let left = self.client.get("\0", Some(left)).await?;
         ensure!(left.count() == 1, "{left:?}");
+
+        self.run(
+            "etcdctl compaction --physical",
+            &[("--physical", "--physical 3")],
+        )
+        .await?;
+        let compacted = self
+            .client
+            .get("a", Some(GetOptions::new().with_revision(2)))
+            .await;
+        ensure!(compacted.is_err(), "{compacted:?}");
         Ok(())
     }
 

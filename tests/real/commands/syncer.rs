@@ -15,7 +15,15 @@ use crate::harness::{
 use crate::real::manual_steps;
 
 /// Commands that other tests run: the file under `tests/real`, the test's name, and the commands.
-const ELSEWHERE: [(&str, &str, &[&str]); 26] = [
+const ELSEWHERE: [(&str, &str, &[&str]); 27] = [
+    (
+        "e2e/archive/undo_safety.rs",
+        "the_printed_command_reverts_only_the_accident",
+        &[
+            "undo --deletions --prefix",
+            "undo --prefix --pattern --timeline --primary-version",
+        ],
+    ),
     (
         "e2e/archive/undo_safety.rs",
         "a_bad_write_is_shown_on_request_and_reverted_in_the_right_cluster",
@@ -27,8 +35,6 @@ const ELSEWHERE: [(&str, &str, &[&str]); 26] = [
         &[
             "history --prefix",
             "history --pattern",
-            "undo",
-            "undo --deletions --prefix",
             "undo --prefix --until-time",
         ],
     ),

@@ -100,9 +100,18 @@ async fn the_printed_command_reverts_only_the_accident() -> Result<()> {
     scene.client.delete("/app/claim", None).await?;
     scene.elect("b").await?;
 
+    let listing = scene.archive.json(&["archive"]).await?;
+    let timeline = listing["ranges"][0]["timeline"]
+        .as_str()
+        .context("no timeline")?;
     // The archive does not have these writes yet.
     let args = [
         "--prefix=/app/",
+        "--pattern=/other/*",
+        "--timeline",
+        timeline,
+        "--primary-version",
+        scene.primary.full_version(0)?,
         "--primary-endpoints",
         &scene.primary.endpoints(),
     ];
