@@ -6,6 +6,11 @@ use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use etcd_syncer::archive::read::{Reader, Selection, aftermath};
+use etcd_syncer::archive::{Location, Store};
+use etcd_syncer::command::archive::undo::{Revert, Reverted};
+use etcd_syncer::etcd::ids::Revision;
+use etcd_syncer::etcd::revision_range::RevisionRange;
 use etcd_syncer::snapshot::{self, DbFile};
 use serde_json::{Value, json};
 
@@ -260,4 +265,17 @@ async fn the_other_base_stands_in_for_a_damaged_or_lost_one() -> Result<()> {
     let archive = copy_of_fixture()?;
     fs::remove_file(&archive.files("base")?[0])?;
     assert_warns(&archive, &["archive", "--verify"], "has lost its base").await
+}
+
+#[tokio::test]
+async fn an_undo_knows_of_a_gap_after_its_range() -> Result<()> {
+    let archive = copy_of_fixture()?;
+    fs::remove_file(&archive.files("log")?[3])?;
+    let store = Store::open(&Location::parse(&archive.url).unwrap(), STREAM).unwrap();
+    let reader = Reader::open(store, None, None).await?;
+    let revision = Revision(reader.catalog.ranges()[0].first.content.revision.0 + 1);
+    let mut revert = Revert::new(Reverted::Changes, revision);
+    let all = Selection::new(&[], &[]).unwrap();
+    let read = aftermath(&reader, &all, RevisionRange::single(revision), &mut revert).await?;
+    assert_contains_all(&format!("{:?}", read.problems), &["has a gap"])
 }

@@ -141,7 +141,6 @@ impl Scene {
         let mut client = self.primary.client().await?;
         client.compact(read_keys(&client).await?.0, None).await?;
         controllers.kill()?;
-        *controllers = self.start_controllers()?;
         let args = [
             "--pattern=/registry/namespaces/shop",
             "--pattern=/registry/*/shop/*",
@@ -153,6 +152,7 @@ impl Scene {
         let shown = Terminal::new(self.primary.binaries()?)?
             .run(&undo, "yes\n")
             .await?;
+        *controllers = self.start_controllers()?;
         sleep(OBSERVED).await;
         let content = self.content().await?;
         ensure!(content == expected, "{shown}\n{expected}\n{content}");

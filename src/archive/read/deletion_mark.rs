@@ -15,7 +15,6 @@ use serde::Deserialize;
 
 const PROTOBUF: &[u8] = b"k8s\0";
 const ENCRYPTED: &[u8] = b"k8s:enc:";
-const JSON: [&[u8]; 2] = [br#"{"apiVersion""#, br#"{"kind""#];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DeletionMark {
@@ -71,12 +70,25 @@ impl DeletionMark {
     }
 }
 
+/// The key of the namespace that contains the object, if `key` is of that form.
+pub(super) fn namespace_of(key: &[u8]) -> Option<Vec<u8>> {
+    let mut parts = key.strip_prefix(b"/")?.split(|byte| *byte == b'/');
+    let root = parts.next()?;
+    let namespace = parts.nth_back(1)?;
+    let _resource = parts.next()?;
+    Some([b"/", root, b"/namespaces/", namespace].concat())
+}
+
 fn is_marked(value: &[u8]) -> Option<bool> {
     if let Some(envelope) = value.strip_prefix(PROTOBUF) {
         let metadata = Envelope::decode(envelope).ok()?.object?.metadata?;
         return Some(metadata.deletion_timestamp.is_some() || is_uninstalled(&metadata.labels));
     }
-    JSON.iter().find(|start| value.starts_with(start))?;
+    // Searching is much faster than parsing.
+    let text = str::from_utf8(value.strip_prefix(b"{")?).ok()?;
+    if !text.contains("deletionTimestamp") && !text.contains("uninstall") {
+        return None;
+    }
     let metadata = serde_json::from_slice::<JsonObject>(value).ok()?.metadata;
     Some(metadata.deletion_timestamp.is_some() || is_uninstalled(&metadata.labels?))
 }
@@ -98,7 +110,7 @@ mod tests {
             (b"k8s\0\x12\x09\x0a\x07\x0a\x01a\x42\x02\x08\x01", Absent),
             (b"k8s\0\x12\x09\x0a", Absent),
             (
-                br#"{"kind":"Pod","metadata":{"deletionTimestamp":"2026"}}"#,
+                br#"{"actions":[],"metadata":{"deletionTimestamp":"2026"}}"#,
                 Present,
             ),
             (

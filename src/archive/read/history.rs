@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 
+use super::deletion_mark::{DeletionMark, namespace_of};
 use super::key_changes::{KeyChange, KeyChanges, KeyVersions, RequestKind};
 use super::past_state::PastState;
 use super::reader::Reader;
@@ -12,6 +13,7 @@ use crate::archive::range::Range;
 use crate::archive::target::Target;
 use crate::archive::time::Timestamp;
 use crate::etcd::ids::Revision;
+use crate::etcd::pb::etcdpb::request_op::Request;
 use crate::etcd::revision_range::RevisionRange;
 use crate::exit::Fatal;
 use crate::pipeline::entry::Op;
@@ -20,6 +22,9 @@ use crate::text::Message;
 /// Receives the changes, oldest first.
 pub trait Observer {
     fn observe(&mut self, changes: &KeyChanges) -> Result<(), Fatal>;
+
+    /// A client has tried to delete a key that is absent, or not selected.
+    fn observe_futile_deletion(&mut self, _key: &Bytes) {}
 
     /// The log starts with these keys, or resumes with them after a gap or on another timeline.
     fn resume(&mut self, _keys: &KeyVersions, _time: Timestamp) {}
@@ -101,6 +106,10 @@ pub async fn aftermath(
             walk.read_bases(&other, 0).await;
         }
     }
+    for gap in catalog.gaps().iter().filter(|gap| gap.until > before.time) {
+        walk.problems
+            .push(format!("the archive has a gap from {} to {}", gap.from, gap.until).into());
+    }
     Ok(Aftermath {
         past: replay.past,
         before,
@@ -150,6 +159,11 @@ impl Walk<'_> {
     ) -> Result<(), Fatal> {
         let until = next.map_or(Until::End, |next| Until::Index(next.content.index));
         let visit = |step: Step<'_>| {
+            for key in keys_to_delete(&step.entry.op) {
+                if !keys.contains_key(key) {
+                    self.observer.observe_futile_deletion(key);
+                }
+            }
             let changes = changes_of(&step, range.timeline(), self.selection, &mut keys)?;
             changes.map_or(Ok(()), |changes| self.observer.observe(&changes))
         };
@@ -183,7 +197,10 @@ fn changes_of(
         if selection.contains(key) {
             // The copy does not keep the segment's buffer alive.
             let key = Bytes::copy_from_slice(key);
-            let after = step.past.version(&row.meta)?;
+            let mut after = step.past.version(&row.meta)?;
+            if live.contains_key(&key) && is_in_marked_namespace(&key, step.past)? {
+                after.mark = DeletionMark::Present;
+            }
             let before = live.insert(key.clone(), after);
             keys.push(KeyChange {
                 key,
@@ -216,4 +233,31 @@ fn changes_of(
         request,
         keys,
     }))
+}
+
+/// An update there is a part of the deletion: it marks an encrypted object, or fails a Job.
+fn is_in_marked_namespace(key: &[u8], past: &PastState) -> Result<bool, Fatal> {
+    let namespace = namespace_of(key).and_then(|namespace| past.state.key(&namespace));
+    namespace.map_or(Ok(false), |namespace| {
+        Ok(past.version(namespace)?.is_marked())
+    })
+}
+
+/// The single keys that a request deletes if its conditions hold.
+fn keys_to_delete(request: &Op) -> Vec<&Bytes> {
+    let mut deletions = Vec::new();
+    if let Op::DeleteRange(deletion) = request {
+        deletions.push(deletion);
+    } else if let Op::Txn(transaction) = request {
+        for operation in &transaction.success {
+            if let Some(Request::RequestDeleteRange(deletion)) = &operation.request {
+                deletions.push(deletion);
+            }
+        }
+    }
+    deletions.retain(|deletion| deletion.range_end.is_empty());
+    deletions
+        .into_iter()
+        .map(|deletion| &deletion.key)
+        .collect()
 }

@@ -193,13 +193,13 @@ impl Advice<'_> {
                 pluralize(deletions.marked_earlier, "key")
             ))?;
         }
-        // An application may have created the last deletion's keys again, with default values.
+        // The last deletion is always shown, so that no earlier one passes for it.
         let Some((last, earlier)) = deletions.unusual.split_last() else {
             return Ok(());
         };
         let open = earlier
             .iter()
-            .filter(|deletion| deletion.activity.missing > 0);
+            .filter(|deletion| deletion.activity.missing + deletion.replaced > 0);
         let open = open.chain([last]).collect_vec();
         let shown = most_important(&open, COMMANDS_MAX, |deletion| deletion.activity.missing);
         if open.len() > 1 {
@@ -249,6 +249,25 @@ impl Advice<'_> {
             activity.timeline,
         );
         print_wrapped(&format!("\n{purpose}:\n\n    {undo}"))?;
+        Self::print_doubts(deletion)
+    }
+
+    fn print_doubts(deletion: &Deletion) -> Result<(), Fatal> {
+        if deletion.replaced > 0 {
+            print_wrapped(&format!(
+                "\nAfterwards, {} got other values, perhaps defaults. Only --overwrite restores \
+                 the values from before this deletion.",
+                pluralize(deletion.replaced, "key")
+            ))?;
+        }
+        for object in deletion.possibly_marked.iter().take(COMMANDS_MAX) {
+            print_wrapped(&format!(
+                "\nThe encrypted object {} was updated meanwhile. If it is now terminating or \
+                 uninstalled, also run undo with --changes={}, and that key as the only --pattern.",
+                object.prefix.in_quotes(),
+                object.revisions
+            ))?;
+        }
         if let Some(routine) = &deletion.routine_inside {
             print_wrapped(&format!(
                 "\nThis includes {} under {} whose deletion may have been routine. Select fewer \
@@ -262,10 +281,11 @@ impl Advice<'_> {
                 "\nThe range starts with the update of an encrypted object, which probably marked \
                  it for deletion. To keep that update, start at {revision}."
             ))?;
-        } else if let Some(revision) = deletion.earlier_start {
+        }
+        if let Some(revision) = deletion.earlier_start {
             print_wrapped(&format!(
-                "\nAn encrypted object was updated shortly before. If it then waited for a \
-                 finalizer or a Helm hook, start the range at {revision}."
+                "\nAn encrypted object was updated at revision {revision}. Start the range there \
+                 only if that update began its deletion, which then waited for a finalizer."
             ))?;
         }
         Ok(())

@@ -8,7 +8,7 @@ use crate::archive::read::{Reader, Selection};
 use crate::cli::confirm::confirm;
 use crate::client::{Cluster, Role, log_if_slow};
 use crate::command::archive::undo::{
-    Extent, Reverted, Undo, UndoState, check_is_primary, check_space, descends,
+    Extent, Overwrite, Reverted, Undo, UndoState, check_is_primary, check_space, descends,
 };
 use crate::config::{ClusterConfig, PrimaryArgs, TlsArgs};
 use crate::etcd::plural::pluralize;
@@ -33,6 +33,9 @@ pub(in crate::cli) struct Args {
     /// Overwrite keys in a cluster that is not known to descend from the archived one.
     #[arg(long)]
     force: bool,
+    /// Also write the keys that have changed since the range, and locks that nobody holds.
+    #[arg(long, conflicts_with = "missing_only")]
+    overwrite: bool,
     /// Overwrite no key that exists.
     #[arg(long)]
     missing_only: bool,
@@ -59,6 +62,16 @@ const INCOMPLETE: &str = "undo needs --prefix or --pattern, and one of --deletio
                           --prefix=P` prints the complete command";
 
 impl Args {
+    fn overwrite(&self) -> Overwrite {
+        if self.missing_only {
+            Overwrite::None
+        } else if self.overwrite {
+            Overwrite::All
+        } else {
+            Overwrite::Damaged
+        }
+    }
+
     fn extent(&self) -> Option<Extent> {
         let deletions = self
             .deletions
@@ -103,7 +116,7 @@ async fn run(
     let mut values = args.show_values.then(CurrentValues::new);
     let previewing = async {
         check_is_primary(&undo, &cluster, stream).await?;
-        undo.preview(&cluster, args.missing_only, |item, value| {
+        undo.preview(&cluster, args.overwrite(), |item, value| {
             if let Some(values) = &mut values {
                 values.insert(item.key.clone(), value.to_vec());
             }

@@ -1,16 +1,19 @@
 //! Prints the preview and the result of `undo`.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
 use std::io::{self, Write};
 use std::time::Duration;
 
 use bytes::Bytes;
+use itertools::Itertools as _;
 use serde::Serialize;
 use similar::TextDiff;
 
 use super::options::warn_if_incomplete;
 use crate::archive::read::Reached;
 use crate::cli::output::{ignore_broken_pipe, output_error, print_json, print_wrapped};
+use crate::command::archive::directory;
 use crate::command::archive::undo::{Extent, Reverted, Undo, UndoItem, UndoState};
 use crate::etcd::base64;
 use crate::etcd::plural::pluralize;
@@ -21,7 +24,7 @@ use crate::text::{Escape as _, printable};
 /// Of each list. JSON has all keys, and whole values.
 const KEYS_SHOWN: usize = 20;
 const DIFF_LINES_SHOWN: usize = 40;
-const LINE_CHARACTERS_SHOWN: usize = 400;
+const LINE_CHARACTERS_MAX: usize = 120;
 const DIFF_WITHIN: Duration = Duration::from_millis(200);
 
 pub(super) type CurrentValues = HashMap<Bytes, Vec<u8>>;
@@ -77,13 +80,11 @@ impl Report {
         print_wrapped(String::from_utf8_lossy(&heading).trim_end())?;
         print_keys(undo, self.values.as_ref())?;
         let kept = [UndoState::Kept, UndoState::DeletedLater, UndoState::Lock];
-        if let Extent::Range(..) = self.extent
-            && undo.items.iter().any(|item| kept.contains(&item.state))
-        {
-            print_wrapped(&format!(
-                "\n--show-values shows how the keys differ. To restore a key nevertheless, select \
-                 only that key, and pass --until-revision={revision} in place of the range."
-            ))?;
+        if undo.items.iter().any(|item| kept.contains(&item.state)) {
+            print_wrapped(
+                "\n--show-values shows the old values. To restore a key that has changed since, \
+                 select that key, and pass --overwrite.",
+            )?;
         }
         Ok(())
     }
@@ -137,7 +138,7 @@ fn title(state: UndoState) -> &'static str {
         UndoState::Restored => "Restored",
         UndoState::Unchanged => "Already as they were",
         UndoState::Kept => "Kept with a later value",
-        UndoState::Leased => "Kept, because another live lease holds the key",
+        UndoState::Leased => "Kept, because a client holds the key under another lease",
         UndoState::Created => "Created in these revisions, and kept, because undo deletes nothing",
         UndoState::DeletedLater => "Skipped, because deleted after these revisions",
         UndoState::Marked => "Skipped, because marked for deletion earlier",
@@ -195,28 +196,43 @@ fn print_keys(undo: &Undo, values: Option<&CurrentValues>) -> Result<(), Fatal> 
                 "    and {} more, which --dry-run --json lists",
                 items.len() - shown
             ));
+            lines.extend(by_directory(&items));
         }
     }
     ignore_broken_pipe(writeln!(io::stdout(), "{}", lines.join("\n")))
 }
 
+/// Shows whether a long list has keys that do not belong to the accident.
+fn by_directory(items: &[&UndoItem]) -> Vec<String> {
+    let counts = items.iter().counts_by(|item| directory(&item.key));
+    let heading = format!(
+        "  In {}, the largest first:",
+        pluralize(counts.len(), "directory")
+    );
+    let largest = counts
+        .into_iter()
+        .k_smallest_by_key(KEYS_SHOWN, |(name, count)| (Reverse(*count), *name));
+    let rows = largest.map(|(name, count)| format!("    {count:>7}  {}", name.in_quotes()));
+    [heading].into_iter().chain(rows).collect()
+}
+
 fn diff(current: &[u8], old: &[u8]) -> Vec<String> {
-    let current = as_lines(current);
-    let old = as_lines(old);
+    let mut texts = [current, old].map(|value| as_json(value).unwrap_or_else(|| as_text(value)));
+    if texts[0] == texts[1] {
+        texts = [current, old].map(as_text);
+    }
+    let [current, old] = texts.map(|text| in_short_lines(&text));
     let diff = TextDiff::configure()
         .timeout(DIFF_WITHIN)
         .diff_lines(&current, &old);
     let mut lines = Vec::new();
     for operation in diff.grouped_ops(2).iter().flatten() {
         for change in diff.iter_changes(operation) {
-            let text = printable(change.value().trim_end_matches('\n'));
-            let start: String = text.chars().take(LINE_CHARACTERS_SHOWN).collect();
-            let cut = if start.len() < text.len() {
-                " [cut]"
-            } else {
-                ""
-            };
-            lines.push(format!("{} {start}{cut}", change.tag()));
+            lines.push(format!(
+                "{} {}",
+                change.tag(),
+                change.value().trim_end_matches('\n')
+            ));
         }
     }
     if lines.len() > DIFF_LINES_SHOWN {
@@ -226,16 +242,44 @@ fn diff(current: &[u8], old: &[u8]) -> Vec<String> {
     lines
 }
 
-/// Puts each field of a JSON object on its own line, and escapes binary values.
-fn as_lines(value: &[u8]) -> String {
-    if let Ok(object @ serde_json::Value::Object(_)) = serde_json::from_slice(value) {
-        return format!("{object:#}");
+fn in_short_lines(text: &str) -> String {
+    let mut short = String::new();
+    for line in text.split_terminator('\n').map(printable) {
+        for (place, character) in line.chars().enumerate() {
+            if place > 0 && place.is_multiple_of(LINE_CHARACTERS_MAX) {
+                short.push_str("\\\n");
+            }
+            short.push(character);
+        }
+        short.push('\n');
     }
+    short
+}
+
+/// Puts each field on its own line.
+fn as_json(value: &[u8]) -> Option<String> {
+    let json: serde_json::Value = serde_json::from_slice(value).ok()?;
+    json.is_object().then(|| format!("{json:#}"))
+}
+
+fn as_text(value: &[u8]) -> String {
     match str::from_utf8(value) {
         Ok(text) => text.to_owned(),
         Err(_) => {
             let lines = value.split_inclusive(|byte| *byte == b'\n');
             lines.map(|line| line.escaped() + "\n").collect()
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_diff_shows_a_late_difference_and_one_that_parsing_would_hide() {
+        let long = |end| format!("{}{end}", "x".repeat(9600));
+        assert!(
+            super::diff(long("a").as_bytes(), long("b").as_bytes()).contains(&"+ b".to_owned())
+        );
+        assert_eq!(super::diff(b"{ }", b"{}"), ["- { }", "+ {}"]);
     }
 }

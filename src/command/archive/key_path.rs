@@ -3,7 +3,8 @@
 use bytes::Bytes;
 
 /// Up to and including the last slash.
-pub(super) fn directory(key: &[u8]) -> &[u8] {
+#[must_use]
+pub fn directory(key: &[u8]) -> &[u8] {
     &key[..key.len() - name(key).len()]
 }
 

@@ -6,6 +6,7 @@ mod key_path;
 mod restore;
 pub mod undo;
 
+pub use key_path::directory;
 pub use restore::{Restored, restore};
 
 #[cfg(test)]

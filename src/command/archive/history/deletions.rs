@@ -7,8 +7,9 @@ use std::time::Duration;
 use itertools::Itertools as _;
 
 use super::activity::{Activity, PAUSE_MAX, Request};
+use super::encrypted::{EncryptedUpdates, PossibleMark};
 use super::removals::{Removal, Removals};
-use super::routine;
+use super::routine::{Verdict, is_soon_after, judge};
 use crate::archive::Timestamp;
 use crate::command::archive::key_path::{collection, directory_name, name};
 use crate::etcd::ids::Revision;
@@ -22,6 +23,10 @@ const MARKS_WITHIN: Duration = Duration::from_secs(1);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Deletion {
     pub activity: Activity,
+    /// How many of the keys were created again with other values.
+    pub replaced: usize,
+    /// The updates of encrypted objects that still exist, and that the deletion may have marked.
+    pub possibly_marked: Vec<Activity>,
     /// The missing keys within the revisions that look like routine deletions.
     pub routine_inside: Option<Activity>,
     /// The first visible deletion, if the range starts earlier, at an encrypted object's update.
@@ -46,21 +51,21 @@ impl Deletions {
     #[must_use]
     pub fn of(removals: &Removals, since: Timestamp) -> Self {
         let all = &removals.all[..];
-        let mut is_routine = routine::find(all);
-        let groups = group(all, &mut is_routine);
+        let mut verdicts = judge(all);
+        let groups = group(all, &mut verdicts);
         let groups = join_possible_marks(all, join_steps(all, &groups));
-        let unusual = groups
+        let recent = groups
             .iter()
-            .filter_map(|group| group.describe(all, &is_routine));
-        let unusual = unusual
-            .filter(|deletion| deletion.activity.until >= since)
+            .filter(|group| group.last.request.time >= since);
+        let unusual = recent
+            .filter_map(|group| group.describe(removals, &verdicts))
             .collect();
         for group in &groups {
-            is_routine[group.whole_revisions(all)].fill(false);
+            verdicts[group.whole_revisions(all)].fill(Verdict::Unusual);
         }
         let mut series = BTreeMap::<_, Vec<_>>::new();
-        for (removal, is_routine) in all.iter().zip(is_routine) {
-            if is_routine && removal.request.time >= since {
+        for (removal, verdict) in all.iter().zip(verdicts) {
+            if verdict == Verdict::Routine && removal.request.time >= since {
                 let name = (
                     removal.stretch,
                     &removal.request.user,
@@ -98,19 +103,53 @@ impl Group<'_> {
         next.time.since(self.last.request.time)
     }
 
-    fn describe(&self, all: &[Removal], is_routine: &[bool]) -> Option<Deletion> {
+    fn is_near(&self, update: &Request) -> bool {
+        update.timeline == self.start.timeline
+            && self.start.time.since(update.time) < MARKS_WITHIN
+            && self.pause_before(update) < PAUSE_MAX
+    }
+
+    fn possibly_marked(&self, encrypted: &EncryptedUpdates) -> Vec<Activity> {
+        let objects = encrypted.by_key.iter().filter_map(|(key, updates)| {
+            let last = &updates
+                .back()
+                .filter(|update| self.is_near(&update.request))?
+                .request;
+            let first = updates
+                .iter()
+                .find(|update| self.is_near(&update.request))?;
+            let mut activity = Activity::begin(&first.request, key);
+            activity.extend(last, key);
+            Some(activity)
+        });
+        objects
+            .sorted_by_key(|object| object.revisions.first)
+            .collect()
+    }
+
+    fn describe(&self, history: &Removals, verdicts: &[Verdict]) -> Option<Deletion> {
+        let all = &history.all;
         let places = self.whole_revisions(all);
         let removals = &all[places.clone()];
         let mut activity = summarise(removals)?;
         activity.revisions.first = self.start.revision;
-        let routine = places.filter(|place| is_routine[*place] && all[*place].is_missing);
+        let routine =
+            places.filter(|place| verdicts[*place] != Verdict::Unusual && all[*place].is_missing);
         let earlier = removals.iter().filter_map(|removal| {
-            let mut updates = removal.possible_marks.iter().map(|update| update.revision);
+            let mut updates = removal
+                .possible_marks
+                .iter()
+                .map(|update| update.request.revision);
             updates.rfind(|update| *update < self.start.revision)
         });
         let visible = self.first.request.revision;
         Some(Deletion {
             activity,
+            replaced: removals
+                .iter()
+                .filter(|removal| removal.is_replaced)
+                .count(),
+            possibly_marked: self.possibly_marked(history.encrypted_updates()),
             routine_inside: summarise(routine.map(|place| &all[place])),
             later_start: (self.start.revision < visible).then_some(visible),
             earlier_start: earlier.max().filter(|_| !self.first.began_with_mark()),
@@ -132,25 +171,29 @@ fn summarise<'a>(removals: impl IntoIterator<Item = &'a Removal>) -> Option<Acti
 
 /// Joins like requests without a long pause. While a marked key exists, the keys in directories of
 /// its name belong to its deletion too, and are not routine: they are the content of a namespace.
-fn group<'a>(all: &'a [Removal], is_routine: &mut [bool]) -> Vec<Group<'a>> {
+fn group<'a>(all: &'a [Removal], verdicts: &mut [Verdict]) -> Vec<Group<'a>> {
     let mut groups: Vec<Group<'_>> = Vec::new();
     let mut marked: HashMap<&[u8], &Removal> = HashMap::new();
+    let mut last_verdict = Verdict::Unusual;
     let mut last_removals: HashMap<&[u8], &Removal> = HashMap::new();
-    for (removal, is_routine) in all.iter().zip(is_routine) {
+    for (removal, verdict) in all.iter().zip(verdicts) {
         let request = &*removal.request;
         let parent = directory_name(&removal.key).and_then(|name| marked.get(name));
         let is_content = parent.is_some_and(|it| it.ended.is_none_or(|end| end > request.revision));
-        *is_routine &= !is_content;
-        if *is_routine {
+        if is_content {
+            *verdict = Verdict::Unusual;
+        } else if *verdict == Verdict::Routine {
             continue;
         }
+        let has_same_verdict = std::mem::replace(&mut last_verdict, *verdict) == *verdict;
         let previous = last_removals.insert(&removal.key, removal);
         let continues = |group: &&mut Group<'_>| {
             // The key was created again in between, so this is a second accident.
             let is_repeated =
                 previous.is_some_and(|it| it.request.revision >= group.start.revision);
-            let follows =
-                group.last.request.is_like(request) && group.pause_before(request) < PAUSE_MAX;
+            let follows = group.last.request.is_like(request)
+                && group.pause_before(request) < PAUSE_MAX
+                && (has_same_verdict || is_soon_after(group.last, removal));
             let is_same_request = group.last.request.revision == request.revision;
             group.last.stretch == removal.stretch
                 && (is_same_request || is_content || follows && !is_repeated)
@@ -215,9 +258,8 @@ fn join_possible_marks<'a>(all: &'a [Removal], groups: Vec<Group<'a>>) -> Vec<Gr
             previous.last.stretch == group.last.stretch
                 && previous.first.is_missing
                 && updates.any(|update| {
-                    update.revision < group.start.revision
-                        && previous.start.time.since(update.time) < MARKS_WITHIN
-                        && previous.pause_before(update) < PAUSE_MAX
+                    update.request.revision < group.start.revision
+                        && previous.is_near(&update.request)
                 })
         };
         if let Some(previous) = joined.pop_if(is_after_mark) {
@@ -236,13 +278,24 @@ fn join_possible_marks<'a>(all: &'a [Removal], groups: Vec<Group<'a>>) -> Vec<Gr
             .last()
             .filter(|it| it.last.stretch == group.last.stretch);
         for removal in removals {
-            let mut updates = removal.possible_marks.iter();
-            if let Some(update) = updates.rfind(|update| update.revision < visible.revision)
-                && visible.time.since(update.time) < window
-                && update.revision < group.start.revision
-                && previous.is_none_or(|previous| previous.last.request.revision < update.revision)
+            let mut updates = removal.possible_marks.iter().rev();
+            let last = updates.find(|update| update.request.revision < visible.revision);
+            let is_recent =
+                |update: &PossibleMark| visible.time.since(update.request.time) < window;
+            let Some(last) = last.filter(|last| {
+                is_recent(last) || last.began_hook && !group.first.began_with_mark()
+            }) else {
+                continue;
+            };
+            let mark = &updates
+                .take_while(|update| update.began_hook)
+                .last()
+                .unwrap_or(last)
+                .request;
+            if mark.revision < group.start.revision
+                && previous.is_none_or(|previous| previous.last.request.revision < mark.revision)
             {
-                group.start = update;
+                group.start = mark;
             }
         }
         joined.push(group);

@@ -6,6 +6,7 @@
 
 mod activity;
 mod deletions;
+mod encrypted;
 mod removals;
 mod routine;
 mod updates;

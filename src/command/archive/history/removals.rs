@@ -7,15 +7,13 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::activity::Request;
+use super::encrypted::{EncryptedUpdates, PossibleMark};
 use crate::archive::Timestamp;
-use crate::archive::read::{
-    DeletionMark, KeyChange, KeyChanges, KeyVersion, KeyVersions, RequestKind,
-};
+use crate::archive::read::{KeyChange, KeyChanges, KeyVersion, KeyVersions, RequestKind};
 use crate::command::archive::key_path::collection;
 use crate::etcd::ids::Revision;
+use crate::pipeline::resolve::Digest;
 
-/// How long the update of an encrypted object is remembered as a possible mark.
-const FINALIZED_WITHIN: Duration = Duration::from_secs(600);
 const AGE_PRECISION: Duration = Duration::from_secs(1);
 
 /// The deletion of one key.
@@ -33,7 +31,10 @@ pub(super) struct Removal {
     /// When a key was last created in the same collection.
     pub(super) last_creation: Revision,
     /// The recent updates of an encrypted object, oldest first.
-    pub(super) possible_marks: VecDeque<Rc<Request>>,
+    pub(super) possible_marks: VecDeque<PossibleMark>,
+    value: Digest,
+    /// The key was created again with another value.
+    pub(super) is_replaced: bool,
     pub(super) is_missing: bool,
 }
 
@@ -62,7 +63,7 @@ struct Stretch {
     /// Samples from which a key's age follows.
     clock: Vec<Rc<Request>>,
     last_creations: HashMap<Vec<u8>, Revision>,
-    possible_marks: HashMap<Bytes, VecDeque<Rc<Request>>>,
+    encrypted: EncryptedUpdates,
 }
 
 impl Stretch {
@@ -108,7 +109,7 @@ impl Removals {
                 (Some(before), None) if request.kind != RequestKind::LeaseEnd => {
                     self.add(change, before, &request);
                 }
-                (_, None) => drop(self.stretch.possible_marks.remove(&change.key)),
+                (_, None) => drop(self.stretch.encrypted.take(&change.key, &request)),
                 (Some(before), _) if change.adds_mark() => self.add(change, before, &request),
                 (_, Some(after)) if after.is_marked() => {}
                 (_, Some(after)) => self.note_put(change, after, &request),
@@ -119,30 +120,24 @@ impl Removals {
     fn note_put(&mut self, change: &KeyChange, after: KeyVersion, request: &Rc<Request>) {
         if let Some(place) = self.missing.remove(&change.key) {
             self.all[place].is_missing = false;
+            self.all[place].is_replaced = after.digest != self.all[place].value;
             self.all[place].ended.get_or_insert(request.revision);
         }
         if change.before.is_none() {
             self.stretch
                 .last_creations
                 .insert(collection(&change.key), request.revision);
-        } else if after.mark == DeletionMark::Hidden {
-            let updates = self
-                .stretch
-                .possible_marks
-                .entry(change.key.clone())
-                .or_default();
-            updates.push_back(Rc::clone(request));
-            forget_old(updates, request.time);
         }
+        self.stretch.encrypted.note_put(change, request);
+    }
+
+    pub(super) fn encrypted_updates(&self) -> &EncryptedUpdates {
+        &self.stretch.encrypted
     }
 
     fn add(&mut self, change: &KeyChange, before: KeyVersion, request: &Rc<Request>) {
         let stretch = &mut self.stretch;
-        let mut possible_marks = stretch
-            .possible_marks
-            .remove(&change.key)
-            .unwrap_or_default();
-        forget_old(&mut possible_marks, request.time);
+        let possible_marks = stretch.encrypted.take(&change.key, request);
         let last_creation = stretch.last_creations.get(&collection(&change.key));
         self.missing.insert(change.key.clone(), self.all.len());
         self.all.push(Removal {
@@ -154,12 +149,9 @@ impl Removals {
             age: request.time.since(stretch.time_of(before.created)),
             last_creation: last_creation.copied().unwrap_or_default(),
             possible_marks,
+            value: before.digest,
+            is_replaced: false,
             is_missing: true,
         });
     }
-}
-
-fn forget_old(updates: &mut VecDeque<Rc<Request>>, now: Timestamp) {
-    let old = updates.partition_point(|update| now.since(update.time) > FINALIZED_WITHIN);
-    updates.drain(..old);
 }

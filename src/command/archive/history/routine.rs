@@ -4,13 +4,13 @@
 //! earlier deletions, and each time that this happens, a new *generation* begins. After enough of
 //! them, a deletion is routine unless it takes far more keys, or far older ones, than is usual.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::time::Duration;
 
 use itertools::Itertools as _;
 
 use super::removals::Removal;
-use crate::command::archive::key_path::collection;
+use crate::command::archive::key_path::{collection, directory, name};
 
 /// More than the accidents and undos of a bad night.
 const GENERATIONS_MIN: usize = 5;
@@ -19,37 +19,86 @@ const AGE_SLACK: Duration = Duration::from_secs(4);
 const BURST_SLACK: usize = 4;
 const BURST_PAUSE_MAX: Duration = Duration::from_secs(1);
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Verdict {
+    Routine,
+    /// Unusual, but among keys that are deleted routinely, as when a queue drains its backlog.
+    Doubtful,
+    Unusual,
+}
+
 /// Has one element for each removal.
-pub(super) fn find(all: &[Removal]) -> Vec<bool> {
-    let mut series = BTreeMap::<_, Vec<usize>>::new();
-    for (place, removal) in all.iter().enumerate() {
-        let request = &removal.request;
-        let name = (&request.user, request.kind, collection(&removal.key));
-        series.entry(name).or_default().push(place);
-    }
-    let mut is_routine = vec![false; all.len()];
-    for places in series.values() {
-        let Some(usual) = Usual::of(all, places) else {
-            continue;
-        };
-        let age_max = usual.age * u32::from(FAR_MORE) + AGE_SLACK;
-        for burst in bursts(all, places) {
-            let young = burst.iter().filter(|place| all[**place].age <= age_max);
-            if young.clone().count() <= usual.burst * usize::from(FAR_MORE) + BURST_SLACK {
-                young.for_each(|place| is_routine[*place] = true);
+pub(super) fn judge(all: &[Removal]) -> Vec<Verdict> {
+    let mut verdicts = vec![Verdict::Unusual; all.len()];
+    for kind_of_key in [collection, in_any_directory] {
+        let mut series = HashMap::<_, Vec<usize>>::new();
+        for (place, removal) in all.iter().enumerate() {
+            let request = &removal.request;
+            if verdicts[place] == Verdict::Unusual {
+                let name = (&request.user, request.kind, kind_of_key(&removal.key));
+                series.entry(name).or_default().push(place);
+            }
+        }
+        for places in series.values() {
+            if let Some(usual) = Usual::of(all, places) {
+                usual.judge(all, places, &mut verdicts);
             }
         }
     }
-    is_routine
+    verdicts
 }
 
-/// The largest burst and the oldest key of a typical generation.
+/// The same for `jobs/alpha/state` and `jobs/beta/state`.
+fn in_any_directory(key: &[u8]) -> Vec<u8> {
+    let parent = directory(key).strip_suffix(b"/").unwrap_or_default();
+    [&collection(parent), name(key)].concat()
+}
+
+/// The largest burst of a busy generation, and the oldest key of a typical one.
 struct Usual {
     burst: usize,
     age: Duration,
 }
 
 impl Usual {
+    fn judge(&self, all: &[Removal], places: &[usize], verdicts: &mut [Verdict]) {
+        let age_max = self.age * u32::from(FAR_MORE) + AGE_SLACK;
+        let young = places
+            .iter()
+            .copied()
+            .filter(|place| all[*place].age <= age_max)
+            .collect_vec();
+        let bursts = bursts(all, &young).collect_vec();
+        // New keys keep arriving while a script deletes the old ones.
+        let runs = bursts.chunk_by(|one, next| {
+            one.len() > 2 * self.burst && is_soon_after(&all[one[one.len() - 1]], &all[next[0]])
+        });
+        places
+            .iter()
+            .for_each(|place| verdicts[*place] = Verdict::Doubtful);
+        for run in runs.map(<[_]>::concat) {
+            if run.len() <= self.burst * usize::from(FAR_MORE) + BURST_SLACK {
+                run.iter()
+                    .for_each(|place| verdicts[*place] = Verdict::Routine);
+            }
+        }
+        // A deployment deletes its keys and writes them again, unless it fails in between.
+        let missing = places
+            .iter()
+            .rev()
+            .take_while(|place| all[**place].is_missing)
+            .count();
+        let (earlier, last) = places.split_at(places.len() - missing);
+        let returned = earlier
+            .iter()
+            .filter(|place| !all[**place].is_missing)
+            .count();
+        if missing > 1 && returned > places.len() * 3 / 4 {
+            last.iter()
+                .for_each(|place| verdicts[*place] = Verdict::Doubtful);
+        }
+    }
+
     fn of(all: &[Removal], places: &[usize]) -> Option<Self> {
         let mut began = all[*places.first()?].request.revision;
         let generations = places.chunk_by(|_, next| {
@@ -70,8 +119,10 @@ impl Usual {
             .iter()
             .map(|places| places.iter().map(|at| all[*at].age).max());
         let middle = generations.len() / 2;
+        // A slow accident raises the ages of many generations, but the bursts of only a few.
+        let high = generations.len() * 99 / 100 - 2;
         Some(Self {
-            burst: largest.sorted().nth(middle)??,
+            burst: largest.sorted().nth(high)??,
             age: oldest.sorted().nth(middle)??,
         })
     }
@@ -80,7 +131,11 @@ impl Usual {
 /// The runs of deletions that neither a pause nor a creation interrupts.
 fn bursts<'a>(all: &[Removal], places: &'a [usize]) -> impl Iterator<Item = &'a [usize]> {
     places.chunk_by(|one, next| {
-        let pause = all[*next].request.time.since(all[*one].request.time);
-        all[*one].last_creation == all[*next].last_creation && pause < BURST_PAUSE_MAX
+        all[*one].last_creation == all[*next].last_creation
+            && is_soon_after(&all[*one], &all[*next])
     })
+}
+
+pub(super) fn is_soon_after(one: &Removal, next: &Removal) -> bool {
+    next.request.time.since(one.request.time) < BURST_PAUSE_MAX
 }

@@ -122,3 +122,104 @@ fn bad_writes_are_reverted_unless_the_key_has_changed_since() {
     assert_eq!(states, [Differs, Kept, DeletedLater, Leased, Created, Lock]);
     assert_eq!(model.value("twice"), good[0]);
 }
+
+#[test]
+fn an_encrypted_helm_release_returns_as_deployed() {
+    let [old, new] =
+        ["v1", "v2"].map(|it| format!("/registry/secrets/shop/sh.helm.release.v1.web.{it}"));
+    for (has_hook, keeps_history) in [(false, false), (true, false), (false, true)] {
+        let mut model = Model::default();
+        for record in [&old, &old, &new, &old] {
+            model.put_with(record, 0, Hidden);
+        }
+        let good = [
+            model.value(&old),
+            model.put_with(&new, 0, Hidden),
+            model.put(POD),
+        ];
+        model.wait(3);
+        model.put_with(&new, 0, Hidden);
+        if has_hook {
+            model.put("/registry/jobs/shop/hook");
+            model.wait(40);
+            model.put_with(&new, 0, Hidden);
+        }
+        model.delete(POD);
+        if keeps_history {
+            model.put_with(&new, 0, Hidden);
+            let advised = model.deletions().unusual[0].possibly_marked[0].revisions;
+            model.undo(Reverted::Changes, advised);
+        } else {
+            model.delete(&old);
+            model.delete(&new);
+        }
+        assert_eq!(model.undo_suggested(), 1);
+        assert_eq!(
+            [&old, &new, POD].map(|key| model.value(key)),
+            good,
+            "{has_hook}"
+        );
+    }
+}
+
+fn sizes(model: &Model) -> Vec<usize> {
+    model
+        .deletions()
+        .unusual
+        .iter()
+        .map(|deletion| deletion.activity.keys)
+        .collect()
+}
+
+#[test]
+fn a_queue_is_kept_apart_from_an_accident() {
+    let mut model = Model::default();
+    model.put("config/a");
+    for name in 'a'..='z' {
+        for key in [format!("tasks/{name}/state"), format!("jobs/{name}")] {
+            model.put(&key);
+            model.delete(&key);
+        }
+    }
+    let backlog = (0..42)
+        .map(|number| format!("jobs/{number}"))
+        .collect::<Vec<_>>();
+    for key in &backlog {
+        model.put(key);
+    }
+    for keys in backlog.chunks(5) {
+        keys.iter().for_each(|key| model.delete(key));
+        model.put(&format!("{}-new", keys[0]));
+    }
+    model.wait(3);
+    model.delete("config/a");
+    assert_eq!(sizes(&model), [42, 1]);
+    let doubts = model
+        .deletions()
+        .unusual
+        .into_iter()
+        .map(|it| it.routine_inside.is_some());
+    assert!(doubts.eq([true, false]));
+}
+
+#[test]
+fn keys_that_always_came_back_are_missed() {
+    let mut model = Model::default();
+    for round in 1..=7 {
+        model.put("a");
+        model.put("b");
+        model.delete("a");
+        model.delete("b");
+        if round == 2 {
+            assert!(
+                model
+                    .deletions()
+                    .unusual
+                    .iter()
+                    .map(|it| it.replaced)
+                    .eq([2, 0])
+            );
+        }
+    }
+    assert_eq!(sizes(&model), [2]);
+}

@@ -7,7 +7,7 @@ use crate::archive::read::{
 };
 use crate::archive::{Timeline, Timestamp};
 use crate::command::archive::history::{Deletions, Removals};
-use crate::command::archive::undo::{LiveKey, Revert, Reverted, UndoState};
+use crate::command::archive::undo::{LiveKey, Overwrite, Revert, Reverted, UndoState};
 use crate::etcd::ids::{LeaseId, Revision};
 use crate::etcd::revision_range::RevisionRange;
 use crate::pipeline::resolve::Digest;
@@ -133,7 +133,7 @@ impl Model {
                 digest: live.digest,
                 is_marked: live.is_marked(),
             });
-            let state = item.decide(live, false);
+            let state = item.decide(live, Overwrite::Damaged);
             if state.is_pending() {
                 self.write(item.key, item.wanted);
             }

@@ -94,6 +94,8 @@ pub async fn check_space(undo: &Undo, cluster: &Cluster) -> Result<bool, Fatal> 
          free; hint: deleted values take space until a compaction, which does not affect the \
          archive: ",
         Command::etcdctl(Side::Primary, "compaction --physical").arg(revision),
+        "; hint: an idle cluster may report the freed space only after ",
+        Command::etcdctl(Side::Primary, "defrag"),
         "; hint: or select fewer keys, or raise --quota-backend-bytes"
     ];
     Err(Fatal::new(Cause::Failed, text).with_id("primary-too-small"))

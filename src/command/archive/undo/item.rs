@@ -26,8 +26,7 @@ pub enum UndoState {
     DeletedLater,
     /// The key's deletion had begun earlier, so the value is no good one.
     Marked,
-    /// The key was a place in the queue of a lock or an election. Its owner may have left since,
-    /// and would then never release it.
+    /// The key was a lock. Its owner may have left it since, and would then never release it.
     Lock,
     LeaseExpired,
     /// A client has changed the key since the preview.
@@ -42,6 +41,19 @@ impl UndoState {
         matches!(self, Self::Missing | Self::Differs)
     }
 }
+
+/// Which of the keys that exist, or that were deleted on purpose, are written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Overwrite {
+    None,
+    /// For a range, the keys that are as it has left them.
+    Damaged,
+    /// Still none that another client holds.
+    All,
+}
+
+/// Kubernetes' leader elections and heartbeats, which have no lease in etcd.
+const KUBERNETES_LEASES: &[u8] = b"/registry/leases/";
 
 /// The state of a key that may be replaced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,6 +81,8 @@ pub struct UndoItem {
     pub state: UndoState,
     pub wanted: KeyVersion,
     pub(super) replaces: Replaces,
+    /// A client has tried to delete the key while it was missing.
+    pub(super) was_released: bool,
     /// The mod revision at the preview; 0 for a missing key.
     pub(super) seen: i64,
 }
@@ -80,6 +94,7 @@ impl UndoItem {
             state: UndoState::Missing,
             wanted,
             replaces,
+            was_released: false,
             seen: 0,
         }
     }
@@ -89,23 +104,28 @@ impl UndoItem {
     }
 
     #[must_use]
-    pub fn decide(&self, live: Option<LiveKey>, is_missing_only: bool) -> UndoState {
+    pub fn decide(&self, live: Option<LiveKey>, overwrite: Overwrite) -> UndoState {
+        let is_forced = overwrite == Overwrite::All;
         match live {
-            Some(_) if self.state == UndoState::Created => UndoState::Created,
+            _ if self.state == UndoState::Created => UndoState::Created,
             Some(live) if self.is_wanted(live) => UndoState::Unchanged,
             _ if self.wanted.is_marked() => UndoState::Marked,
-            Some(_) if is_missing_only => UndoState::Kept,
-            Some(live) if live.lease.0 != 0 && live.lease != self.wanted.lease => UndoState::Leased,
-            Some(live) if self.may_overwrite(live) => UndoState::Differs,
+            Some(_) if overwrite == Overwrite::None => UndoState::Kept,
+            Some(live) if self.has_other_holder(live) => UndoState::Leased,
+            Some(live) if is_forced || self.may_overwrite(live) => UndoState::Differs,
             Some(_) => UndoState::Kept,
-            None => match self.replaces {
-                Replaces::Value(_) | Replaces::Nothing => UndoState::DeletedLater,
-                Replaces::Absence if self.is_lock() => UndoState::Lock,
-                Replaces::Anything | Replaces::Absence | Replaces::MarkedValue(_) => {
-                    UndoState::Missing
-                }
-            },
+            None if is_forced => UndoState::Missing,
+            None if matches!(self.replaces, Replaces::Value(_) | Replaces::Nothing) => {
+                UndoState::DeletedLater
+            }
+            None if self.is_lock() => UndoState::Lock,
+            None => UndoState::Missing,
         }
+    }
+
+    fn has_other_holder(&self, live: LiveKey) -> bool {
+        live.lease.0 != 0 && live.lease != self.wanted.lease
+            || self.key.starts_with(KUBERNETES_LEASES)
     }
 
     fn may_overwrite(&self, live: LiveKey) -> bool {
@@ -119,9 +139,9 @@ impl UndoItem {
         }
     }
 
-    /// etcd's locks and elections name each key after its lease.
+    /// etcd's locks and elections name each key after its lease. Other locks show by their release.
     pub(super) fn is_lock(&self) -> bool {
         let lease = self.wanted.lease.0;
-        lease != 0 && name(&self.key) == format!("{lease:x}").as_bytes()
+        lease != 0 && (self.was_released || name(&self.key) == format!("{lease:x}").as_bytes())
     }
 }

@@ -11,7 +11,7 @@ use etcd_client::{Compare, CompareOp, KeyValue, PutOptions, Txn, TxnOp, TxnOpRes
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use itertools::Itertools as _;
 
-use super::item::{LiveKey, UndoItem, UndoState};
+use super::item::{LiveKey, Overwrite, UndoItem, UndoState};
 use super::plan::Undo;
 use crate::archive::read::{DeletionMark, PastState};
 use crate::client::{Cluster, Failure};
@@ -35,6 +35,14 @@ fn may_concern_one_key(failure: &Failure) -> bool {
         )
 }
 
+/// The client's own advice after a denial is for replication, which needs all keys.
+fn reason(failure: &Failure) -> String {
+    match failure.is_permission_denied() {
+        true => "the user has no permission for this key".to_owned(),
+        false => failure.reason().to_owned(),
+    }
+}
+
 /// Has one result for each key.
 pub(super) async fn look_up(cluster: &Cluster, keys: &[&[u8]]) -> Result<Vec<Lookup>, Fatal> {
     let mut found = Vec::with_capacity(keys.len());
@@ -52,7 +60,7 @@ pub(super) async fn look_up(cluster: &Cluster, keys: &[&[u8]]) -> Result<Vec<Loo
                 return Err(cluster.fatal("read", &failure));
             }
             Err(_) if batch.len() > 1 => batches.extend(halves(batch)),
-            Err(failure) => found.push(Err(failure.reason().to_owned())),
+            Err(failure) => found.push(Err(reason(&failure))),
         }
     }
     Ok(found)
@@ -97,7 +105,7 @@ impl Undo {
     pub async fn preview(
         &mut self,
         cluster: &Cluster,
-        is_missing_only: bool,
+        overwrite: Overwrite,
         mut visit: impl FnMut(&UndoItem, &[u8]),
     ) -> Result<(), Fatal> {
         let reads = self.items.chunk_by_mut(batching()).map(|batch| async {
@@ -109,10 +117,9 @@ impl Undo {
         while let Some(batch) = reads.try_next().await? {
             for (item, found) in batch {
                 match found {
-                    Ok(None) => item.state = item.decide(None, is_missing_only),
+                    Ok(None) => item.state = item.decide(None, overwrite),
                     Ok(Some(live)) => {
-                        item.state =
-                            item.decide(Some(describe(&self.past, &live)), is_missing_only);
+                        item.state = item.decide(Some(describe(&self.past, &live)), overwrite);
                         item.seen = live.mod_revision();
                         visit(item, live.value());
                     }
@@ -129,12 +136,17 @@ impl Undo {
 
     /// A registration must not outlive its owner.
     async fn skip_expired_leases(&mut self, cluster: &Cluster) -> Result<(), Fatal> {
-        let leases = self.pending().map(|item| item.wanted.lease);
+        let is_open = |state: UndoState| state.is_pending() || state == UndoState::Lock;
+        let leases = self
+            .items
+            .iter()
+            .filter(|item| is_open(item.state))
+            .map(|item| item.wanted.lease);
         let leases: BTreeSet<_> = leases.filter(|lease| lease.0 != 0).collect();
         let ttls = cluster.granted_ttls(leases.into_iter().collect()).await;
         let ttls = ttls.map_err(|failure| cluster.fatal("read the leases of", &failure))?;
         for item in &mut self.items {
-            if item.state.is_pending() && ttls.get(&item.wanted.lease) == Some(&None) {
+            if is_open(item.state) && ttls.get(&item.wanted.lease) == Some(&None) {
                 item.state = UndoState::LeaseExpired;
             }
         }
@@ -169,8 +181,7 @@ impl Undo {
                 Err(failure) => {
                     let item = &mut self.items[batch[0]];
                     item.state = UndoState::Failed;
-                    self.errors
-                        .insert(item.key.clone(), failure.reason().to_owned());
+                    self.errors.insert(item.key.clone(), reason(&failure));
                 }
             }
         }

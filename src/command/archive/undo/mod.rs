@@ -13,6 +13,6 @@ mod revert;
 
 pub use checks::{check_is_primary, check_space};
 pub use descent::descends;
-pub use item::{LiveKey, UndoItem, UndoState};
+pub use item::{LiveKey, Overwrite, UndoItem, UndoState};
 pub use plan::{Extent, Undo};
 pub use revert::{Revert, Reverted};

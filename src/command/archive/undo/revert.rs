@@ -58,6 +58,12 @@ impl Observer for Revert {
         Ok(())
     }
 
+    fn observe_futile_deletion(&mut self, key: &Bytes) {
+        if let Some(place) = self.places.get(key) {
+            self.items[*place].was_released = true;
+        }
+    }
+
     /// Another timeline may use the same revisions again.
     fn resume(&mut self, _keys: &KeyVersions, _time: Timestamp) {
         self.is_after_range = true;

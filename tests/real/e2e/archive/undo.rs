@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 use etcd_client::{Client, DeleteOptions, PutOptions};
 use etcd_syncer::archive::read::{Reader, Selection};
 use etcd_syncer::archive::{Location, Store, Target, Timestamp};
-use etcd_syncer::command::archive::undo::{Extent, Undo, UndoState};
+use etcd_syncer::command::archive::undo::{Extent, Overwrite, Undo, UndoState};
 use etcd_syncer::etcd::auth_session::AuthSession;
 use serde_json::json;
 
@@ -130,7 +130,8 @@ async fn a_key_or_lease_that_changes_after_the_preview_is_left_alone() -> Result
         Selection::new(&[], &[]).unwrap(),
     );
     let mut undo = Box::pin(Undo::plan(&reader, &all, Extent::Until(Target::Latest))).await?;
-    undo.preview(live.cluster(), false, |_, _| ()).await?;
+    undo.preview(live.cluster(), Overwrite::Damaged, |_, _| ())
+        .await?;
     let states = |undo: &Undo| undo.items.iter().map(|it| it.state).collect::<Vec<_>>();
     use UndoState::{Conflict, Differs, LeaseExpired, Missing, Restored};
     ensure!(states(&undo) == [Missing, Missing, Differs, LeaseExpired, Missing, Missing]);

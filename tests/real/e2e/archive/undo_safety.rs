@@ -8,9 +8,7 @@ use etcd_client::{Client, DeleteOptions, PutOptions};
 use serde_json::{Value, json};
 
 use crate::harness::program::assert_contains_all;
-use crate::harness::{
-    Archive, Cluster, PATIENCE, Syncer, Terminal, Version, assert_fails, eventually, read_keys,
-};
+use crate::harness::{Archive, Cluster, Syncer, Terminal, Version, assert_fails, read_keys};
 
 struct Scene {
     syncer: Syncer,
@@ -225,18 +223,10 @@ async fn neither_the_quota_nor_the_largest_value_defeats_an_undo() -> Result<()>
     ensure!(scene.values().await?.is_empty());
 
     let hints = String::from_utf8(refusal.stderr)?;
-    let compaction = hints
-        .split(['`', '\n'])
-        .find(|part| part.trim().starts_with("etcdctl"));
     let terminal = Terminal::new(scene.primary.binaries()?)?;
-    terminal
-        .run(compaction.context("no command")?.trim(), "")
-        .await?;
-    eventually("the space is free", PATIENCE, async || {
-        scene.client.clone().put("/other", "", None).await?;
-        scene.text("undo --until-revision=46 --dry-run").await
-    })
-    .await?;
+    for command in hints.split('`').filter(|part| part.starts_with("etcdctl")) {
+        terminal.run(command, "").await?;
+    }
     let output = scene.run("undo --deletions=47 --yes --json").await?;
     let report: Value = serde_json::from_slice(&output.stdout)?;
     ensure!(
@@ -248,5 +238,47 @@ async fn neither_the_quota_nor_the_largest_value_defeats_an_undo() -> Result<()>
         .with_prefix()
         .with_count_only();
     ensure!(scene.client.get("/app/", Some(all)).await?.count() == 44);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stuck_namespace_returns_whole_and_no_lock_is_revived() -> Result<()> {
+    let mut scene = Scene::start(Version::V3_7, &[]).await?;
+    let lease = scene.client.lease_grant(600, None).await?.id();
+    let locks = [
+        format!("/app/locks/{lease:x}"),
+        "/app/locks/named".to_owned(),
+    ];
+    for lock in &locks {
+        scene
+            .client
+            .put(&**lock, "held", Some(PutOptions::new().with_lease(lease)))
+            .await?;
+    }
+    for (key, value) in [
+        ("/registry/leases/system/manager", "a"),
+        ("/app/namespaces/shop", "{}"),
+        ("/app/secrets/shop/token", "k8s:enc:good"),
+        (
+            "/app/namespaces/shop",
+            r#"{"metadata":{"deletionTimestamp":"2026"}}"#,
+        ),
+        ("/app/secrets/shop/token", "k8s:enc:marked"),
+        ("/registry/leases/system/manager", "b"),
+    ] {
+        scene.client.put(key, value, None).await?;
+    }
+    // The second deletion is the holder's release.
+    for lock in [&locks[0], &locks[1], &locks[1]] {
+        scene.client.delete(&**lock, None).await?;
+    }
+
+    scene.text("undo --deletions=7-11 --yes").await?;
+    scene.text("undo --until-revision=2 --yes").await?;
+    ensure!(scene.values().await? == ["{}", "k8s:enc:good", "b"]);
+    scene
+        .text("undo --changes=7-11 --prefix=/registry/ --overwrite --yes")
+        .await?;
+    ensure!(scene.values().await? == ["held", "held", "{}", "k8s:enc:good", "b"]);
     Ok(())
 }
