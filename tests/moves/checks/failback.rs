@@ -31,7 +31,10 @@ pub(crate) fn confirmed(process: &Process) {
     }
     record_lost_keys(world);
     for lock in clients::locks(world) {
-        let is_ignored = lock.is_held_on_old_primary() && process.verb == Some(Verb::FAILBACK);
+        // A forced failback may just have revoked the lease, which its client does not know yet.
+        let has_lease = world.primary().granted_ttl(lock.lease).is_some();
+        let is_ignored =
+            has_lease && lock.is_held_on_old_primary() && process.verb == Some(Verb::FAILBACK);
         require!(
             world,
             !is_ignored,

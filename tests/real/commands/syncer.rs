@@ -21,7 +21,7 @@ const ELSEWHERE: [(&str, &str, &[&str]); 27] = [
         "the_printed_command_reverts_only_the_accident",
         &[
             "undo --deletions --prefix",
-            "undo --prefix --pattern --timeline --primary-version",
+            "undo --prefix --pattern --timeline --primary-version --archive",
         ],
     ),
     (
