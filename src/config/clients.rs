@@ -250,7 +250,7 @@ impl StandbyArgs {
     }
 
     /// Like `check`, but the result may have no endpoints.
-    pub(super) fn check_optional(self) -> Result<ClusterConfig, ConfigError> {
+    pub fn check_optional(self) -> Result<ClusterConfig, ConfigError> {
         let endpoints = self.standby_endpoints.concat();
         let name = self.standby_server_name.iter();
         let name = name.map(|name| format!("--standby-server-name={name}"));

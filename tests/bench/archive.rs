@@ -102,7 +102,8 @@ async fn peak_with_second_base(
     primary: &Cluster,
 ) -> Result<u64> {
     let first = archive.files("base")?.remove(0);
-    syncer.respawn_with(["--archive-retention=10s"])?;
+    syncer.add_arg("--archive-retention=10s");
+    syncer.respawn()?;
     // A base expires only after the next one was compared with its log.
     eventually("the first base has expired", 2 * PATIENCE, async || {
         primary.client().await?.delete("absent", None).await?;

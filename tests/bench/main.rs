@@ -10,6 +10,7 @@
 //!    database.
 //! 5. **Restore** (`restore`). A restore from the archive, beside `replay` and etcdbrctl.
 //! 6. **Archive** (`archive`). A day's log from a distant store, and the cost of archiving.
+//! 7. **Undo** (`undo`). `history` and `undo` of a deleted prefix, beside `restore`.
 //!
 //! The primary, the standby, the tool and the writers share one machine's CPUs.
 

@@ -11,6 +11,8 @@ use crate::load::Until;
 use crate::restore::{PREFIX, Restore, measure};
 use crate::setup::Setup;
 
+const DELETED_AT_ONCE: usize = 50_000;
+
 pub(crate) async fn run(setup: &Setup) -> Result<Vec<Restore>> {
     let mut rows = Vec::new();
     for keys in [setup.conditions.keys, 10 * setup.conditions.keys] {
@@ -19,10 +21,25 @@ pub(crate) async fn run(setup: &Setup) -> Result<Vec<Restore>> {
         let archive = Archive::in_directory()?;
         let mut syncer = archive.attach(&primary, None, &[]).await?;
         let mut client = primary.client().await?;
-        let deleted = client
-            .delete(PREFIX, Some(DeleteOptions::new().with_prefix()))
-            .await?;
-        let revision = deleted.header().context("no header")?.revision();
+        let before = client
+            .get("a", None)
+            .await?
+            .header()
+            .context("no header")?
+            .revision();
+        let mut last = before;
+        // One request for a million keys would time out.
+        for start in (0..keys).step_by(DELETED_AT_ONCE) {
+            let end = format!("{PREFIX}{:09}", start + DELETED_AT_ONCE as u64);
+            let range = DeleteOptions::new().with_range(end);
+            client
+                .delete(format!("{PREFIX}{start:09}"), Some(range))
+                .await?;
+            last += 1;
+        }
+        let count = || Some(GetOptions::new().with_prefix().with_count_only());
+        ensure!(client.get(PREFIX, count()).await?.count() == 0);
+        let revisions = format!("{}-{last}", before + 1);
         flush_archive(&mut syncer, &primary).await?;
 
         let selection = format!(
@@ -32,16 +49,16 @@ pub(crate) async fn run(setup: &Setup) -> Result<Vec<Restore>> {
         for (what, line) in [
             (
                 "`restore`",
-                format!("restore restored.db --until-revision={}", revision - 1),
+                format!("restore restored.db --until-revision={before}"),
             ),
             ("`history`", format!("history {selection}")),
             (
                 "the preview",
-                format!("undo --deletions={revision} {selection} --dry-run"),
+                format!("undo --deletions={revisions} {selection} --dry-run"),
             ),
             (
                 "`undo`",
-                format!("undo --deletions={revision} {selection} --yes"),
+                format!("undo --deletions={revisions} {selection} --yes"),
             ),
         ] {
             let mut command = Command::new(binary());
@@ -49,15 +66,7 @@ pub(crate) async fn run(setup: &Setup) -> Result<Vec<Restore>> {
             command.args(["--stream", STREAM, "--archive", &archive.url]);
             rows.push(measure(what, keys, command, &archive).await?);
         }
-        let counted = GetOptions::new().with_prefix().with_count_only();
-        ensure!(
-            client
-                .get(PREFIX, Some(counted))
-                .await?
-                .count()
-                .unsigned_abs()
-                == keys
-        );
+        ensure!(client.get(PREFIX, count()).await?.count().unsigned_abs() == keys);
     }
     Ok(rows)
 }

@@ -1,13 +1,16 @@
 //! Follows the selected keys through the log. IO.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 
 use super::deletion_mark::{DeletionMark, namespace_of};
-use super::key_changes::{KeyChange, KeyChanges, KeyVersions, RequestKind};
+use super::key_changes::{KeyChange, KeyChanges, KeyVersions, RequestKind, Resumption, Vanished};
 use super::past_state::PastState;
 use super::reader::Reader;
 use super::replay::{Reached, Replay, Step, Until};
 use super::selection::Selection;
+use crate::archive::note::Relation;
 use crate::archive::object::{Base, Object, Timeline};
 use crate::archive::range::Range;
 use crate::archive::target::Target;
@@ -15,9 +18,12 @@ use crate::archive::time::Timestamp;
 use crate::etcd::ids::Revision;
 use crate::etcd::pb::etcdpb::request_op::Request;
 use crate::etcd::revision_range::RevisionRange;
-use crate::exit::Fatal;
+use crate::exit::{Cause, Fatal};
 use crate::pipeline::entry::Op;
 use crate::text::Message;
+
+/// An accident may have begun this long before the time that is asked for.
+const LOOK_BACK: Duration = Duration::from_secs(600);
 
 /// Receives the changes, oldest first.
 pub trait Observer {
@@ -26,11 +32,10 @@ pub trait Observer {
     /// A client has tried to delete a key that is absent, or not selected.
     fn observe_futile_deletion(&mut self, _key: &Bytes) {}
 
-    /// The log starts with these keys, or resumes with them after a gap or on another timeline.
-    fn resume(&mut self, _keys: &KeyVersions, _time: Timestamp) {}
+    fn resume(&mut self, resumption: &Resumption<'_>);
 }
 
-/// Reads from the last base before `since`. Returns the problems, each of which hides the changes
+/// Reads from a base before `since`. Returns the problems, each of which hides the changes
 /// up to the next base.
 pub async fn history(
     reader: &Reader,
@@ -43,13 +48,14 @@ pub async fn history(
         selection,
         observer,
         problems: Vec::new(),
+        end: None,
     };
     for range in reader.catalog.required_ranges()? {
         if range.until >= since {
             let first = range
                 .bases
                 .iter()
-                .rposition(|base| base.content.time < since);
+                .rposition(|base| base.content.time < since.minus(LOOK_BACK));
             walk.read_bases(&range, first.unwrap_or(0)).await;
         }
     }
@@ -80,6 +86,7 @@ pub async fn aftermath(
         selection,
         observer,
         problems: Vec::new(),
+        end: None,
     };
     let next = range
         .bases
@@ -91,10 +98,12 @@ pub async fn aftermath(
     let reached = replay.past.state.position().revision;
     if reached < revisions.last {
         followed?;
-        let missing = reader
-            .catalog
-            .not_restorable(Target::Revision(revisions.last));
-        return Err(missing.with_detail(&format!(": the log before it ends at revision {reached}")));
+        let text = format!(
+            "the log of timeline {} ends or is interrupted after revision {reached}; hint: end the \
+             range there, and undo any later revisions with a second command",
+            range.timeline()
+        );
+        return Err(Fatal::new(Cause::Failed, text).with_id("not-restorable"));
     }
     walk.problems
         .extend(followed.err().map(|error| error.message));
@@ -122,6 +131,28 @@ struct Walk<'a> {
     selection: &'a Selection,
     observer: &'a mut dyn Observer,
     problems: Vec<Message>,
+    end: Option<End>,
+}
+
+/// The last state that was observed.
+struct End {
+    keys: KeyVersions,
+    timeline: Timeline,
+    revision: Revision,
+}
+
+impl End {
+    fn vanished_from(self, later: &KeyVersions) -> Option<Vanished> {
+        let permanent = self.keys.iter().filter(|(_, version)| version.lease.0 == 0);
+        let keys = permanent
+            .filter(|(key, _)| !later.contains_key(*key))
+            .count();
+        (keys > 0).then_some(Vanished {
+            keys,
+            timeline: self.timeline,
+            revision: self.revision,
+        })
+    }
 }
 
 impl Walk<'_> {
@@ -132,8 +163,19 @@ impl Walk<'_> {
             let reading = async {
                 let mut replay = self.reader.start(self.reader.whole_catalog(), base).await?;
                 let keys = replay.past.versions(self.selection)?;
+                let end = self.end.take();
                 if !is_continuous {
-                    self.observer.resume(&keys, base.content.time);
+                    let link = self.reader.whole_catalog().link(base.timeline);
+                    let is_new = end
+                        .as_ref()
+                        .is_some_and(|end| end.timeline != base.timeline);
+                    self.observer.resume(&Resumption {
+                        keys: &keys,
+                        time: base.content.time,
+                        is_restored: is_new
+                            && link.is_some_and(|link| link.relation == Relation::Restored),
+                        vanished: end.and_then(|end| end.vanished_from(&keys)),
+                    });
                 }
                 self.follow(
                     &mut replay,
@@ -167,8 +209,14 @@ impl Walk<'_> {
             let changes = changes_of(&step, range.timeline(), self.selection, &mut keys)?;
             changes.map_or(Ok(()), |changes| self.observer.observe(&changes))
         };
-        replay.roll_and_visit(&range.segments, until, visit).await?;
-        Ok(())
+        let rolled = replay.roll_and_visit(&range.segments, until, visit).await;
+        let revision = replay.past.state.position().revision;
+        self.end = Some(End {
+            keys,
+            timeline: range.timeline(),
+            revision,
+        });
+        Ok(rolled.map(drop)?)
     }
 }
 

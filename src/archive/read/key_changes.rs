@@ -69,3 +69,20 @@ pub struct KeyChanges {
     /// The deletions precede the puts.
     pub keys: Vec<KeyChange>,
 }
+
+/// The log starts with these keys, or resumes with them after a gap or on another timeline.
+pub struct Resumption<'a> {
+    pub keys: &'a KeyVersions,
+    pub time: Timestamp,
+    /// The cluster was restored, which may have dropped the last changes that were observed.
+    pub is_restored: bool,
+    pub vanished: Option<Vanished>,
+}
+
+/// Keys without a lease that existed at `revision`, and are missing where the log resumes.
+#[derive(Clone, Copy, Debug)]
+pub struct Vanished {
+    pub keys: usize,
+    pub timeline: Timeline,
+    pub revision: Revision,
+}

@@ -16,7 +16,9 @@ mod verify;
 
 pub use deletion_mark::DeletionMark;
 pub use history::{Aftermath, Observer, aftermath, history};
-pub use key_changes::{KeyChange, KeyChanges, KeyVersion, KeyVersions, RequestKind};
+pub use key_changes::{
+    KeyChange, KeyChanges, KeyVersion, KeyVersions, RequestKind, Resumption, Vanished,
+};
 pub(super) use loader::Loader;
 pub use loader::Progress;
 pub use past_state::PastState;

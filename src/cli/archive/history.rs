@@ -7,23 +7,23 @@ use std::time::Duration;
 use itertools::Itertools as _;
 
 use super::catch_up::{self, Opened};
-use super::history_rows::{lines, most_important, table, write_json};
+use super::history_advice::Advice;
+use super::history_rows::{lines, table, write_json};
 use super::options::{KeyArgs, ReaderArgs};
 use super::progress::with_progress;
-use crate::archive::read::{KeyChanges, KeyVersions, Observer, Reader, history};
-use crate::archive::{Timeline, Timestamp};
+use crate::archive::Timestamp;
+use crate::archive::read::{KeyChanges, Observer, Reader, Resumption, Vanished, history};
 use crate::cli::output::{ignore_broken_pipe, print_wrapped};
 use crate::client::Role;
-use crate::command::archive::history::{Deletion, Deletions, Removals, Updates};
+use crate::command::archive::history::{Deletions, Removals, Updates};
 use crate::config::{PrimaryArgs, TlsArgs};
 use crate::etcd::command_hints::{ConfigFile, Connections};
 use crate::etcd::plural::pluralize;
 use crate::exit::{Exit, Fatal};
-use crate::text::{Command, Escape as _, Message};
+use crate::text::Message;
 
 /// A longer history is summarised.
 const LINES_MAX: usize = 60;
-const COMMANDS_MAX: usize = 8;
 
 /// Options of `history`.
 #[derive(Debug, clap::Args)]
@@ -51,6 +51,7 @@ struct Listing {
     lines: Vec<String>,
     removals: Removals,
     updates: Updates,
+    vanished: Vec<Vanished>,
 }
 
 impl Observer for Listing {
@@ -72,8 +73,13 @@ impl Observer for Listing {
         Ok(())
     }
 
-    fn resume(&mut self, keys: &KeyVersions, time: Timestamp) {
-        self.removals.resume(keys, time);
+    fn resume(&mut self, resumption: &Resumption<'_>) {
+        self.removals.resume(resumption.keys, resumption.time);
+        self.vanished.extend(
+            resumption
+                .vanished
+                .filter(|_| resumption.time >= self.since),
+        );
     }
 }
 
@@ -134,6 +140,7 @@ pub(in crate::cli) fn main(args: &Args, file: Option<ConfigFile>) -> Result<Exit
     let problems = runtime.block_on(with_progress(&reader, reading))?;
     if !args.reader.json {
         let deletions = Deletions::of(&listing.removals, args.since);
+        let vanished = listing.vanished.clone();
         listing.print(&reader, &deletions)?;
         let connections = Connections {
             config: file,
@@ -146,11 +153,12 @@ pub(in crate::cli) fn main(args: &Args, file: Option<ConfigFile>) -> Result<Exit
                 "With --prefix or --pattern, this command also prints how to undo a deletion.",
             )?,
             false => Advice {
-                args,
+                keys: &args.keys,
+                args: &args.reader,
                 reader: &reader,
                 connections,
             }
-            .print(&deletions)?,
+            .print(&deletions, &vanished)?,
         }
     }
     if let Some(doubt) = doubt {
@@ -171,167 +179,4 @@ fn report_unlisted(reader: &Reader, since: Timestamp, problems: &[Message]) -> E
         tracing::error!("changes up to the next base are not listed: {problem}");
     }
     problems.first().map_or(Exit::Ok, |_| Exit::Negative)
-}
-
-struct Advice<'a> {
-    args: &'a Args,
-    reader: &'a Reader,
-    connections: Connections,
-}
-
-impl Advice<'_> {
-    fn print(&self, deletions: &Deletions) -> Result<(), Fatal> {
-        if let Some(newest) = self.reader.catalog.ranges().last() {
-            let undo = self.undo_command("changes", "FIRST-LAST", newest.timeline());
-            print_wrapped(&format!(
-                "To undo bad writes or any other revisions: `{undo}`"
-            ))?;
-        }
-        if deletions.marked_earlier > 0 {
-            print_wrapped(&format!(
-                "\nThe deletion of {} began earlier, or during a gap. Try an earlier --since.",
-                pluralize(deletions.marked_earlier, "key")
-            ))?;
-        }
-        // The last deletion is always shown, so that no earlier one passes for it.
-        let Some((last, earlier)) = deletions.unusual.split_last() else {
-            return Ok(());
-        };
-        let open = earlier
-            .iter()
-            .filter(|deletion| deletion.activity.missing + deletion.replaced > 0);
-        let open = open.chain([last]).collect_vec();
-        let shown = most_important(&open, COMMANDS_MAX, |deletion| deletion.activity.missing);
-        if open.len() > 1 {
-            print_wrapped(&format!(
-                "\nThere are {} separate deletions. Undo each one that belongs to the accident, \
-                 the oldest first, or pass one range that covers them.",
-                open.len()
-            ))?;
-        }
-        let omitted = open
-            .iter()
-            .filter(|deletion| !shown.contains(deletion))
-            .collect_vec();
-        if let Some((first, last)) = omitted.first().zip(omitted.last()) {
-            let missing: usize = omitted
-                .iter()
-                .map(|deletion| deletion.activity.missing)
-                .sum();
-            print_wrapped(&format!(
-                "NO COMMAND is shown for {} of them, with {}, at revisions {} to {}.",
-                omitted.len(),
-                pluralize(missing, "missing key"),
-                first.activity.revisions.first,
-                last.activity.revisions.last
-            ))?;
-        }
-        shown
-            .into_iter()
-            .try_for_each(|deletion| self.print_deletion(deletion))
-    }
-
-    fn print_deletion(&self, deletion: &Deletion) -> Result<(), Fatal> {
-        let activity = &deletion.activity;
-        let keys = match activity.keys {
-            1 => activity.prefix.in_quotes(),
-            count => format!("{count} keys under {}", activity.prefix.in_quotes()),
-        };
-        let what = format!("the deletion of {keys} at {}", activity.from);
-        let purpose = match activity.missing {
-            0 => format!("After {what}, every key was created again. To compare the values"),
-            missing if missing == activity.keys => format!("To undo {what}"),
-            missing => format!("To undo {what} ({missing} still missing)"),
-        };
-        let undo = self.undo_command(
-            "deletions",
-            &activity.revisions.to_string(),
-            activity.timeline,
-        );
-        print_wrapped(&format!("\n{purpose}:\n\n    {undo}"))?;
-        Self::print_doubts(deletion)
-    }
-
-    fn print_doubts(deletion: &Deletion) -> Result<(), Fatal> {
-        if deletion.replaced > 0 {
-            print_wrapped(&format!(
-                "\nAfterwards, {} got other values, perhaps defaults. Only --overwrite restores \
-                 the values from before this deletion.",
-                pluralize(deletion.replaced, "key")
-            ))?;
-        }
-        for object in deletion.possibly_marked.iter().take(COMMANDS_MAX) {
-            print_wrapped(&format!(
-                "\nThe encrypted object {} was updated meanwhile. If it is now terminating or \
-                 uninstalled, also run undo with --changes={}, and that key as the only --pattern.",
-                object.prefix.in_quotes(),
-                object.revisions
-            ))?;
-        }
-        if let Some(routine) = &deletion.routine_inside {
-            print_wrapped(&format!(
-                "\nThis includes {} under {} whose deletion may have been routine. Select fewer \
-                 keys to leave that out.",
-                pluralize(routine.keys, "key"),
-                routine.prefix.in_quotes()
-            ))?;
-        }
-        if let Some(revision) = deletion.later_start {
-            print_wrapped(&format!(
-                "\nThe range starts with the update of an encrypted object, which probably marked \
-                 it for deletion. To keep that update, start at {revision}."
-            ))?;
-        }
-        if let Some(revision) = deletion.earlier_start {
-            print_wrapped(&format!(
-                "\nAn encrypted object was updated at revision {revision}. Start the range there \
-                 only if that update began its deletion, which then waited for a finalizer."
-            ))?;
-        }
-        Ok(())
-    }
-
-    fn undo_command(&self, option: &'static str, revisions: &str, timeline: Timeline) -> Command {
-        let Self {
-            args,
-            reader,
-            connections,
-        } = self;
-        let mut undo = Command::syncer("undo").option(option, revisions);
-        for prefix in &args.keys.prefix {
-            undo = undo.option("prefix", prefix);
-        }
-        for pattern in &args.keys.pattern {
-            undo = undo.option("pattern", pattern);
-        }
-        if args.reader.timeline.is_some()
-            || !reader
-                .catalog
-                .bases
-                .iter()
-                .map(|base| base.timeline)
-                .all_equal()
-        {
-            undo = undo.option("timeline", timeline);
-        }
-        if let Some(version) = args.reader.primary_version {
-            undo = undo.option("primary-version", version);
-        }
-        let is_needed = |name: &str| {
-            let file = connections.config.as_ref();
-            file.is_none_or(|file| file.overridden.iter().any(|option| option == name))
-        };
-        if is_needed("archive") {
-            undo = undo.option("archive", &reader.store.location);
-        }
-        if is_needed("stream") {
-            undo = undo.option("stream", &args.reader.stream.name);
-        }
-        match connections.primary.endpoints.is_empty() {
-            true => connections
-                .connect(undo)
-                .option("primary-endpoints", "PRIMARY"),
-            false => connections.connect(undo),
-        }
-    }
 }

@@ -3,6 +3,7 @@
 
 mod catch_up;
 pub(super) mod history;
+mod history_advice;
 mod history_rows;
 pub(super) mod list;
 pub(super) mod options;

@@ -1,5 +1,7 @@
 //! The arguments and the sequence of `etcd-syncer undo`: preview, checks, prompt and writes.
 
+use std::time::Duration;
+
 use super::catch_up;
 use super::options::{KeyArgs, ReaderArgs, TargetArgs};
 use super::progress::with_progress;
@@ -8,9 +10,11 @@ use crate::archive::read::{Reader, Selection};
 use crate::cli::confirm::confirm;
 use crate::client::{Cluster, Role, log_if_slow};
 use crate::command::archive::undo::{
-    Extent, Overwrite, Reverted, Undo, UndoState, check_is_primary, check_space, descends,
+    Extent, Overwrite, Reverted, Undo, UndoState, check_is_not_replaced, check_is_primary,
+    check_space, descends,
 };
-use crate::config::{ClusterConfig, PrimaryArgs, TlsArgs};
+use crate::config::{ClusterConfig, PrimaryArgs, StandbyArgs};
+use crate::etcd::ids::ClusterId;
 use crate::etcd::plural::pluralize;
 use crate::etcd::revision_range::RevisionRange;
 use crate::exit::{Cause, Exit, Fatal};
@@ -30,7 +34,7 @@ pub(in crate::cli) struct Args {
     /// Print the values: as a diff in the preview, and as base64 in JSON.
     #[arg(long)]
     show_values: bool,
-    /// Overwrite keys in a cluster that is not known to descend from the archived one.
+    /// Write even to a cluster that was replaced, or that may not descend from the archived one.
     #[arg(long)]
     force: bool,
     /// Also write the keys that have changed since the range, and locks that nobody holds.
@@ -53,8 +57,9 @@ pub(in crate::cli) struct Args {
     reader: ReaderArgs,
     #[command(flatten)]
     primary: PrimaryArgs,
+    // Only to find out whether the standby has replaced the primary.
     #[command(flatten)]
-    tls: TlsArgs,
+    standby: StandbyArgs,
 }
 
 const INCOMPLETE: &str = "undo needs --prefix or --pattern, and one of --deletions, --changes, \
@@ -92,7 +97,7 @@ pub(in crate::cli) fn main(args: &Args) -> Result<Exit, Fatal> {
     let primary = args
         .primary
         .clone()
-        .required(args.tls.min_version, "--primary-endpoints is missing")?;
+        .required(args.standby.min_version(), "--primary-endpoints is missing")?;
     let result = crate::cli::runtime()?.block_on(Box::pin(run(args, &primary, &selection, extent)));
     result.map_err(|error| error.completed(&primary.primary_connections()))
 }
@@ -109,13 +114,16 @@ async fn run(
         .map_err(|failure| cluster.fatal("read", &failure))?
         .cluster;
     let name = primary.connection_flags.name(id);
+    Box::pin(check_standby(args, &cluster, id)).await?;
     let reader = open(args, &cluster, extent).await?;
     let mut undo = with_progress(&reader, Box::pin(Undo::plan(&reader, selection, extent))).await?;
 
     let stream = &args.reader.stream.name;
     let mut values = args.show_values.then(CurrentValues::new);
     let previewing = async {
-        check_is_primary(&undo, &cluster, stream).await?;
+        if !check_is_primary(&undo, &cluster, stream).await? {
+            tracing::warn!("WARNING: this user cannot tell whether {name} is a standby");
+        }
         undo.preview(&cluster, args.overwrite(), |item, value| {
             if let Some(values) = &mut values {
                 values.insert(item.key.clone(), value.to_vec());
@@ -143,20 +151,7 @@ async fn run(
         tracing::warn!("WARNING: the free space is unknown, because no member reports a quota");
     }
     if !is_final {
-        if !args.yes {
-            let question = format!("\nWrite {} to {name}?", pluralize(pending, "key"));
-            confirm(&question, "undo cancelled: nothing was changed")?;
-            // The prompt may have waited for hours.
-            check_is_primary(&undo, &cluster, stream).await?;
-            check_space(&undo, &cluster).await?;
-        }
-        undo.items
-            .retain(|item| report.as_json || item.state.is_pending());
-        let applied = log_if_slow("writing the keys", Box::pin(undo.apply(&cluster))).await;
-        undo.items
-            .retain(|item| report.as_json || !item.state.is_pending());
-        report.print_result(&undo)?;
-        applied?;
+        Box::pin(confirm_and_write(args, &mut undo, &cluster, &name, &report)).await?;
     }
     let is_complete = undo.count(UndoState::Conflict) == 0 && undo.errors.is_empty();
     Ok(if is_complete {
@@ -164,6 +159,48 @@ async fn run(
     } else {
         Exit::Negative
     })
+}
+
+async fn confirm_and_write(
+    args: &Args,
+    undo: &mut Undo,
+    cluster: &Cluster,
+    name: &str,
+    report: &Report,
+) -> Result<(), Fatal> {
+    let stream = &args.reader.stream.name;
+    if !args.yes {
+        let question = format!(
+            "\nWrite {} to {name}?",
+            pluralize(undo.pending().count(), "key")
+        );
+        confirm(&question, "undo cancelled: nothing was changed")?;
+        // The prompt may have waited for hours.
+        check_is_primary(undo, cluster, stream).await?;
+        check_space(undo, cluster).await?;
+    }
+    undo.items
+        .retain(|item| report.as_json || item.state.is_pending());
+    let applied = log_if_slow("writing the keys", Box::pin(undo.apply(cluster))).await;
+    undo.items
+        .retain(|item| report.as_json || !item.state.is_pending());
+    report.print_result(undo)?;
+    applied
+}
+
+/// This host need not have the standby's certificates.
+async fn check_standby(args: &Args, cluster: &Cluster, id: ClusterId) -> Result<(), Fatal> {
+    match args.standby.clone().check_optional() {
+        Ok(standby) if args.force || standby.endpoints.is_empty() => Ok(()),
+        Ok(standby) => {
+            let standby = standby.cluster(Role::STANDBY, Duration::ZERO);
+            check_is_not_replaced(cluster, id, &standby, &args.reader.stream.name).await
+        }
+        Err(error) => {
+            tracing::warn!("WARNING: cannot check whether the standby was promoted: {error}");
+            Ok(())
+        }
+    }
 }
 
 /// Only a range depends on what happened later.
@@ -184,7 +221,7 @@ fn check_start(undo: &Undo) -> Result<(), Fatal> {
     };
     let text = format!(
         "{} was already marked for deletion at revision {}, so Kubernetes would delete it again; \
-         hint: start earlier: `etcd-syncer history` with the same keys prints the range",
+         hint: start earlier: `etcd-syncer history --prefix=P` prints the range",
         key.in_quotes(),
         undo.at.revision
     );

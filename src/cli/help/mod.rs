@@ -64,7 +64,7 @@ pub(super) fn example(command: &Command) -> &'static str {
 /// Orders the help: a command's own options first, then those shared with `run`, and `--help` last.
 fn full(command: Command) -> Command {
     let summary = Summary::of(&command);
-    let is_status = command.get_name() == "status";
+    let has_optional_standby = ["status", "undo"].contains(&command.get_name());
     let heading = command
         .get_arguments()
         .filter_map(Arg::get_help_heading)
@@ -78,9 +78,8 @@ fn full(command: Command) -> Command {
         .help_heading(heading);
     command
         .mut_args(|option| {
-            // `status` does not require the standby.
             let is_own = option.get_env().is_none() && !option.is_global_set()
-                || is_status && option.get_id() == "standby_endpoints";
+                || has_optional_standby && option.get_id() == "standby_endpoints";
             let option = if is_own {
                 option.help_heading(None)
             } else {

@@ -19,6 +19,7 @@ pub(super) struct Request {
     pub(super) timeline: Timeline,
     pub(super) revision: Revision,
     pub(super) time: Timestamp,
+    pub(super) is_late: bool,
     pub(super) user: String,
     pub(super) kind: RequestKind,
 }
@@ -29,6 +30,7 @@ impl Request {
             timeline: changes.timeline,
             revision: changes.revision,
             time: changes.time,
+            is_late: changes.is_late,
             user: changes.user.clone(),
             kind: changes.request,
         })
@@ -46,6 +48,8 @@ pub struct Activity {
     pub revisions: RevisionRange,
     pub from: Timestamp,
     pub until: Timestamp,
+    /// A request was archived late, so the pauses around it are unknown.
+    pub is_late: bool,
     /// Of the first request.
     pub user: String,
     /// What all the keys start with.
@@ -63,6 +67,7 @@ impl Activity {
             revisions: RevisionRange::single(request.revision),
             from: request.time,
             until: request.time,
+            is_late: request.is_late,
             user: request.user.clone(),
             prefix: key.clone(),
             keys: 0,
@@ -73,6 +78,7 @@ impl Activity {
     pub(super) fn extend(&mut self, request: &Request, key: &[u8]) {
         self.revisions = self.revisions.including(request.revision);
         self.until = request.time;
+        self.is_late |= request.is_late;
         shorten_to_common(&mut self.prefix, key);
     }
 }

@@ -194,9 +194,12 @@ fn group<'a>(all: &'a [Removal], verdicts: &mut [Verdict]) -> Vec<Group<'a>> {
             let follows = group.last.request.is_like(request)
                 && group.pause_before(request) < PAUSE_MAX
                 && (has_same_verdict || is_soon_after(group.last, removal));
+            // In a backlog the pauses are unknown, so only the keys can show a connection.
+            let is_related =
+                !request.is_late || collection(&group.last.key) == collection(&removal.key);
             let is_same_request = group.last.request.revision == request.revision;
             group.last.stretch == removal.stretch
-                && (is_same_request || is_content || follows && !is_repeated)
+                && (is_same_request || is_content || follows && is_related && !is_repeated)
         };
         if let Some(group) = groups.last_mut().filter(continues) {
             group.last = removal;

@@ -223,3 +223,28 @@ fn keys_that_always_came_back_are_missed() {
     }
     assert_eq!(sizes(&model), [2]);
 }
+
+#[test]
+fn a_backlog_joins_only_the_deletions_of_one_directory() {
+    let mut model = Model::default();
+    model.is_late = true;
+    for key in ["tokens/a", "config/a", "config/b"] {
+        model.put(key);
+        model.delete(key);
+    }
+    assert_eq!(sizes(&model), [1, 2]);
+}
+
+#[test]
+fn two_bad_writes_are_undone_from_the_newest() {
+    let mut model = Model::default();
+    let good = model.put("a");
+    let first = RevisionRange::single(model.next_revision());
+    model.put("a");
+    let second = RevisionRange::single(model.next_revision());
+    model.put("a");
+    assert_eq!(model.undo(Reverted::Changes, first), [UndoState::Kept]);
+    model.undo(Reverted::Changes, second);
+    model.undo(Reverted::Changes, first);
+    assert_eq!(model.value("a"), good);
+}

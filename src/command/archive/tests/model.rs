@@ -18,6 +18,7 @@ pub(super) struct Model {
     pub(super) keys: KeyVersions,
     pub(super) now: Timestamp,
     pub(super) user: &'static str,
+    pub(super) is_late: bool,
     log: Vec<KeyChanges>,
 }
 
@@ -94,7 +95,7 @@ impl Model {
             timeline: Timeline::parse("1-1").unwrap(),
             revision: self.next_revision(),
             time: self.now,
-            is_late: false,
+            is_late: self.is_late,
             user: self.user.to_owned(),
             request,
             keys,

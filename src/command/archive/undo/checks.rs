@@ -7,7 +7,9 @@ use indicatif::HumanBytes;
 use tokio::time::timeout;
 
 use super::plan::Undo;
+use crate::archive::read::promoted_timeline;
 use crate::client::{Cluster, Failure, parse_alarm};
+use crate::etcd::ids::ClusterId;
 use crate::exit::{Cause, Fatal};
 use crate::ledger::checkpoint::Checkpoint;
 use crate::pipeline::{freeze, reserved};
@@ -19,9 +21,9 @@ const RECORD_BYTES: u64 = 64;
 const PAGE_BYTES: u64 = 4096;
 const STATUS_WITHIN: Duration = Duration::from_secs(3);
 
-/// After a move, a configuration file still calls the old primary its primary. A user with
-/// permissions for a prefix only may be unable to tell.
-pub async fn check_is_primary(undo: &Undo, cluster: &Cluster, stream: &str) -> Result<(), Fatal> {
+/// After a move, a configuration file still calls the old primary its primary. Returns false if the
+/// user lacks the permissions to tell.
+pub async fn check_is_primary(undo: &Undo, cluster: &Cluster, stream: &str) -> Result<bool, Fatal> {
     let unless_denied = |failure: Failure| match failure.is_access_denied() {
         true => Ok(false),
         false => Err(cluster.fatal("read", &failure)),
@@ -46,16 +48,45 @@ pub async fn check_is_primary(undo: &Undo, cluster: &Cluster, stream: &str) -> R
                     .any(|item| scope.to_primary(&item.key).is_some())
             })
         });
+    let is_known = is_frozen.is_ok() && is_standby.is_ok();
     let what = if is_frozen.or_else(unless_denied)? {
         "is frozen, because its clients were moved"
     } else if is_standby.or_else(unless_denied)? {
         "is a standby of these keys"
     } else {
-        return Ok(());
+        return Ok(is_known);
     };
     let text = format!(
         "the cluster at {} {what}; hint: set --primary-endpoints to the current primary, or \
-         add --reverse to --config",
+         with --config add or remove --reverse",
+        cluster.endpoint()
+    );
+    Err(Fatal::new(Cause::Failed, text).with_id("not-the-primary"))
+}
+
+/// An old primary that returns after a failover does not know of it. Only the standby does.
+pub async fn check_is_not_replaced(
+    cluster: &Cluster,
+    id: ClusterId,
+    standby: &Cluster,
+    stream: &str,
+) -> Result<(), Fatal> {
+    let replaced_by = async |cluster: &Cluster| {
+        cluster.find_reachable_endpoint().await?;
+        let record = cluster.read(&reserved::checkpoint_key(stream)).await?;
+        Ok::<_, Failure>(record.and_then(|it| Some(promoted_timeline(&it.value)?.cluster)))
+    };
+    let Ok(Ok(replaced)) = timeout(STATUS_WITHIN, replaced_by(standby)).await else {
+        tracing::warn!("WARNING: the standby cannot be read, so it may have been promoted");
+        return Ok(());
+    };
+    // If both clusters have been promoted, their records do not show in which order.
+    if replaced != Some(id) || replaced_by(cluster).await.is_ok_and(|own| own.is_some()) {
+        return Ok(());
+    }
+    let text = format!(
+        "the cluster at {} was replaced by the promotion of its standby; hint: with --config, add \
+         or remove --reverse; hint: if the clients do use this cluster, pass --force",
         cluster.endpoint()
     );
     Err(Fatal::new(Cause::Failed, text).with_id("not-the-primary"))

@@ -139,9 +139,15 @@ impl UndoItem {
         }
     }
 
-    /// etcd's locks and elections name each key after its lease. Other locks show by their release.
-    pub(super) fn is_lock(&self) -> bool {
+    /// The key of etcd's mutex has no value, unlike a registration. Other locks show by a release.
+    fn is_lock(&self) -> bool {
+        self.is_named_after_lease() && self.wanted.value.bytes == 0
+            || self.wanted.lease.0 != 0 && self.was_released
+    }
+
+    /// True for the keys of etcd's locks and elections.
+    pub(super) fn is_named_after_lease(&self) -> bool {
         let lease = self.wanted.lease.0;
-        lease != 0 && (self.was_released || name(&self.key) == format!("{lease:x}").as_bytes())
+        lease != 0 && name(&self.key) == format!("{lease:x}").as_bytes()
     }
 }

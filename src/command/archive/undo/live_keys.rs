@@ -90,8 +90,9 @@ fn batching() -> impl FnMut(&UndoItem, &UndoItem) -> bool {
         keys += 1;
         bytes += size(previous);
         // Two waiters with one create revision would both hold their lock.
-        let fits =
-            keys < BATCH_KEYS_MAX && bytes + size(next) <= BATCH_BYTES_MAX && !next.is_lock();
+        let fits = keys < BATCH_KEYS_MAX
+            && bytes + size(next) <= BATCH_BYTES_MAX
+            && !next.is_named_after_lease();
         if !fits {
             keys = 0;
             bytes = 0;

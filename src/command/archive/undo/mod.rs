@@ -11,7 +11,7 @@ mod live_keys;
 mod plan;
 mod revert;
 
-pub use checks::{check_is_primary, check_space};
+pub use checks::{check_is_not_replaced, check_is_primary, check_space};
 pub use descent::descends;
 pub use item::{LiveKey, Overwrite, UndoItem, UndoState};
 pub use plan::{Extent, Undo};

@@ -6,9 +6,8 @@ use std::collections::HashMap;
 use bytes::Bytes;
 
 use super::item::{Replaces, UndoItem, UndoState};
-use crate::archive::Timestamp;
 use crate::archive::read::{
-    DeletionMark, KeyChange, KeyChanges, KeyVersion, KeyVersions, Observer, RequestKind,
+    DeletionMark, KeyChange, KeyChanges, KeyVersion, Observer, RequestKind, Resumption,
 };
 use crate::etcd::ids::Revision;
 use crate::exit::Fatal;
@@ -28,26 +27,34 @@ pub struct Revert {
     is_after_range: bool,
     items: Vec<UndoItem>,
     places: HashMap<Bytes, usize>,
+    /// By place, for the keys that have changed after their damage.
+    later: HashMap<usize, Later>,
     /// Encrypted objects as they were before the range, in which an update may have marked them.
     unmarked: HashMap<Bytes, KeyVersion>,
+}
+
+#[derive(Default)]
+struct Later {
+    exists: bool,
+    was_repaired: bool,
 }
 
 impl Observer for Revert {
     fn observe(&mut self, changes: &KeyChanges) -> Result<(), Fatal> {
         self.is_after_range |= changes.revision > self.last;
         for change in &changes.keys {
-            let item = self
-                .places
-                .get(&change.key)
-                .map(|place| &mut self.items[*place]);
-            if let Some(item) = item {
+            if let Some(&place) = self.places.get(&change.key) {
+                let item = &mut self.items[place];
                 let is_finalized = matches!(item.replaces, Replaces::MarkedValue(_))
-                    && change.after.is_none_or(KeyVersion::is_marked);
+                    && change.after.is_none_or(KeyVersion::is_marked)
+                    && !self.later.contains_key(&place);
                 if is_finalized || self.reverted == Reverted::Changes && !self.is_after_range {
                     item.replaces = result_of(change);
                     continue;
                 }
-                item.replaces = Replaces::Nothing;
+                let later = self.later.entry(place).or_default();
+                later.exists = change.after.is_some();
+                later.was_repaired |= result_of(change) == Replaces::Value(item.wanted.digest);
             }
             match self.reverted {
                 _ if self.is_after_range => {}
@@ -64,9 +71,12 @@ impl Observer for Revert {
         }
     }
 
-    /// Another timeline may use the same revisions again.
-    fn resume(&mut self, _keys: &KeyVersions, _time: Timestamp) {
+    fn resume(&mut self, resumption: &Resumption<'_>) {
+        // Another timeline may use the same revisions again.
         self.is_after_range = true;
+        if resumption.is_restored {
+            self.later.retain(|_, later| !later.exists);
+        }
     }
 }
 
@@ -79,12 +89,20 @@ impl Revert {
             is_after_range: false,
             items: Vec::new(),
             places: HashMap::new(),
+            later: HashMap::new(),
             unmarked: HashMap::new(),
         }
     }
 
     #[must_use]
     pub fn into_items(mut self) -> Vec<UndoItem> {
+        for (place, later) in self.later {
+            let item = &mut self.items[place];
+            // The undo of a later accident may have brought the bad value back.
+            if later.was_repaired || !matches!(item.replaces, Replaces::Value(_)) {
+                item.replaces = Replaces::Nothing;
+            }
+        }
         self.items.retain(|item| {
             item.state != UndoState::Created || matches!(item.replaces, Replaces::Value(_))
         });
@@ -116,6 +134,7 @@ impl Revert {
             .places
             .entry(change.key.clone())
             .or_insert(self.items.len());
+        self.later.remove(&place);
         match self.items.get_mut(place) {
             Some(earlier) => *earlier = item,
             None => self.items.push(item),

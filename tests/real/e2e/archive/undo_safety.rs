@@ -8,7 +8,10 @@ use etcd_client::{Client, DeleteOptions, PutOptions};
 use serde_json::{Value, json};
 
 use crate::harness::program::assert_contains_all;
-use crate::harness::{Archive, Cluster, Syncer, Terminal, Version, assert_fails, read_keys};
+use crate::harness::{
+    Archive, Cluster, Syncer, Terminal, Version, assert_fails, clusters, flush_archive, read_keys,
+    report,
+};
 
 struct Scene {
     syncer: Syncer,
@@ -49,6 +52,10 @@ impl Scene {
         let output = self.run(line).await?;
         ensure!(output.status.success(), "{line}: {output:?}");
         Ok(String::from_utf8(output.stdout)?)
+    }
+
+    async fn flush(&mut self) -> Result<()> {
+        flush_archive(&mut self.syncer, &self.primary).await
     }
 
     async fn delete_all(&mut self) -> Result<()> {
@@ -138,6 +145,7 @@ async fn a_bad_write_is_shown_on_request_and_reverted_in_the_right_cluster() -> 
     let mut scene = Scene::start(Version::V3_6, &[]).await?;
     scene.client.put("/app/a", "same\ngood\x1b", None).await?;
     scene.client.put("/app/a", "same\nwrong", None).await?;
+    scene.flush().await?;
     for plain in [
         "history",
         "undo --changes=3 --dry-run",
@@ -193,7 +201,7 @@ async fn a_bad_write_is_shown_on_request_and_reverted_in_the_right_cluster() -> 
     // A restored cluster descends from the archived one.
     scene.client.put("/app/b", "old", None).await?;
     scene.client.put("/app/b", "new", None).await?;
-    scene.text("history").await?;
+    scene.flush().await?;
     scene.archive.restore_into(&mut other, &[]).await?;
     let output = scene
         .run_on(&other, "undo --until-revision=5 --yes")
@@ -218,6 +226,7 @@ async fn neither_the_quota_nor_the_largest_value_defeats_an_undo() -> Result<()>
             .await?;
     }
     scene.delete_all().await?;
+    scene.flush().await?;
     let refusal = scene.run("undo --deletions=47 --yes").await?;
     assert_fails(&refusal, 1, "primary-too-small")?;
     ensure!(scene.values().await?.is_empty());
@@ -252,7 +261,7 @@ async fn a_stuck_namespace_returns_whole_and_no_lock_is_revived() -> Result<()> 
     for lock in &locks {
         scene
             .client
-            .put(&**lock, "held", Some(PutOptions::new().with_lease(lease)))
+            .put(&**lock, "", Some(PutOptions::new().with_lease(lease)))
             .await?;
     }
     for (key, value) in [
@@ -273,12 +282,72 @@ async fn a_stuck_namespace_returns_whole_and_no_lock_is_revived() -> Result<()> 
         scene.client.delete(&**lock, None).await?;
     }
 
+    scene.flush().await?;
     scene.text("undo --deletions=7-11 --yes").await?;
     scene.text("undo --until-revision=2 --yes").await?;
     ensure!(scene.values().await? == ["{}", "k8s:enc:good", "b"]);
     scene
         .text("undo --changes=7-11 --prefix=/registry/ --overwrite --yes")
         .await?;
-    ensure!(scene.values().await? == ["held", "held", "{}", "k8s:enc:good", "b"]);
+    ensure!(scene.values().await? == ["", "", "{}", "k8s:enc:good", "b"]);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_write_that_a_restore_has_dropped_counts_for_nothing() -> Result<()> {
+    let mut scene = Scene::start(Version::V3_6, &[]).await?;
+    scene.client.put("/other", "other", None).await?;
+    scene.client.put("/app/a", "good", None).await?;
+    scene.delete_all().await?;
+    scene.client.put("/app/a", "dropped", None).await?;
+    scene.client.put("/app/b", "vanished", None).await?;
+    scene.flush().await?;
+    scene.syncer.kill()?;
+    scene
+        .archive
+        .restore_into(&mut scene.primary, &["--until-revision=4"])
+        .await?;
+    scene.syncer = scene.archive.attach(&scene.primary, None, &[]).await?;
+    scene.client = scene.primary.client().await?;
+
+    let shown = scene.text("history").await?;
+    let command = |word| {
+        shown
+            .split('`')
+            .find(|part| part.contains(word))
+            .context(shown.clone())
+    };
+    let terminal = Terminal::new(scene.primary.binaries()?)?;
+    terminal
+        .run(&command("FIRST-LAST")?.replace("FIRST-LAST", "4"), "yes\n")
+        .await?;
+    terminal.run(command("--missing-only")?, "yes\n").await?;
+    ensure!(scene.values().await? == ["good", "vanished", "other"]);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_writable_primary_that_was_replaced_is_refused() -> Result<()> {
+    let (primary, standby) = clusters(Version::V3_6, Version::V3_6).await?;
+    let mut client = primary.client().await?;
+    client.put("/app/a", "1", None).await?;
+    let archive = Archive::in_directory()?;
+    let syncer = archive.attach(&primary, Some(&standby), &[]).await?;
+    let mut scene = Scene {
+        syncer,
+        archive,
+        client,
+        primary,
+    };
+    let undo = format!(
+        "undo --until-revision=2 --yes --standby-endpoints={}",
+        standby.endpoints()
+    );
+    scene.text(&undo).await?;
+    report("promote", &standby, &["--yes", "--force"]).await?;
+    scene.delete_all().await?;
+    assert_fails(&scene.run(&undo).await?, 1, "not-the-primary")?;
+    scene.text(&format!("{undo} --force")).await?;
+    ensure!(scene.values().await? == ["1"]);
     Ok(())
 }

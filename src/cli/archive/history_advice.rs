@@ -1,0 +1,202 @@
+//! Prints the `undo` commands with which `history` ends, and what is uncertain about each.
+
+use itertools::Itertools as _;
+
+use super::history_rows::most_important;
+use super::options::{KeyArgs, ReaderArgs};
+use crate::archive::Timeline;
+use crate::archive::read::{Reader, Vanished};
+use crate::cli::output::print_wrapped;
+use crate::command::archive::history::{Deletion, Deletions};
+use crate::etcd::command_hints::Connections;
+use crate::etcd::plural::pluralize;
+use crate::exit::Fatal;
+use crate::text::{Command, Escape as _};
+
+const COMMANDS_MAX: usize = 8;
+
+pub(super) struct Advice<'a> {
+    pub(super) keys: &'a KeyArgs,
+    pub(super) args: &'a ReaderArgs,
+    pub(super) reader: &'a Reader,
+    pub(super) connections: Connections,
+}
+
+impl Advice<'_> {
+    pub(super) fn print(&self, deletions: &Deletions, vanished: &[Vanished]) -> Result<(), Fatal> {
+        let undo = self.undo_command("changes", "FIRST-LAST", self.args.timeline);
+        print_wrapped(&format!(
+            "To undo bad writes or any other revisions: `{undo}`"
+        ))?;
+        for Vanished {
+            keys,
+            timeline,
+            revision,
+        } in vanished
+        {
+            let undo = self.undo_command("until-revision", &revision.to_string(), Some(*timeline));
+            print_wrapped(&format!(
+                "\nAfter revision {revision}, {} disappeared in a gap or with a restore. To get \
+                 back whatever is missing since then: `{undo} --missing-only`",
+                pluralize(keys, "key")
+            ))?;
+        }
+        if deletions.marked_earlier > 0 {
+            print_wrapped(&format!(
+                "\nThe deletion of {} began earlier, or during a gap. Try an earlier --since.",
+                pluralize(deletions.marked_earlier, "key")
+            ))?;
+        }
+        // The last deletion is always shown, so that no earlier one passes for it.
+        let Some((last, earlier)) = deletions.unusual.split_last() else {
+            return Ok(());
+        };
+        let open = earlier
+            .iter()
+            .filter(|deletion| deletion.activity.missing + deletion.replaced > 0);
+        let open = open.chain([last]).collect_vec();
+        let shown = most_important(&open, COMMANDS_MAX, |deletion| deletion.activity.missing);
+        if open.len() > 1 {
+            print_wrapped(&format!(
+                "\nThere are {} separate deletions. Undo each one that belongs to the accident, \
+                 the oldest first, or pass one range that covers them.",
+                open.len()
+            ))?;
+        }
+        let omitted = open
+            .iter()
+            .filter(|deletion| !shown.contains(deletion))
+            .collect_vec();
+        if let Some((first, last)) = omitted.first().zip(omitted.last()) {
+            let missing: usize = omitted
+                .iter()
+                .map(|deletion| deletion.activity.missing)
+                .sum();
+            print_wrapped(&format!(
+                "NO COMMAND is shown for {} of them, with {}, at revisions {} to {}.",
+                omitted.len(),
+                pluralize(missing, "missing key"),
+                first.activity.revisions.first,
+                last.activity.revisions.last
+            ))?;
+        }
+        shown
+            .into_iter()
+            .try_for_each(|deletion| self.print_deletion(deletion))
+    }
+
+    fn print_deletion(&self, deletion: &Deletion) -> Result<(), Fatal> {
+        let activity = &deletion.activity;
+        let keys = match activity.keys {
+            1 => activity.prefix.in_quotes(),
+            count => format!("{count} keys under {}", activity.prefix.in_quotes()),
+        };
+        let what = format!("the deletion of {keys} at {}", activity.from);
+        let purpose = match activity.missing {
+            0 => format!("After {what}, every key was created again. To compare the values"),
+            missing if missing == activity.keys => format!("To undo {what}"),
+            missing => format!("To undo {what} ({missing} still missing)"),
+        };
+        let undo = self.undo_command(
+            "deletions",
+            &activity.revisions.to_string(),
+            Some(activity.timeline),
+        );
+        print_wrapped(&format!("\n{purpose}:\n\n    {undo}"))?;
+        Self::print_doubts(deletion)
+    }
+
+    fn print_doubts(deletion: &Deletion) -> Result<(), Fatal> {
+        if deletion.activity.is_late {
+            print_wrapped(
+                "\nThe instance was stopped or behind, so this happened earlier, and may be several \
+                 separate deletions. Check the preview.",
+            )?;
+        }
+        if deletion.replaced > 0 {
+            print_wrapped(&format!(
+                "\nAfterwards, {} got other values, perhaps defaults. Only --overwrite restores \
+                 the values from before this deletion.",
+                pluralize(deletion.replaced, "key")
+            ))?;
+        }
+        for object in deletion.possibly_marked.iter().take(COMMANDS_MAX) {
+            print_wrapped(&format!(
+                "\nThe encrypted object {} was updated meanwhile. If it is now terminating or \
+                 uninstalled, also run undo with --changes={}, and that key as the only --pattern.",
+                object.prefix.in_quotes(),
+                object.revisions
+            ))?;
+        }
+        if let Some(routine) = &deletion.routine_inside {
+            print_wrapped(&format!(
+                "\nThis includes {} under {} whose deletion may have been routine. Select fewer \
+                 keys to leave that out.",
+                pluralize(routine.keys, "key"),
+                routine.prefix.in_quotes()
+            ))?;
+        }
+        if let Some(revision) = deletion.later_start {
+            print_wrapped(&format!(
+                "\nThe range starts with the update of an encrypted object, which probably marked \
+                 it for deletion. To keep that update, start at {revision}."
+            ))?;
+        }
+        if let Some(revision) = deletion.earlier_start {
+            print_wrapped(&format!(
+                "\nAn encrypted object was updated at revision {revision}. Start the range there \
+                 only if that update began its deletion, which then waited for a finalizer."
+            ))?;
+        }
+        Ok(())
+    }
+
+    fn undo_command(
+        &self,
+        option: &'static str,
+        revisions: &str,
+        timeline: Option<Timeline>,
+    ) -> Command {
+        let Self {
+            keys,
+            args,
+            reader,
+            connections,
+        } = self;
+        let mut undo = Command::syncer("undo").option(option, revisions);
+        for prefix in &keys.prefix {
+            undo = undo.option("prefix", prefix);
+        }
+        for pattern in &keys.pattern {
+            undo = undo.option("pattern", pattern);
+        }
+        let is_only_one = reader
+            .catalog
+            .bases
+            .iter()
+            .map(|base| base.timeline)
+            .all_equal();
+        if let Some(timeline) = args.timeline.or(timeline.filter(|_| !is_only_one)) {
+            undo = undo.option("timeline", timeline);
+        }
+        if let Some(version) = args.primary_version {
+            undo = undo.option("primary-version", version);
+        }
+        let is_needed = |name: &str| {
+            let file = connections.config.as_ref();
+            file.is_none_or(|file| file.overridden.iter().any(|option| option == name))
+        };
+        if is_needed("archive") {
+            undo = undo.option("archive", &reader.store.location);
+        }
+        if is_needed("stream") {
+            undo = undo.option("stream", &args.stream.name);
+        }
+        match connections.primary.endpoints.is_empty() {
+            true => connections
+                .connect(undo)
+                .option("primary-endpoints", "PRIMARY"),
+            false => connections.connect(undo),
+        }
+    }
+}
