@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use etcd_syncer::config::{Config, RunArgs, SourceConfig};
 use etcd_syncer::daemon::Instance;
+use etcd_syncer::exit::Cause;
 use etcd_syncer::source::{Configured, Control, Environment, OpenSource};
 use etcd_syncer::status::Board;
 use etcd_syncer::text::Side;
@@ -99,9 +100,12 @@ async fn supervise(world: Arc<World>, name: Name) {
     loop {
         let process = Process::start(&world, Role::Instance, None);
         let running = Box::pin(run(&process, name, config.clone()));
-        if process.run(running).await.is_some() {
+        if let Some(cause) = process.run(running).await {
             checks::guard::exit(&world, name);
-            if world.serving(name.stream) != name.primary {
+            // An instance of an earlier direction rightly refuses a rebuilt cluster at every start.
+            let is_refused =
+                cause == Some(Cause::StandbyNotEmpty) && world.history().is_primary_replaced();
+            if is_refused || world.serving(name.stream) != name.primary {
                 return world.state().services.retain(|it| it.name != name);
             }
         }
@@ -112,7 +116,8 @@ async fn supervise(world: Arc<World>, name: Name) {
     }
 }
 
-async fn run(process: &Process, name: Name, mut config: Config) {
+/// Returns the cause of a failure.
+async fn run(process: &Process, name: Name, mut config: Config) -> Option<Cause> {
     process.connect_through(&mut config.standby);
     process.connect_through(config.primary.as_mut().unwrap());
     if let SourceConfig::Watch(primary, _) = &mut config.source {
@@ -138,7 +143,10 @@ async fn run(process: &Process, name: Name, mut config: Config) {
     let instance = Instance::new(env, source, &prometheus::Registry::new()).unwrap();
     tokio::select! {
         biased;
-        exit = Box::pin(instance.run()) => tracing::info!("exited: {exit:?}"),
+        exit = Box::pin(instance.run()) => {
+            tracing::info!("exited: {exit:?}");
+            exit.err().map(|error| error.cause)
+        }
         never = read_status(&process.world, name, &board) => match never {},
     }
 }

@@ -2,8 +2,9 @@
 
 use std::fmt::Write as _;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 use tracing::Level;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::FormatTime;
@@ -14,6 +15,9 @@ use crate::scenario::Scenario;
 use crate::schedule::Schedule;
 use crate::world::World;
 use crate::{clock, operator};
+
+/// In simulated time.
+const ENDS_WITHIN: Duration = Duration::from_secs(3600);
 
 pub(crate) struct Run {
     pub(crate) scenario: Scenario,
@@ -70,6 +74,7 @@ impl Run {
                 biased;
                 () = Box::pin(play(&world)) => {}
                 () = Box::pin(operator::interfere(&world, verbs)) => unreachable!(),
+                () = sleep(ENDS_WITHIN) => require!(world, false, "the scenario does not end"),
             }
             world
         });
