@@ -21,8 +21,9 @@ impl Selection {
             return Err(text.to_owned());
         }
         let prefixes = prefixes.iter();
-        let prefixes =
-            prefixes.map(|it| parse_prefix(it).map_err(|why| format!("--prefix {it:?}: {why}")));
+        let prefixes = prefixes.map(|it| {
+            parse_prefix(&with_hex_escapes(it)).map_err(|why| format!("--prefix {it:?}: {why}"))
+        });
         let patterns = patterns.iter().map(|it| {
             let pattern = Wildcard::from_owned(unescape_pattern(it));
             pattern.map_err(|why| format!("--pattern {it:?}: {why}"))
@@ -45,6 +46,22 @@ impl Selection {
                 || self.prefixes.iter().any(|it| key.starts_with(it))
                 || self.patterns.iter().any(|it| it.is_match(key)))
     }
+}
+
+/// Rewrites the escapes of printed keys to the only form that a prefix accepts.
+fn with_hex_escapes(text: &str) -> String {
+    let mut rewritten = String::new();
+    let mut rest = text;
+    while let Some(first) = rest.chars().next() {
+        if let Some((byte, after)) = unescape(rest.as_bytes()) {
+            rewritten += &format!("\\x{byte:02x}");
+            rest = &rest[rest.len() - after.len()..];
+        } else {
+            rewritten.push(first);
+            rest = &rest[first.len_utf8()..];
+        }
+    }
+    rewritten
 }
 
 /// Replaces the escapes of printed keys, and leaves `\*` and `\?` to the pattern's syntax.

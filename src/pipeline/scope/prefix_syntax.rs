@@ -1,12 +1,10 @@
 //! Parses and formats key prefixes for the command line and for messages. `\xHH` denotes any byte,
-//! and the other escapes of printed keys are accepted too. Pure.
+//! and other characters are literal. Pure.
 //!
 //! Lists of prefixes are split at commas, and rewrites at the first `=`. Inside a prefix, these two
 //! characters are written as `\x2c` and `\x3d`.
 
 use bytes::Bytes;
-
-use crate::text::unescape;
 
 pub fn prefix(text: &str) -> Result<Bytes, &'static str> {
     if text.trim() != text {
@@ -18,9 +16,15 @@ pub fn prefix(text: &str) -> Result<Bytes, &'static str> {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text.as_bytes();
     while let Some((first, after)) = rest.split_first() {
-        let (byte, after) = match first {
-            b'\\' => unescape(rest).ok_or(ESCAPES)?,
-            _ => (*first, after),
+        rest = after;
+        if *first != b'\\' {
+            bytes.push(*first);
+            continue;
+        }
+        let (byte, after) = match rest {
+            [b'\\', after @ ..] => (b'\\', after),
+            [b'x', high, low, after @ ..] => (hex(*high)? << 4 | hex(*low)?, after),
+            _ => return Err(ESCAPES),
         };
         bytes.push(byte);
         rest = after;
@@ -29,6 +33,11 @@ pub fn prefix(text: &str) -> Result<Bytes, &'static str> {
 }
 
 const ESCAPES: &str = "a backslash must start \\xHH (a byte in hexadecimal) or \\\\";
+
+fn hex(digit: u8) -> Result<u8, &'static str> {
+    let value = char::from(digit).to_digit(16).ok_or(ESCAPES)?;
+    u8::try_from(value).map_err(|_| ESCAPES)
+}
 
 /// Escapes a key or prefix. The result is always a single line.
 pub(super) fn show(key: &[u8]) -> String {
