@@ -43,13 +43,7 @@ pub async fn history(
     since: Timestamp,
     observer: &mut dyn Observer,
 ) -> Result<Vec<Message>, Fatal> {
-    let mut walk = Walk {
-        reader,
-        selection,
-        observer,
-        problems: Vec::new(),
-        end: None,
-    };
+    let mut walk = Walk::new(reader, selection, observer);
     for range in reader.catalog.required_ranges()? {
         if range.until >= since {
             let first = range
@@ -81,13 +75,7 @@ pub async fn aftermath(
     let start = Target::Revision(Revision(revisions.first.0 - 1));
     let (mut replay, before) = Box::pin(reader.replay_to(start)).await?;
     let range = reader.catalog.choose(start)?.range;
-    let mut walk = Walk {
-        reader,
-        selection,
-        observer,
-        problems: Vec::new(),
-        end: None,
-    };
+    let mut walk = Walk::new(reader, selection, observer);
     let next = range
         .bases
         .partition_point(|base| base.content.revision < revisions.last);
@@ -155,7 +143,17 @@ impl End {
     }
 }
 
-impl Walk<'_> {
+impl<'a> Walk<'a> {
+    fn new(reader: &'a Reader, selection: &'a Selection, observer: &'a mut dyn Observer) -> Self {
+        Self {
+            reader,
+            selection,
+            observer,
+            problems: Vec::new(),
+            end: None,
+        }
+    }
+
     /// Starting again at each base bounds the temporary file.
     async fn read_bases(&mut self, range: &Range<'_>, first: usize) {
         let mut is_continuous = false;

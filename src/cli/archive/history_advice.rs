@@ -47,6 +47,16 @@ impl Advice<'_> {
                 pluralize(deletions.marked_earlier, "key")
             ))?;
         }
+        for backlog in &deletions.backlogs {
+            print_wrapped(&format!(
+                "\nAt {}, {} under {} left as a queue's backlog does. Only if that was an \
+                 accident, undo the revisions {}.",
+                backlog.from,
+                pluralize(backlog.keys, "key"),
+                backlog.prefix.in_quotes(),
+                backlog.revisions
+            ))?;
+        }
         // The last deletion is always shown, so that no earlier one passes for it.
         let Some((last, earlier)) = deletions.unusual.split_last() else {
             return Ok(());
@@ -103,6 +113,32 @@ impl Advice<'_> {
             Some(activity.timeline),
         );
         print_wrapped(&format!("\n{purpose}:\n\n    {undo}"))?;
+        if deletion.replaced > 0 {
+            print_wrapped(&format!(
+                "\nAfterwards, {} got other values. If those were defaults, get the real values \
+                 back with `{undo} --overwrite`",
+                pluralize(deletion.replaced, "key")
+            ))?;
+        }
+        for record in &deletion.uninstalled {
+            let keys = KeyArgs {
+                prefix: Vec::new(),
+                pattern: vec![record.prefix.escaped()],
+            };
+            let advice = Advice {
+                keys: &keys,
+                connections: self.connections.clone(),
+                ..*self
+            };
+            let undo = advice.undo_command(
+                "changes",
+                &record.revisions.to_string(),
+                Some(record.timeline),
+            );
+            print_wrapped(&format!(
+                "\nTo mark its Helm release as deployed again:\n\n    {undo}"
+            ))?;
+        }
         Self::print_doubts(deletion)
     }
 
@@ -112,13 +148,6 @@ impl Advice<'_> {
                 "\nThe instance was stopped or behind, so this happened earlier, and may be several \
                  separate deletions. Check the preview.",
             )?;
-        }
-        if deletion.replaced > 0 {
-            print_wrapped(&format!(
-                "\nAfterwards, {} got other values, perhaps defaults. Only --overwrite restores \
-                 the values from before this deletion.",
-                pluralize(deletion.replaced, "key")
-            ))?;
         }
         for object in deletion.possibly_marked.iter().take(COMMANDS_MAX) {
             print_wrapped(&format!(

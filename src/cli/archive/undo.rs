@@ -34,7 +34,8 @@ pub(in crate::cli) struct Args {
     /// Print the values: as a diff in the preview, and as base64 in JSON.
     #[arg(long)]
     show_values: bool,
-    /// Write even to a cluster that was replaced, or that may not descend from the archived one.
+    /// Write although the cluster may not be the archived primary, or the archive has a gap after
+    /// the range.
     #[arg(long)]
     force: bool,
     /// Also write the keys that have changed since the range, and locks that nobody holds.
@@ -122,7 +123,7 @@ async fn run(
     let mut values = args.show_values.then(CurrentValues::new);
     let previewing = async {
         if !check_is_primary(&undo, &cluster, stream).await? {
-            tracing::warn!("WARNING: this user cannot tell whether {name} is a standby");
+            check_is_archived(&reader, id, &name, args.force)?;
         }
         undo.preview(&cluster, args.overwrite(), |item, value| {
             if let Some(values) = &mut values {
@@ -144,6 +145,7 @@ async fn run(
         report.print_preview(&undo)?;
     }
     check_start(&undo)?;
+    check_later_changes(&undo, args)?;
     if !is_related {
         check_unrelated(&undo, &name, args.force)?;
     }
@@ -213,6 +215,47 @@ async fn open(args: &Args, cluster: &Cluster, extent: Extent) -> Result<Reader, 
         tracing::warn!("WARNING: a later deletion of these keys may go unnoticed, because {doubt}");
     }
     Ok(opened.reader)
+}
+
+/// For a user who cannot read whether the cluster is a standby, which would revert the writes.
+fn check_is_archived(
+    reader: &Reader,
+    id: ClusterId,
+    name: &str,
+    is_forced: bool,
+) -> Result<(), Fatal> {
+    let latest = reader
+        .whole_catalog()
+        .ranges()
+        .last()
+        .map(|range| range.timeline().cluster);
+    if latest == Some(id) || is_forced {
+        return Ok(());
+    }
+    let text = format!(
+        "{name} is not the archived cluster, and this user cannot read whether it is a standby; \
+         hint: check --primary-endpoints; hint: if the clients do use this cluster, pass --force"
+    );
+    Err(Fatal::new(Cause::Failed, text).with_id("not-the-primary"))
+}
+
+/// A key may have been restored, and then deleted on purpose, where the archive does not show it.
+/// A person decides that at the prompt, and a script with an option.
+fn check_later_changes(undo: &Undo, args: &Args) -> Result<(), Fatal> {
+    let Some(reason) = undo
+        .unseen
+        .first()
+        .filter(|_| undo.count(UndoState::Missing) > 0)
+    else {
+        return Ok(());
+    };
+    let finding = format!("the missing keys may have been deleted again on purpose: {reason}");
+    if !args.yes || args.dry_run || args.force || args.overwrite {
+        tracing::warn!("WARNING: {finding}");
+        return Ok(());
+    }
+    let text = format!("{finding}; hint: check the preview, and pass --force to restore them");
+    Err(Fatal::new(Cause::Failed, text).with_id("later-changes-unknown"))
 }
 
 fn check_start(undo: &Undo) -> Result<(), Fatal> {

@@ -25,7 +25,9 @@ pub struct Deletion {
     pub activity: Activity,
     /// How many of the keys were created again with other values.
     pub replaced: usize,
-    /// The updates of encrypted objects that still exist, and that the deletion may have marked.
+    /// The updates with which Helm has marked an encrypted release as uninstalled, and kept it.
+    pub uninstalled: Vec<Activity>,
+    /// The updates of other encrypted objects that still exist, which may have been marks.
     pub possibly_marked: Vec<Activity>,
     /// The missing keys within the revisions that look like routine deletions.
     pub routine_inside: Option<Activity>,
@@ -42,6 +44,7 @@ pub struct Deletions {
     pub unusual: Vec<Deletion>,
     /// One for each user and collection.
     pub routine: Vec<Activity>,
+    pub backlogs: Vec<Activity>,
     /// Deleted keys whose mark precedes the log that was read.
     pub marked_earlier: usize,
 }
@@ -63,20 +66,24 @@ impl Deletions {
         for group in &groups {
             verdicts[group.whole_revisions(all)].fill(Verdict::Unusual);
         }
-        let mut series = BTreeMap::<_, Vec<_>>::new();
-        for (removal, verdict) in all.iter().zip(verdicts) {
-            if verdict == Verdict::Routine && removal.request.time >= since {
-                let name = (
-                    removal.stretch,
-                    &removal.request.user,
-                    collection(&removal.key),
-                );
-                series.entry(name).or_default().push(removal);
+        let summaries = |wanted: Verdict| {
+            let mut series = BTreeMap::<_, Vec<_>>::new();
+            for (removal, verdict) in all.iter().zip(&verdicts) {
+                if *verdict == wanted && removal.request.time >= since {
+                    let name = (
+                        removal.stretch,
+                        &removal.request.user,
+                        collection(&removal.key),
+                    );
+                    series.entry(name).or_default().push(removal);
+                }
             }
-        }
+            series.into_values().filter_map(summarise).collect()
+        };
         Self {
             unusual,
-            routine: series.into_values().filter_map(summarise).collect(),
+            routine: summaries(Verdict::Routine),
+            backlogs: summaries(Verdict::Backlog),
             marked_earlier: removals.marked_earlier,
         }
     }
@@ -143,13 +150,23 @@ impl Group<'_> {
             updates.rfind(|update| *update < self.start.revision)
         });
         let visible = self.first.request.revision;
+        let encrypted = history.encrypted_updates();
+        let mut possibly_marked = self.possibly_marked(encrypted);
+        let is_uninstalled = |object: &mut Activity| {
+            let namespace = directory_name(&object.prefix);
+            removals.iter().any(|removal| {
+                directory_name(&removal.key) == namespace
+                    && encrypted.is_uninstalling(&object.prefix, &removal.request, removal.created)
+            })
+        };
         Some(Deletion {
+            uninstalled: possibly_marked.extract_if(.., is_uninstalled).collect(),
             activity,
             replaced: removals
                 .iter()
                 .filter(|removal| removal.is_replaced)
                 .count(),
-            possibly_marked: self.possibly_marked(history.encrypted_updates()),
+            possibly_marked,
             routine_inside: summarise(routine.map(|place| &all[place])),
             later_start: (self.start.revision < visible).then_some(visible),
             earlier_start: earlier.max().filter(|_| !self.first.began_with_mark()),
@@ -182,7 +199,7 @@ fn group<'a>(all: &'a [Removal], verdicts: &mut [Verdict]) -> Vec<Group<'a>> {
         let is_content = parent.is_some_and(|it| it.ended.is_none_or(|end| end > request.revision));
         if is_content {
             *verdict = Verdict::Unusual;
-        } else if *verdict == Verdict::Routine {
+        } else if matches!(verdict, Verdict::Routine | Verdict::Backlog) {
             continue;
         }
         let has_same_verdict = std::mem::replace(&mut last_verdict, *verdict) == *verdict;

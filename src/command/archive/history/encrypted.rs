@@ -9,6 +9,7 @@ use bytes::Bytes;
 use super::activity::Request;
 use crate::archive::read::{DeletionMark, KeyChange};
 use crate::command::archive::key_path::name;
+use crate::etcd::ids::Revision;
 
 /// How long a deletion is assumed to wait for a finalizer or a hook.
 const FINALIZED_WITHIN: Duration = Duration::from_secs(600);
@@ -50,11 +51,11 @@ impl EncryptedUpdates {
             return;
         }
         if let Some(release) = release_of(&change.key) {
-            if self
-                .newest_records
-                .get(release)
-                .is_some_and(|newest| *newest != change.key)
+            if let Some(newest) = self.newest_records.get(release)
+                && *newest != change.key
             {
+                // An upgrade supersedes this record, so the updates so far were no marks.
+                self.by_key.remove(newest);
                 self.by_key.remove(&change.key);
                 return;
             }
@@ -79,6 +80,28 @@ impl EncryptedUpdates {
         {
             update.began_hook = request.time.since(update.request.time) < HOOK_WITHIN;
         }
+    }
+
+    /// Helm updates a release's record before and after it deletes the release's objects. It does
+    /// the same around a hook, which is younger than the update before it.
+    pub(super) fn is_uninstalling(
+        &self,
+        record: &Bytes,
+        deletion: &Request,
+        created: Revision,
+    ) -> bool {
+        let Some(updates) = self
+            .by_key
+            .get(record)
+            .filter(|_| release_of(record).is_some())
+        else {
+            return false;
+        };
+        let next = updates.partition_point(|update| update.request.revision < deletion.revision);
+        let previous = updates.range(..next).next_back();
+        next < updates.len()
+            && previous
+                .is_some_and(|update| !update.began_hook && created < update.request.revision)
     }
 
     pub(super) fn take(&mut self, key: &Bytes, deletion: &Request) -> VecDeque<PossibleMark> {

@@ -22,7 +22,9 @@ const BURST_PAUSE_MAX: Duration = Duration::from_secs(1);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
     Routine,
-    /// Unusual, but among keys that are deleted routinely, as when a queue drains its backlog.
+    /// Unusually many or old keys, which were next in line, as when a queue drains its backlog.
+    Backlog,
+    /// Unusual, but among keys that are deleted routinely.
     Doubtful,
     Unusual,
 }
@@ -82,6 +84,7 @@ impl Usual {
                     .for_each(|place| verdicts[*place] = Verdict::Routine);
             }
         }
+        find_backlog(all, places, verdicts);
         // A deployment deletes its keys and writes them again, unless it fails in between.
         let missing = places
             .iter()
@@ -125,6 +128,22 @@ impl Usual {
             burst: largest.sorted().nth(high)??,
             age: oldest.sorted().nth(middle)??,
         })
+    }
+}
+
+/// A queue reaches each key in its turn. An accident takes several keys with one request, or keys
+/// that the application has passed over for younger ones.
+fn find_backlog(all: &[Removal], places: &[usize], verdicts: &mut [Verdict]) {
+    let mut youngest_routine = None;
+    let revision = |place: &usize| all[*place].request.revision;
+    for request in places.chunk_by(|one, next| revision(one) == revision(next)) {
+        let place = request[0];
+        let created = all[place].created;
+        if verdicts[place] == Verdict::Routine {
+            youngest_routine = youngest_routine.max(Some(created));
+        } else if request.len() == 1 && youngest_routine.is_some_and(|routine| routine < created) {
+            verdicts[place] = Verdict::Backlog;
+        }
     }
 }
 

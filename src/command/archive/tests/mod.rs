@@ -147,8 +147,6 @@ fn an_encrypted_helm_release_returns_as_deployed() {
         model.delete(POD);
         if keeps_history {
             model.put_with(&new, 0, Hidden);
-            let advised = model.deletions().unusual[0].possibly_marked[0].revisions;
-            model.undo(Reverted::Changes, advised);
         } else {
             model.delete(&old);
             model.delete(&new);
@@ -193,13 +191,23 @@ fn a_queue_is_kept_apart_from_an_accident() {
     }
     model.wait(3);
     model.delete("config/a");
-    assert_eq!(sizes(&model), [42, 1]);
-    let doubts = model
-        .deletions()
-        .unusual
-        .into_iter()
-        .map(|it| it.routine_inside.is_some());
-    assert!(doubts.eq([true, false]));
+    assert_eq!(sizes(&model), [1]);
+    assert_eq!(model.deletions().backlogs[0].keys, 42);
+}
+
+#[test]
+fn a_helm_upgrade_that_deletes_an_object_is_no_uninstallation() {
+    let [old, new] =
+        ["v1", "v2"].map(|it| format!("/registry/secrets/shop/sh.helm.release.v1.web.{it}"));
+    let mut model = Model::default();
+    model.put(POD);
+    for record in [&old, &old, &new, &new] {
+        model.put_with(record, 0, Hidden);
+    }
+    model.delete(POD);
+    model.put_with(&old, 0, Hidden);
+    model.put_with(&new, 0, Hidden);
+    assert_eq!(model.deletions().unusual[0].uninstalled, []);
 }
 
 #[test]

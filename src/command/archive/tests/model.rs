@@ -113,6 +113,9 @@ impl Model {
         let suggested = self.deletions().unusual;
         for deletion in &suggested {
             self.undo(Reverted::Deletions, deletion.activity.revisions);
+            for record in &deletion.uninstalled {
+                self.undo(Reverted::Changes, record.revisions);
+            }
         }
         suggested.len()
     }

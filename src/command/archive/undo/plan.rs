@@ -11,6 +11,7 @@ use crate::archive::read::{PastState, Reached, Reader, Selection, aftermath};
 use crate::command::archive::key_path::{directory_name, name};
 use crate::etcd::revision_range::RevisionRange;
 use crate::exit::{Cause, Fatal};
+use crate::text::Message;
 
 #[derive(Clone, Copy, Debug)]
 pub enum Extent {
@@ -28,6 +29,8 @@ pub struct Undo {
     /// The cluster's reason for each key in the state `Failed`.
     pub errors: BTreeMap<Bytes, String>,
     pub written: Option<RevisionRange>,
+    /// Why some of the changes after a range are unknown.
+    pub unseen: Vec<Message>,
 }
 
 impl Undo {
@@ -48,12 +51,10 @@ impl Undo {
             Extent::Range(reverted, revisions) => {
                 let mut revert = Revert::new(reverted, revisions.last);
                 let read = aftermath(reader, selection, revisions, &mut revert).await?;
-                for problem in read.problems {
-                    tracing::warn!(
-                        "WARNING: a later deletion of these keys may go unnoticed: {problem}"
-                    );
+                Self {
+                    unseen: read.problems,
+                    ..Self::new(read.past, read.before, revert.into_items())
                 }
-                Self::new(read.past, read.before, revert.into_items())
             }
         };
         if !undo.items.is_empty() {
@@ -78,6 +79,7 @@ impl Undo {
             items,
             errors: BTreeMap::new(),
             written: None,
+            unseen: Vec::new(),
         }
     }
 

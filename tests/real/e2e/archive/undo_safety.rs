@@ -351,3 +351,64 @@ async fn a_writable_primary_that_was_replaced_is_refused() -> Result<()> {
     ensure!(scene.values().await? == ["1"]);
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn real_values_return_over_defaults_but_not_silently_across_a_gap() -> Result<()> {
+    let mut scene = Scene::start(Version::V3_6, &[]).await?;
+    scene.client.put("/other", "other", None).await?;
+    for value in ["real", "default"] {
+        scene.client.put("/app/a", value, None).await?;
+        scene.delete_all().await?;
+    }
+    let shown = scene.text("history").await?;
+    let command = shown.split('`').find(|part| part.ends_with("--overwrite"));
+    scene.syncer.kill()?;
+    let members = scene.client.member_list().await?;
+    for learner in members
+        .members()
+        .iter()
+        .filter(|member| member.is_learner())
+    {
+        scene.client.member_remove(learner.id()).await?;
+    }
+    scene.client.put("/app/a", "revoked", None).await?;
+    scene.delete_all().await?;
+    scene.syncer = scene.archive.attach(&scene.primary, None, &[]).await?;
+    scene.flush().await?;
+    let undo = scene.run("undo --deletions=6 --yes").await?;
+    assert_fails(&undo, 1, "later-changes-unknown")?;
+    ensure!(scene.values().await? == ["other"]);
+    let terminal = Terminal::new(scene.primary.binaries()?)?;
+    terminal
+        .run(command.context("no command")?, "yes\n")
+        .await?;
+    ensure!(scene.values().await? == ["real", "other"]);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_user_of_one_prefix_does_not_write_to_a_possible_standby() -> Result<()> {
+    let mut scene = Scene::start(Version::V3_5, &[]).await?;
+    scene.client.put("/app/a", "1", None).await?;
+    scene.flush().await?;
+    let other = Cluster::builder(Version::V3_5).start().await?;
+    let mut admin = other.client().await?;
+    for name in ["root", "app"] {
+        admin.role_add(name).await?;
+        admin.user_add(name, "secret", None).await?;
+        admin.user_grant_role(name, name).await?;
+    }
+    admin
+        .role_grant_permission(
+            "app",
+            etcd_client::Permission::read_write("/app/").with_prefix(),
+        )
+        .await?;
+    admin.auth_enable().await?;
+    std::fs::write(scene.archive.path("password"), "secret")?;
+    let undo = "undo --until-revision=2 --yes --primary-user=app --primary-password-file=password";
+    assert_fails(&scene.run_on(&other, undo).await?, 1, "not-the-primary")?;
+    let forced = scene.run_on(&other, &format!("{undo} --force")).await?;
+    ensure!(forced.status.success(), "{forced:?}");
+    Ok(())
+}
