@@ -30,6 +30,7 @@ pub mod ledger;
 pub mod peer;
 pub mod pipeline;
 pub mod replica;
+pub mod roles;
 mod service_files;
 pub mod snapshot;
 pub mod source;

@@ -16,6 +16,11 @@ pub struct Clock(pub Arc<dyn Fn() -> Timestamp + Send + Sync>);
 
 impl Clock {
     #[must_use]
+    pub fn unix_seconds(&self) -> u64 {
+        self.now().since(Timestamp(0)).as_secs()
+    }
+
+    #[must_use]
     pub fn system() -> Self {
         Self(Arc::new(Timestamp::now))
     }

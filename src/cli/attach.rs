@@ -2,18 +2,22 @@
 
 use std::io::{self, Write};
 
+use itertools::Itertools as _;
+
 use super::confirm::{confirm, is_confirmed};
 use super::output::{print_json, print_wrapped};
+use super::sites::ToSite;
 use super::terminal::Screen;
 use crate::client::log_if_slow;
 use crate::command::attach::{
-    Added, AttachOptions, Check, CheckOutcome, DetachOptions, FoundLearner, Preflight,
-    look_for_watch,
+    Added, AttachOptions, Check, CheckOutcome, DetachOptions, FoundLearner, Preflight, check_roles,
+    look_for_watch, mark_standby,
 };
 use crate::config::{ClusterConfig, Config, PrimaryArgs, RunArgs, TlsArgs, advertised_url};
 use crate::etcd::command_hints::ConfigFile;
 use crate::etcd::ids::MemberId;
 use crate::exit::{Cause, Exit, Fatal};
+use crate::roles::{Contents, End};
 use crate::text::with_hint_lines;
 
 /// Options of `attach`: those of `run`, and what to do.
@@ -22,7 +26,9 @@ pub(super) struct Attach {
     #[command(flatten)]
     verb: ChangeFlags,
     #[command(flatten)]
-    run: RunArgs,
+    pub(super) to: ToSite,
+    #[command(flatten)]
+    pub(super) run: RunArgs,
 }
 
 /// Options of `detach`.
@@ -76,7 +82,12 @@ struct Attached<'a> {
 
 pub(super) fn attach(args: Attach, file: Option<&ConfigFile>) -> Result<Exit, Fatal> {
     let mut config = args.run.check()?;
-    config.is_failback = file.is_some_and(|file| file.is_reversed);
+    let checking = log_if_slow("reading the roles of the sites", check_roles(&config));
+    let survey = super::runtime()?
+        .block_on(checking)
+        .map_err(|error| error.completed(&config.connections()))?;
+    config.is_failback = file.is_some_and(|file| file.is_reversed)
+        || survey.is_some_and(|survey| survey.contents(End::Source) == Some(Contents::Promoted));
     let Some(peers) = config.source.learner().cloned() else {
         if let Some(client) = &config.primary {
             return check_watch(&config, client, &args.verb);
@@ -98,6 +109,9 @@ pub(super) fn attach(args: Attach, file: Option<&ConfigFile>) -> Result<Exit, Fa
         print_json(&Attached { checks, added })?;
     }
     let added = done.map_err(|fatal| fatal.completed(&attaching.config.connections()))?;
+    if !verb.dry_run {
+        runtime.block_on(mark(&attaching.config))?;
+    }
     let member = added.map(|added| added.member).or(known.member());
     if let (false, Some(member)) = (verb.json, member) {
         let restart = match &known.extension {
@@ -114,14 +128,35 @@ pub(super) fn attach(args: Attach, file: Option<&ConfigFile>) -> Result<Exit, Fa
     Ok(Exit::Ok)
 }
 
-/// The last step of `switch --back --reverse`. Prints only the problems, to standard error.
-pub(super) fn for_failback(args: Attach) -> Result<(), Fatal> {
-    let mut config = args.run.check()?;
+async fn mark(config: &Config) -> Result<(), Fatal> {
+    let marked = log_if_slow(
+        "writing the first checkpoint",
+        Box::pin(mark_standby(config)),
+    )
+    .await;
+    marked.map_err(|error| error.completed(&config.connections()))
+}
+
+/// Adds the learner for an old primary that has become the standby, also with `other_urls`. Prints
+/// only the problems, to standard error.
+pub(super) async fn for_failback(mut config: Config, other_urls: &[String]) -> Result<(), Fatal> {
     config.is_failback = true;
-    let Some(peers) = config.source.learner().cloned() else {
+    let Some(mut peers) = config.source.learner().cloned() else {
         return Ok(());
     };
+    peers.learner_urls = peers
+        .learner_urls
+        .iter()
+        .chain(other_urls)
+        .unique()
+        .cloned()
+        .collect();
     let attaching = AttachOptions { config, peers };
+    let verb = ChangeFlags {
+        dry_run: false,
+        yes: true,
+        json: false,
+    };
     let mut show = |check: &Check| {
         if !matches!(check.outcome, CheckOutcome::Ok) {
             // The terminal may be closed; the exit code still reports the outcome.
@@ -130,11 +165,9 @@ pub(super) fn for_failback(args: Attach) -> Result<(), Fatal> {
     };
     let attached = Box::pin(async {
         let known = Box::pin(attaching.preflight(&mut show)).await;
-        Box::pin(change(&attaching, &known, &args.verb)).await
+        Box::pin(change(&attaching, &known, &verb)).await
     });
-    super::runtime()?
-        .block_on(log_if_slow("adding the learner", attached))
-        .map(drop)
+    log_if_slow("adding the learner", attached).await.map(drop)
 }
 
 fn rows(verb: &ChangeFlags) -> impl FnMut(&Check) {
@@ -151,7 +184,8 @@ fn rows(verb: &ChangeFlags) -> impl FnMut(&Check) {
 fn check_watch(config: &Config, client: &ClusterConfig, verb: &ChangeFlags) -> Result<Exit, Fatal> {
     let mut show = rows(verb);
     let looking = Box::pin(look_for_watch(config, client, &mut show));
-    let checks = &super::runtime()?.block_on(log_if_slow("checking both clusters", looking));
+    let runtime = super::runtime()?;
+    let checks = &runtime.block_on(log_if_slow("checking both clusters", looking));
     if verb.json {
         print_json(&Attached {
             checks,
@@ -160,6 +194,9 @@ fn check_watch(config: &Config, client: &ClusterConfig, verb: &ChangeFlags) -> R
     }
     if checks.iter().any(Check::is_error) {
         return Err(Fatal::new(Cause::Failed, "not ready: see the errors above"));
+    }
+    if !verb.dry_run {
+        runtime.block_on(mark(config))?;
     }
     if !verb.json {
         print_wrapped(

@@ -1,10 +1,11 @@
 //! Implements `etcd-syncer config`: prints each effective setting and its source.
 
+use std::collections::BTreeMap;
 use std::io::{self, Write};
 
 use super::output;
 use super::parse::Sources;
-use crate::config::{self, FenceArgs, HookArgs, OptionOrigin, RunArgs, Setting};
+use crate::config::{self, Direction, FenceArgs, HookArgs, OptionOrigin, RunArgs, Setting};
 use crate::exit::{Exit, Fatal};
 
 /// Options of `config`.
@@ -24,41 +25,86 @@ pub(super) struct Args {
 #[derive(serde::Serialize)]
 struct Report {
     settings: Vec<Setting>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    sites: BTreeMap<String, Vec<Setting>>,
     ignored_variables: Vec<String>,
 }
 
 /// Prints the settings even if `run` would reject them, because they help to find the mistake.
-pub(super) fn main(args: Args, sources: &Sources) -> Result<Exit, Fatal> {
+pub(super) fn main(sources: &Sources, reverse: Option<&Sources>) -> Result<Exit, Fatal> {
     let program = super::command();
     let all = program
         .find_subcommand("config")
         .cloned()
         .unwrap_or_default();
-    let checked = args.run.check();
-    let report = Report {
-        settings: config::settings(&all, &sources.matches, &sources.file, checked.as_ref().ok()),
+    let mut report = Report {
+        settings: Vec::new(),
+        sites: BTreeMap::new(),
         ignored_variables: config::unknown_variables(&program),
     };
-    if args.json {
+    let mut result = Ok(Exit::Ok);
+    for sources in [sources].into_iter().chain(reverse) {
+        let checked = sources.options::<Args>()?.run.check();
+        for setting in
+            config::settings(&all, &sources.matches, &sources.file, checked.as_ref().ok())
+        {
+            report.add(setting, sources.file.direction.as_ref());
+        }
+        result = result.and(
+            checked
+                .map(|_| Exit::Ok)
+                .map_err(|error| sources.locate(error.into())),
+        );
+    }
+    if sources.options::<Args>()?.json {
         output::print_json(&report)?;
     } else {
         output::ignore_broken_pipe(print(&report, &mut io::stdout()))?;
     }
-    checked?;
-    Ok(Exit::Ok)
+    result
+}
+
+impl Report {
+    fn add(&mut self, mut setting: Setting, direction: Option<&Direction>) {
+        let mut list = &mut self.settings;
+        if let Some((site, option)) =
+            direction.and_then(|direction| direction.origin_of(&setting.name))
+        {
+            setting.name = option.to_owned();
+            list = self.sites.entry(site.to_owned()).or_default();
+        }
+        if list.iter().all(|listed| listed.name != setting.name) {
+            list.push(setting);
+        }
+    }
 }
 
 /// Prints the settings as YAML that `--config` accepts.
 fn print(report: &Report, out: &mut impl Write) -> io::Result<()> {
+    if !report.sites.is_empty() {
+        writeln!(out, "sites:")?;
+    }
+    for (site, settings) in &report.sites {
+        writeln!(out, "  {site}:")?;
+        print_settings(settings, "    ", out)?;
+    }
+    print_settings(&report.settings, "", out)?;
+    for variable in &report.ignored_variables {
+        writeln!(out, "# {variable} matches no option, and is ignored")?;
+    }
+    Ok(())
+}
+
+fn print_settings(settings: &[Setting], indent: &str, out: &mut impl Write) -> io::Result<()> {
     for Setting {
         name,
         value,
         source,
-    } in &report.settings
+    } in settings
     {
         let setting = match value {
-            Some(value) => format!("{name}: {}", scalar(value)),
-            None => format!("# {name}: (not shown)"),
+            Some(value) => format!("{indent}{name}: {}", scalar(value)),
+            None => format!("{indent}# {name}: (not shown)"),
         };
         let source = match source {
             OptionOrigin::Flag => "command line",
@@ -67,9 +113,6 @@ fn print(report: &Report, out: &mut impl Write) -> io::Result<()> {
             OptionOrigin::Default => "default",
         };
         writeln!(out, "{setting:<44} # {source}")?;
-    }
-    for variable in &report.ignored_variables {
-        writeln!(out, "# {variable} matches no option, and is ignored")?;
     }
     Ok(())
 }

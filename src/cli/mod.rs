@@ -25,6 +25,8 @@ mod run;
 mod runtime;
 mod seed;
 mod signals_and_logging;
+mod site_table;
+mod sites;
 mod snapshot_progress;
 mod status;
 mod switchover;
@@ -40,6 +42,7 @@ use clap::{Command as Definition, CommandFactory as _, Parser, Subcommand};
 
 use crate::config::{Retired, lenient};
 use crate::exit::{Cause, Exit, Fatal};
+use crate::roles::End;
 
 /// Replicates an etcd cluster (the primary) asynchronously into an independent cluster (the
 /// standby), for disaster recovery. Failover, switchover and failback are manual.
@@ -85,8 +88,9 @@ enum Command {
     /// both clusters can accept writes (split brain).
     Promote(switchover::Promote),
     /// Switchover: freeze a healthy primary and move its clients to the standby without data loss.
-    /// For a failback, first reverse the replication with --back.
     Switch(switchover::Switch),
+    /// Make a site the standby of the primary: after a move, or after the site was rebuilt.
+    Rejoin(Box<switchover::rejoin::Args>),
     /// Rehearse a failover on a copy of the standby, without changing either cluster.
     Drill(switchover::Drill),
     /// Verify that the standby matches the primary. Clients can keep writing meanwhile.
@@ -124,19 +128,53 @@ fn command() -> Definition {
 
 /// Parses the arguments and runs the command.
 pub fn main() -> Result<Exit, Fatal> {
-    let Some(given) = parse::parse::<Cli>(command(), std::env::args_os())? else {
+    let mut directions = parse::parse::<Cli>(command(), std::env::args_os())?.into_iter();
+    let Some(mut given) = directions.next() else {
         return Ok(Exit::Ok);
     };
+    let mut reverse = directions.next();
+    let chosen = sites::choose(&given.options.command.direction(), &given.sources);
+    if let (End::Target, Some(reverse)) = (
+        chosen.map_err(|error| given.sources.locate(error))?,
+        &mut reverse,
+    ) {
+        std::mem::swap(&mut given, reverse);
+    }
     signals_and_logging::note_retired(given.retired);
     if let Some(data_dir) = &given.sources.data_dir {
         use_for_temporary_files(data_dir);
     }
-    execute(given.options.command, &given.sources).map_err(|fatal| {
-        match given.sources.file.locate(&fatal.message) {
-            Some(place) if fatal.cause == Cause::Usage => fatal.with_detail(&place),
-            Some(_) | None => fatal,
+    let reverse = reverse.map(|reverse| reverse.sources);
+    execute(given.options.command, &given.sources, reverse.as_ref())
+}
+
+impl Command {
+    fn direction(&self) -> sites::Wanted<'_> {
+        use sites::Wanted;
+        match self {
+            Self::Attach(args) => args.to.or(Wanted::ToStandby),
+            Self::Seed(args) => args.to.or(Wanted::Missing),
+            Self::Promote(args) => args.direction(),
+            Self::Switch(args) => args.direction(),
+            Self::Rejoin(args) => Wanted::To(&args.site),
+            Self::Drill(_) | Self::Check(_) | Self::Resync(_) | Self::Replay(_) => {
+                Wanted::ToStandby
+            }
+            Self::Undo(_) => Wanted::FromPrimary,
+            Self::History(_) => Wanted::FromPrimaryIfAny,
+            Self::Detach(_) => Wanted::FromFollowed,
+            Self::Run(_)
+            | Self::Status(_)
+            | Self::Config(_)
+            | Self::AllowDeletions(_)
+            | Self::Archive(_)
+            | Self::Restore(_)
+            | Self::Dump(_)
+            | Self::Version(_)
+            | Self::Completions(_)
+            | Self::ManPages(_) => Wanted::Any,
         }
-    })
+    }
 }
 
 /// The container image has no `/tmp`, and the data directory is sized for a snapshot. `TMPDIR`
@@ -148,18 +186,24 @@ fn use_for_temporary_files(data_dir: &Path) {
     }
 }
 
-fn execute(command: Command, sources: &parse::Sources) -> Result<Exit, Fatal> {
+/// `reverse` has the options of the other direction, if the sites have names.
+fn execute(
+    command: Command,
+    sources: &parse::Sources,
+    reverse: Option<&parse::Sources>,
+) -> Result<Exit, Fatal> {
     let file = sources.config_file.clone();
-    match command {
-        Command::Config(args) => config::main(*args, sources),
+    let result = match command {
+        Command::Config(_) => return config::main(sources, reverse),
         Command::Attach(args) => attach::attach(*args, file.as_ref()),
         Command::Detach(args) => attach::detach(args),
-        Command::Run(args) => run::main(*args, file),
+        Command::Run(_) => return run::main(sources, reverse),
         Command::Status(args) => status::main(&args, sources),
         Command::Replay(args) => replay::main(*args),
-        Command::Seed(args) => seed::main(*args, file),
+        Command::Seed(args) => seed::main(*args, sources),
         Command::Promote(args) => switchover::promote(args, file),
         Command::Switch(args) => switchover::switch(args, file),
+        Command::Rejoin(args) => switchover::rejoin::main(*args),
         Command::Drill(args) => switchover::drill(args),
         Command::Check(args) => check::main(*args),
         Command::AllowDeletions(args) => zookeeper::allow_deletions(args),
@@ -172,13 +216,14 @@ fn execute(command: Command, sources: &parse::Sources) -> Result<Exit, Fatal> {
         Command::Version(args) => version::main(&args),
         Command::Completions(args) => version::completions(&args),
         Command::ManPages(args) => man_pages::main(&args),
-    }
+    };
+    result.map_err(|error| sources.locate(error))
 }
 
 /// The options that a suggested `attach` command has.
 fn attach_options(suggested: &crate::text::Command) -> Result<attach::Attach, Fatal> {
     let parsed = parse::parse::<Cli>(command(), suggested.words().map(Into::into))?;
-    match parsed.map(|it| it.options.command) {
+    match parsed.into_iter().next().map(|it| it.options.command) {
         Some(Command::Attach(args)) => Ok(*args),
         _ => Err(Fatal::new(
             Cause::Failed,

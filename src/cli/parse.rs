@@ -10,7 +10,7 @@ use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command, Parser};
 
 use super::{help, output};
-use crate::config::{self, File, Retired, is_unset};
+use crate::config::{self, Direction, File, Retired, is_unset};
 use crate::etcd::command_hints::ConfigFile;
 use crate::exit::{Cause, Fatal};
 
@@ -22,75 +22,153 @@ pub(super) struct Parsed<P> {
 }
 
 /// Where the options of the subcommand came from.
+#[derive(Default)]
 pub(super) struct Sources {
     pub(super) matches: ArgMatches,
+    /// Only the options that are in effect.
     pub(super) file: File,
+    whole_file: File,
     /// The file, as suggested commands refer to it.
     pub(super) config_file: Option<ConfigFile>,
     /// The data directory of `run`, according to the environment or the file.
     pub(super) data_dir: Option<PathBuf>,
 }
 
-/// Returns `None` if only the help or the version was requested.
+/// Returns the options for each direction: two for named sites, and otherwise one. Returns none if
+/// only the help or the version was requested.
 pub(super) fn parse<P: Parser>(
     mut command: Command,
     arguments: impl Iterator<Item = OsString>,
-) -> Result<Option<Parsed<P>>, Fatal> {
+) -> Result<Vec<Parsed<P>>, Fatal> {
     let arguments = without_empty_options(&command, arguments);
     if arguments.len() < 2 || arguments.iter().any(|argument| argument == "-h") {
         command = help::summarised(command);
     }
     let read = |command| without_empty_variables(command).try_get_matches_from(&arguments);
-    let mut matches = match read(command.clone()) {
+    let matches = match read(command.clone()) {
         Ok(matches) => matches,
         Err(error) if error.use_stderr() => return Err(usage_error(&error)),
-        Err(help) => return output::ignore_broken_pipe(help.print()).map(|()| None),
+        Err(help) => return output::ignore_broken_pipe(help.print()).map(|()| Vec::new()),
     };
     config::check_variables(&command, &matches)?;
-    let (mut file, mut config_file) = (File::default(), None);
     let is_reversed = matches.get_flag("reverse");
-    let mut data_dir = std::env::var_os("ETCD_SYNCER_DATA_DIR").filter(|it| !it.is_empty());
-    if let Some(path) = matches.get_one::<PathBuf>("config")
-        && let Some((verb, given)) = matches.subcommand()
-    {
-        let find = |name| command.find_subcommand(name).cloned().unwrap_or_default();
-        // `config` has every option that the file may set.
-        file = File::read(path, &find("config"))?;
-        data_dir = data_dir.or_else(|| file.value("data-dir").map(OsString::from));
-        let overridden = given_options(&find(verb), given);
+    let data_dir = std::env::var_os("ETCD_SYNCER_DATA_DIR").filter(|it| !it.is_empty());
+    let Some((path, (verb, given))) = matches
+        .get_one::<PathBuf>("config")
+        .zip(matches.subcommand())
+    else {
         if is_reversed {
-            file = file.reversed(&overridden);
+            let message = "--reverse needs --config; hint: without a file, exchange the values of \
+                           the --primary-* and --standby-* options";
+            return Err(Fatal::new(Cause::Usage, message));
         }
-        config_file = file.absolute_path().map(|path| ConfigFile {
-            path,
-            is_reversed,
-            overridden,
-            decides_fencing: file.value("fence-primary").is_some(),
-        });
-        file = file.in_effect(&find(verb), given);
-        let command = command.mut_subcommand(verb, |subcommand| file.applied_to(subcommand));
-        // The flags and variables were valid, so any error now comes from the file.
-        matches = read(command).map_err(|error| file_error(&file, error))?;
-    }
-    if is_reversed && config_file.is_none() {
-        let message = "--reverse needs --config; hint: without a file, exchange the values of the \
-                       --primary-* and --standby-* options";
-        return Err(Fatal::new(Cause::Usage, message));
-    }
-    let options = P::from_arg_matches(&matches).map_err(|error| usage_error(&error))?;
-    let retired = Retired::given(&matches).collect();
-    let (_, matches) = matches.remove_subcommand().unwrap_or_default();
-    let sources = Sources {
-        matches,
-        file,
-        config_file,
-        data_dir: data_dir.map(PathBuf::from),
+        let sources = Sources {
+            data_dir: data_dir.map(PathBuf::from),
+            ..Sources::default()
+        };
+        return Ok(vec![Parsed::new(matches, sources)?]);
     };
-    Ok(Some(Parsed {
-        options,
-        retired,
-        sources,
-    }))
+    let find = |name| command.find_subcommand(name).cloned().unwrap_or_default();
+    // `config` has every option that the file may set.
+    let file = File::read(path, &find("config"))?;
+    let data_dir = data_dir.or_else(|| file.value("data-dir").map(OsString::from));
+    let mut overridden = given_options(&find(verb), given);
+    overridden.extend(is_reversed.then(|| "reverse".to_owned()));
+    let directions = file.directions(&overridden)?.into_iter().map(|file| {
+        let whole_file = if is_reversed {
+            file.reversed(&overridden)
+        } else {
+            file
+        };
+        let config_file = ConfigFile {
+            path: whole_file.absolute_path().unwrap_or_default(),
+            is_reversed,
+            overridden: overridden.clone(),
+            decides_fencing: whole_file.value("fence-primary").is_some(),
+        };
+        let file = whole_file.clone().in_effect(&find(verb), given);
+        let command = command.clone().mut_subcommand(verb, |subcommand| {
+            with_file(subcommand, &file, &config_file)
+        });
+        // The flags and variables were valid, so any error now comes from the file.
+        let matches = read(command).map_err(|error| file_error(&file, error))?;
+        let sources = Sources {
+            file,
+            whole_file,
+            config_file: Some(config_file),
+            data_dir: data_dir.clone().map(PathBuf::from),
+            ..Sources::default()
+        };
+        Parsed::new(matches, sources)
+    });
+    directions.collect()
+}
+
+impl<P: Parser> Parsed<P> {
+    fn new(mut matches: ArgMatches, sources: Sources) -> Result<Self, Fatal> {
+        let options = P::from_arg_matches(&matches).map_err(|error| usage_error(&error))?;
+        let retired = Retired::given(&matches).collect();
+        let (_, matches) = matches.remove_subcommand().unwrap_or_default();
+        Ok(Self {
+            options,
+            retired,
+            sources: Sources { matches, ..sources },
+        })
+    }
+}
+
+impl Sources {
+    /// Reads options from the file alone, whether or not the subcommand has them.
+    pub(super) fn read<A: clap::Args>(&self) -> Result<A, Fatal> {
+        let command = config::lenient(A::augment_args(Command::new("file")));
+        let command = with_file(
+            command,
+            &self.whole_file,
+            &self.config_file.clone().unwrap_or_default(),
+        );
+        let command = command.mut_args(|option| option.env(Resettable::Reset));
+        let matches = command.try_get_matches_from(["file"]);
+        let options = matches.and_then(|matches| A::from_arg_matches(&matches));
+        options.map_err(|error| file_error(&self.whole_file, error))
+    }
+
+    /// The subcommand's options in this direction.
+    pub(super) fn options<A: clap::Args>(&self) -> Result<A, Fatal> {
+        A::from_arg_matches(&self.matches).map_err(|error| usage_error(&error))
+    }
+
+    /// Adds to a usage error where the file sets the option.
+    pub(super) fn locate(&self, error: Fatal) -> Fatal {
+        let file = if self.file.direction.is_some() {
+            &self.whole_file
+        } else {
+            &self.file
+        };
+        let place = file
+            .locate(&error.message)
+            .filter(|_| error.cause == Cause::Usage);
+        let names_role = ["--primary-", "--standby-", "--peer-"]
+            .iter()
+            .any(|start| error.message.contains(start));
+        match (place, &file.direction) {
+            (Some(place), _) => error.with_detail(&place),
+            (None, Some(Direction { primary, standby })) if names_role => {
+                error.followed_by(format!(
+                    "; hint: in the file, the primary's options are those of {primary}, and the \
+                 standby's those of {standby}"
+                ))
+            }
+            (None, _) => error,
+        }
+    }
+}
+
+fn with_file(command: Command, file: &File, reference: &ConfigFile) -> Command {
+    let command = file.applied_to(command);
+    match &file.direction {
+        Some(direction) => direction.applied_to(command, reference),
+        None => command,
+    }
 }
 
 /// The names of the options that a flag or a variable sets.
@@ -108,12 +186,18 @@ fn given_options(command: &Command, given: &ArgMatches) -> Vec<String> {
 pub(super) fn from_file<A: clap::Args>(path: &Path, program: &Command) -> Result<A, Fatal> {
     let known = program.find_subcommand("config").cloned();
     let file = File::read(path, &known.unwrap_or_default())?;
-    let command = config::lenient(A::augment_args(Command::new("file")));
-    let command = file.applied_to(command);
-    let command = command.mut_args(|option| option.env(Resettable::Reset));
-    let matches = command.try_get_matches_from(["file"]);
-    let options = matches.and_then(|matches| A::from_arg_matches(&matches));
-    options.map_err(|error| file_error(&file, error))
+    let Ok([whole_file]) = <[File; 1]>::try_from(file.directions(&[])?) else {
+        let text = format!(
+            "{} names sites; hint: pass it with --config",
+            path.display()
+        );
+        return Err(Fatal::new(Cause::Usage, text));
+    };
+    Sources {
+        whole_file,
+        ..Sources::default()
+    }
+    .read()
 }
 
 fn usage_error(error: &clap::Error) -> Fatal {

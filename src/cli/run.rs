@@ -1,15 +1,15 @@
 //! The entry point of `etcd-syncer run`: sets up logging, status and signal handling, and starts
 //! the daemon.
 
-use std::sync::Arc;
 use std::time::Duration;
 
+use super::parse::Sources;
 use crate::command::switchover::check_hook;
-use crate::config::{FenceArgs, HookArgs, LogFormat, RunArgs};
-use crate::etcd::command_hints::ConfigFile;
+use crate::config::{Config, FenceArgs, Hook, HookArgs, LogFormat, RunArgs};
+use crate::daemon::{Current, board_for};
 use crate::exit::{Exit, Fatal};
 use crate::source::Control;
-use crate::status::{ArchiveSetup, Board, Events};
+use crate::status::Board;
 
 /// How long the shutdown waits for blocking file operations.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
@@ -25,40 +25,58 @@ pub(super) struct Args {
     fence: FenceArgs,
 }
 
-pub(super) fn main(args: Args, file: Option<ConfigFile>) -> Result<Exit, Fatal> {
-    let (mut config, hook) = (args.run.check()?, args.hook.hook());
-    config.fences_primary = args.fence.fence_primary;
-    let events = Events::default();
-    super::signals_and_logging::start_log(config.log_format, config.log_level, events.clone());
+/// The validated options of one direction.
+struct Checked {
+    config: Config,
+    hook: Option<Hook>,
+}
+
+impl Checked {
+    fn of(sources: &Sources) -> Result<Self, Fatal> {
+        let args: Args = sources.options()?;
+        let mut config = args
+            .run
+            .check()
+            .map_err(|error| sources.locate(error.into()))?;
+        config.fences_primary = args.fence.fence_primary;
+        Ok(Self {
+            config,
+            hook: args.hook.hook(),
+        })
+    }
+}
+
+pub(super) fn main(sources: &Sources, reverse: Option<&Sources>) -> Result<Exit, Fatal> {
+    let Checked { config, hook } = Checked::of(sources)?;
+    let reverse = reverse.map(Checked::of).transpose()?;
+    let mut process = Board::new(&config.replica.stream, String::new(), Vec::new());
+    process.connections.config.clone_from(&sources.config_file);
+    super::signals_and_logging::start_log(
+        config.log_format,
+        config.log_level,
+        process.events.clone(),
+    );
     let (runtime, log_format) = (super::runtime()?, config.log_format);
     let ended = runtime.block_on(async {
-        let mut hook_error = None;
-        if let Some(hook) = &hook
-            && let Err(error) = check_hook(hook).await
+        for hook in hook
+            .iter()
+            .chain(reverse.iter().flat_map(|reverse| &reverse.hook))
         {
-            let warning = format!("a promotion on this host would not move the clients: {error}");
-            tracing::warn!(event = "hook-cannot-run", "{warning}");
-            hook_error = Some(warning);
+            if let Err(error) = check_hook(hook).await {
+                let warning =
+                    format!("a promotion on this host would not move the clients: {error}");
+                tracing::warn!(event = "hook-cannot-run", "{warning}");
+                process
+                    .checks
+                    .send_modify(|checks| checks.hook_error = Some(warning));
+            }
         }
-        let scope = config.replica.scope.prefixes().to_string();
-        let mut board = Board::new(&config.replica.stream, scope, config.tls_configs());
-        board.url = config.url();
-        board.source_name = config.source.name();
-        board.peer_port = config.standby.peer_port.clone();
-        board.events = events;
-        board.archive_setup = config.archive.as_ref().map(|it| ArchiveSetup {
-            url: it.store.location.to_string(),
-            has_standby: config.has_standby(),
-        });
-        board.checks.send_modify(|it| it.hook_error = hook_error);
-        board.check_every = config.replica.check_every.filter(|_| config.has_standby());
-        board.connections = config.connections();
-        board.connections.config = file;
-        let control = Control::new(board);
-        super::snapshot_progress::watch(Arc::clone(control.board()));
-        let may_end = crate::daemon::until_safe_to_stop(Arc::clone(&control));
+        let current = Current::new(Control::new(board_for(&config, &process)));
+        super::snapshot_progress::watch(current.clone());
+        let may_end = crate::daemon::until_safe_to_stop(current.clone());
         let stop = super::signals_and_logging::stop_on_signals(may_end)?;
-        Box::pin(crate::daemon::run(config, control, stop)).await
+        let reverse = reverse.map(|reverse| reverse.config);
+        Box::pin(crate::daemon::run(config, reverse, current, stop)).await
     });
     runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
     match (ended, log_format) {

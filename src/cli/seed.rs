@@ -7,13 +7,15 @@ use itertools::Itertools as _;
 
 use super::initial_cluster::{self, member, restore_commands};
 use super::output;
+use super::parse::Sources;
 use super::replay::cluster;
+use super::sites::{Pair, ToSite};
 use crate::client::log_if_slow;
 use crate::command::seed::{From, SeedOptions, SeedReport};
 use crate::config::{
     AUTO, CLIENT_URLS, PEER_URLS, PrimaryArgs, SourceKind, SourceName, StreamName, TlsArgs, Urls,
 };
-use crate::etcd::command_hints::{ConfigFile, ConnectionFlags, Connections};
+use crate::etcd::command_hints::{ConnectionFlags, Connections};
 use crate::etcd::ids::ClusterId;
 use crate::etcd::plural::pluralize;
 use crate::etcd::url::with_port_offset;
@@ -62,6 +64,8 @@ pub(super) struct Args {
     #[arg(long)]
     json: bool,
     #[command(flatten)]
+    pub(super) to: ToSite,
+    #[command(flatten)]
     primary: PrimaryArgs,
     #[command(flatten)]
     source: SourceName,
@@ -92,7 +96,22 @@ fn members(args: &Args) -> Vec<(String, String)> {
     (1..).zip(urls).map(named).collect()
 }
 
-pub(super) fn main(args: Args, file: Option<ConfigFile>) -> Result<Exit, Fatal> {
+/// Refuses to copy a site that is not the primary. Returns the command that follows the restore.
+fn check_roles(pair: &Pair) -> Result<Command, Fatal> {
+    let survey = super::runtime()?.block_on(pair.survey());
+    survey
+        .permit_seed()
+        .map_err(|error| error.completed(&pair.connections))?;
+    Ok(pair.connections.connect(match survey.unprotected() {
+        Some(_) => Command::syncer("rejoin").arg(&survey.target.name),
+        None => Command::syncer("attach"),
+    }))
+}
+
+pub(super) fn main(args: Args, sources: &Sources) -> Result<Exit, Fatal> {
+    let file = sources.config_file.clone();
+    let pair = Pair::of(sources)?;
+    let joining = pair.as_ref().map(check_roles).transpose()?;
     let members = members(&args);
     let no_cluster = || Fatal::new(Cause::Usage, NO_CLUSTER);
     let from = match args.from {
@@ -111,6 +130,11 @@ pub(super) fn main(args: Args, file: Option<ConfigFile>) -> Result<Exit, Fatal> 
         From::Saved { .. } => Connections::default(),
     };
     let options = SeedOptions {
+        site: sources
+            .file
+            .direction
+            .clone()
+            .map(|direction| direction.standby),
         from,
         source: args.source.source,
         stream: args.stream.name,
@@ -137,7 +161,8 @@ pub(super) fn main(args: Args, file: Option<ConfigFile>) -> Result<Exit, Fatal> 
             config: file,
             ..connections
         };
-        next.attach = Some(configured.connect(Command::syncer("attach")));
+        next.has_sites = joining.is_some();
+        next.attach = joining.or_else(|| Some(configured.connect(Command::syncer("attach"))));
         next.run = configured.connect(Command::syncer("run"));
     }
     output::print(&next, args.json, print)?;
@@ -162,6 +187,8 @@ struct NextSteps<'a> {
     /// Replaces `add_learner` if there is a configuration file.
     attach: Option<Command>,
     run: Command,
+    #[serde(skip)]
+    has_sites: bool,
 }
 
 impl<'a> NextSteps<'a> {
@@ -201,6 +228,7 @@ impl<'a> NextSteps<'a> {
             report,
             restore: restore_commands(&report.file, members, &token),
             attach: None,
+            has_sites: false,
             add_learner: source.needs_learner().then(|| {
                 let primary = ConnectionFlags {
                     endpoints: report.primary_endpoints.clone(),
@@ -226,12 +254,18 @@ fn print(next: &NextSteps<'_>, out: &mut impl Write) -> io::Result<()> {
         report.revision,
         report.index,
     )?;
+    let limit = match next.has_sites {
+        true => "Give them the primary's --max-request-bytes",
+        false => {
+            "If the primary has the default request limit, start them with \
+             --max-request-bytes=3211264, because each write also carries a checkpoint"
+        }
+    };
     writeln!(
         out,
         "\nRestore the file on each member of the standby (for etcd 3.4, use `ETCDCTL_API=3 \
-         etcdctl` instead of `etcdutl`), and start the members with these data directories. If \
-         the primary has the default request limit, start them with \
-         --max-request-bytes=3211264, because each write also carries a checkpoint:\n"
+         etcdctl` instead of `etcdutl`), and start the members with these data directories. \
+         {limit}:\n"
     )?;
     for restore in &next.restore {
         writeln!(out, "    {restore}")?;

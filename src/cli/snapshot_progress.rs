@@ -1,13 +1,13 @@
 //! The progress bar that `run` shows on a terminal while it receives and installs a snapshot.
 
 use std::io::IsTerminal;
-use std::sync::Arc;
 use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressStyle};
 use tokio::time::Instant;
 
-use crate::status::{Board, Page, SnapshotPage};
+use crate::daemon::Current;
+use crate::status::{Page, SnapshotPage};
 
 const PERIOD: Duration = Duration::from_millis(200);
 const RECEIVING: &str = "{msg} {bytes} at {bytes_per_sec} [{elapsed}]";
@@ -15,13 +15,13 @@ const WRITING: &str = "{msg} {wide_bar} {pos}/{len} keys, {eta} left [{elapsed}]
 
 /// Spawns a task that shows the progress of each snapshot until the process exits. Does nothing if
 /// standard error is not a terminal.
-pub(super) fn watch(board: Arc<Board>) {
+pub(super) fn watch(current: Current) {
     if std::io::stderr().is_terminal() {
         tokio::spawn(async move {
             let mut bar = None;
             loop {
                 tokio::time::sleep(PERIOD).await;
-                let page = Page::of(&board, Instant::now());
+                let page = Page::of(current.borrow().board(), Instant::now());
                 let shown = page.snapshot.filter(SnapshotPage::is_under_way);
                 if let Some(snapshot) = shown {
                     draw(&mut bar, &snapshot);

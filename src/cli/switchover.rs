@@ -1,9 +1,11 @@
 //! The arguments of `etcd-syncer promote`, `switch` and `drill`. The submodules run a failover, a
 //! switchover or `switch --back`, and format the summary, the progress and the result.
 
+mod as_is;
 mod back;
 mod move_clients;
 mod progress;
+pub(super) mod rejoin;
 mod report_text;
 mod several;
 mod summary;
@@ -18,6 +20,7 @@ use self::move_clients::run;
 use self::progress::printer;
 use super::confirm::confirm;
 use super::output::{self, output_error};
+use super::sites::{ToSite, Wanted};
 use crate::client::log_if_slow;
 use crate::command::switchover::drill::DrillOptions;
 use crate::command::switchover::{self, Clusters, Handover, MoveKind, RecoveryOptions};
@@ -28,6 +31,8 @@ use crate::exit::{Cause, Exit, Fatal};
 /// The options that `promote` and `switch` share.
 #[derive(Debug, clap::Args)]
 struct Common {
+    #[command(flatten)]
+    to: ToSite,
     #[command(flatten)]
     standby: StandbyArgs,
     #[command(flatten)]
@@ -42,6 +47,14 @@ struct Common {
     /// opened for clients.
     #[arg(long, conflicts_with = "dry_run")]
     abort: bool,
+    #[command(flatten)]
+    dialogue: Dialogue,
+    #[command(flatten)]
+    hook: HookArgs,
+}
+
+#[derive(Debug, clap::Args)]
+struct Dialogue {
     /// Do not prompt for confirmation.
     #[arg(long)]
     yes: bool,
@@ -54,8 +67,6 @@ struct Common {
     /// Print every step with its duration.
     #[arg(long)]
     verbose: bool,
-    #[command(flatten)]
-    hook: HookArgs,
 }
 
 /// Options of `promote`.
@@ -75,6 +86,10 @@ pub(super) struct Promote {
     /// is left. Failback with `switch --back` is then no longer possible.
     #[arg(long, conflicts_with = "abort")]
     forget: bool,
+    /// Make a cluster the primary that is no standby, with the data that it has: when the roles are
+    /// undecided, or the new primary was lost before the old one rejoined.
+    #[arg(long, conflicts_with_all = ["abort", "forget", "all_streams", "data_dir"])]
+    as_is: bool,
     #[command(flatten)]
     common: Common,
     #[command(flatten)]
@@ -127,6 +142,31 @@ pub(super) struct Drill {
     verbose: bool,
 }
 
+impl Common {
+    fn direction(&self) -> Wanted<'_> {
+        self.to.or(if self.abort {
+            Wanted::ToStandby
+        } else {
+            Wanted::Missing
+        })
+    }
+}
+
+impl Promote {
+    pub(super) fn direction(&self) -> Wanted<'_> {
+        match self.forget {
+            true => self.common.to.or(Wanted::ToPrimary),
+            false => self.common.direction(),
+        }
+    }
+}
+
+impl Switch {
+    pub(super) fn direction(&self) -> Wanted<'_> {
+        self.common.direction()
+    }
+}
+
 pub(super) fn drill(args: Drill) -> Result<Exit, Fatal> {
     let options = Clusters {
         force: true,
@@ -167,6 +207,9 @@ pub(super) fn promote(args: Promote, file: Option<ConfigFile>) -> Result<Exit, F
         ..options(&args.common)?
     };
     options.handover.fences_primary = args.fence.fence_primary;
+    if args.as_is {
+        return as_is::main(&args.common.dialogue, options, file);
+    }
     run(&args.common, options, (MoveKind::Failover, None), file)
 }
 
@@ -204,17 +247,17 @@ fn forget(args: &Common, options: &Clusters) -> Result<Exit, Fatal> {
         "checking the promotion, and for clients on the old primary",
         Box::pin(switchover::check_forget(options, args.all_streams)),
     ))?;
-    if args.dry_run {
+    if args.dialogue.dry_run {
         let what = "etcd-syncer's user and its keys under -etcd-syncer-meta-/ would be removed.";
         writeln!(io::stderr(), "Dry run: {what}").map_err(output_error)?;
         return Ok(Exit::Ok);
     }
-    if !args.yes {
+    if !args.dialogue.yes {
         let question = "Remove etcd-syncer's keys and user from this cluster? `etcd-syncer switch \
                         --back` and the guard of the old primary need them.";
         confirm(question, "nothing was removed")?;
     }
-    let forgetting = switchover::forget(options, args.all_streams, printer(args.verbose));
+    let forgetting = switchover::forget(options, args.all_streams, printer(args.dialogue.verbose));
     runtime.block_on(log_if_slow(
         "removing etcd-syncer's keys and user",
         forgetting,

@@ -12,6 +12,7 @@ mod output_file;
 pub mod primary_status;
 pub(crate) mod renewal_detection;
 pub mod seed;
+pub mod sites;
 pub mod switchover;
 mod temporary_database;
 pub mod wait_for_stream;

@@ -7,11 +7,12 @@ use tokio::time::Instant;
 use super::primary_status::Status;
 use super::renewal_detection::Observation;
 use crate::client::{Cluster, Failure};
-use crate::etcd::ids::{ClusterId, LeaseId};
+use crate::etcd::ids::LeaseId;
 use crate::ledger::HistorySample;
-use crate::ledger::checkpoint::{Checkpoint, StreamRecord};
+use crate::ledger::checkpoint::Checkpoint;
 use crate::pipeline::reserved;
 use crate::pipeline::resolve::DigestKey;
+use crate::roles::{Contents, End, Roles, Survey};
 use crate::standby::Standby;
 use crate::standby::shared::stream_names;
 
@@ -30,8 +31,8 @@ pub(crate) enum Identity {
 
 /// What the new primary records about the cluster that it has replaced.
 pub(crate) struct Replaced<'a> {
-    pub(crate) stream: &'a str,
-    pub(crate) new_primary: ClusterId,
+    /// From the old primary to the new one.
+    pub(crate) survey: &'a Survey,
     pub(crate) last: &'a Checkpoint,
     pub(crate) sample: &'a HistorySample,
 }
@@ -46,8 +47,8 @@ impl Replaced<'_> {
         if status.revision <= 1 {
             return Ok(Identity::Empty);
         }
-        if self.has_rejoined(cluster).await? {
-            return Ok(Identity::Rejoined);
+        if let Some(identity) = self.by_records() {
+            return Ok(identity);
         }
         // A restore with a new cluster token changes the id. Another standby of the old primary and
         // a copy of the new primary have the same data, but also the records of a stream.
@@ -61,19 +62,31 @@ impl Replaced<'_> {
         })
     }
 
-    async fn has_rejoined(&self, cluster: &Cluster) -> Result<bool, Failure> {
-        let stored = match cluster.read(&reserved::checkpoint_key(self.stream)).await {
-            // A user without this permission cannot freeze the cluster either.
-            Err(failure) if failure.is_permission_denied() => None,
-            stored => stored?,
-        };
-        let record = stored.and_then(|stored| StreamRecord::decode(&stored.value).ok());
-        let record = record.filter(|record| record.checkpoint().primary == self.new_primary);
-        Ok(match record {
-            Some(StreamRecord::Following(_)) => true,
-            Some(StreamRecord::Promoted(promotion)) => promotion.is_later_than(self.last),
-            None => false,
-        })
+    /// A named site is the old primary whatever data it has. Other addresses may have been reused.
+    fn by_records(&self) -> Option<Identity> {
+        let old = self.survey.contents(End::Source);
+        match self.survey.roles() {
+            _ if matches!(old, Some(Contents::Checkpoint | Contents::Promoting)) => {
+                Some(Identity::Rejoined)
+            }
+            Roles::Protected(_)
+            | Roles::Rejoining(_)
+            | Roles::Moving(_)
+            | Roles::Replaced(End::Source) => Some(Identity::Rejoined),
+            // The new primary is frozen, so a later switchover has left it.
+            Roles::Undecided
+                if self
+                    .survey
+                    .state(End::Target)
+                    .is_some_and(|new| new.is_frozen) =>
+            {
+                Some(Identity::Rejoined)
+            }
+            Roles::Replaced(End::Target) | Roles::Presumed(_) | Roles::Undecided => {
+                (self.survey.has_names || old == Some(Contents::Promoted))
+                    .then_some(Identity::OldPrimary)
+            }
+        }
     }
 }
 

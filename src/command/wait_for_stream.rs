@@ -15,8 +15,7 @@ use crate::pipeline::plan::CompactionPolicy;
 use crate::pipeline::{HistoryPolicy, liveness_probe, reserved};
 use crate::replica::{self, RevisionMode, Signal};
 use crate::source;
-use crate::standby::lock_lease_id;
-use crate::standby::{EtcdStandby, Leases as _, Standby as _};
+use crate::standby::{EtcdStandby, Leases as _, Standby as _, lock_lease_id};
 
 /// How long the checkpoint may stay unchanged before the standby has reached the goal.
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -191,5 +190,6 @@ pub(crate) fn options(
         obeys_resync: false,
         user: standby.user.clone(),
         access: standby.access,
+        site: standby.site().map(str::to_owned),
     })
 }

@@ -5,7 +5,6 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::ConfigError;
 use super::config_file::absolute;
 use super::login::{self, PRIMARY_PASSWORD, Password, STANDBY_PASSWORD};
 use super::standby_peers::StandbyPeerArgs;
@@ -13,9 +12,10 @@ use super::tls_options::TlsOptions;
 use super::units::timeout;
 use super::url::{self, Urls};
 use super::values::{REQUIRED, min_version, required_list};
+use super::{ConfigError, sites};
 use crate::client::{Cluster, ClusterOptions, Role};
 use crate::etcd::auth_session::AuthSession;
-use crate::etcd::command_hints::{ConnectionFlags, Connections};
+use crate::etcd::command_hints::{ConnectionFlags, Connections, NamedSite};
 use crate::etcd::secret::Credentials;
 use crate::exit::{Cause, Fatal};
 use crate::pipeline::plan::auth::StandbyLogin;
@@ -96,6 +96,9 @@ pub struct StandbyArgs {
     )]
     standby_timeout: Duration,
 
+    #[arg(long, hide = true, value_parser = sites::only_from_file)]
+    standby_site: Option<NamedSite>,
+
     #[command(flatten)]
     peers: StandbyPeerArgs,
 
@@ -162,6 +165,9 @@ pub struct PrimaryArgs {
     /// File with the password of --primary-user; alternatively, set ETCD_SYNCER_PRIMARY_PASSWORD.
     #[arg(long, env = "ETCD_SYNCER_PRIMARY_PASSWORD_FILE", value_name = "FILE")]
     primary_password_file: Option<PathBuf>,
+
+    #[arg(long, hide = true, value_parser = sites::only_from_file)]
+    primary_site: Option<NamedSite>,
 }
 
 /// The validated settings for connecting and logging in to a cluster's client API.
@@ -182,6 +188,12 @@ pub struct ClusterConfig {
 }
 
 impl ClusterConfig {
+    /// `None` if the configuration fixes the cluster's role.
+    #[must_use]
+    pub fn site(&self) -> Option<&str> {
+        Some(&self.connection_flags.site.as_ref()?.name)
+    }
+
     /// The connection options for suggested commands that involve only this primary.
     #[must_use]
     pub fn primary_connections(&self) -> Connections {
@@ -273,6 +285,7 @@ impl StandbyArgs {
             timeout: self.standby_timeout,
         };
         let mut client = client.check()?;
+        client.connection_flags.site = self.standby_site;
         let for_discovery = (
             client.cluster(Role::STANDBY, Duration::ZERO),
             &client.connection_flags,
@@ -317,6 +330,7 @@ impl PrimaryArgs {
             timeout: PRIMARY_TIMEOUT,
         };
         let mut client = client.check()?;
+        client.connection_flags.site = self.primary_site;
         // The primary may be a former standby, whose promotion has replaced this user.
         client.session = client
             .session
@@ -375,6 +389,7 @@ impl ClientOptions {
             user: None,
             password_file: self.password_file.as_deref().map(absolute),
             extra_options: self.more,
+            site: None,
         };
         let protected = endpoints.iter().find(|url| url.starts_with("https:"));
         let tls = self.protection.load(protected, |settings| TlsSettings {

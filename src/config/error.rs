@@ -54,6 +54,8 @@ pub enum ConfigError {
          certificate whose common name is {certified:?}; hint: use that name, or set a password"
     )]
     OtherUser { given: String, certified: String },
+    #[error("{0}")]
+    NotWithSites(String),
     #[error("--archive: {0}")]
     Archive(String),
     /// The prefix options are inconsistent.

@@ -12,12 +12,14 @@ mod config_file;
 mod effective;
 mod encoding;
 mod error;
+mod file_syntax;
 mod hook;
 mod login;
 mod misspelled_names;
 mod primary_peers;
 mod retired;
 mod reverse;
+mod sites;
 mod source;
 mod standby_peers;
 mod stream;
@@ -26,6 +28,10 @@ mod units;
 mod url;
 mod values;
 mod zookeeper;
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::time::Duration;
 
 pub use archive::ArchiveUrl;
 pub use clients::{ClusterConfig, PrimaryArgs, StandbyArgs, TlsArgs};
@@ -36,31 +42,27 @@ pub use hook::{FenceArgs, Hook, HookArgs};
 pub use misspelled_names::{check_variables, unknown_variables};
 pub use primary_peers::{PeerArgs, RaftSettings};
 pub use retired::Retired;
+pub use sites::Direction;
+use source::SourceArgs;
 pub use source::{SourceConfig, SourceKind, SourceName, WatchSettings};
 pub use stream::{StreamArgs, StreamName};
+use tls_options::TlsOptions;
+use tracing::Level;
+use units::lock_ttl;
 pub use units::{period, size};
 pub use url::{
     ADVERTISED as advertised_url, AUTO, CLIENT as CLIENT_URLS, PEER as PEER_URLS,
     STATUS as STATUS_URL, Urls,
 };
+use values::choice;
 pub use values::{is_unset, lenient};
 pub use zookeeper::{EnsembleArgs, ZooKeeperSettings};
-
-use std::net::SocketAddr;
-use std::path::PathBuf;
-use std::time::Duration;
-
-use tracing::Level;
 
 use crate::client::Role;
 use crate::etcd::command_hints::Connections;
 use crate::replica;
 use crate::standby::{EtcdStandby, PeerPort};
 use crate::tls::{Link, Tls};
-use source::SourceArgs;
-use tls_options::TlsOptions;
-use units::lock_ttl;
-use values::choice;
 
 /// Options of `run`.
 #[derive(Clone, Debug, clap::Args)]
@@ -451,6 +453,10 @@ impl RunArgs {
             dump_state: process.dump_state,
             capture: process.capture,
         };
+        if config.standby.site().is_some() && config.after_promotion == AfterPromotion::Exit {
+            let why = "--after-promotion=exit cannot be combined with sites; hint: remove it";
+            return Err(ConfigError::NotWithSites(why.to_owned()));
+        }
         config.check_archive()
     }
 }

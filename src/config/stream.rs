@@ -214,6 +214,7 @@ impl StreamArgs {
             obeys_resync: true,
             user: standby.user.clone(),
             access: standby.access,
+            site: standby.site().map(str::to_owned),
         })
     }
 }

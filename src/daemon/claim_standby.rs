@@ -5,12 +5,14 @@ use std::time::Duration;
 
 use super::instance::ActiveInstance;
 use crate::client::MemberClients;
+use crate::command::sites::Surveyor;
 use crate::config::OnNewHistory;
 use crate::etcd::ids::ClusterId;
 use crate::exit::{Cause, Fatal};
 use crate::ledger::checkpoint::Holder;
 use crate::replica::{Claimable, Replica, RevisionMode, resync};
-use crate::source::{Primary, Session, Stop};
+use crate::roles::{Contents, End, Roles};
+use crate::source::{Event, Primary, Session, Stop};
 use crate::standby::EtcdStandby;
 use crate::standby::shared::Copies;
 
@@ -18,6 +20,8 @@ use crate::standby::shared::Copies;
 const FIRST_TIMEOUT: Duration = Duration::from_secs(2);
 /// The same when a stream resumes: a host that is down must not delay a takeover.
 const RESUME_TIMEOUT: Duration = Duration::from_millis(500);
+
+const READ_ROLES_EVERY: Duration = Duration::from_secs(1);
 
 impl ActiveInstance {
     /// If a process without the lock writes during the claim, as release 61993ad and a replay do,
@@ -42,7 +46,12 @@ impl ActiveInstance {
     async fn try_claim(&self, session: &dyn Session) -> Result<Replica<EtcdStandby>, Stop> {
         let primary = session.primary();
         let mut found = loop {
+            self.wait_for_roles().await?;
             let found = Box::pin(self.read_stream(&primary)).await?;
+            // The site was emptied just now.
+            if found.is_first() && self.cx.config.standby.site().is_some() {
+                continue;
+            }
             let Some(new) = session.validate(found.checkpoint()).await? else {
                 break found;
             };
@@ -62,6 +71,37 @@ impl ActiveInstance {
             ..self.holder.clone()
         });
         Box::pin(self.become_writer(found, &primary)).await
+    }
+
+    /// A named site is written only while the records of both sites say that it is the standby.
+    async fn wait_for_roles(&self) -> Result<(), Stop> {
+        let config = &self.cx.config;
+        if config.standby.site().is_none() {
+            return Ok(());
+        }
+        let surveyor = Surveyor::new(
+            config.primary.as_ref(),
+            &config.standby,
+            &config.replica.stream,
+        );
+        let waiting = async {
+            loop {
+                let survey = surveyor.read().await;
+                // The claim itself reports a promotion, after which the instance guards.
+                let is_promoted = matches!(
+                    survey.contents(End::Target),
+                    Some(Contents::Promoting | Contents::Promoted)
+                );
+                if is_promoted || survey.roles() == Roles::Protected(End::Source) {
+                    return;
+                }
+                self.cx
+                    .control
+                    .report(Event::WaitsForPrimary(survey.advice()));
+                tokio::time::sleep(READ_ROLES_EVERY).await;
+            }
+        };
+        self.cx.unless_stopped(waiting).await.ok_or(Stop::Cancelled)
     }
 
     /// Reads the checkpoint and the ledger.

@@ -6,19 +6,22 @@ use tokio_util::sync::CancellationToken;
 
 use super::data_dir::DataDir;
 use crate::archive::write::Archiver;
+use crate::config::Config;
 use crate::exit::{Cause, Fatal};
 use crate::ledger::checkpoint::Holder;
 use crate::replica::Metrics;
 use crate::replica::lock::Lock;
-use crate::source::{Context, Environment, OpenSource};
+use crate::source::{Context, Control, Environment, OpenSource};
 use crate::standby::EtcdStandby;
+use crate::status::{ArchiveSetup, Board};
 
-/// The state that lives as long as the process.
+/// One direction's replication or guard. All but `env` lives as long as the process.
+#[derive(Clone)]
 pub struct Instance {
     pub(super) env: Environment,
-    pub(super) source: Box<dyn OpenSource>,
+    pub(super) source: Arc<dyn OpenSource>,
     pub(super) metrics: Metrics,
-    pub(super) data_dir: DataDir,
+    pub(super) data_dir: Arc<DataDir>,
 }
 
 /// The state of an instance while it holds the lock.
@@ -47,10 +50,27 @@ impl Instance {
         let failed = |error| Fatal::new(Cause::Failed, format!("cannot register metrics: {error}"));
         Ok(Self {
             env,
-            source,
+            source: source.into(),
             metrics: Metrics::register(registry).map_err(failed)?,
-            data_dir,
+            data_dir: Arc::new(data_dir),
         })
+    }
+
+    /// A successor with a fresh status, which can be stopped by itself.
+    pub(super) fn in_direction(&self, config: &Config) -> Self {
+        // A token of the last turn may belong to a user or a cluster that no longer exists.
+        for cluster in config.primary.iter().chain([&config.standby]) {
+            cluster.session.forget_login();
+        }
+        let control = Control::new(board_for(config, self.env.board()));
+        if let Some(archiver) = self.env.control.archiver.get() {
+            control.archiver.get_or_init(|| Arc::clone(archiver));
+        }
+        let env = Environment::new(config.clone(), control, self.env.shutdown.child_token());
+        Self {
+            env,
+            ..self.clone()
+        }
     }
 
     /// Without a standby there is no lock.
@@ -68,4 +88,34 @@ impl Instance {
             holder: lock.map(Lock::holder).cloned().unwrap_or_default(),
         }
     }
+}
+
+/// An empty board for one direction, with the parts of `process` that outlast a direction.
+#[must_use]
+pub fn board_for(config: &Config, process: &Board) -> Board {
+    let scope = config.replica.scope.prefixes().to_string();
+    let mut board = Board::new(&config.replica.stream, scope, config.tls_configs());
+    board.url = config.url();
+    board.source_name = config.source.name();
+    board.peer_port = config.standby.peer_port.clone();
+    board.archive_setup = config.archive.as_ref().map(|archive| ArchiveSetup {
+        url: archive.store.location.to_string(),
+        has_standby: config.has_standby(),
+    });
+    board.check_every = config.replica.check_every.filter(|_| config.has_standby());
+    board.connections = config.connections();
+
+    board
+        .connections
+        .config
+        .clone_from(&process.connections.config);
+    board.started = process.started;
+    board.events = process.events.clone();
+    board.archive = process.archive.clone();
+    board.sites = process.sites.clone();
+    let hook_error = process.checks.borrow().hook_error.clone();
+    board
+        .checks
+        .send_modify(|checks| checks.hook_error = hook_error);
+    board
 }

@@ -10,13 +10,15 @@
 //!
 //! `lifecycle` runs these steps, while `lock_supervisor` holds the lock. After a promotion,
 //! `old_primary_guard` keeps the old primary from misleading clients. An instance that only
-//! archives has no lock, claim or guard.
+//! archives has no lock, claim or guard. For two named sites, `follow_roles` runs this life cycle
+//! in the direction that their records show.
 
 mod busy_signal;
 mod check_clusters;
 mod claim_standby;
 mod data_dir;
 mod flush_standby_log;
+mod follow_roles;
 mod halt_and_new_history;
 mod instance;
 mod instance_signals;
@@ -37,23 +39,26 @@ use std::sync::Arc;
 use prometheus::Registry;
 use tokio_util::sync::CancellationToken;
 
-pub use self::instance::Instance;
+pub use self::follow_roles::Current;
+pub use self::instance::{Instance, board_for};
 pub use self::sigterm::until_safe_to_stop;
 use crate::config::Config;
 use crate::etcd::url::first_shared;
 use crate::exit::{Cause, Exit, Fatal};
-use crate::source::{Configured, Control, Environment, zookeeper};
+use crate::source::{Configured, Environment, zookeeper};
 use crate::status;
 
 /// Replicates until `shutdown` is cancelled or the process must exit, and returns the exit code.
-/// Publishes its status on the board of `control`.
+/// Publishes its status on the board of `current`. `reverse` is set if the roles may change.
 pub async fn run(
     config: Config,
-    control: Arc<Control>,
+    reverse: Option<Config>,
+    current: Current,
     shutdown: CancellationToken,
 ) -> Result<Exit, Fatal> {
+    let control = Arc::clone(&current.borrow());
     let (env, registry) = (Environment::new(config, control, shutdown), Registry::new());
-    let (config, board) = (Arc::clone(&env.config), Arc::clone(env.board()));
+    let config = Arc::clone(&env.config);
     let instance = Instance::new(env, Box::new(Configured), &registry)?;
     if let Some(primary) = &config.primary
         && let Some(url) = first_shared(&config.standby.endpoints, primary.endpoints.iter())
@@ -68,7 +73,9 @@ pub async fn run(
     let status = std::net::TcpListener::bind(config.listen_status)
         .map_err(|error| Fatal::cannot_listen("--listen-status", config.listen_status, &error))?;
     let status_tls = config.status_tls.clone();
-    status::serve(status, status_tls, Arc::clone(&board), registry).map_err(|error| {
+    let shown = current.subscribe();
+    let board = move || Arc::clone(shown.borrow().board());
+    status::serve(status, status_tls, board, registry).map_err(|error| {
         Fatal::new(
             Cause::Failed,
             format!("cannot serve the status page: {error}"),
@@ -86,21 +93,32 @@ pub async fn run(
     for warning in config.replica.scope.prefixes().warnings() {
         tracing::warn!("{warning}");
     }
-    for tls in config.tls_configs() {
+    for tls in reverse
+        .iter()
+        .chain([&*config])
+        .flat_map(Config::tls_configs)
+    {
         tokio::spawn(tls.watch());
     }
-    let result = tokio::select! {
-        result = Box::pin(instance.run()) => result,
-        never = Box::pin(check_clusters::run(&config, &instance.env.control)) => match never {},
-        never = known_members::record(&instance.env) => match never {},
-        never = return_memory::while_idle(instance.env.board()) => match never {},
-        never = Box::pin(tend_standby(&config, &board)), if config.has_standby() => match never {},
-        Some(fatal) = Box::pin(zookeeper::name_clash(&instance.env.config)) => Err(fatal),
-    };
+    let result = Box::pin(instance.follow_roles(reverse.as_ref(), &current, serve)).await;
     if let Some(archiver) = instance.env.control.archiver.get() {
         Box::pin(archiver.finish()).await;
     }
     result.map_err(|fatal| fatal.completed(&instance.env.board().connections))
+}
+
+/// The life cycle in one direction, with the checks that accompany it.
+async fn serve(instance: &Instance) -> Result<Exit, Fatal> {
+    let config = &instance.env.config;
+    let board = instance.env.board();
+    tokio::select! {
+        result = Box::pin(instance.run()) => result,
+        never = Box::pin(check_clusters::run(config, &instance.env.control)) => match never {},
+        never = known_members::record(&instance.env) => match never {},
+        never = return_memory::while_idle(board) => match never {},
+        never = Box::pin(tend_standby(config, board)), if config.has_standby() => match never {},
+        Some(fatal) = Box::pin(zookeeper::name_clash(config)) => Err(fatal),
+    }
 }
 
 async fn tend_standby(config: &Config, board: &status::Board) -> Infallible {

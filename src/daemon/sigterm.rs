@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::follow_roles::Current;
 use crate::source::{Control, raft};
 
 const CHECK_EVERY: Duration = Duration::from_millis(50);
@@ -14,7 +15,8 @@ const HEARD_WITHIN: Duration = Duration::from_secs(2);
 const WRITTEN_WITHIN: Duration = Duration::from_secs(15);
 
 /// Returns once the process may stop.
-pub async fn until_safe_to_stop(control: Arc<Control>) {
+pub async fn until_safe_to_stop(current: Current) {
+    let control = Arc::clone(&current.borrow());
     until_backlog_is_safe(&control).await;
     raft::until_not_needed_for_quorum(control.board()).await;
 }

@@ -293,6 +293,13 @@ impl AuthSession {
         self.has_unused_password() && self.is_password_rejected()
     }
 
+    /// Returns to the state before the first request.
+    pub fn forget_login(&self) {
+        self.clear_token();
+        let has_both = self.has_unused_password();
+        self.token.lock_state().is_login_advised = has_both;
+    }
+
     pub fn clear_token(&self) {
         *self.token.lock_state() = TokenState::default();
     }

@@ -20,6 +20,15 @@ pub struct ConnectionFlags {
     pub password_file: Option<PathBuf>,
     /// Options that only etcd-syncer has, each complete with its name and value.
     pub extra_options: Vec<String>,
+    pub site: Option<NamedSite>,
+}
+
+/// A cluster whose options belong to its name, whatever its role.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NamedSite {
+    pub name: String,
+    /// The only place in which a command can find the site.
+    pub file: ConfigFile,
 }
 
 /// The options that any [`Target`] of a command may need. A cluster without endpoints is not
@@ -77,15 +86,21 @@ impl ConfigFile {
 }
 
 impl ConnectionFlags {
-    /// The host and port of the first endpoint.
+    /// The site's name, or else the host and port of the first endpoint.
     #[must_use]
     pub fn host(&self) -> Option<String> {
+        if let Some(site) = &self.site {
+            return Some(site.name.clone());
+        }
         Some(self.endpoints.first()?.rsplit('/').next()?.to_owned())
     }
 
     /// Names this cluster by its id and a host.
     #[must_use]
     pub fn name(&self, id: ClusterId) -> String {
+        if let Some(site) = &self.site {
+            return format!("{} ({id})", site.name);
+        }
         let host = self.host().map(|host| format!(" ({host})"));
         format!("{id}{}", host.unwrap_or_default())
     }
@@ -235,7 +250,12 @@ impl Connections {
     }
 
     fn with_options(&self, command: Command, options: Vec<String>) -> Command {
-        match &self.config {
+        let command = match &self.standby.site {
+            Some(standby) => command.for_standby_site(&standby.name),
+            None => command,
+        };
+        let site = self.standby.site.as_ref().or(self.primary.site.as_ref());
+        match self.config.as_ref().or(site.map(|site| &site.file)) {
             Some(file) => file.complete(command, options),
             None => command.connected(options),
         }
@@ -245,6 +265,9 @@ impl Connections {
     /// has all connection options.
     #[must_use]
     pub fn failback(&self) -> Option<Command> {
+        if let Some(replaced) = &self.primary.site {
+            return Some(self.connect(Command::syncer("rejoin").arg(&replaced.name)));
+        }
         let is_connection =
             |name: &String| name.starts_with("primary-") || name.starts_with("standby-");
         let mut reversed = self.clone();

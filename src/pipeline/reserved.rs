@@ -56,6 +56,13 @@ pub fn guard_key(stream: &str) -> Bytes {
     format!("{PREFIX}{stream}/guard").into()
 }
 
+/// The name of the site for which the stream's records were written. Under another name, they came
+/// with a backup of that site.
+#[must_use]
+pub fn site_key(stream: &str) -> Bytes {
+    format!("{PREFIX}{stream}/site").into()
+}
+
 /// Requests the running instance to compare and repair the standby. Deleted once that is done.
 #[must_use]
 pub fn repair_key(stream: &str) -> Bytes {

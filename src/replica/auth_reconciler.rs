@@ -47,6 +47,7 @@ pub struct AuthSyncStatus {
 #[derive(Debug)]
 pub struct AuthReconciler {
     own_user: String,
+    expects_own_user: bool,
     access: StandbyLogin,
     given: KnownPasswords,
     store: Option<Store>,
@@ -126,6 +127,7 @@ impl AuthReconciler {
     ) -> Self {
         Self {
             own_user: ours.to_owned(),
+            expects_own_user: false,
             access,
             given,
             store: None,
@@ -343,8 +345,17 @@ impl AuthReconciler {
             is_outdated: self.is_outdated,
             managed: share.and_then(|it| it.managed.as_ref()),
         };
-        let plan = reconcile(wanted, &self.given, &store, &terms);
+        let mut plan = reconcile(wanted, &self.given, &store, &terms);
+        plan.shortfall.is_own_user_taken &= !self.expects_own_user;
         Ok((store, shared, plan))
+    }
+
+    /// A primary that can also be the standby has etcd-syncer's user, which needs no warning.
+    pub(super) fn expecting_own_user(self, expects_own_user: bool) -> Self {
+        Self {
+            expects_own_user,
+            ..self
+        }
     }
 
     /// Stores the record of owners. False if another stream was first.

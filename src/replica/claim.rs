@@ -201,7 +201,14 @@ impl<S: Standby + Leases> Claimable<S> {
         let record = first_record(&contact, &checkpoint);
         if must_write || !checkpoint.is_aligned() || checkpoint.holder.is_none() {
             let watermark = verified.map(|it| it.to_write(&options.stream));
-            let writes = [watermark, changed, status.addresses_write(&options.stream)].into_iter();
+            let site = super::site_write(&options.stream, options.site.as_deref());
+            let writes = [
+                watermark,
+                changed,
+                site,
+                status.addresses_write(&options.stream),
+            ]
+            .into_iter();
             let writing = writer.write(writes.flatten().map(Nested::Op).collect(), record.encode());
             let Some(written) = stop.run_until_cancelled(writing).await else {
                 return Ok(None);
@@ -302,7 +309,9 @@ fn auth_reconciler(
     tenancy.iter_mut().for_each(|it| it.inherit(state.auth()));
     let passwords = KnownPasswords::restored(state.auth(), ledger.unreplicated_passwords());
     let (view, write_error) = (status.auth.clone(), status.write_error.clone());
-    AuthReconciler::new(&options.user, options.access, passwords, view, write_error).within(tenancy)
+    AuthReconciler::new(&options.user, options.access, passwords, view, write_error)
+        .within(tenancy)
+        .expecting_own_user(options.site.is_some())
 }
 
 /// The first checkpoint to write. If a resync is only requested, the stored checkpoint continues to

@@ -65,17 +65,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use crate::etcd::ids::Revision;
-use crate::ledger::checkpoint::{Checkpoint, Phase};
-use crate::ledger::{Ledger, LedgerSizes};
-use crate::pipeline::plan::auth::{StandbyLogin, UserSelection};
-use crate::pipeline::plan::{BatchLimits, CompactionPolicy, Write};
-use crate::pipeline::resolve::{Position, PrimaryState, ResolverSettings};
-use crate::pipeline::scope::Scope;
-use crate::pipeline::{HistoryPolicy, Pipeline};
-use crate::standby::Standby;
-use compactor::Compactor;
-
 pub use align::RevisionMode;
 pub use align::aligner::HURRIED_REPLAY_MAX;
 pub use align::merge_policy::ReplayLimit;
@@ -84,6 +73,7 @@ pub use audit::AuditResult;
 pub use auth_reconciler::{AuthReconciler, AuthSyncStatus};
 pub use claim::Claimable;
 pub use commit_error::CommitError;
+use compactor::Compactor;
 pub use control::ReplicaControl;
 pub use exactly_once_writer::{StreamWriter, Written};
 pub use follow::Input;
@@ -111,6 +101,16 @@ pub use stray::{
 pub use tenancy::{StoredOptions, StoredOwners, Tenancy, update_owners};
 pub use write_error::WriteError;
 
+use crate::etcd::ids::Revision;
+use crate::ledger::checkpoint::{Checkpoint, Phase};
+use crate::ledger::{Ledger, LedgerSizes};
+use crate::pipeline::plan::auth::{StandbyLogin, UserSelection};
+use crate::pipeline::plan::{BatchLimits, CompactionPolicy, Write};
+use crate::pipeline::resolve::{Position, PrimaryState, ResolverSettings};
+use crate::pipeline::scope::Scope;
+use crate::pipeline::{HistoryPolicy, Pipeline};
+use crate::standby::Standby;
+
 #[derive(Clone, Debug)]
 pub struct ReplicaOptions {
     pub stream: String,
@@ -136,6 +136,8 @@ pub struct ReplicaOptions {
     /// The name of etcd-syncer's user in the standby. `access` is how that user authenticates.
     pub user: String,
     pub access: StandbyLogin,
+    /// The name of the standby's site, if it has one.
+    pub site: Option<String>,
 }
 
 impl ReplicaOptions {
@@ -340,4 +342,13 @@ fn pipeline(options: &ReplicaOptions, txn_ops_max: usize, state: PrimaryState) -
 pub(crate) fn unix_now() -> u64 {
     let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
     since.map_or(0, |since| since.as_secs())
+}
+
+/// Records for which site the stream's records are written.
+fn site_write(stream: &str, site: Option<&str>) -> Option<Write> {
+    let name = bytes::Bytes::from(site?.to_owned());
+    Some(Write::put(
+        crate::pipeline::reserved::site_key(stream),
+        name,
+    ))
 }

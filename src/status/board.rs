@@ -24,6 +24,7 @@ use crate::exit::Halt;
 use crate::peer::Transport;
 use crate::peer::stats::Channel;
 use crate::replica::{self, RevisionVerifier};
+use crate::roles::Survey;
 use crate::standby::PeerPort;
 use crate::text::Message;
 use crate::tls::Tls;
@@ -110,6 +111,8 @@ pub struct Board {
     pub primary_login_error: watch::Sender<Option<String>>,
     /// The status of the guard of the old primary.
     pub promotion: watch::Sender<PromotionPage>,
+    /// The latest records of both clusters, while their roles matter.
+    pub sites: watch::Sender<Option<Survey>>,
     pub archive_setup: Option<ArchiveSetup>,
     pub archive: watch::Sender<ArchiveStatus>,
     pace: Mutex<WriteRate>,
@@ -147,6 +150,7 @@ impl Board {
             proof: watch::Sender::new(None),
             primary_login_error: watch::Sender::default(),
             promotion: watch::Sender::default(),
+            sites: watch::Sender::default(),
             archive_setup: None,
             archive: watch::Sender::default(),
             pace: Mutex::default(),

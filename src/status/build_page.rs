@@ -130,6 +130,7 @@ impl Page {
             waiting_for_id: None,
             halted,
             promotion: None,
+            sites: Vec::new(),
             not_ready: latest(&board.takeover_blocker),
             not_in_sync: None,
             not_in_sync_id: None,
@@ -198,6 +199,9 @@ impl Page {
         let checks = latest(&board.checks);
         self.has_passive_instance = checks.others.can_take_over || checks.others.cannot_take_over;
         self.derive_verdict(own, &checks, now);
+        if let Some(survey) = latest(&board.sites) {
+            self.add_roles(&survey);
+        }
         self.leases = LeasesPage::of(self);
         self.complete_commands(&board.connections);
         let id = |reason: &Option<Message>| reason.as_ref()?.id().map(str::to_owned);

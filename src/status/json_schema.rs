@@ -13,6 +13,7 @@ use super::members::MemberPage;
 use super::phase_name::PhaseName;
 use super::promotion::PromotionPage;
 use super::scope_keys::KeysPage;
+use super::sites::SitePage;
 use super::snapshot::SnapshotPage;
 use super::source::SourcePage;
 use super::standby_space::SpacePage;
@@ -48,6 +49,9 @@ pub struct Page {
     /// Set in the phases `promoting` and `promoted`.
     #[serde(default)]
     pub promotion: Option<PromotionPage>,
+    /// Empty unless the sites have names.
+    #[serde(default)]
+    pub sites: Vec<SitePage>,
     /// Why this instance is not ready; `None` if it is.
     pub not_ready: Option<Message>,
     /// Why the standby is not verified to be in sync; `None` if it is.

@@ -38,6 +38,7 @@ mod promotion;
 mod ready_and_in_sync;
 mod scope_keys;
 mod server;
+mod sites;
 mod snapshot;
 mod snapshot_stage;
 mod source;
@@ -56,6 +57,8 @@ mod write_rate;
 pub use archive::{ArchivePage, ArchiveSetup};
 pub use board::{Board, Joined, Phase, Unwritten};
 pub use checks::{Checks, ClusterChecks, Others, Reach};
+#[cfg(test)]
+pub(crate) use compatibility_tests::released;
 pub use events::{EventPage, Events};
 pub use json_schema::{CheckPage, HeadroomPage, LossPage, Page, RevisionPage, RiskPage};
 pub use learner::{DiscardCounts, LearnerStatus};
@@ -67,6 +70,7 @@ pub use promotion::{LeaseLeftBehind, OldPrimaryState, PromotionPage};
 pub use ready_and_in_sync::COMMIT_INDEX_KNOWN_AFTER;
 pub use scope_keys::KeysPage;
 pub use server::serve;
+pub use sites::SitePage;
 pub use snapshot::SnapshotPage;
 pub use snapshot_stage::SnapshotStage;
 pub use source::{SourcePage, SourceRow, SourceView};
@@ -74,6 +78,3 @@ pub use source_kinds::StatusTraits;
 pub use state::{Severity, State, Verdict};
 pub use stored_streams::{StoredState, StoredStream, stored_streams, waiting_lease};
 pub use writability::{Doubt, Proof, Writability};
-
-#[cfg(test)]
-pub(crate) use compatibility_tests::released;

@@ -32,7 +32,8 @@ const CONNECTIONS_MAX: usize = 64;
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 
 struct ServerState {
-    board: Arc<Board>,
+    /// The board of the current direction.
+    board: Box<dyn Fn() -> Arc<Board> + Send + Sync>,
     metrics: Metrics,
     web: WebPage,
     history: Mutex<ChartHistory>,
@@ -40,7 +41,7 @@ struct ServerState {
 
 impl ServerState {
     fn page(&self) -> Page {
-        Page::of(&self.board, Instant::now())
+        Page::of(&(self.board)(), Instant::now())
     }
 
     fn history(&self) -> MutexGuard<'_, ChartHistory> {
@@ -53,11 +54,11 @@ impl ServerState {
 pub fn serve(
     listener: TcpListener,
     tls: Option<Tls>,
-    board: Arc<Board>,
+    board: impl Fn() -> Arc<Board> + Send + Sync + 'static,
     registry: Registry,
 ) -> anyhow::Result<()> {
     let shown = Arc::new(ServerState {
-        board,
+        board: Box::new(board),
         metrics: Metrics::register(registry)?,
         web: WebPage::new(),
         history: Mutex::default(),
@@ -102,8 +103,9 @@ async fn sample_loop(shown: Arc<ServerState>) {
     loop {
         ticks.tick().await;
         let now = Instant::now();
-        shown.board.sample(now);
-        let page = Page::of(&shown.board, now);
+        let board = (shown.board)();
+        board.sample(now);
+        let page = Page::of(&board, now);
         shown.history().note(now, &page);
         announced.note(now, &page);
         risks.note(&page);

@@ -29,6 +29,8 @@ pub enum State {
     Promoting,
     Promoted,
     SplitBrain,
+    /// The sites' records do not show which is the primary.
+    RolesUndecided,
     /// Only without a standby.
     ArchiveFailing,
     /// A passive instance has no report from the active one. Also a state of another release.
@@ -41,7 +43,7 @@ pub enum State {
 #[serde(rename_all = "snake_case")]
 pub enum Severity {
     Good,
-    /// Nothing needs attention, and nothing is replicated.
+    /// Earlier versions report this after a promotion.
     Calm,
     #[default]
     Busy,
@@ -80,6 +82,7 @@ impl State {
             Self::Promoting,
             Self::Promoted,
             Self::SplitBrain,
+            Self::RolesUndecided,
             Self::ArchiveFailing,
         ];
         let known = Self::REPORTED.into_iter().chain(local);
@@ -87,7 +90,7 @@ impl State {
     }
 
     fn row(self) -> (&'static str, &'static str, Severity) {
-        use Severity::{Bad, Busy, Calm, Good};
+        use Severity::{Bad, Busy, Good};
         match self {
             Self::Halted => ("halted", "Halted", Bad),
             Self::Voter => ("voter", "Learner is a voter", Bad),
@@ -104,7 +107,8 @@ impl State {
             Self::Behind => ("behind", "Behind", Busy),
             Self::InSync => ("in_sync", "In sync", Good),
             Self::Promoting => ("promoting", "Promoting", Busy),
-            Self::Promoted => ("promoted", "Promoted", Calm),
+            Self::Promoted => ("promoted", "No standby", Busy),
+            Self::RolesUndecided => ("roles_undecided", "Roles undecided", Bad),
             Self::SplitBrain => ("split_brain", "Split brain", Bad),
             Self::ArchiveFailing => ("archive_failing", "Archive failing", Bad),
             Self::Unknown => ("unknown", "State unknown", Busy),

@@ -78,7 +78,7 @@ impl Command {
         let target = match words.split(' ').next() {
             Some("detach" | "seed" | "undo") => Some(Target::Primary),
             Some("allow-deletions" | "replay" | "resync") => Some(Target::Stream),
-            Some("attach" | "check" | "promote" | "run" | "switch") => {
+            Some("attach" | "check" | "promote" | "rejoin" | "run" | "switch") => {
                 Some(Target::StreamAndPrimary)
             }
             _ => None,
@@ -91,6 +91,21 @@ impl Command {
     pub fn is_promotion(&self) -> bool {
         let has = |word: &str| self.args.iter().any(|arg| arg == word);
         (has("promote") || has("switch")) && !has("--back")
+    }
+
+    /// Names the standby's site, in a command that has a direction.
+    #[must_use]
+    pub fn for_standby_site(self, site: &str) -> Self {
+        let has = |start: &str| self.args.iter().any(|arg| arg.starts_with(start));
+        if has("--back") {
+            return Self::syncer("rejoin").arg(site);
+        }
+        let has_direction =
+            ["attach", "promote", "seed", "switch"].contains(&self.args[0].as_str());
+        match has_direction && !has("--to=") {
+            true => self.option("to", site),
+            false => self,
+        }
     }
 
     /// Makes an etcdctl command log in as root, even if etcd-syncer logs in with a certificate.

@@ -13,6 +13,7 @@ const LAYERS: &[(&str, &str)] = &[
     ("exit", "etcd"),
     ("client", "etcd exit tls"),
     ("pipeline", "etcd"),
+    ("roles", "etcd exit pipeline"),
     ("ledger", "etcd exit pipeline"),
     ("snapshot", "etcd pipeline"),
     ("archive", "client etcd exit ledger pipeline snapshot tls"),
@@ -29,7 +30,7 @@ const LAYERS: &[(&str, &str)] = &[
     ),
     (
         "status",
-        "archive client etcd exit ledger peer pipeline replica standby tls",
+        "archive client etcd exit ledger peer pipeline replica roles standby tls",
     ),
     (
         "source",
@@ -38,17 +39,17 @@ const LAYERS: &[(&str, &str)] = &[
     ),
     (
         "command",
-        "archive client config etcd exit ledger peer pipeline replica snapshot source standby \
+        "archive client config etcd exit ledger peer pipeline replica roles snapshot source standby \
          status tls",
     ),
     (
         "daemon",
-        "archive client command config etcd exit ledger pipeline replica source standby status",
+        "archive client command config etcd exit ledger pipeline replica roles source standby status",
     ),
     (
         "cli",
         "archive client command config daemon etcd exit ledger pipeline replica snapshot source \
-         status tls zookeeper",
+         roles status tls zookeeper",
     ),
 ];
 

@@ -1,7 +1,5 @@
 //! The arguments and the sequence of `etcd-syncer undo`: preview, checks, prompt and writes.
 
-use std::time::Duration;
-
 use super::catch_up;
 use super::options::{KeyArgs, ReaderArgs, TargetArgs};
 use super::progress::with_progress;
@@ -115,7 +113,7 @@ async fn run(
         .map_err(|failure| cluster.fatal("read", &failure))?
         .cluster;
     let name = primary.connection_flags.name(id);
-    Box::pin(check_standby(args, &cluster, id)).await?;
+    Box::pin(check_standby(args, primary, id)).await?;
     let reader = open(args, &cluster, extent).await?;
     let mut undo = with_progress(&reader, Box::pin(Undo::plan(&reader, selection, extent))).await?;
 
@@ -191,13 +189,10 @@ async fn confirm_and_write(
 }
 
 /// This host need not have the standby's certificates.
-async fn check_standby(args: &Args, cluster: &Cluster, id: ClusterId) -> Result<(), Fatal> {
+async fn check_standby(args: &Args, cluster: &ClusterConfig, id: ClusterId) -> Result<(), Fatal> {
     match args.standby.clone().check_optional() {
         Ok(standby) if args.force || standby.endpoints.is_empty() => Ok(()),
-        Ok(standby) => {
-            let standby = standby.cluster(Role::STANDBY, Duration::ZERO);
-            check_is_not_replaced(cluster, id, &standby, &args.reader.stream.name).await
-        }
+        Ok(standby) => check_is_not_replaced(cluster, id, &standby, &args.reader.stream.name).await,
         Err(error) => {
             tracing::warn!("WARNING: cannot check whether the standby was promoted: {error}");
             Ok(())

@@ -25,6 +25,8 @@ const DRY_RUN: Brief = ("dry-run", "Run the checks, but change nothing");
 const YES: Brief = ("yes", "Do not prompt for confirmation");
 const ON_OPEN: (&str, &str) = ("on-open", "Command that moves the clients");
 const ABORT: Brief = ("abort", "Abort an unfinished attempt");
+const TO_STANDBY: Brief = ("to", "Site that becomes the standby");
+const TO_PRIMARY: Brief = ("to", "Site that becomes the primary");
 const JSON: Brief = ("json", "Print JSON");
 const SOURCE: Brief = ("source", "Source");
 const PRIMARY: Brief = ("primary-endpoints", "Client URLs of the primary");
@@ -50,6 +52,7 @@ const SUBCOMMANDS: &[Summary] = &[
         command: "attach",
         about: "Check both clusters, and add the learner to the primary",
         options: &[
+            TO_STANDBY,
             DRY_RUN,
             YES,
             ("replica-peer-urls", "Peer URLs of the other instances"),
@@ -132,6 +135,7 @@ const SUBCOMMANDS: &[Summary] = &[
         command: "seed",
         about: "Create a standby database with the primary's revisions",
         options: &[
+            TO_STANDBY,
             ("from", "Use this saved snapshot"),
             ("initial-cluster", "Members of the standby"),
             ("force", "Overwrite the file"),
@@ -146,6 +150,7 @@ const SUBCOMMANDS: &[Summary] = &[
         command: "promote",
         about: "Failover: promote the standby after the primary is lost",
         options: &[
+            TO_PRIMARY,
             DRY_RUN,
             YES,
             ("data-dir", "First apply the log of a stopped member"),
@@ -166,6 +171,7 @@ const SUBCOMMANDS: &[Summary] = &[
         command: "switch",
         about: "Switchover or failback: move clients without data loss",
         options: &[
+            TO_PRIMARY,
             DRY_RUN,
             YES,
             ON_OPEN,
@@ -178,6 +184,12 @@ const SUBCOMMANDS: &[Summary] = &[
             STREAM,
         ],
         example: "etcd-syncer switch --config=/etc/etcd-syncer.yaml --dry-run",
+    },
+    Summary {
+        command: "rejoin",
+        about: "Make a site the standby again",
+        options: &[DRY_RUN, YES, ("dir", "Directory for snapshots"), JSON],
+        example: "etcd-syncer rejoin paris --config=/etc/etcd-syncer.yaml",
     },
     Summary {
         command: "drill",

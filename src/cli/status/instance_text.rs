@@ -38,6 +38,9 @@ pub(super) fn of(page: &Page, screen: Screen) -> String {
         let text = screen.clipped(&event_line(event), INDENT);
         lines.push(format!("{label:INDENT$}{text}"));
     }
+    if !page.sites.is_empty() {
+        lines.push(format!("\n{}", crate::cli::site_table::of(&page.sites)));
+    }
     lines.join("\n")
 }
 
@@ -48,6 +51,9 @@ fn free_lines(rows: &[String]) -> usize {
 /// The labelled rows after the verdict. A row without text is left out.
 fn rows(page: &Page) -> Vec<(&'static str, Option<String>)> {
     let stream = ("stream", Some(stream(page)));
+    if page.verdict.state == State::RolesUndecided {
+        return vec![stream];
+    }
     if let Some(promotion) = &page.promotion {
         return vec![stream, ("old primary", Some(promotion.summary.clone()))];
     }
@@ -115,6 +121,7 @@ fn stream(page: &Page) -> String {
     match (active_snapshot(page), state) {
         (Some(snapshot), _) => parts.push(progress(snapshot)),
         (None, State::InSync) => parts.push(PhaseName::Streaming.to_string()),
+        (None, State::Promoted) => parts.push(page.verdict.headline.to_lowercase()),
         (None, State::Unknown) => parts.push(page.phase.to_string()),
         (None, _) => parts.push(state.headline().to_lowercase()),
     }

@@ -14,18 +14,19 @@ use std::time::Duration;
 
 use clap::parser::ValueSource;
 use futures_util::future::join_all;
+use instance_fetch::StatusClient;
+use overview_fetch::Standby;
 use serde_json::json;
 
 use super::output::{ignore_broken_pipe, output_error};
 use super::parse::{self, Sources};
+use super::sites::Pair;
 use super::terminal::Screen;
 use crate::client::log_if_slow;
 use crate::config::{PrimaryArgs, STATUS_ADDRESS, STATUS_URL, StandbyArgs, StreamName};
 use crate::exit::{Exit, Fatal};
-use crate::status::Page;
+use crate::status::{Page, SitePage};
 use crate::text::with_hint_lines;
-use instance_fetch::StatusClient;
-use overview_fetch::Standby;
 
 /// Options of `status`.
 #[derive(Debug, clap::Args)]
@@ -128,6 +129,9 @@ pub(super) fn main(args: &Args, sources: &Sources) -> Result<Exit, Fatal> {
     loop {
         let rendered = runtime.block_on(Box::pin(render(args, &view, &client)));
         if !args.watch {
+            if rendered.is_err() && !args.json {
+                runtime.block_on(print_roles(sources))?;
+            }
             let (text, exit) = rendered?;
             ignore_broken_pipe(writeln!(out, "{text}"))?;
             return Ok(exit);
@@ -140,6 +144,23 @@ pub(super) fn main(args: &Args, sources: &Sources) -> Result<Exit, Fatal> {
         }
         std::thread::sleep(REFRESH);
     }
+}
+
+/// Without an instance, the operator still needs to know which site is the primary.
+async fn print_roles(sources: &Sources) -> Result<(), Fatal> {
+    let text = match Pair::of(sources) {
+        Ok(None) => return Ok(()),
+        Ok(Some(pair)) => {
+            let survey = pair.survey().await;
+            let advice = with_hint_lines(&pair.connections.complete(&survey.advice()));
+            format!(
+                "{advice}\n\n{}\n",
+                super::site_table::of(&SitePage::both(&survey))
+            )
+        }
+        Err(error) => with_hint_lines(&format!("cannot read the roles: {error}")),
+    };
+    ignore_broken_pipe(writeln!(io::stdout(), "{text}"))
 }
 
 fn view(args: &Args, sources: &Sources) -> Result<View, Fatal> {

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::progress::printer;
 use super::summary::row;
-use super::{Common, Switch, several};
+use super::{Common, Dialogue, Switch, several};
 use crate::cli::confirm::confirm;
 use crate::cli::output;
 use crate::command::switchover::back::{
@@ -48,6 +48,33 @@ pub(super) fn main(switch: &Switch, file: Option<ConfigFile>) -> Result<Exit, Fa
 fn rejoin(options: RejoinOptions, args: &Common, connections: &Connections) -> Result<Exit, Fatal> {
     let runtime = crate::cli::runtime()?;
     let plan = runtime.block_on(Box::pin(Failback::check(options, args.all_streams)))?;
+    if !confirm_plan(&plan, &args.dialogue, args.all_streams, connections)? {
+        return Ok(Exit::Ok);
+    }
+    let reports = runtime.block_on(Box::pin(plan.execute(printer(args.dialogue.verbose))))?;
+    let mut texts = Vec::new();
+    for report in &reports {
+        let mut text = Vec::new();
+        print(report, connections, &mut text).map_err(output::output_error)?;
+        texts.push((report.stream.as_str(), text));
+    }
+    let reports = reports.iter().map(|report| json!(report)).collect();
+    let text = several::merge(texts);
+    output::print(
+        &one_or_all(args.all_streams, reports),
+        args.dialogue.json,
+        |_, out| out.write_all(text.as_bytes()),
+    )?;
+    finish(args, connections)
+}
+
+/// Prints the findings, and prompts. Returns false after a dry run.
+pub(super) fn confirm_plan(
+    plan: &Failback,
+    args: &Dialogue,
+    is_all: bool,
+    connections: &Connections,
+) -> Result<bool, Fatal> {
     let findings = plan.findings();
     let shown = if args.dry_run { usize::MAX } else { SHOWN };
     print_summary(&findings, &plan.warnings, connections, shown).map_err(output::output_error)?;
@@ -60,10 +87,10 @@ fn rejoin(options: RejoinOptions, args: &Common, connections: &Connections) -> R
                     "warnings": plan.warnings,
                 })
             });
-            output::print_json(&one_or_all(args, forecasts.collect()))?;
+            output::print_json(&one_or_all(is_all, forecasts.collect()))?;
         }
         writeln!(io::stderr(), "Dry run: nothing was changed.").map_err(output::output_error)?;
-        return Ok(Exit::Ok);
+        return Ok(false);
     }
     if !args.yes && plan.has_work() {
         let [old, new] =
@@ -73,19 +100,7 @@ fn rejoin(options: RejoinOptions, args: &Common, connections: &Connections) -> R
             "failback cancelled: nothing was changed",
         )?;
     }
-    let reports = runtime.block_on(Box::pin(plan.execute(printer(args.verbose))))?;
-    let mut texts = Vec::new();
-    for report in &reports {
-        let mut text = Vec::new();
-        print(report, connections, &mut text).map_err(output::output_error)?;
-        texts.push((report.stream.as_str(), text));
-    }
-    let reports = reports.iter().map(|report| json!(report)).collect();
-    let text = several::merge(texts);
-    output::print(&one_or_all(args, reports), args.json, |_, out| {
-        out.write_all(text.as_bytes())
-    })?;
-    finish(args, connections)
+    Ok(true)
 }
 
 /// Adds the learner if the configuration file was reversed, and prints the next steps.
@@ -96,9 +111,13 @@ fn finish(args: &Common, connections: &Connections) -> Result<Exit, Fatal> {
         Some(file) if file.is_reversed => {
             let options =
                 crate::cli::attach_options(&connections.connect(Command::syncer("attach --yes")))?;
-            crate::cli::attach::for_failback(options).map_err(|error| {
-                error.followed_by("; hint: the old primary is a standby; run this command again")
-            })?;
+            let attaching = crate::cli::attach::for_failback(options.run.check()?, &[]);
+            crate::cli::runtime()?
+                .block_on(attaching)
+                .map_err(|error| {
+                    error
+                        .followed_by("; hint: the old primary is a standby; run this command again")
+                })?;
             message!["start ", command("run")]
         }
         Some(_) => message![
@@ -114,7 +133,7 @@ fn finish(args: &Common, connections: &Connections) -> Result<Exit, Fatal> {
         Some(_) => command("switch"),
         None => "`etcd-syncer switch` with the same endpoints".into(),
     };
-    if !args.json {
+    if !args.dialogue.json {
         let host = connections.standby.host().unwrap_or_default();
         let text = format!(
             "\nNext steps:\n- {start}\n- whenever the clients should move to {host}, run {switch}"
@@ -124,8 +143,8 @@ fn finish(args: &Common, connections: &Connections) -> Result<Exit, Fatal> {
     Ok(Exit::Ok)
 }
 
-fn one_or_all(args: &Common, mut reports: Vec<Value>) -> Value {
-    match args.all_streams {
+fn one_or_all(is_all: bool, mut reports: Vec<Value>) -> Value {
+    match is_all {
         true => json!({ "streams": reports }),
         false => reports.pop().unwrap_or_default(),
     }
@@ -207,7 +226,11 @@ fn describe(
     Ok(())
 }
 
-fn print(report: &RejoinReport, connections: &Connections, out: &mut impl Write) -> io::Result<()> {
+pub(super) fn print(
+    report: &RejoinReport,
+    connections: &Connections,
+    out: &mut impl Write,
+) -> io::Result<()> {
     writeln!(
         out,
         "\nCluster {} is now the standby of {}, at index {}, revision {}.",

@@ -84,16 +84,22 @@ fn check_and_execute(
         allow_many_connections();
     }
     if args.abort {
-        let aborting = Move::abort(options, kind, args.all_streams, printer(args.verbose));
+        let aborting = Move::abort(
+            options,
+            kind,
+            args.all_streams,
+            printer(args.dialogue.verbose),
+        );
         return runtime.block_on(Box::pin(aborting)).map(|()| Exit::Ok);
     }
     let plan = runtime.block_on(Box::pin(Move::check(options, kind, args.all_streams)))?;
     let (streams, checks) = (&plan.streams, &plan.checks);
     print_summary(args, streams, checks, kind).map_err(output_error)?;
-    if args.dry_run {
+    warn_of_forward_hook(args, connections);
+    if args.dialogue.dry_run {
         return finish_dry_run(args, streams, checks);
     }
-    if !args.yes {
+    if !args.dialogue.yes {
         let (verb, name) = match kind {
             MoveKind::Failover => ("Fail over", "failover"),
             MoveKind::Switchover => ("Switch over", "switchover"),
@@ -104,19 +110,36 @@ fn check_and_execute(
     }
     let signal = runtime.block_on(plan.announce());
     let moving = Box::pin(execute(args, connections.failback(), &plan, hold));
-    let moved = runtime.block_on(async {
-        if args.hook.hook().is_none() {
-            return moving.await;
-        }
-        // The hook runs in its own process group, which a signal to this command does not reach.
-        let stop = stop_on_signals(std::future::ready(()))?;
-        let interrupted = "interrupted, and the --on-open command was killed if it was running; \
-                           hint: run this command again";
-        let moved = stop.run_until_cancelled(moving).await;
-        moved.unwrap_or_else(|| Err(Fatal::new(Cause::Failed, interrupted)))
-    });
+    let moved = match args.hook.hook() {
+        None => runtime.block_on(moving),
+        Some(_) => runtime.block_on(unless_interrupted(moving)),
+    };
     runtime.block_on(signal.end());
     moved
+}
+
+/// The hook runs in its own process group, which a signal to this command does not reach.
+pub(super) async fn unless_interrupted<T>(
+    moving: impl Future<Output = Result<T, Fatal>>,
+) -> Result<T, Fatal> {
+    let stop = stop_on_signals(std::future::ready(()))?;
+    let interrupted = "interrupted, and the --on-open command was killed if it was running; hint: \
+                       run this command again";
+    let moved = stop.run_until_cancelled(moving).await;
+    moved.unwrap_or_else(|| Err(Fatal::new(Cause::Failed, interrupted)))
+}
+
+/// `--reverse` exchanges the clusters, but cannot exchange what a script does with them.
+fn warn_of_forward_hook(args: &Common, connections: &Connections) {
+    let is_from_reversed_file = connections.config.as_ref().is_some_and(|file| {
+        file.is_reversed && !file.overridden.iter().any(|name| name == "on-open")
+    });
+    if is_from_reversed_file && args.hook.hook().is_some() {
+        tracing::warn!(
+            "WARNING: the file's on-open command runs in this direction too. Unless it reads the \
+             ON_OPEN_* variables, pass another one with --on-open, or give each site its own"
+        );
+    }
 }
 
 fn print_summary(
@@ -135,7 +158,7 @@ fn print_summary(
             handover: &clusters.handover,
             connections: &clusters.connections(),
             is_switchover: kind == MoveKind::Switchover,
-            is_detailed: args.dry_run || args.verbose,
+            is_detailed: args.dialogue.dry_run || args.dialogue.verbose,
             is_one_of_several: args.all_streams,
         };
         let mut text = Vec::new();
@@ -156,7 +179,7 @@ fn finish_dry_run(args: &Common, streams: &Streams, checks: &[Preflight]) -> Res
         let stream = &clusters.stream;
         forecasts.push(StreamForecast { stream, forecast });
     }
-    if args.json {
+    if args.dialogue.json {
         output::print_json(&json(args, streams, &forecasts))?;
     }
     let is_checked =
@@ -177,16 +200,22 @@ async fn execute(
     plan: &Move,
     held: Option<Duration>,
 ) -> Result<Exit, Fatal> {
-    let progress = RefCell::new(SharedProgress::new(args.verbose, args.all_streams));
+    let progress = RefCell::new(SharedProgress::new(args.dialogue.verbose, args.all_streams));
     let moving = plan.execute(|stream, step| progress.borrow_mut().show(stream, step));
     let (streams, reports) = (&plan.streams, several::with_common_figures(moving.await?));
-    output::print(&json(args, streams, &reports), args.json, |_, out| {
-        print_result(args, failback.as_ref(), streams, &reports, out)
-    })?;
+    output::print(
+        &json(args, streams, &reports),
+        args.dialogue.json,
+        |_, out| print_result(args, failback.as_ref(), streams, &reports, out),
+    )?;
     if let Some(time) = held {
         Box::pin(hold(streams, time)).await?;
     }
-    let Some(error) = reports.into_iter().find_map(|it| it.on_open?.error) else {
+    exit_after_hook(reports.into_iter().find_map(|it| it.on_open?.error))
+}
+
+pub(super) fn exit_after_hook(error: Option<String>) -> Result<Exit, Fatal> {
+    let Some(error) = error else {
         return Ok(Exit::Ok);
     };
     let message = format!(
@@ -212,7 +241,7 @@ fn print_result(
     let mut texts = Vec::new();
     for (clusters, report) in streams.selected.iter().zip(reports) {
         let (mut text, flags) = (Vec::new(), &clusters.standby.connection_flags);
-        report_text::print_outcome(report, flags, failback, args.verbose, &mut text)?;
+        report_text::print_outcome(report, flags, failback, args.dialogue.verbose, &mut text)?;
         texts.push((report.stream.as_str(), text));
     }
     out.write_all(several::merge(texts).as_bytes())

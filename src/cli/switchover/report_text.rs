@@ -2,7 +2,9 @@
 
 use std::io::{self, Write};
 
-use crate::command::switchover::{ClientImpact, DataLoss, PromotionReport, list_of_streams};
+use crate::command::switchover::{
+    ClientImpact, DataLoss, HookReport, PromotionReport, list_of_streams,
+};
 use crate::etcd::command_hints::ConnectionFlags;
 use crate::etcd::plural::pluralize;
 use crate::text::{
@@ -24,6 +26,10 @@ const NOT_FENCED: &str = "keep the old primary stopped: it accepts writes whenev
                           brain), unless you run this command again with --fence-primary";
 const STILL_WRITABLE: &str = "keep clients from writing the moved keys in the old primary, which \
                               still accepts writes";
+const KEEP_RUNNING: &str = "keep etcd-syncer running, which keeps the old primary frozen; that \
+                            cluster still serves stale reads";
+pub(super) const REJOIN: &str = "the primary has NO STANDBY, and is not archived: once the other \
+                                 site runs and has no clients, run";
 const NOT_GUARDED: &str = "the old primary is no longer guarded";
 
 /// `others` is the warning about streams that still write to the cluster.
@@ -67,13 +73,7 @@ pub(super) fn print_outcome(
     print_loss(report, out)?;
     print_clients(report, is_verbose, out)?;
     print_warnings(report, cluster, out)?;
-    if let Some(hook) = &report.on_open {
-        let result = hook.error.as_deref().unwrap_or("succeeded");
-        writeln!(out, "--on-open {result} ({:.2} s)", hook.seconds)?;
-        for line in hook.output.lines() {
-            writeln!(out, "> {}", printable(line))?;
-        }
-    }
+    print_hook(report.on_open.as_ref(), out)?;
     writeln!(out, "Next steps:")?;
     if report.clients.needs_restart() {
         writeln!(out, "- {RESTART_CLIENTS}")?;
@@ -81,6 +81,7 @@ pub(super) fn print_outcome(
         writeln!(out, "- {MOVE_CLIENTS}")?;
     }
     let lines: &[&str] = match (report.is_planned, report.is_primary_fenced) {
+        (_, true) if cluster.site.is_some() => &[KEEP_RUNNING],
         (true, true) if is_verbose => &[CLIENTS_LEFT, STOP_FROZEN],
         (true, true) => &[STOP_FROZEN],
         (true, false) => &[NOT_GUARDED],
@@ -92,12 +93,24 @@ pub(super) fn print_outcome(
         .iter()
         .try_for_each(|line| writeln!(out, "- {line}"))?;
     match failback.filter(|_| report.can_fail_back) {
+        Some(rejoin) if cluster.site.is_some() => writeln!(out, "- {REJOIN} `{rejoin}`"),
         Some(back) => writeln!(
             out,
             "- {NO_STANDBY}, or reuse the old primary with `{back}`"
         ),
         None => writeln!(out, "- {NO_STANDBY}"),
     }
+}
+
+pub(super) fn print_hook(hook: Option<&HookReport>, out: &mut impl Write) -> io::Result<()> {
+    if let Some(hook) = hook {
+        let result = hook.error.as_deref().unwrap_or("succeeded");
+        writeln!(out, "--on-open {result} ({:.2} s)", hook.seconds)?;
+        for line in hook.output.lines() {
+            writeln!(out, "> {}", printable(line))?;
+        }
+    }
+    Ok(())
 }
 
 pub(super) fn print_drill(report: &PromotionReport, out: &mut Vec<u8>) -> io::Result<()> {

@@ -80,6 +80,8 @@ fn failover(members: &[Response]) -> Input {
         response,
     });
     let assessment = Assessment {
+        chosen_at: 0,
+        repeats_blindly: false,
         is_unguarded: false,
         are_survivors_frozen: false,
         cluster: ClusterId(0xb),

@@ -24,20 +24,22 @@ mod extend_learner;
 mod learner_checks;
 mod primary;
 mod reachability;
+mod sites;
 mod standby;
 mod watch_source;
 
-use crate::config::{Config, RaftSettings};
-use crate::etcd::ids::{ClusterId, MemberId};
-use checklist::Checklist;
-use primary::{PrimaryConnection, PrimaryMembers};
-use reachability::TestListener;
-
 pub use add_learner::Added;
+use checklist::Checklist;
 pub use checklist::{Check, CheckOutcome};
 pub use detach::{DetachOptions, FoundLearner};
 pub use extend_learner::Extension;
+use primary::{PrimaryConnection, PrimaryMembers};
+use reachability::TestListener;
+pub use sites::{check_roles, mark_standby};
 pub use watch_source::preflight as look_for_watch;
+
+use crate::config::{Config, RaftSettings};
+use crate::etcd::ids::{ClusterId, MemberId};
 
 #[derive(Clone, Debug)]
 pub struct AttachOptions {

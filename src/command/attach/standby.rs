@@ -302,11 +302,28 @@ async fn check_requests(
     let Some(least) = standby.iter().min_by_key(|member| member.request_bytes) else {
         return;
     };
-    let enough = check_rules::required_request_bytes(longest);
+    let enough = match config.standby.site() {
+        Some(_) => longest,
+        None => check_rules::required_request_bytes(longest),
+    };
     let remedy = format!("start the standby's members with --max-request-bytes={enough}");
     let (longest_said, least_said) = (size(longest), size(least.request_bytes));
     match check_rules::fit(longest, least.request_bytes) {
         Fit::All => {}
+        // Neither of two sites can have twice the limit of the other.
+        Fit::AlmostAll if config.standby.site().is_some() => {
+            let safe = size(
+                least
+                    .request_bytes
+                    .saturating_sub(check_rules::required_request_bytes(0))
+                    / 2,
+            );
+            let found = format!(
+                "keep client requests below {safe}: each write to the standby also carries a \
+                 checkpoint and the key names"
+            );
+            report.ok("limits", found);
+        }
         Fit::AlmostAll => {
             let found = format!(
                 "the primary accepts requests of {longest_said}, and member {} of the standby \

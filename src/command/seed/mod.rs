@@ -36,6 +36,8 @@ pub struct SeedOptions {
     pub from: From,
     pub source: SourceKind,
     pub stream: String,
+    /// The name of the standby's site, if it has one.
+    pub site: Option<String>,
     pub output: PathBuf,
     /// Overwrite `output` if it exists.
     pub overwrite: bool,
@@ -141,6 +143,11 @@ impl SeedOptions {
         drop(state);
         let key = reserved::checkpoint_key(&self.stream);
         own.push((key, Bytes::from(checkpoint.encode())));
+        own.extend(
+            self.site
+                .clone()
+                .map(|name| (reserved::site_key(&self.stream), Bytes::from(name))),
+        );
         let bytes = output_file::write(&self.output, self.overwrite, |out| {
             snapshot::write_seed(source, &contents, &own, out).map(drop)
         })?;

@@ -25,6 +25,7 @@ use super::steps::prepare_switch::CatchUpMode;
 use crate::client::Role;
 use crate::config::ClusterConfig;
 use crate::exit::{Cause, Fatal};
+use crate::ledger::checkpoint::StreamRecord;
 use crate::pipeline::plan::CompactionPolicy;
 use crate::pipeline::plan::auth::StandbyLogin;
 use crate::replica::StoredOptions;
@@ -60,7 +61,8 @@ pub async fn drill(
     // Check the record now: on the copy, a refusal would be retried like a slow start.
     let (mut records, cluster) = clusters.standby().await?;
     let record = clusters.record(&mut records).await?;
-    record.ok_or_else(|| clusters.no_stream_error(cluster))?;
+    let (record, _) = record.ok_or_else(|| clusters.no_stream_error(cluster))?;
+    require_standby(record)?;
     let bytes = standby.save(file).await?;
     let user = &clusters.standby.user;
     let certified = match clusters.standby.access {
@@ -111,6 +113,18 @@ pub async fn drill(
         Steps::new(&mut show),
     ))
     .await
+}
+
+fn require_standby(record: StreamRecord) -> Result<(), Fatal> {
+    if !record
+        .promotion()
+        .is_some_and(|promotion| promotion.is_open())
+    {
+        return Ok(());
+    }
+    let text = "the standby was promoted, so there is none to fail over to; hint: set up a \
+                standby for that cluster";
+    Err(Fatal::new(Cause::Failed, text).with_id("no-standby"))
 }
 
 /// Demotes the progress of the copy's promotion, which would read as if it changed the standby.

@@ -21,6 +21,7 @@ use crate::replica::{
     LedgerParts, Promoting, is_replaceable, promoted_user, read_guard_policy, state_at,
     update_owners,
 };
+use crate::roles::{End, Roles};
 use crate::standby::shared::stream_names;
 use crate::standby::{Auth as _, EtcdStandby, Guard};
 use crate::text::{Command, Escape as _, Side, message};
@@ -68,6 +69,9 @@ pub async fn forget(
         "metadata-deleted",
         format!("deleted {keys} of replication metadata"),
     );
+    if base.standby.site().is_some() {
+        return Ok(());
+    }
     let others = stream_names(&cluster).await?;
     if !others.is_empty() {
         let what = format!("kept etcd-syncer's user for {}", list_of_streams(&others));
@@ -111,6 +115,18 @@ fn not_promoted(clusters: &Clusters) -> Fatal {
 
 /// Fails if one of the streams must not be forgotten.
 pub async fn check_forget(base: &Clusters, is_all: bool) -> Result<(), Fatal> {
+    if base.standby.site().is_some() {
+        let survey = base.surveyor().read().await;
+        let is_primary = match survey.roles() {
+            Roles::Protected(primary) | Roles::Replaced(primary) => primary == End::Target,
+            Roles::Presumed(primary) => primary == End::Target && base.force,
+            Roles::Rejoining(_) | Roles::Moving(_) | Roles::Undecided => false,
+        };
+        let hint = "; hint: if a site is gone for good, pass --force";
+        survey
+            .require(is_primary, "remove the records")
+            .map_err(|error| error.followed_by(hint))?;
+    }
     for clusters in selected(base, is_all).await? {
         Box::pin(check_root_login(&clusters)).await?;
         Box::pin(check_no_clients_remain(&clusters)).await?;
@@ -192,6 +208,29 @@ async fn check_root_login(clusters: &Clusters) -> Result<(), Fatal> {
     Err(Fatal::new(Cause::Failed, message))
 }
 
+/// A site keeps its name and the time of its choice, so that no older backup can pass for later.
+fn deletions(clusters: &Clusters) -> Vec<TxnOp> {
+    let stream = &clusters.stream;
+    let all = reserved::stream_prefix(stream);
+    let mut start = all.clone().into_bytes();
+    let mut deletions = Vec::new();
+    if clusters.standby.site().is_some() {
+        for kept in [reserved::open_key(stream), reserved::site_key(stream)] {
+            deletions.push(TxnOp::delete(
+                start,
+                Some(DeleteOptions::new().with_range(&*kept)),
+            ));
+            start = [&kept[..], b"\0"].concat();
+        }
+    }
+    let end = format!("{}0", all.trim_end_matches('/'));
+    deletions.push(TxnOp::delete(
+        start,
+        Some(DeleteOptions::new().with_range(end)),
+    ));
+    deletions
+}
+
 async fn delete_records(
     clusters: &Clusters,
     cluster: &Cluster,
@@ -203,17 +242,13 @@ async fn delete_records(
         Some(_) | None => 0,
     };
     let checkpoint = reserved::checkpoint_key(&clusters.stream);
-    let all = DeleteOptions::new().with_prefix();
     let delete = Txn::new()
         .when([Compare::mod_revision(
             checkpoint.as_ref(),
             CompareOp::Equal,
             written,
         )])
-        .and_then([TxnOp::delete(
-            reserved::stream_prefix(&clusters.stream),
-            Some(all),
-        )]);
+        .and_then(deletions(clusters));
     let response = cluster.txn(&delete).await;
     let response = response
         .map_err(|failure| cluster.fatal("delete the replication metadata from", &failure))?;

@@ -6,6 +6,7 @@
 //! from a lost primary, freezes a running one, decides whether it is safe to continue, and reports
 //! the impact on clients.
 
+mod as_is;
 pub mod back;
 mod context;
 mod deadline;
@@ -19,6 +20,7 @@ mod run_move;
 mod step;
 mod steps;
 
+pub use as_is::{AsIs, AsIsReport};
 pub(super) use context::assessment::diverged_history_message;
 pub use context::assessment::{Assessment, UNGUARDED_WARNING};
 pub use context::clusters::{

@@ -13,9 +13,8 @@ use super::context::streams::{Streams, Wanted, naming};
 use super::preflight::assess::assess;
 use super::preflight::differences::caveats;
 use super::preflight::elevated_user::elevated_user;
-use super::preflight::left_behind;
-use super::preflight::other_tenants;
 use super::preflight::pause_and_space::{LeasedSize, SAMPLE_KEYS};
+use super::preflight::{left_behind, other_tenants};
 use super::report::caveat::Caveat;
 use super::report::client_impact::lost_locks;
 use super::report::promotion::{Forecast, PromotionReport};
@@ -37,6 +36,9 @@ use crate::text::{Command, message};
 
 /// The subject of the caveat about keys that no stream replicates.
 const LEFT_BEHIND: &str = "scope";
+
+const NEW_FAILOVER: &str = "the other site cannot be read, so THIS IS A NEW FAILOVER: if that site \
+                            was chosen since, its later writes are lost";
 
 /// A move that has passed its preflight checks, and has changed nothing yet.
 pub struct Move {
@@ -184,6 +186,11 @@ async fn preflight(streams: &Streams, kind: MoveKind) -> Result<Vec<Preflight>, 
         let (mut forecast, found) = forecasting.await.map_err(offering)?;
         let others = streams.warning().map(|text| Caveat::new("streams", text));
         forecast.caveats.extend(others);
+        forecast.caveats.extend(
+            assessment
+                .repeats_blindly
+                .then(|| Caveat::new("roles", NEW_FAILOVER.to_owned())),
+        );
         Ok(Preflight {
             assessment,
             mode,

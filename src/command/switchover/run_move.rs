@@ -8,6 +8,7 @@ use futures_util::future::{self, FutureExt as _, LocalBoxFuture, OptionFuture};
 use super::context::assessment::{Assessment, out_of_space};
 use super::context::clusters::Clusters;
 use super::deadline::{from_earlier_step, run_step};
+use super::preflight::direction::check_direction;
 use super::report::promotion::PromotionReport;
 use super::report::step_timings::Steps;
 use super::step::{MoveKind, Start, Step};
@@ -21,8 +22,11 @@ use super::steps::prepare_switch::CatchUpMode;
 use super::steps::switch::Switchover;
 use super::steps::thaw_lock::wait_for_thaw;
 use super::steps::{hook, inspect, promote, refuse_stray_writes, take_over};
+use crate::client::log_if_slow;
+use crate::command::sites::Choice;
 use crate::exit::Fatal;
 use crate::replica::{LeaseKeeper, Promoting, Replica};
+use crate::roles::End;
 use crate::standby::{Auth as _, EtcdStandby, Leases as _};
 use crate::text::{Command, Message, message};
 
@@ -54,6 +58,13 @@ pub(super) async fn run_move<'a>(
     mode: CatchUpMode,
     steps: Steps<'a>,
 ) -> Result<PromotionReport, Fatal> {
+    if assessment.start() == Start::Open {
+        log_if_slow(
+            "checking the roles",
+            confirm_repetition(clusters, assessment, kind),
+        )
+        .await?;
+    }
     let lost_primary = match kind == MoveKind::Failover && assessment.start() != Start::Open {
         true => LostPrimary::watch(clusters, assessment),
         false => None,
@@ -82,6 +93,29 @@ pub(super) async fn run_move<'a>(
         steps: run.steps.take_done(),
         ..from_earlier_step(run.report)?
     })
+}
+
+/// The roles may have changed while the command waited at its prompt.
+async fn confirm_repetition(
+    clusters: &Clusters,
+    assessment: &Assessment,
+    kind: MoveKind,
+) -> Result<(), Fatal> {
+    let survey = check_direction(clusters, &assessment.primary, kind).await?;
+    if !survey.repeats_blindly() {
+        return Ok(());
+    }
+    survey.require(assessment.repeats_blindly, "verify the roles")?;
+    let stored = survey.state(End::Target).and_then(|state| state.guard);
+    let choice = Choice {
+        stream: &clusters.stream,
+        survey: &survey,
+        chosen: End::Target,
+        time: survey.next_choice(clusters.clock.unix_seconds()),
+        policy: stored.unwrap_or(clusters.handover.guard_policy()),
+        keeps_promotion: true,
+    };
+    choice.write(clusters.standby().await?.0.cluster()).await
 }
 
 impl Run<'_> {
@@ -298,7 +332,11 @@ impl Run<'_> {
             let _turn = self.clusters.group.turn().await;
             raise_index_beyond(self.clusters, self.assessment, &last).await
         });
-        let moving = Box::pin(hook::move_clients(self.clusters, self.assessment, &last));
+        let moving = Box::pin(hook::move_clients(
+            self.clusters,
+            self.assessment.cluster,
+            &last,
+        ));
         let guarding = Box::pin(hand_over_leases(self.clusters, self.assessment, promoting));
         let (on_open, unguarded, raised) =
             future::join3(moving, guarding, OptionFuture::from(raising)).await;
@@ -316,6 +354,7 @@ impl Run<'_> {
     }
 
     fn continue_with(&mut self, mut promoting: Promoting<EtcdStandby>) {
+        promoting.set_choice(self.clusters.standby.site(), self.assessment.chosen_at);
         promoting.set_lease_keeper(self.keeper.clone());
         promoting.set_revision_scan(self.clusters.revision_scan());
         if self.clusters.surroundings.keeps_history {

@@ -10,15 +10,19 @@ use crate::client::{Cluster, Failure};
 use crate::command::freeze_alarms::nospace_lifts_corrupt;
 use crate::command::old_primary::{Identity, Replaced, UNKNOWN_CLUSTER};
 use crate::command::primary_status::{Patience, PrimaryMembers, PrimaryStatus, Status};
+use crate::command::sites::Surveyor;
 use crate::config::ClusterConfig;
 use crate::etcd::auth_session::AuthSession;
 use crate::ledger::HistorySample;
 use crate::pipeline::freeze;
+use crate::roles::Survey;
 use crate::status::Writability;
 
 pub(super) struct OldPrimaryMembers {
     members: PrimaryMembers,
     session: AuthSession,
+    /// From the old primary to the new one.
+    pub(super) surveyor: Surveyor,
     /// Set while a cluster that may be the old primary has a quorum.
     serving: watch::Sender<Option<ServingMember>>,
 }
@@ -36,8 +40,9 @@ pub(super) struct Examination {
 }
 
 impl OldPrimaryMembers {
-    pub(super) fn new(primary: &ClusterConfig) -> Self {
+    pub(super) fn new(primary: &ClusterConfig, surveyor: Surveyor) -> Self {
         Self {
+            surveyor,
             members: PrimaryMembers::new(Some(primary), &PrimaryStatus::default()),
             session: primary.session.clone(),
             serving: watch::Sender::new(None),
@@ -71,7 +76,16 @@ impl OldPrimaryMembers {
         };
         let found = match primary.writability() == Writability::FROZEN {
             true => Ok(Examination::of_frozen(status)),
-            false => Box::pin(identify(context, client, status, sample)).await,
+            false => {
+                Box::pin(identify(
+                    context,
+                    &self.surveyor.read().await,
+                    client,
+                    status,
+                    sample,
+                ))
+                .await
+            }
         };
         let found = found.unwrap_or_else(|why| Examination::unverifiable(why.reason().to_owned()));
         let may_have_clients = found.finding != OldPrimaryFinding::Reused;
@@ -134,13 +148,13 @@ impl Examination {
 /// Decides what a cluster that accepts writes is.
 async fn identify(
     context: &Context<'_>,
+    survey: &Survey,
     cluster: &Cluster,
     status: &Status,
     sample: &HistorySample,
 ) -> Result<Examination, Failure> {
     let replaced = Replaced {
-        stream: context.stream,
-        new_primary: context.new_id,
+        survey,
         last: context.last,
         sample,
     };

@@ -27,6 +27,7 @@ use self::exit_condition::GuardDuties;
 use super::instance::Instance;
 use super::known_members;
 use crate::client::{Cluster, Failure, RetryTimer, Role};
+use crate::command::sites::Surveyor;
 use crate::command::switchover::Clusters;
 use crate::config::{AfterPromotion, ClusterConfig};
 use crate::etcd::ids::ClusterId;
@@ -59,6 +60,7 @@ pub(super) enum Next {
 enum GuardEnd {
     /// The promoted cluster is a standby again.
     IsStandbyAgain,
+    RecordChanged,
     /// The old primary has, or may have, another use by now. It may even be the live primary.
     Released,
     StillReplaced,
@@ -208,6 +210,7 @@ impl Instance {
                 tracing::info!("the cluster is a standby again: resuming replication");
                 return Next::Replicate;
             }
+            GuardEnd::RecordChanged => return Next::Replicate,
             GuardEnd::Released => "",
             GuardEnd::StillReplaced => {
                 "; hint: stop the old primary's members, and do not clear its alarms"
@@ -303,7 +306,8 @@ impl Instance {
             }
             // `context` keeps the sender alive, so neither `wait_for` can fail.
             drop(duties.wait_for(|duties| duties.policy.is_some()).await);
-            let members = examine::OldPrimaryMembers::new(&primary);
+            let surveyor = Surveyor::new(Some(&primary), &self.env.config.standby, context.stream);
+            let members = examine::OldPrimaryMembers::new(&primary, surveyor);
             let released = async { drop(duties.wait_for(|it| it.policy.is_none()).await) };
             tokio::select! {
                 never = Box::pin(refreeze::guard(context, &members)) => match never {},
@@ -337,6 +341,13 @@ impl Instance {
                     true => GuardEnd::Released,
                     false => GuardEnd::StillReplaced,
                 };
+            }
+            // The cluster was promoted or chosen again, with another ledger.
+            if records
+                .promotion()
+                .is_some_and(|now| now.checkpoint.ledger != context.last.ledger)
+            {
+                return GuardEnd::RecordChanged;
             }
             if let Some((StreamRecord::Following(_), guard)) = &records.record {
                 unchanged = unchanged.filter(|(before, _)| before == guard);

@@ -9,9 +9,11 @@ use super::examine::{Examination, OldPrimaryMembers};
 use super::exit_condition::OldPrimaryFinding;
 use crate::client::{Cluster, Failure};
 use crate::command::old_primary;
+use crate::command::sites::Surveyor;
 use crate::exit::{Cause, Fatal};
 use crate::pipeline::freeze::{self, GuardPolicy};
 use crate::replica::{Signal, read_guard_policy};
+use crate::roles::{End, Survey};
 use crate::standby::EtcdStandby;
 use crate::status::OldPrimaryState;
 
@@ -57,7 +59,8 @@ pub(super) async fn guard(context: &Context<'_>, members: &OldPrimaryMembers) ->
         };
         if let (OldPrimaryFinding::Writable, true, Some(old)) =
             (finding, freezes, members.serving())
-            && let Err(error) = Box::pin(freeze_again(context, &mut new, old)).await
+            && let Err(error) =
+                Box::pin(freeze_again(context, &members.surveyor, &mut new, old)).await
         {
             new.cluster().switch_endpoint();
             detail = Some(error.to_string());
@@ -116,6 +119,7 @@ fn report(context: &Context<'_>, found: &Examination) {
 /// Freezes the old primary, unless the guard policy is gone or another process changes its alarms.
 async fn freeze_again(
     context: &Context<'_>,
+    surveyor: &Surveyor,
     new: &mut EtcdStandby,
     old: &Cluster,
 ) -> Result<(), Fatal> {
@@ -128,9 +132,14 @@ async fn freeze_again(
         Ok(false) => return Ok(()),
         Err(failure) => return Err(failure.into()),
     }
-    // Read the policy only now: `switch --back` deletes it before it releases the signal.
-    if read_guard_policy(new, context.stream).await? != Some(GuardPolicy::Freeze) {
-        return Ok(Signal::Freezing.lower(new, &name).await?);
+    // Read the records only now: a rejoin changes them before it releases the signal.
+    let survey = surveyor.read().await;
+    if !survey.permits_freeze() {
+        Signal::Freezing.lower(new, &name).await?;
+        return survey.require(
+            survey.unprotected().is_some() && survey.source.reading.is_ok(),
+            "freeze it",
+        );
     }
     // Another instance may have been faster. Up to etcd 3.5, freezing begins with unfreezing, to
     // which that instance would react in turn.
@@ -146,7 +155,9 @@ async fn freeze_again(
         let message = format!("{} now points to the new primary", old.endpoint());
         return Err(Fatal::new(Cause::ClusterMismatch, message));
     }
-    if frozen.is_ok() {
+    if was_chosen_since(&survey, &surveyor.read().await) {
+        old.thaw(&[member]).await?;
+    } else if frozen.is_ok() {
         context.page.send_modify(|page| page.freezes += 1);
         tracing::warn!(
             "froze the old primary: any write to it since the promotion is not replicated"
@@ -154,4 +165,10 @@ async fn freeze_again(
     }
     Signal::Freezing.lower(new, &name).await?;
     frozen
+}
+
+/// True if an operator has chosen the old primary while the freeze was on its way.
+fn was_chosen_since(before: &Survey, now: &Survey) -> bool {
+    let chosen_at = |survey: &Survey| survey.state(End::Source)?.chosen_at;
+    chosen_at(now) > chosen_at(before)
 }

@@ -6,7 +6,9 @@
 use prost::Message as _;
 
 use super::{Checkpoint, CheckpointError};
+use crate::etcd::ids::ClusterId;
 use crate::etcd::pb::checkpointpb;
+use crate::pipeline::scope::Prefixes;
 
 const SEPARATE_FORMAT: u32 = 1;
 
@@ -54,11 +56,19 @@ const STEPS: [(u32, PromotionStep); 4] = [
 ];
 
 impl Promotion {
-    /// True if this cluster was promoted after the state at which `replaced` ended the replication
-    /// from it.
+    /// The record of a cluster that was chosen as it is, without any replication from `replaced`.
     #[must_use]
-    pub fn is_later_than(&self, replaced: &Checkpoint) -> bool {
-        self.fenced_at > replaced.revision.0
+    pub fn as_is(replaced: ClusterId, digest_key: [u8; 32], time: u64) -> Self {
+        Self {
+            checkpoint: Checkpoint::initial(replaced, digest_key, Prefixes::default()),
+            time,
+            step: PromotionStep::Open,
+            fenced_at: 0,
+            user: String::new(),
+            raised_to: 0,
+            strayed_keys: 0,
+            rewritten_keys: 0,
+        }
     }
 
     /// The highest last-seen revision for which a resumed watch starts below the promotion's

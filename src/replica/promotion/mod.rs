@@ -25,15 +25,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use lease_keeper::LeaseKeeper;
+use revision_scan::RevisionScan;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use super::Replica;
 use super::align::aligner::AHEAD_MAX;
 use super::exactly_once_writer::StreamWriter;
 use super::inspect::read_checkpoint::read_guard_policy;
 use super::inspect::{LedgerParts, load_ledger};
-use super::unix_now;
+use super::{Replica, unix_now};
 use crate::client::RetryTimer;
 use crate::etcd::ids::MemberId;
 use crate::exit::Fatal;
@@ -47,8 +48,6 @@ use crate::pipeline::scope::Scope;
 use crate::replica::WriteError;
 use crate::standby::{Auth, Failure, Guard, Standby};
 use crate::text::Message;
-use lease_keeper::LeaseKeeper;
-use revision_scan::RevisionScan;
 
 /// A promotion in progress: the stream is fenced, and the standby is not yet open for clients.
 #[derive(Debug)]
@@ -67,6 +66,9 @@ pub struct Promoting<S> {
     lost_locks: Vec<Bytes>,
     /// Set by `promote --fence-primary`.
     fences_primary: bool,
+    /// The time of the opening is at least this.
+    chosen_at: u64,
+    site: Option<String>,
     /// An earlier command began this promotion.
     is_resumed: bool,
     /// Set by `--all-streams`.
@@ -123,6 +125,8 @@ impl<S: Standby> Replica<S> {
             missing: BTreeSet::new(),
             lost_locks: Vec::new(),
             fences_primary: false,
+            chosen_at: 0,
+            site: None,
             has_siblings: false,
             keeps_history: false,
             is_resumed: false,
@@ -166,6 +170,8 @@ impl<S: Standby> Promoting<S> {
             missing: BTreeSet::new(),
             lost_locks: Vec::new(),
             fences_primary: false,
+            chosen_at: 0,
+            site: None,
             has_siblings: false,
             keeps_history: false,
             is_resumed: true,
@@ -335,15 +341,22 @@ impl<S: Standby> Promoting<S> {
         Write::put(reserved::guard_key(&self.stream), policy)
     }
 
+    /// Sets what the opening records about the operator's choice.
+    pub fn set_choice(&mut self, site: Option<&str>, chosen_at: u64) {
+        self.site = site.map(str::to_owned);
+        self.chosen_at = chosen_at;
+    }
+
     /// Opens the standby for clients, and signals load balancers in the same transaction.
     pub async fn open(&mut self) -> Result<(), WriteError> {
-        let now = Bytes::from(unix_now().to_string());
+        let now = Bytes::from(unix_now().max(self.chosen_at).to_string());
         let sample = HistorySample::of(&self.state).encode();
         let mut writes = vec![
             Write::put(reserved::open_key(&self.stream), now),
             self.guard_policy_write(),
             Write::put(reserved::sample_key(&self.stream), sample),
         ];
+        writes.extend(super::site_write(&self.stream, self.site.as_deref()));
         // Shared keys now belong to the clients, so the private copies are deleted.
         if self.scope.is_shared() {
             writes.push(Write::Delete(reserved::copies(&self.stream)));

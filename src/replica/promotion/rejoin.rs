@@ -22,14 +22,14 @@ use crate::pipeline::resolve::PrimaryState;
 use crate::replica::align::detect_inexact_batch::is_visible_to_clients;
 use crate::replica::exactly_once_writer::StreamWriter;
 use crate::replica::lease_attach::LeaseAttacher;
-use crate::replica::unix_now;
-use crate::replica::{WriteError, read_record};
+use crate::replica::{WriteError, read_record, unix_now};
 use crate::standby::{Failure, Guard, Standby};
 
 #[derive(Debug)]
 pub struct Rejoining<S> {
     writer: StreamWriter<S>,
     stream: String,
+    site: Option<String>,
     /// The checkpoint to write at the end.
     checkpoint: Checkpoint,
     batch: u64,
@@ -56,6 +56,7 @@ impl<S: Standby> Rejoining<S> {
         Ok(Self {
             writer,
             stream: stream.to_owned(),
+            site: None,
             checkpoint: Checkpoint {
                 writer: fastrand::u64(1..),
                 ..checkpoint
@@ -64,6 +65,14 @@ impl<S: Standby> Rejoining<S> {
             is_cleared: false,
             txn_ops_max,
         })
+    }
+
+    #[must_use]
+    pub fn for_site(self, site: Option<&str>) -> Self {
+        Self {
+            site: site.map(str::to_owned),
+            ..self
+        }
     }
 
     /// Writes the first checkpoint, and detaches keys from their leases. Returns the keys that no
@@ -102,6 +111,10 @@ impl<S: Standby> Rejoining<S> {
     async fn write_provisional(&mut self, mut writes: Vec<Write>) -> Result<(), WriteError> {
         if !self.is_cleared {
             writes.push(Write::Delete(reserved::ledger(&self.stream)));
+            writes.extend(crate::replica::site_write(
+                &self.stream,
+                self.site.as_deref(),
+            ));
             // Left by an earlier promotion of this cluster.
             for key in [reserved::open_key, reserved::guard_key] {
                 writes.push(Write::Delete(KeyRange::single(&key(&self.stream))));

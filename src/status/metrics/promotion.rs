@@ -1,16 +1,17 @@
 //! The rows of the metrics table that describe the old primary after a promotion. Pure.
 
-use super::row::Samples::{Computed, Path};
+use super::row::Samples::{Computed, Path, Series};
 use super::row::{Family, metric};
 use crate::status::json_schema::Page;
 use crate::status::promotion::PromotionPage;
+use crate::status::state::State;
 use crate::status::writability::Writability;
 
 pub(super) const FAMILIES: &[Family] = &[
     metric(
         "split_brain",
         "1 while the old primary accepts writes after a promotion.",
-        Computed(|page| is(page, Writability::Writable)),
+        Computed(|page| f64::from(page.verdict.state == State::SplitBrain)),
     ),
     metric(
         "old_primary_unverifiable",
@@ -31,6 +32,16 @@ pub(super) const FAMILIES: &[Family] = &[
         "leases_left_behind",
         "Leases that clients still renew on the old primary.",
         Path("/promotion/leases_left_behind"),
+    ),
+    metric(
+        "site_info",
+        "1 for each named site, with its role and its state.",
+        Series(&["site", "role", "state"], |page| {
+            page.sites
+                .iter()
+                .map(|site| (vec![&*site.name, &*site.role, &*site.state], 1.0))
+                .collect()
+        }),
     ),
 ];
 

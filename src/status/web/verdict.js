@@ -20,7 +20,10 @@ function verdict(status) {
 
 function reasons(status) {
   const { halted, promotion, not_in_sync: why } = status;
-  if (status.phase === "promoted") return [`the old primary is ${promotion.summary}`, ...promotion.warnings].map(sentence);
+  if (status.verdict.state === "roles_undecided") return [sentence(why)];
+  if (status.phase === "promoted") {
+    return [`the old primary is ${promotion.summary}`, ...promotion.warnings, why].map(sentence);
+  }
   if (status.verdict.state === "halted" && halted) {
     return ["Replication is stopped until an operator fixes the cause.", sentence(halted.reason)];
   }
@@ -45,7 +48,9 @@ function evidence(proof) {
 // Label, value and a remark each.
 function facts(status, writes) {
   const { lag, loss, headroom } = status;
-  if (status.promotion) return [];
+  if (status.promotion || status.verdict.state === "roles_undecided") {
+    return (status.sites ?? []).map(({ name, role, state }) => [name, capital(role), state.replaceAll("_", " ")]);
+  }
   if (status.phase === "waiting") {
     const role = ["This instance", status.not_ready ? "Passive, cannot take over" : "Passive", status.waiting_for];
     return status.not_in_sync && !loss.unknown ? [["At risk", ...lost(status)], role] : [role];

@@ -74,6 +74,7 @@ pub(crate) async fn claim_keeping_alignment<S: Standby + Leases>(
 
 fn options(revisions: RevisionMode) -> ReplicaOptions {
     ReplicaOptions {
+        site: None,
         stream: STREAM.to_owned(),
         scope: Arc::new(Scope::all()),
         history: HistoryPolicy::Keep,

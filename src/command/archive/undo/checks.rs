@@ -7,12 +7,14 @@ use indicatif::HumanBytes;
 use tokio::time::timeout;
 
 use super::plan::Undo;
-use crate::archive::read::promoted_timeline;
 use crate::client::{Cluster, Failure, parse_alarm};
+use crate::command::sites::Surveyor;
+use crate::config::ClusterConfig;
 use crate::etcd::ids::ClusterId;
 use crate::exit::{Cause, Fatal};
 use crate::ledger::checkpoint::Checkpoint;
 use crate::pipeline::{freeze, reserved};
+use crate::roles::{Contents, End};
 use crate::standby::Space;
 use crate::text::{Command, Side, message};
 
@@ -66,29 +68,27 @@ pub async fn check_is_primary(undo: &Undo, cluster: &Cluster, stream: &str) -> R
 
 /// An old primary that returns after a failover does not know of it. Only the standby does.
 pub async fn check_is_not_replaced(
-    cluster: &Cluster,
+    cluster: &ClusterConfig,
     id: ClusterId,
-    standby: &Cluster,
+    standby: &ClusterConfig,
     stream: &str,
 ) -> Result<(), Fatal> {
-    let replaced_by = async |cluster: &Cluster| {
-        cluster.find_reachable_endpoint().await?;
-        let record = cluster.read(&reserved::checkpoint_key(stream)).await?;
-        Ok::<_, Failure>(record.and_then(|it| Some(promoted_timeline(&it.value)?.cluster)))
-    };
-    let Ok(Ok(replaced)) = timeout(STATUS_WITHIN, replaced_by(standby)).await else {
+    let survey = Surveyor::new(Some(cluster), standby, stream).read().await;
+    let Some(standby) = survey.state(End::Target) else {
         tracing::warn!("WARNING: the standby cannot be read, so it may have been promoted");
         return Ok(());
     };
-    // If both clusters have been promoted, their records do not show in which order.
-    if replaced != Some(id) || replaced_by(cluster).await.is_ok_and(|own| own.is_some()) {
+    if standby.partner != Some(id)
+        || standby.contents == Contents::Checkpoint
+        || survey.unprotected() == Some(End::Source)
+    {
         return Ok(());
     }
-    let text = format!(
-        "the cluster at {} was replaced by the promotion of its standby; hint: with --config, add \
-         or remove --reverse; hint: if the clients do use this cluster, pass --force",
-        cluster.endpoint()
-    );
+    let text = message![
+        "the cluster was replaced by the promotion of its standby: ",
+        survey.advice(),
+        "; hint: if the clients do use this cluster, pass --force"
+    ];
     Err(Fatal::new(Cause::Failed, text).with_id("not-the-primary"))
 }
 

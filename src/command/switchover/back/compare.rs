@@ -13,7 +13,7 @@ use super::records::{ClusterPair, Records, Stage};
 use crate::client::Cluster;
 use crate::command::switchover::preflight::remaining_clients::leases_in_scope;
 use crate::command::temporary_database::TemporaryDatabase;
-use crate::etcd::ids::{LeaseId, MemberId};
+use crate::etcd::ids::{LeaseId, MemberId, RaftIndex};
 use crate::exit::Fatal;
 use crate::pipeline::resolve::PrimaryState;
 use crate::replica::{LedgerParts, promoted_user, state_at};
@@ -85,6 +85,28 @@ impl RejoinOptions {
         Ok(leftovers.collect())
     }
 
+    async fn lost_writes(
+        &self,
+        old: &PrimaryState,
+        recorded: &PrimaryState,
+        records: &Records,
+        new: &Cluster,
+    ) -> Result<LostWrites, Fatal> {
+        let own_users = [self.standby.user.clone(), promoted_user(&self.standby.user)];
+        if records.promoted_at.index > RaftIndex(0) {
+            return Ok(LostWrites::of(old, recorded, &records.scope, &own_users));
+        }
+        // Without a common state, only the current keys show what the new primary lacks.
+        let file = database::download(new, &self.dir).await?;
+        let settings = recorded.settings().clone();
+        let current = database::read(&file, |source| database::state(source, settings)).await?;
+        Ok(LostWrites {
+            deleted: Vec::new(),
+            expired: 0,
+            ..LostWrites::of(old, &current, &records.scope, &own_users)
+        })
+    }
+
     /// `None` if the old primary is already a standby.
     pub(super) async fn compare(
         &self,
@@ -131,9 +153,10 @@ impl RejoinOptions {
             let state = database::read(file, |source| database::state(source, settings)).await?;
             leases.extend(leases_in_scope(&state, &records.scope));
             // Client writes made after an earlier command wrote the checkpoint are not saved.
-            if is_new {
-                let own_users = [self.standby.user.clone(), promoted_user(&self.standby.user)];
-                lost_writes = LostWrites::of(&state, &recorded, &records.scope, &own_users);
+            if is_new && !records.is_old_primary_empty() {
+                lost_writes = self
+                    .lost_writes(&state, &recorded, records, &both.new)
+                    .await?;
             }
             if is_unchanged { recorded } else { state }
         };

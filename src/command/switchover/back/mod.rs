@@ -1,5 +1,5 @@
-//! Implements `switch --back`, the first step of a failback: makes the old primary the standby of
-//! the cluster that replaced it.
+//! Implements `rejoin` and `switch --back`: makes the old primary the standby of the cluster that
+//! replaced it.
 //!
 //! ```text
 //! Failback::check     records --> unreplicated writes --> space --> remaining clients
@@ -12,6 +12,7 @@
 
 mod compare;
 mod database;
+mod finish;
 mod guard;
 mod login;
 mod lost_writes;

@@ -2,9 +2,13 @@
 
 use std::path::PathBuf;
 
+use crate::archive::Clock;
+use crate::command::sites::Surveyor;
 use crate::command::switchover::Clusters;
 use crate::config::ClusterConfig;
 use crate::exit::{Cause, Fatal};
+use crate::pipeline::scope::Prefixes;
+use crate::roles::Survey;
 use crate::status::{StoredState, stored_streams};
 
 /// The two clusters, named by their new roles.
@@ -19,6 +23,9 @@ pub struct RejoinOptions {
     pub dir: PathBuf,
     /// Continue although clients renew leases on the old primary.
     pub force: bool,
+    /// The keys to replicate, if the new primary has no record of them.
+    pub scope: Prefixes,
+    pub clock: Clock,
     /// The login for the old primary, while that lacks the user of `standby`.
     pub(super) admin: Option<ClusterConfig>,
 }
@@ -37,6 +44,8 @@ impl RejoinOptions {
             stream,
             dir,
             force: false,
+            scope: Prefixes::default(),
+            clock: Clock::system(),
             admin: None,
         }
     }
@@ -63,6 +72,14 @@ impl RejoinOptions {
             ..self.clone()
         });
         Ok(options.collect())
+    }
+
+    /// From the new primary to the old one.
+    pub(super) async fn survey(&self) -> Survey {
+        let old = self.admin.as_ref().unwrap_or(&self.standby);
+        Surveyor::new(Some(&self.primary), old, &self.stream)
+            .read()
+            .await
     }
 
     /// The old primary, with a login that works before the rejoin.

@@ -79,6 +79,7 @@ impl Failback {
         if plan.copying == Copying::CurrentKeys {
             plan.warnings.push(NO_HISTORY.to_owned());
         }
+        plan.warn_of_own_revisions();
         let checking = Box::pin(plan.check_clients());
         log_if_slow("watching for lease renewals on the old primary", checking).await?;
         Ok(plan)
@@ -113,6 +114,9 @@ impl Failback {
         )
         .await;
         Box::pin(options.find_login()).await;
+        if options.standby.site().is_some() {
+            options.survey().await.permit_rejoin()?;
+        }
         let mut both = Box::pin(options.connect_both()).await?;
         let selected = match is_all {
             true => options.of_all_streams().await?,
@@ -187,6 +191,22 @@ impl Failback {
             growth = adding.await?;
         }
         growth.choose(space)
+    }
+
+    fn warn_of_own_revisions(&mut self) {
+        let records = &self.streams[0].records;
+        let is_aligned = records.promoted_at.is_aligned() && self.old.revision <= self.new_revision;
+        if let Some(site) = self
+            .options
+            .standby
+            .site()
+            .filter(|_| records.needs_ledger() && !is_aligned)
+        {
+            self.warnings.push(format!(
+                "{site} gets its own revisions, so clients lose their watches and locks when they \
+                 move there. To avoid that, restore it from a seed first (runbook rebuild-site.md)"
+            ));
+        }
     }
 
     async fn check_clients(&mut self) -> Result<(), Fatal> {

@@ -7,12 +7,13 @@ use super::login::OLD_PRIMARY;
 use super::options::RejoinOptions;
 use super::space::require_space_again;
 use crate::client::{Cluster, Role};
-use crate::etcd::ids::{ClusterId, MemberId};
+use crate::etcd::ids::{ClusterId, MemberId, RaftIndex};
 use crate::exit::{Cause, Fatal};
-use crate::ledger::checkpoint::{Checkpoint, Phase, Promotion, StreamRecord};
+use crate::ledger::checkpoint::{Checkpoint, Numbering, Phase, Promotion, StreamRecord};
 use crate::pipeline::freeze;
 use crate::pipeline::scope::Scope;
 use crate::replica::{Claim, ContactError, check_no_overlap};
+use crate::roles::{Contents, End, Survey};
 use crate::standby::{EtcdStandby, Space};
 
 pub(super) struct ClusterPair {
@@ -33,6 +34,8 @@ pub(super) struct Records {
     pub(super) scope: Scope,
     /// The old primary's checkpoint, if an earlier command has begun to make it a standby.
     pub(super) existing: Option<Checkpoint>,
+    /// From the new primary to the old one.
+    pub(super) survey: Survey,
 }
 
 /// How far earlier commands have brought the old primary.
@@ -53,6 +56,10 @@ impl Records {
             Some(checkpoint) if checkpoint.is_by_content() => Stage::Claimed,
             Some(_) => Stage::Installing,
         }
+    }
+
+    pub(super) fn is_old_primary_empty(&self) -> bool {
+        self.survey.contents(End::Target) == Some(Contents::Empty)
     }
 
     /// True if the command writes a new ledger to the old primary.
@@ -80,13 +87,18 @@ const ROLES_HINT: &str = "the old primary, which will be overwritten, must be th
 
 impl RejoinOptions {
     pub(super) async fn read_records(&self, both: &mut ClusterPair) -> Result<Records, Fatal> {
-        let promoted_at = self.promotion(both).await?.checkpoint;
+        let survey = self.survey().await;
+        let promoted_at = match survey.has_names {
+            true => self.last_common_state(&survey, both).await?,
+            false => self.promotion(&survey, both).await?.checkpoint,
+        };
         let existing = self.existing_checkpoint(both).await?;
         let scope = match existing {
             Some(_) => scope(&promoted_at)?,
             None => self.unclaimed_scope(&promoted_at, both).await?,
         };
         Ok(Records {
+            survey,
             promoted_at,
             scope,
             existing,
@@ -128,9 +140,39 @@ impl RejoinOptions {
         })
     }
 
+    /// A named site rejoins with whatever it has. The position is 0 if the primary has no record.
+    async fn last_common_state(
+        &self,
+        survey: &Survey,
+        both: &mut ClusterPair,
+    ) -> Result<Checkpoint, Fatal> {
+        survey.permit_rejoin()?;
+        let stored = self
+            .as_standby(&self.primary)
+            .promotion(&mut both.new_keys)
+            .await?;
+        let own = stored.filter(|_| survey.contents(End::Source) == Some(Contents::Promoted));
+        let mut last = own
+            .map(|(promotion, _)| promotion.checkpoint)
+            .unwrap_or_else(|| {
+                Checkpoint::initial(
+                    both.old_id,
+                    std::array::from_fn(|_| fastrand::u8(..)),
+                    self.scope.clone(),
+                )
+            });
+        if last.index == RaftIndex(0) {
+            last.scope = self.scope.clone();
+        }
+        if survey.contents(End::Target) == Some(Contents::Empty) {
+            last.numbering = Numbering::Own;
+        }
+        Ok(last)
+    }
+
     /// Reads and validates the record of the promotion in which the new primary replaced the old
     /// one.
-    async fn promotion(&self, both: &mut ClusterPair) -> Result<Promotion, Fatal> {
+    async fn promotion(&self, survey: &Survey, both: &mut ClusterPair) -> Result<Promotion, Fatal> {
         let (old, new) = (both.old_id, both.new_id);
         let failed =
             |what: String| Fatal::new(Cause::Failed, format!("{what}; hint: {ROLES_HINT}"));
@@ -158,15 +200,23 @@ impl RejoinOptions {
                            by repeating the command that started it";
             return Err(Fatal::new(Cause::Failed, message));
         }
-        // The clusters may have swapped roles several times; only the latest promotion counts.
-        let reverse = self
+        // The clusters may have exchanged their roles several times.
+        let was_promoted = self
             .as_standby(&self.standby)
             .promotion(&mut both.old_keys)
             .await?;
-        let is_later = reverse.is_some_and(|(it, _)| it.is_later_than(&record.checkpoint));
-        if is_later || !both.new.frozen_by().await?.is_empty() {
-            let what = format!("cluster {old} has since replaced {new}");
-            return Err(failed(what));
+        let is_rival =
+            was_promoted.is_some_and(|(promotion, _)| promotion.checkpoint.primary == new);
+        let chosen_at = |end| survey.state(end).map(|state| state.chosen_at);
+        if is_rival
+            && chosen_at(End::Target) > chosen_at(End::Source)
+            && chosen_at(End::Source).is_some()
+            || !both.new.frozen_by().await?.is_empty()
+        {
+            return Err(failed(format!("cluster {old} has since replaced {new}")));
+        }
+        if is_rival {
+            survey.permit_rejoin()?;
         }
         Ok(record)
     }
@@ -219,6 +269,10 @@ impl RejoinOptions {
         let Some((StreamRecord::Following(checkpoint), _)) = record else {
             return Ok(None);
         };
+        let is_usable = checkpoint.primary == both.new_id && !checkpoint.is_marked_diverged();
+        if self.standby.site().is_some() {
+            return Ok(is_usable.then_some(checkpoint));
+        }
         if checkpoint.primary != both.new_id {
             let (old, primary) = (both.old_id, checkpoint.primary);
             let message = format!("the old primary {old} is already the standby of {primary}");

@@ -98,7 +98,9 @@ impl RejoinOptions {
         };
         let (keys, _) = self.as_standby(&self.standby).standby().await?;
         let old = keys.cluster().another_connection();
-        let mut rejoining = Rejoining::begin(keys, &self.stream, checkpoint).await?;
+        let mut rejoining = Rejoining::begin(keys, &self.stream, checkpoint)
+            .await?
+            .for_site(self.standby.site());
         old.thaw(&old.half_frozen_by().await?).await?;
         steps.progress("old-primary-unfrozen", "unfroze the old primary");
         // Once their keys are detached, a repeated command could not find these leases.

@@ -31,6 +31,9 @@ pub struct RejoinReport {
     pub users_without_password: Vec<String>,
     /// True if another client still writes to the standby.
     pub has_other_writers: bool,
+    /// The time of the primary's claim that this rejoin has renewed, and must end.
+    #[serde(skip)]
+    pub claimed_at: Option<u64>,
     pub steps: Vec<FinishedStep>,
 }
 

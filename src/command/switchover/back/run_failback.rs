@@ -12,14 +12,17 @@ use super::records::Stage;
 use super::rejoin::first_checkpoint;
 use super::report::RejoinReport;
 use crate::client::log_if_slow;
+use crate::command::sites::Choice;
 use crate::command::switchover::deadline::{from_earlier_step, limit};
 use crate::command::switchover::step::FailbackStep;
 use crate::command::switchover::step_timings::{FinishedStep, Steps};
 use crate::command::temporary_database::TemporaryDatabase;
 use crate::etcd::ids::{ClusterId, Revision};
 use crate::exit::{Cause, Fatal};
+use crate::pipeline::freeze::GuardPolicy;
 use crate::pipeline::{freeze, reserved};
 use crate::replica::install::SnapshotFile;
+use crate::roles::{Contents, End, Roles};
 use crate::source::raft::fetch_snapshot::fetch_target;
 use crate::text::{Command, Message, message, without_hints};
 
@@ -33,6 +36,7 @@ struct Run<'a> {
     fetched: Option<Fetched>,
     saved: Option<PathBuf>,
     suspension: Option<Suspension>,
+    claimed_at: Option<u64>,
 }
 
 /// The new primary's database.
@@ -60,6 +64,7 @@ impl Failback {
             fetched: None,
             saved: None,
             suspension: None,
+            claimed_at: None,
         });
         for step in FailbackStep::FOR_ALL_STREAMS {
             run.run_step(step).await?;
@@ -141,11 +146,38 @@ impl Run<'_> {
     /// keeps serving them.
     async fn freeze(&mut self) -> Result<(), Fatal> {
         self.require_same_records().await?;
+        self.claim_for_primary().await?;
         let records = &self.stream().records;
         let is_replaced = records.stage() == Stage::Replaced && records.scope.is_whole();
         if is_replaced && self.plan.both.old.frozen_by().await?.is_empty() {
             self.raise_alarms().await?;
         }
+        Ok(())
+    }
+
+    /// Keeps the roles decided if the command is interrupted, and keeps instances from replicating
+    /// until `RejoinOptions::finish`.
+    async fn claim_for_primary(&mut self) -> Result<(), Fatal> {
+        let StreamPlan {
+            options, records, ..
+        } = self.stream();
+        let survey = &records.survey;
+        if !survey.has_names
+            || survey.roles() == Roles::Protected(End::Source) && !self.plan.has_work()
+        {
+            return Ok(());
+        }
+        let stored = survey.state(End::Source).and_then(|state| state.guard);
+        let choice = Choice {
+            stream: &options.stream,
+            survey,
+            chosen: End::Source,
+            time: survey.next_choice(options.clock.unix_seconds()),
+            policy: stored.unwrap_or(GuardPolicy::Alert),
+            keeps_promotion: survey.contents(End::Source) == Some(Contents::Promoted),
+        };
+        choice.write(&self.plan.both.new).await?;
+        self.claimed_at = Some(choice.time);
         Ok(())
     }
 
@@ -219,7 +251,7 @@ impl Run<'_> {
             // A guard may have frozen the old primary again after an interrupted command. A
             // complete standby may also be frozen for a standby of its own.
             let mut freezes = plan.both.old.half_frozen_by().await?;
-            if records.stage() == Stage::Standby {
+            if records.stage() == Stage::Standby && !records.survey.has_names {
                 freezes.retain(|by| freeze::is_for(*by, plan.both.new_id, &options.stream));
             }
             plan.both.old.thaw(&freezes).await?;
@@ -249,7 +281,7 @@ impl Run<'_> {
         let both = &mut self.plan.both;
         // A complete standby with another id says nothing about the old primary.
         let is_old_primary = both.old_id == replaced || records.stage() != Stage::Standby;
-        if self.current == 0 && is_old_primary {
+        if self.current == 0 && is_old_primary && !records.survey.has_names {
             let deleted = guard::delete_policies(both, replaced).await;
             deleted.map_err(|failure| both.new.fatal("end the guard in", &failure))?;
         }
@@ -308,7 +340,7 @@ impl Run<'_> {
         if let Some(suspension) = self.suspension.take() {
             suspension.end(&self.plan.both).await;
         }
-        let resume = "; hint: to continue the failback, run this command again";
+        let resume = "; hint: to continue, run this command again";
         Fatal::new(error.cause, message![state, error, resume])
     }
 
@@ -333,15 +365,18 @@ impl Run<'_> {
 
     /// The clusters may even have exchanged their roles while the command waited at its prompt.
     async fn require_same_records(&mut self) -> Result<(), Fatal> {
-        let stream = &self.plan.streams[self.current];
+        let stream = &mut self.plan.streams[self.current];
         let now = Box::pin(stream.options.read_records(&mut self.plan.both)).await?;
-        stream.records.require_same(&now)
+        stream.records.require_same(&now)?;
+        stream.records.survey = now.survey;
+        Ok(())
     }
 
     fn begin_stream(&mut self, current: usize) {
         self.current = current;
         let lost = self.stream().lost_writes();
         self.report = RejoinReport {
+            claimed_at: self.claimed_at,
             stream: self.stream().options.stream.clone(),
             standby: self.plan.both.old_id,
             primary: self.plan.both.new_id,

@@ -27,6 +27,10 @@ pub struct Assessment {
     pub are_survivors_frozen: bool,
     /// A failover is meant to fence the primary, and no instance holds the lock.
     pub is_unguarded: bool,
+    /// The time to record for this choice of a primary.
+    pub chosen_at: u64,
+    /// See [`crate::roles::Survey::repeats_blindly`].
+    pub repeats_blindly: bool,
 }
 
 impl Assessment {

@@ -1,10 +1,21 @@
 //! `Clusters`, the input of `promote`, `switch` and `drill`: the primary, the standby and the
 //! options, with helpers to log in, read the stream's record and take over the stream.
 
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use etcd_client::AlarmType;
+use futures_util::future;
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+
 use super::group::Group;
+use crate::archive::Clock;
 use crate::client::{Cluster, Role};
 use crate::command::freeze_alarms::{frozen_by, half_frozen_by};
 use crate::command::primary_status::sort_endpoints;
+use crate::command::sites::Surveyor;
 use crate::command::wait_for_stream;
 use crate::config::{ClusterConfig, Hook};
 use crate::etcd::auth_session::AuthSession;
@@ -14,6 +25,7 @@ use crate::etcd::pager::Landmarks;
 use crate::exit::{Cause, Fatal};
 use crate::ledger::checkpoint::{Checkpoint, Promotion, StreamRecord};
 use crate::pipeline::freeze;
+use crate::pipeline::freeze::GuardPolicy;
 use crate::pipeline::resolve::Rules;
 use crate::replica::{
     self, Claimable, LedgerCache, ReplicaStatus, RevisionScan, promoted_user,
@@ -21,13 +33,6 @@ use crate::replica::{
 };
 use crate::standby::{EtcdStandby, Failure, Guard};
 use crate::text::{Command, Message, Side, message};
-use etcd_client::AlarmType;
-use futures_util::future;
-use std::path::PathBuf;
-use std::sync::Arc;
-use std::time::Duration;
-use tokio::time::timeout;
-use tokio_util::sync::CancellationToken;
 
 #[derive(Clone, Debug)]
 pub struct Clusters {
@@ -40,6 +45,8 @@ pub struct Clusters {
     pub force: bool,
     pub handover: Handover,
     pub margins: Margins,
+    /// Dates the choice of a new primary.
+    pub clock: Clock,
     pub surroundings: Surroundings,
     /// The streams that are promoted together.
     pub group: Arc<Group>,
@@ -60,6 +67,16 @@ pub struct Handover {
     pub on_open: Option<Hook>,
     /// Freeze the primary if it accepts writes, now or later.
     pub fences_primary: bool,
+}
+
+impl Handover {
+    pub(crate) fn guard_policy(&self) -> GuardPolicy {
+        if self.fences_primary {
+            GuardPolicy::Freeze
+        } else {
+            GuardPolicy::Alert
+        }
+    }
 }
 
 /// How far a promotion raises the standby beyond the primary's last known position. Each unit costs
@@ -131,9 +148,15 @@ impl Clusters {
             force: false,
             handover: Handover::default(),
             margins: Margins::default(),
+            clock: Clock::system(),
             surroundings: Surroundings::default(),
             group: Group::of(Vec::new(), Vec::new()),
         }
+    }
+
+    #[must_use]
+    pub fn surveyor(&self) -> Surveyor {
+        Surveyor::new(self.primary.as_ref(), &self.standby, &self.stream)
     }
 
     /// Moves unresponsive endpoints to the end of each list. A member that hangs would otherwise

@@ -1,6 +1,7 @@
 //! The preflight checks of `promote` and `switch`: inspects both clusters and decides whether the
 //! standby may be promoted. Changes nothing.
 
+use super::direction::check_direction;
 use crate::command::old_primary::{self, Identity, Replaced, UNKNOWN_CLUSTER};
 use crate::command::primary_status::{PrimaryStatus, QueryError};
 use crate::command::switchover::context::assessment::{
@@ -16,8 +17,9 @@ use crate::command::switchover::steps::wait_for_instance;
 use crate::etcd::ids::ClusterId;
 use crate::exit::{Cause, Fatal};
 use crate::ledger::checkpoint::{Checkpoint, StreamRecord};
-use crate::pipeline::freeze::{self, GuardPolicy};
+use crate::pipeline::freeze::GuardPolicy;
 use crate::replica::read_guard_policy;
+use crate::roles::Survey;
 use crate::standby::{EtcdStandby, Leases as _, Standby as _, lock_lease_id};
 use crate::text::{Command, message};
 
@@ -25,6 +27,11 @@ use crate::text::{Command, message};
 pub(crate) async fn assess(clusters: &Clusters, kind: MoveKind) -> Result<Assessment, Fatal> {
     let (mut standby, cluster) = clusters.standby().await?;
     let record = clusters.record(&mut standby).await?;
+    if record.is_none() && clusters.standby.site().is_none() {
+        return Err(clusters.no_stream_error(cluster));
+    }
+    let mut primary = PrimaryStatus::query(clusters.primary.as_ref()).await;
+    let survey = check_direction(clusters, &primary, kind).await?;
     let (mut checkpoint, promotion) =
         match record.ok_or_else(|| clusters.no_stream_error(cluster))? {
             (StreamRecord::Following(checkpoint), _) => (checkpoint, None),
@@ -32,12 +39,17 @@ pub(crate) async fn assess(clusters: &Clusters, kind: MoveKind) -> Result<Assess
                 (record.checkpoint.clone(), Some((record, guard)))
             }
         };
-    let mut primary = PrimaryStatus::query(clusters.primary.as_ref()).await;
     let is_open = matches!(&promotion, Some((record, _)) if record.is_open());
     let mut expected = checkpoint.primary;
     if is_open {
         primary.disregard_new_primary(cluster);
-        expected = Box::pin(identify_old_primary(clusters, &checkpoint, &mut primary)).await?;
+        expected = Box::pin(identify_old_primary(
+            clusters,
+            &survey,
+            &checkpoint,
+            &mut primary,
+        ))
+        .await?;
     }
     let may_ignore = kind == MoveKind::Failover && clusters.force;
     require_cluster(&mut primary, expected, may_ignore)?;
@@ -53,6 +65,8 @@ pub(crate) async fn assess(clusters: &Clusters, kind: MoveKind) -> Result<Assess
         && promotion.is_none()
         && standby.is_granted(lock_lease_id(&clusters.stream)).await == Ok(false);
     let assessment = Assessment {
+        chosen_at: survey.next_choice(clusters.clock.unix_seconds()),
+        repeats_blindly: survey.repeats_blindly(),
         is_unguarded,
         are_survivors_frozen,
         cluster,
@@ -76,10 +90,7 @@ async fn require_promotable(
         || wait_for_instance::is_being_completed(standby, &clusters.stream).await?;
     check(clusters, assessment, will_be_whole)?;
     match assessment.start() == Start::Open {
-        true => {
-            check_not_replaced(standby).await?;
-            check_still_frozen(clusters, assessment, standby).await?;
-        }
+        true => check_still_frozen(clusters, assessment, standby).await?,
         false => check_primary_is_lost(clusters, &assessment.primary, standby).await?,
     }
     if clusters.handover.fences_primary && assessment.primary.accepts_writes() {
@@ -103,6 +114,7 @@ async fn require_promotable(
 /// frozen. Returns the old primary's id, which a restore may have changed.
 async fn identify_old_primary(
     clusters: &Clusters,
+    survey: &Survey,
     last: &Checkpoint,
     primary: &mut PrimaryStatus,
 ) -> Result<ClusterId, Fatal> {
@@ -116,11 +128,14 @@ async fn identify_old_primary(
             .frozen_by
             .iter()
             .any(|by| clusters.owns_freeze(*by, new_primary));
-        return Ok(if is_own { found } else { last.primary });
+        return Ok(if is_own || survey.has_names {
+            found
+        } else {
+            last.primary
+        });
     }
     let replaced = Replaced {
-        stream: &clusters.stream,
-        new_primary,
+        survey,
         last,
         sample: &old_primary::read_sample(&mut standby, &clusters.stream).await?,
     };
@@ -128,11 +143,18 @@ async fn identify_old_primary(
     let identity = replaced.identify(&old, status).await;
     let why = match identity.map_err(|failure| old.fatal("read", &failure))? {
         Identity::OldPrimary => return Ok(found),
-        Identity::Rejoined => return Ok(last.primary),
+        Identity::Rejoined => QueryError::Silent("has rejoined".to_owned()),
         Identity::Empty => QueryError::Silent("has none of the old primary's data".to_owned()),
         Identity::Unknown => QueryError::Rejected(UNKNOWN_CLUSTER.to_owned()),
     };
-    primary.disregard(last.primary, &why);
+    primary.disregard(
+        if survey.has_names {
+            found
+        } else {
+            last.primary
+        },
+        &why,
+    );
     Ok(last.primary)
 }
 
@@ -158,19 +180,6 @@ fn require_cluster(
         );
     }
     Ok(())
-}
-
-/// Fails for a promoted cluster that a later switchover has frozen, as happens when an old command
-/// is repeated from the shell's history.
-async fn check_not_replaced(standby: &mut EtcdStandby) -> Result<(), Fatal> {
-    let alarms = standby.alarms().await?;
-    if !alarms.iter().any(|(member, _)| freeze::is_member(*member)) {
-        return Ok(());
-    }
-    let message = "the cluster at --standby-endpoints was promoted earlier, and a later switchover \
-                   froze it: DO NOT CLEAR ITS ALARMS; hint: to move clients to it again, first \
-                   make it a standby with `etcd-syncer switch --back`";
-    Err(Fatal::new(Cause::Failed, message))
 }
 
 /// Fails if an old primary that is meant to stay frozen accepts writes.

@@ -3,6 +3,7 @@
 
 pub(super) mod assess;
 pub(super) mod differences;
+pub(super) mod direction;
 pub(super) mod elevated_user;
 pub(super) mod left_behind;
 pub(super) mod other_tenants;

@@ -12,10 +12,10 @@ use tokio::process::Command;
 use tokio::time::{Instant, timeout};
 
 use crate::client::log_if_slow;
-use crate::command::switchover::context::assessment::Assessment;
 use crate::command::switchover::context::clusters::Clusters;
 use crate::command::switchover::report::promotion::HookReport;
 use crate::config::Hook;
+use crate::etcd::ids::ClusterId;
 use crate::exit::{Cause, Fatal};
 use crate::ledger::checkpoint::Checkpoint;
 
@@ -138,7 +138,7 @@ async fn read_end(reader: &mut pipe::Receiver, output: &mut Vec<u8>) -> io::Resu
 /// Runs `--on-open`, if it is set.
 pub(crate) async fn move_clients(
     clusters: &Clusters,
-    assessment: &Assessment,
+    opened: ClusterId,
     checkpoint: &Checkpoint,
 ) -> Option<HookReport> {
     let on_open = clusters.handover.on_open.as_ref();
@@ -149,15 +149,21 @@ pub(crate) async fn move_clients(
         None => "failover",
     };
     let primary = clusters.primary.iter().flat_map(|it| &it.endpoints);
+    let old_site = clusters.primary.as_ref().and_then(|primary| primary.site());
     let variables = [
         ("ON_OPEN_KIND", kind.to_owned()),
+        (
+            "ON_OPEN_SITE",
+            clusters.standby.site().unwrap_or_default().to_owned(),
+        ),
+        ("ON_OPEN_OLD_SITE", old_site.unwrap_or_default().to_owned()),
         ("ON_OPEN_STREAM", itertools::join(streams, ",")),
         (
             "ON_OPEN_STANDBY_ENDPOINTS",
             clusters.standby.endpoints.join(","),
         ),
         ("ON_OPEN_PRIMARY_ENDPOINTS", itertools::join(primary, ",")),
-        ("ON_OPEN_STANDBY_CLUSTER_ID", assessment.cluster.to_string()),
+        ("ON_OPEN_STANDBY_CLUSTER_ID", opened.to_string()),
         ("ON_OPEN_PRIMARY_CLUSTER_ID", checkpoint.primary.to_string()),
         ("ON_OPEN_REVISION", checkpoint.revision.to_string()),
     ];

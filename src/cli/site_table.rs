@@ -1,0 +1,27 @@
+//! Formats the roles of both sites as a table. Pure.
+
+use crate::status::SitePage;
+
+pub(super) fn of(sites: &[SitePage]) -> String {
+    let width = sites
+        .iter()
+        .map(|site| site.name.len())
+        .fold(10, usize::max);
+    let mut lines = vec![format!(
+        "{:width$}  role       state           revision",
+        "site"
+    )];
+    for SitePage {
+        name,
+        role,
+        state,
+        revision,
+        ..
+    } in sites
+    {
+        let state = state.replace('_', " ");
+        let revision = revision.map_or("-".to_owned(), |revision| revision.to_string());
+        lines.push(format!("{name:width$}  {role:9}  {state:14}  {revision}"));
+    }
+    lines.join("\n")
+}

@@ -1,0 +1,145 @@
+//! Gives a command its direction between two named sites: from its arguments, or from the roles.
+
+use super::parse::Sources;
+use crate::client::log_if_slow;
+use crate::command::sites::Surveyor;
+use crate::config::{Direction, PrimaryArgs, StandbyArgs, StreamName};
+use crate::etcd::command_hints::Connections;
+use crate::exit::{Cause, Fatal};
+use crate::roles::{Contents, End, Survey};
+use crate::text::{Escape as _, message};
+
+#[derive(Debug, clap::Args)]
+pub(super) struct ToSite {
+    /// With sites in the configuration file: the site that is to receive the data or the clients.
+    #[arg(long, value_name = "SITE")]
+    to: Option<String>,
+}
+
+/// How a command's direction is found.
+pub(super) enum Wanted<'a> {
+    Any,
+    To(&'a str),
+    /// The command must name its site, so that it means the same whenever it is repeated.
+    Missing,
+    ToStandby,
+    ToPrimary,
+    FromPrimary,
+    /// The command works without a cluster too.
+    FromPrimaryIfAny,
+    /// From the site that has the learner.
+    FromFollowed,
+}
+
+#[derive(Debug, clap::Args)]
+struct BothSites {
+    #[command(flatten)]
+    primary: PrimaryArgs,
+    #[command(flatten)]
+    standby: StandbyArgs,
+    #[command(flatten)]
+    stream: StreamName,
+}
+
+pub(super) struct Pair {
+    surveyor: Surveyor,
+    pub(super) connections: Connections,
+}
+
+impl ToSite {
+    pub(super) fn or<'a>(&'a self, otherwise: Wanted<'a>) -> Wanted<'a> {
+        self.to.as_deref().map_or(otherwise, Wanted::To)
+    }
+}
+
+impl Pair {
+    /// `None` unless the sites have names.
+    pub(super) fn of(sources: &Sources) -> Result<Option<Self>, Fatal> {
+        if sources.file.direction.is_none() {
+            return Ok(None);
+        }
+        let args: BothSites = sources.read()?;
+        let given = sources
+            .matches
+            .try_get_one::<String>("name")
+            .ok()
+            .flatten()
+            .cloned();
+        let variable = std::env::var("ETCD_SYNCER_STREAM")
+            .ok()
+            .filter(|name| !name.is_empty());
+        let stream = given.or(variable).unwrap_or(args.stream.name);
+        let primary = args.primary.check(args.standby.min_version())?;
+        let standby = args.standby.check()?;
+        Ok(Some(Self {
+            surveyor: Surveyor::new(primary.as_ref(), &standby, &stream),
+            connections: standby.connections(primary.as_ref(), &stream),
+        }))
+    }
+
+    pub(super) async fn survey(&self) -> Survey {
+        log_if_slow("reading the roles of the sites", self.surveyor.read()).await
+    }
+}
+
+/// The end of the direction in `sources` that is to be the command's primary.
+pub(super) fn choose(wanted: &Wanted<'_>, sources: &Sources) -> Result<End, Fatal> {
+    let usage = |text: String| Err(Fatal::new(Cause::Usage, text));
+    let Some(Direction { primary, standby }) = &sources.file.direction else {
+        if let Wanted::To(_) = wanted {
+            return usage(
+                "no sites are configured; hint: pass a file that has `sites:` with --config"
+                    .to_owned(),
+            );
+        }
+        return Ok(End::Source);
+    };
+    let find: fn(&Survey) -> Option<End> = match *wanted {
+        Wanted::Any => return Ok(End::Source),
+        Wanted::To(site) if site == standby => return Ok(End::Source),
+        Wanted::To(site) if site == primary => return Ok(End::Target),
+        Wanted::To(site) => {
+            return usage(format!(
+                "there is no site {}; hint: name {primary} or {standby}",
+                site.in_quotes()
+            ));
+        }
+        Wanted::Missing => {
+            return usage(format!(
+                "--to is missing; hint: pass --to={primary} or --to={standby}"
+            ));
+        }
+        Wanted::ToStandby => |survey| {
+            let has_standby = |end: &End| {
+                matches!(
+                    survey.contents(end.other()),
+                    Some(Contents::Checkpoint | Contents::Promoting)
+                )
+            };
+            End::BOTH
+                .into_iter()
+                .find(has_standby)
+                .filter(|_| survey.unprotected().is_none())
+        },
+        Wanted::ToPrimary => |survey| survey.roles().primary().map(End::other),
+        Wanted::FromPrimary => |survey| survey.roles().primary(),
+        Wanted::FromPrimaryIfAny => |survey| survey.roles().primary().or(Some(End::Source)),
+        Wanted::FromFollowed => Survey::followed,
+    };
+    let Some(pair) = Pair::of(sources)? else {
+        return Ok(End::Source);
+    };
+    let survey = super::runtime()?.block_on(pair.survey());
+    find(&survey).ok_or_else(|| {
+        let role = if let Wanted::ToStandby = wanted {
+            "standby"
+        } else {
+            "primary"
+        };
+        Fatal::new(
+            Cause::Failed,
+            message!["found no {role}: ", survey.advice()],
+        )
+        .completed(&pair.connections)
+    })
+}

@@ -1,0 +1,73 @@
+//! The prompt and output of `etcd-syncer promote --as-is`.
+
+use std::io::{self, Write as _};
+
+use super::Dialogue;
+use super::move_clients::{exit_after_hook, unless_interrupted};
+use super::progress::printer;
+use super::report_text::{REJOIN, print_hook};
+use crate::cli::confirm::confirm;
+use crate::cli::output::{self, output_error};
+use crate::cli::site_table;
+use crate::command::switchover::{AsIs, Clusters};
+use crate::etcd::command_hints::{ConfigFile, Connections};
+use crate::exit::{Exit, Fatal};
+use crate::roles::{End, Roles};
+use crate::status::SitePage;
+
+pub(super) fn main(
+    args: &Dialogue,
+    clusters: Clusters,
+    file: Option<ConfigFile>,
+) -> Result<Exit, Fatal> {
+    let connections = Connections {
+        config: file,
+        ..clusters.connections()
+    };
+    choose(args, clusters, &connections).map_err(|error| error.completed(&connections))
+}
+
+fn choose(args: &Dialogue, clusters: Clusters, connections: &Connections) -> Result<Exit, Fatal> {
+    let runtime = crate::cli::runtime()?;
+    let plan = runtime.block_on(AsIs::check(clusters))?;
+    let chosen = plan.survey.target.name.clone();
+    let other = &plan.survey.source.name;
+    let sites = SitePage::both(&plan.survey);
+    let effect = match plan.survey.roles() == Roles::Protected(End::Target) {
+        true => format!("{chosen} is already the primary, so only its on-open command is run."),
+        false => format!(
+            "WARNING: nothing is copied, so the writes that only {other} has ARE LOST to the \
+             clients. Restart every client that has used {other}."
+        ),
+    };
+    writeln!(io::stderr(), "{}\n\n{effect}", site_table::of(&sites)).map_err(output_error)?;
+    if args.dry_run {
+        if args.json {
+            output::print_json(&serde_json::json!({ "sites": sites }))?;
+        }
+        writeln!(io::stderr(), "Dry run: nothing was changed.").map_err(output_error)?;
+        return Ok(Exit::Ok);
+    }
+    if !args.yes {
+        confirm(
+            &format!("Make {chosen} the primary as it is?"),
+            "cancelled: nothing was changed",
+        )?;
+    }
+    let report = runtime.block_on(unless_interrupted(Box::pin(
+        plan.execute(printer(args.verbose)),
+    )))?;
+    output::print(&report, args.json, |report, out| {
+        writeln!(
+            out,
+            "\n{chosen} is the primary, at revision {}.",
+            report.revision
+        )?;
+        print_hook(report.on_open.as_ref(), out)?;
+        match connections.failback().filter(|_| !report.has_standby) {
+            Some(rejoin) => writeln!(out, "Next step: {REJOIN} `{rejoin}`"),
+            None => Ok(()),
+        }
+    })?;
+    exit_after_hook(report.on_open.and_then(|hook| hook.error))
+}

@@ -1,0 +1,118 @@
+//! The arguments and the sequence of `etcd-syncer rejoin`: the data, the learner, and the roles.
+
+use std::io::Write as _;
+use std::path::PathBuf;
+
+use super::progress::printer;
+use super::{Dialogue, back};
+use crate::cli::{attach, output};
+use crate::client::{Role, log_if_slow};
+use crate::command::switchover::back::{Failback, RejoinOptions, RejoinReport};
+use crate::config::{Config, RunArgs};
+use crate::exit::{Cause, Exit, Fatal};
+
+/// Options of `rejoin`: those of `run`, and what to do.
+#[derive(Debug, clap::Args)]
+pub(in crate::cli) struct Args {
+    /// The site to overwrite. Writes that only this site has are listed and saved first.
+    #[arg(value_name = "SITE")]
+    pub(in crate::cli) site: String,
+    /// Continue although clients still renew leases on the site. They lose their locks.
+    #[arg(long)]
+    force: bool,
+    /// Directory for a temporary snapshot of the primary, and for the site's unreplicated writes.
+    #[arg(long, value_name = "DIR", default_value = ".")]
+    dir: PathBuf,
+    #[command(flatten)]
+    dialogue: Dialogue,
+    #[command(flatten)]
+    run: RunArgs,
+}
+
+#[derive(serde::Serialize)]
+struct Report {
+    #[serde(flatten)]
+    rejoined: RejoinReport,
+    is_replicating: bool,
+}
+
+pub(in crate::cli) fn main(args: Args) -> Result<Exit, Fatal> {
+    let config = args.run.check()?;
+    let primary = config
+        .primary
+        .clone()
+        .ok_or_else(|| Fatal::new(Cause::Usage, "a site has no endpoints"))?;
+    let mut options = RejoinOptions::new(
+        config.standby.clone(),
+        primary,
+        config.replica.stream.clone(),
+        args.dir,
+    );
+    options.force = args.force;
+    options.scope = config.replica.scope.prefixes().clone();
+    rejoin(&options, &config, &args.dialogue)
+        .map_err(|error| error.completed(&config.connections()))
+}
+
+fn rejoin(options: &RejoinOptions, config: &Config, args: &Dialogue) -> Result<Exit, Fatal> {
+    let runtime = crate::cli::runtime()?;
+    let connections = config.connections();
+    let plan = runtime.block_on(Failback::check(options.clone(), false))?;
+    if !back::confirm_plan(&plan, args, false, &connections)? {
+        return Ok(Exit::Ok);
+    }
+    let rejoined = runtime
+        .block_on(plan.execute(printer(args.verbose)))?
+        .pop()
+        .unwrap_or_default();
+    let starting = runtime.block_on(async {
+        Box::pin(move_learner(config)).await?;
+        log_if_slow("ending the guard", options.finish(&rejoined)).await?;
+        log_if_slow(
+            "waiting for an instance to replicate",
+            options.wait_for_instance(),
+        )
+        .await
+    });
+    let is_replicating = starting
+        .map_err(|error| error.followed_by("; hint: to continue, run this command again"))?;
+    output::print(
+        &Report {
+            rejoined,
+            is_replicating,
+        },
+        args.json,
+        |report, out| {
+            back::print(&report.rejoined, &connections, out)?;
+            match is_replicating {
+                true => writeln!(out, "Replication is running."),
+                false => writeln!(
+                    out,
+                    "WARNING: NO INSTANCE REPLICATES YET. Start the service, or check its status."
+                ),
+            }
+        },
+    )?;
+    Ok(Exit::Ok)
+}
+
+/// The old learner is removed last, because it lists the URLs of all instances.
+async fn move_learner(config: &Config) -> Result<(), Fatal> {
+    let Some(peers) = config.source.learner() else {
+        return Ok(());
+    };
+    let standby = config.standby.connect(Role::STANDBY).await?;
+    let members = standby.member_list().await?;
+    let old = members.iter().find(|member| {
+        member.is_learner
+            && peers
+                .learner_urls
+                .iter()
+                .any(|url| member.has_peer_url(url))
+    });
+    attach::for_failback(config.clone(), old.map_or(&[], |old| &old.peer_urls)).await?;
+    match old {
+        Some(old) => standby.remove_member(old.id).await,
+        None => Ok(()),
+    }
+}

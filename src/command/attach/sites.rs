@@ -1,0 +1,56 @@
+//! What `attach` and `rejoin` do in addition where the clusters' records decide the roles.
+
+use tokio_util::sync::CancellationToken;
+
+use crate::command::sites::Surveyor;
+use crate::config::Config;
+use crate::exit::Fatal;
+use crate::pipeline::resolve::Rules;
+use crate::replica::{Claimable, ReplicaStatus};
+use crate::roles::{Contents, End, Survey};
+
+/// `None` if the configuration fixes the direction.
+pub async fn check_roles(config: &Config) -> Result<Option<Survey>, Fatal> {
+    if config.standby.site().is_none() {
+        return Ok(None);
+    }
+    let survey = Surveyor::new(
+        config.primary.as_ref(),
+        &config.standby,
+        &config.replica.stream,
+    )
+    .read()
+    .await;
+    survey.permit_attach()?;
+    Ok(Some(survey))
+}
+
+/// Writes the first checkpoint. An instance never does: an empty site may be the primary, which has
+/// lost its data.
+pub async fn mark_standby(config: &Config) -> Result<(), Fatal> {
+    let Some(survey) = check_roles(config).await? else {
+        return Ok(());
+    };
+    let Some(primary) = survey
+        .state(End::Source)
+        .filter(|_| survey.target.reading.is_ok())
+    else {
+        return survey.require(false, "write the first checkpoint");
+    };
+    if survey.contents(End::Target) == Some(Contents::Checkpoint) {
+        return Ok(());
+    }
+    let never = CancellationToken::new();
+    let expected = (primary.cluster, Rules::newest());
+    let inspecting = Claimable::inspect(
+        config.standby.open(),
+        config.replica.clone(),
+        expected,
+        &never,
+        |_| {},
+    );
+    if let Some(claimable) = Box::pin(inspecting).await? {
+        Box::pin(claimable.take(ReplicaStatus::default(), &never)).await?;
+    }
+    Ok(())
+}

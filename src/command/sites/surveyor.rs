@@ -1,0 +1,275 @@
+//! Reads the records and the alarms of both sites. Adds no entry to either log, except for a login.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use etcd_client::GetOptions;
+use futures_util::future::{self, BoxFuture, FutureExt as _};
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
+use tokio::time::{sleep, timeout};
+
+use crate::client::{Cluster, Failure, Role, parse_alarm};
+use crate::command::freeze_alarms::{nospace_lifts_corrupt, write_blocking_members};
+use crate::config::ClusterConfig;
+use crate::etcd::ids::ClusterId;
+use crate::ledger::checkpoint::{Promotion, StreamRecord};
+use crate::pipeline::freeze::{self, GuardPolicy};
+use crate::pipeline::reserved;
+use crate::replica::promoted_user;
+use crate::roles::{Contents, Roles, Site, SiteState, Survey, Unreadable};
+use crate::text::Message;
+
+/// How long the member that responded last is asked alone.
+const HEAD_START: Duration = Duration::from_millis(300);
+const READ_WITHIN: Duration = Duration::from_secs(4);
+
+pub struct Surveyor {
+    source: Option<SiteReader>,
+    target: SiteReader,
+}
+
+struct SiteReader {
+    name: String,
+    site: Option<String>,
+    stream: String,
+    members: Vec<Cluster>,
+    preferred: AtomicUsize,
+}
+
+/// A stream's keys at one revision.
+struct StoredKeys {
+    record: Option<StreamRecord>,
+    open: Option<Bytes>,
+    guard: Option<Bytes>,
+    site: Option<Bytes>,
+}
+
+impl Surveyor {
+    #[must_use]
+    pub fn new(source: Option<&ClusterConfig>, target: &ClusterConfig, stream: &str) -> Self {
+        Self {
+            source: source.map(|source| SiteReader::new(source, Role::PRIMARY, stream)),
+            target: SiteReader::new(target, Role::STANDBY, stream),
+        }
+    }
+
+    pub fn read(&self) -> BoxFuture<'_, Survey> {
+        Box::pin(async {
+            let survey = self.read_once(true).await;
+            // A move may have passed between the readings of the two sites.
+            let is_complete = survey.source.reading.is_ok() && survey.target.reading.is_ok();
+            match is_complete && survey.roles() == Roles::Undecided {
+                true => self.read_once(true).await,
+                false => survey,
+            }
+        })
+    }
+
+    /// For a failover, which has already waited for the source in vain.
+    pub fn read_target(&self) -> BoxFuture<'_, Survey> {
+        self.read_once(false)
+    }
+
+    fn read_once(&self, with_source: bool) -> BoxFuture<'_, Survey> {
+        Box::pin(async move {
+            let reading_source = async {
+                match self.source.as_ref().filter(|_| with_source) {
+                    Some(source) => source.read().await,
+                    None => Err(unreachable("no member with a quorum responds")),
+                }
+            };
+            let (mut source, target) = future::join(reading_source, self.target.read()).await;
+            let has_names = self.target.site.is_some();
+            if let (Ok(found), Ok(target), false) = (&source, &target, has_names) {
+                source = of_this_pair(*found, target.cluster);
+            }
+            let name = self
+                .source
+                .as_ref()
+                .map_or("the old primary", |source| &source.name);
+            Survey {
+                source: Site {
+                    name: name.to_owned(),
+                    reading: source,
+                },
+                target: Site {
+                    name: self.target.name.clone(),
+                    reading: target,
+                },
+                has_names,
+            }
+        })
+    }
+}
+
+/// Without names, the source's address may move with the clients, and the source may have a stream
+/// of the same name from a third cluster.
+fn of_this_pair(source: SiteState, target: ClusterId) -> Result<SiteState, Unreadable> {
+    match source.partner {
+        _ if source.cluster == target => Err(unreachable("its address leads to the other cluster")),
+        Some(partner) if partner != target && partner != ClusterId::default() => {
+            Ok(source.without_records())
+        }
+        Some(_) | None => Ok(source),
+    }
+}
+
+fn unreachable(why: &str) -> Unreadable {
+    Unreadable {
+        why: why.into(),
+        is_refused: false,
+    }
+}
+
+impl SiteReader {
+    fn new(config: &ClusterConfig, role: Role, stream: &str) -> Self {
+        let members = config.endpoints.iter().map(|endpoint| {
+            // A separate token: replication must not continue as the user of a promotion.
+            let session = config
+                .session
+                .as_user(&config.user)
+                .with_fallback_user(promoted_user(&config.user));
+            let member = ClusterConfig {
+                endpoints: vec![endpoint.clone()],
+                session,
+                ..config.clone()
+            };
+            member.cluster(role.with_name("cluster"), Duration::ZERO)
+        });
+        Self {
+            name: config.connection_flags.host().unwrap_or_default(),
+            site: config.site().map(str::to_owned),
+            stream: stream.to_owned(),
+            members: members.collect(),
+            preferred: AtomicUsize::new(0),
+        }
+    }
+
+    async fn read(&self) -> Result<SiteState, Unreadable> {
+        let attempts = (0..self.members.len()).map(|place| self.try_member(place).boxed());
+        let mut attempts = FuturesUnordered::from_iter(attempts);
+        let mut unreadable = unreachable("no endpoint is set");
+        while let Some(attempt) = attempts.next().await {
+            match attempt {
+                Ok(state) => return Ok(state),
+                Err(next) if !unreadable.is_refused => unreadable = next,
+                Err(_) => {}
+            }
+        }
+        Err(unreadable)
+    }
+
+    async fn try_member(&self, place: usize) -> Result<SiteState, Unreadable> {
+        if place != self.preferred.load(Ordering::Relaxed) {
+            sleep(HEAD_START).await;
+        }
+        let member = &self.members[place];
+        let reading = async {
+            match self.read_member(member).boxed().await {
+                // A compaction has passed the revision, or a promotion has replaced the user.
+                Err(Failure::AlreadyDone(_) | Failure::Refused(_))
+                    if !member.session().is_password_rejected() =>
+                {
+                    self.read_member(member).boxed().await
+                }
+                read => read,
+            }
+        };
+        let unreadable = match timeout(READ_WITHIN, reading).await {
+            Ok(Ok(state)) => {
+                self.preferred.store(place, Ordering::Relaxed);
+                return Ok(state);
+            }
+            Ok(Err(failure)) => Unreadable {
+                why: failure.detail(),
+                is_refused: matches!(
+                    failure,
+                    Failure::Refused(_) | Failure::ConnectionRejected(_)
+                ),
+            },
+            Err(_) => unreachable(&format!("no response from {}", member.endpoint())),
+        };
+        // A restored cluster blocks a request with an old token, and a partition leaves a dead
+        // connection.
+        member.session().clear_token();
+        member.switch_endpoint();
+        Err(unreadable)
+    }
+
+    /// The status follows a linearizable read, so it has every alarm that a majority has.
+    async fn read_member(&self, member: &Cluster) -> Result<SiteState, Failure> {
+        let header = member
+            .read_header_via_key(&reserved::open_key(&self.stream))
+            .await?;
+        let (keys, status) =
+            future::try_join(self.read_keys(member, header.revision), member.try_status()).await?;
+        let alarms = Vec::from_iter(
+            status
+                .errors()
+                .iter()
+                .filter_map(|error| parse_alarm(error)),
+        );
+        let blocking = write_blocking_members(&alarms, nospace_lifts_corrupt(status.version()));
+        let last = keys.record.as_ref().map(StreamRecord::checkpoint);
+        let state = SiteState {
+            cluster: header.cluster,
+            revision: header.revision,
+            is_frozen: blocking.into_iter().any(freeze::is_member),
+            contents: match &keys.record {
+                None if header.revision <= 1 => Contents::Empty,
+                None => Contents::Data,
+                Some(StreamRecord::Following(_)) => Contents::Checkpoint,
+                Some(StreamRecord::Promoted(promotion)) if promotion.is_open() => {
+                    Contents::Promoted
+                }
+                Some(StreamRecord::Promoted(_)) => Contents::Promoting,
+            },
+            partner: last.map(|last| last.primary),
+            had_data: last.is_some_and(|last| last.revision.0 > 1 || !last.is_consistent()),
+            chosen_at: keys
+                .open
+                .and_then(|time| str::from_utf8(&time).ok()?.parse().ok()),
+            guard: keys.guard.map(|policy| GuardPolicy::decode(&policy)),
+        };
+        let is_foreign = match (&self.site, &keys.site) {
+            (Some(own), Some(stored)) => own.as_bytes() != stored,
+            _ => state.partner == Some(state.cluster),
+        };
+        Ok(if is_foreign {
+            state.without_records()
+        } else {
+            state
+        })
+    }
+
+    /// Not a transaction, which a full cluster would reject.
+    async fn read_keys(&self, member: &Cluster, revision: i64) -> Result<StoredKeys, Failure> {
+        let read = |key: Bytes| async move {
+            let options = GetOptions::new().with_revision(revision);
+            let found = member.get_large(&key, options).await?.take_kvs().pop();
+            Ok::<_, Failure>(found.map(|found| Bytes::from(found.into_key_value().1)))
+        };
+        let (record, separate, open, guard, site) = future::try_join5(
+            read(reserved::checkpoint_key(&self.stream)),
+            read(reserved::promotion_key(&self.stream)),
+            read(reserved::open_key(&self.stream)),
+            read(reserved::guard_key(&self.stream)),
+            read(reserved::site_key(&self.stream)),
+        )
+        .await?;
+        let separate =
+            separate.map(|bytes| Promotion::decode_separate(&bytes, 0).map(StreamRecord::Promoted));
+        let record = record
+            .map(|bytes| StreamRecord::decode(&bytes))
+            .or(separate)
+            .transpose();
+        let record = record.map_err(|why| Failure::Refused(Message::plain(why)))?;
+        Ok(StoredKeys {
+            record,
+            open,
+            guard,
+            site,
+        })
+    }
+}

@@ -1,0 +1,155 @@
+//! Implements `promote --as-is`: makes a cluster the primary with the data that it has, where the
+//! records show no primary, or one that is lost.
+
+use super::context::clusters::Clusters;
+use super::report::promotion::HookReport;
+use super::report::step_timings::{FinishedStep, Steps};
+use super::steps::hook;
+use crate::client::log_if_slow;
+use crate::command::sites::{Choice, lower_guard, release_guard};
+use crate::etcd::ids::Revision;
+use crate::exit::{Cause, Fatal};
+use crate::ledger::checkpoint::Checkpoint;
+use crate::pipeline::freeze;
+use crate::pipeline::scope::Prefixes;
+use crate::roles::{Contents, End, Roles, SiteState, Survey};
+
+/// A choice that the roles permit, and that has changed nothing yet.
+pub struct AsIs {
+    clusters: Clusters,
+    pub survey: Survey,
+}
+
+#[derive(Debug, serde::Serialize)]
+pub struct AsIsReport {
+    pub primary: String,
+    pub revision: i64,
+    pub has_standby: bool,
+    pub on_open: Option<HookReport>,
+    pub steps: Vec<FinishedStep>,
+}
+
+impl AsIs {
+    pub async fn check(clusters: Clusters) -> Result<Self, Fatal> {
+        let survey = log_if_slow("querying both clusters", clusters.surveyor().read()).await;
+        survey.permit_choice()?;
+        Ok(Self { clusters, survey })
+    }
+
+    pub async fn execute(self, mut show: impl FnMut(&FinishedStep)) -> Result<AsIsReport, Fatal> {
+        let mut steps = Steps::new(&mut show);
+        let confirmed = self.survey;
+        let now = Self::check(self.clusters).await?;
+        let choices = |survey: &Survey| {
+            End::BOTH.map(|end| survey.state(end).and_then(|state| state.chosen_at))
+        };
+        if choices(&now.survey) != choices(&confirmed) {
+            let text = "the records have changed since the summary; hint: run this command again";
+            return Err(Fatal::new(Cause::ConcurrentMove, text));
+        }
+        let has_standby = now.survey.roles() == Roles::Protected(End::Target);
+        if !has_standby {
+            log_if_slow("recording the choice", Box::pin(now.choose(&mut steps))).await?;
+        }
+        let [replaced, chosen] =
+            End::BOTH.map(|end| now.survey.state(end).copied().unwrap_or_default());
+        let last = Checkpoint {
+            revision: Revision(chosen.revision),
+            ..Checkpoint::initial(replaced.cluster, [0; 32], Prefixes::default())
+        };
+        Ok(AsIsReport {
+            primary: now.survey.target.name.clone(),
+            revision: chosen.revision,
+            has_standby,
+            on_open: Box::pin(hook::move_clients(&now.clusters, chosen.cluster, &last)).await,
+            steps: steps.take_done(),
+        })
+    }
+
+    async fn choose(&self, steps: &mut Steps<'_>) -> Result<(), Fatal> {
+        let Self { clusters, survey } = self;
+        let other = &survey.source.name;
+        // Otherwise an instance would freeze the chosen site again at once.
+        if let Some(time) = self.rival_claim() {
+            let lowering = async {
+                Ok::<_, Fatal>(
+                    lower_guard(&clusters.connect_primary().await?, &clusters.stream, time).await?,
+                )
+            };
+            if let Err(error) = lowering.await {
+                steps.warning(
+                    "guard-not-lowered",
+                    format!("cannot write to {other}: {error}"),
+                );
+            }
+        }
+        let (standby, _) = clusters.standby().await?;
+        let chosen = standby.cluster();
+        chosen.thaw(&chosen.half_frozen_by().await?).await?;
+        let choice = Choice {
+            stream: &clusters.stream,
+            survey,
+            chosen: End::Target,
+            time: survey.next_choice(clusters.clock.unix_seconds()),
+            policy: clusters.handover.guard_policy(),
+            keeps_promotion: survey.contents(End::Target) == Some(Contents::Promoted)
+                && survey.unprotected() == Some(End::Target),
+        };
+        choice
+            .write(chosen)
+            .await
+            .map_err(|error| error.followed_by("; hint: run this command again"))?;
+        steps.progress(
+            "site-chosen",
+            format!("recorded {} as the primary", survey.target.name),
+        );
+        if let Err(error) = Box::pin(self.replace_other(steps)).await {
+            steps.warning(
+                "primary-not-frozen",
+                format!("{other} MAY STILL ACCEPT WRITES: {error}; hint: stop its members"),
+            );
+        }
+        Ok(())
+    }
+
+    /// The time of the other site's choice, if that site claims to have replaced the chosen one.
+    fn rival_claim(&self) -> Option<u64> {
+        self.survey
+            .state(End::Source)
+            .filter(|state| state.claims())?
+            .chosen_at
+    }
+
+    async fn replace_other(&self, steps: &mut Steps<'_>) -> Result<(), Fatal> {
+        let Self { clusters, survey } = self;
+        if !survey
+            .state(End::Source)
+            .is_some_and(SiteState::is_writable_candidate)
+        {
+            return Ok(());
+        }
+        let other = clusters.connect_primary().await?;
+        if let Some(time) = self.rival_claim() {
+            release_guard(&other, &clusters.stream, time).await?;
+        }
+        if !clusters.handover.fences_primary {
+            return Err(Fatal::new(Cause::Failed, "--fence-primary is not set"));
+        }
+        let now = clusters.surveyor().read().await;
+        now.require(now.roles() == Roles::Replaced(End::Target), "freeze it")?;
+        if now.has_split_brain() {
+            let chosen = now
+                .state(End::Target)
+                .map(|state| state.cluster)
+                .unwrap_or_default();
+            other
+                .freeze_again(freeze::member(chosen, &clusters.stream, fastrand::u16(..)))
+                .await?;
+        }
+        steps.progress(
+            "primary-frozen",
+            format!("froze {}: it no longer accepts writes", survey.source.name),
+        );
+        Ok(())
+    }
+}

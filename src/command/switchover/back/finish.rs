@@ -1,0 +1,54 @@
+//! The last step of `rejoin`, after the learner was added: lets the instances replicate.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use super::options::RejoinOptions;
+use super::report::RejoinReport;
+use crate::client::Role;
+use crate::command::sites::release_guard;
+use crate::exit::Fatal;
+use crate::replica::Signal;
+use crate::roles::{End, Roles};
+
+/// An instance reads the roles, takes the lock, and joins the primary within this time.
+const STARTS_WITHIN: Duration = Duration::from_secs(20);
+const POLL_EVERY: Duration = Duration::from_millis(200);
+
+impl RejoinOptions {
+    pub async fn finish(&self, report: &RejoinReport) -> Result<(), Fatal> {
+        if let Some(time) = report.claimed_at {
+            let survey = self.survey().await;
+            let has_standby = matches!(
+                survey.roles(),
+                Roles::Rejoining(End::Source) | Roles::Protected(End::Source)
+            );
+            survey.require(has_standby, "end the guard")?;
+            let primary = self.primary.connect(Role::PRIMARY).await?;
+            let released = release_guard(&primary, &self.stream, time).await;
+            released.map_err(|failure| primary.fatal("end the guard in", &failure))?;
+        }
+        let survey = self.survey().await;
+        survey.require(
+            survey.roles() == Roles::Protected(End::Source),
+            "finish the rejoin",
+        )
+    }
+
+    /// False if no instance has reached the primary in time.
+    pub async fn wait_for_instance(&self) -> Result<bool, Fatal> {
+        let (mut standby, _) = self.as_standby(&self.standby).standby().await?;
+        let deadline = Instant::now() + STARTS_WITHIN;
+        while !Signal::LeaderContact
+            .is_raised(&mut standby, &self.stream)
+            .await?
+        {
+            if Instant::now() > deadline {
+                return Ok(false);
+            }
+            sleep(POLL_EVERY).await;
+        }
+        Ok(true)
+    }
+}

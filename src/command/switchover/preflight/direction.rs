@@ -1,0 +1,39 @@
+//! Refuses a move whose direction the clusters' records contradict.
+
+use std::time::Duration;
+
+use crate::client::{Failure, RetryTimer};
+use crate::command::primary_status::PrimaryStatus;
+use crate::command::switchover::context::clusters::Clusters;
+use crate::command::switchover::step::MoveKind;
+use crate::exit::Fatal;
+use crate::roles::Survey;
+
+/// Long enough for a leader election.
+const RETRY_FOR: Duration = Duration::from_secs(10);
+
+/// Does not wait again for a primary that has not responded.
+pub(crate) async fn check_direction(
+    clusters: &Clusters,
+    primary: &PrimaryStatus,
+    kind: MoveKind,
+) -> Result<Survey, Fatal> {
+    let surveyor = clusters.surveyor();
+    let mut retry = RetryTimer::new(RETRY_FOR);
+    loop {
+        let survey = match primary.serving() {
+            Some(_) => surveyor.read().await,
+            None => surveyor.read_target().await,
+        };
+        if let Err(unreadable) = &survey.target.reading
+            && !unreadable.is_refused
+            && retry
+                .wait_for_retry("the standby", &Failure::Unknown(unreadable.why.to_string()))
+                .await
+        {
+            continue;
+        }
+        survey.permit_move(kind == MoveKind::Switchover)?;
+        return Ok(survey);
+    }
+}

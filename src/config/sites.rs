@@ -1,0 +1,208 @@
+//! Translates the options of two named sites into those of a primary and a standby.
+
+use clap::{Arg, Command};
+
+use super::login::{PRIMARY_PASSWORD, STANDBY_PASSWORD};
+use super::misspelled_names::{is_set, nearest};
+use crate::etcd::command_hints::{ConfigFile, NamedSite};
+use crate::text::Side;
+
+pub(super) const KEY: &str = "sites";
+pub(super) const SHAPE: &str = "sites needs exactly two names, each with its options; hint: indent \
+    `NAME:` below `sites:`, and `endpoints: URL,..` further below each name";
+const NAME_BYTES_MAX: usize = 63;
+
+/// Their flat names start with the role.
+const CLIENT_OPTIONS: [&str; 9] = [
+    "endpoints",
+    "cacert",
+    "cert",
+    "key",
+    "server-name",
+    "insecure-skip-tls-verify",
+    "user",
+    "password-file",
+    "peer-urls",
+];
+/// Only the standby's flat names start with the role.
+const PEER_OPTIONS: [&str; 5] = [
+    "peer-cert-file",
+    "peer-key-file",
+    "peer-trusted-ca-file",
+    "peer-crl-file",
+    "peer-insecure-skip-tls-verify",
+];
+/// They restrict the connections of the primary's members.
+const LEARNER_OPTIONS: [&str; 3] = [
+    "peer-cert-allowed-cn",
+    "peer-cert-allowed-hostname",
+    "peer-verify-client-san",
+];
+const HOOK: &str = "on-open";
+/// A freeze affects a whole cluster, and a replaced primary must be able to take its keys back.
+const NEED_FIXED_DIRECTION: [&str; 6] = [
+    "include-prefix",
+    "rewrite-prefix",
+    "shared",
+    "all-streams",
+    "zookeeper-servers",
+    "capture",
+];
+
+/// The names of the sites in one of their two assignments of roles.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Direction {
+    pub primary: String,
+    pub standby: String,
+}
+
+impl Direction {
+    /// Passes the sites to the groups of connection options that `command` has.
+    #[must_use]
+    pub fn applied_to(&self, command: Command, file: &ConfigFile) -> Command {
+        command.mut_args(|option: Arg| {
+            let name = match option.get_id().as_str() {
+                "primary_site" => self.primary.clone(),
+                "standby_site" => self.standby.clone(),
+                _ => return option,
+            };
+            let site = NamedSite {
+                name,
+                file: file.clone(),
+            };
+            option
+                .default_value(KEY)
+                .value_parser(move |_: &str| Ok::<_, &str>(site.clone()))
+        })
+    }
+
+    /// The site and its option behind a flat name.
+    #[must_use]
+    pub fn origin_of(&self, flat: &str) -> Option<(&str, &'static str)> {
+        let option = site_option_of(flat)?;
+        let is_of_primary = flat_name(option, Side::Primary).as_deref() == Some(flat);
+        Some((
+            if is_of_primary {
+                &self.primary
+            } else {
+                &self.standby
+            },
+            option,
+        ))
+    }
+
+    pub(super) fn key_of(&self, flat: &str) -> String {
+        self.origin_of(flat)
+            .map_or(flat.to_owned(), |(site, option)| {
+                format!("{option} of {site}")
+            })
+    }
+}
+
+/// The parser of a site's name until [`Direction::applied_to`] replaces it.
+pub(super) fn only_from_file(_: &str) -> Result<NamedSite, &'static str> {
+    Err("sites are named in the configuration file")
+}
+
+fn options() -> impl Iterator<Item = &'static str> {
+    CLIENT_OPTIONS
+        .into_iter()
+        .chain(PEER_OPTIONS)
+        .chain(LEARNER_OPTIONS)
+        .chain([HOOK])
+}
+
+/// `None` if the option has no effect while its site has this role.
+pub(super) fn flat_name(option: &str, side: Side) -> Option<String> {
+    let is_client = CLIENT_OPTIONS.contains(&option);
+    let is_peer = PEER_OPTIONS.contains(&option);
+    match side {
+        Side::Primary if is_client => Some(format!("primary-{option}")),
+        Side::Primary => (is_peer || LEARNER_OPTIONS.contains(&option)).then(|| option.to_owned()),
+        Side::Standby if is_client || is_peer => Some(format!("standby-{option}")),
+        Side::Standby => (option == HOOK).then(|| option.to_owned()),
+    }
+}
+
+pub(super) fn flat_names(option: &str) -> impl Iterator<Item = String> {
+    [Side::Primary, Side::Standby]
+        .into_iter()
+        .filter_map(|side| flat_name(option, side))
+}
+
+fn site_option_of(flat: &str) -> Option<&'static str> {
+    options().find(|option| flat_names(option).any(|name| name == flat))
+}
+
+/// The name becomes an argument, a label and a part of printed commands.
+pub(super) fn check_name(name: &str) -> Result<(), String> {
+    if options().any(|option| option == name) {
+        return Err(SHAPE.to_owned());
+    }
+    let is_plain = |character: char| character.is_ascii_alphanumeric() || "-_.".contains(character);
+    let starts_well = name.starts_with(|first: char| first.is_ascii_alphanumeric());
+    match starts_well && name.len() <= NAME_BYTES_MAX && name.chars().all(is_plain) {
+        true => Ok(()),
+        false => Err(format!(
+            "invalid name of a site; hint: use up to {NAME_BYTES_MAX} ASCII letters, digits, dots, \
+             dashes and underscores"
+        )),
+    }
+}
+
+/// The error for an unknown key of a site. `is_general` is true for an option of the program.
+pub(super) fn no_option(name: &str, is_general: bool) -> String {
+    match site_option_of(name).or_else(|| nearest(name, options())) {
+        Some(meant) => format!("a site has no option {name}; hint: did you mean {meant}?"),
+        None if is_general => format!("{name} applies to both sites; hint: do not indent it"),
+        None => format!(
+            "unknown option of a site (name not shown); hint: use one of {}",
+            itertools::join(options(), ", ")
+        ),
+    }
+}
+
+/// Checks an option that stands beside `sites`.
+pub(super) fn check_in_file(name: &str) -> Result<(), String> {
+    if let Some(option) = site_option_of(name) {
+        return Err(format!(
+            "{name} cannot be combined with sites, whose roles change; hint: set {option} below the \
+             site's name"
+        ));
+    }
+    match NEED_FIXED_DIRECTION.contains(&name) {
+        true => Err(format!(
+            "{name} cannot be combined with sites; hint: remove it, or use the options primary-* and \
+             standby-* instead of sites"
+        )),
+        false => Ok(()),
+    }
+}
+
+/// Checks the flags and variables. One command has one direction, so it may replace the hook.
+pub(super) fn check_overrides(overridden: &[String]) -> Result<(), String> {
+    for variable in [
+        PRIMARY_PASSWORD.variable,
+        STANDBY_PASSWORD.variable,
+        "ETCD_SYNCER_ON_OPEN",
+    ] {
+        if is_set(variable) {
+            return Err(format!(
+                "{variable} cannot be combined with sites, whose roles change; hint: unset it, and \
+                 set password-file or on-open below the site's name"
+            ));
+        }
+    }
+    for name in overridden.iter().filter(|name| *name != HOOK) {
+        if ["reverse", "back"].contains(&name.as_str()) {
+            return Err(format!(
+                "--{name} is not needed with sites; hint: name the site with --to, or use the \
+                 command rejoin"
+            ));
+        }
+        check_in_file(name).map_err(|why| {
+            format!("--{why}; hint: to work without the file, unset ETCD_SYNCER_CONFIG")
+        })?;
+    }
+    Ok(())
+}

@@ -1,0 +1,200 @@
+//! Runs the instance in the direction that the sites' records show, and turns it round when the
+//! roles change. IO.
+//!
+//! No safety rests on this choice: the claim of a standby and each freeze read the roles again.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+
+use super::instance::Instance;
+use crate::command::sites::Surveyor;
+use crate::config::Config;
+use crate::exit::{Cause, Exit, Fatal, Halt};
+use crate::roles::{End, Roles, Survey};
+use crate::source::{Control, Event};
+use crate::status::Phase;
+
+const READ_EVERY: Duration = Duration::from_secs(1);
+/// While replication runs, and notices a promotion by itself.
+const STEADY_READ_EVERY: Duration = Duration::from_secs(5);
+/// A rejected login costs each member two bcrypt hashes, and lines in its log.
+const RETRY_AFTER_ERROR: Duration = Duration::from_secs(10);
+
+/// The control of the direction that runs now.
+pub type Current = watch::Sender<Arc<Control>>;
+
+/// The reason for which an instance was started.
+#[derive(Clone, Copy)]
+struct Turn {
+    followed: End,
+    /// When that site was chosen, if it could be read.
+    chosen_at: Option<u64>,
+}
+
+impl Turn {
+    fn of(survey: Option<&Survey>) -> Option<Self> {
+        let followed = survey?.followed()?;
+        let chosen_at = survey?
+            .state(followed)
+            .map(|state| state.chosen_at.unwrap_or_default());
+        Some(Self {
+            followed,
+            chosen_at,
+        })
+    }
+
+    /// A later choice of the same site means that the roles have changed in between.
+    fn is_ended_by(&mut self, next: Self) -> bool {
+        self.chosen_at = self.chosen_at.or(next.chosen_at);
+        next.followed != self.followed || next.chosen_at > self.chosen_at
+    }
+}
+
+impl Instance {
+    /// Calls `serve` for this instance's direction or, if the roles ask for that, for `reverse`.
+    pub async fn follow_roles(
+        &self,
+        reverse: Option<&Config>,
+        current: &Current,
+        serve: impl AsyncFn(&Self) -> Result<Exit, Fatal>,
+    ) -> Result<Exit, Fatal> {
+        let serving = async {
+            match reverse {
+                Some(reverse) => self.take_turns(reverse, current, &serve).await,
+                None => serve(self).await,
+            }
+        };
+        tokio::select! {
+            biased;
+            never = self.publish_roles(current) => match never {},
+            result = Box::pin(serving) => result,
+        }
+    }
+
+    /// With a fixed direction, the roles matter only after a promotion.
+    async fn publish_roles(&self, current: &Current) -> Infallible {
+        let config = &self.env.config;
+        let surveyor = Surveyor::new(
+            config.primary.as_ref(),
+            &config.standby,
+            &config.replica.stream,
+        );
+        let phase = || current.borrow().board().phase.borrow().clone();
+        let published = &self.env.board().sites;
+        loop {
+            let mut pause = READ_EVERY;
+            let before = std::mem::discriminant(&phase());
+            if config.standby.site().is_some() || phase() == Phase::Promoted {
+                let survey = surveyor.read().await;
+                pause = pause_after(&survey, &phase());
+                let roles = survey.roles();
+                let summary = survey.summary();
+                let earlier = published.send_replace(Some(survey));
+                if config.standby.site().is_some()
+                    && earlier.is_none_or(|earlier| earlier.roles() != roles)
+                {
+                    tracing::info!(event = "roles-changed", "{summary}");
+                }
+            } else {
+                published.send_replace(None);
+            }
+            let next = Instant::now() + pause;
+            while Instant::now() < next {
+                sleep(READ_EVERY / 4).await;
+                if std::mem::discriminant(&phase()) != before {
+                    break;
+                }
+            }
+        }
+    }
+
+    async fn take_turns(
+        &self,
+        reverse: &Config,
+        current: &Current,
+        serve: &impl AsyncFn(&Self) -> Result<Exit, Fatal>,
+    ) -> Result<Exit, Fatal> {
+        let shutdown = &self.env.shutdown;
+        self.env.control.report(Event::WaitsForStandby(
+            "reading the roles of the sites".into(),
+        ));
+        while let Some(mut turn) = shutdown.run_until_cancelled(self.next_turn(|_| true)).await {
+            let instance = self.in_direction(match turn.followed {
+                End::Source => &self.env.config,
+                End::Target => reverse,
+            });
+            current.send_replace(Arc::clone(&instance.env.control));
+            let stop = &instance.env.shutdown;
+            let _stopping = stop.drop_guard_ref();
+            let ending = async {
+                self.next_turn(|next| turn.is_ended_by(next)).await;
+                stop.cancel();
+                std::future::pending::<Infallible>().await
+            };
+            let serving = async { instance.wait_to_restart(serve(&instance).await).await };
+            let exit = tokio::select! {
+                biased;
+                never = ending => match never {},
+                exit = Box::pin(serving) => exit?,
+            };
+            if shutdown.is_cancelled() {
+                return Ok(exit);
+            }
+        }
+        Ok(Exit::Ok)
+    }
+
+    async fn next_turn(&self, mut is_wanted: impl FnMut(Turn) -> bool) -> Turn {
+        let mut surveys = self.env.board().sites.subscribe();
+        loop {
+            let turn = Turn::of(surveys.borrow_and_update().as_ref());
+            if let Some(turn) = turn.filter(|turn| is_wanted(*turn)) {
+                return turn;
+            }
+            // The board keeps the sender alive.
+            drop(surveys.changed().await);
+        }
+    }
+
+    /// The process outlives what happens to a site, because the other site may need it next.
+    async fn wait_to_restart(&self, ended: Result<Exit, Fatal>) -> Result<Exit, Fatal> {
+        let stop = &self.env.shutdown;
+        let error = match ended {
+            Err(error) if matches!(error.cause, Cause::Listen | Cause::DataDir | Cause::Usage) => {
+                return Err(error);
+            }
+            Err(error) => error.completed(&self.env.board().connections),
+            Ok(exit) => {
+                stop.run_until_cancelled(sleep(READ_EVERY)).await;
+                return Ok(exit);
+            }
+        };
+        tracing::error!(event = error.message.id(), reason = %error, "replication has halted, retrying");
+        self.env
+            .control
+            .report(Event::Halted(Halt::new(error.cause, &error)));
+        stop.run_until_cancelled(sleep(RETRY_AFTER_ERROR)).await;
+        Ok(Exit::Stopped(error.cause))
+    }
+}
+
+fn pause_after(survey: &Survey, phase: &Phase) -> Duration {
+    let is_refused = |end: End| {
+        survey[end]
+            .reading
+            .as_ref()
+            .is_err_and(|error| error.is_refused)
+    };
+    let is_replicating = matches!(phase, Phase::Streaming | Phase::Waiting(_));
+    if End::BOTH.into_iter().any(is_refused) {
+        RETRY_AFTER_ERROR
+    } else if !survey.has_names || is_replicating && matches!(survey.roles(), Roles::Protected(_)) {
+        STEADY_READ_EVERY
+    } else {
+        READ_EVERY
+    }
+}

@@ -1,0 +1,146 @@
+//! Describes the roles, with the command that leads on from them. Pure.
+
+use itertools::Itertools as _;
+
+use super::table::{Contents, End, Roles, Site, SiteState, Survey};
+use crate::text::{Command, Message, message, without_hints};
+
+impl Site {
+    /// Completes a sentence that starts with the site's name.
+    fn describe(&self) -> String {
+        let state = match &self.reading {
+            Ok(state) => state,
+            Err(unreadable) => {
+                return format!("cannot be read ({})", without_hints(&unreadable.why));
+            }
+        };
+        let what = match state.contents {
+            Contents::Empty => return "is empty".to_owned(),
+            Contents::Checkpoint => "is a standby",
+            Contents::Promoting => "is being promoted",
+            Contents::Data | Contents::Promoted if state.is_frozen => "is frozen",
+            Contents::Data | Contents::Promoted => "accepts writes",
+        };
+        format!("{what} at revision {}", state.revision)
+    }
+}
+
+impl Survey {
+    /// One sentence, without hints.
+    #[must_use]
+    pub fn summary(&self) -> Message {
+        let roles = self.roles();
+        let primary = &self[roles.primary().unwrap_or(End::Source)].name;
+        let other = &self[roles.primary().map_or(End::Target, End::other)].name;
+        let both = End::BOTH
+            .iter()
+            .map(|end| format!("{} {}", self[*end].name, self[*end].describe()))
+            .join(", and ");
+        match roles {
+            Roles::Protected(_) => message!["{primary} is the primary, and {other} is its standby"],
+            Roles::Rejoining(_) | Roles::Replaced(_) => {
+                message!["{primary} is the primary, and {other} has not rejoined"]
+                    .with_id("no-standby")
+            }
+            Roles::Moving(_) => message!["a move from {primary} to {other} is not finished"]
+                .with_id("move-unfinished"),
+            Roles::Presumed(_) => message!["{both}"].with_id("site-unreadable"),
+            Roles::Undecided if self.is_one_cluster() => {
+                message!["{primary} and {other} have the same cluster ID"].with_id("same-cluster")
+            }
+            Roles::Undecided => {
+                message!["the records show no primary: {both}"].with_id("roles-undecided")
+            }
+        }
+    }
+
+    /// The summary, with what the operator can do.
+    #[must_use]
+    pub fn advice(&self) -> Message {
+        let mut advice = self.summary();
+        for hint in self.hints() {
+            advice.push(&message!["; hint: ", hint]);
+        }
+        advice
+    }
+
+    fn hints(&self) -> Vec<Message> {
+        if self.is_one_cluster() {
+            return vec![
+                "list each site's own members, and give the clusters different values of \
+                         --initial-cluster-token"
+                    .into(),
+            ];
+        }
+        if !self.has_names {
+            return self.hints_for_fixed_direction();
+        }
+        if let Some(primary) = self.unprotected() {
+            let name = &self[primary.other()].name;
+            return vec![message![
+                "once {name} runs and has no clients, run ",
+                self.rejoin(primary.other())
+            ]];
+        }
+        match self.roles() {
+            Roles::Moving(primary) => vec![
+                "unless its command is still running, repeat that command".into(),
+                message![
+                    "or return to the primary with ",
+                    self.to("switch --abort", primary.other())
+                ],
+            ],
+            Roles::Undecided => End::BOTH
+                .into_iter()
+                .filter_map(|end| self.choice(end))
+                .collect(),
+            Roles::Protected(_) | Roles::Presumed(_) | Roles::Rejoining(_) | Roles::Replaced(_) => {
+                Vec::new()
+            }
+        }
+    }
+
+    fn hints_for_fixed_direction(&self) -> Vec<Message> {
+        let reverse = "--reverse exchanges the two clusters of a configuration file".into();
+        if self.roles() != Roles::Undecided {
+            return vec![reverse];
+        }
+        let target = &self.target.name;
+        let choose = Command::syncer("promote --as-is");
+        vec![
+            message![
+                "only if {target} has the data to keep, choose it with ",
+                choose
+            ],
+            reverse,
+        ]
+    }
+
+    /// The way to make a site the primary while the roles are undecided.
+    fn choice(&self, end: End) -> Option<Message> {
+        let state = self.state(end)?;
+        let other = self.contents(end.other());
+        let command = match state.contents {
+            Contents::Checkpoint | Contents::Promoting => self.to("promote --force", end),
+            Contents::Empty if other == Some(Contents::Empty) => self.to("attach", end.other()),
+            Contents::Empty => return None,
+            _ if other == Some(Contents::Empty) && SiteState::is_writable_candidate(state) => {
+                self.rejoin(end.other())
+            }
+            Contents::Data | Contents::Promoted => self.to("promote --as-is", end),
+        };
+        let name = &self[end].name;
+        Some(message![
+            "to continue with the data of {name}, run ",
+            command
+        ])
+    }
+
+    fn to(&self, words: &'static str, end: End) -> Command {
+        Command::syncer(words).option("to", &self[end].name)
+    }
+
+    fn rejoin(&self, end: End) -> Command {
+        Command::syncer("rejoin").arg(&self[end].name)
+    }
+}

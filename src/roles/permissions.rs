@@ -1,0 +1,130 @@
+//! Which command the roles allow. Each command acts from the source on the target. Pure.
+
+use super::table::End::{Source, Target};
+use super::table::{Contents, Roles, SiteState, Survey};
+use crate::exit::{Cause, Fatal};
+use crate::pipeline::freeze::GuardPolicy;
+use crate::text::message;
+
+impl Survey {
+    /// `what` completes "cannot".
+    pub fn require(&self, is_allowed: bool, what: &str) -> Result<(), Fatal> {
+        if is_allowed {
+            return Ok(());
+        }
+        let cause = if self.is_one_cluster() {
+            Cause::SameCluster
+        } else {
+            Cause::Failed
+        };
+        Err(Fatal::new(
+            cause,
+            message!["cannot {what}: ", self.advice()].or_id("wrong-direction"),
+        ))
+    }
+
+    /// `promote` and `switch`, which may be yesterday's command from the shell's history.
+    pub fn permit_move(&self, is_switchover: bool) -> Result<(), Fatal> {
+        let name = &self.target.name;
+        let what = format!("move clients to {name}");
+        let Some(target) = self.state(Target) else {
+            return self.require(false, &what);
+        };
+        let roles = self.roles();
+        let is_allowed = match target.contents {
+            _ if self.is_one_cluster() => false,
+            Contents::Checkpoint if is_switchover && self.has_names => {
+                !matches!(roles, Roles::Rejoining(_) | Roles::Undecided)
+            }
+            Contents::Checkpoint | Contents::Promoting => true,
+            Contents::Promoted if target.is_frozen => {
+                return self.require(
+                    false,
+                    &format!("{what}, which a later move froze (DO NOT CLEAR ITS ALARMS)"),
+                );
+            }
+            // The earliest versions wrote neither of the two keys.
+            Contents::Promoted if target.chosen_at.is_none() => roles.primary() != Some(Source),
+            Contents::Promoted if self.repeats_blindly() => !is_switchover,
+            Contents::Promoted => target.claims() && self.unprotected() == Some(Target),
+            Contents::Empty | Contents::Data => false,
+        };
+        self.require(is_allowed, &what)
+    }
+
+    /// True if a repeated promotion is a new choice, because the source may have been chosen since.
+    #[must_use]
+    pub fn repeats_blindly(&self) -> bool {
+        self.has_names && self.state(Source).is_none() && self.unprotected() == Some(Target)
+    }
+
+    /// True if an instance may freeze the source.
+    #[must_use]
+    pub fn permits_freeze(&self) -> bool {
+        self.roles() == Roles::Replaced(Target)
+            && self.contents(Source) != Some(Contents::Empty)
+            && self
+                .state(Target)
+                .is_some_and(|state| state.guard == Some(GuardPolicy::Freeze))
+    }
+
+    /// `promote --as-is`. An unfinished move may still open the other site.
+    pub fn permit_choice(&self) -> Result<(), Fatal> {
+        let is_allowed = self.state(Target).is_some_and(SiteState::is_candidate)
+            && !matches!(self.roles(), Roles::Moving(_))
+            && !self.is_one_cluster();
+        self.require(is_allowed, &format!("choose {} as it is", self.target.name))
+    }
+
+    /// `rejoin`, which overwrites the target.
+    pub fn permit_rejoin(&self) -> Result<(), Fatal> {
+        let is_allowed = match self.roles() {
+            Roles::Protected(primary) | Roles::Rejoining(primary) | Roles::Replaced(primary) => {
+                primary == Source
+            }
+            Roles::Undecided => {
+                self.contents(Target) == Some(Contents::Empty)
+                    && self
+                        .state(Source)
+                        .is_some_and(SiteState::is_writable_candidate)
+            }
+            Roles::Moving(_) | Roles::Presumed(_) => false,
+        };
+        self.require(
+            is_allowed,
+            &format!("make {} the standby", self.target.name),
+        )
+    }
+
+    /// `seed`, whose file will replace the target's data. The target may not exist yet.
+    pub fn permit_seed(&self) -> Result<(), Fatal> {
+        let is_usable =
+            |state: &SiteState| state.is_writable_candidate() || state.contents == Contents::Empty;
+        let is_allowed = match self.roles().primary() {
+            Some(primary) => primary == Source,
+            None => matches!(
+                self.contents(Target),
+                None | Some(Contents::Empty | Contents::Data)
+            ),
+        };
+        let what = format!("seed {} from {}", self.target.name, self.source.name);
+        self.require(
+            is_allowed && self.state(Source).is_none_or(is_usable),
+            &what,
+        )
+    }
+
+    /// `attach`, whose own checks explain an unreadable site and a target that has keys.
+    pub fn permit_attach(&self) -> Result<(), Fatal> {
+        let is_new = |state: &SiteState| matches!(state.contents, Contents::Empty | Contents::Data);
+        let is_free =
+            |state: &SiteState| (is_new(state) || state.is_candidate()) && state.guard.is_none();
+        let is_allowed = self.roles() == Roles::Protected(Source)
+            || self.state(Source).is_none()
+            || self.state(Source).is_some_and(is_free) && self.state(Target).is_none_or(is_new);
+        self.require(
+            is_allowed,
+            &format!("attach {} as the standby", self.target.name),
+        )
+    }
+}

@@ -1,0 +1,255 @@
+//! The records of two sites, and the table that derives their roles. Pure.
+
+use std::ops::Index;
+
+use crate::etcd::ids::ClusterId;
+use crate::pipeline::freeze::GuardPolicy;
+use crate::text::Message;
+
+/// One end of the direction in which a command or an instance would replicate or move clients.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum End {
+    Source,
+    Target,
+}
+
+/// What a cluster contains. Records that came with a backup of the other site count as absent.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Contents {
+    #[default]
+    Empty,
+    /// Keys, and no record of the stream.
+    Data,
+    /// A standby's checkpoint.
+    Checkpoint,
+    Promoting,
+    Promoted,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SiteState {
+    pub cluster: ClusterId,
+    pub revision: i64,
+    pub is_frozen: bool,
+    pub contents: Contents,
+    /// The cluster from which the record says that this one was replicated.
+    pub partner: Option<ClusterId>,
+    /// False if the partner had no data yet at the record's position.
+    pub had_data: bool,
+    /// When an operator last chose this site, in Unix seconds: the key `open`.
+    pub chosen_at: Option<u64>,
+    /// Set until the other site has rejoined: the key `guard`.
+    pub guard: Option<GuardPolicy>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Unreadable {
+    pub why: Message,
+    /// The cluster runs, and rejects the login or the connection.
+    pub is_refused: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Site {
+    /// The site's name, or else a host.
+    pub name: String,
+    pub reading: Result<SiteState, Unreadable>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Survey {
+    pub source: Site,
+    pub target: Site,
+    /// False if the configuration fixes the direction.
+    pub has_names: bool,
+}
+
+/// Each `End` is the primary.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Roles {
+    /// The other site is its standby.
+    Protected(End),
+    /// The other site has a checkpoint, but its rejoin is not finished.
+    Rejoining(End),
+    /// The other site was replaced, and must not accept writes.
+    Replaced(End),
+    /// A move to the other site is not finished.
+    Moving(End),
+    /// One site cannot be read, so nothing may be claimed, frozen or routed on this basis.
+    Presumed(End),
+    Undecided,
+}
+
+impl End {
+    pub const BOTH: [Self; 2] = [Self::Source, Self::Target];
+
+    #[must_use]
+    pub fn other(self) -> Self {
+        match self {
+            Self::Source => Self::Target,
+            Self::Target => Self::Source,
+        }
+    }
+}
+
+impl SiteState {
+    /// True if the site could be the primary as it is.
+    #[must_use]
+    pub fn is_candidate(&self) -> bool {
+        matches!(self.contents, Contents::Data | Contents::Promoted)
+    }
+
+    #[must_use]
+    pub fn is_writable_candidate(&self) -> bool {
+        self.is_candidate() && !self.is_frozen
+    }
+
+    #[must_use]
+    pub fn without_records(self) -> Self {
+        Self {
+            contents: Contents::Data,
+            partner: None,
+            chosen_at: None,
+            guard: None,
+            ..self
+        }
+    }
+
+    /// The roles, if this site at `end` is the primary of `other`.
+    fn leads(&self, other: &Self, end: End) -> Option<Roles> {
+        let is_followed = other.partner == Some(self.cluster);
+        let is_new = self.contents == Contents::Empty && !other.had_data;
+        if !self.is_candidate() && !is_new {
+            return None;
+        }
+        match other.contents {
+            Contents::Promoting => Some(Roles::Moving(end)),
+            Contents::Checkpoint if self.is_frozen => is_followed.then_some(Roles::Moving(end)),
+            Contents::Checkpoint if self.guard.is_some() => Some(Roles::Rejoining(end)),
+            // This site was restored or rebuilt, and the standby may have the better data.
+            Contents::Checkpoint if !is_followed => None,
+            Contents::Checkpoint if other.is_frozen => Some(Roles::Rejoining(end)),
+            Contents::Checkpoint => Some(Roles::Protected(end)),
+            Contents::Empty | Contents::Data | Contents::Promoted => {
+                // The time alone would revive a stale site once the chosen one is emptied.
+                let has_won = self.claims() && !other.claims() && self.chosen_at > other.chosen_at;
+                has_won.then_some(Roles::Replaced(end))
+            }
+        }
+    }
+
+    /// True if the site says that it has replaced the other one.
+    #[must_use]
+    pub fn claims(&self) -> bool {
+        self.is_writable_candidate() && self.guard.is_some()
+    }
+
+    fn presumes(&self, end: End) -> Option<Roles> {
+        match self.contents {
+            Contents::Checkpoint | Contents::Promoting => Some(Roles::Presumed(end.other())),
+            Contents::Data | Contents::Promoted if !self.is_frozen => Some(Roles::Presumed(end)),
+            Contents::Empty | Contents::Data | Contents::Promoted => None,
+        }
+    }
+}
+
+impl Index<End> for Survey {
+    type Output = Site;
+
+    fn index(&self, end: End) -> &Site {
+        match end {
+            End::Source => &self.source,
+            End::Target => &self.target,
+        }
+    }
+}
+
+impl Survey {
+    #[must_use]
+    pub fn state(&self, end: End) -> Option<&SiteState> {
+        self[end].reading.as_ref().ok()
+    }
+
+    #[must_use]
+    pub fn contents(&self, end: End) -> Option<Contents> {
+        Some(self.state(end)?.contents)
+    }
+
+    #[must_use]
+    pub fn roles(&self) -> Roles {
+        let as_seen_from = |end: End| match self.state(end.other()) {
+            _ if self.is_one_cluster() => None,
+            Some(other) => self.state(end)?.leads(other, end),
+            None => self.state(end)?.presumes(end),
+        };
+        End::BOTH
+            .into_iter()
+            .find_map(as_seen_from)
+            .unwrap_or(Roles::Undecided)
+    }
+
+    #[must_use]
+    pub fn is_one_cluster(&self) -> bool {
+        let [source, target] = End::BOTH.map(|end| self.state(end).map(|state| state.cluster));
+        source.is_some() && source == target
+    }
+
+    /// The primary, if the other site has to rejoin it.
+    #[must_use]
+    pub fn unprotected(&self) -> Option<End> {
+        match self.roles() {
+            Roles::Rejoining(primary) | Roles::Replaced(primary) => Some(primary),
+            Roles::Presumed(primary) => self.state(primary)?.claims().then_some(primary),
+            Roles::Protected(_) | Roles::Moving(_) | Roles::Undecided => None,
+        }
+    }
+
+    /// The site that instances look after: the primary that they replicate, or the replaced one
+    /// that they guard.
+    #[must_use]
+    pub fn followed(&self) -> Option<End> {
+        let primary = self.roles().primary()?;
+        match self.state(primary).is_some_and(SiteState::claims) {
+            true if self.contents(primary.other()) != Some(Contents::Promoting) => {
+                Some(primary.other())
+            }
+            _ => Some(primary),
+        }
+    }
+
+    /// True if both sites accept writes, and one of them has been promoted.
+    #[must_use]
+    pub fn has_split_brain(&self) -> bool {
+        let states = End::BOTH.map(|end| self.state(end));
+        !self.is_one_cluster()
+            && states
+                .iter()
+                .all(|state| state.is_some_and(SiteState::is_writable_candidate))
+            && states.iter().flatten().any(|state| state.claims())
+    }
+
+    /// The time for a new choice, which a wrong clock cannot put before one that was read.
+    #[must_use]
+    pub fn next_choice(&self, now: u64) -> u64 {
+        let earlier = End::BOTH
+            .into_iter()
+            .filter_map(|end| self.state(end)?.chosen_at);
+        earlier
+            .map(|time| time.saturating_add(1))
+            .fold(now, u64::max)
+    }
+}
+
+impl Roles {
+    #[must_use]
+    pub fn primary(self) -> Option<End> {
+        match self {
+            Self::Protected(primary)
+            | Self::Rejoining(primary)
+            | Self::Replaced(primary)
+            | Self::Moving(primary)
+            | Self::Presumed(primary) => Some(primary),
+            Self::Undecided => None,
+        }
+    }
+}

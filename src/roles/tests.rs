@@ -1,0 +1,109 @@
+//! Enumerates the records of two sites.
+
+use itertools::iproduct;
+
+use super::Contents::{Checkpoint, Data, Empty, Promoted, Promoting};
+use super::End::{Source, Target};
+use super::{End, Roles, Site, SiteState, Survey, Unreadable};
+use crate::etcd::ids::ClusterId;
+use crate::pipeline::freeze::GuardPolicy;
+
+fn sites(name: &str, cluster: u64) -> Vec<Site> {
+    let contents = [Empty, Data, Checkpoint, Promoting, Promoted];
+    let guards = [None, Some(GuardPolicy::Freeze)];
+    let states = iproduct!(contents, [false, true], [3 - cluster, 9], [1, 2], guards).map(
+        |(contents, is_frozen, partner, time, guard)| SiteState {
+            cluster: ClusterId(cluster),
+            revision: 7,
+            is_frozen,
+            contents,
+            partner: Some(ClusterId(partner)),
+            had_data: true,
+            chosen_at: (contents == Promoted).then_some(time),
+            guard: guard.filter(|_| contents == Promoted),
+        },
+    );
+    let down = Err(Unreadable {
+        why: "no response".into(),
+        is_refused: false,
+    });
+    states
+        .map(Ok)
+        .chain([down])
+        .map(|reading| Site {
+            name: name.to_owned(),
+            reading,
+        })
+        .collect()
+}
+
+fn surveys() -> impl Iterator<Item = Survey> {
+    iproduct!(sites("paris", 1), sites("berlin", 2)).map(|(source, target)| Survey {
+        source,
+        target,
+        has_names: true,
+    })
+}
+
+fn reversed(survey: &Survey) -> Survey {
+    Survey {
+        source: survey.target.clone(),
+        target: survey.source.clone(),
+        has_names: true,
+    }
+}
+
+#[test]
+fn the_order_of_the_sites_means_nothing() {
+    for survey in surveys() {
+        let reversed = reversed(&survey);
+        assert_eq!(
+            survey.roles().primary(),
+            reversed.roles().primary().map(End::other),
+            "{survey:?}"
+        );
+        assert_eq!(survey.followed(), reversed.followed().map(End::other));
+    }
+}
+
+#[test]
+fn a_later_choice_is_never_replaced_or_overwritten() {
+    for survey in surveys() {
+        let [source, target] =
+            End::BOTH.map(|end| survey.state(end).and_then(|state| state.chosen_at));
+        if target.is_some() && target >= source {
+            assert_ne!(survey.roles(), Roles::Replaced(Source), "{survey:?}");
+            assert!(survey.permit_rejoin().is_err(), "{survey:?}");
+            if source.is_some() {
+                assert!(reversed(&survey).permit_move(false).is_err(), "{survey:?}");
+            }
+        }
+        assert!(Some(survey.next_choice(0)) > source.max(target));
+    }
+}
+
+#[test]
+fn every_suggested_command_is_permitted_and_surviving_data_has_one() {
+    for survey in
+        surveys().filter(|survey| survey.source.reading.is_ok() && survey.target.reading.is_ok())
+    {
+        let advice = survey.advice();
+        let is_done = matches!(survey.roles(), Roles::Protected(_));
+        assert!(is_done || advice.commands().next().is_some(), "{survey:?}");
+        for command in advice.commands().map(ToString::to_string) {
+            let survey = if command.contains("berlin") {
+                survey.clone()
+            } else {
+                reversed(&survey)
+            };
+            let permitted = match command.split(' ').collect::<Vec<_>>()[1..] {
+                ["rejoin", _] => survey.permit_rejoin(),
+                ["attach", _] => survey.permit_attach(),
+                ["promote", "--as-is", _] => survey.permit_choice(),
+                _ => survey.permit_move(false),
+            };
+            assert!(permitted.is_ok(), "{command}: {survey:?}");
+            assert_ne!(survey.roles(), Roles::Protected(Target));
+        }
+    }
+}
