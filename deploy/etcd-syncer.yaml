@@ -5,63 +5,66 @@
 # raft joins the primary as a learner; watch uses only its client API.
 source: raft
 
-# Client URLs of the primary's members. Their peer URLs are read from the member list, unless
-# primary-peer-urls is set.
-primary-endpoints:
-  - http://10.0.0.1:2379
-  - http://10.0.0.2:2379
-  - http://10.0.0.3:2379
+# The two clusters. Their records say which is the primary, so this file stays the same after a
+# move. Choose your own names before the first start: they are permanent.
+sites:
+  paris:
+    # Client URLs of all members.
+    endpoints:
+      - http://10.0.0.1:2379
+      - http://10.0.0.2:2379
+      - http://10.0.0.3:2379
 
-# The URL at which the primary's members reach this instance. It listens on that port.
+    # Peer URLs of all members, for the learner and for ordered writes. auto reads the member list.
+    peer-urls: auto
+
+    # For https:// URLs. The peer connections use the same files.
+    #cacert: /etc/etcd-syncer/paris-ca.crt
+    #cert: /etc/etcd-syncer/paris.crt
+    #key: /etc/etcd-syncer/paris.key
+
+    # With TLS on the peer port, reject a member whose certificate does not include its address.
+    # Turn this off behind NAT.
+    peer-verify-client-san: true
+
+    # The login, with role root. If auth is, or will be, enabled in either site, both need a
+    # password or a client certificate.
+    #user: etcd-syncer
+    #password-file: /etc/etcd-syncer/paris-password
+
+    # Shell command that moves the clients to this site after a failover or switchover.
+    #on-open: /usr/local/bin/move-etcd-clients
+
+  berlin:
+    endpoints:
+      - http://10.1.0.1:2379
+      - http://10.1.0.2:2379
+      - http://10.1.0.3:2379
+    peer-urls: auto
+    #cacert: /etc/etcd-syncer/berlin-ca.crt
+    #cert: /etc/etcd-syncer/berlin.crt
+    #key: /etc/etcd-syncer/berlin.key
+    peer-verify-client-san: true
+    #user: etcd-syncer
+    #password-file: /etc/etcd-syncer/berlin-password
+    #on-open: /usr/local/bin/move-etcd-clients
+
+# The URL at which the members of both sites reach this instance. It listens on that port.
 advertise-peer-url: http://10.0.0.9:2390
 
-# With TLS on the peer port, reject a member whose certificate does not include its address.
-# Turn this off behind NAT.
-peer-verify-client-san: true
-
-# Client URLs of the standby. One URL is used at a time.
-standby-endpoints:
-  - http://10.1.0.1:2379
-  - http://10.1.0.2:2379
-  - http://10.1.0.3:2379
-
-# Ordered writes through the standby's peer ports. Without them, revisions are merged when the
-# primary exceeds about 1,000 writes per second. auto reads the URLs from the member list.
-standby-peer-urls: auto
-
-# After a failover, freeze the old primary if it returns. Needs role root there.
+# After a failover, freeze the old primary if it returns.
 fence-primary: true
 
-# A continuous backup, for restore and undo. It contains all values and password hashes, needs role
-# root on the primary, and also works without the standby's options.
+# A continuous backup, for restore and undo. It contains all values and password hashes.
 #archive: s3://backups/etcd?region=eu-central-1&credentials-file=/etc/etcd-syncer/s3-credentials
 #archive-retention: 7d
-
-# For https:// URLs. The peer connections to each cluster use the same files.
-#primary-cacert: /etc/etcd-syncer/primary-ca.crt
-#primary-cert: /etc/etcd-syncer/primary.crt
-#primary-key: /etc/etcd-syncer/primary.key
-#standby-cacert: /etc/etcd-syncer/standby-ca.crt
-#standby-cert: /etc/etcd-syncer/standby.crt
-#standby-key: /etc/etcd-syncer/standby.key
-
-# The user that etcd-syncer authenticates as on the standby (it needs the root role), and the file
-# with its password. Required if auth is, or will be, enabled on either cluster.
-standby-user: etcd-syncer
-#standby-password-file: /etc/etcd-syncer/standby-password
-
-# The user and password for primary-endpoints, if auth is enabled on the primary.
-#primary-user: syncer
-#primary-password-file: /etc/etcd-syncer/primary-password
 
 # Name of this stream. It is part of the checkpoint's key in the standby.
 stream: default
 data-dir: /var/lib/etcd-syncer
 
-# Replicate only some keys, or rename them in the standby. The longest matching rewrite applies.
-# include-prefix: [app/, config/]
-# exclude-prefix: app/tmp/
-# rewrite-prefix: app/=copy/app/
+# Keys that are not replicated.
+#exclude-prefix: app/tmp/
 
 # Time after the active instance fails until a passive instance takes over.
 lock-ttl: 5s
@@ -95,9 +98,5 @@ check-every: 1h
 # and discard the later writes that only the standby has (copy).
 on-new-history: halt
 
-# Shell command that moves the clients after a failover (promote) or switchover (switch).
-# on-open: /usr/local/bin/move-etcd-clients
-# on-open-timeout: 30s
-
-# Captures the primary's raft log, including values, for `etcd-syncer replay`.
-# capture: /var/lib/etcd-syncer/captured
+# Time limit for a site's on-open command.
+#on-open-timeout: 30s
