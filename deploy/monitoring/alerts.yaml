@@ -39,6 +39,61 @@ groups:
             writes.
           runbook: not-in-sync.md
 
+      # The phase covers a flat file, whose instance stays promoted while another one replicates in
+      # reverse. The state covers an unfinished rejoin. The second term is as in the rule above.
+      - alert: EtcdSyncerNoStandby
+        expr: |
+          (
+            group by (namespace, job, stream) (
+              etcd_syncer_phase{phase="promoted"} == 1 or etcd_syncer_state{state="promoted"} == 1
+            )
+            unless on (namespace, job, stream) etcd_syncer_in_sync == 1
+          ) or (
+            group by (namespace, job, stream) (
+              etcd_syncer_stream_info and on (namespace, job, instance) (
+                etcd_syncer_phase{stream="", phase="promoted"} == 1
+                or etcd_syncer_state{stream="", state="promoted"} == 1
+              )
+            )
+            and on (namespace, job) etcd_syncer_in_sync{stream=""} == 1
+            unless on (namespace, job, stream) (
+              etcd_syncer_stream_info and on (namespace, job, instance) etcd_syncer_in_sync == 1
+            )
+          )
+        for: 15m
+        labels:
+          severity: critical
+        annotations:
+          summary: >-
+            The new primary of stream {{ or $labels.stream $labels.job }} has no standby.
+          runbook: rejoin.md
+
+      # An instance that can read neither site knows nothing about their records.
+      - alert: EtcdSyncerRolesUndecided
+        expr: |
+          group by (namespace, job, stream) (
+            etcd_syncer_site_info{role="undecided", state!~"unreachable|access_denied"}
+          )
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: >-
+            The records of stream {{ or $labels.stream $labels.job }} do not show which site is the
+            primary.
+          runbook: roles-undecided.md
+
+      - alert: EtcdSyncerSiteAccessDenied
+        expr: group by (namespace, job, stream, site) (etcd_syncer_site_info{state="access_denied"})
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            Site {{ $labels.site }} rejects the login or the connection of stream
+            {{ or $labels.stream $labels.job }}.
+          runbook: failover-at-risk.md
+
       # `unless` catches a freeze before the instance's first scrape, which `increase` cannot see.
       - alert: EtcdSyncerSplitBrain
         expr: |

@@ -865,3 +865,144 @@ tests:
                 The periodic check of stream stalled is overdue, so changes to the standby may go
                 undetected.
               runbook: check-old.md
+
+  - name: a site rejoins late, and its first rejoin is interrupted
+    interval: 1m
+    input_series:
+      - series: etcd_syncer_in_sync{job="fleet", instance="a:1", stream="orders"}
+        values: 1x4 0x34 1x10
+      - series: etcd_syncer_phase{job="fleet", instance="a:1", stream="orders", phase="promoted"}
+        values: 0x4 1x19 0x25
+      - series: etcd_syncer_state{job="fleet", instance="a:1", stream="orders", state="promoted"}
+        values: 0x4 1x34 0x10
+      - series: etcd_syncer_in_sync{job="fleet", instance="a:2", stream="users"}
+        values: 1x50
+    alert_rule_test:
+      - alertname: EtcdSyncerNoStandby
+        eval_time: 19m
+      - alertname: EtcdSyncerNoStandby
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: fleet, stream: orders}
+            exp_annotations:
+              summary: The new primary of stream orders has no standby.
+              runbook: rejoin.md
+      - alertname: EtcdSyncerNoStandby
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: fleet, stream: orders}
+            exp_annotations:
+              summary: The new primary of stream orders has no standby.
+              runbook: rejoin.md
+      - alertname: EtcdSyncerNoStandby
+        eval_time: 40m
+
+  - name: a flat file's instance stays promoted, and the reverse replication dies
+    interval: 1m
+    input_series:
+      - series: etcd_syncer_in_sync{job="orders", instance="a:1"}
+        values: 0x50
+      - series: etcd_syncer_phase{job="orders", instance="a:1", phase="promoted"}
+        values: 1x50
+      - series: etcd_syncer_stream_info{job="orders", instance="a:1", stream="default"}
+        values: 1x50
+      - series: etcd_syncer_in_sync{job="orders", instance="a:2"}
+        values: 1x20 stale
+      - series: etcd_syncer_stream_info{job="orders", instance="a:2", stream="default"}
+        values: 1x20 stale
+    alert_rule_test:
+      - alertname: EtcdSyncerNoStandby
+        eval_time: 20m
+      - alertname: EtcdSyncerNoStandby
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: orders}
+            exp_annotations:
+              summary: The new primary of stream orders has no standby.
+              runbook: rejoin.md
+
+  - name: a healthy stream does not hide a missing standby in a job without target labels
+    interval: 1m
+    input_series:
+      - series: etcd_syncer_in_sync{job="fleet", instance="a:1"}
+        values: 0x50
+      - series: etcd_syncer_phase{job="fleet", instance="a:1", phase="promoted"}
+        values: 1x50
+      - series: etcd_syncer_stream_info{job="fleet", instance="a:1", stream="orders"}
+        values: 1x50
+      - series: etcd_syncer_in_sync{job="fleet", instance="a:2"}
+        values: 1x20 0x29
+      - series: etcd_syncer_stream_info{job="fleet", instance="a:2", stream="orders"}
+        values: 1x50
+      - series: etcd_syncer_in_sync{job="fleet", instance="a:3"}
+        values: 1x50
+      - series: etcd_syncer_stream_info{job="fleet", instance="a:3", stream="users"}
+        values: 1x50
+      - series: etcd_syncer_in_sync{job="fleet", instance="a:4"}
+        values: 0x50
+      - series: etcd_syncer_state{job="fleet", instance="a:4", state="promoted"}
+        values: 0x20 1x29
+      - series: etcd_syncer_stream_info{job="fleet", instance="a:4", stream="billing"}
+        values: 1x50
+    alert_rule_test:
+      - alertname: EtcdSyncerNoStandby
+        eval_time: 20m
+      - alertname: EtcdSyncerNoStandby
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: fleet, stream: orders}
+            exp_annotations:
+              summary: The new primary of stream orders has no standby.
+              runbook: rejoin.md
+          - exp_labels: {severity: critical, job: fleet, stream: billing}
+            exp_annotations:
+              summary: The new primary of stream billing has no standby.
+              runbook: rejoin.md
+
+  - name: one instance reaches neither site, and the other finds the primary emptied
+    interval: 1m
+    input_series:
+      - series: etcd_syncer_site_info{job="fleet", instance="a:1", stream="orders", site="paris", role="undecided", state="unreachable"}
+        values: 1x30
+      - series: etcd_syncer_site_info{job="fleet", instance="a:1", stream="orders", site="berlin", role="undecided", state="access_denied"}
+        values: 1x30
+      - series: etcd_syncer_site_info{job="fleet", instance="b:1", stream="orders", site="paris", role="primary", state="accepts_writes"}
+        values: 1x9 stale
+      - series: etcd_syncer_site_info{job="fleet", instance="b:1", stream="orders", site="paris", role="undecided", state="empty"}
+        values: _x10 1x9 stale
+      - series: etcd_syncer_site_info{job="fleet", instance="b:1", stream="orders", site="berlin", role="undecided", state="has_checkpoint"}
+        values: _x10 1x9 stale
+    alert_rule_test:
+      - alertname: EtcdSyncerRolesUndecided
+        eval_time: 11m
+      - alertname: EtcdSyncerRolesUndecided
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: fleet, stream: orders}
+            exp_annotations:
+              summary: The records of stream orders do not show which site is the primary.
+              runbook: roles-undecided.md
+      - alertname: EtcdSyncerRolesUndecided
+        eval_time: 20m
+
+  - name: a site is unreachable, and then rejects one instance's login while its role changes
+    interval: 1m
+    input_series:
+      - series: etcd_syncer_site_info{job="fleet", instance="a:1", stream="orders", site="paris", role="primary", state="accepts_writes"}
+        values: 1x30
+      - series: etcd_syncer_site_info{job="fleet", instance="b:1", stream="orders", site="paris", role="primary", state="unreachable"}
+        values: 1x9 stale
+      - series: etcd_syncer_site_info{job="fleet", instance="b:1", stream="orders", site="paris", role="primary", state="access_denied"}
+        values: _x10 1x2 stale
+      - series: etcd_syncer_site_info{job="fleet", instance="b:1", stream="orders", site="paris", role="replaced", state="access_denied"}
+        values: _x13 1x10
+    alert_rule_test:
+      - alertname: EtcdSyncerSiteAccessDenied
+        eval_time: 14m
+      - alertname: EtcdSyncerSiteAccessDenied
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: fleet, stream: orders, site: paris}
+            exp_annotations:
+              summary: Site paris rejects the login or the connection of stream orders.
+              runbook: failover-at-risk.md

@@ -1,8 +1,8 @@
 # Tests the dashboard's queries. tests/real/monitoring.rs writes them to dashboard.json in a scratch
 # directory, as recording rules named <panel title>:<refId>, with all streams selected.
 # The table "Streams" has the columns A (state), B (in sync), C (lag) and D (instances).
-# States: 7 split brain, 6 halted, 5 absent, 4 not in sync, 3 installing snapshot,
-# 2 stream label missing, 1 promoted, 0 in sync.
+# States: 8 split brain, 7 roles undecided, 6 halted, 5 absent, 4 not in sync, 3 installing snapshot,
+# 2 stream label missing, 1 no standby, 0 in sync.
 rule_files:
   - alerts.yaml
   - dashboard.json
@@ -122,7 +122,7 @@ tests:
       - expr: max(Streams_with_a_problem:A)
         eval_time: 20m
         exp_samples:
-          - {labels: '{}', value: 5}
+          - {labels: '{}', value: 6}
 
   - name: a job without target labels does not look healthy, and its broken stream is named
     interval: 1m
@@ -206,3 +206,38 @@ tests:
         eval_time: 20m
         exp_samples:
           - {labels: '{stream="orders"}', value: 0}
+
+  - name: sites have roles, and a stream that replicates in reverse has a standby
+    interval: 1m
+    input_series:
+      - series: etcd_syncer_in_sync{job="fleet", instance="a:1", stream="orders"}
+        values: 1x5
+      - series: etcd_syncer_site_info{job="fleet", instance="a:1", stream="orders", site="paris", role="primary", state="accepts_writes"}
+        values: 1x5
+      - series: etcd_syncer_site_info{job="fleet", instance="b:1", stream="orders", site="paris", role="primary", state="accepts_writes"}
+        values: 1x5
+      - series: etcd_syncer_site_info{job="fleet", instance="a:1", stream="orders", site="berlin", role="standby", state="has_checkpoint"}
+        values: 1x5
+      - series: etcd_syncer_site_info{job="fleet", instance="a:2", stream="users", site="paris", role="undecided", state="empty"}
+        values: 1x5
+      - series: etcd_syncer_site_info{job="fleet", instance="a:3", stream="billing", site="paris", role="undecided", state="accepts_writes"}
+        values: 1x5
+      - series: etcd_syncer_split_brain{job="fleet", instance="a:3", stream="billing"}
+        values: 1x5
+      - series: etcd_syncer_phase{job="fleet", instance="a:4", stream="reversed", phase="promoted"}
+        values: 1x5
+      - series: etcd_syncer_in_sync{job="fleet", instance="b:4", stream="reversed"}
+        values: 1x5
+    promql_expr_test:
+      - expr: max by (stream) (Streams:A)
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{stream="billing"}', value: 8}
+          - {labels: '{stream="users"}', value: 7}
+          - {labels: '{stream="orders"}', value: 0}
+          - {labels: '{stream="reversed"}', value: 0}
+      - expr: max by (site, role, state) (Sites:A{stream="orders"})
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{site="paris", role="primary", state="accepts_writes"}', value: 2}
+          - {labels: '{site="berlin", role="standby", state="has_checkpoint"}', value: 1}
