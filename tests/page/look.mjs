@@ -1,4 +1,4 @@
-// Opens the page in a real browser, in six states, two themes and two widths: takes a picture of each, and ends with
+// Opens the page in a real browser, in each stored state, two themes and two widths: takes a picture of each, and ends with
 // code 1 if axe finds an error of accessibility, or the browser reports one.
 //
 //   node look.mjs DIR [URL]    pictures go to DIR; URL: a running instance instead of the stored states
@@ -75,6 +75,17 @@ async function checkJoining(page) {
   return errors;
 }
 
+// Without a standby, the page shows each site's role and the command that leads on.
+async function checkRoles(page, name) {
+  const { sites, commands } = states[name];
+  const textOf = (selector) => page.$eval(selector, (node) => node.innerText.toLowerCase().replace(/\s+/g, " "));
+  const [facts, why] = [await textOf("#facts"), await textOf("#why")];
+  return [
+    ...sites.map((site) => `${site.name} ${site.role}`).filter((role) => !facts.includes(role)),
+    ...commands.filter((command) => !why.includes(command)),
+  ].map((missing) => `${name}: the page omits "${missing}"`);
+}
+
 // One page at a time, as a browser draws only the one in front.
 async function look(browser, url, name) {
   const page = await browser.newPage();
@@ -102,6 +113,7 @@ async function look(browser, url, name) {
     }
   }
   if (name === "joins") errors.push(...await checkJoining(page));
+  if (name === "promoted" || name === "undecided") errors.push(...await checkRoles(page, name));
   await page.close();
   return errors;
 }

@@ -1,4 +1,4 @@
-// The status of an instance in six states: the first in full, the others as differences.
+// The status of an instance in several states: the first in full, the others as differences.
 
 const now = Date.now() / 1000;
 
@@ -22,10 +22,13 @@ const member = (number, more) => ({
   ...more,
 });
 
+const site = (name, role, state, revision = 604311) => ({ name, role, state, revision, error: null });
+
 const streams = {
   version: "0.1.0",
   stream: "orders",
   verdict: { state: "in_sync", severity: "good", headline: "In sync" },
+  sites: [site("paris", "primary", "accepts_writes"), site("berlin", "standby", "has_checkpoint")],
   failover_risks: [],
   primary_host: "10.0.0.1:2379",
   standby_host: "10.1.0.1:2379",
@@ -243,6 +246,7 @@ const joins = {
   ...waits,
   verdict: { state: "starting", severity: "busy", headline: "Starting" },
   failover_risks: [],
+  sites: [],
   phase: "joining",
   waiting_for: add,
   commands: [add.split("`")[1]],
@@ -252,13 +256,40 @@ const joins = {
   batches: { ...streams.batches, written: 0 },
 };
 
-export const states = { streams, lags, installs, halts, waits, joins };
+const rejoin = "etcd-syncer rejoin paris";
+
+const promoted = {
+  ...waits,
+  verdict: { state: "promoted", severity: "busy", headline: "No standby" },
+  sites: [site("berlin", "primary", "accepts_writes", 604526), site("paris", "replaced", "frozen")],
+  failover_risks: [],
+  phase: "promoted",
+  waiting_for: null,
+  promotion: { old_primary: "frozen", summary: "frozen; no lease renewals were seen there", warnings: [], leases: [] },
+  commands: [rejoin],
+  not_in_sync: `berlin is the primary, and paris has not rejoined; hint: once paris runs and has no clients, run \`${rejoin}\``,
+};
+
+const choose = "etcd-syncer promote --force --to=berlin";
+
+const undecided = {
+  ...joins,
+  verdict: { state: "roles_undecided", severity: "bad", headline: "Roles undecided" },
+  sites: [site("paris", "undecided", "empty", 1), site("berlin", "undecided", "has_checkpoint")],
+  waiting_for: "reading the roles of the sites",
+  commands: [choose],
+  not_ready: "joining: reading the roles of the sites",
+  not_in_sync: "the records show no primary: paris is empty, and berlin is a standby at revision 604311; "
+    + `hint: to continue with the data of berlin, run \`${choose}\``,
+};
+
+export const states = { streams, lags, installs, halts, waits, joins, promoted, undecided };
 
 // An hour of it, with a lag that ends as the state says.
 export function history(name) {
   const points = Array.from({ length: 360 }, (_, at) => at);
   const wave = (at) => Math.abs(Math.sin(at * 12.9898) * 43758.5453) % 1;
-  const isIdle = name === "waits" || name === "joins";
+  const isIdle = ["waits", "joins", "promoted", "undecided"].includes(name);
   const late = { lags: 355, installs: 352, halts: 176 }[name] ?? 360;
   return {
     until: Math.round(now),
