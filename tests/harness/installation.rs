@@ -1,5 +1,5 @@
-//! Two clusters and one configuration file, set up by the steps of `docs/production.md`. Commands
-//! and instances get no options but those that the runbooks show.
+//! Two clusters with the certificates and logins of `docs/production.md`, and one flat
+//! configuration file, which commands and instances read with or without `--reverse`.
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -36,6 +36,7 @@ pub struct Installation {
     reverse: Option<Process>,
     pub a: Cluster,
     pub b: Cluster,
+    program: String,
     ports: ReversiblePorts,
     directory: TestDir,
 }
@@ -43,10 +44,16 @@ pub struct Installation {
 impl Installation {
     /// Follows the whole guide, with one member in each cluster.
     pub async fn production(version: Version) -> Result<Self> {
+        Self::production_of(binary(), version).await
+    }
+
+    /// Runs another binary instead of the one under test, until [`Installation::upgrade`].
+    pub async fn production_of(program: &str, version: Version) -> Result<Self> {
         let secured = |login| Cluster::builder(version).secured(login);
         let b = secured(Login::ProductionStandby).extra_args(["--max-request-bytes=3211264"]);
         let (a, b) = clusters(secured(Login::ProductionPrimary), b).await?;
         let mut installation = Self::configure(a, b)?;
+        program.clone_into(&mut installation.program);
         installation.seed().await?;
         installation.attach().await?;
         installation.b.require_auth().await?;
@@ -61,6 +68,7 @@ impl Installation {
             reverse: None,
             a,
             b,
+            program: binary().to_owned(),
             ports: ReversiblePorts::reserve()?,
             directory: TestDir::new("installation")?,
         };
@@ -100,6 +108,17 @@ impl Installation {
         Ok(text)
     }
 
+    pub fn edit_file(&self, edit: impl FnOnce(String) -> String) -> Result<()> {
+        let file = self.directory().join(CONFIG);
+        let text = edit(std::fs::read_to_string(&file)?);
+        Ok(std::fs::write(file, text)?)
+    }
+
+    /// Uses the binary under test for every process that starts from now on.
+    pub fn upgrade(&mut self) {
+        binary().clone_into(&mut self.program);
+    }
+
     pub async fn seed(&mut self) -> Result<()> {
         self.run(Direction::Forward, "seed seed.db").await?;
         let file = self.directory().join("seed.db");
@@ -134,7 +153,7 @@ impl Installation {
     }
 
     fn command(&self, direction: Direction, words: &str) -> Command {
-        let mut command = Command::new(binary());
+        let mut command = Command::new(&self.program);
         command
             .args(words.split(' '))
             .args((direction == Direction::Reverse).then_some("--reverse"))
@@ -227,7 +246,7 @@ impl Installation {
         self.wait_status(direction).await
     }
 
-    fn log(&self, direction: Direction) -> String {
+    pub fn log(&self, direction: Direction) -> String {
         let log = read_log(&self.directory().join(format!("{direction:?}.log")));
         log.unwrap_or_else(|error| error.to_string())
     }

@@ -23,7 +23,7 @@ impl Cluster {
     pub async fn rebuild(&mut self) -> Result<()> {
         let (flags, initial) = (self.flags.clone(), self.initial_cluster.clone());
         for i in 0..self.size() {
-            self.stop(i).await?;
+            self.stop_if_running(i).await?;
             std::fs::remove_dir_all(self.member(i)?.data_dir())?;
         }
         for i in 0..self.size() {
@@ -35,7 +35,7 @@ impl Cluster {
     /// Like `restore`, with additional arguments for `snapshot restore`.
     pub async fn restore_with(&mut self, saved: &Path, args: &[&str]) -> Result<()> {
         for i in 0..self.size() {
-            self.stop(i).await?;
+            self.stop_if_running(i).await?;
             let member = self.member(i)?;
             let (data_dir, binaries) = (member.data_dir(), &member.binaries);
             std::fs::remove_dir_all(data_dir)?;
@@ -64,6 +64,13 @@ impl Cluster {
             self.spawn(i)?;
         }
         self.wait_ready().await
+    }
+
+    async fn stop_if_running(&mut self, i: usize) -> Result<()> {
+        if self.is_running(i)? {
+            self.stop(i).await?;
+        }
+        Ok(())
     }
 
     /// Saves a snapshot of member `i`.

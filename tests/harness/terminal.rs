@@ -63,6 +63,17 @@ impl Terminal {
         variables.map(|(name, value)| (name.as_str(), value.as_str()))
     }
 
+    /// Runs the first command of etcd-syncer in `printed` that has all of `words`, and confirms it.
+    pub async fn paste(&self, printed: &str, words: &[&str]) -> Result<String> {
+        let mut commands = printed
+            .split(['`', '\n'])
+            .filter_map(|part| Some(&part[part.find("etcd-syncer ")?..]));
+        let has = |command: &str, word: &str| command.split(' ').any(|it| it == word);
+        let command = commands.find(|command| words.iter().all(|word| has(command, word)));
+        let command = command.with_context(|| format!("no command with {words:?} in {printed}"))?;
+        self.run(command, "yes\n").await
+    }
+
     /// Runs a shell script with `typed` as its input, and returns its output. Fails, with the
     /// output, as soon as a command fails.
     pub async fn run(&self, script: &str, typed: &str) -> Result<String> {

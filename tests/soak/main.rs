@@ -44,6 +44,7 @@ mod revision_costs;
 mod schedules;
 mod service_registry;
 mod settings;
+mod sites;
 mod sizes;
 mod snapshots;
 mod steady_load;

@@ -34,7 +34,7 @@ export ETCD_SYNCER_TEST_BINARY=$PWD/target/soak/etcd-syncer NEXTEST_PROFILE=soak
 export RUSTC_WORKSPACE_WRAPPER=$PWD/tests/optimising-rustc.sh
 
 # The tests that assert on a duration or a rate, or that use both processors.
-timed='test(/^(auth_changes|bursts|certificates::certificates_are|exact_history|kills|kubernetes::kubernetes_|learner_outages|ledger_costs|lost|moves::control_plane|partitions|repairs|revision_costs|service_registry|sizes|snapshots|switchovers|takeovers|voters|watch::coming_back|zookeeper::(delay|first_copy))/)'
+timed='test(/^(auth_changes|bursts|certificates::certificates_are|exact_history|kills|kubernetes::kubernetes_|learner_outages|ledger_costs|lost|moves::control_plane|partitions|repairs|revision_costs|service_registry|sites|sizes|snapshots|switchovers|takeovers|voters|watch::coming_back|zookeeper::(delay|first_copy))/)'
 
 # The tests in tests/real that call `bound`.
 bounded='test(/e2e::bad_input::(joining|messages|standby|startup|status)|lease_grants_revocations|rolling_upgrade_is|passive_instance_takes_over|damaged_wal_and_snap/)'

@@ -37,6 +37,7 @@ mod runbooks;
 mod scope;
 mod secured;
 mod seed;
+mod sites;
 mod snapshot_install;
 mod split_brain;
 mod stray_writes;

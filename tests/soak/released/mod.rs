@@ -1,5 +1,6 @@
-//! Tests upgrades from an earlier release of etcd-syncer under load: with many leases, and with
-//! both releases running at once. These tests need the old binary, so they run only on request:
+//! Tests upgrades from an earlier release of etcd-syncer under load: with many leases, with both
+//! releases running at once, and to a file with `sites`. These tests need the old binary, so they
+//! run only on request:
 //!
 //! ```sh
 //! ETCD_SYNCER_TEST_OLD_BINARY=/path/to/etcd-syncer \
@@ -8,6 +9,7 @@
 
 mod leases;
 mod mixed_releases;
+mod named_sites;
 
 use std::time::Duration;
 
@@ -28,10 +30,13 @@ async fn start_clusters() -> Result<(Cluster, Cluster)> {
     clusters(Version::V3_6, Cluster::builder(Version::V3_6).with_fsync()).await
 }
 
-fn old_syncer(primary: &Cluster, standby: &Cluster) -> Result<SyncerBuilder> {
+fn old_binary() -> Result<String> {
     const VARIABLE: &str = "ETCD_SYNCER_TEST_OLD_BINARY";
-    let program = std::env::var(VARIABLE).context(VARIABLE)?;
-    Ok(Syncer::builder(primary, standby)?.program(program))
+    std::env::var(VARIABLE).context(VARIABLE)
+}
+
+fn old_syncer(primary: &Cluster, standby: &Cluster) -> Result<SyncerBuilder> {
+    Ok(Syncer::builder(primary, standby)?.program(old_binary()?))
 }
 
 /// Writes a marker to the primary, and waits until it reaches the standby.

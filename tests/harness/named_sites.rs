@@ -1,0 +1,340 @@
+//! Two clusters that a configuration file names under `sites`, and the instances that follow their
+//! roles. No command or instance gets a connection option, and no file is edited after the start.
+
+use std::fmt::{self, Write as _};
+use std::ops::{Index, IndexMut};
+use std::path::PathBuf;
+use std::process::{Command, Output};
+
+use anyhow::{Context, Result, ensure};
+use serde_json::Value;
+
+use super::cluster::Cluster;
+use super::compare::wait_same_keys_and_values;
+use super::http;
+use super::identifiers::assert_fails;
+use super::poll::{PATIENCE, eventually};
+use super::ports::free_port;
+use super::process::{Process, read_log};
+use super::secured_cluster::Login;
+use super::source::Source;
+use super::subcommand::{BlockedCommand, SMALL_MARGIN, STREAM};
+use super::syncer::binary;
+use super::terminal::Terminal;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Site {
+    Paris,
+    Berlin,
+}
+
+impl Site {
+    #[must_use]
+    pub fn other(self) -> Self {
+        match self {
+            Self::Paris => Self::Berlin,
+            Self::Berlin => Self::Paris,
+        }
+    }
+}
+
+impl fmt::Display for Site {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Paris => "paris",
+            Self::Berlin => "berlin",
+        })
+    }
+}
+
+struct Instance {
+    process: Option<Process>,
+    config: PathBuf,
+    status_address: String,
+}
+
+pub struct NamedSites {
+    // Field order is drop order: the processes must exit before their directory is deleted.
+    instances: Vec<Instance>,
+    clusters: [Cluster; 2],
+    /// Its variables name no configuration file, so a pasted command must be complete.
+    terminal: Terminal,
+}
+
+impl Index<Site> for NamedSites {
+    type Output = Cluster;
+
+    fn index(&self, site: Site) -> &Cluster {
+        &self.clusters[site as usize]
+    }
+}
+
+impl IndexMut<Site> for NamedSites {
+    fn index_mut(&mut self, site: Site) -> &mut Cluster {
+        &mut self.clusters[site as usize]
+    }
+}
+
+impl NamedSites {
+    /// Writes the first instance's file, which the commands read too. `options` are further lines.
+    pub fn configure(clusters: (Cluster, Cluster), source: Source, options: &str) -> Result<Self> {
+        let mut terminal = Terminal::new(clusters.0.binaries()?)?;
+        for (name, value) in SMALL_MARGIN {
+            terminal.export(name, value);
+        }
+        let mut sites = Self {
+            instances: Vec::new(),
+            clusters: clusters.into(),
+            terminal,
+        };
+        sites.configure_instance(source, options)?;
+        Ok(sites)
+    }
+
+    /// Writes the file of a further instance, with its own ports and data directory.
+    pub fn configure_instance(&mut self, source: Source, options: &str) -> Result<()> {
+        let data = self.path(&format!("instance-{}", self.instances.len()));
+        let status_address = format!("127.0.0.1:{}", free_port()?);
+        let scheme = self[Site::Paris].security().map_or("http", |_| "https");
+        let source = match source {
+            Source::Raft => format!("advertise-peer-url: {scheme}://127.0.0.1:{}", free_port()?),
+            Source::Watch => "source: watch\nwatch-poll-every: 1s".to_owned(),
+        };
+        // The first primary comes second, because the order must mean nothing.
+        let text = format!(
+            "sites:\n{}{}{source}\nstream: {STREAM}\nlisten-status: {status_address}\n\
+             data-dir: {}\nexact-replay-max: 30s\n{options}\n",
+            self.section(Site::Berlin)?,
+            self.section(Site::Paris)?,
+            data.display(),
+        );
+        let config = data.with_extension("yaml");
+        std::fs::write(&config, text)?;
+        self.instances.push(Instance {
+            process: None,
+            config,
+            status_address,
+        });
+        Ok(())
+    }
+
+    fn section(&self, site: Site) -> Result<String> {
+        let mut text = format!("  {site}:\n    endpoints: {}\n", self[site].endpoints());
+        let hook = format!("echo {site} $ON_OPEN_OLD_SITE-to-$ON_OPEN_SITE >>hooks");
+        writeln!(text, "    on-open: {hook}")?;
+        let Some(security) = self[site].security() else {
+            return Ok(text);
+        };
+        for flag in security.primary_args()? {
+            let option = flag.trim_start_matches("--primary-");
+            writeln!(text, "    {}", option.replacen('=', ": ", 1))?;
+        }
+        if let Some(file) = security.password_file()? {
+            if security.login == Login::ProductionStandby {
+                std::fs::write(&file, format!("only-for-{site}\n"))?;
+            }
+            writeln!(text, "    password-file: {}", file.display())?;
+        }
+        Ok(text)
+    }
+
+    /// A path in the commands' working directory.
+    pub fn path(&self, name: &str) -> PathBuf {
+        self.terminal.directory().join(name)
+    }
+
+    /// Seeds Berlin, attaches and starts every instance, and waits until Paris is replicated.
+    pub async fn protect_paris(&mut self) -> Result<()> {
+        self.put(Site::Paris, "first").await?;
+        self.seed(Site::Berlin).await?;
+        for i in 0..self.instances.len() {
+            let config = self.instances[i].config.display();
+            self.run(&format!("attach --yes --config={config}")).await?;
+            self.restart_instance(i)?;
+            self.wait_protected(Site::Paris).await?;
+        }
+        Ok(())
+    }
+
+    /// Replaces the data of `site` with a seed of the other one.
+    pub async fn seed(&mut self, site: Site) -> Result<()> {
+        self.run(&format!("seed --to {site} seed.db")).await?;
+        let file = self.path("seed.db");
+        self[site].kill_all()?;
+        self[site].restore(&file).await?;
+        Ok(std::fs::remove_file(file)?)
+    }
+
+    /// Starts `site` again without its data, and with its old cluster ID.
+    pub async fn empty(&mut self, site: Site) -> Result<()> {
+        self[site].kill_all()?;
+        self[site].rebuild().await?;
+        self[site].wait_ready().await
+    }
+
+    pub async fn put(&self, site: Site, key: &str) -> Result<()> {
+        let value = fastrand::u64(..).to_string();
+        self[site].client().await?.put(key, value, None).await?;
+        Ok(())
+    }
+
+    pub async fn has(&self, site: Site, key: &str) -> Result<bool> {
+        Ok(self[site].client().await?.get(key, None).await?.count() == 1)
+    }
+
+    fn command(&self, instance: usize, words: &str) -> Command {
+        let mut command = Command::new(binary());
+        command
+            .args(words.split(' '))
+            .current_dir(self.terminal.directory())
+            .env("ETCD_SYNCER_CONFIG", &self.instances[instance].config)
+            .envs(SMALL_MARGIN);
+        command
+    }
+
+    fn subcommand(&self, words: &str) -> tokio::process::Command {
+        let mut command = tokio::process::Command::from(self.command(0, words));
+        command.kill_on_drop(true);
+        command
+    }
+
+    /// Runs a subcommand, and returns its output whatever its exit code.
+    pub async fn try_run(&self, words: &str) -> Result<Output> {
+        Ok(self.subcommand(words).output().await?)
+    }
+
+    /// Runs a subcommand that must succeed, and returns its stdout.
+    pub async fn run(&self, words: &str) -> Result<String> {
+        let output = self.try_run(words).await?;
+        let stdout = String::from_utf8(output.stdout)?;
+        let stderr = String::from_utf8(output.stderr)?;
+        let is_success = output.status.success();
+        ensure!(is_success, "{}\n{words}:\n{stdout}{stderr}", self.logs());
+        Ok(stdout)
+    }
+
+    /// Runs a subcommand that must succeed without a prompt, and returns its report.
+    pub async fn report(&self, words: &str) -> Result<Value> {
+        let printed = self.run(&format!("{words} --yes --json")).await?;
+        serde_json::from_str(&printed).context(printed)
+    }
+
+    /// Runs a subcommand that must fail with the error `id`, and returns its stderr.
+    pub async fn refusal(&self, words: &str, id: &str) -> Result<String> {
+        let output = self.try_run(words).await?;
+        assert_fails(&output, 1, id).context(words.to_owned())?;
+        Ok(String::from_utf8(output.stderr)?)
+    }
+
+    /// Starts a subcommand, and kills it at the step with this identifier.
+    pub async fn interrupt(&self, words: &str, step: &str) -> Result<()> {
+        let mut command = BlockedCommand::start(self.subcommand(words))?;
+        while command.next_step().await?.context(step.to_owned())? != step {}
+        command.kill().await
+    }
+
+    /// [`Terminal::paste`], in the commands' working directory.
+    pub async fn paste(&self, printed: &str, words: &[&str]) -> Result<String> {
+        let shown = self.terminal.paste(printed, words).await;
+        shown.with_context(|| self.logs())
+    }
+
+    /// Fails unless exactly these sites' hooks have run, in this order and with the right variables.
+    pub fn assert_hooks(&self, opened: &[Site]) -> Result<()> {
+        let line = |site: &Site| format!("{site} {}-to-{site}", site.other());
+        let found = read_log(&self.path("hooks"))?;
+        let is_same = found.lines().eq(opened.iter().map(line));
+        ensure!(is_same, "expected the hooks of {opened:?}:\n{found}");
+        Ok(())
+    }
+
+    pub fn kill_instance(&mut self, i: usize) {
+        self.instances[i].process = None;
+    }
+
+    /// Starts an instance, killing it first if it is running.
+    pub fn restart_instance(&mut self, i: usize) -> Result<()> {
+        self.kill_instance(i);
+        let log = self.instances[i].config.with_extension("log");
+        let process = Process::spawn("etcd-syncer", self.command(i, "run"), &log)?;
+        self.instances[i].process = Some(process);
+        Ok(())
+    }
+
+    /// Fetches `path` from each instance that the test has started and not killed.
+    pub async fn get(&self, path: &str) -> Result<Vec<String>> {
+        let mut bodies = Vec::new();
+        for instance in self.instances.iter().filter(|it| it.process.is_some()) {
+            bodies.push(http::get(&instance.status_address, path).await?.body);
+        }
+        Ok(bodies)
+    }
+
+    /// Waits until the status of at least one instance is accepted, and returns it.
+    pub async fn wait_status(&self, what: &str, accepts: impl Fn(&Value) -> bool) -> Result<Value> {
+        let waiting = eventually(what, PATIENCE, async || {
+            let bodies = self.get("/status").await?;
+            let mut pages = bodies.iter().flat_map(|body| serde_json::from_str(body));
+            pages.find(&accepts).with_context(|| bodies.join("\n"))
+        });
+        waiting.await.with_context(|| self.logs())
+    }
+
+    /// Waits until every running instance exports this role and state of `site`.
+    pub async fn wait_role(&self, site: Site, role: &str, state: &str) -> Result<()> {
+        let labels = [
+            ("site", &*site.to_string()),
+            ("role", role),
+            ("state", state),
+        ]
+        .map(|(name, value)| format!("{name}=\"{value}\""));
+        let what = labels.join(",");
+        let waiting = eventually(&what, PATIENCE, async || {
+            for metrics in self.get("/metrics").await? {
+                let is_of_site = |line: &&str| {
+                    line.starts_with("etcd_syncer_site_info") && line.contains(&labels[0])
+                };
+                let found = Vec::from_iter(metrics.lines().filter(is_of_site));
+                let has_labels = |line: &str| labels.iter().all(|label| line.contains(label));
+                ensure!(matches!(found[..], [it] if has_labels(it)), "{found:?}");
+            }
+            Ok(())
+        });
+        waiting.await.with_context(|| self.logs())
+    }
+
+    /// Waits until an instance is in sync, and the other site has a new write of `primary`.
+    pub async fn wait_replicating(&self, primary: Site) -> Result<()> {
+        let key = format!("replicated/{}", fastrand::u64(..));
+        self.put(primary, &key).await?;
+        let arriving = eventually("a write is replicated", PATIENCE, async || {
+            ensure!(self.has(primary.other(), &key).await?, "no {key}");
+            Ok(())
+        });
+        arriving.await.with_context(|| self.logs())?;
+        self.wait_role(primary, "primary", "accepts_writes").await?;
+        self.wait_role(primary.other(), "standby", "has_checkpoint")
+            .await?;
+        let is_in_sync = |status: &Value| status["not_in_sync"].is_null();
+        self.wait_status("in sync", is_in_sync).await.map(drop)
+    }
+
+    /// Like [`NamedSites::wait_replicating`], and compares all keys, which needs an idle primary.
+    pub async fn wait_protected(&self, primary: Site) -> Result<()> {
+        self.wait_replicating(primary).await?;
+        let same = wait_same_keys_and_values(&self[primary], &self[primary.other()], PATIENCE);
+        Box::pin(same).await.with_context(|| self.logs())
+    }
+
+    /// The number of peer URLs of each learner of `site`.
+    pub async fn learners(&self, site: Site) -> Result<Vec<usize>> {
+        let members = self[site].member_list().await?;
+        let learners = members.iter().filter(|member| member.is_learner());
+        Ok(learners.map(|learner| learner.peer_urls().len()).collect())
+    }
+
+    fn logs(&self) -> String {
+        let running = self.instances.iter().flat_map(|it| &it.process);
+        Vec::from_iter(running.map(Process::log_excerpt)).join("\n\n")
+    }
+}

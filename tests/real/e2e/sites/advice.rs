@@ -1,0 +1,93 @@
+//! Leaves the roles undecided or a move unfinished, and pastes the command that is suggested.
+
+use anyhow::{Result, ensure};
+
+use super::{configured, failing_status};
+use crate::harness::Site::{Berlin, Paris};
+use crate::harness::{NamedSites, Source, Version};
+
+async fn both_sites_are_new(sites: &mut NamedSites) -> Result<()> {
+    sites.restart_instance(0)?;
+    let status = failing_status(sites, "roles_undecided").await?;
+    sites.paste(&status, &["attach", "--to=berlin"]).await?;
+    sites.wait_protected(Paris).await
+}
+
+async fn a_switchover_is_interrupted(sites: &NamedSites) -> Result<()> {
+    sites
+        .interrupt("switch --yes --to berlin", "primary-frozen")
+        .await?;
+    let error = sites
+        .refusal("rejoin --yes paris", "move-unfinished")
+        .await?;
+    sites.paste(&error, &["switch", "--abort"]).await?;
+    sites.wait_protected(Paris).await
+}
+
+async fn the_standby_is_emptied(sites: &mut NamedSites) -> Result<()> {
+    sites.empty(Berlin).await?;
+    sites.wait_role(Berlin, "undecided", "empty").await?;
+    sites
+        .refusal("rejoin --yes paris", "roles-undecided")
+        .await?;
+    let status = failing_status(sites, "roles_undecided").await?;
+    sites.paste(&status, &["rejoin", "berlin"]).await?;
+    sites.wait_protected(Paris).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn suggested_commands_give_the_primary_a_standby() -> Result<()> {
+    let mut sites = configured(Version::V3_6, Source::Raft).await?;
+    both_sites_are_new(&mut sites).await?;
+    a_switchover_is_interrupted(&sites).await?;
+    the_standby_is_emptied(&mut sites).await?;
+    sites.assert_hooks(&[])
+}
+
+async fn the_primary_is_emptied(sites: &mut NamedSites) -> Result<()> {
+    sites.empty(Paris).await?;
+    sites.wait_role(Paris, "undecided", "empty").await?;
+    let status = failing_status(sites, "roles_undecided").await?;
+    sites.paste(&status, &["promote", "--force"]).await?;
+    // This backup says that its cluster has replaced the other site.
+    sites[Berlin].save(0, &sites.path("berlin.db")).await?;
+    let status = failing_status(sites, "promoted").await?;
+    sites.paste(&status, &["rejoin", "paris"]).await?;
+    sites.wait_protected(Berlin).await?;
+    ensure!(sites.has(Paris, "first").await?);
+    Ok(())
+}
+
+async fn the_standby_is_restored_from_the_primarys_backup(sites: &mut NamedSites) -> Result<()> {
+    let backup = sites.path("berlin.db");
+    sites[Paris].kill(0)?;
+    sites[Paris].restore(&backup).await?;
+    sites
+        .wait_role(Paris, "undecided", "accepts_writes")
+        .await?;
+    for words in [
+        "promote --yes --to paris",
+        "rejoin --yes berlin",
+        "rejoin --yes paris",
+    ] {
+        sites.refusal(words, "roles-undecided").await?;
+    }
+    sites.put(Berlin, "newer").await?;
+
+    let status = failing_status(sites, "roles_undecided").await?;
+    sites.paste(&status, &["--as-is", "--to=berlin"]).await?;
+    sites.wait_role(Paris, "replaced", "frozen").await?;
+    sites.report("rejoin paris").await?;
+    sites.wait_protected(Berlin).await?;
+    ensure!(sites.has(Paris, "newer").await?);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn suggested_commands_choose_the_site_with_the_data() -> Result<()> {
+    let mut sites = configured(Version::V3_6, Source::Raft).await?;
+    sites.protect_paris().await?;
+    the_primary_is_emptied(&mut sites).await?;
+    the_standby_is_restored_from_the_primarys_backup(&mut sites).await?;
+    sites.assert_hooks(&[Berlin, Berlin])
+}

@@ -1,0 +1,119 @@
+//! Runs commands and the service in a file's fixed direction, after the roles have changed.
+
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use etcd_client::AlarmType;
+use serde_json::Value;
+
+use super::super::old_primary::clear_alarms;
+use super::drill;
+use crate::harness::Direction::{Forward, Reverse};
+use crate::harness::program::assert_contains_all;
+use crate::harness::{
+    Cluster, Installation, PATIENCE, Terminal, Version, assert_fails, eventually,
+};
+
+/// Several rounds of the guard, in which it must not freeze a cluster.
+const SEVERAL_ROUNDS: Duration = Duration::from_secs(4);
+
+async fn put(cluster: &Cluster) -> Result<()> {
+    cluster.client().await?.put("probe", "", None).await?;
+    Ok(())
+}
+
+/// Waits until the service has this verdict, for which `status` must fail.
+async fn wait_verdict(pair: &Installation, state: &str) -> Result<Value> {
+    eventually(state, PATIENCE, async || {
+        let output = pair.try_run(Forward, "status --json").await?;
+        let verdict = serde_json::from_slice::<Value>(&output.stdout)?["verdict"].take();
+        ensure!(
+            verdict["state"] == state && !output.status.success(),
+            "{output:?}"
+        );
+        Ok(verdict)
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_contradicted_command_is_refused_and_a_contradicted_service_alerts() -> Result<()> {
+    let mut pair = Box::pin(Installation::production(Version::V3_6)).await?;
+    pair.edit_file(|text| text + "on-open: echo $ON_OPEN_STANDBY_ENDPOINTS >>routes\n")?;
+    pair.run(Forward, "switch --yes").await?;
+    let drilled = pair.try_run(Forward, &drill(&pair.b)?).await?;
+    assert_fails(&drilled, 1, "no-standby")?;
+
+    // Nothing replicates B yet, and the operator forgets --reverse.
+    pair.run(Reverse, "switch --back --yes").await?;
+    ensure!(wait_verdict(&pair, "promoted").await?["severity"] == "busy");
+    let stale = pair.try_run(Forward, "switch --yes").await?;
+    assert_fails(&stale, 1, "wrong-direction")?;
+    pair.start_instance(Reverse)?;
+    pair.wait_replicating(Reverse).await?;
+
+    pair.b.kill(0)?;
+    let promoted = pair.try_run(Reverse, "promote --yes").await?;
+    ensure!(promoted.status.success(), "{promoted:?}");
+    assert_contains_all(&String::from_utf8(promoted.stderr)?, &["ON_OPEN_*"])?;
+
+    // After a reboot only the service runs, and nothing guards B.
+    pair.stop_instance(Reverse).await?;
+    pair.stop_instance(Forward).await?;
+    pair.b.restart(0).await?;
+    pair.start_instance(Forward)?;
+    wait_verdict(&pair, "split_brain").await?;
+    let stale = pair
+        .try_run(Forward, "promote --fence-primary --yes")
+        .await?;
+    assert_fails(&stale, 1, "no-standby")?;
+
+    let routes = std::fs::read_to_string(pair.directory().join("routes"))?;
+    let expected = [pair.b.endpoints(), pair.a.endpoints()];
+    ensure!(routes.lines().eq(expected), "{routes}");
+    put(&pair.a).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_outdated_guard_spares_the_rebuilt_primary() -> Result<()> {
+    let mut pair = Box::pin(Installation::production(Version::V3_6)).await?;
+    pair.a.kill(0)?;
+    pair.run(Forward, "promote --yes").await?;
+    pair.run(Reverse, "seed a.db").await?;
+    let seed = pair.directory().join("a.db");
+    pair.a.restore(&seed).await?;
+    pair.run(Reverse, "attach --yes").await?;
+    pair.start_instance(Reverse)?;
+    pair.wait_replicating(Reverse).await?;
+    pair.run(Reverse, "switch --yes").await?;
+    pair.stop_instance(Reverse).await?;
+    tokio::time::sleep(SEVERAL_ROUNDS).await;
+    wait_verdict(&pair, "promoted").await?;
+
+    // Both clusters now accept writes, and each says that it has replaced the other.
+    let alarms = [AlarmType::Nospace, AlarmType::Corrupt];
+    clear_alarms(&pair.b.client().await?, &alarms).await?;
+    wait_verdict(&pair, "split_brain").await?;
+    tokio::time::sleep(SEVERAL_ROUNDS).await;
+    put(&pair.a).await?;
+
+    let refused = pair.try_run(Reverse, "promote --yes").await?;
+    assert_fails(&refused, 1, "roles-undecided")?;
+    let terminal = Terminal::new(pair.a.binaries()?)?;
+    // The file's paths are relative.
+    let password = "standby-password";
+    std::fs::copy(
+        pair.directory().join(password),
+        terminal.directory().join(password),
+    )?;
+    terminal
+        .paste(&String::from_utf8(refused.stderr)?, &["--as-is"])
+        .await?;
+    pair.start_instance(Reverse)?;
+    eventually("B is frozen", PATIENCE, async || {
+        ensure!(put(&pair.b).await.is_err(), "B accepts writes");
+        Ok(())
+    })
+    .await?;
+    put(&pair.a).await
+}

@@ -1,0 +1,73 @@
+//! Fails over from a lost site, which then returns with its disks or is rebuilt from a seed.
+
+use anyhow::{Context, Result, ensure};
+use serde_json::json;
+
+use super::{configured, failing_status};
+use crate::harness::Site::{Berlin, Paris};
+use crate::harness::{META_PREFIX, NamedSites, STREAM, Source, Version, assert_aligned, read_keys};
+
+async fn paris_returns_with_a_lost_write(sites: &mut NamedSites) -> Result<()> {
+    sites.kill_instance(0);
+    sites.put(Paris, "lost").await?;
+    sites[Paris].stop(0).await?;
+    sites.report("promote --to berlin").await?;
+    sites.put(Berlin, "newer").await?;
+
+    sites.restart_instance(0)?;
+    sites.wait_role(Paris, "replaced", "unreachable").await?;
+    failing_status(sites, "promoted").await?;
+    sites[Paris].spawn(0)?;
+    sites.wait_role(Paris, "replaced", "frozen").await?;
+
+    sites.run("rejoin paris --dry-run").await?;
+    let unconfirmed = sites.try_run("rejoin paris").await?;
+    ensure!(!unconfirmed.status.success(), "{unconfirmed:?}");
+    ensure!(sites.has(Paris, "lost").await? && sites.put(Paris, "late").await.is_err());
+
+    let report = sites.report("rejoin paris").await?;
+    ensure!(report["lost"]["written"] == json!(["lost"]), "{report}");
+    let saved = report["saved"].as_str().context("nothing was saved")?;
+    ensure!(sites.path(saved).is_file(), "{report}");
+    sites.wait_protected(Berlin).await?;
+    ensure!(sites.has(Paris, "newer").await? && !sites.has(Paris, "lost").await?);
+    Ok(())
+}
+
+async fn berlin_is_rebuilt_from_a_seed(sites: &mut NamedSites) -> Result<()> {
+    sites[Berlin].kill(0)?;
+    sites.report("promote --to paris").await?;
+    sites.seed(Berlin).await?;
+    sites
+        .wait_role(Berlin, "rejoining", "has_checkpoint")
+        .await?;
+    sites
+        .refusal("switch --yes --to berlin", "no-standby")
+        .await?;
+    let report = sites.report("rejoin berlin").await?;
+    ensure!(report["is_aligned"] == true, "{report}");
+    sites.wait_protected(Paris).await?;
+    assert_aligned(&sites[Paris], &sites[Berlin]).await
+}
+
+async fn paris_is_retired(sites: &NamedSites) -> Result<()> {
+    sites.report("switch --to berlin").await?;
+    sites.run("promote --forget --yes").await?;
+    let (_, keys) = read_keys(&sites[Berlin].client().await?).await?;
+    let records = keys.keys().filter_map(|key| key.strip_prefix(META_PREFIX));
+    let records = Vec::from_iter(records.map(String::from_utf8_lossy));
+    let kept = ["open", "site"].map(|name| format!("{STREAM}/{name}"));
+    ensure!(records == kept, "{records:?}");
+    ensure!(sites.put(Paris, "late").await.is_err());
+    sites.put(Berlin, "alone").await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn each_site_is_lost_and_rejoins_and_one_is_retired() -> Result<()> {
+    let mut sites = configured(Version::V3_7, Source::Raft).await?;
+    sites.protect_paris().await?;
+    Box::pin(paris_returns_with_a_lost_write(&mut sites)).await?;
+    Box::pin(berlin_is_rebuilt_from_a_seed(&mut sites)).await?;
+    paris_is_retired(&sites).await?;
+    sites.assert_hooks(&[Berlin, Paris, Berlin])
+}

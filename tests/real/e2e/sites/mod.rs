@@ -1,0 +1,32 @@
+//! Tests that the clusters' records decide the roles: between two named sites, and in `flat_files`
+//! against a file that fixes the direction.
+
+mod advice;
+mod flat_files;
+mod lost_sites;
+mod round_trips;
+
+use anyhow::{Context, Result, ensure};
+use serde_json::Value;
+
+use crate::harness::{Cluster, NamedSites, Source, Version, clusters};
+
+/// Two empty clusters without TLS, and their file.
+async fn configured(version: Version, source: Source) -> Result<NamedSites> {
+    NamedSites::configure(clusters(version, version).await?, source, "")
+}
+
+/// Waits for a verdict for which `status` must fail, and returns what that command prints.
+async fn failing_status(sites: &NamedSites, verdict: &str) -> Result<String> {
+    let has_verdict = |status: &Value| status["verdict"]["state"] == verdict;
+    sites.wait_status(verdict, has_verdict).await?;
+    let output = sites.try_run("status").await?;
+    ensure!(!output.status.success(), "{output:?}");
+    Ok(String::from_utf8(output.stdout)?)
+}
+
+/// The words of a drill with this cluster's version of etcd.
+fn drill(cluster: &Cluster) -> Result<String> {
+    let directory = cluster.binaries()?.etcd.parent().context("no directory")?;
+    Ok(format!("drill --etcd-dir={}", directory.display()))
+}

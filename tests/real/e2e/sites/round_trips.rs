@@ -1,0 +1,110 @@
+//! Moves the clients to the other site and back, with one service and one file.
+
+use anyhow::{Context, Result, ensure};
+use etcd_client::DeleteOptions;
+use serde_json::Value;
+
+use super::{configured, drill, failing_status};
+use crate::harness::Site::{self, Berlin, Paris};
+use crate::harness::{
+    Archive, Cluster, Login, NamedSites, PATIENCE, Source, Version, clusters, eventually,
+};
+
+/// Switches over, and checks what the missing standby rules out.
+async fn switch(sites: &NamedSites, to: Site) -> Result<()> {
+    let old = to.other();
+    sites.report(&format!("switch --to {to}")).await?;
+    ensure!(sites.put(old, "late").await.is_err(), "{old} is writable");
+    sites.put(to, &format!("written-in-{to}")).await?;
+    for words in [
+        format!("switch --yes --to {old}"),
+        format!("promote --yes --to {old}"),
+        format!("rejoin --yes {to}"),
+        format!("seed --to {to} stale.db"),
+        drill(&sites[to])?,
+        "check".to_owned(),
+    ] {
+        sites.refusal(&words, "no-standby").await?;
+    }
+    Ok(())
+}
+
+/// Runs the command that `status` suggests. It makes the commands of the move stale.
+async fn rejoin(sites: &NamedSites, old: Site) -> Result<()> {
+    let primary = old.other();
+    sites.wait_role(old, "replaced", "frozen").await?;
+    let status = failing_status(sites, "promoted").await?;
+    sites.paste(&status, &["rejoin"]).await?;
+    sites.wait_protected(primary).await?;
+    for stale in ["switch --yes --to", "promote --yes --to", "rejoin --yes"] {
+        sites
+            .refusal(&format!("{stale} {primary}"), "wrong-direction")
+            .await?;
+    }
+    sites.run("status").await?;
+    sites.run("check").await.map(drop)
+}
+
+async fn undo_a_deletion(sites: &NamedSites, primary: Site) -> Result<()> {
+    let now = etcd_syncer::archive::Timestamp::now().unix_seconds();
+    sites.put(primary, "/app/a").await?;
+    let is_archived = |status: &Value| status["archive"]["restorable_until"].as_f64() > Some(now);
+    sites.wait_status("archived", is_archived).await?;
+    let (mut client, all) = (
+        sites[primary].client().await?,
+        DeleteOptions::new().with_prefix(),
+    );
+    client.delete("/app/", Some(all)).await?;
+    let undo = eventually("the deletion is archived", PATIENCE, async || {
+        let history = sites.run("history --prefix=/app/").await?;
+        let is_complete = |line: &&str| line.trim().starts_with("etcd-syncer undo");
+        Ok(history
+            .lines()
+            .rfind(is_complete)
+            .context(history.clone())?
+            .to_owned())
+    });
+    sites.paste(&undo.await?, &["undo"]).await?;
+    ensure!(sites.has(primary, "/app/a").await?);
+    sites.wait_protected(primary).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn each_site_keeps_its_ca_password_and_hook_in_both_roles() -> Result<()> {
+    let secured = |login| Cluster::builder(Version::V3_6).secured(login);
+    let both = clusters(secured(Login::Both), secured(Login::ProductionStandby)).await?;
+    let archive = Archive::in_directory()?;
+    let options = format!("archive: {}", archive.url);
+    let mut sites = NamedSites::configure(both, Source::Raft, &options)?;
+    sites.protect_paris().await?;
+
+    switch(&sites, Berlin).await?;
+    rejoin(&sites, Paris).await?;
+    ensure!(sites.learners(Berlin).await? == [1] && sites.learners(Paris).await?.is_empty());
+    sites.run(&drill(&sites[Paris])?).await?;
+    undo_a_deletion(&sites, Berlin).await?;
+
+    switch(&sites, Paris).await?;
+    sites.restart_instance(0)?;
+    rejoin(&sites, Berlin).await?;
+    ensure!(sites.learners(Paris).await? == [1] && sites.learners(Berlin).await?.is_empty());
+    for site in [Paris, Berlin] {
+        sites[site].require_auth().await?;
+        ensure!(sites.has(Paris, &format!("written-in-{site}")).await?);
+    }
+    sites.assert_hooks(&[Berlin, Paris])
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_watch_source_follows_the_primary() -> Result<()> {
+    let mut sites = configured(Version::V3_5, Source::Watch).await?;
+    sites.protect_paris().await?;
+    for to in [Berlin, Paris] {
+        switch(&sites, to).await?;
+        // Until the rejoin, a repeated command runs the hook again.
+        sites.report(&format!("switch --to {to}")).await?;
+        rejoin(&sites, to.other()).await?;
+        ensure!(sites.learners(to).await?.is_empty());
+    }
+    sites.assert_hooks(&[Berlin, Berlin, Paris, Paris])
+}

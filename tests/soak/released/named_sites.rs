@@ -1,0 +1,78 @@
+//! A stream of the earlier release adopts `sites` by an edit of its file and a restart.
+
+use anyhow::{Result, ensure};
+
+use super::{Writers, old_binary};
+use crate::harness::Direction::{self, Forward, Reverse};
+use crate::harness::{Installation, Version, key_differences, read_keys};
+
+/// Moves the options of the primary below the name a, and those of the standby below b.
+fn with_sites(flat: &str) -> String {
+    let mut lines = vec!["sites:".to_owned()];
+    for (site, role) in [("a", "primary-"), ("b", "standby-")] {
+        lines.push(format!("  {site}:"));
+        let options = flat.lines().filter_map(|line| line.strip_prefix(role));
+        lines.extend(options.map(|option| format!("    {option}")));
+    }
+    let moved = ["primary-", "standby-"];
+    let is_kept = |line: &&str| !moved.iter().any(|start| line.starts_with(start));
+    lines.extend(flat.lines().filter(is_kept).map(str::to_owned));
+    lines.join("\n")
+}
+
+async fn adopt(direction: Direction) -> Result<()> {
+    let mut pair = Box::pin(Installation::production_of(&old_binary()?, Version::V3_6)).await?;
+    if direction == Reverse {
+        pair.run(Forward, "switch --yes").await?;
+        pair.run(Reverse, "switch --back --yes").await?;
+        pair.start_instance(Reverse)?;
+    }
+    pair.wait_replicating(direction).await?;
+
+    let writers = Writers::start(pair.primary(direction)).await?;
+    pair.stop_instance(Reverse).await?;
+    pair.stop_instance(Forward).await?;
+    let logged = pair.log(Forward).len();
+    pair.edit_file(|flat| with_sites(&flat))?;
+    pair.upgrade();
+    // From here on, `Forward` only means that no command gets --reverse.
+    pair.start_instance(Forward)?;
+    if direction == Reverse {
+        // The learner still has the peer URL of the reversed instance.
+        let report = pair.run(Forward, "rejoin a --yes --json").await?;
+        let report: serde_json::Value = serde_json::from_str(&report)?;
+        ensure!(report["keys_written"] == 0, "{report}");
+    }
+    pair.wait_status(Forward).await?;
+    ensure!(writers.stop().await? > 0);
+    pair.run(Forward, "check").await?;
+    let log = &pair.log(Forward)[logged..];
+    ensure!(!log.contains("snapshot-installed"), "{log}");
+
+    let (_, before) = read_keys(&pair.primary(direction).client().await?).await?;
+    let mut moves = [("b", "a"), ("a", "b")];
+    moves.rotate_left(usize::from(direction == Reverse));
+    for (to, from) in moves {
+        pair.run(Forward, &format!("switch --yes --to {to}"))
+            .await?;
+        pair.run(Forward, &format!("rejoin --yes {from}")).await?;
+        pair.wait_status(Forward).await?;
+        pair.run(Forward, "check").await?;
+    }
+    let (_, after) = read_keys(&pair.primary(direction).client().await?).await?;
+    let differences = key_differences(&before, &after);
+    ensure!(differences.is_empty(), "{differences:?}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs ETCD_SYNCER_TEST_OLD_BINARY"]
+async fn a_forward_stream_adopts_sites_without_a_new_copy() -> Result<()> {
+    Box::pin(adopt(Forward)).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs ETCD_SYNCER_TEST_OLD_BINARY"]
+async fn a_reversed_stream_adopts_sites_without_a_new_copy() -> Result<()> {
+    Box::pin(adopt(Reverse)).await
+}
