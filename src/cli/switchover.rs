@@ -247,15 +247,21 @@ fn forget(args: &Common, options: &Clusters) -> Result<Exit, Fatal> {
         "checking the promotion, and for clients on the old primary",
         Box::pin(switchover::check_forget(options, args.all_streams)),
     ))?;
+    let host = options.standby.connection_flags.host().unwrap_or_default();
+    let what = match options.standby.site() {
+        Some(_) => "etcd-syncer's records of the last move",
+        None => "etcd-syncer's user and its keys under -etcd-syncer-meta-/",
+    };
     if args.dialogue.dry_run {
-        let what = "etcd-syncer's user and its keys under -etcd-syncer-meta-/ would be removed.";
-        writeln!(io::stderr(), "Dry run: {what}").map_err(output_error)?;
+        writeln!(io::stderr(), "Dry run: {what} would be removed.").map_err(output_error)?;
         return Ok(Exit::Ok);
     }
     if !args.dialogue.yes {
-        let question = "Remove etcd-syncer's keys and user from this cluster? `etcd-syncer switch \
-                        --back` and the guard of the old primary need them.";
-        confirm(question, "nothing was removed")?;
+        let question = format!(
+            "Remove {what} from {host}? The guard of the old primary and its return as a standby \
+             need them."
+        );
+        confirm(&question, "nothing was removed")?;
     }
     let forgetting = switchover::forget(options, args.all_streams, printer(args.dialogue.verbose));
     runtime.block_on(log_if_slow(

@@ -78,7 +78,7 @@ impl Replaced<'_> {
                 if self
                     .survey
                     .state(End::Target)
-                    .is_some_and(|new| new.is_frozen) =>
+                    .is_some_and(|new| new.is_frozen()) =>
             {
                 Some(Identity::Rejoined)
             }

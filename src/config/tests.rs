@@ -74,6 +74,7 @@ fn omitted_options_have_defaults() {
 fn shipped_file_is_valid_and_matches_the_defaults() {
     let shipped = Path::new(env!("CARGO_MANIFEST_DIR")).join("deploy/etcd-syncer.yaml");
     let shipped = File::read(&shipped, &command()).unwrap();
+    let shipped = shipped.directions(&[]).unwrap().remove(0);
     let config = parse(shipped.applied_to(command()), &[]).unwrap();
     let plain = with(&["--data-dir=/var/lib/etcd-syncer"]).unwrap();
     assert_eq!(

@@ -14,7 +14,7 @@ use super::instance::Instance;
 use crate::command::sites::Surveyor;
 use crate::config::Config;
 use crate::exit::{Cause, Exit, Fatal, Halt};
-use crate::roles::{End, Roles, Survey};
+use crate::roles::{Contents, End, Roles, Survey};
 use crate::source::{Control, Event};
 use crate::status::Phase;
 
@@ -36,9 +36,9 @@ struct Turn {
 }
 
 impl Turn {
-    fn of(survey: Option<&Survey>) -> Option<Self> {
-        let followed = survey?.followed()?;
-        let chosen_at = survey?
+    fn of(survey: &Survey) -> Option<Self> {
+        let followed = survey.followed()?;
+        let chosen_at = survey
             .state(followed)
             .map(|state| state.chosen_at.unwrap_or_default());
         Some(Self {
@@ -47,8 +47,13 @@ impl Turn {
         })
     }
 
-    /// A later choice of the same site means that the roles have changed in between.
-    fn is_ended_by(&mut self, next: Self) -> bool {
+    fn is_ended_by(&mut self, survey: &Survey) -> bool {
+        let Some(next) = Self::of(survey) else {
+            // An emptied or restored site has none of the records that the instance works from.
+            let contents = survey.contents(self.followed.other());
+            return matches!(contents, Some(Contents::Empty | Contents::Data));
+        };
+        // A later choice of the same site means that the roles have changed in between.
         self.chosen_at = self.chosen_at.or(next.chosen_at);
         next.followed != self.followed || next.chosen_at > self.chosen_at
     }
@@ -95,7 +100,9 @@ impl Instance {
                 let summary = survey.summary();
                 let earlier = published.send_replace(Some(survey));
                 if config.standby.site().is_some()
-                    && earlier.is_none_or(|earlier| earlier.roles() != roles)
+                    && earlier.is_none_or(|earlier| {
+                        earlier.roles() != roles && earlier.summary() != summary
+                    })
                 {
                     tracing::info!(event = "roles-changed", "{summary}");
                 }
@@ -122,7 +129,7 @@ impl Instance {
         self.env.control.report(Event::WaitsForStandby(
             "reading the roles of the sites".into(),
         ));
-        while let Some(mut turn) = shutdown.run_until_cancelled(self.next_turn(|_| true)).await {
+        while let Some(mut turn) = shutdown.run_until_cancelled(self.wait_for(Turn::of)).await {
             let instance = self.in_direction(match turn.followed {
                 End::Source => &self.env.config,
                 End::Target => reverse,
@@ -131,7 +138,8 @@ impl Instance {
             let stop = &instance.env.shutdown;
             let _stopping = stop.drop_guard_ref();
             let ending = async {
-                self.next_turn(|next| turn.is_ended_by(next)).await;
+                self.wait_for(|survey| turn.is_ended_by(survey).then_some(()))
+                    .await;
                 stop.cancel();
                 std::future::pending::<Infallible>().await
             };
@@ -144,16 +152,16 @@ impl Instance {
             if shutdown.is_cancelled() {
                 return Ok(exit);
             }
+            current.send_replace(Arc::clone(&self.env.control));
         }
         Ok(Exit::Ok)
     }
 
-    async fn next_turn(&self, mut is_wanted: impl FnMut(Turn) -> bool) -> Turn {
+    async fn wait_for<T>(&self, mut find: impl FnMut(&Survey) -> Option<T>) -> T {
         let mut surveys = self.env.board().sites.subscribe();
         loop {
-            let turn = Turn::of(surveys.borrow_and_update().as_ref());
-            if let Some(turn) = turn.filter(|turn| is_wanted(*turn)) {
-                return turn;
+            if let Some(found) = surveys.borrow_and_update().as_ref().and_then(&mut find) {
+                return found;
             }
             // The board keeps the sender alive.
             drop(surveys.changed().await);

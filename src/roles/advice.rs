@@ -18,7 +18,7 @@ impl Site {
             Contents::Empty => return "is empty".to_owned(),
             Contents::Checkpoint => "is a standby",
             Contents::Promoting => "is being promoted",
-            Contents::Data | Contents::Promoted if state.is_frozen => "is frozen",
+            Contents::Data | Contents::Promoted if state.is_frozen() => "is frozen",
             Contents::Data | Contents::Promoted => "accepts writes",
         };
         format!("{what} at revision {}", state.revision)
@@ -130,8 +130,12 @@ impl Survey {
             Contents::Data | Contents::Promoted => self.to("promote --as-is", end),
         };
         let name = &self[end].name;
+        let condition = match other {
+            Some(_) => String::new(),
+            None => format!("only if {} is lost for good: ", self[end.other()].name),
+        };
         Some(message![
-            "to continue with the data of {name}, run ",
+            "{condition}to continue with the data of {name}, run ",
             command
         ])
     }

@@ -37,7 +37,7 @@ impl Survey {
                 !matches!(roles, Roles::Rejoining(_) | Roles::Undecided)
             }
             Contents::Checkpoint | Contents::Promoting => true,
-            Contents::Promoted if target.is_frozen => {
+            Contents::Promoted if target.is_frozen() => {
                 return self.require(
                     false,
                     &format!("{what}, which a later move froze (DO NOT CLEAR ITS ALARMS)"),

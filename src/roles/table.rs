@@ -2,8 +2,8 @@
 
 use std::ops::Index;
 
-use crate::etcd::ids::ClusterId;
-use crate::pipeline::freeze::GuardPolicy;
+use crate::etcd::ids::{ClusterId, MemberId};
+use crate::pipeline::freeze::{self, GuardPolicy};
 use crate::text::Message;
 
 /// One end of the direction in which a command or an instance would replicate or move clients.
@@ -30,7 +30,8 @@ pub enum Contents {
 pub struct SiteState {
     pub cluster: ClusterId,
     pub revision: i64,
-    pub is_frozen: bool,
+    /// The member id in the alarms of a freeze.
+    pub frozen_by: Option<MemberId>,
     pub contents: Contents,
     /// The cluster from which the record says that this one was replicated.
     pub partner: Option<ClusterId>,
@@ -58,6 +59,7 @@ pub struct Site {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Survey {
+    pub stream: String,
     pub source: Site,
     pub target: Site,
     /// False if the configuration fixes the direction.
@@ -93,6 +95,11 @@ impl End {
 }
 
 impl SiteState {
+    #[must_use]
+    pub fn is_frozen(&self) -> bool {
+        self.frozen_by.is_some()
+    }
+
     /// True if the site could be the primary as it is.
     #[must_use]
     pub fn is_candidate(&self) -> bool {
@@ -101,7 +108,7 @@ impl SiteState {
 
     #[must_use]
     pub fn is_writable_candidate(&self) -> bool {
-        self.is_candidate() && !self.is_frozen
+        self.is_candidate() && !self.is_frozen()
     }
 
     #[must_use]
@@ -116,7 +123,7 @@ impl SiteState {
     }
 
     /// The roles, if this site at `end` is the primary of `other`.
-    fn leads(&self, other: &Self, end: End) -> Option<Roles> {
+    fn leads(&self, other: &Self, end: End, stream: &str) -> Option<Roles> {
         let is_followed = other.partner == Some(self.cluster);
         let is_new = self.contents == Contents::Empty && !other.had_data;
         if !self.is_candidate() && !is_new {
@@ -124,11 +131,15 @@ impl SiteState {
         }
         match other.contents {
             Contents::Promoting => Some(Roles::Moving(end)),
-            Contents::Checkpoint if self.is_frozen => is_followed.then_some(Roles::Moving(end)),
+            Contents::Checkpoint if self.is_frozen() => {
+                // Any other freeze came with a backup.
+                let is_for_other = freeze::is_for(self.frozen_by?, other.cluster, stream);
+                (is_followed && is_for_other).then_some(Roles::Moving(end))
+            }
             Contents::Checkpoint if self.guard.is_some() => Some(Roles::Rejoining(end)),
             // This site was restored or rebuilt, and the standby may have the better data.
             Contents::Checkpoint if !is_followed => None,
-            Contents::Checkpoint if other.is_frozen => Some(Roles::Rejoining(end)),
+            Contents::Checkpoint if other.is_frozen() => Some(Roles::Rejoining(end)),
             Contents::Checkpoint => Some(Roles::Protected(end)),
             Contents::Empty | Contents::Data | Contents::Promoted => {
                 // The time alone would revive a stale site once the chosen one is emptied.
@@ -147,7 +158,7 @@ impl SiteState {
     fn presumes(&self, end: End) -> Option<Roles> {
         match self.contents {
             Contents::Checkpoint | Contents::Promoting => Some(Roles::Presumed(end.other())),
-            Contents::Data | Contents::Promoted if !self.is_frozen => Some(Roles::Presumed(end)),
+            Contents::Data | Contents::Promoted if !self.is_frozen() => Some(Roles::Presumed(end)),
             Contents::Empty | Contents::Data | Contents::Promoted => None,
         }
     }
@@ -179,7 +190,7 @@ impl Survey {
     pub fn roles(&self) -> Roles {
         let as_seen_from = |end: End| match self.state(end.other()) {
             _ if self.is_one_cluster() => None,
-            Some(other) => self.state(end)?.leads(other, end),
+            Some(other) => self.state(end)?.leads(other, end, &self.stream),
             None => self.state(end)?.presumes(end),
         };
         End::BOTH

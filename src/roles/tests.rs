@@ -6,7 +6,7 @@ use super::Contents::{Checkpoint, Data, Empty, Promoted, Promoting};
 use super::End::{Source, Target};
 use super::{End, Roles, Site, SiteState, Survey, Unreadable};
 use crate::etcd::ids::ClusterId;
-use crate::pipeline::freeze::GuardPolicy;
+use crate::pipeline::freeze::{self, GuardPolicy};
 
 fn sites(name: &str, cluster: u64) -> Vec<Site> {
     let contents = [Empty, Data, Checkpoint, Promoting, Promoted];
@@ -15,7 +15,7 @@ fn sites(name: &str, cluster: u64) -> Vec<Site> {
         |(contents, is_frozen, partner, time, guard)| SiteState {
             cluster: ClusterId(cluster),
             revision: 7,
-            is_frozen,
+            frozen_by: is_frozen.then(|| freeze::member(ClusterId(partner), "default", 0)),
             contents,
             partner: Some(ClusterId(partner)),
             had_data: true,
@@ -42,6 +42,7 @@ fn surveys() -> impl Iterator<Item = Survey> {
         source,
         target,
         has_names: true,
+        stream: "default".to_owned(),
     })
 }
 
@@ -50,6 +51,7 @@ fn reversed(survey: &Survey) -> Survey {
         source: survey.target.clone(),
         target: survey.source.clone(),
         has_names: true,
+        stream: "default".to_owned(),
     }
 }
 

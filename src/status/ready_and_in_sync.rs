@@ -75,7 +75,7 @@ impl Page {
         let why = Message::plain(match self.phase == PhaseName::Promoted {
             true => {
                 "the standby was promoted, so replication has ended; hint: set up a standby for \
-                 that cluster, or follow the failback runbook"
+                 that cluster (runbook rejoin.md)"
             }
             false => {
                 "the standby is being promoted; hint: if the promotion was interrupted, run the \

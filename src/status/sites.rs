@@ -40,7 +40,7 @@ impl SitePage {
         let state = match &site.reading {
             Err(unreadable) if unreadable.is_refused => "access_denied",
             Err(_) => "unreachable",
-            Ok(state) if state.is_frozen => "frozen",
+            Ok(state) if state.is_frozen() => "frozen",
             Ok(state) => match state.contents {
                 Contents::Empty => "empty",
                 Contents::Checkpoint => "has_checkpoint",

@@ -292,12 +292,7 @@ fn seeds_with_rare_sequences() {
 /// `ETCD_SYNCER_TEST_SEEDS` is one seed, or a range such as `0..50000`.
 #[test]
 fn random_faults() {
-    let seeds = std::env::var("ETCD_SYNCER_TEST_SEEDS").unwrap_or("0..30".to_owned());
-    let number = |text: &str| text.parse::<u64>().expect("a seed");
-    let seeds = match seeds.split_once("..") {
-        Some((first, end)) => number(first)..number(end),
-        None => number(&seeds)..number(&seeds) + 1,
-    };
+    let seeds = random::seeds(0..30);
     // One thread: a hook that another thread forks would briefly hold the data directories' locks.
     assert_all_hold(seeds.map(random::scenario));
 }

@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use etcd_syncer::archive::{Clock, Timestamp};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::Notify;
 
@@ -89,4 +90,12 @@ fn wait_for_children(list: &File) {
             std::thread::sleep(POLL_EVERY);
         }
     }
+}
+
+/// The time of day in a run that began at `started`. It is always ahead of the real one.
+pub(crate) fn time_of_day(started: tokio::time::Instant) -> Clock {
+    const YEAR_2100: u64 = 4_102_444_800_000;
+    Clock(Arc::new(move || {
+        Timestamp(YEAR_2100 + started.elapsed().as_millis() as u64)
+    }))
 }

@@ -1,6 +1,6 @@
 //! Simulates failovers, switchovers and failbacks: the real commands and instances, on fake
 //! clusters and a paused clock, with clients, operators and faults. `cases` has the tests, `play`
-//! the course of a run, and `checks` the properties.
+//! the course of a run, and `checks` the properties. `sites` simulates changing roles.
 
 #![allow(
     clippy::unwrap_used,
@@ -33,5 +33,7 @@ mod random;
 mod run;
 mod scenario;
 mod schedule;
+mod sites;
 mod sweep;
+mod trace;
 mod world;

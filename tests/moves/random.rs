@@ -1,5 +1,7 @@
 //! Derives a scenario from a seed.
 
+use std::ops::Range;
+
 use fastrand::Rng;
 
 use crate::faults::{Fault, Injection, Trigger};
@@ -70,6 +72,18 @@ fn faults(rng: &mut Rng, streams: usize, choices: &[Fault]) -> Vec<Injection> {
     faults.collect()
 }
 
-fn pick<T: Copy>(rng: &mut Rng, choices: &[T]) -> T {
+pub(crate) fn pick<T: Copy>(rng: &mut Rng, choices: &[T]) -> T {
     choices[rng.usize(..choices.len())]
+}
+
+/// Those of `ETCD_SYNCER_TEST_SEEDS`, or else `usual`.
+pub(crate) fn seeds(usual: Range<u64>) -> Range<u64> {
+    let Ok(seeds) = std::env::var("ETCD_SYNCER_TEST_SEEDS") else {
+        return usual;
+    };
+    let number = |text: &str| text.parse::<u64>().expect("a seed");
+    match seeds.split_once("..") {
+        Some((first, end)) => number(first)..number(end),
+        None => number(&seeds)..number(&seeds) + 1,
+    }
 }

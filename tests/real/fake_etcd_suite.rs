@@ -282,6 +282,20 @@ async fn observe(server: Server) -> Result<Vec<String>> {
         anyhow::Ok(status.header().map(|header| header.cluster_id()))
     };
     let before = id(&mut it).await?;
+    match &mut it.server {
+        Server::Real(cluster) => {
+            let backup = tempfile::NamedTempFile::new()?;
+            cluster.save(0, backup.path()).await?;
+            cluster.restore(backup.path()).await?;
+        }
+        Server::Fake(etcd) => {
+            let backup = etcd.lock().clone();
+            etcd.lock().restore(&backup);
+        }
+    }
+    it.client = it.server.client().await?;
+    ensure!(id(&mut it).await? == before, "a restore keeps the id");
+    it.get(GetOptions::new()).await;
     it.restart(true).await?;
     ensure!(id(&mut it).await? == before, "emptying keeps the id");
     it.get(GetOptions::new()).await;

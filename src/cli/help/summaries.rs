@@ -165,7 +165,7 @@ const SUBCOMMANDS: &[Summary] = &[
             PRIMARY,
             STREAM,
         ],
-        example: "etcd-syncer promote --config=/etc/etcd-syncer.yaml --fence-primary",
+        example: "etcd-syncer promote --config=/etc/etcd-syncer.yaml --to=berlin",
     },
     Summary {
         command: "switch",
@@ -183,7 +183,7 @@ const SUBCOMMANDS: &[Summary] = &[
             PRIMARY,
             STREAM,
         ],
-        example: "etcd-syncer switch --config=/etc/etcd-syncer.yaml --dry-run",
+        example: "etcd-syncer switch --config=/etc/etcd-syncer.yaml --to=berlin --dry-run",
     },
     Summary {
         command: "rejoin",

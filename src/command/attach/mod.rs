@@ -87,8 +87,13 @@ impl AttachOptions {
             }
             // Reachability is tested only if the learner has not been added yet.
             if primary.learner_id.is_none() {
-                let checked =
-                    Box::pin(reachability::check(&self.peers, primary, &mut report)).await;
+                let checked = Box::pin(reachability::check(
+                    &self.peers,
+                    config.standby.site().is_some(),
+                    primary,
+                    &mut report,
+                ))
+                .await;
                 door = report.passed(checked).flatten();
             }
         }

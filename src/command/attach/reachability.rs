@@ -86,8 +86,11 @@ impl TestListener {
 
 /// Checks that the members can reach the advertised URL, before anything is added. Returns `None`
 /// if a waiting `etcd-syncer run` already listens at one of the learner's URLs.
+/// With `may_be_remote`, that instance may also run on another host with its port closed, as it
+/// does until it has a standby.
 pub(super) async fn check(
     peers: &RaftSettings,
+    may_be_remote: bool,
     primary: &PrimaryMembers,
     report: &mut Checklist<'_>,
 ) -> Result<Option<TestListener>, Check> {
@@ -105,7 +108,7 @@ pub(super) async fn check(
     };
     let waiting = |url| format!("`etcd-syncer run` is listening at {url}, waiting to be added");
     // The members will connect to the active instance, which need not be the one on this host.
-    for url in peers.learner_urls.iter().skip(1) {
+    for url in &peers.learner_urls {
         if (ReachabilityProbe { url, ..knock }).is_waiting().await {
             report.ok("peer port", waiting(url));
             return Ok(None);
@@ -114,8 +117,12 @@ pub(super) async fn check(
     let address = peers.listen;
     let listener = match TcpListener::bind(address).await {
         Ok(listener) => listener,
-        Err(_) if knock.is_waiting().await => {
-            report.ok("peer port", waiting(&peers.advertise));
+        Err(error) if may_be_remote && error.kind() == std::io::ErrorKind::AddrNotAvailable => {
+            report.warning(
+                "peer port",
+                format!("not tested: {address} is on another host"),
+                None,
+            );
             return Ok(None);
         }
         Err(error) => {
@@ -126,6 +133,9 @@ pub(super) async fn check(
     };
     let door = TestListener::open(peers, listener);
     let is_us = check_self_reachable(&door, &knock, address, report).await?;
+    if may_be_remote && !is_us {
+        return Ok(None);
+    }
     probe_voters(&door, &knock, primary, is_us, report).await;
     Ok(Some(door))
 }
@@ -220,8 +230,8 @@ async fn check_self_reachable(
                 knock.url,
                 crate::exit::with_causes(&error)
             );
-            let remedy = "check the address, and that its port is the port of --listen-peer-url \
-                 or is forwarded to it";
+            let remedy = "unless the instance runs on another host, check the address, and that \
+                 its port is the port of --listen-peer-url or is forwarded to it";
             report.warning("peer port", found, Some(remedy.into()));
             Ok(false)
         }

@@ -14,7 +14,6 @@ use crate::roles::{End, Survey};
 
 /// A choice of one site, valid while its records stay as the survey has found them.
 pub(crate) struct Choice<'a> {
-    pub(crate) stream: &'a str,
     pub(crate) survey: &'a Survey,
     pub(crate) chosen: End,
     pub(crate) time: u64,
@@ -36,7 +35,7 @@ impl Choice<'_> {
     }
 
     async fn try_write(&self, cluster: &Cluster) -> Result<bool, Failure> {
-        let stream = self.stream;
+        let stream = &self.survey.stream;
         let seen = self
             .survey
             .state(self.chosen)

@@ -98,6 +98,7 @@ impl Surveyor {
                     reading: target,
                 },
                 has_names,
+                stream: self.target.stream.clone(),
             }
         })
     }
@@ -215,7 +216,9 @@ impl SiteReader {
         let state = SiteState {
             cluster: header.cluster,
             revision: header.revision,
-            is_frozen: blocking.into_iter().any(freeze::is_member),
+            frozen_by: blocking
+                .into_iter()
+                .find(|member| freeze::is_member(*member)),
             contents: match &keys.record {
                 None if header.revision <= 1 => Contents::Empty,
                 None => Contents::Data,

@@ -87,7 +87,6 @@ impl AsIs {
         let chosen = standby.cluster();
         chosen.thaw(&chosen.half_frozen_by().await?).await?;
         let choice = Choice {
-            stream: &clusters.stream,
             survey,
             chosen: End::Target,
             time: survey.next_choice(clusters.clock.unix_seconds()),

@@ -108,7 +108,6 @@ async fn confirm_repetition(
     survey.require(assessment.repeats_blindly, "verify the roles")?;
     let stored = survey.state(End::Target).and_then(|state| state.guard);
     let choice = Choice {
-        stream: &clusters.stream,
         survey: &survey,
         chosen: End::Target,
         time: survey.next_choice(clusters.clock.unix_seconds()),

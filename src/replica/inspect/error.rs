@@ -53,8 +53,7 @@ pub enum ContactError {
     },
     #[error(
         "standby {cluster} was promoted at index {index} of {primary} and is now a primary, so \
-         stream {stream:?} has ended; hint: to replicate this cluster, specify it as the primary \
-         of another standby"
+         stream {stream:?} has ended; hint: give that cluster a standby (runbook rejoin.md)"
     )]
     Promoted {
         cluster: ClusterId,

@@ -37,6 +37,8 @@ const EXPIRE_EVERY: Duration = Duration::from_millis(500);
 #[derive(Clone)]
 pub(crate) struct FakeEtcd(Arc<Mutex<Member>>);
 
+/// A clone serves as a backup.
+#[derive(Clone)]
 pub(crate) struct Member {
     pub(crate) cluster_id: u64,
     pub(crate) version: &'static str,
@@ -140,6 +142,15 @@ impl Member {
             changed: self.changed.clone(),
             ..Self::empty(self.cluster_id, self.version)
         };
+        self.start();
+    }
+
+    /// Like `rebuild`, from a snapshot: the log starts again, and the alarms return too.
+    pub(crate) fn restore(&mut self, backup: &Self) {
+        self.rebuild();
+        self.store = backup.store.clone();
+        self.leases = backup.leases.clone();
+        self.alarms = backup.alarms.clone();
         self.start();
     }
 

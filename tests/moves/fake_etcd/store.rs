@@ -18,6 +18,7 @@ const TXN_OPS_MAX: usize = 128;
 
 pub(crate) type Keys = BTreeMap<Vec<u8>, PbKeyValue>;
 
+#[derive(Clone)]
 pub(crate) struct Store {
     pub(crate) revision: i64,
     pub(crate) compacted: i64,

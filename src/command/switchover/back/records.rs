@@ -92,7 +92,9 @@ impl RejoinOptions {
             true => self.last_common_state(&survey, both).await?,
             false => self.promotion(&survey, both).await?.checkpoint,
         };
-        let existing = self.existing_checkpoint(both).await?;
+        let is_own =
+            !survey.has_names || survey.contents(End::Target) == Some(Contents::Checkpoint);
+        let existing = self.existing_checkpoint(both).await?.filter(|_| is_own);
         let scope = match existing {
             Some(_) => scope(&promoted_at)?,
             None => self.unclaimed_scope(&promoted_at, both).await?,

@@ -169,7 +169,6 @@ impl Run<'_> {
         }
         let stored = survey.state(End::Source).and_then(|state| state.guard);
         let choice = Choice {
-            stream: &options.stream,
             survey,
             chosen: End::Source,
             time: survey.next_choice(options.clock.unix_seconds()),

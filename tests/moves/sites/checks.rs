@@ -1,0 +1,157 @@
+//! The properties of changing roles. They rest on what the operators have done, and on the true
+//! state of the clusters.
+
+use std::time::Duration;
+
+use etcd_syncer::pipeline::reserved;
+use etcd_syncer::status::{Page, Severity, State};
+use tokio::time::{Instant, sleep};
+
+use super::commands::{Order, Verb};
+use super::network::Process;
+use super::service::pages;
+use super::world::{STREAM, World};
+use crate::fake_etcd::grpc::{Call, Reply};
+use crate::world::Site;
+
+/// After the last fault: an instance's retry, the expiry of a lock, and a reading of the roles.
+const SETTLES_WITHIN: Duration = Duration::from_secs(25);
+const POLL_EVERY: Duration = Duration::from_millis(500);
+
+struct Seen {
+    revision: i64,
+    is_frozen: bool,
+    open: Option<Vec<u8>>,
+}
+
+fn see(world: &World, site: Site) -> Seen {
+    let cluster = world.cluster(site);
+    Seen {
+        revision: cluster.store.revision,
+        is_frozen: cluster.is_frozen(),
+        open: cluster.value(&reserved::open_key(STREAM)),
+    }
+}
+
+/// Lets a call arrive, and checks its effect.
+pub(super) fn apply(process: &Process, site: Site, call: &Call) -> Reply {
+    let world = &process.world;
+    tracing::debug!("{} to {site:?}", call.method);
+    let before = see(world, site);
+    let reply = call.apply();
+    let after = see(world, site);
+    let is_chosen = world.chosen() == site;
+    let is_written = after.revision != before.revision;
+    let Some(order) = process.order else {
+        require!(
+            world,
+            !(is_chosen && after.is_frozen && !before.is_frozen),
+            "the guard froze the chosen site"
+        );
+        require!(
+            world,
+            !(is_chosen && is_written),
+            "an instance wrote to the chosen site"
+        );
+        return reply;
+    };
+    let is_lost = world.state().damaged == Some(site.other());
+    let is_opened = after.open.is_some() && after.open != before.open;
+    // Once the chosen site has lost its records, to unfreeze the other one is to choose it.
+    let is_revived = is_lost && before.is_frozen && !after.is_frozen && order.primary() == site;
+    if is_opened || is_revived {
+        require!(
+            world,
+            is_chosen || is_lost || order.verb.moves_clients(),
+            "{order:?} changed the primary"
+        );
+        tracing::info!("CHOSEN: {site:?}");
+        let mut state = world.state();
+        state.chosen = site;
+        state.chosen_at = Instant::now();
+    }
+    let is_overwritten = is_chosen
+        && is_written
+        && order
+            == Order {
+                verb: Verb::Rejoin,
+                to: site,
+            };
+    require!(world, !is_overwritten, "a rejoin wrote to the chosen site");
+    reply
+}
+
+/// A hook has run, or would have. Another operator may have chosen again during the command.
+pub(super) fn clients_were_sent(world: &World, to: Site, confirmed_at: Instant) {
+    let is_outdated = world.state().chosen_at > confirmed_at;
+    require!(
+        world,
+        world.chosen() == to || is_outdated,
+        "a hook abandoned the chosen site"
+    );
+}
+
+pub(super) async fn eventually(holds: impl Fn() -> bool) -> bool {
+    let deadline = Instant::now() + SETTLES_WITHIN;
+    while !holds() && Instant::now() < deadline {
+        sleep(POLL_EVERY).await;
+    }
+    holds()
+}
+
+/// Without a standby, every instance warns, and a second writable cluster is frozen or alerted.
+pub(super) async fn status_is_true(world: &World) {
+    let chosen = world.chosen();
+    let other = chosen.other();
+    if world.cluster(other).is_standby_at(other) {
+        return;
+    }
+    let is_readable = [chosen, other]
+        .iter()
+        .all(|site| world.cluster(*site).is_running);
+    let is_moving = world.cluster(chosen).is_standby_at(chosen);
+    let is_true = |page: &Page| {
+        let stale = world.cluster(other);
+        let is_split = stale.accepts_writes() && stale.store.revision > 1;
+        match page.verdict.state {
+            State::SplitBrain | State::RolesUndecided => true,
+            State::Promoted if is_readable && !is_moving => !is_split,
+            _ => {
+                (!is_readable || is_moving)
+                    && !matches!(page.verdict.severity, Severity::Good | Severity::Calm)
+            }
+        }
+    };
+    let is_reported =
+        eventually(|| !pages(world).is_empty() && pages(world).iter().all(is_true)).await;
+    let verdicts = Vec::from_iter(pages(world).into_iter().map(|page| page.verdict.state));
+    require!(
+        world,
+        is_reported,
+        "without a standby, the status is {verdicts:?}"
+    );
+}
+
+/// True if a write to the chosen site reaches the other one, and the instances say so.
+pub(super) async fn is_protected(world: &World) -> bool {
+    let chosen = world.chosen();
+    let value = format!("{:?}", world.started.elapsed());
+    if world.cluster(chosen).put("/probe", &value, 0).is_err() {
+        return false;
+    }
+    let keys = |site| {
+        let cluster = world.cluster(site);
+        let keys = cluster
+            .store
+            .keys
+            .values()
+            .filter(|stored| stored.key.starts_with(b"/"));
+        Vec::from_iter(keys.map(|stored| [stored.key.clone(), stored.value.clone()]))
+    };
+    let is_in_sync = || {
+        pages(world)
+            .iter()
+            .any(|page| page.verdict.state == State::InSync)
+    };
+    eventually(|| keys(chosen) == keys(chosen.other()) && is_in_sync()).await
+}

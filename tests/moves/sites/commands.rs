@@ -1,0 +1,190 @@
+//! Runs one real command as the command line does, without the output.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use etcd_syncer::command::attach::mark_standby;
+use etcd_syncer::command::sites::Surveyor;
+use etcd_syncer::command::switchover::back::{Failback, RejoinOptions};
+use etcd_syncer::command::switchover::step_timings::FinishedStep;
+use etcd_syncer::command::switchover::{AsIs, Clusters, Margins, Move, MoveKind};
+use etcd_syncer::config::Hook;
+use etcd_syncer::exit::Fatal;
+use etcd_syncer::text::Command;
+use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
+use tracing::Instrument as _;
+
+use super::checks;
+use super::network::Process;
+use super::world::{BOTH, STREAM, World, name};
+use crate::clock::time_of_day;
+use crate::world::Site;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Verb {
+    Attach,
+    Switch,
+    Promote,
+    Force,
+    AsIs,
+    Abort,
+    Rejoin,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Order {
+    pub(super) verb: Verb,
+    pub(super) to: Site,
+}
+
+impl Verb {
+    pub(super) fn to(self, to: Site) -> Order {
+        Order { verb: self, to }
+    }
+
+    pub(super) fn moves_clients(self) -> bool {
+        matches!(
+            self,
+            Self::Switch | Self::Promote | Self::Force | Self::AsIs
+        )
+    }
+}
+
+impl Order {
+    /// The site that the operator wants as the primary.
+    pub(super) fn primary(self) -> Site {
+        if self.verb.moves_clients() {
+            self.to
+        } else {
+            self.to.other()
+        }
+    }
+
+    fn parse(command: &Command) -> Self {
+        let words = Vec::from_iter(command.words());
+        let verb = match words[1..] {
+            ["attach", _] => Verb::Attach,
+            ["rejoin", _] => Verb::Rejoin,
+            ["switch", "--abort", _] => Verb::Abort,
+            ["promote", "--force", _] => Verb::Force,
+            ["promote", "--as-is", _] => Verb::AsIs,
+            _ => panic!("unknown advice: {command}"),
+        };
+        verb.to(BOTH
+            .into_iter()
+            .find(|site| words.last().unwrap().ends_with(name(*site)))
+            .unwrap())
+    }
+
+    fn process(self, world: &Arc<World>) -> Process {
+        Process {
+            world: Arc::clone(world),
+            order: Some(self),
+            killed: CancellationToken::new(),
+        }
+    }
+
+    /// Returns true on success. The operator confirms after `hesitation`.
+    pub(super) async fn run(self, world: &Arc<World>, hesitation: Duration) -> bool {
+        let process = self.process(world);
+        let started = Instant::now();
+        let span = tracing::info_span!("command", verb = ?self.verb, to = ?self.to);
+        span.in_scope(|| tracing::info!("started"));
+        let running = Box::pin(self.execute(&process, hesitation)).instrument(span.clone());
+        let result = process.killed.run_until_cancelled(running).await;
+        process.killed.cancel();
+        let _entered = span.enter();
+        let is_done = matches!(result, Some(Ok(())));
+        tracing::info!(
+            "ended: {:?}",
+            result.map(|result| result.map_err(|error| error.to_string()))
+        );
+        let has_run_hook = std::fs::remove_file(self.hook_file(world)).is_ok();
+        if has_run_hook || is_done && self.verb.moves_clients() {
+            checks::clients_were_sent(world, self.to, started + hesitation);
+        }
+        is_done
+    }
+
+    fn hook_file(self, world: &World) -> std::path::PathBuf {
+        world
+            .directory
+            .join(format!("{:?}-{}", self.verb, name(self.to)))
+    }
+
+    async fn execute(self, process: &Process, hesitation: Duration) -> Result<(), Fatal> {
+        let clusters = self.clusters(process);
+        match self.verb {
+            Verb::Attach => mark_standby(&process.config(self.to)).await,
+            Verb::Abort => Box::pin(Move::abort(clusters, MoveKind::Switchover, false, show)).await,
+            Verb::AsIs => {
+                let plan = AsIs::check(clusters).await?;
+                sleep(hesitation).await;
+                Box::pin(plan.execute(show)).await.map(drop)
+            }
+            Verb::Rejoin => {
+                let directory = process.world.directory.clone();
+                let mut options = RejoinOptions::new(
+                    clusters.standby,
+                    clusters.primary.unwrap(),
+                    clusters.stream,
+                    directory,
+                );
+                options.clock = clusters.clock;
+                let plan = Box::pin(Failback::check(options.clone(), false)).await?;
+                sleep(hesitation).await;
+                let reports = Box::pin(plan.execute(show)).await?;
+                options.finish(&reports[0]).await
+            }
+            Verb::Switch | Verb::Promote | Verb::Force => {
+                let kind = if self.verb == Verb::Switch {
+                    MoveKind::Switchover
+                } else {
+                    MoveKind::Failover
+                };
+                let plan = Box::pin(Move::check(clusters, kind, false)).await?;
+                sleep(hesitation).await;
+                let signal = plan.announce().await;
+                let moved = Box::pin(plan.execute(|_, step| show(step))).await;
+                signal.end().await;
+                moved.map(drop)
+            }
+        }
+    }
+
+    fn clusters(self, process: &Process) -> Clusters {
+        let world = &process.world;
+        let config = process.config(self.to);
+        let mut clusters = Clusters::of_standby(config.standby, STREAM.to_owned());
+        clusters.primary = config.primary;
+        clusters.clock = time_of_day(world.started);
+        clusters.force = matches!(self.verb, Verb::Switch | Verb::Abort | Verb::Force);
+        clusters.handover.fences_primary = !matches!(self.verb, Verb::Switch | Verb::Abort);
+        clusters.handover.on_open = world.has_hooks.then(|| Hook {
+            command: format!(": > '{}'", self.hook_file(world).display()),
+            timeout: Duration::from_secs(10),
+        });
+        clusters.margins = Margins {
+            entries: 1,
+            unseen_revisions: 5,
+            later_revisions: 1,
+        };
+        clusters
+    }
+}
+
+fn show(step: &FinishedStep) {
+    tracing::info!("{}: {}", step.id, step.what);
+}
+
+/// The commands that `status` suggests for the roles.
+pub(super) async fn advice(world: &Arc<World>) -> Vec<Order> {
+    let config = Verb::Attach.to(Site::B).process(world).config(Site::B);
+    let advice = Surveyor::new(config.primary.as_ref(), &config.standby, STREAM)
+        .read()
+        .await
+        .advice();
+    tracing::info!("status: {advice}");
+    advice.commands().map(Order::parse).collect()
+}

@@ -1,0 +1,49 @@
+//! Simulates two named sites through up to six moves: the real commands, and real instances that
+//! follow the roles. `play` has the course of a run, and `checks` the properties.
+//!
+//! The source is the watch, which checks a restored primary's history as the real learner does.
+
+mod checks;
+mod commands;
+mod network;
+mod play;
+mod service;
+mod world;
+
+use std::time::Duration;
+
+use self::world::World;
+use crate::trace::Trace;
+use crate::{clock, random};
+
+/// In simulated time.
+const ENDS_WITHIN: Duration = Duration::from_secs(7200);
+
+/// Returns the first violation, and prints the log that led to it.
+fn run(seed: u64) -> Option<String> {
+    fastrand::seed(seed);
+    let _is_first = tempfile::env::override_temp_dir(env!("CARGO_TARGET_TMPDIR").as_ref());
+    let directory = tempfile::tempdir().unwrap();
+    let trace = Trace::default();
+    // A real shell makes a run slower.
+    let has_hooks = seed.is_multiple_of(16);
+    let violation = clock::runtime(has_hooks).block_on(async {
+        let _logging = trace.start();
+        let world = World::new(seed, directory.path().into(), has_hooks);
+        tokio::select! {
+            biased;
+            () = Box::pin(play::play(&world)) => {}
+            () = Box::pin(service::run_all(&world)) => unreachable!(),
+            () = tokio::time::sleep(ENDS_WITHIN) => require!(world, false, "the run does not end"),
+        }
+        world.violations().first().cloned()
+    })?;
+    println!("{}FAILED seed {seed}: {violation}", trace.text());
+    Some(format!("seed {seed}: {violation}"))
+}
+
+#[test]
+fn changing_roles() {
+    let violations = Vec::from_iter(random::seeds(0..24).filter_map(run));
+    assert!(violations.is_empty(), "{violations:#?}");
+}

@@ -1,0 +1,110 @@
+//! The state of one run: the clusters, the faults in effect, and the operator's last choice.
+
+use std::collections::VecDeque;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use etcd_syncer::daemon::Current;
+use etcd_syncer::ledger::checkpoint::StreamRecord;
+use etcd_syncer::pipeline::reserved;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use super::network::{Cut, Injection};
+use crate::fake_etcd::{FakeEtcd, Member};
+use crate::world::Site;
+
+pub(super) const STREAM: &str = "default";
+pub(super) const BOTH: [Site; 2] = [Site::A, Site::B];
+
+pub(super) struct World {
+    pub(super) seed: u64,
+    pub(super) started: Instant,
+    pub(super) directory: PathBuf,
+    pub(super) has_hooks: bool,
+    pub(super) clusters: [FakeEtcd; 2],
+    state: Mutex<State>,
+    violations: Mutex<Vec<String>>,
+}
+
+pub(super) struct State {
+    /// The site that an operator has chosen last. No process can read this.
+    pub(super) chosen: Site,
+    pub(super) chosen_at: Instant,
+    /// The site that was emptied or restored since the last complete pair.
+    pub(super) damaged: Option<Site>,
+    pub(super) faults: VecDeque<Injection>,
+    pub(super) cuts: Vec<Cut>,
+    pub(super) healed_at: Instant,
+    /// Cancelled by a reboot of the instances' hosts.
+    pub(super) power: CancellationToken,
+    pub(super) instances: Vec<Current>,
+}
+
+impl World {
+    pub(super) fn new(seed: u64, directory: PathBuf, has_hooks: bool) -> Arc<Self> {
+        let started = Instant::now();
+        let version = if seed.is_multiple_of(3) {
+            "3.5.33"
+        } else {
+            "3.6.14"
+        };
+        let state = State {
+            chosen: Site::A,
+            chosen_at: started,
+            damaged: None,
+            faults: VecDeque::new(),
+            cuts: Vec::new(),
+            healed_at: started,
+            power: CancellationToken::new(),
+            instances: Vec::new(),
+        };
+        Arc::new(Self {
+            seed,
+            started,
+            directory,
+            has_hooks,
+            clusters: [0xa, 0xb].map(|id| FakeEtcd::start(id, version)),
+            state: Mutex::new(state),
+            violations: Mutex::default(),
+        })
+    }
+
+    pub(super) fn state(&self) -> MutexGuard<'_, State> {
+        self.state.try_lock().unwrap()
+    }
+
+    pub(super) fn violations(&self) -> MutexGuard<'_, Vec<String>> {
+        self.violations.try_lock().unwrap()
+    }
+
+    pub(super) fn chosen(&self) -> Site {
+        self.state().chosen
+    }
+
+    pub(super) fn cluster(&self, site: Site) -> MutexGuard<'_, Member> {
+        self.clusters[site as usize].lock()
+    }
+}
+
+pub(super) fn name(site: Site) -> &'static str {
+    ["paris", "berlin"][site as usize]
+}
+
+impl Member {
+    pub(super) fn value(&self, key: &[u8]) -> Option<Vec<u8>> {
+        Some(self.store.keys.get(key)?.value.clone())
+    }
+
+    /// True for a standby that was set up at `site`, also during its promotion.
+    pub(super) fn is_standby_at(&self, site: Site) -> bool {
+        let record = self.value(&reserved::checkpoint_key(STREAM));
+        let record = record.map(|bytes| StreamRecord::decode(&bytes).unwrap());
+        self.value(&reserved::site_key(STREAM)) == Some(name(site).into())
+            && record.is_some_and(|record| {
+                !record
+                    .promotion()
+                    .is_some_and(|promotion| promotion.is_open())
+            })
+    }
+}
