@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 use tokio::task::JoinSet;
 
-use crate::harness::{Cluster, Syncer, Workload};
+use crate::harness::{Cluster, Workload, http_get};
 use crate::screen::Screen;
 
 const CLIENTS: usize = 4;
@@ -19,7 +19,7 @@ pub(crate) async fn run(
     screen: &mut Screen,
     length: Duration,
     primary: &mut Cluster,
-    syncer: &Syncer,
+    status_address: &str,
 ) -> Result<()> {
     screen.say(format!(
         "\n5. For {} s, {CLIENTS} more clients send puts, deletes, transactions and lease \
@@ -33,7 +33,7 @@ pub(crate) async fn run(
     let time = || format!("   {:4.1} s", started.elapsed().as_secs_f64());
     let follow = async |screen: &mut Screen, until: Duration| {
         while started.elapsed() < until {
-            screen.live(&format!("{}  {}", time(), lag(syncer).await?));
+            screen.live(&format!("{}  {}", time(), lag(status_address).await?));
             tokio::time::sleep(POLL_PERIOD).await;
         }
         anyhow::Ok(())
@@ -63,8 +63,9 @@ async fn work(endpoints: Vec<String>, until: Instant) -> Result<()> {
 }
 
 /// Formats the current lag. Fails if etcd-syncer has exited or halted.
-async fn lag(syncer: &Syncer) -> Result<String> {
-    let status = syncer.status().await?;
+async fn lag(status_address: &str) -> Result<String> {
+    let response = http_get(status_address, "/status").await?;
+    let status: serde_json::Value = serde_json::from_str(&response.body)?;
     if let Some(reason) = status["halted"]["reason"].as_str() {
         bail!("replication halted: {reason}");
     }

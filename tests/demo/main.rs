@@ -1,6 +1,6 @@
 //! `make demo`: replicates a real etcd cluster to a seeded standby, kills the primary's leader
-//! under load, undoes a deletion, switches over, and checks that a client kept its watch and its
-//! lock. `steps` contains the sequence.
+//! under load, undoes a deletion, switches over and back, and checks that a client kept its watch
+//! and its lock. `steps` contains the sequence.
 //!
 //! Exits with 0 on success, with 1 if a step or a check fails, and with 130 if interrupted. One
 //! future owns everything that is started, so dropping it kills the processes and deletes their
@@ -23,7 +23,7 @@ use std::process::ExitCode;
 
 use clap::Parser;
 
-/// Demonstrates replication and a switchover between two real etcd clusters on this machine.
+/// Demonstrates replication and a round trip between two real etcd clusters on this machine.
 #[derive(Debug, Parser)]
 #[command(name = "demo")]
 struct Args {

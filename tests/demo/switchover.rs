@@ -1,4 +1,4 @@
-//! The demo's final steps: a switchover, and the checks that the worker kept its watch and lock.
+//! The demo's final steps: a round trip, and the checks that the worker kept its watch and lock.
 
 use std::time::Duration;
 
@@ -16,28 +16,48 @@ const MOVED_WITHIN: Duration = Duration::from_secs(15);
 const DISCONNECTED_FOR: Duration = Duration::from_secs(1);
 const RIVAL_WAITS: Duration = Duration::from_secs(2);
 
-/// Switches over, moves the clients, and checks the worker's watch and lock.
 pub(crate) async fn run(
     screen: &mut Screen,
     commands: &Commands,
     clients: &Clients,
-    standby: &Cluster,
+    paris: &Cluster,
+    berlin: &Cluster,
 ) -> Result<()> {
     screen.say(
         "\n8. Switch over while the producer keeps writing. The worker's watch is disconnected \
          first, so\n   that it falls behind and has to resume from the standby's history.",
     );
+    switch(screen, commands, clients, "berlin", berlin).await?;
+    screen.say("\n9. Make paris the standby. The running instance changes its direction.");
+    commands.show(screen, "rejoin paris --yes").await?;
+    commands.wait_in_sync().await?;
+    screen.say("\n10. Move back with the same two commands.");
+    switch(screen, commands, clients, "paris", paris).await?;
+    check_rival_waits(screen, clients, paris).await?;
+    commands.show(screen, "rejoin berlin --yes").await?;
+    commands.wait_in_sync().await.map(drop)
+}
+
+/// Switches over, moves the clients, and checks the worker's watch and lock.
+async fn switch(
+    screen: &mut Screen,
+    commands: &Commands,
+    clients: &Clients,
+    site: &str,
+    standby: &Cluster,
+) -> Result<()> {
     clients.disconnect_watch();
     sleep(DISCONNECTED_FOR).await;
-    commands.show(screen, "switch --yes").await?;
+    commands
+        .show(screen, &format!("switch --to {site} --yes"))
+        .await?;
     let (written, watched, revision) = {
         let now = clients.progress();
         (now.written.len(), now.watched.len(), now.watched_up_to)
     };
-    screen.say(
-        "\n9. Reconnect the clients to the promoted standby. In production, a load balancer does \
-         this.",
-    );
+    screen.say(format!(
+        "\n   The clients reconnect to {site}. In production, a load balancer moves them."
+    ));
     clients.move_to(standby.client_endpoints());
     let total = check_watch(clients, written).await?;
     let (pending, new) = (written - watched, total - written);
@@ -88,7 +108,7 @@ async fn check_watch(clients: &Clients, before: usize) -> Result<usize> {
 }
 
 async fn check_lock(screen: &mut Screen, clients: &Clients, standby: &Cluster) -> Result<()> {
-    let (mut client, before) = (standby.client().await?, &clients.lock);
+    let (client, before) = (standby.client().await?, &clients.lock);
     let after = read_key(&client, before.key()).await?;
     let (revision, lease) = (after.create_revision(), after.lease());
     ensure!(
@@ -103,10 +123,18 @@ async fn check_lock(screen: &mut Screen, clients: &Clients, standby: &Cluster) -
     .await?;
     screen.say(format!(
         "   Lock   same key as in step 4: {}\n          same create revision ({revision}) and \
-         lease ({lease:x}), now renewed on the standby",
+         lease ({lease:x}), now renewed on the new primary",
         after.key_str()?
     ));
-    let mut rival = Box::pin(acquire_lock(standby.client().await?));
+    Ok(())
+}
+
+async fn check_rival_waits(
+    screen: &mut Screen,
+    clients: &Clients,
+    primary: &Cluster,
+) -> Result<()> {
+    let mut rival = Box::pin(acquire_lock(primary.client().await?));
     if let Ok(result) = timeout(RIVAL_WAITS, &mut rival).await {
         result.context("the rival's request failed")?;
         bail!("a rival acquired {LOCK} while the worker held it");
@@ -115,7 +143,7 @@ async fn check_lock(screen: &mut Screen, clients: &Clients, standby: &Cluster) -
         "          a rival requested the lock, and was still blocked after {} s",
         RIVAL_WAITS.as_secs()
     ));
-    client.unlock(before.key()).await?;
+    primary.client().await?.unlock(clients.lock.key()).await?;
     rival.await.context("the rival did not get the free lock")?;
     screen.say("          the worker released the lock, and only then did the rival acquire it");
     Ok(())

@@ -4,22 +4,18 @@ use anyhow::{Context, Result, ensure};
 use etcd_client::{DeleteOptions, GetOptions};
 
 use crate::commands::Commands;
-use crate::harness::{Cluster, Syncer, flush_archive};
+use crate::harness::{Cluster, PATIENCE, eventually};
 use crate::screen::Screen;
 
 const SETTINGS: [(&str, &str); 2] = [("settings/currency", "EUR"), ("settings/tax", "19")];
 
-pub(crate) async fn run(
-    screen: &mut Screen,
-    commands: &Commands,
-    primary: &Cluster,
-    syncer: &mut Syncer,
-) -> Result<()> {
+pub(crate) async fn run(screen: &mut Screen, commands: &Commands, primary: &Cluster) -> Result<()> {
     screen.say(
         "\n7. Delete settings/ by mistake. The standby copies the deletion, but the archive has \
          the keys.",
     );
-    flush_archive(syncer, primary).await?;
+    let has_base = async || commands.run("history --prefix=greeting").await;
+    eventually("the archive has a base", PATIENCE, has_base).await?;
     let mut client = primary.client().await?;
     for (key, value) in SETTINGS {
         client.put(key, value, None).await?;
@@ -27,7 +23,6 @@ pub(crate) async fn run(
     client
         .delete("settings/", Some(DeleteOptions::new().with_prefix()))
         .await?;
-    flush_archive(syncer, primary).await?;
     let history = commands.show(screen, "history --prefix=settings/").await?;
     let undo = history
         .lines()

@@ -48,10 +48,7 @@ fn packages_contain_all_files_of_an_installation() -> Result<()> {
             ("bin/etcd-syncer", "for arm64"),
             ("lib/systemd/system/etcd-syncer.service", &start),
             (&format!("share/doc/etcd-syncer/{licence}"), "Apache"),
-            (
-                "share/doc/etcd-syncer/etcd-syncer.yaml",
-                "standby-endpoints",
-            ),
+            ("share/doc/etcd-syncer/etcd-syncer.yaml", "sites:"),
             ("share/doc/etcd-syncer/haproxy/haproxy.cfg", "listen etcd"),
             ("share/doc/etcd-syncer/haproxy/etcd-route.sh", "#!"),
             ("share/doc/etcd-syncer/haproxy/etcd-route.service", "[Unit]"),

@@ -9,7 +9,7 @@ use crate::harness::program::{assert_contains_all, last_error, run};
 const SAMPLE: &str = include_str!("../../../deploy/etcd-syncer.yaml");
 
 /// Runs `config`. Returns the printed settings, or the error message if they are refused.
-async fn config(
+pub(super) async fn config(
     file: impl AsRef<[u8]>,
     flags: &[&str],
     envs: &[(&str, &str)],
@@ -33,12 +33,12 @@ async fn config(
     })
 }
 
-fn accepted(outcome: Result<String, String>) -> Result<String> {
+pub(super) fn accepted(outcome: Result<String, String>) -> Result<String> {
     outcome.map_err(anyhow::Error::msg)
 }
 
 /// Returns the printed settings without the comments that state their sources.
-fn values(printed: &str) -> Vec<&str> {
+pub(super) fn values(printed: &str) -> Vec<&str> {
     let lines = printed.lines().filter_map(|line| line.rsplit_once(" # "));
     lines.map(|(setting, _)| setting.trim_end()).collect()
 }
@@ -233,8 +233,9 @@ async fn config_prints_the_source_of_each_setting() -> Result<()> {
         ("ETCD_SYNCER_LOCK_TTL", "7s"),
         ("ETCD_SYNCER_STANDBY_PASSWORD", "hunter2"),
     ];
-    let file = format!("capture: /c\n{SAMPLE}");
-    let printed = accepted(config(&file, &["--stream=s"], &envs).await?)?;
+    let file = "capture: /c\nstream: other\nlock-ttl: 5s\nadvertise-peer-url: http://c:2390\n\
+                primary-endpoints: http://a:2379\nstandby-endpoints: http://b:2379\n";
+    let printed = accepted(config(file, &["--stream=s"], &envs).await?)?;
     let words: Vec<&str> = printed.split_whitespace().collect();
     let lines = [
         "stream: s # command line",
@@ -244,7 +245,7 @@ async fn config_prints_the_source_of_each_setting() -> Result<()> {
         "standby-password: (not shown) # ETCD_SYNCER_STANDBY_PASSWORD",
     ];
     assert_contains_all(&words.join(" "), &lines)?;
-    let printed = accepted(config(&file, &["--json"], &envs).await?)?;
+    let printed = accepted(config(file, &["--json"], &envs).await?)?;
     let report: serde_json::Value = serde_json::from_str(&printed)?;
     let capture = serde_json::json!({
         "name": "capture", "value": "/c", "source": "file", "file": "s.yaml", "line": 1

@@ -73,7 +73,8 @@ fn built(literals: &[(&str, String)]) -> Vec<Command> {
     for (before, text) in literals {
         let (before, words) = (before.trim_end(), &*text.clone().leak());
         let call = before.rsplit_once('(').map_or(before, |(call, _)| call);
-        if before.ends_with("Command::syncer(") {
+        // The advice on the roles builds its commands with `to`.
+        if before.ends_with("Command::syncer(") || before.ends_with("self.to(") {
             commands.push(Command::syncer(words));
         } else if before.ends_with("Command::etcdutl(") {
             commands.push(Command::etcdutl(words));
@@ -83,6 +84,8 @@ fn built(literals: &[(&str, String)]) -> Vec<Command> {
         } else if before.ends_with("\"etcdctl\",") {
             commands.push(Command::add_learner());
         } else if before.ends_with(".option(")
+            // A method of `Command` continues no earlier command.
+            && !before.ends_with("self.option(")
             && let Some(last) = commands.pop()
         {
             commands.push(last.option(words, "VALUE"));

@@ -73,8 +73,8 @@ impl<'a> Scene<'a> {
     }
 
     async fn keys(&mut self) -> Result<()> {
-        let put = "etcdctl --endpoints $A put greeting hello";
-        let values = [("$A", "$PRIMARY"), ("greeting", "services/web/1")];
+        let put = "etcdctl --endpoints $PARIS put greeting hello";
+        let values = [("$PARIS", "$PRIMARY"), ("greeting", "services/web/1")];
         self.run(put, &values).await?;
         let get = "etcdctl --endpoints \"$PRIMARY\" get \"\" --from-key --keys-only --limit 5";
         let shown = self.run(get, &[]).await?;

@@ -13,7 +13,7 @@ const GROUPS: [&str; 8] = [
 ];
 
 /// Options that only select a cluster or a stream, and are ignored in comparisons.
-const WHERE: [&str; 8] = [
+const WHERE: [&str; 9] = [
     "--config",
     "--endpoints",
     "--primary-endpoints",
@@ -21,6 +21,7 @@ const WHERE: [&str; 8] = [
     "--standby-endpoints",
     "--standby-peer-urls",
     "--stream",
+    "--to",
     "--user",
 ];
 

@@ -15,7 +15,12 @@ use crate::harness::{
 use crate::real::manual_steps;
 
 /// Commands that other tests run: the file under `tests/real`, the test's name, and the commands.
-const ELSEWHERE: [(&str, &str, &[&str]); 27] = [
+const ELSEWHERE: &[(&str, &str, &[&str])] = &[
+    (
+        "e2e/archive/undo_safety.rs",
+        "real_values_return_over_defaults_but_not_silently_across_a_gap",
+        &["undo --deletions --overwrite"],
+    ),
     (
         "e2e/archive/undo_safety.rs",
         "the_printed_command_reverts_only_the_accident",
@@ -70,7 +75,7 @@ const ELSEWHERE: [(&str, &str, &[&str]); 27] = [
     (
         "e2e/watch/mod.rs",
         "k3s_is_recognised_and_its_stream_changes_the_source",
-        &["attach --source", "run --source", "seed --source"],
+        &["run --source", "seed --source"],
     ),
     (
         "e2e/attach.rs",
@@ -91,11 +96,6 @@ const ELSEWHERE: [(&str, &str, &[&str]); 27] = [
         "e2e/old_primary.rs",
         "a_lost_primary_that_returns_is_reported_and_frozen_only_on_request",
         &["promote --fence-primary"],
-    ),
-    (
-        "e2e/old_primary.rs",
-        "a_thawed_primary_is_frozen_again_until_it_is_made_a_standby",
-        &["switch --back --dry-run"],
     ),
     (
         "e2e/check.rs",
@@ -131,17 +131,28 @@ const ELSEWHERE: [(&str, &str, &[&str]); 27] = [
     ),
     (
         "e2e/runbooks.rs",
-        "the_failover_runbook_works",
+        "the_failover_and_rebuild_runbooks_work",
         &["drill", "promote", "promote --abort"],
     ),
     (
         "e2e/runbooks.rs",
-        "the_switchover_runbook_works",
-        &["switch", "switch --abort", "switch --dry-run"],
+        "the_switchover_and_rejoin_runbooks_work",
+        &[
+            "switch",
+            "switch --abort",
+            "switch --dry-run",
+            "rejoin",
+            "rejoin --dry-run",
+        ],
     ),
     (
         "e2e/runbooks.rs",
-        "the_failback_runbook_works",
+        "the_runbook_for_undecided_roles_works",
+        &["promote --as-is"],
+    ),
+    (
+        "e2e/runbooks.rs",
+        "a_flat_file_fails_back_as_the_reference_says",
         &[
             "switch --back --reverse",
             "run --reverse",
@@ -184,7 +195,7 @@ const ELSEWHERE: [(&str, &str, &[&str]); 27] = [
 fn elsewhere(documented: &[DocumentedCommand]) -> Result<BTreeSet<Shape>> {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/real");
     let mut shapes = BTreeSet::new();
-    for (file, test, commands) in ELSEWHERE {
+    for &(file, test, commands) in ELSEWHERE {
         let text = std::fs::read_to_string(directory.join(file)).context(file)?;
         ensure!(
             text.contains(&format!("fn {test}()")),
@@ -284,10 +295,10 @@ impl Scene<'_> {
         let twice = ("--watch", "--watch | grep --max-count=2 '^stream '");
         let shown = self.run("etcd-syncer status --watch", &[twice]).await?;
         ensure!(shown.matches(STREAM).count() == 2, "{shown}");
-        let check =
-            "etcd-syncer check --standby-endpoints \"$STANDBY\" --primary-endpoints \"$PRIMARY\"";
-        self.run(check, &[]).await?;
-        let shown = self.run("etcd-syncer seed seed.db", &[]).await?;
+        self.run("etcd-syncer check", &[]).await?;
+        // This file is flat. The tutorial's test runs the command with sites.
+        let seed = "etcd-syncer seed --to berlin seed.db";
+        let shown = self.run(seed, &[(" --to berlin", "")]).await?;
         let printed = shown
             .lines()
             .filter_map(|line| line.trim_end().strip_prefix("    "));
@@ -355,8 +366,8 @@ impl Scene<'_> {
         syncer.terminate(PATIENCE).await?;
         self.primary.client().await?.put("late", "", None).await?;
         let force = ("--accept-loss", "--accept-loss --force");
-        let promote = "etcd-syncer promote --accept-loss";
-        let shown = self.run(promote, &[force]).await?;
+        let promote = "etcd-syncer promote --to berlin --accept-loss";
+        let shown = self.run(promote, &[force, (" --to berlin", "")]).await?;
         ensure!(shown.contains("now accepts writes."), "{shown}");
         let late = self.standby.client().await?.get("late", None).await?;
         ensure!(late.count() == 0, "{shown}");

@@ -1,173 +1,226 @@
-//! Runs each command of the failover, switchover and failback runbooks verbatim in a terminal, against
-//! clusters with TLS and auth and two instances of etcd-syncer.
+//! Runs each command of the runbooks that change the sites' roles verbatim in a terminal, and the
+//! reference's failback with a flat file.
+
+mod operator;
+mod scene;
 
 use std::fmt::Write as _;
-use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
+use etcd_client::GetOptions;
 
+use self::operator::Operator;
+use self::scene::{EXPORT, Scene, as_setting, read};
 use super::promote::{check_clients, write_client_data};
 use crate::harness::{
-    Cluster, Login, PASSWORD, PATIENCE, STREAM, SYNCER, Syncer, Terminal, Version, attach_pair,
-    clusters, eventually, free_port, wait_same_keys_and_values,
+    Archive, Cluster, Login, PATIENCE, STREAM, SYNCER, Version, attach_pair, clusters, free_port,
+    wait_same_keys_and_values,
 };
 
-/// An operator who follows a runbook.
-struct Operator {
-    terminal: Terminal,
-    /// The runbook's commands that have not been run yet.
-    commands: Vec<String>,
-}
-
-/// Returns the `sh` code blocks of a runbook, without their indentation.
-fn commands(page: &str) -> Result<Vec<String>> {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("deploy/runbooks");
-    let text = std::fs::read_to_string(path.join(page))?;
-    let mut commands = Vec::new();
-    let mut lines = text.lines().map(str::trim);
-    while let Some(line) = lines.next() {
-        if line == "```sh" {
-            let block = lines.by_ref().take_while(|line| *line != "```");
-            commands.push(block.collect::<Vec<_>>().join("\n"));
-        }
-    }
-    ensure!(!commands.is_empty(), "{page} shows no command");
-    Ok(commands)
-}
-
-impl Operator {
-    /// Sets up a terminal and a configuration file as on etcd-syncer's host, and loads the runbook
-    /// `page`.
-    fn new(page: &str, primary: &Cluster, standby: &Cluster) -> Result<Self> {
-        let mut terminal = Terminal::new(standby.binaries()?)?;
-        let password = terminal.directory().join("password");
-        std::fs::write(&password, PASSWORD)?;
-        let ca = |cluster: &Cluster| {
-            let security = cluster.security().context("the cluster is not secured")?;
-            anyhow::Ok(security.ca_file())
-        };
-        let password = password.display();
-        let text = format!(
-            "stream: {STREAM}\ndata-dir: {}\n\
-             standby-endpoints: {}\nstandby-cacert: {}\nstandby-password-file: {password}\n\
-             primary-endpoints: {}\nprimary-cacert: {}\n\
-             primary-user: root\nprimary-password-file: {password}\n",
-            terminal.directory().display(),
-            standby.endpoints(),
-            ca(standby)?,
-            primary.endpoints(),
-            ca(primary)?,
-        );
-        std::fs::write(terminal.directory().join("etcd-syncer.yaml"), text)?;
-        terminal.export("ETCD_SYNCER_CONFIG", "etcd-syncer.yaml");
-        Ok(Self {
-            terminal,
-            commands: commands(page)?,
-        })
-    }
-
-    /// Runs one of the runbook's commands verbatim, confirms its prompt, and returns its output.
-    async fn run(&mut self, command: &str) -> Result<String> {
-        let command = self.take(command)?;
-        self.terminal
-            .run(&command, &"yes\n".repeat(command.lines().count()))
-            .await
-    }
-
-    fn take(&mut self, command: &str) -> Result<String> {
-        let position = self.commands.iter().position(|listed| listed == command);
-        let position =
-            position.with_context(|| format!("{command:?} is not in {:?}", self.commands))?;
-        Ok(self.commands.remove(position))
-    }
-
-    fn assert_all_run(&self) -> Result<()> {
-        ensure!(self.commands.is_empty(), "never run: {:?}", self.commands);
-        Ok(())
-    }
-}
-
-const EXPORT: &str = "export ETCD_SYNCER_CONFIG=\"${ETCD_SYNCER_CONFIG:-/etc/etcd-syncer.yaml}\"";
-
-/// Also returns the last revision that clients saw.
-async fn start(members: usize) -> Result<(Cluster, Cluster, [Syncer; 2], i64)> {
-    let secured = |version| Cluster::builder(version).secured(Login::Passwords);
-    let primary = secured(Version::V3_5).members(members);
-    let (primary, standby) = clusters(primary, secured(Version::V3_6)).await?;
-    let syncers = attach_pair(&primary, &standby, &[]).await?;
-    // Use one member: up to 3.5, another member may not know the login's token yet.
-    let seen = write_client_data(&primary.client_of(0).await?).await?;
-    wait_same_keys_and_values(&primary, &standby, PATIENCE).await?;
-    Ok((primary, standby, syncers, seen))
+fn assert_hook_moved(printed: &str, from: &str, to: &str) -> Result<()> {
+    let selector = format!("{{\"spec\": {{\"selector\": {{\"site\": \"{to}\"}}}}}}");
+    let stop = format!("scale statefulset etcd-{from} --replicas 0");
+    ensure!(
+        printed.contains(&selector) && printed.contains(&stop),
+        "{printed}"
+    );
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_failover_runbook_works() -> Result<()> {
-    let (mut primary, standby, _syncers, seen) = Box::pin(start(1)).await?;
-    let mut operator = Operator::new("promote.md", &primary, &standby)?;
-    operator.run(EXPORT).await?;
+async fn the_failover_and_rebuild_runbooks_work() -> Result<()> {
+    let mut scene = Box::pin(Scene::start(1, "")).await?;
+    scene.open("promote.md").await?;
+    let operator = &mut scene.operator;
     operator.run("etcd-syncer promote --abort").await?;
     let rehearsed = operator.run("etcd-syncer drill").await?;
     ensure!(rehearsed.contains("This was a rehearsal"), "{rehearsed}");
-    primary.kill_all()?;
-    let printed = operator.run("etcd-syncer promote --fence-primary").await?;
+    scene.paris.kill_all()?;
+    let printed = operator.run("etcd-syncer promote --to berlin").await?;
     ensure!(printed.contains("now accepts writes."), "{printed}");
-    ensure!(
-        printed.contains("point clients at this cluster"),
-        "{printed}"
-    );
-    check_clients(&standby, seen).await?;
-    operator.assert_all_run()
+    assert_hook_moved(&printed, "paris", "berlin")?;
+    check_clients(&scene.berlin, scene.seen).await?;
+
+    scene.open("rebuild-site.md").await?;
+    let operator = &mut scene.operator;
+    operator.run("etcd-syncer seed --to paris seed.db").await?;
+    let seed = operator.terminal.directory().join("seed.db");
+    scene.paris.restore(&seed).await?;
+    let printed = operator.run("etcd-syncer rejoin paris").await?;
+    ensure!(!printed.contains("its own revisions"), "{printed}");
+    operator.repeat_until_success("etcd-syncer status").await?;
+    operator.run("etcd-syncer check").await?;
+    scene.assert_replicates(&scene.berlin, &scene.paris).await?;
+    scene.operator.assert_all_run()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_switchover_runbook_works() -> Result<()> {
-    let (primary, standby, _syncers, _) = Box::pin(start(3)).await?;
-    let mut operator = Operator::new("switch.md", &primary, &standby)?;
-    operator.run(EXPORT).await?;
-    operator.run("etcd-syncer switch --dry-run").await?;
+async fn the_switchover_and_rejoin_runbooks_work() -> Result<()> {
+    let mut scene = Box::pin(Scene::start(3, "")).await?;
+    scene.open("switch.md").await?;
+    let operator = &mut scene.operator;
+    operator
+        .run("etcd-syncer switch --to berlin --dry-run")
+        .await?;
     operator.run("etcd-syncer switch --abort").await?;
-    let mut client = primary.client_of(0).await?;
+    let mut client = scene.paris.client_of(0).await?;
     client.put("a", "last write", None).await?;
-    let printed = operator.run("etcd-syncer switch").await?;
+    let printed = operator.run("etcd-syncer switch --to berlin").await?;
     ensure!(printed.contains("Clients could not write for"), "{printed}");
-    let mut client = standby.client().await?;
-    let last = client.get("a", None).await?;
-    ensure!(last.kvs()[0].value() == b"last write", "{last:?}");
-    client.put("a", "", None).await?;
-    let refused = primary.client().await?.put("a", "", None).await;
+    assert_hook_moved(&printed, "paris", "berlin")?;
+    ensure!(read(&scene.berlin, "a").await?.as_deref() == Some("last write"));
+
+    scene.open("rejoin.md").await?;
+    scene
+        .operator
+        .run("etcd-syncer rejoin paris --dry-run")
+        .await?;
+    let refused = client.put("a", "", None).await;
     ensure!(refused.is_err(), "the old primary accepts writes");
+    let printed = scene.operator.run("etcd-syncer rejoin paris").await?;
+    ensure!(printed.contains("Replication is running"), "{printed}");
+    scene.assert_replicates(&scene.berlin, &scene.paris).await?;
+
+    let printed = scene
+        .operator
+        .enter("etcd-syncer switch --to paris")
+        .await?;
+    assert_hook_moved(&printed, "berlin", "paris")?;
+    scene.operator.assert_all_run()
+}
+
+/// The new primary is emptied before the old one has rejoined.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_runbook_for_undecided_roles_works() -> Result<()> {
+    let mut scene = Box::pin(Scene::start(1, "")).await?;
+    scene
+        .operator
+        .enter("etcd-syncer switch --to berlin")
+        .await?;
+    scene.berlin.rebuild().await?;
+    scene.open("roles-undecided.md").await?;
+    let operator = &mut scene.operator;
+    let status = "etcd-syncer status | grep 'berlin *undecided *empty'";
+    operator.repeat_until_success(status).await?;
+    let printed = operator
+        .run("etcd-syncer promote --to paris --as-is")
+        .await?;
+    assert_hook_moved(&printed, "berlin", "paris")?;
+    operator.run("etcd-syncer rejoin berlin").await?;
+    scene.assert_replicates(&scene.paris, &scene.berlin).await?;
+    ensure!(read(&scene.berlin, "held").await?.is_some());
+    scene.operator.assert_all_run()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_restore_runbook_works() -> Result<()> {
+    let archive = Archive::in_directory()?;
+    let mut scene = Box::pin(Scene::start(1, &format!("archive: {}", archive.url))).await?;
+    let archived = "etcd-syncer restore --force trial.db\n\
+                    etcd-syncer dump snapshot trial.db | grep held";
+    scene.operator.repeat_until_success(archived).await?;
+    scene.stop_instances().await?;
+    scene.paris.kill_all()?;
+    scene.berlin.kill_all()?;
+
+    let operator = &mut scene.operator;
+    let directory = operator.terminal.directory().to_owned();
+    operator.open("deploy/runbooks/restore.md")?;
+    operator
+        .run(&format!("{EXPORT}\netcd-syncer restore restored.db"))
+        .await?;
+    scene.paris.restore(&directory.join("restored.db")).await?;
+    operator
+        .run("etcd-syncer promote --to paris --as-is")
+        .await?;
+    scene.start_instances()?;
+    scene
+        .operator
+        .enter("etcd-syncer seed --to berlin seed.db")
+        .await?;
+    scene.berlin.restore(&directory.join("seed.db")).await?;
+    scene.operator.enter("etcd-syncer rejoin berlin").await?;
+    scene.assert_replicates(&scene.paris, &scene.berlin).await?;
+    ensure!(read(&scene.berlin, "held").await?.is_some());
+    scene.operator.assert_all_run()
+}
+
+/// Starts after a move, because only then does the primary have records.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_removal_runbook_works() -> Result<()> {
+    let mut scene = Box::pin(Scene::start(1, "")).await?;
+    scene
+        .operator
+        .enter("etcd-syncer switch --to berlin")
+        .await?;
+    scene.operator.enter("etcd-syncer rejoin paris").await?;
+    scene.open("remove.md").await?;
+    scene.stop_instances().await?;
+    let operator = &mut scene.operator;
+    operator.run("etcd-syncer detach").await?;
+    ensure!(scene.berlin.member_list().await?.len() == 1);
+    operator.run("etcd-syncer promote --forget").await?;
+    let delete = "etcdctl --endpoints \"$PRIMARY\" del --prefix -- -etcd-syncer-meta-/STREAM/";
+    let login = scene.berlin.security().context("no TLS")?.etcdctl_args();
+    let delete = operator.take(delete)?.replace("STREAM", STREAM);
+    let delete = delete.replace(" del ", &format!(" {} del ", login.join(" ")));
+    operator
+        .terminal
+        .export("PRIMARY", scene.berlin.endpoints());
+    operator.terminal.run(&delete, "").await?;
+    let mut client = scene.berlin.client().await?;
+    let left = client
+        .get("-etcd-syncer", Some(GetOptions::new().with_prefix()))
+        .await?;
+    ensure!(left.count() == 0, "{left:?}");
+    ensure!(read(&scene.berlin, "held").await?.is_some());
     operator.assert_all_run()
+}
+
+fn flat_file(primary: &Cluster, standby: &Cluster) -> Result<String> {
+    let (primary_tls, standby_tls) = primary
+        .security()
+        .zip(standby.security())
+        .context("no TLS")?;
+    // `--reverse` adds 100 to both ports.
+    let (peer, status) = (free_port()? - 100, free_port()? - 100);
+    let mut text = format!(
+        "stream: {STREAM}\ndata-dir: .\n\
+         advertise-peer-url: https://127.0.0.1:{peer}\nlisten-status: 127.0.0.1:{status}\n\
+         standby-endpoints: {}\nstandby-cacert: {}\nstandby-password-file: password\n\
+         standby-peer-urls: auto\nprimary-endpoints: {}\nprimary-cacert: {}\n\
+         primary-user: root\nprimary-password-file: password\n",
+        standby.endpoints(),
+        standby_tls.ca_file(),
+        primary.endpoints(),
+        primary_tls.ca_file(),
+    );
+    for flag in [primary_tls.peer_args()?, standby_tls.standby_peer_args()?].concat() {
+        writeln!(text, "{}", as_setting(&flag))?;
+    }
+    Ok(text)
 }
 
 /// The old primary has never had the standby's user, and the file is that of the first direction.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_failback_runbook_works() -> Result<()> {
-    let (old, new, _syncers, _) = Box::pin(start(1)).await?;
-    let mut operator = Operator::new("switch-back.md", &old, &new)?;
-    let file = operator.terminal.directory().join("etcd-syncer.yaml");
-    // `--reverse` adds 100 to both ports.
-    let (peer, status) = (free_port()? - 100, free_port()? - 100);
-    let mut text = std::fs::read_to_string(&file)?;
-    write!(
-        text,
-        "advertise-peer-url: https://127.0.0.1:{peer}\nlisten-status: 127.0.0.1:{status}\n"
-    )?;
-    let (old_tls, new_tls) = old.security().zip(new.security()).context("no TLS")?;
-    for option in [old_tls.peer_args()?, new_tls.standby_peer_args()?].concat() {
-        writeln!(
-            text,
-            "{}",
-            option.trim_start_matches('-').replacen('=', ": ", 1)
-        )?;
-    }
-    std::fs::write(&file, text + "standby-peer-urls: auto\n")?;
+async fn a_flat_file_fails_back_as_the_reference_says() -> Result<()> {
+    let secured = |version| Cluster::builder(version).secured(Login::Passwords);
+    let (old, new) = clusters(secured(Version::V3_5), secured(Version::V3_6)).await?;
+    let _syncers = attach_pair(&old, &new, &[]).await?;
+    write_client_data(&old.client().await?).await?;
+    wait_same_keys_and_values(&old, &new, PATIENCE).await?;
+    let mut operator = Operator::new(&new, &flat_file(&old, &new)?)?;
+    operator.open("docs/configuration.md")?;
     old.client().await?.user_delete(SYNCER).await?;
     let printed = operator
         .terminal
         .run("etcd-syncer switch --yes", "")
         .await?;
     ensure!(printed.contains("switch --back --config="), "{printed}");
+    ensure!(
+        printed.contains("point clients at this cluster"),
+        "{printed}"
+    );
     new.client()
         .await?
         .put("a", "on the new primary", None)
@@ -181,13 +234,9 @@ async fn the_failback_runbook_works() -> Result<()> {
     );
     let run = operator.take("etcd-syncer run --reverse")?;
     let _reversed = operator.terminal.start(&run)?;
-    let status = async || {
-        operator
-            .terminal
-            .run("etcd-syncer status --reverse", "")
-            .await
-    };
-    eventually("the old primary is in sync", PATIENCE, status).await?;
+    operator
+        .repeat_until_success("etcd-syncer status --reverse")
+        .await?;
     operator.run("etcd-syncer switch --reverse").await?;
     let mut client = old.client().await?;
     let found = client.get("a", None).await?;

@@ -45,21 +45,22 @@ admin() {
 start_primary() {
   local number
   for number in 1 2 3; do
-    start_member a 10.0.0 "$number" --data-dir "$top/members/a$number"
+    start_member paris 10.0.0 "$number" --data-dir "$top/members/paris$number"
   done
 }
 
-# The page restores b1, and tells the reader to do the same for b2 and b3.
+# The page restores berlin1, and tells the reader to do the same for berlin2 and berlin3.
 start_standby() {
-  local number limit=(--max-request-bytes 3211264)
-  start_member b 10.1.0 1 --data-dir "$top/var/lib/etcd" "${limit[@]}"
+  local number
+  start_member berlin 10.1.0 1 --data-dir "$top/var/lib/etcd"
   for number in 2 3; do
-    etcdutl snapshot restore seed.db --data-dir "$top/members/b$number" --name "b$number" \
-      --initial-cluster "$(members_of b 10.1.0)" --initial-cluster-token b \
+    etcdutl snapshot restore seed.db --data-dir "$top/members/berlin$number" \
+      --name "berlin$number" \
+      --initial-cluster "$(members_of berlin 10.1.0)" --initial-cluster-token berlin \
       --initial-advertise-peer-urls "https://10.1.0.$number:2380"
-    start_member b 10.1.0 "$number" --data-dir "$top/members/b$number" "${limit[@]}"
+    start_member berlin 10.1.0 "$number" --data-dir "$top/members/berlin$number"
   done
-  until admin b 10.1.0 endpoint health --cluster; do sleep 0.1; done
+  until admin berlin 10.1.0 endpoint health --cluster; do sleep 0.1; done
 }
 
 start_service() {
@@ -73,16 +74,17 @@ stop_service() {
   wait "$service"
 }
 
-# Switches to B, and fails back as the runbook does.
+# After the page's round trip, paris is the primary again, and berlin has its revisions and users.
 after_page() {
-  etcd-syncer switch --yes
-  admin b 10.1.0 --user "root:$ROOT_PASSWORD" user get etcd-syncer-promoted
-  etcd-syncer switch --back --reverse --yes
-  etcd-syncer run --reverse >> "$top/reverse.log" 2>&1 &
-  until etcd-syncer status --reverse; do sleep 0.2; done
-  etcd-syncer status --reverse | grep "with ordered writes"
-  etcd-syncer switch --reverse --yes
-  admin a 10.0.0 --user "root:$ROOT_PASSWORD" put greeting again
+  local root=(--user "root:$ROOT_PASSWORD") status
+  admin paris 10.0.0 "${root[@]}" put greeting again
+  until admin berlin 10.1.0 "${root[@]}" get greeting | grep again; do sleep 0.2; done
+  until status=$(etcd-syncer status); do sleep 0.2; done
+  echo "$status" >&2
+  grep "with ordered writes" <<< "$status"
+  grep "^revisions  *aligned" <<< "$status"
+  grep "^paris  *primary" <<< "$status"
+  etcd-syncer check >&2
 }
 
 systemctl() {
@@ -98,15 +100,16 @@ chown() {
   test -e "${*: -1}"
 }
 
-issue a 10.0.0
-issue b 10.1.0
+issue paris 10.0.0
+issue berlin 10.1.0
 start_primary
-until admin a 10.0.0 put greeting hello; do sleep 0.1; done
+until admin paris 10.0.0 put greeting hello; do sleep 0.1; done
 # etcd rejects a new member until the others have been connected for 5 s.
-until admin a 10.0.0 member add probe --learner --peer-urls https://10.0.0.4:2380; do
+until admin paris 10.0.0 member add probe --learner --peer-urls https://10.0.0.4:2380; do
   sleep 0.2
 done
-admin a 10.0.0 member remove "$(admin a 10.0.0 member list | grep unstarted | cut -d , -f 1)"
-admin a 10.0.0 user add "root:$ROOT_PASSWORD"
-admin a 10.0.0 user grant-role root root
-admin a 10.0.0 auth enable
+probe=$(admin paris 10.0.0 member list | grep unstarted | cut -d , -f 1)
+admin paris 10.0.0 member remove "$probe"
+admin paris 10.0.0 user add "root:$ROOT_PASSWORD"
+admin paris 10.0.0 user grant-role root root
+admin paris 10.0.0 auth enable

@@ -1,0 +1,84 @@
+//! Runs a page's commands verbatim in a terminal, and notices any that were left out.
+
+use std::path::Path;
+
+use anyhow::{Context, Result, ensure};
+
+use crate::harness::{Cluster, PASSWORD, PATIENCE, Terminal, eventually};
+
+const CONFIG: &str = "etcd-syncer.yaml";
+
+pub(super) struct Operator {
+    pub(super) terminal: Terminal,
+    /// The page's commands that have not been run yet.
+    commands: Vec<String>,
+}
+
+/// Returns the `sh` code blocks of a page, without their indentation.
+pub(super) fn commands(page: &str) -> Result<Vec<String>> {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let text = std::fs::read_to_string(path.join(page))?;
+    let mut commands = Vec::new();
+    let mut lines = text.lines().map(str::trim);
+    while let Some(line) = lines.next() {
+        if line == "```sh" {
+            let block = lines.by_ref().take_while(|line| *line != "```");
+            commands.push(block.collect::<Vec<_>>().join("\n"));
+        }
+    }
+    ensure!(!commands.is_empty(), "{page} shows no command");
+    Ok(commands)
+}
+
+impl Operator {
+    /// The terminal has the etcd programs of `cluster`, and the file `password`.
+    pub(super) fn new(cluster: &Cluster, config: &str) -> Result<Self> {
+        let mut terminal = Terminal::new(cluster.binaries()?)?;
+        std::fs::write(terminal.directory().join("password"), PASSWORD)?;
+        std::fs::write(terminal.directory().join(CONFIG), config)?;
+        terminal.export("ETCD_SYNCER_CONFIG", CONFIG);
+        Ok(Self {
+            terminal,
+            commands: Vec::new(),
+        })
+    }
+
+    /// Fails unless the previous page is finished.
+    pub(super) fn open(&mut self, page: &str) -> Result<()> {
+        self.assert_all_run()?;
+        self.commands = commands(page)?;
+        Ok(())
+    }
+
+    /// Runs a command that is in no code block of the page, and confirms its prompt.
+    pub(super) async fn enter(&self, command: &str) -> Result<String> {
+        self.terminal
+            .run(command, &"yes\n".repeat(command.lines().count()))
+            .await
+    }
+
+    pub(super) async fn repeat_until_success(&self, command: &str) -> Result<String> {
+        eventually(command, PATIENCE, async || {
+            self.terminal.run(command, "").await
+        })
+        .await
+    }
+
+    /// Runs one of the page's code blocks, and returns its output.
+    pub(super) async fn run(&mut self, command: &str) -> Result<String> {
+        let command = self.take(command)?;
+        self.enter(&command).await
+    }
+
+    pub(super) fn take(&mut self, command: &str) -> Result<String> {
+        let position = self.commands.iter().position(|listed| listed == command);
+        let position =
+            position.with_context(|| format!("{command:?} is not in {:?}", self.commands))?;
+        Ok(self.commands.remove(position))
+    }
+
+    pub(super) fn assert_all_run(&self) -> Result<()> {
+        ensure!(self.commands.is_empty(), "never run: {:?}", self.commands);
+        Ok(())
+    }
+}
