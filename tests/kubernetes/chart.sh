@@ -26,11 +26,19 @@ defaults:
     primary-endpoints: http://primary:2379
     standby-endpoints: http://standby:2379
 END
+cat > "$work/sites.yaml" << 'END'
+defaults:
+  sites:
+    paris: {config: {endpoints: "http://paris:2379"}}
+    berlin: {config: {endpoints: "http://berlin:2379"}}
+END
+# The values below those of each test.
+base=$work/base.yaml
 monitoring='monitoring: {serviceMonitor: {enabled: true}, prometheusRule: {enabled: true}, dashboard: {enabled: true}}'
 
 # Arguments: [HELM-OPTION...]. Reads values, and prints the manifest of the release "dr".
 template() {
-  "$helm" template dr "$chart" --namespace sync --values "$work/base.yaml" --values - "$@" 2> "$work/errors"
+  "$helm" template dr "$chart" --namespace sync --values "$base" --values - "$@" 2> "$work/errors"
 }
 
 as_json() {
@@ -75,11 +83,16 @@ rejects() {
   grep -qF -- "$2" "$work/errors" || fail "no '$2' in: $(cat "$work/errors")"
 }
 
+manual_block() {
+  sed -n "/^# $1\$/,/^\`\`\`/p" docs/kubernetes.md | sed '$d'
+}
+
 lint() {
-  local version
-  sed -n '/^# values.yaml$/,/^```/p' docs/kubernetes.md | sed '$d' > "$work/manual.yaml"
-  echo "$monitoring" >> "$work/manual.yaml"
-  "$helm" lint --strict "$chart" --values "$work/manual.yaml" > "$work/errors" 2>&1 || fail "$(cat "$work/errors")"
+  local version block
+  for block in values.yaml "Flat values"; do
+    { manual_block "$block" && echo "$monitoring"; } > "$work/manual.yaml"
+    "$helm" lint --strict "$chart" --values "$work/manual.yaml" > "$work/errors" 2>&1 || fail "$(cat "$work/errors")"
+  done
   version=$(sed -n 's/^version = "\(.*\)"$/\1/p' Cargo.toml | head -n 1)
   [[ $({
     yq '.version, .appVersion' "$chart/Chart.yaml"
@@ -96,6 +109,9 @@ schema_lists_every_option() {
     <(grep -rhoE 'env = "ETCD_SYNCER_\w+' src | cut -d_ -f3- | tr 'A-Z_' 'a-z-' | sort -u |
       grep -vxE "$set_by_chart|$unsupported") >&2 ||
     fail "definitions.config in $chart/values.schema.json (<) differs from the options in src (>)"
+  diff <(jq -r '.definitions.siteConfig.properties | keys[]' "$chart/values.schema.json" | sort) \
+    <(awk '/^const ([A-Z]+_OPTIONS|HOOK):/, /;$/' src/config/sites.rs | grep -oE '"[-a-z]+"' | tr -d '"' | sort) >&2 ||
+    fail "definitions.siteConfig in $chart/values.schema.json (<) differs from the options in src (>)"
 }
 
 merging() {
@@ -145,6 +161,69 @@ END
   check "only raft has a peer port" '[set("raft", "watch", "zk") | variables.LISTEN_PEER_URL]' \
     '["https://[::]:2390", null, null]'
   check "probes use TLS" '[set("raft", "watch") | pod.containers[0].readinessProbe.httpGet.scheme]' '["HTTPS", "HTTP"]'
+}
+
+sites_and_their_secrets() {
+  local base=$work/sites.yaml
+  render << 'END'
+defaults:
+  tls: {standby: {secret: by-role}}
+  sites:
+    paris: {tls: {client: {secret: "{stream}-paris"}, peer: {secret: paris-peer}}}
+    berlin: {tls: {client: {secret: ca, caOnly: true}, peer: {secret: berlin-peer}}, password: {secret: login, key: word}}
+streams:
+  raft: {tls: {status: {secret: status}}, config: {archive: "s3://b", standby-timeout: 9s}}
+  watch: {config: {source: watch}, sites: {paris: {config: {cacert: /own.crt}}}}
+  plain: {sites: {paris: {tls: null}, berlin: null, DC_2.eu: {config: {endpoints: "dc:2379"}, password: {secret: dc}}}}
+  flat: {sites: null, config: {primary-endpoints: "a:2379", standby-endpoints: "b:2379"}}
+END
+  check "only Secrets in use are mounted" '[set("raft", "watch", "flat") | [pod.volumes[].secret.secretName // empty]]' \
+    '[["ca", "login", "berlin-peer", "raft-paris", "paris-peer", "status"], ["ca", "login", "watch-paris"], ["by-role"]]'
+  check "each site has its own options" 'config("watch")' '[
+    "sites:",
+    "  berlin:",
+    "    cacert: /etc/etcd-syncer-berlin-client/ca.crt",
+    "    endpoints: http://berlin:2379",
+    "    password-file: /etc/etcd-syncer-berlin-password/password",
+    "  paris:",
+    "    cacert: /own.crt",
+    "    cert: /etc/etcd-syncer-paris-client/tls.crt",
+    "    endpoints: http://paris:2379",
+    "    key: /etc/etcd-syncer-paris-client/tls.key",
+    "source: watch",
+    "stream: watch"]'
+  check "the peer port's scheme" '[set("raft", "watch", "plain") | variables.LISTEN_PEER_URL]' \
+    '["https://0.0.0.0:2390", null, "http://0.0.0.0:2390"]'
+  check "any site's name gives a valid volume" 'set("plain") | pod | .volumes[-1].name as $name |
+      [($name | test("^[-a-z0-9]+$")), (.containers[0].volumeMounts[] | select(.name == $name).mountPath)]' \
+    '[true, "/etc/etcd-syncer-DC_2.eu-password"]'
+  check "rejoin can write to the current directory" '[set("raft", "flat") | pod.containers[0].workingDir]' \
+    '["/var/lib/etcd-syncer", null]'
+}
+
+jobs_with_sites() {
+  local base=$work/sites.yaml job='.[] | select(.kind == "Job") | pod | [.hostname == "dr-a-0", .containers[0].args[0]]'
+  render <<< '{streams: {a: {}}, job: {stream: a, args: [rejoin, paris, --dir=/saved]}}'
+  check "a running instance keeps its address" "$job" '[false, "rejoin"]'
+  render <<< '{streams: {a: {stopped: true}}, job: {stream: a, args: [rejoin, paris, --dry-run]}}'
+  check "rejoin stands in for a stopped instance" "$job" '[true, "rejoin"]'
+  render <<< '{streams: {a: {dataVolume: {hostPath: {path: /data}}}}, job: {stream: a, args: [rejoin, paris]}}'
+  check "a persistent volume needs no --dir" "$job" '[false, "rejoin"]'
+  rejects '{streams: {a: {persistence: {enabled: true}}}, job: {stream: a, args: [rejoin, paris]}}' "lost with the Job"
+}
+
+rejections_with_sites() {
+  local base=$work/sites.yaml
+  rejects 'streams: {a: {sites: {berlin: null}}}' "exactly two"
+  rejects 'streams: {a: {sites: {pairs: {password: {secret: x}}}}}' "berlin, pairs, paris"
+  rejects 'streams: {a: {sites: {berlin: null, new york: {config: {endpoints: x}}}}}' "new york"
+  rejects 'streams: {a: {sites: {paris: {config: {endpoints: null}}}}}' "sites.paris needs config.endpoints"
+  rejects 'streams: {a: {sites: {paris: {config: {archive: x}}}}}' archive
+  rejects 'streams: {a: {sites: {paris: {tls: {peer: {secret: x}}}}}}' sites.berlin.tls.peer.secret
+  rejects 'streams: {a: {config: {standby-user: x}}}' sites.NAME.config.user
+  rejects 'streams: {a: {config: {on-open: x}}}' sites.NAME.config.on-open
+  rejects 'streams: {a: {config: {shared: true}}}' "config.shared cannot be combined"
+  rejects 'streams: {a: {tls: {primary: {secret: x}}}}' "tls.primary cannot be combined"
 }
 
 service_accounts() {
@@ -282,30 +361,32 @@ END
 
 # Every file that the pods' configuration names for a command must be saved.
 the_manual_saves_every_secret() {
-  local file
+  local file save base=/dev/null
+  save=$(manual_block Save)
   mkdir "$work/save"
-  template < "$work/manual.yaml" | yq 'select(.kind == "ConfigMap") | .data["etcd-syncer.yaml"]' > "$work/save/config"
+  manual_block values.yaml | template | yq 'select(.kind == "ConfigMap") | .data["etcd-syncer.yaml"]' > "$work/save/config"
   (
     cd "$work/save"
     # shellcheck disable=SC2317,SC2329
     kubectl() { if [[ $2 == configmap ]]; then cat config; else base64 <<< secret; fi; }
-    eval "$(sed -n '/^# Save$/,/^```/p' "$OLDPWD/docs/kubernetes.md" | sed '$d')"
+    eval "$save"
   )
   grep -q password-file "$work/save/orders/etcd-syncer.yaml" || fail "the manual's example has no password"
   while read -r file; do
     [[ -s $file ]] || fail "the manual does not save $file"
-  done < <(grep -oE "$work/save/orders/(primary|standby)[^\" ]*" "$work/save/orders/etcd-syncer.yaml")
+  done < <(grep -oE "$work/save/orders/(paris|berlin)[^\" ]*" "$work/save/orders/etcd-syncer.yaml")
 }
 
 the_manual_configures_an_archive() {
-  sed -n '/^# Archive values$/,/^```/p' docs/kubernetes.md | sed '$d' | render
+  manual_block "Archive values" | render
   check "the account and the claims" 'set("orders") | [pod.serviceAccountName, .spec.volumeClaimTemplates[].metadata.name]' \
     '["dr-orders", "data"]'
 }
 
 a_thousand_streams() {
   {
-    yq 'del(.streams)' "$work/manual.yaml"
+    manual_block "Flat values" | yq 'del(.streams)'
+    echo "$monitoring"
     echo streams:
     for number in {1..1000}; do
       echo "  cluster-$number: {config: {primary-peer-urls: 'https://primary-$number:2380', standby-endpoints: 'https://standby-$number:2379'}}"
@@ -368,6 +449,7 @@ only_public_roots() {
 
 for test in lint schema_lists_every_option merging sources_and_secrets upgrades_restart_only_changed_streams \
   jobs_and_monitoring rejections chart_and_kustomize_agree a_job_has_the_values_of_its_release \
+  sites_and_their_secrets jobs_with_sites rejections_with_sites \
   service_accounts data_directories the_manual_configures_an_archive \
   the_manual_saves_every_secret a_thousand_streams image only_public_roots; do
   "$test"

@@ -269,7 +269,8 @@ case ${1:-} in
   up) up "${2:-1}" ;;
   in)
     init=$(init_process) || fail "the cluster is not running"
-    PATH=$(cat "$dir/path"):$PATH exec nsenter --all --target "$init" --wd="$PWD" "${@:2}"
+    # With --wd, relative paths would stay on the host's mount, and a rename could cross mounts.
+    PATH=$(cat "$dir/path"):$PATH exec nsenter --all --target "$init" env --chdir="$PWD" "${@:2}"
     ;;
   load) load "$2" ;;
   down) down ;;

@@ -38,6 +38,12 @@ run_manual() {
   timeout 600 bash -euxo pipefail -c "$block"
 }
 
+# Like `run_manual`, for a stream with a fixed direction.
+run_manual_flat() {
+  run_manual "$1" "s/ --to berlin//; s/{paris,berlin}-{client,peer}/primary standby standby-peer/
+    s/{paris,berlin}/{primary,standby}/; ${2:-}"
+}
+
 use_namespace() {
   kubectl create namespace "$1"
   kubectl label namespace "$1" pod-security.kubernetes.io/enforce=restricted

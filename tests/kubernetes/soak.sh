@@ -3,7 +3,7 @@
 # Tests the image, the chart and the commands of docs/kubernetes.md on a real cluster with three
 # nodes. cluster.sh lists the requirements. Each scenario gets a new cluster.
 #
-#   tests/kubernetes/soak.sh ARCHIVE [failover|operations|archive|kustomize|fleet|thousand]...
+#   tests/kubernetes/soak.sh ARCHIVE [sites|failover|operations|archive|kustomize|fleet|thousand]...
 #
 # ARCHIVE comes from `make image`. With ETCD_SYNCER_KEEP=1, a failed scenario leaves its cluster up.
 set -euo pipefail
@@ -25,7 +25,7 @@ fi
 
 archive=$(realpath "${1:?usage: $0 ARCHIVE [SCENARIO...]}")
 scenarios=("${@:2}")
-((${#scenarios[@]} > 0)) || scenarios=(failover operations archive kustomize fleet thousand)
+((${#scenarios[@]} > 0)) || scenarios=(sites failover operations archive kustomize fleet thousand)
 for scenario in "${scenarios[@]}"; do
   [[ -f $here/scenarios/$scenario.sh ]] || { echo "unknown scenario $scenario" >&2; exit 64; }
 done

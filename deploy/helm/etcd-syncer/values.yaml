@@ -4,11 +4,23 @@
 streams: {}
 
 defaults:
+  # The two clusters, by name. Their records decide which is the primary. Only `endpoints` is required.
+  #
+  #   paris:
+  #     # The options of a site (docs/configuration.md).
+  #     config: {endpoints: "https://10.0.0.1:2379"}
+  #     # Secrets as below, mounted at /etc/etcd-syncer-paris-client, -peer and -password.
+  #     tls:
+  #       client: {secret: "", caOnly: false}
+  #       peer: {secret: ""}
+  #     password: {secret: "", key: password}
+  sites: {}
+
   # The options of etcd-syncer, as in its configuration file (docs/options.md). `stream` defaults to
   # the stream's name. The chart sets the listen and advertise addresses and the data directory.
-  # Recommended: `standby-peer-urls: auto` and `fence-primary: true`.
+  # Recommended without `sites`: `standby-peer-urls: auto` and `fence-primary: true`.
   # For `archive` (docs/archive.md), pass the credentials in `env` or use `serviceAccount`. Without
-  # `standby-endpoints`, the stream only archives, and needs `instances: 1`.
+  # `sites` or `standby-endpoints`, the stream only archives, and needs `instances: 1`.
   config: {}
 
   # 2 runs an active and a passive instance on different nodes.
@@ -18,7 +30,8 @@ defaults:
 
   # Secrets with the keys ca.crt, tls.crt and tls.key, each mounted at /etc/etcd-syncer-NAME.
   # With caOnly, the Secret needs only ca.crt, and no client certificate is presented.
-  # A Secret is ignored if the stream does not use that connection.
+  # A Secret is ignored if the stream does not use that connection. A stream with `sites` uses only
+  # `status`, and none of `passwords`.
   tls:
     peer: {secret: ""}
     primary: {secret: "", caOnly: false}

@@ -54,7 +54,7 @@ streams:
       standby-endpoints: http://10.1.0.1:2379
       archive: file:///archive
 END
-run_manual Install
+run_manual_flat Install
 ls volumes/spool/dr-orders-{0,1}/lock
 expect "the account" dr-orders "$(account)"
 expect_no_restarts

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# The manual's stream, with TLS and passwords, from installation to a failover under writes.
+# The manual's flat stream, with TLS and passwords, from installation to a failover under writes.
 
 # Both log in by certificate, which also works without a quorum.
 primary() { ctl https primary 10.0.0.1 "$@"; }
@@ -10,7 +10,7 @@ expect_replication() {
   kubectl rollout status statefulset/dr-orders --timeout 180s
   primary put "/app/after/$1" x
   eventually 60 has_key "/app/after/$1"
-  eventually 60 run_manual "In a pod"
+  eventually 60 run_manual "In a pod" 's/ status / status --all-streams /'
   expect_no_restarts
 }
 
@@ -50,16 +50,16 @@ primary auth enable
 writer=$!
 
 step "install, and attach as a Job"
-values=$(manual_block values.yaml)
+values=$(manual_block "Flat values")
 echo "$values" > values.yaml
-run_manual Install
+run_manual_flat Install
 expect "the learner's URLs" 2 \
   "$(primary member list --write-out json | jq '.members[] | select(.isLearner) | .peerURLs | length')"
 expect_replication install
 standby auth status | grep 'Authentication Status: true'
 run_manual "As a Job"
-run_manual Save
-KUBECONFIG=/dev/null run_manual "On any host"
+run_manual_flat Save
+KUBECONFIG=/dev/null run_manual_flat "On any host"
 
 step "delete each pod, then both"
 for pods in dr-orders-0 dr-orders-1 "dr-orders-0 dr-orders-1"; do
@@ -100,7 +100,7 @@ sleep 10
 
 step "promote from a pod, and compare"
 contents primary > primary.keys
-run_manual "Fail over" 's/ -it / /; s/ promote / promote --yes /'
+run_manual_flat "Fail over" 's/ -it / /; s/ promote / promote --yes /'
 has_key /app/only-on-the-survivor || fail "the survivor's entry was lost"
 contents standby > standby.keys
 diff primary.keys standby.keys

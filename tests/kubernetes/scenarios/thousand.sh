@@ -4,7 +4,7 @@
 step "install"
 use_namespace sync
 kubectl apply --filename "$ROOT/tests/kubernetes/prometheus-operator.yaml"
-manual_block values.yaml | yq 'del(.streams) | .defaults.stopped = true' > defaults.yaml
+manual_block "Flat values" | yq 'del(.streams) | .defaults.stopped = true' > defaults.yaml
 {
   echo 'monitoring: {serviceMonitor: {enabled: true}, prometheusRule: {enabled: true}, dashboard: {enabled: true}}'
   echo streams:

@@ -35,9 +35,8 @@
 - name: ETCD_SYNCER_ADVERTISE_STATUS
   value: {{ include "etcd-syncer.everyInstance" (list . (printf "%s:%d" $host (int .ports.status))) }}
 {{- if eq .source "raft" }}
-{{- $scheme := get .config "peer-cert-file" | empty | ternary "http" "https" }}
-{{- $url := printf "%s://%s:%d" $scheme $host (int .ports.peer) }}
-- {name: ETCD_SYNCER_LISTEN_PEER_URL, value: "{{ $scheme }}://{{ $listen }}:{{ int .ports.peer }}"}
+{{- $url := printf "%s://%s:%d" .peerScheme $host (int .ports.peer) }}
+- {name: ETCD_SYNCER_LISTEN_PEER_URL, value: "{{ .peerScheme }}://{{ $listen }}:{{ int .ports.peer }}"}
 - {name: ETCD_SYNCER_ADVERTISE_PEER_URL, value: {{ quote $url }}}
 {{- if and (eq (int .instances) 2) (not (get .config "replica-peer-urls")) }}
 - name: ETCD_SYNCER_REPLICA_PEER_URLS
@@ -49,12 +48,21 @@
 {{- end }}
 {{- end -}}
 
+{{/* A site's name may be longer than that of a volume, and have other characters. */}}
+{{- define "etcd-syncer.volumeName" -}}
+  {{- regexMatch "^[-a-z0-9]{1,63}$" . | ternary . (print "site-" (sha256sum . | trunc 16)) -}}
+{{- end -}}
+
 {{/* The container fields that instances and Jobs share. */}}
 {{- define "etcd-syncer.container" -}}
 name: etcd-syncer
 image: "{{ .image.repository }}:{{ .image.tag }}"
 {{- with .image.pullPolicy }}
 imagePullPolicy: {{ . }}
+{{- end }}
+{{- if .sites }}
+{{- /* `rejoin` and `seed` write to the current directory. */}}
+workingDir: /var/lib/etcd-syncer
 {{- end }}
 env:
   {{- include "etcd-syncer.env" . | nindent 2 }}
@@ -64,7 +72,7 @@ volumeMounts:
   - {name: config, mountPath: /etc/etcd-syncer}
   - {name: data, mountPath: /var/lib/etcd-syncer}
   {{- range $name, $_ := .secrets }}
-  - {name: {{ $name }}, mountPath: /etc/etcd-syncer-{{ $name }}, readOnly: true}
+  - {name: {{ include "etcd-syncer.volumeName" $name }}, mountPath: /etc/etcd-syncer-{{ $name }}, readOnly: true}
   {{- end }}
   {{- range .volumeMounts }}
   - {{ toJson . }}
@@ -98,7 +106,7 @@ volumes:
   - {{ set (.dataVolume | default (dict "emptyDir" dict) | deepCopy) "name" "data" | toJson }}
   {{- end }}
   {{- range $name, $secret := .secrets }}
-  - {name: {{ $name }}, secret: {{ set (deepCopy $secret) "defaultMode" 0440 | toJson }}}
+  - {name: {{ include "etcd-syncer.volumeName" $name }}, secret: {{ set (deepCopy $secret) "defaultMode" 0440 | toJson }}}
   {{- end }}
   {{- range .volumes }}
   - {{ toJson . }}

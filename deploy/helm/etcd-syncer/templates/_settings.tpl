@@ -20,12 +20,13 @@ and removes a key for null.
 {{/*
 The settings of the stream .key as JSON: its values over the defaults, and these derived fields.
 
-  key      the name in `streams`
-  name     the name of its Kubernetes objects
-  source   raft, watch or zookeeper
-  domain   the DNS domain of its pods
-  labels   the labels of its objects, which select its instances and its Jobs' pods
-  secrets  the Secrets in use, by the name of their volume
+  key         the name in `streams`
+  name        the name of its Kubernetes objects
+  source      raft, watch or zookeeper
+  domain      the DNS domain of its pods
+  labels      the labels of its objects, which select its instances and its Jobs' pods
+  secrets     the Secrets in use, by the NAME in their directory /etc/etcd-syncer-NAME
+  peerScheme  http or https, for the learner's URLs
 */}}
 {{- define "etcd-syncer.stream" -}}
   {{- $root := .root -}}
@@ -46,6 +47,13 @@ The settings of the stream .key as JSON: its values over the defaults, and these
     {{- $_ := set $s.serviceAccount "name" $s.name -}}
   {{- end -}}
   {{- include "etcd-syncer.secrets" $s -}}
+  {{- $_ := set $s "peerScheme" (get $config "peer-cert-file" | empty | ternary "http" "https") -}}
+  {{- if $s.sites -}}
+    {{- include "etcd-syncer.sites" $s -}}
+    {{- include "etcd-syncer.validateSites" (list $s (get $root.Values.streams .key)) -}}
+  {{- else -}}
+    {{- include "etcd-syncer.validateFlat" $s -}}
+  {{- end -}}
   {{- include "etcd-syncer.validate" $s -}}
   {{- toJson $s -}}
 {{- end -}}
@@ -65,45 +73,60 @@ The settings of the stream .key as JSON: its values over the defaults, and these
     "standby-peer" (get .config "standby-peer-urls")
     "zookeeper" (eq .source "zookeeper")
     "status" true -}}
-  {{- $options := dict -}}
+  {{- if .sites -}}
+    {{- $inUse = pick $inUse "status" -}}
+  {{- end -}}
   {{- range $name, $tls := .tls -}}
     {{- if and $tls.secret (get $inUse $name) -}}
-      {{- $_ := set $s.secrets $name (dict "secretName" $tls.secret) -}}
-      {{- $files := dict "cacert" "ca.crt" "cert" "tls.crt" "key" "tls.key" -}}
-      {{- if $tls.caOnly -}}
-        {{- $files = dict "cacert" "ca.crt" -}}
-      {{- else if hasSuffix "peer" $name -}}
-        {{- $files = dict "trusted-ca-file" "ca.crt" "cert-file" "tls.crt" "key-file" "tls.key" -}}
-      {{- else if eq $name "status" -}}
-        {{- /* The kubelet's probes have no client certificate. */ -}}
-        {{- $files = dict "cert-file" "tls.crt" "key-file" "tls.key" -}}
-      {{- end -}}
-      {{- range $option, $file := $files -}}
-        {{- $_ := set $options (printf "%s-%s" $name $option) (printf "/etc/etcd-syncer-%s/%s" $name $file) -}}
-      {{- end -}}
+      {{- include "etcd-syncer.tlsSecret" (list $s $name (print $name "-") $tls) -}}
     {{- end -}}
   {{- end -}}
   {{- range $name, $password := .passwords -}}
     {{- if and $password.secret (get $inUse $name) -}}
-      {{- $items := list (dict "key" ($password.key | default "password") "path" "password") -}}
-      {{- $_ := set $s.secrets (printf "%s-password" $name) (dict "secretName" $password.secret "items" $items) -}}
-      {{- $_ := set $options (printf "%s-password-file" $name) (printf "/etc/etcd-syncer-%s-password/password" $name) -}}
-    {{- end -}}
-  {{- end -}}
-  {{- range $option, $path := $options -}}
-    {{- if not (hasKey $s.config $option) -}}
-      {{- $_ := set $s.config $option $path -}}
+      {{- include "etcd-syncer.passwordSecret" (list $s $name (print $name "-") $password) -}}
     {{- end -}}
   {{- end -}}
 {{- end -}}
 
-{{/* The rules that apply after merging, which values.schema.json cannot express. */}}
-{{- define "etcd-syncer.validate" -}}
-  {{- $s := . -}}
-  {{- /* Kubernetes appends 11 characters to a StatefulSet's name in a label of at most 63. */ -}}
-  {{- if not (regexMatch "^[a-z][-a-z0-9]{0,51}$" .name) -}}
-    {{- fail (printf "streams.%s: the object name %q must start with a letter and have at most 52 letters, digits and hyphens; hint: rename the stream or the release" .key .name) -}}
+{{/* Takes a map with .secrets and .config to add to, a name, the options' prefix, and the Secret's values. */}}
+{{- define "etcd-syncer.tlsSecret" -}}
+  {{- $into := first . -}}
+  {{- $name := index . 1 -}}
+  {{- $prefix := index . 2 -}}
+  {{- $tls := last . -}}
+  {{- $_ := set $into.secrets $name (dict "secretName" $tls.secret) -}}
+  {{- $files := dict "cacert" "ca.crt" "cert" "tls.crt" "key" "tls.key" -}}
+  {{- if $tls.caOnly -}}
+    {{- $files = dict "cacert" "ca.crt" -}}
+  {{- else if hasSuffix "peer" $name -}}
+    {{- $files = dict "trusted-ca-file" "ca.crt" "cert-file" "tls.crt" "key-file" "tls.key" -}}
+  {{- else if eq $name "status" -}}
+    {{- /* The kubelet's probes have no client certificate. */ -}}
+    {{- $files = dict "cert-file" "tls.crt" "key-file" "tls.key" -}}
   {{- end -}}
+  {{- range $option, $file := $files -}}
+    {{- if not (hasKey $into.config (print $prefix $option)) -}}
+      {{- $_ := set $into.config (print $prefix $option) (printf "/etc/etcd-syncer-%s/%s" $name $file) -}}
+    {{- end -}}
+  {{- end -}}
+{{- end -}}
+
+{{/* Takes the same arguments as etcd-syncer.tlsSecret. */}}
+{{- define "etcd-syncer.passwordSecret" -}}
+  {{- $into := first . -}}
+  {{- $name := print (index . 1) "-password" -}}
+  {{- $option := print (index . 2) "password-file" -}}
+  {{- $password := last . -}}
+  {{- $items := list (dict "key" ($password.key | default "password") "path" "password") -}}
+  {{- $_ := set $into.secrets $name (dict "secretName" $password.secret "items" $items) -}}
+  {{- if not (hasKey $into.config $option) -}}
+    {{- $_ := set $into.config $option (printf "/etc/etcd-syncer-%s/password" $name) -}}
+  {{- end -}}
+{{- end -}}
+
+{{/* The options that a stream without sites needs. */}}
+{{- define "etcd-syncer.validateFlat" -}}
+  {{- $s := . -}}
   {{- $needs := dict "raft" "primary-endpoints" "watch" "primary-endpoints" "zookeeper" "zookeeper-servers" -}}
   {{- if get .config "primary-peer-urls" -}}
     {{- $_ := set $needs "raft" "primary-peer-urls" -}}
@@ -117,8 +140,16 @@ The settings of the stream .key as JSON: its values over the defaults, and these
   {{- end -}}
   {{- range $required -}}
     {{- if not (get $s.config .) -}}
-      {{- fail (printf "streams.%s: a %s stream needs config.%s; hint: set it in the stream or in defaults" $s.key $s.source .) -}}
+      {{- fail (printf "streams.%s: a %s stream needs config.%s; hint: set it in the stream or in defaults, or name two sites" $s.key $s.source .) -}}
     {{- end -}}
+  {{- end -}}
+{{- end -}}
+
+{{/* The rules that apply after merging, which values.schema.json cannot express. */}}
+{{- define "etcd-syncer.validate" -}}
+  {{- /* Kubernetes appends 11 characters to a StatefulSet's name in a label of at most 63. */ -}}
+  {{- if not (regexMatch "^[a-z][-a-z0-9]{0,51}$" .name) -}}
+    {{- fail (printf "streams.%s: the object name %q must start with a letter and have at most 52 letters, digits and hyphens; hint: rename the stream or the release" .key .name) -}}
   {{- end -}}
   {{- if and (.serviceAccount).annotations (not (.serviceAccount).name) -}}
     {{- fail (printf "streams.%s: serviceAccount.annotations has no account to apply to; hint: set serviceAccount.create to true" .key) -}}

@@ -8,10 +8,16 @@
 {{- end }}
 {{- $s := set (include "etcd-syncer.stream" (dict "root" $ "key" .stream) | fromJson) "job" true }}
 {{- $name := printf "%s-job-%s" $s.name (randAlpha 5 | lower) }}
-{{- /* `attach` tests that the members reach its advertised URL, so its pod stands in for instance 0. */}}
-{{- $standsIn := and (eq (first .args) "attach") (eq $s.source "raft") }}
-{{- if and $standsIn (not $s.stopped) }}
+{{- $command := first .args }}
+{{- $addsLearner := and (has $command (list "attach" "rejoin")) (eq $s.source "raft") }}
+{{- /* Both test that the members reach the advertised URL, so the pod stands in for a stopped instance 0. */}}
+{{- $standsIn := and $addsLearner ($s.stopped | default false) }}
+{{- if and $addsLearner (eq $command "attach") (not $s.stopped) }}
 {{- fail (printf "streams.%s: attach can run as a Job only while the stream is stopped; hint: set stopped to true, or use kubectl exec in pod %s-0" $s.key $s.name) }}
+{{- end }}
+{{- $keepsFiles := omit ($s.dataVolume | default dict) "name" "emptyDir" "ephemeral" }}
+{{- if and (eq $command "rejoin") (not $keepsFiles) (not (regexMatch " --(dir|dry-run|help)( |=|$)" (join " " .args))) }}
+{{- fail (printf "streams.%s: rejoin saves the site's unreplicated writes in a file, which would be lost with the Job; hint: use kubectl exec in pod %s-0, or pass --dir with a persistent volume; if --dry-run lists no writes, pass --dir /var/lib/etcd-syncer" $s.key $s.name) }}
 {{- end }}
 apiVersion: batch/v1
 kind: Job
@@ -32,7 +38,7 @@ spec:
       hostname: {{ $standsIn | ternary (print $s.name "-0") $name }}
       subdomain: {{ $s.name }}
       {{- include "etcd-syncer.pod" $s | nindent 6 }}
-      {{- if $standsIn }}
+      {{- if $addsLearner }}
       {{- /* The kubelet reports the pod's address while this runs, which creates its DNS records. */}}
       initContainers:
         - name: register
