@@ -139,7 +139,11 @@ async fn mark(config: &Config) -> Result<(), Fatal> {
 
 /// Adds the learner for an old primary that has become the standby, also with `other_urls`. Prints
 /// only the problems, to standard error.
-pub(super) async fn for_failback(mut config: Config, other_urls: &[String]) -> Result<(), Fatal> {
+pub(super) async fn for_failback(
+    mut config: Config,
+    other_urls: &[String],
+    dry_run: bool,
+) -> Result<(), Fatal> {
     config.is_failback = true;
     let Some(mut peers) = config.source.learner().cloned() else {
         return Ok(());
@@ -153,12 +157,12 @@ pub(super) async fn for_failback(mut config: Config, other_urls: &[String]) -> R
         .collect();
     let attaching = AttachOptions { config, peers };
     let verb = ChangeFlags {
-        dry_run: false,
+        dry_run,
         yes: true,
         json: false,
     };
     let mut show = |check: &Check| {
-        if !matches!(check.outcome, CheckOutcome::Ok) {
+        if check.is_error() || !dry_run && !matches!(check.outcome, CheckOutcome::Ok) {
             // The terminal may be closed; the exit code still reports the outcome.
             let _gone = row(check, Screen::default(), &mut io::stderr());
         }
@@ -167,7 +171,9 @@ pub(super) async fn for_failback(mut config: Config, other_urls: &[String]) -> R
         let known = Box::pin(attaching.preflight(&mut show)).await;
         Box::pin(change(&attaching, &known, &verb)).await
     });
-    log_if_slow("adding the learner", attached).await.map(drop)
+    log_if_slow("checking the primary for the learner", attached)
+        .await
+        .map(drop)
 }
 
 fn rows(verb: &ChangeFlags) -> impl FnMut(&Check) {

@@ -56,6 +56,9 @@ pub(super) fn main(sources: &Sources, reverse: Option<&Sources>) -> Result<Exit,
                 .map_err(|error| sources.locate(error.into())),
         );
     }
+    for settings in report.sites.values_mut() {
+        settings.sort_by(|one, other| one.name.cmp(&other.name));
+    }
     if sources.options::<Args>()?.json {
         output::print_json(&report)?;
     } else {

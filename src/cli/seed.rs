@@ -102,6 +102,13 @@ fn check_roles(pair: &Pair) -> Result<Command, Fatal> {
     survey
         .permit_seed()
         .map_err(|error| error.completed(&pair.connections))?;
+    if survey.target.reading.is_err() && survey.unprotected().is_none() {
+        let [source, target] = [&survey.source.name, &survey.target.name];
+        tracing::warn!(
+            "{target} cannot be read. If it was ever promoted, make sure that {source} has its \
+             writes before you replace its data"
+        );
+    }
     Ok(pair.connections.connect(match survey.unprotected() {
         Some(_) => Command::syncer("rejoin").arg(&survey.target.name),
         None => Command::syncer("attach"),

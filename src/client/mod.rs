@@ -278,7 +278,7 @@ impl Cluster {
         };
         if self.session.is_refused() {
             self.log_in(&connection).await?;
-        } else if !(failure.is_permission_denied()
+        } else if !(failure.is_access_denied()
             && self.session.has_unused_password()
             && self.log_in(&connection).await == Ok(LoginOutcome::Done))
         {

@@ -15,6 +15,7 @@ use super::error::ConfigError;
 use super::file_syntax::{Entry, is_named, option, parse};
 use super::misspelled_names::is_set;
 use super::sites::{self, Direction};
+use super::source::SourceKind;
 use super::{encoding, reverse};
 use crate::text::Side;
 use crate::tls::shown_path as shown;
@@ -153,11 +154,7 @@ impl File {
         file.set_default("fence-primary", "true".to_owned());
         // A learner needs the peer ports of both sites anyway.
         let source = std::env::var("ETCD_SYNCER_SOURCE").ok();
-        if !source
-            .as_deref()
-            .or(self.value("source"))
-            .is_some_and(|source| source.eq_ignore_ascii_case("watch"))
-        {
+        if SourceKind::named(source.as_deref().or(self.value("source"))).needs_learner() {
             file.set_default("standby-peer-urls", super::url::AUTO.to_owned());
         }
         file.set_default("after-promotion", "stay".to_owned());

@@ -169,7 +169,7 @@ impl<'de> Visitor<'de> for Entries<'_> {
             };
             if let Some(level) = self.level_below(&name) {
                 sites::check_name(&name).map_err(refuse)?;
-                self.shape.set(sites::SHAPE);
+                self.shape.set(sites::SYNTAX);
                 let children = map.next_value_seed(Self { level, ..self })?;
                 if self.level == Level::Options {
                     self.shape.set(EXPECTED);
@@ -182,7 +182,15 @@ impl<'de> Visitor<'de> for Entries<'_> {
                 });
                 continue;
             }
-            let option = self.option(&name).map_err(refuse)?;
+            let follows_one_site = entries
+                .last()
+                .is_some_and(|last: &Entry| last.children.len() == 1);
+            let hint = if follows_one_site {
+                "; hint: indent both sites' names alike"
+            } else {
+                ""
+            };
+            let option = self.option(&name).map_err(|why| refuse(why + hint))?;
             let mut values = map.next_value_seed(Values(option))?;
             if values.iter().any(|value| value.starts_with(CURLY_QUOTES)) {
                 return Err(refuse(format!(

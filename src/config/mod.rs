@@ -453,11 +453,7 @@ impl RunArgs {
             dump_state: process.dump_state,
             capture: process.capture,
         };
-        if config.standby.site().is_some() && config.after_promotion == AfterPromotion::Exit {
-            let why = "--after-promotion=exit cannot be combined with sites; hint: remove it";
-            return Err(ConfigError::NotWithSites(why.to_owned()));
-        }
-        config.check_archive()
+        config.check_sites()?.check_archive()
     }
 }
 

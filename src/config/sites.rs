@@ -4,12 +4,16 @@ use clap::{Arg, Command};
 
 use super::login::{PRIMARY_PASSWORD, STANDBY_PASSWORD};
 use super::misspelled_names::{is_set, nearest};
+use super::{AfterPromotion, Config, ConfigError, OnNewHistory};
 use crate::etcd::command_hints::{ConfigFile, NamedSite};
 use crate::text::Side;
 
 pub(super) const KEY: &str = "sites";
 pub(super) const SHAPE: &str = "sites needs exactly two names, each with its options; hint: indent \
     `NAME:` below `sites:`, and `endpoints: URL,..` further below each name";
+pub(super) const SYNTAX: &str = "sites needs exactly two names, each with lines of the form \
+    `option: value`; hint: indent the names alike and their options further, and put a space after \
+    the colon";
 const NAME_BYTES_MAX: usize = 63;
 
 /// Their flat names start with the role.
@@ -156,7 +160,8 @@ pub(super) fn no_option(name: &str, is_general: bool) -> String {
         Some(meant) => format!("a site has no option {name}; hint: did you mean {meant}?"),
         None if is_general => format!("{name} applies to both sites; hint: do not indent it"),
         None => format!(
-            "unknown option of a site (name not shown); hint: use one of {}",
+            "unknown option of a site (name not shown); hint: indent both sites' names alike; \
+             hint: the options are {}",
             itertools::join(options(), ", ")
         ),
     }
@@ -205,4 +210,18 @@ pub(super) fn check_overrides(overridden: &[String]) -> Result<(), String> {
         })?;
     }
     Ok(())
+}
+
+impl Config {
+    /// The service of two sites keeps running, and leaves the choice of a history to the operator.
+    pub(super) fn check_sites(self) -> Result<Self, ConfigError> {
+        let option = match self.standby.site() {
+            Some(_) if self.after_promotion == AfterPromotion::Exit => "--after-promotion=exit",
+            Some(_) if self.on_new_history == OnNewHistory::Copy => "--on-new-history=copy",
+            Some(_) | None => return Ok(self),
+        };
+        Err(ConfigError::NotWithSites(format!(
+            "{option} cannot be combined with sites; hint: remove it"
+        )))
+    }
 }

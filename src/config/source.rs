@@ -32,6 +32,14 @@ const KINDS: &[(&str, SourceKind)] = &[
 ];
 
 impl SourceKind {
+    /// For a default that depends on the source. The option's parser reports an unknown name.
+    pub(super) fn named(name: Option<&str>) -> Self {
+        let found = KINDS
+            .iter()
+            .find(|(known, _)| name.is_some_and(|name| name.eq_ignore_ascii_case(known)));
+        found.map_or(Self::Raft, |(_, kind)| *kind)
+    }
+
     /// The value of `--source`.
     #[must_use]
     pub const fn name(self) -> &'static str {

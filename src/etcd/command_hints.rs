@@ -297,6 +297,7 @@ mod tests {
     fn connections() -> Connections {
         Connections {
             standby: ConnectionFlags {
+                site: None,
                 endpoints: vec!["https://a:2379".to_owned(), "https://b:2379".to_owned()],
                 files: vec![("cacert", "/etc/my ca".into())],
                 skips_verify: false,

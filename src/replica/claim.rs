@@ -196,25 +196,19 @@ impl<S: Standby + Leases> Claimable<S> {
         // changes together with the checkpoint. An aligned standby skips the write, which would
         // cost a revision, and relies on the lock until the first batch. Another process may have
         // written its last batch after `contact.revision` was read.
-        let mut at = contact.revision.max(writer.written_at().unwrap_or(0));
+        let seen = contact.revision.max(writer.written_at().unwrap_or(0));
         let must_write = is_first || changed.is_some();
         let record = first_record(&contact, &checkpoint);
-        if must_write || !checkpoint.is_aligned() || checkpoint.holder.is_none() {
-            let watermark = verified.map(|it| it.to_write(&options.stream));
-            let site = super::site_write(&options.stream, options.site.as_deref());
-            let writes = [
-                watermark,
-                changed,
-                site,
-                status.addresses_write(&options.stream),
-            ]
-            .into_iter();
-            let writing = writer.write(writes.flatten().map(Nested::Op).collect(), record.encode());
-            let Some(written) = stop.run_until_cancelled(writing).await else {
-                return Ok(None);
-            };
-            at = written?.revision;
-        }
+        let claiming = async {
+            if !must_write && checkpoint.is_aligned() && checkpoint.holder.is_some() {
+                return writer.remember_record().await.map(|()| seen);
+            }
+            let writes = first_writes(&options, &status, verified, changed);
+            Ok(writer.write(writes, record.encode()).await?.revision)
+        };
+        let Some(at) = stop.run_until_cancelled(claiming).await.transpose()? else {
+            return Ok(None);
+        };
         let (ops_max, found) = (contact.txn_ops_max, (at, checkpoint, stored));
         let finishing = finish(&mut writer, &options, ops_max, (record, found), stop);
         let Some((at, checkpoint, stored)) = Box::pin(finishing).await? else {
@@ -242,6 +236,22 @@ impl<S: Standby + Leases> Claimable<S> {
         };
         Ok(prepare(&mut replica, stop).await?.map(|()| replica))
     }
+}
+
+/// What accompanies a writer's first checkpoint.
+fn first_writes(
+    options: &ReplicaOptions,
+    status: &ReplicaStatus,
+    verified: Option<super::Watermark>,
+    changed_options: Option<Write>,
+) -> Vec<Nested<Write>> {
+    let writes = [
+        verified.map(|watermark| watermark.to_write(&options.stream)),
+        changed_options,
+        super::site_write(&options.stream, options.site.as_deref()),
+        status.addresses_write(&options.stream),
+    ];
+    writes.into_iter().flatten().map(Nested::Op).collect()
 }
 
 /// Counts the keys, and detaches those that an older version has left on leases. `None` if

@@ -61,6 +61,8 @@ pub struct StreamWriter<S> {
     standby: S,
     key: Bytes,
     guard: Guard,
+    /// The checkpoint that `guard` stands for, once this writer has written or read it.
+    record: Option<Bytes>,
     backoff: Backoff,
     write_error: watch::Sender<Option<Message>>,
 }
@@ -84,6 +86,7 @@ impl<S: Standby> StreamWriter<S> {
             standby,
             key,
             guard,
+            record: None,
             backoff,
             write_error: trouble,
         }
@@ -133,6 +136,7 @@ impl<S: Standby> StreamWriter<S> {
     ) -> Result<(Written, usize), WriteError> {
         let mut chain = Transaction {
             guard: self.guard,
+            replaces: self.record.clone(),
             checkpoint_key: self.key.clone(),
             checkpoint: first.checkpoint,
             writes: first.writes,
@@ -156,6 +160,7 @@ impl<S: Standby> StreamWriter<S> {
             written.add(Written { revision, attempts });
             applied += count;
             self.guard = Guard::WrittenAt(revision);
+            self.record = chain.records().take(count).last().cloned();
             self.recovered();
             if count > chain.links.len() {
                 return Ok((written, applied));
@@ -164,6 +169,7 @@ impl<S: Standby> StreamWriter<S> {
                 (chain.checkpoint, chain.writes) = (next.checkpoint, next.writes);
             }
             chain.guard = self.guard;
+            chain.replaces.clone_from(&self.record);
         }
     }
 
@@ -207,6 +213,14 @@ impl<S: Standby> StreamWriter<S> {
                 | Failure::Refused(_)),
             ) => Err(WriteError::Refused(failure)),
         }
+    }
+
+    /// For a writer whose first transaction may be hours away.
+    pub(super) async fn remember_record(&mut self) -> Result<(), WriteError> {
+        let stored = self.read(&self.key.clone()).await?;
+        self.recovered();
+        self.record = stored.map(|stored| stored.value);
+        Ok(())
     }
 
     /// Verifies that no other process wrote the checkpoint. Call before a request without a guard.
@@ -319,7 +333,10 @@ impl<S: Standby> StreamWriter<S> {
             return Ok(Some(Progress { count, revision }));
         }
         match (stored, self.guard) {
-            (Some(stored), Guard::WrittenAt(revision)) if stored.mod_revision == revision => {
+            (Some(stored), Guard::WrittenAt(revision))
+                if stored.mod_revision == revision
+                    && self.record.iter().all(|record| *record == stored.value) =>
+            {
                 Ok(None)
             }
             (None, Guard::SeparatePromotion(_) | Guard::EmptyScope | Guard::NoRecord) => Ok(None),

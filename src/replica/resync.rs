@@ -123,6 +123,7 @@ async fn change<S: Standby>(
         marked.batch = 0;
         marked.holder = holder.cloned();
         let transaction = Transaction {
+            replaces: Some(stored.value),
             links: Vec::new(),
             guard: Guard::WrittenAt(stored.mod_revision),
             checkpoint_key: key.clone(),

@@ -16,6 +16,7 @@ impl Site {
         };
         let what = match state.contents {
             Contents::Empty => return "is empty".to_owned(),
+            Contents::Checkpoint if state.has_diverged => "is the standby of another history",
             Contents::Checkpoint => "is a standby",
             Contents::Promoting => "is being promoted",
             Contents::Data | Contents::Promoted if state.is_frozen() => "is frozen",
@@ -77,10 +78,17 @@ impl Survey {
         }
         if let Some(primary) = self.unprotected() {
             let name = &self[primary.other()].name;
-            return vec![message![
+            let mut hints = vec![message![
                 "once {name} runs and has no clients, run ",
                 self.rejoin(primary.other())
             ]];
+            if self.has_split_brain() {
+                hints.push(message![
+                    "until then, freeze it with ",
+                    self.to("promote --fence-primary", primary)
+                ]);
+            }
+            return hints;
         }
         match self.roles() {
             Roles::Moving(primary) => vec![

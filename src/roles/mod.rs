@@ -10,4 +10,4 @@ mod table;
 #[cfg(test)]
 mod tests;
 
-pub use table::{Contents, End, Roles, Site, SiteState, Survey, Unreadable};
+pub use table::{Contents, End, Position, Roles, Site, SiteState, Survey, Unreadable};

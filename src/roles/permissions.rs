@@ -119,11 +119,13 @@ impl Survey {
         let is_new = |state: &SiteState| matches!(state.contents, Contents::Empty | Contents::Data);
         let is_free =
             |state: &SiteState| (is_new(state) || state.is_candidate()) && state.guard.is_none();
+        let is_swapped = self.contents(Source) == Some(Contents::Empty)
+            && self.contents(Target) == Some(Contents::Data);
         let is_allowed = self.roles() == Roles::Protected(Source)
             || self.state(Source).is_none()
             || self.state(Source).is_some_and(is_free) && self.state(Target).is_none_or(is_new);
         self.require(
-            is_allowed,
+            is_allowed && !is_swapped,
             &format!("attach {} as the standby", self.target.name),
         )
     }

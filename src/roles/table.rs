@@ -6,6 +6,10 @@ use crate::etcd::ids::{ClusterId, MemberId};
 use crate::pipeline::freeze::{self, GuardPolicy};
 use crate::text::Message;
 
+/// Each site may be chosen while the other is unreachable. Only the clock orders such choices, and
+/// closer ones may come from two operators at once, or from clocks that differ.
+const SIMULTANEOUS_SECONDS: u64 = 30;
+
 /// One end of the direction in which a command or an instance would replicate or move clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
@@ -30,17 +34,30 @@ pub enum Contents {
 pub struct SiteState {
     pub cluster: ClusterId,
     pub revision: i64,
+    pub index: u64,
     /// The member id in the alarms of a freeze.
     pub frozen_by: Option<MemberId>,
     pub contents: Contents,
     /// The cluster from which the record says that this one was replicated.
     pub partner: Option<ClusterId>,
+    /// How far a standby's checkpoint is in the partner's history. Zero if that is unknown.
+    pub replicated: Position,
+    /// True for a standby whose primary is known to have another history, as after a restore.
+    pub has_diverged: bool,
+    /// When the record's checkpoint was written, in Unix seconds.
+    pub written_at: u64,
     /// False if the partner had no data yet at the record's position.
     pub had_data: bool,
     /// When an operator last chose this site, in Unix seconds: the key `open`.
     pub chosen_at: Option<u64>,
     /// Set until the other site has rejoined: the key `guard`.
     pub guard: Option<GuardPolicy>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Position {
+    pub revision: i64,
+    pub index: u64,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -122,9 +139,24 @@ impl SiteState {
         }
     }
 
+    #[must_use]
+    pub fn follows(&self, primary: &Self) -> bool {
+        self.contents == Contents::Checkpoint
+            && self.partner == Some(primary.cluster)
+            && !self.has_diverged
+    }
+
+    /// Proves another history, if `primary` was read after this site.
+    #[must_use]
+    pub fn is_ahead_of(&self, primary: &Self) -> bool {
+        self.follows(primary)
+            && (self.replicated.revision > primary.revision
+                || self.replicated.index > primary.index)
+    }
+
     /// The roles, if this site at `end` is the primary of `other`.
     fn leads(&self, other: &Self, end: End, stream: &str) -> Option<Roles> {
-        let is_followed = other.partner == Some(self.cluster);
+        let is_followed = other.follows(self);
         let is_new = self.contents == Contents::Empty && !other.had_data;
         if !self.is_candidate() && !is_new {
             return None;
@@ -136,14 +168,23 @@ impl SiteState {
                 let is_for_other = freeze::is_for(self.frozen_by?, other.cluster, stream);
                 (is_followed && is_for_other).then_some(Roles::Moving(end))
             }
-            Contents::Checkpoint if self.guard.is_some() => Some(Roles::Rejoining(end)),
+            // An older claim came with a backup.
+            Contents::Checkpoint if self.guard.is_some() => (is_followed
+                || self.chosen_at > Some(other.written_at))
+            .then_some(Roles::Rejoining(end)),
             // This site was restored or rebuilt, and the standby may have the better data.
             Contents::Checkpoint if !is_followed => None,
             Contents::Checkpoint if other.is_frozen() => Some(Roles::Rejoining(end)),
             Contents::Checkpoint => Some(Roles::Protected(end)),
             Contents::Empty | Contents::Data | Contents::Promoted => {
                 // The time alone would revive a stale site once the chosen one is emptied.
-                let has_won = self.claims() && !other.claims() && self.chosen_at > other.chosen_at;
+                let margin = if other.claims() {
+                    SIMULTANEOUS_SECONDS
+                } else {
+                    0
+                };
+                let has_won = self.claims()
+                    && self.chosen_at > other.chosen_at.map(|time| time.saturating_add(margin));
                 has_won.then_some(Roles::Replaced(end))
             }
         }
@@ -242,9 +283,13 @@ impl Survey {
     /// The time for a new choice, which a wrong clock cannot put before one that was read.
     #[must_use]
     pub fn next_choice(&self, now: u64) -> u64 {
-        let earlier = End::BOTH
-            .into_iter()
-            .filter_map(|end| self.state(end)?.chosen_at);
+        let earlier = End::BOTH.into_iter().filter_map(|end| {
+            let state = self.state(end)?;
+            let is_orphan = self
+                .state(end.other())
+                .is_some_and(|other| !state.follows(other));
+            state.chosen_at.or(is_orphan.then_some(state.written_at))
+        });
         earlier
             .map(|time| time.saturating_add(1))
             .fold(now, u64::max)

@@ -11,18 +11,24 @@ use crate::pipeline::freeze::{self, GuardPolicy};
 fn sites(name: &str, cluster: u64) -> Vec<Site> {
     let contents = [Empty, Data, Checkpoint, Promoting, Promoted];
     let guards = [None, Some(GuardPolicy::Freeze)];
-    let states = iproduct!(contents, [false, true], [3 - cluster, 9], [1, 2], guards).map(
-        |(contents, is_frozen, partner, time, guard)| SiteState {
-            cluster: ClusterId(cluster),
-            revision: 7,
-            frozen_by: is_frozen.then(|| freeze::member(ClusterId(partner), "default", 0)),
-            contents,
-            partner: Some(ClusterId(partner)),
-            had_data: true,
-            chosen_at: (contents == Promoted).then_some(time),
-            guard: guard.filter(|_| contents == Promoted),
-        },
-    );
+    let states = iproduct!(
+        contents,
+        [false, true],
+        [3 - cluster, 9],
+        [1, 2, 60],
+        guards
+    )
+    .map(|(contents, is_frozen, partner, time, guard)| SiteState {
+        cluster: ClusterId(cluster),
+        revision: 7,
+        frozen_by: is_frozen.then(|| freeze::member(ClusterId(partner), "default", 0)),
+        contents,
+        partner: Some(ClusterId(partner)),
+        had_data: true,
+        chosen_at: (contents == Promoted).then_some(time),
+        guard: guard.filter(|_| contents == Promoted),
+        ..SiteState::default()
+    });
     let down = Err(Unreadable {
         why: "no response".into(),
         is_refused: false,
@@ -106,6 +112,18 @@ fn every_suggested_command_is_permitted_and_surviving_data_has_one() {
             };
             assert!(permitted.is_ok(), "{command}: {survey:?}");
             assert_ne!(survey.roles(), Roles::Protected(Target));
+        }
+    }
+}
+
+#[test]
+fn of_two_claims_only_a_clearly_later_one_wins() {
+    for survey in surveys() {
+        if let [Some(source), Some(target)] =
+            End::BOTH.map(|end| survey.state(end).filter(|state| state.claims()))
+        {
+            let is_later = target.chosen_at == Some(60) && source.chosen_at != Some(60);
+            assert_eq!(survey.permits_freeze(), is_later, "{survey:?}");
         }
     }
 }

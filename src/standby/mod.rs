@@ -42,6 +42,9 @@ use crate::pipeline::scope::Scope;
 #[derive(Clone, Debug, PartialEq)]
 pub struct Transaction {
     pub guard: Guard,
+    /// The value that the record must have too, if it is known. A seed or a backup can have
+    /// another record at the same revision.
+    pub replaces: Option<Bytes>,
     /// The key of the stream's record, which the guard compares.
     pub checkpoint_key: Bytes,
     /// The record's new value.

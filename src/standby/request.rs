@@ -135,7 +135,14 @@ fn guard(transaction: &Transaction, scope: &[KeyRange]) -> Vec<Compare> {
     let absent = |key: &Bytes| equal(key, TargetUnion::Version(0));
     let no_record = || [key, &promotion_key(key)].map(absent);
     match transaction.guard {
-        Guard::WrittenAt(at) => vec![equal(key, TargetUnion::ModRevision(at))],
+        Guard::WrittenAt(at) => {
+            let value = transaction.replaces.clone().map(TargetUnion::Value);
+            [TargetUnion::ModRevision(at)]
+                .into_iter()
+                .chain(value)
+                .map(|expected| equal(key, expected))
+                .collect()
+        }
         Guard::SeparatePromotion(at) => {
             vec![equal(&promotion_key(key), TargetUnion::ModRevision(at))]
         }

@@ -36,6 +36,7 @@ mod poll_primary_flags;
 mod poll_standby_space;
 mod promotion;
 mod ready_and_in_sync;
+mod role_verdict;
 mod scope_keys;
 mod server;
 mod sites;

@@ -243,6 +243,7 @@ impl State {
             };
             let revision = stored.modified;
             let applied = self.apply_one(&Transaction {
+                replaces: None,
                 guard: Guard::WrittenAt(revision),
                 checkpoint_key: chain.checkpoint_key.clone(),
                 checkpoint: link.checkpoint.clone(),
@@ -331,7 +332,8 @@ impl State {
         let replaced = usize::from(matches!(transaction.guard, Guard::SeparatePromotion(_)));
         let outermost = transaction.writes.len() + 1 + replaced;
         let compares = match transaction.guard {
-            Guard::WrittenAt(_) | Guard::SeparatePromotion(_) => 1,
+            Guard::WrittenAt(_) => 1 + usize::from(transaction.replaces.is_some()),
+            Guard::SeparatePromotion(_) => 1,
             Guard::NoRecord => 2,
             Guard::EmptyScope => 2 + self.scope.standby_ranges().len(),
         };
@@ -370,7 +372,13 @@ impl State {
         let promotion = self.keys.get(&reserved::promotion_key(stream));
         match transaction.guard {
             Guard::SeparatePromotion(at) => promotion.is_some_and(|kept| kept.modified == at),
-            Guard::WrittenAt(revision) => checkpoint.is_some_and(|kept| kept.modified == revision),
+            Guard::WrittenAt(revision) => checkpoint.is_some_and(|kept| {
+                kept.modified == revision
+                    && transaction
+                        .replaces
+                        .iter()
+                        .all(|value| *value == kept.value)
+            }),
             Guard::EmptyScope | Guard::NoRecord => {
                 let may_have_keys = transaction.guard == Guard::NoRecord;
                 let is_empty = may_have_keys || self.foreign().next().is_none();

@@ -215,10 +215,11 @@ fn reads_span_few_keys() {
         ".with_from_key(",
         ".with_all_keys(",
     ];
-    // The others are two watches, and the deletion of a stream's own records.
+    // The others are two watches, and two deletions of a stream's own records.
     let expected = [
         "client/kv",
         "client/watch",
+        "command/sites/choice",
         "command/switchover/forget",
         "standby/shared/other_writers",
     ];

@@ -184,7 +184,7 @@ fn options(process: &Process) -> Clusters {
     process.connect_through(&mut standby);
     let mut options = Clusters::of_standby(standby, process.world.streams()[0].to_owned());
     options.primary = Some(primary);
-    options.clock = crate::clock::time_of_day(process.world.started);
+    options.clock = crate::clock::time_of_day(process.world.started, Duration::ZERO);
     options.handover.on_open = hook::option(process);
     options.margins = Margins {
         entries: 1,

@@ -169,6 +169,7 @@ pub(crate) fn transaction(
     writes: Vec<Nested<Write>>,
 ) -> Transaction {
     Transaction {
+        replaces: None,
         links: Vec::new(),
         guard,
         checkpoint_key: checkpoint_key(),

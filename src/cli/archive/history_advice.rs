@@ -57,6 +57,10 @@ impl Advice<'_> {
                 backlog.revisions
             ))?;
         }
+        self.print_unusual(deletions)
+    }
+
+    fn print_unusual(&self, deletions: &Deletions) -> Result<(), Fatal> {
         // The last deletion is always shown, so that no earlier one passes for it.
         let Some((last, earlier)) = deletions.unusual.split_last() else {
             return Ok(());

@@ -107,6 +107,7 @@ pub(super) fn summarised(command: Command) -> Command {
         "completions",
         "dump",
         "man-pages",
+        "resync",
         "version",
     ]
     .contains(&command.get_name());

@@ -169,7 +169,7 @@ const SUBCOMMANDS: &[Summary] = &[
     },
     Summary {
         command: "switch",
-        about: "Switchover or failback: move clients without data loss",
+        about: "Switchover: move clients without data loss",
         options: &[
             TO_PRIMARY,
             DRY_RUN,

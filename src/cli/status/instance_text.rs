@@ -51,11 +51,19 @@ fn free_lines(rows: &[String]) -> usize {
 /// The labelled rows after the verdict. A row without text is left out.
 fn rows(page: &Page) -> Vec<(&'static str, Option<String>)> {
     let stream = ("stream", Some(stream(page)));
+    let archive = (
+        "archive",
+        page.archive.as_ref().map(|it| it.summary.clone()),
+    );
     if page.verdict.state == State::RolesUndecided {
-        return vec![stream];
+        return vec![stream, archive];
     }
     if let Some(promotion) = &page.promotion {
-        return vec![stream, ("old primary", Some(promotion.summary.clone()))];
+        return vec![
+            stream,
+            ("old primary", Some(promotion.summary.clone())),
+            archive,
+        ];
     }
     if page.phase == PhaseName::Waiting {
         // Only the active instance has current figures.
@@ -63,10 +71,6 @@ fn rows(page: &Page) -> Vec<(&'static str, Option<String>)> {
         let at_risk = ("at risk", is_at_risk.then(|| loss(page)));
         return vec![stream, at_risk, ("instance", instance(page))];
     }
-    let archive = (
-        "archive",
-        page.archive.as_ref().map(|it| it.summary.clone()),
-    );
     if page.only_archive().is_some() {
         return vec![stream, archive, ("headroom", headroom(page))];
     }

@@ -96,7 +96,7 @@ pub(super) fn confirm_plan(
         let [old, new] =
             [&connections.standby, &connections.primary].map(|it| it.host().unwrap_or_default());
         confirm(
-            &format!("Overwrite the old primary at {old}, and make it the standby of {new}?"),
+            &format!("Overwrite the cluster at {old}, and make it the standby of {new}?"),
             "failback cancelled: nothing was changed",
         )?;
     }
@@ -111,7 +111,7 @@ fn finish(args: &Common, connections: &Connections) -> Result<Exit, Fatal> {
         Some(file) if file.is_reversed => {
             let options =
                 crate::cli::attach_options(&connections.connect(Command::syncer("attach --yes")))?;
-            let attaching = crate::cli::attach::for_failback(options.run.check()?, &[]);
+            let attaching = crate::cli::attach::for_failback(options.run.check()?, &[], false);
             crate::cli::runtime()?
                 .block_on(attaching)
                 .map_err(|error| {

@@ -58,6 +58,13 @@ fn rejoin(options: &RejoinOptions, config: &Config, args: &Dialogue) -> Result<E
     let runtime = crate::cli::runtime()?;
     let connections = config.connections();
     let plan = runtime.block_on(Failback::check(options.clone(), false))?;
+    if plan.has_work() {
+        // The site is no standby yet, so only the primary is checked.
+        let mut of_primary = config.clone();
+        of_primary.standby.endpoints.clear();
+        of_primary.archive = None;
+        runtime.block_on(attach::for_failback(of_primary, &[], true))?;
+    }
     if !back::confirm_plan(&plan, args, false, &connections)? {
         return Ok(Exit::Ok);
     }
@@ -110,7 +117,7 @@ async fn move_learner(config: &Config) -> Result<(), Fatal> {
                 .iter()
                 .any(|url| member.has_peer_url(url))
     });
-    attach::for_failback(config.clone(), old.map_or(&[], |old| &old.peer_urls)).await?;
+    attach::for_failback(config.clone(), old.map_or(&[], |old| &old.peer_urls), false).await?;
     match old {
         Some(old) => standby.remove_member(old.id).await,
         None => Ok(()),

@@ -117,10 +117,10 @@ pub(super) async fn check(
     let address = peers.listen;
     let listener = match TcpListener::bind(address).await {
         Ok(listener) => listener,
-        Err(error) if may_be_remote && error.kind() == std::io::ErrorKind::AddrNotAvailable => {
+        Err(error) if may_be_remote => {
             report.warning(
                 "peer port",
-                format!("not tested: {address} is on another host"),
+                format!("not tested, as an instance may be using {address}: {error}"),
                 None,
             );
             return Ok(None);

@@ -13,11 +13,11 @@ use crate::client::{Cluster, Failure, Role, parse_alarm};
 use crate::command::freeze_alarms::{nospace_lifts_corrupt, write_blocking_members};
 use crate::config::ClusterConfig;
 use crate::etcd::ids::ClusterId;
-use crate::ledger::checkpoint::{Promotion, StreamRecord};
+use crate::ledger::checkpoint::{Phase, Promotion, StreamRecord};
 use crate::pipeline::freeze::{self, GuardPolicy};
 use crate::pipeline::reserved;
 use crate::replica::promoted_user;
-use crate::roles::{Contents, Roles, Site, SiteState, Survey, Unreadable};
+use crate::roles::{Contents, Position, Roles, Site, SiteState, Survey, Unreadable};
 use crate::text::Message;
 
 /// How long the member that responded last is asked alone.
@@ -56,13 +56,23 @@ impl Surveyor {
 
     pub fn read(&self) -> BoxFuture<'_, Survey> {
         Box::pin(async {
-            let survey = self.read_once(true).await;
-            // A move may have passed between the readings of the two sites.
-            let is_complete = survey.source.reading.is_ok() && survey.target.reading.is_ok();
-            match is_complete && survey.roles() == Roles::Undecided {
-                true => self.read_once(true).await,
-                false => survey,
+            let first = self.read_once(true).await;
+            let (Ok(source), Ok(target)) = (&first.source.reading, &first.target.reading) else {
+                return first;
+            };
+            // A write or a move may have passed between the readings of the two sites.
+            let is_ahead = source.is_ahead_of(target) || target.is_ahead_of(source);
+            if !is_ahead && first.roles() != Roles::Undecided {
+                return first;
             }
+            let mut second = self.read_once(true).await;
+            if let (Ok(later_source), Ok(later_target)) =
+                (&mut second.source.reading, &mut second.target.reading)
+            {
+                later_source.has_diverged |= source.is_ahead_of(later_target);
+                later_target.has_diverged |= target.is_ahead_of(later_source);
+            }
+            second
         })
     }
 
@@ -193,7 +203,7 @@ impl SiteReader {
         };
         // A restored cluster blocks a request with an old token, and a partition leaves a dead
         // connection.
-        member.session().clear_token();
+        member.session().forget_login();
         member.switch_endpoint();
         Err(unreadable)
     }
@@ -213,7 +223,22 @@ impl SiteReader {
         );
         let blocking = write_blocking_members(&alarms, nospace_lifts_corrupt(status.version()));
         let last = keys.record.as_ref().map(StreamRecord::checkpoint);
+        // After a resync, the operator has accepted whatever history the primary has.
+        let binding = last.filter(|last| !last.resync && !last.is_by_content());
+        let replicated = binding
+            .filter(|last| last.phase == Phase::Streaming)
+            .map(|last| Position {
+                revision: last.revision.0,
+                index: if last.source.traits().has_raft_index {
+                    last.index.0
+                } else {
+                    0
+                },
+            });
         let state = SiteState {
+            index: status.raft_index(),
+            replicated: replicated.unwrap_or_default(),
+            has_diverged: binding.is_some_and(|last| last.is_marked_diverged()),
             cluster: header.cluster,
             revision: header.revision,
             frozen_by: blocking
@@ -229,6 +254,7 @@ impl SiteReader {
                 Some(StreamRecord::Promoted(_)) => Contents::Promoting,
             },
             partner: last.map(|last| last.primary),
+            written_at: last.map_or(0, |last| last.time),
             had_data: last.is_some_and(|last| last.revision.0 > 1 || !last.is_consistent()),
             chosen_at: keys
                 .open

@@ -4,12 +4,13 @@
 use super::context::clusters::Clusters;
 use super::report::promotion::HookReport;
 use super::report::step_timings::{FinishedStep, Steps};
-use super::steps::hook;
+use super::steps::{hook, take_over};
 use crate::client::log_if_slow;
 use crate::command::sites::{Choice, lower_guard, release_guard};
 use crate::etcd::ids::Revision;
+use crate::etcd::plural::pluralize;
 use crate::exit::{Cause, Fatal};
-use crate::ledger::checkpoint::Checkpoint;
+use crate::ledger::checkpoint::{Checkpoint, Promotion, PromotionStep, StreamRecord};
 use crate::pipeline::freeze;
 use crate::pipeline::scope::Prefixes;
 use crate::roles::{Contents, End, Roles, SiteState, Survey};
@@ -86,6 +87,7 @@ impl AsIs {
         let (standby, _) = clusters.standby().await?;
         let chosen = standby.cluster();
         chosen.thaw(&chosen.half_frozen_by().await?).await?;
+        let survey = &Box::pin(self.restore_leases(steps)).await?;
         let choice = Choice {
             survey,
             chosen: End::Target,
@@ -111,6 +113,42 @@ impl AsIs {
         Ok(())
     }
 
+    /// A backup of a standby has its leases only in the ledger, which the choice deletes. Returns
+    /// the records as they are afterwards.
+    async fn restore_leases(&self, steps: &mut Steps<'_>) -> Result<Survey, Fatal> {
+        let clusters = &self.clusters;
+        let (mut standby, _) = clusters.standby().await?;
+        let unfinished = match clusters.record(&mut standby).await? {
+            Some((StreamRecord::Following(checkpoint), guard)) if !checkpoint.is_by_content() => {
+                let as_is = Promotion::as_is(checkpoint.primary, [0; 32], checkpoint.time);
+                (
+                    Promotion {
+                        checkpoint,
+                        step: PromotionStep::Fenced,
+                        ..as_is
+                    },
+                    guard,
+                )
+            }
+            Some((StreamRecord::Promoted(record), guard)) if !record.is_open() => (record, guard),
+            Some(_) | None => return Ok(self.survey.clone()),
+        };
+        // The record may also be that of a rejoin that has just begun.
+        clusters.surveyor().read_target().await.permit_choice()?;
+        let mut promoting = take_over::resume(clusters, unfinished).await?;
+        let leases = pluralize(promoting.grant_leases().await?, "lease");
+        promoting.attach_keys().await?;
+        steps.progress(
+            "leases-granted",
+            format!("restored {leases} of the standby's backup"),
+        );
+        let now = Survey {
+            source: self.survey.source.clone(),
+            ..clusters.surveyor().read_target().await
+        };
+        now.permit_choice().map(|()| now)
+    }
+
     /// The time of the other site's choice, if that site claims to have replaced the chosen one.
     fn rival_claim(&self) -> Option<u64> {
         self.survey
@@ -121,6 +159,10 @@ impl AsIs {
 
     async fn replace_other(&self, steps: &mut Steps<'_>) -> Result<(), Fatal> {
         let Self { clusters, survey } = self;
+        if survey.source.reading.is_err() {
+            let text = "it cannot be read, and only a running instance can freeze it later";
+            return Err(Fatal::new(Cause::Failed, text));
+        }
         if !survey
             .state(End::Source)
             .is_some_and(SiteState::is_writable_candidate)

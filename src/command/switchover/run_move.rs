@@ -353,7 +353,11 @@ impl Run<'_> {
     }
 
     fn continue_with(&mut self, mut promoting: Promoting<EtcdStandby>) {
-        promoting.set_choice(self.clusters.standby.site(), self.assessment.chosen_at);
+        let chosen_at = self
+            .assessment
+            .chosen_at
+            .max(self.clusters.clock.unix_seconds());
+        promoting.set_choice(self.clusters.standby.site(), chosen_at);
         promoting.set_lease_keeper(self.keeper.clone());
         promoting.set_revision_scan(self.clusters.revision_scan());
         if self.clusters.surroundings.keeps_history {

@@ -71,7 +71,7 @@ impl OldPrimaryMembers {
             self.serving.send_replace(None);
             // A simple token contains a raft index. A restored cluster blocks every request with
             // that token until it has reached the index.
-            self.session.clear_token();
+            self.session.forget_login();
             return Examination::without_status(&primary);
         };
         let found = match primary.writability() == Writability::FROZEN {

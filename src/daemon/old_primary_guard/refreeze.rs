@@ -136,10 +136,10 @@ async fn freeze_again(
     let survey = surveyor.read().await;
     if !survey.permits_freeze() {
         Signal::Freezing.lower(new, &name).await?;
-        return survey.require(
-            survey.unprotected().is_some() && survey.source.reading.is_ok(),
-            "freeze it",
-        );
+        return match survey.unprotected().is_some() && survey.source.reading.is_ok() {
+            true => Ok(()),
+            false => Err(Fatal::new(Cause::Failed, survey.summary())),
+        };
     }
     // Another instance may have been faster. Up to etcd 3.5, freezing begins with unfreezing, to
     // which that instance would react in turn.

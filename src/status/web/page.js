@@ -157,8 +157,9 @@ function details(status) {
   const counts = standby === null || standby === undefined ? "" : `: ${digits.format(standby)}`;
   rows.push(["Keys in scope", `${status.scope || "all"}${counts}`, isOfNothing ? "busy" : null]);
   const named = (id, host) => (id && host ? `${id} (${host})` : id ?? host ?? "unknown");
-  rows.push(["Primary", isZooKeeper(status) ? "ZooKeeper" : named(status.primary_cluster_id, status.primary_host)]);
-  rows.push(["Standby", hasStandby(status) ? named(status.standby_cluster_id, status.standby_host) : "none"]);
+  const isMoved = status.phase === "promoted";
+  rows.push([isMoved ? "Old primary" : "Primary", isZooKeeper(status) ? "ZooKeeper" : named(status.primary_cluster_id, status.primary_host)]);
+  rows.push([isMoved ? "New primary" : "Standby", hasStandby(status) ? named(status.standby_cluster_id, status.standby_host) : "none"]);
   if (status.member_id) rows.push(["Learner", status.member_id]);
   return rows;
 }

@@ -67,6 +67,7 @@ impl Order {
             ["attach", _] => Verb::Attach,
             ["rejoin", _] => Verb::Rejoin,
             ["switch", "--abort", _] => Verb::Abort,
+            ["promote", "--fence-primary", _] => Verb::Promote,
             ["promote", "--force", _] => Verb::Force,
             ["promote", "--as-is", _] => Verb::AsIs,
             _ => panic!("unknown advice: {command}"),
@@ -158,7 +159,7 @@ impl Order {
         let config = process.config(self.to);
         let mut clusters = Clusters::of_standby(config.standby, STREAM.to_owned());
         clusters.primary = config.primary;
-        clusters.clock = time_of_day(world.started);
+        clusters.clock = time_of_day(world.started, world.state().skipped);
         clusters.force = matches!(self.verb, Verb::Switch | Verb::Abort | Verb::Force);
         clusters.handover.fences_primary = !matches!(self.verb, Verb::Switch | Verb::Abort);
         clusters.handover.on_open = world.has_hooks.then(|| Hook {

@@ -91,6 +91,9 @@ impl Play<'_> {
 
     async fn run_with_faults(&mut self, order: Order) {
         let world = self.world;
+        if self.rng.bool() && world.state().healed_at < Instant::now() {
+            world.state().skipped += 60 * SECOND;
+        }
         for _ in 0..pick(&mut self.rng, &[0, 0, 0, 1, 1, 2]) {
             let calls = pick(&mut self.rng, &[40, 200]);
             world.state().faults.push_back(Injection {
@@ -216,11 +219,9 @@ impl Play<'_> {
                 world.state().damaged = None;
                 return;
             }
-            let order = match self.rng.choice(choices) {
-                Some(order) => order,
-                // Replication has halted at another history, so the operator keeps the standby's.
-                None if world.state().damaged.is_some() => Verb::Force.to(world.chosen().other()),
-                None => break,
+            // An instance may have found another history meanwhile.
+            let Some(order) = self.rng.choice(choices) else {
+                continue;
             };
             if attempt == 0 {
                 self.run_with_faults(order).await;

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
 
 use etcd_syncer::daemon::Current;
 use etcd_syncer::ledger::checkpoint::StreamRecord;
@@ -33,6 +34,8 @@ pub(super) struct State {
     pub(super) chosen_at: Instant,
     /// The site that was emptied or restored since the last complete pair.
     pub(super) damaged: Option<Site>,
+    /// Idle time that only the time of day shows.
+    pub(super) skipped: Duration,
     pub(super) faults: VecDeque<Injection>,
     pub(super) cuts: Vec<Cut>,
     pub(super) healed_at: Instant,
@@ -53,6 +56,7 @@ impl World {
             chosen: Site::A,
             chosen_at: started,
             damaged: None,
+            skipped: Duration::ZERO,
             faults: VecDeque::new(),
             cuts: Vec::new(),
             healed_at: started,

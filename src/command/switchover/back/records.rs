@@ -92,8 +92,8 @@ impl RejoinOptions {
             true => self.last_common_state(&survey, both).await?,
             false => self.promotion(&survey, both).await?.checkpoint,
         };
-        let is_own =
-            !survey.has_names || survey.contents(End::Target) == Some(Contents::Checkpoint);
+        let states = survey.state(End::Target).zip(survey.state(End::Source));
+        let is_own = !survey.has_names || states.is_some_and(|(old, new)| old.follows(new));
         let existing = self.existing_checkpoint(both).await?.filter(|_| is_own);
         let scope = match existing {
             Some(_) => scope(&promoted_at)?,
@@ -189,7 +189,9 @@ impl RejoinOptions {
                 self.stream
             )));
         };
-        if record.checkpoint.primary != old && !self.is_restored_old_primary(both).await? {
+        // A cluster that was chosen as it is may not know the id of the other one.
+        let is_replaced = [old, ClusterId::default()].contains(&record.checkpoint.primary);
+        if !is_replaced && !self.is_restored_old_primary(both).await? {
             let primary = record.checkpoint.primary;
             return Err(failed(format!(
                 "cluster {new} replaced {primary}, not {old}; hint: if {old} was restored from a \
@@ -207,18 +209,23 @@ impl RejoinOptions {
             .as_standby(&self.standby)
             .promotion(&mut both.old_keys)
             .await?;
-        let is_rival =
-            was_promoted.is_some_and(|(promotion, _)| promotion.checkpoint.primary == new);
-        let chosen_at = |end| survey.state(end).map(|state| state.chosen_at);
-        if is_rival
-            && chosen_at(End::Target) > chosen_at(End::Source)
-            && chosen_at(End::Source).is_some()
-            || !both.new.frozen_by().await?.is_empty()
-        {
+        let rival = was_promoted.filter(|(promotion, _)| promotion.checkpoint.primary == new);
+        survey.require(
+            rival.is_none() || End::BOTH.iter().all(|end| survey.state(*end).is_some()),
+            "verify the roles",
+        )?;
+        // The failback of another stream may have deleted the guard key, so only the times count.
+        let chosen_at = |end, promotion: &Promotion| {
+            survey
+                .state(end)
+                .and_then(|state| state.chosen_at)
+                .unwrap_or(promotion.time)
+        };
+        let is_later = rival.is_some_and(|(rival, _)| {
+            chosen_at(End::Target, &rival) >= chosen_at(End::Source, &record)
+        });
+        if is_later || !both.new.frozen_by().await?.is_empty() {
             return Err(failed(format!("cluster {old} has since replaced {new}")));
-        }
-        if is_rival {
-            survey.permit_rejoin()?;
         }
         Ok(record)
     }
