@@ -94,9 +94,5 @@ exact-replay-max: auto
 # Interval at which the standby's keys are verified and repaired; 0s disables this.
 check-every: 1h
 
-# If the primary is restored from a backup: halt replication (halt), or replicate its new history
-# and discard the later writes that only the standby has (copy).
-on-new-history: halt
-
 # Time limit for a site's on-open command.
 #on-open-timeout: 30s
