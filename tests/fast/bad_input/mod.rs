@@ -3,4 +3,5 @@
 
 mod config_values;
 mod secrets;
+mod sites;
 mod usage;

@@ -1,6 +1,6 @@
 //! A stream of the earlier release adopts `sites` by an edit of its file and a restart.
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 
 use super::{Writers, old_binary};
 use crate::harness::Direction::{self, Forward, Reverse};
@@ -20,6 +20,23 @@ fn with_sites(flat: &str) -> String {
     lines.join("\n")
 }
 
+/// Changes the file to the peer URL and the data directory of the reversed instance.
+async fn take_over_reversed_instance(pair: &Installation) -> Result<()> {
+    let members = pair.b.member_list().await?;
+    let learner = members.iter().find(|member| member.is_learner());
+    let url = &learner.context("no learner")?.peer_urls()[0];
+    pair.edit_file(|text| {
+        let text = text.replace("data-dir: data", "data-dir: data/reverse");
+        let others = text
+            .lines()
+            .filter(|it| !it.starts_with("advertise-peer-url"));
+        format!(
+            "advertise-peer-url: {url}\n{}",
+            Vec::from_iter(others).join("\n")
+        )
+    })
+}
+
 async fn adopt(direction: Direction) -> Result<()> {
     let mut pair = Box::pin(Installation::production_of(&old_binary()?, Version::V3_6)).await?;
     if direction == Reverse {
@@ -32,17 +49,18 @@ async fn adopt(direction: Direction) -> Result<()> {
     let writers = Writers::start(pair.primary(direction)).await?;
     pair.stop_instance(Reverse).await?;
     pair.stop_instance(Forward).await?;
+    pair.upgrade();
+    std::fs::copy(
+        pair.directory().join("etcd-syncer.yaml"),
+        pair.directory().join("flat.yaml"),
+    )?;
+    if direction == Reverse {
+        take_over_reversed_instance(&pair).await?;
+    }
     let logged = pair.log(Forward).len();
     pair.edit_file(|flat| with_sites(&flat))?;
-    pair.upgrade();
     // From here on, `Forward` only means that no command gets --reverse.
     pair.start_instance(Forward)?;
-    if direction == Reverse {
-        // The learner still has the peer URL of the reversed instance.
-        let report = pair.run(Forward, "rejoin a --yes --json").await?;
-        let report: serde_json::Value = serde_json::from_str(&report)?;
-        ensure!(report["keys_written"] == 0, "{report}");
-    }
     pair.wait_status(Forward).await?;
     ensure!(writers.stop().await? > 0);
     pair.run(Forward, "check").await?;
@@ -51,7 +69,10 @@ async fn adopt(direction: Direction) -> Result<()> {
 
     let (_, before) = read_keys(&pair.primary(direction).client().await?).await?;
     let mut moves = [("b", "a"), ("a", "b")];
-    moves.rotate_left(usize::from(direction == Reverse));
+    if direction == Reverse {
+        pair.run(Forward, "detach --yes --config=flat.yaml").await?;
+        moves.reverse();
+    }
     for (to, from) in moves {
         pair.run(Forward, &format!("switch --yes --to {to}"))
             .await?;

@@ -1,9 +1,10 @@
 //! Moves the clients to the other site and back, with one service and one file.
 
 use anyhow::{Context, Result, ensure};
-use etcd_client::DeleteOptions;
+use etcd_client::{AlarmType, DeleteOptions};
 use serde_json::Value;
 
+use super::super::old_primary::clear_alarms;
 use super::{configured, drill, failing_status};
 use crate::harness::Site::{self, Berlin, Paris};
 use crate::harness::{
@@ -43,6 +44,17 @@ async fn rejoin(sites: &NamedSites, old: Site) -> Result<()> {
     }
     sites.run("status").await?;
     sites.run("check").await.map(drop)
+}
+
+/// The guard needs Berlin's password after the outage, because its certificate names no user.
+async fn restart_with_berlin_unfrozen(sites: &mut NamedSites) -> Result<()> {
+    sites.kill_instance(0);
+    let alarms = [AlarmType::Nospace, AlarmType::Corrupt];
+    clear_alarms(&sites[Berlin].client().await?, &alarms).await?;
+    sites[Berlin].stop(0).await?;
+    sites.restart_instance(0)?;
+    sites.wait_role(Berlin, "replaced", "unreachable").await?;
+    sites[Berlin].restart(0).await
 }
 
 async fn undo_a_deletion(sites: &NamedSites, primary: Site) -> Result<()> {
@@ -85,7 +97,7 @@ async fn each_site_keeps_its_ca_password_and_hook_in_both_roles() -> Result<()> 
     undo_a_deletion(&sites, Berlin).await?;
 
     switch(&sites, Paris).await?;
-    sites.restart_instance(0)?;
+    restart_with_berlin_unfrozen(&mut sites).await?;
     rejoin(&sites, Berlin).await?;
     ensure!(sites.learners(Paris).await? == [1] && sites.learners(Berlin).await?.is_empty());
     for site in [Paris, Berlin] {
