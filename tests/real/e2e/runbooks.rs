@@ -227,7 +227,7 @@ async fn a_flat_file_fails_back_as_the_reference_says() -> Result<()> {
         .await?;
 
     let printed = operator.run("etcd-syncer switch --back --reverse").await?;
-    let question = format!("old primary at {}", old.client_address(0)?);
+    let question = format!("Overwrite the cluster at {}", old.client_address(0)?);
     ensure!(
         printed.contains(&question) && printed.contains("created user"),
         "{printed}"
