@@ -33,7 +33,8 @@ for secret in orders-*; do
 done
 start_etcd https primary 10.0.0.{1,2,3}
 start_etcd https standby 10.1.0.1
-for user in root etcd-syncer:first-secret primary standby; do
+# Without a quorum, etcd accepts no password, so `promote` reads the survivor as orders-primary.
+for user in root etcd-syncer:first-secret orders-primary primary standby; do
   case $user in
     *:*) primary user add "$user" ;;
     *) primary user add "$user" --no-password ;;
@@ -100,7 +101,7 @@ sleep 10
 
 step "promote from a pod, and compare"
 contents primary > primary.keys
-run_manual_flat "Fail over" 's/ -it / /; s/ promote / promote --yes /'
+run_manual_flat "Fail over" 's/ -it / /; s/ promote/ promote --yes/'
 has_key /app/only-on-the-survivor || fail "the survivor's entry was lost"
 contents standby > standby.keys
 diff primary.keys standby.keys
