@@ -5,13 +5,12 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::config_file::absolute;
 use super::login::{self, PRIMARY_PASSWORD, Password, STANDBY_PASSWORD};
 use super::standby_peers::StandbyPeerArgs;
 use super::tls_options::TlsOptions;
 use super::units::timeout;
 use super::url::{self, Urls};
-use super::values::{REQUIRED, min_version, required_list};
+use super::values::{REQUIRED, absolute, min_version, required_list};
 use super::{ConfigError, sites};
 use crate::client::{Cluster, ClusterOptions, Role};
 use crate::etcd::auth_session::AuthSession;

@@ -16,6 +16,7 @@ use super::file_syntax::{Entry, is_named, option, parse};
 use super::misspelled_names::is_set;
 use super::sites::{self, Direction};
 use super::source::SourceKind;
+use super::values::absolute;
 use super::{encoding, reverse};
 use crate::text::Side;
 use crate::tls::shown_path as shown;
@@ -27,12 +28,6 @@ pub struct File {
     entries: Vec<Entry>,
     /// Set if the options were translated from `sites`.
     pub direction: Option<Direction>,
-}
-
-/// A path for a suggested command, which may run in another directory. It stays relative only if
-/// the working directory is gone.
-pub(super) fn absolute(path: &Path) -> PathBuf {
-    std::path::absolute(path).unwrap_or_else(|_| path.to_owned())
 }
 
 impl File {

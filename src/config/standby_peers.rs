@@ -4,9 +4,9 @@
 use std::path::PathBuf;
 
 use super::ConfigError;
-use super::config_file::absolute;
 use super::tls_options::TlsOptions;
 use super::url::{self, Urls};
+use super::values::absolute;
 use crate::client::{Cluster, PeerUrls};
 use crate::etcd::command_hints::ConnectionFlags;
 use crate::standby::PeerPort;

@@ -3,13 +3,19 @@
 
 use std::any::TypeId;
 use std::convert::Infallible;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::builder::{PathBufValueParser, PossibleValuesParser, TypedValueParser};
 use clap::{Arg, Command};
 
 use super::{ConfigError, Urls};
 use crate::tls::MinVersion;
+
+/// A path for a suggested command, which may run in another directory. It stays relative only if
+/// the working directory is gone.
+pub(super) fn absolute(path: &Path) -> PathBuf {
+    std::path::absolute(path).unwrap_or_else(|_| path.to_owned())
+}
 
 /// The help heading for options without a default. They may be set in the file, so they are not
 /// marked as required for clap.

@@ -161,6 +161,16 @@ impl<S: Standby> Claimable<S> {
     }
 }
 
+fn stream_writer<S: Standby>(
+    standby: S,
+    options: &ReplicaOptions,
+    guard: Guard,
+    status: &ReplicaStatus,
+) -> StreamWriter<S> {
+    let key = reserved::checkpoint_key(&options.stream);
+    StreamWriter::new(standby, key, guard, status.write_error.clone())
+}
+
 impl<S: Standby + Leases> Claimable<S> {
     /// Writes a checkpoint with a new writer id, which fences all other writers of the stream. Then
     /// completes an interrupted bulk delete, if any, and advances the checkpoint past it. `None` if
@@ -190,8 +200,7 @@ impl<S: Standby + Leases> Claimable<S> {
         };
         let ((tenancy, changed), verified) = read?;
         (checkpoint.writer, checkpoint.batch) = (fastrand::u64(1..), 0);
-        let key = reserved::checkpoint_key(&options.stream);
-        let mut writer = StreamWriter::new(standby, key, contact.guard, status.write_error.clone());
+        let mut writer = stream_writer(standby, &options, contact.guard, &status);
         // If this write succeeds, the loaded state is still current, because the ledger only
         // changes together with the checkpoint. An aligned standby skips the write, which would
         // cost a revision, and relies on the lock until the first batch. Another process may have
@@ -199,13 +208,13 @@ impl<S: Standby + Leases> Claimable<S> {
         let seen = contact.revision.max(writer.written_at().unwrap_or(0));
         let must_write = is_first || changed.is_some();
         let record = first_record(&contact, &checkpoint);
-        let claiming = async {
+        let claiming = Box::pin(async {
             if !must_write && checkpoint.is_aligned() && checkpoint.holder.is_some() {
                 return writer.remember_record().await.map(|()| seen);
             }
             let writes = first_writes(&options, &status, verified, changed);
             Ok(writer.write(writes, record.encode()).await?.revision)
-        };
+        });
         let Some(at) = stop.run_until_cancelled(claiming).await.transpose()? else {
             return Ok(None);
         };

@@ -137,6 +137,7 @@ impl<S: Standby> StreamWriter<S> {
         let mut chain = Transaction {
             guard: self.guard,
             replaces: self.record.clone(),
+            is_link: false,
             checkpoint_key: self.key.clone(),
             checkpoint: first.checkpoint,
             writes: first.writes,
@@ -170,6 +171,7 @@ impl<S: Standby> StreamWriter<S> {
             }
             chain.guard = self.guard;
             chain.replaces.clone_from(&self.record);
+            chain.is_link = chain.replaces.is_some();
         }
     }
 

@@ -124,6 +124,7 @@ async fn change<S: Standby>(
         marked.holder = holder.cloned();
         let transaction = Transaction {
             replaces: Some(stored.value),
+            is_link: false,
             links: Vec::new(),
             guard: Guard::WrittenAt(stored.mod_revision),
             checkpoint_key: key.clone(),

@@ -19,11 +19,10 @@ mod space;
 
 use std::future::Future;
 
-use bytes::Bytes;
-use futures_util::future::BoxFuture;
-
 pub use auth::{Auth, read_store, read_users};
+use bytes::Bytes;
 pub use etcd::EtcdStandby;
+use futures_util::future::BoxFuture;
 pub use lease_ids::{lock_lease_id, thaw_lease_id};
 pub use leases::Leases;
 pub use ordered::{GROUP_BYTES_MAX, OrderedStatus, PeerPort};
@@ -45,6 +44,9 @@ pub struct Transaction {
     /// The value that the record must have too, if it is known. A seed or a backup can have
     /// another record at the same revision.
     pub replaces: Option<Bytes>,
+    /// True if the transaction continues a chain. Only the value is compared then, so that a link
+    /// is the same request, against the same limits, whether it is proposed or sent on its own.
+    pub is_link: bool,
     /// The key of the stream's record, which the guard compares.
     pub checkpoint_key: Bytes,
     /// The record's new value.

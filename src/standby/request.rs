@@ -137,7 +137,8 @@ fn guard(transaction: &Transaction, scope: &[KeyRange]) -> Vec<Compare> {
     match transaction.guard {
         Guard::WrittenAt(at) => {
             let value = transaction.replaces.clone().map(TargetUnion::Value);
-            [TargetUnion::ModRevision(at)]
+            let revision = (!transaction.is_link).then_some(TargetUnion::ModRevision(at));
+            revision
                 .into_iter()
                 .chain(value)
                 .map(|expected| equal(key, expected))

@@ -27,12 +27,12 @@ pub(crate) async fn run(
         "\n8. Switch over while the producer keeps writing. The worker's watch is disconnected \
          first, so\n   that it falls behind and has to resume from the standby's history.",
     );
-    switch(screen, commands, clients, "berlin", berlin).await?;
+    Box::pin(switch(screen, commands, clients, "berlin", berlin)).await?;
     screen.say("\n9. Make paris the standby. The running instance changes its direction.");
     commands.show(screen, "rejoin paris --yes").await?;
     commands.wait_in_sync().await?;
     screen.say("\n10. Move back with the same two commands.");
-    switch(screen, commands, clients, "paris", paris).await?;
+    Box::pin(switch(screen, commands, clients, "paris", paris)).await?;
     check_rival_waits(screen, clients, paris).await?;
     commands.show(screen, "rejoin berlin --yes").await?;
     commands.wait_in_sync().await.map(drop)

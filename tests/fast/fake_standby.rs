@@ -244,6 +244,7 @@ impl State {
             let revision = stored.modified;
             let applied = self.apply_one(&Transaction {
                 replaces: None,
+                is_link: false,
                 guard: Guard::WrittenAt(revision),
                 checkpoint_key: chain.checkpoint_key.clone(),
                 checkpoint: link.checkpoint.clone(),
@@ -332,7 +333,9 @@ impl State {
         let replaced = usize::from(matches!(transaction.guard, Guard::SeparatePromotion(_)));
         let outermost = transaction.writes.len() + 1 + replaced;
         let compares = match transaction.guard {
-            Guard::WrittenAt(_) => 1 + usize::from(transaction.replaces.is_some()),
+            Guard::WrittenAt(_) => {
+                1 + usize::from(transaction.replaces.is_some() && !transaction.is_link)
+            }
             Guard::SeparatePromotion(_) => 1,
             Guard::NoRecord => 2,
             Guard::EmptyScope => 2 + self.scope.standby_ranges().len(),

@@ -170,6 +170,7 @@ pub(crate) fn transaction(
 ) -> Transaction {
     Transaction {
         replaces: None,
+        is_link: false,
         links: Vec::new(),
         guard,
         checkpoint_key: checkpoint_key(),

@@ -33,8 +33,14 @@ struct SiteReader {
     name: String,
     site: Option<String>,
     stream: String,
-    members: Vec<Cluster>,
+    members: Vec<MemberLogins>,
     preferred: AtomicUsize,
+}
+
+/// An interrupted move can leave either user, or both, of which only one has its role.
+struct MemberLogins {
+    own: Cluster,
+    promoted: Cluster,
 }
 
 /// A stream's keys at one revision.
@@ -141,12 +147,18 @@ impl SiteReader {
                 .session
                 .as_user(&config.user)
                 .with_fallback_user(promoted_user(&config.user));
-            let member = ClusterConfig {
-                endpoints: vec![endpoint.clone()],
-                session,
-                ..config.clone()
+            let client = |session| {
+                let member = ClusterConfig {
+                    endpoints: vec![endpoint.clone()],
+                    session,
+                    ..config.clone()
+                };
+                member.cluster(role.with_name("cluster"), Duration::ZERO)
             };
-            member.cluster(role.with_name("cluster"), Duration::ZERO)
+            MemberLogins {
+                own: client(session),
+                promoted: client(config.session.as_user(&promoted_user(&config.user))),
+            }
         });
         Self {
             name: config.connection_flags.host().unwrap_or_default(),
@@ -175,14 +187,23 @@ impl SiteReader {
         if place != self.preferred.load(Ordering::Relaxed) {
             sleep(HEAD_START).await;
         }
-        let member = &self.members[place];
+        let MemberLogins {
+            own: member,
+            promoted,
+        } = &self.members[place];
         let reading = async {
-            match self.read_member(member).boxed().await {
+            let read = match self.read_member(member).boxed().await {
                 // A compaction has passed the revision, or a promotion has replaced the user.
                 Err(Failure::AlreadyDone(_) | Failure::Refused(_))
                     if !member.session().is_password_rejected() =>
                 {
                     self.read_member(member).boxed().await
+                }
+                read => read,
+            };
+            match read {
+                Err(denial @ Failure::Refused(_)) if member.session().has_token() => {
+                    self.read_member(promoted).boxed().await.or(Err(denial))
                 }
                 read => read,
             }
@@ -203,8 +224,10 @@ impl SiteReader {
         };
         // A restored cluster blocks a request with an old token, and a partition leaves a dead
         // connection.
-        member.session().forget_login();
-        member.switch_endpoint();
+        for client in [member, promoted] {
+            client.session().forget_login();
+            client.switch_endpoint();
+        }
         Err(unreadable)
     }
 

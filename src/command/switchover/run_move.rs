@@ -26,7 +26,7 @@ use crate::client::log_if_slow;
 use crate::command::sites::Choice;
 use crate::exit::Fatal;
 use crate::replica::{LeaseKeeper, Promoting, Replica};
-use crate::roles::End;
+use crate::roles::{Contents, End};
 use crate::standby::{Auth as _, EtcdStandby, Leases as _};
 use crate::text::{Command, Message, message};
 
@@ -102,6 +102,8 @@ async fn confirm_repetition(
     kind: MoveKind,
 ) -> Result<(), Fatal> {
     let survey = check_direction(clusters, &assessment.primary, kind).await?;
+    let is_still_promoted = survey.contents(End::Target) == Some(Contents::Promoted);
+    survey.require(is_still_promoted, "repeat the move")?;
     if !survey.repeats_blindly() {
         return Ok(());
     }

@@ -171,8 +171,10 @@ async fn a_thawed_primary_is_frozen_again_until_it_is_made_a_standby() -> Result
 
         switch_back(&pair).await?;
         wait_guard(&mut pair, "released", 1).await?;
-        // Repeating the promotion does not freeze the new standby.
-        pair.run_move("promote", &["--fence-primary"]).await?;
+        // The promotion is outdated now, and must not freeze the new standby.
+        let outdated = pair.try_move("promote", &["--fence-primary"]).await?;
+        let printed = String::from_utf8(outdated.stderr)?;
+        ensure!(printed.contains("[wrong-direction]"), "{printed}");
         // Allow several polls of the guard, which must do nothing.
         tokio::time::sleep(Duration::from_secs(1)).await;
         pair.primary.client().await?.put("x", "", None).await?;

@@ -111,8 +111,9 @@ async fn the_hook_runs_when_the_standby_is_open() -> Result<()> {
     let config = format!("--config={}", file.display());
     let repeated = pair.run_move("switch", &[&config]).await?;
     let expected = format!(
-        "ON_OPEN_KIND=switchover\nON_OPEN_PRIMARY_CLUSTER_ID={:x}\nON_OPEN_PRIMARY_ENDPOINTS={}\n\
-         ON_OPEN_REVISION={}\nON_OPEN_STANDBY_CLUSTER_ID={:x}\nON_OPEN_STANDBY_ENDPOINTS={}\n\
+        "ON_OPEN_KIND=switchover\nON_OPEN_OLD_SITE=\nON_OPEN_PRIMARY_CLUSTER_ID={:x}\n\
+         ON_OPEN_PRIMARY_ENDPOINTS={}\nON_OPEN_REVISION={}\nON_OPEN_SITE=\n\
+         ON_OPEN_STANDBY_CLUSTER_ID={:x}\nON_OPEN_STANDBY_ENDPOINTS={}\n\
          ON_OPEN_STREAM={STREAM}\n",
         pair.primary.cluster_id().await?,
         pair.primary.endpoints(),

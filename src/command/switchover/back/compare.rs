@@ -153,7 +153,7 @@ impl RejoinOptions {
             let state = database::read(file, |source| database::state(source, settings)).await?;
             leases.extend(leases_in_scope(&state, &records.scope));
             // Client writes made after an earlier command wrote the checkpoint are not saved.
-            if is_new && !records.is_old_primary_empty() {
+            if is_new && !records.was_old_primary_emptied() {
                 lost_writes = self
                     .lost_writes(&state, &recorded, records, &both.new)
                     .await?;

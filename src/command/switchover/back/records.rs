@@ -58,8 +58,9 @@ impl Records {
         }
     }
 
-    pub(super) fn is_old_primary_empty(&self) -> bool {
+    pub(super) fn was_old_primary_emptied(&self) -> bool {
         self.survey.contents(End::Target) == Some(Contents::Empty)
+            && self.promoted_at.revision.0 != 1
     }
 
     /// True if the command writes a new ledger to the old primary.
