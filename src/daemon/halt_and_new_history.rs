@@ -13,12 +13,15 @@ use crate::exit::{Cause, Fatal, Halt};
 use crate::ledger::checkpoint;
 use crate::replica::{ContactError, Replica, dump_state, resync};
 use crate::source::{Event, Outcome, Stop};
-use crate::standby::EtcdStandby;
+use crate::standby::{EtcdStandby, Standby as _};
 use crate::status::Unwritten;
 use crate::text::Command;
 
 /// How long a halt waits for the standby to report who writes the stream.
 const FENCE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// One lost request must not leave a diverged standby unmarked.
+const MARK_ATTEMPTS: usize = 3;
 
 impl ActiveInstance {
     /// Returns `None` if a new session should start. `replica` is `None` before the claim.
@@ -136,7 +139,17 @@ impl ActiveInstance {
     /// primary in a state that no longer reveals this.
     async fn disown(&self) {
         let (mut standby, stream) = (self.cx.standby(), &self.cx.config.replica.stream);
-        if let Err(error) = resync::mark_diverged(&mut standby, stream, &self.holder).await {
+        let mut marked = Ok(());
+        for _ in 0..MARK_ATTEMPTS {
+            marked = resync::mark_diverged(&mut standby, stream, &self.holder)
+                .await
+                .map(drop);
+            if marked.is_ok() {
+                break;
+            }
+            standby.try_another_endpoint();
+        }
+        if let Err(error) = marked {
             let connections = &self.cx.board().connections;
             let resync = connections.complete(&Command::syncer("resync"));
             tracing::error!(

@@ -4,8 +4,7 @@
 //! sender dies. The standby's contents never depend on a signal.
 
 use crate::etcd::ids::LeaseId;
-use crate::standby::lock_lease_id;
-use crate::standby::{Failure, Leases};
+use crate::standby::{Failure, Leases, lock_lease_id};
 
 /// A signal's TTL in seconds.
 const TTL: i64 = 5;
@@ -38,6 +37,8 @@ pub enum Signal {
     /// From `promote` or `switch` after the opening. An instance lowers it once it renews the
     /// leases of clients that stay on the old primary.
     Guard,
+    /// From the single `rejoin` or `promote --as-is` that decides what becomes of the other site.
+    Choosing,
 }
 
 impl Signal {
@@ -54,6 +55,7 @@ impl Signal {
             Self::Promoting => format!("{stream}\0promoting"),
             Self::Freezing => format!("{stream}\0freezing"),
             Self::Rejoining => format!("{stream}\0rejoining"),
+            Self::Choosing => format!("{stream}\0choosing"),
             Self::Guard => format!("{stream}\0guard"),
         })
     }
@@ -83,6 +85,7 @@ impl Signal {
             | Self::Promoting
             | Self::Freezing
             | Self::Rejoining
+            | Self::Choosing
             | Self::Guard => TTL,
         };
         match standby.grant(&[(self.lease(stream), ttl)]).await.pop() {

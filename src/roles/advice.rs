@@ -2,7 +2,7 @@
 
 use itertools::Itertools as _;
 
-use super::table::{Contents, End, Roles, Site, SiteState, Survey};
+use super::table::{Contents, End, Roles, Site, Survey};
 use crate::text::{Command, Message, message, without_hints};
 
 impl Site {
@@ -20,6 +20,7 @@ impl Site {
             Contents::Checkpoint => "is a standby",
             Contents::Promoting => "is being promoted",
             Contents::Data | Contents::Promoted if state.is_frozen() => "is frozen",
+            Contents::Data | Contents::Promoted if state.alarm_by.is_some() => "is partly frozen",
             Contents::Data | Contents::Promoted => "accepts writes",
         };
         format!("{what} at revision {}", state.revision)
@@ -132,7 +133,10 @@ impl Survey {
             Contents::Checkpoint | Contents::Promoting => self.to("promote --force", end),
             Contents::Empty if other == Some(Contents::Empty) => self.to("attach", end.other()),
             Contents::Empty => return None,
-            _ if other == Some(Contents::Empty) && SiteState::is_writable_candidate(state) => {
+            _ if other == Some(Contents::Empty)
+                && state.is_writable_candidate()
+                && state.alarm_by.is_none() =>
+            {
                 self.rejoin(end.other())
             }
             Contents::Data | Contents::Promoted => self.to("promote --as-is", end),

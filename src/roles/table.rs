@@ -37,6 +37,9 @@ pub struct SiteState {
     pub index: u64,
     /// The member id in the alarms of a freeze.
     pub frozen_by: Option<MemberId>,
+    /// Also set if a command was killed between the two alarms. The site then rejects puts, but
+    /// still accepts deletions.
+    pub alarm_by: Option<MemberId>,
     pub contents: Contents,
     /// The cluster from which the record says that this one was replicated.
     pub partner: Option<ClusterId>,
@@ -167,6 +170,14 @@ impl SiteState {
                 // Any other freeze came with a backup.
                 let is_for_other = freeze::is_for(self.frozen_by?, other.cluster, stream);
                 (is_followed && is_for_other).then_some(Roles::Moving(end))
+            }
+            Contents::Checkpoint
+                if is_followed
+                    && self
+                        .alarm_by
+                        .is_some_and(|by| freeze::is_for(by, other.cluster, stream)) =>
+            {
+                Some(Roles::Moving(end))
             }
             // An older claim came with a backup.
             Contents::Checkpoint if self.guard.is_some() => (is_followed

@@ -1,7 +1,9 @@
 //! Reads and writes the records from which [`crate::roles`] decides which site is the primary.
 
 mod choice;
+mod choice_lock;
 mod surveyor;
 
 pub(crate) use choice::{Choice, lower_guard, release_guard};
+pub(crate) use choice_lock::ChoiceLock;
 pub use surveyor::Surveyor;

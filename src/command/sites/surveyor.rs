@@ -267,6 +267,10 @@ impl SiteReader {
             frozen_by: blocking
                 .into_iter()
                 .find(|member| freeze::is_member(*member)),
+            alarm_by: alarms
+                .iter()
+                .map(|(member, _)| *member)
+                .find(|member| freeze::is_member(*member)),
             contents: match &keys.record {
                 None if header.revision <= 1 => Contents::Empty,
                 None => Contents::Data,

@@ -6,7 +6,7 @@ use super::report::promotion::HookReport;
 use super::report::step_timings::{FinishedStep, Steps};
 use super::steps::{hook, take_over};
 use crate::client::log_if_slow;
-use crate::command::sites::{Choice, lower_guard, release_guard};
+use crate::command::sites::{Choice, ChoiceLock, lower_guard, release_guard};
 use crate::etcd::ids::Revision;
 use crate::etcd::plural::pluralize;
 use crate::exit::{Cause, Fatal};
@@ -39,6 +39,11 @@ impl AsIs {
 
     pub async fn execute(self, mut show: impl FnMut(&FinishedStep)) -> Result<AsIsReport, Fatal> {
         let mut steps = Steps::new(&mut show);
+        let lock = log_if_slow(
+            "waiting for other commands",
+            Box::pin(self.lock(&mut steps)),
+        )
+        .await?;
         let confirmed = self.survey;
         let now = Self::check(self.clusters).await?;
         let choices = |survey: &Survey| {
@@ -50,7 +55,11 @@ impl AsIs {
         }
         let has_standby = now.survey.roles() == Roles::Protected(End::Target);
         if !has_standby {
-            log_if_slow("recording the choice", Box::pin(now.choose(&mut steps))).await?;
+            log_if_slow(
+                "recording the choice",
+                Box::pin(now.choose(lock, &mut steps)),
+            )
+            .await?;
         }
         let [replaced, chosen] =
             End::BOTH.map(|end| now.survey.state(end).copied().unwrap_or_default());
@@ -67,7 +76,32 @@ impl AsIs {
         })
     }
 
-    async fn choose(&self, steps: &mut Steps<'_>) -> Result<(), Fatal> {
+    /// Only a site that accepts writes can have the chosen one rejoin it.
+    async fn lock(&self, steps: &mut Steps<'_>) -> Result<Option<ChoiceLock>, Fatal> {
+        let Self { clusters, survey } = self;
+        if !survey.has_names
+            || !survey
+                .state(End::Source)
+                .is_some_and(SiteState::is_writable_candidate)
+        {
+            return Ok(None);
+        }
+        let locking = async {
+            ChoiceLock::acquire(&clusters.connect_primary().await?, &clusters.stream).await
+        };
+        match locking.await {
+            Err(error) if error.cause != Cause::ConcurrentMove => {
+                steps.warning(
+                    "roles-not-locked",
+                    format!("cannot rule out a running rejoin: {error}"),
+                );
+                Ok(None)
+            }
+            locked => locked.map(Some),
+        }
+    }
+
+    async fn choose(&self, lock: Option<ChoiceLock>, steps: &mut Steps<'_>) -> Result<(), Fatal> {
         let Self { clusters, survey } = self;
         let other = &survey.source.name;
         // Otherwise an instance would freeze the chosen site again at once.
@@ -104,6 +138,10 @@ impl AsIs {
             "site-chosen",
             format!("recorded {} as the primary", survey.target.name),
         );
+        // The other site is about to be frozen, and would then keep the lease.
+        if let Some(lock) = lock {
+            lock.release().await;
+        }
         if let Err(error) = Box::pin(self.replace_other(steps)).await {
             steps.warning(
                 "primary-not-frozen",

@@ -47,3 +47,18 @@ fn changing_roles() {
     let violations = Vec::from_iter(random::seeds(0..24).filter_map(run));
     assert!(violations.is_empty(), "{violations:#?}");
 }
+
+#[test]
+fn a_rejoin_and_a_choice_of_the_same_site_exclude_each_other() {
+    assert_eq!([5368, 7139, 7227].into_iter().find_map(run), None);
+}
+
+#[test]
+fn the_advice_leads_on_from_a_kill_between_the_two_alarms() {
+    assert_eq!([5347, 6503, 8245].into_iter().find_map(run), None);
+}
+
+#[test]
+fn a_lost_request_does_not_hide_a_restored_primary() {
+    assert_eq!(run(4059), None);
+}

@@ -12,7 +12,7 @@ use super::records::Stage;
 use super::rejoin::first_checkpoint;
 use super::report::RejoinReport;
 use crate::client::log_if_slow;
-use crate::command::sites::Choice;
+use crate::command::sites::{Choice, ChoiceLock};
 use crate::command::switchover::deadline::{from_earlier_step, limit};
 use crate::command::switchover::step::FailbackStep;
 use crate::command::switchover::step_timings::{FinishedStep, Steps};
@@ -37,6 +37,8 @@ struct Run<'a> {
     saved: Option<PathBuf>,
     suspension: Option<Suspension>,
     claimed_at: Option<u64>,
+    /// Held until a named site has its checkpoint.
+    lock: Option<ChoiceLock>,
 }
 
 /// The new primary's database.
@@ -65,6 +67,7 @@ impl Failback {
             saved: None,
             suspension: None,
             claimed_at: None,
+            lock: None,
         });
         for step in FailbackStep::FOR_ALL_STREAMS {
             run.run_step(step).await?;
@@ -145,6 +148,10 @@ impl Run<'_> {
     /// Stops writes to an old primary that is overwritten as a whole. One that has other tenants
     /// keeps serving them.
     async fn freeze(&mut self) -> Result<(), Fatal> {
+        if self.stream().records.survey.has_names {
+            self.lock =
+                Some(ChoiceLock::acquire(&self.plan.both.new, &self.plan.options.stream).await?);
+        }
         self.require_same_records().await?;
         self.claim_for_primary().await?;
         let records = &self.stream().records;
@@ -285,6 +292,7 @@ impl Run<'_> {
             deleted.map_err(|failure| both.new.fatal("end the guard in", &failure))?;
         }
         from_earlier_step(self.suspension.take())?.end(both).await;
+        self.unlock().await;
         self.steps
             .detail("guard-ended", "ended the guard of the old primary");
         Ok(())
@@ -339,8 +347,15 @@ impl Run<'_> {
         if let Some(suspension) = self.suspension.take() {
             suspension.end(&self.plan.both).await;
         }
+        self.unlock().await;
         let resume = "; hint: to continue, run this command again";
         Fatal::new(error.cause, message![state, error, resume])
+    }
+
+    async fn unlock(&mut self) {
+        if let Some(lock) = self.lock.take() {
+            lock.release().await;
+        }
     }
 
     async fn freeze_unless_standby(&mut self) -> Result<(), Fatal> {
