@@ -1,9 +1,14 @@
 //! An archive's listing, and lookups in its notes. Pure.
+//!
+//! Timelines that are joined form one *group*, which the least of them represents. Links connect
+//! groups, whichever of their timelines a note names.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use itertools::Itertools as _;
+
 use super::note::{Link, Note, Origin, Verdict};
-use super::object::{Base, Object, ObjectId, Segment, Tag, Timeline};
+use super::object::{Base, Object, ObjectId, Segment, Tag, Timeline, are_known};
 
 #[derive(Clone, Debug, Default)]
 pub struct Catalog {
@@ -96,7 +101,7 @@ impl Catalog {
         }
     }
 
-    /// The objects at which an instance's verification has failed.
+    /// The objects at which an instance's verification has failed, or would fail.
     pub(super) fn unusable(&self) -> BTreeSet<ObjectId> {
         let objects = self.notes.iter().filter_map(|note| {
             let Note::Verdict { object, verdict } = note else {
@@ -109,21 +114,91 @@ impl Catalog {
             };
             is_unusable.then_some(*object)
         });
-        objects.collect()
+        // Long runs of segments have the same versions.
+        let mut known = None;
+        let unknown = self.segments.iter().filter(|segment| {
+            let versions = segment.content.versions;
+            if versions != known && versions.is_none_or(are_known) {
+                known = versions;
+            }
+            versions != known
+        });
+        objects.chain(unknown.map(Object::id)).collect()
     }
 
-    /// `None` for a timeline of version 0.3.0 that no later version has examined.
+    /// The notes that join timelines, from those of `first` on.
+    fn joins_from(&self, first: Timeline) -> impl Iterator<Item = (Timeline, Timeline)> {
+        let start = Note::Join {
+            timeline: first,
+            lesser: Timeline::LEAST,
+        };
+        self.notes.range(start..).map_while(|note| match note {
+            Note::Join { timeline, lesser } => Some((*timeline, *lesser)),
+            Note::Link { .. } | Note::Verdict { .. } => None,
+        })
+    }
+
+    /// The timeline that represents the group of `member`.
+    #[must_use]
+    pub fn group_of(&self, mut member: Timeline) -> Timeline {
+        while let Some((timeline, lesser)) = self.joins_from(member).next()
+            && timeline == member
+        {
+            member = lesser;
+        }
+        member
+    }
+
+    #[must_use]
+    pub fn are_joined(&self, one: Timeline, other: Timeline) -> bool {
+        self.group_of(one) == self.group_of(other)
+    }
+
+    /// All timelines of the group that `member` belongs to.
+    pub(super) fn members_of(&self, member: Timeline) -> Vec<Timeline> {
+        let group = self.group_of(member);
+        let joined = self.joins_from(group).map(|(timeline, _)| timeline).dedup();
+        let others = joined.filter(|timeline| self.group_of(*timeline) == group);
+        [group].into_iter().chain(others).collect()
+    }
+
+    /// The note that joins the groups of two timelines.
+    pub(super) fn join_of(&self, one: Timeline, other: Timeline) -> Note {
+        let groups = [self.group_of(one), self.group_of(other)];
+        Note::Join {
+            timeline: groups[0].max(groups[1]),
+            lesser: groups[0].min(groups[1]),
+        }
+    }
+
+    /// Where the timeline's group comes from. `None` for a timeline of version 0.3.0 that no later
+    /// version has examined.
     #[must_use]
     pub fn origin(&self, of: Timeline) -> Option<Origin> {
+        let members = self.members_of(of);
+        let noted = members
+            .iter()
+            .flat_map(|member| self.noted_origins(*member));
+        let origins = noted.map(|origin| match origin {
+            Origin::Follows(link) if members.contains(&link.predecessor) => Origin::Pending,
+            Origin::Follows(link) => Origin::Follows(Link {
+                predecessor: self.group_of(link.predecessor),
+                ..link
+            }),
+            Origin::Pending | Origin::Unrelated => origin,
+        });
+        origins.max()
+    }
+
+    fn noted_origins(&self, of: Timeline) -> impl Iterator<Item = Origin> {
         let first = Note::Link {
             timeline: of,
             origin: Origin::Pending,
         };
-        let origins = self.notes.range(first..).map_while(|note| match note {
+        self.notes.range(first..).map_while(move |note| match note {
             Note::Link { timeline, origin } if *timeline == of => Some(*origin),
-            Note::Link { .. } | Note::Verdict { .. } => None,
-        });
-        origins.max()
+            Note::Link { .. } | Note::Join { .. } | Note::Verdict { .. } => None,
+        })
     }
 
     #[must_use]
@@ -134,15 +209,30 @@ impl Catalog {
         }
     }
 
-    /// The timeline, followed by its predecessors.
+    /// The timeline's group, followed by its predecessors.
+    pub(super) fn lineage(&self, of: Timeline) -> Vec<Timeline> {
+        let mut lineage = vec![self.group_of(of)];
+        while let Some(link) = lineage.last().and_then(|last| self.link(*last))
+            && !lineage.contains(&link.predecessor)
+        {
+            lineage.push(link.predecessor);
+        }
+        lineage
+    }
+
+    /// All timelines of the groups in the [lineage](Self::lineage).
     #[must_use]
     pub fn ancestry(&self, of: Timeline) -> Vec<Timeline> {
-        let mut ancestry = vec![of];
-        while let Some(link) = ancestry.last().and_then(|last| self.link(*last))
-            && !ancestry.contains(&link.predecessor)
-        {
-            ancestry.push(link.predecessor);
-        }
-        ancestry
+        let groups = self.lineage(of).into_iter();
+        groups.flat_map(|group| self.members_of(group)).collect()
+    }
+
+    /// The segments of all timelines in the group of `member`.
+    pub(super) fn segments_of_group(
+        &self,
+        member: Timeline,
+    ) -> impl Iterator<Item = &Object<Segment>> {
+        let members = self.members_of(member).into_iter();
+        members.flat_map(|timeline| self.segments_of(timeline))
     }
 }

@@ -1,12 +1,14 @@
 //! Derives from the links between timelines where each history ends, and where it has gaps. Pure.
 
+use std::cmp::Reverse;
+
 use itertools::Itertools as _;
 
 use super::catalog::Catalog;
 use super::note::{Course, Link, Relation};
 use super::object::{Object, Segment, Timeline};
 use super::range::Range;
-use super::time::Timestamp;
+use super::time::{RECORDED_STEP_MAX, SEGMENT_STEP_MAX, Timestamp};
 
 /// A time that cannot be restored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
@@ -18,20 +20,20 @@ pub struct Gap {
 impl Catalog {
     /// True if the predecessor's cluster kept running beside the successor's.
     pub(super) fn is_fork(&self, link: &Link) -> bool {
-        let mut log = self.segments_of(link.predecessor);
+        let mut log = self.segments_of_group(link.predecessor);
         link.course == Course::Forks || log.any(|segment| segment.content.time > link.time)
     }
 
     /// The links from a timeline back to the start of its history, the newest first.
     pub(super) fn links_before(&self, timeline: Timeline) -> impl Iterator<Item = Link> {
-        let ancestry = self.ancestry(timeline).into_iter().dropping_back(1);
-        ancestry.filter_map(|successor| self.link(successor))
+        let lineage = self.lineage(timeline).into_iter().dropping_back(1);
+        lineage.filter_map(|successor| self.link(successor))
     }
 
     /// True if the cluster of `later` has taken over the clients of `earlier`.
     pub(super) fn replaces(&self, later: Timeline, earlier: Timeline) -> bool {
-        let shared = self.ancestry(earlier);
-        if shared.contains(&later) {
+        let shared = self.lineage(earlier);
+        if shared.contains(&self.group_of(later)) {
             return false;
         }
         let Some(branch) = self
@@ -56,8 +58,10 @@ impl Catalog {
     /// a cluster and its copy.
     #[must_use]
     pub fn ends<'r, 'a>(&self, ranges: &'r [Range<'a>]) -> Vec<&'r Range<'a>> {
-        let by_timeline = ranges.chunk_by(|one, next| one.timeline() == next.timeline());
-        let last_ranges: Vec<&Range<'_>> = by_timeline.filter_map(<[_]>::last).collect();
+        let groups = ranges.chunk_by(|one, next| self.are_joined(one.timeline(), next.timeline()));
+        let last_ranges: Vec<&Range<'_>> = groups
+            .filter_map(|group| latest_of(group.iter()).first().copied())
+            .collect();
         let is_replaced = |earlier: &Range<'_>| {
             last_ranges.iter().any(|later| {
                 // Version 0.3.0 wrote no links, so only the clock orders its timelines.
@@ -87,12 +91,30 @@ impl Catalog {
             if self.bases_of(timeline).next().is_some() || ancestry.contains(&timeline) {
                 continue;
             }
+            if self.accompanies(timeline, end) {
+                continue;
+            }
             let is_successor = self.replaces(timeline, end.timeline());
             let log = self.segments_of(timeline);
             stranded
                 .extend(log.filter(|segment| is_successor || segment.content.time > known_until));
         }
         stranded
+    }
+
+    /// True if a timeline without a base was recorded beside the end, by the other feed. Their last
+    /// segments then differ only by the delay of an upload.
+    fn accompanies(&self, timeline: Timeline, end: &Range<'_>) -> bool {
+        let times = self
+            .segments_of(timeline)
+            .map(|segment| segment.content.time);
+        timeline.cluster == end.timeline().cluster
+            && (timeline.is_watch() || end.timeline().is_watch())
+            && times.minmax().into_option().is_some_and(|(first, last)| {
+                first.minus(SEGMENT_STEP_MAX) <= end.until
+                    && last.since(end.until) <= SEGMENT_STEP_MAX
+                    && (first <= end.until || end.timeline().is_watch())
+            })
     }
 
     /// The ranges of one cluster do not hide the gaps of another.
@@ -107,6 +129,12 @@ impl Catalog {
             let related = earlier
                 .iter()
                 .rfind(|other| ancestry.contains(&other.timeline()));
+            let related = related.and_then(|related| {
+                let is_joined =
+                    |other: &&Range<'_>| self.are_joined(other.timeline(), related.timeline());
+                let last_of_each = last_of_each_timeline(earlier.iter().filter(is_joined));
+                last_of_each.into_iter().max_by_key(|other| other.until)
+            });
             let previous = related.or(earlier.last()).filter(|previous| {
                 previous.until < until || previous.timeline() == range.timeline()
             });
@@ -127,6 +155,26 @@ impl Catalog {
         }
         gaps
     }
+}
+
+fn last_of_each_timeline<'r, 'a>(
+    ranges: impl DoubleEndedIterator<Item = &'r Range<'a>>,
+) -> Vec<&'r Range<'a>> {
+    ranges.rev().unique_by(|range| range.timeline()).collect()
+}
+
+/// The ranges that may have a group's latest state, the most likely one first. Names do not show
+/// the last revision of a log, so only the clock can exclude a log that has ended long ago.
+pub(super) fn latest_of<'r, 'a>(
+    group: impl DoubleEndedIterator<Item = &'r Range<'a>>,
+) -> Vec<&'r Range<'a>> {
+    let mut ranges = last_of_each_timeline(group);
+    let reached = ranges.iter().map(|range| range.certain_revision()).max();
+    ranges.retain(|range| Some(range.revision_bound()) >= reached);
+    ranges.sort_by_key(|range| Reverse(range.until));
+    let until = ranges.first().map(|range| range.until).unwrap_or_default();
+    ranges.retain(|range| until.since(range.until) <= RECORDED_STEP_MAX);
+    ranges
 }
 
 /// An idle primary's last segments are sorted by time, so one from a fast clock may end the range.

@@ -2,9 +2,9 @@
 //! (segments), in a directory or an S3 bucket.
 //!
 //! ```text
-//! learner --> recorder --> spool --> uploader --> store --> catalog --> roll forward --> restore
-//!                                                   ^                                    verify
-//! primary's client API ------------> bases ---------+                                    history
+//! learner, or else a watch --> spool --> store --> catalog --> roll forward --> restore
+//!                                          ^                                    verify
+//! primary's client API ------> bases ------+                                    history
 //! ```
 //!
 //! Objects are immutable, and their names say what they contain, so the listing is the manifest.
@@ -31,8 +31,8 @@ pub mod write;
 pub use catalog::Catalog;
 pub use lineage::Gap;
 pub use note::{Course, Link, Origin, Relation};
-pub use object::{Base, Object, Segment, Timeline};
-pub use range::Range;
+pub use object::{Base, Feed, Object, Segment, Timeline};
+pub use range::{Head, Range};
 pub use store::{Location, Store};
 pub use target::Target;
 pub use time::{Clock, Timestamp};

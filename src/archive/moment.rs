@@ -3,6 +3,8 @@
 //! The clock may have been stepped, so it can pass one time more than once, or jump over it. The
 //! spool ends a segment on both sides of a step, so the segments' names show every step.
 
+use std::time::Duration;
+
 use super::object::Base;
 use super::range::Range;
 use super::time::{RECORDED_STEP_MAX, Timestamp};
@@ -57,6 +59,16 @@ impl Range<'_> {
             moments.push(at(count, time.since(clock) <= RECORDED_STEP_MAX));
         }
         moments
+    }
+
+    /// How long the segment was recorded in which the moment lies. It is long if the entries were
+    /// held up.
+    pub(super) fn span_at(&self, moment: Moment) -> Duration {
+        let time_after = |segments: usize| {
+            let last = self.segments[..segments].last();
+            last.map_or(self.start_time(), |segment| segment.content.time)
+        };
+        time_after(moment.segments_needed).since(time_after(moment.segments_before))
     }
 
     pub(super) fn has_step_back(&self) -> bool {

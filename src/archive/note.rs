@@ -5,6 +5,7 @@
 //! TIMELINE/link/pending
 //! TIMELINE/link/unrelated
 //! TIMELINE/link/(restored|same|promoted)_PREDECESSOR_TIME_(continues|diverges|forks)
+//! TIMELINE/joins/OTHER
 //! TIMELINE/verdict/CHECKSUM_(damaged_TAG|undecidable|matches|differs)
 //! ```
 
@@ -16,8 +17,20 @@ use super::time::Timestamp;
 /// Displayed as its name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Note {
-    Link { timeline: Timeline, origin: Origin },
-    Verdict { object: ObjectId, verdict: Verdict },
+    Link {
+        timeline: Timeline,
+        origin: Origin,
+    },
+    /// Both timelines record one history of one cluster, so a revision means the same state in
+    /// both. They may overlap. `lesser` sorts before `timeline`, so these notes form no cycle.
+    Join {
+        timeline: Timeline,
+        lesser: Timeline,
+    },
+    Verdict {
+        object: ObjectId,
+        verdict: Verdict,
+    },
 }
 
 /// Where a timeline comes from. Of several notes, the greatest applies.
@@ -79,6 +92,12 @@ impl Note {
             ["link", origin @ ..] => Self::Link {
                 timeline,
                 origin: Origin::parse(origin)?,
+            },
+            ["joins", other] => Self::Join {
+                timeline,
+                lesser: Timeline::parse(other)
+                    .ok()
+                    .filter(|other| *other < timeline)?,
             },
             ["verdict", checksum, verdict @ ..] => Self::Verdict {
                 object: ObjectId {
@@ -153,6 +172,7 @@ impl fmt::Display for Note {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Link { timeline, origin } => write!(f, "{timeline}/link/{origin}"),
+            Self::Join { timeline, lesser } => write!(f, "{timeline}/joins/{lesser}"),
             Self::Verdict { object, verdict } => {
                 let ObjectId { timeline, checksum } = object;
                 write!(f, "{timeline}/verdict/{checksum:016x}_{verdict}")

@@ -3,6 +3,7 @@
 //! ```text
 //! TIMELINE/base/INDEX-REVISION-TIME-(first|next)-CHECKSUM.db.lz4
 //! TIMELINE/log/AFTER-LAST-TIME-LOWEST_VERSION-HIGHEST_VERSION-CHECKSUM.log.lz4
+//! TIMELINE/log/AFTER-LAST-TIME-CHECKSUM.log.lz4        (of a watch)
 //! ```
 //!
 //! The checksum covers the content and the rest of the name. One comparison therefore finds an
@@ -18,35 +19,82 @@ use super::time::Timestamp;
 use crate::etcd::ids::{ClusterId, MemberId, RaftIndex, Revision};
 use crate::etcd::version::Version;
 use crate::pipeline::VersionRange;
+use crate::pipeline::resolve::Rules;
 
-/// One history of one cluster, in which an index identifies an entry.
+/// How the primary's changes reach the archive.
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize,
+)]
+#[serde(rename_all = "snake_case")]
+pub enum Feed {
+    /// The raft log.
+    Log,
+    /// The events of a watch of all keys, whose revisions serve as the indexes.
+    Events,
+}
+
+/// One recording of one history of one cluster, in which an index identifies an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Timeline {
     pub cluster: ClusterId,
+    pub feed: Feed,
     id: u64,
 }
 
+/// Precedes the ID of a watch's timeline.
+const WATCH_MARK: &str = "w";
+
 impl Timeline {
+    pub(super) const LEAST: Self = Self {
+        cluster: ClusterId(0),
+        feed: Feed::Log,
+        id: 0,
+    };
+
     /// A restored cluster may keep its ID, and even its learner. `history` must be random bytes
     /// that are replaced whenever replication starts over.
     #[must_use]
     pub fn new(cluster: ClusterId, learner: MemberId, history: &[u8]) -> Self {
         let id = xxh3_64_with_seed(&Sha256::digest(history), learner.0);
-        Self { cluster, id }
+        let feed = Feed::Log;
+        Self { cluster, feed, id }
+    }
+
+    /// `id` must be random, so that the timeline has only one writer.
+    #[must_use]
+    pub fn of_watch(cluster: ClusterId, id: u64) -> Self {
+        let feed = Feed::Events;
+        Self { cluster, feed, id }
     }
 
     pub fn parse(text: &str) -> Result<Self, &'static str> {
-        let parts = text.split_once('-');
-        let parts = parts.and_then(|(cluster, id)| hexadecimal(cluster).zip(hexadecimal(id)));
-        let (cluster, id) = parts.ok_or("expected a timeline as `etcd-syncer archive` lists it")?;
-        let cluster = ClusterId(cluster);
-        Ok(Self { cluster, id })
+        let parsed = text.split_once('-').and_then(|(cluster, rest)| {
+            let of_watch = rest.strip_prefix(WATCH_MARK);
+            Some(Self {
+                cluster: ClusterId(hexadecimal(cluster)?),
+                feed: of_watch.map_or(Feed::Log, |_| Feed::Events),
+                id: hexadecimal(of_watch.unwrap_or(rest))?,
+            })
+        });
+        parsed.ok_or("expected a timeline as `etcd-syncer archive` lists it")
+    }
+
+    #[must_use]
+    pub fn is_watch(self) -> bool {
+        self.feed == Feed::Events
     }
 }
 
 impl fmt::Display for Timeline {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}-{:016x}", self.cluster, self.id)
+        let mark = if self.is_watch() { WATCH_MARK } else { "" };
+        write!(f, "{}-{mark}{:016x}", self.cluster, self.id)
+    }
+}
+
+impl<'de> serde::Deserialize<'de> for Timeline {
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        Self::parse(&String::deserialize(deserializer)?).map_err(serde::de::Error::custom)
     }
 }
 
@@ -56,11 +104,12 @@ impl serde::Serialize for Timeline {
     }
 }
 
-/// A saved snapshot with the effect of all entries up to `index`.
+/// A saved snapshot with the effect of all entries up to `index`. The first base of a watch may
+/// have later revisions too: it then stands for the state that its history has at `revision`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Base {
     pub index: RaftIndex,
-    /// The snapshot contains no write after this time.
+    /// The state contains no write after this time.
     pub time: Timestamp,
     pub revision: Revision,
     /// No log led to this base when it was taken. A gap before any other base is a lost object.
@@ -74,8 +123,13 @@ pub struct Segment {
     /// The arrival of the last record.
     pub time: Timestamp,
     pub last: RaftIndex,
-    /// The etcd versions that the primary's voters reported.
-    pub versions: VersionRange,
+    /// The etcd versions that the primary's voters reported. `None` for a watch.
+    pub versions: Option<VersionRange>,
+}
+
+/// False if no rules are known by which to evaluate entries of these versions.
+pub(super) fn are_known(versions: VersionRange) -> bool {
+    Rules::of(versions.lowest).is_ok() && Rules::of(versions.highest).is_ok()
 }
 
 /// What an object contains, as a part of its name.
@@ -117,20 +171,23 @@ impl Content for Segment {
 
     fn fields(&self) -> String {
         let (after, last, time) = (self.after.0, self.last.0, self.time.0);
-        let VersionRange { lowest, highest } = self.versions;
-        format!("{after:016}-{last:016}-{time}-{lowest}-{highest}")
+        let versions = self
+            .versions
+            .map(|range| format!("-{}-{}", range.lowest, range.highest));
+        format!(
+            "{after:016}-{last:016}-{time}{}",
+            versions.unwrap_or_default()
+        )
     }
 
     fn parse(fields: &[&str]) -> Option<Self> {
-        let [after, last, time, lowest, highest] = fields else {
-            return None;
-        };
-        let (lowest, highest) = (Version::parse(lowest)?, Version::parse(highest)?);
+        let ([after, last, time], versions) = fields.split_first_chunk()?;
+        let versions = parse_versions(versions)?;
         Some(Self {
             after: RaftIndex(after.parse().ok()?),
             time: Timestamp(time.parse().ok()?),
             last: RaftIndex(last.parse().ok()?),
-            versions: VersionRange { lowest, highest },
+            versions,
         })
     }
 }
@@ -217,4 +274,16 @@ impl<C: Content> fmt::Display for Object<C> {
 
 pub(super) fn hexadecimal(text: &str) -> Option<u64> {
     u64::from_str_radix(text, 16).ok()
+}
+
+/// The last fields of a name, which a watch does not have.
+pub(super) fn parse_versions(fields: &[&str]) -> Option<Option<VersionRange>> {
+    match fields {
+        [] => Some(None),
+        [lowest, highest] => Some(Some(VersionRange {
+            lowest: Version::parse(lowest)?,
+            highest: Version::parse(highest)?,
+        })),
+        _ => None,
+    }
 }

@@ -7,7 +7,15 @@ use itertools::Itertools as _;
 use super::catalog::Catalog;
 use super::object::{Base, Object, ObjectId, Segment, Timeline};
 use super::time::Timestamp;
-use crate::etcd::ids::{RaftIndex, Revision};
+use crate::etcd::ids::{ClusterId, RaftIndex, Revision};
+
+/// How far a running cluster is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Head {
+    pub cluster: ClusterId,
+    pub index: RaftIndex,
+    pub revision: Revision,
+}
 
 /// A base, and the log that follows it without a gap.
 #[derive(Clone, Debug)]
@@ -57,6 +65,24 @@ impl<'a> Range<'a> {
         let base = self.last_base().content;
         let entries = base.index.distance_to(self.last);
         Revision(base.revision.0.saturating_add_unsigned(entries))
+    }
+
+    /// The range reaches at least this revision.
+    #[must_use]
+    pub fn certain_revision(&self) -> Revision {
+        match self.timeline().is_watch() {
+            true => self.revision_bound(),
+            false => self.last_base().content.revision,
+        }
+    }
+
+    /// True if the range has everything that its cluster had at `head`.
+    #[must_use]
+    pub fn reaches(&self, head: Head) -> bool {
+        match self.timeline().is_watch() {
+            true => self.revision_bound() >= head.revision,
+            false => self.last >= head.index,
+        }
     }
 
     fn append(&mut self, segment: &'a Object<Segment>) {
@@ -119,8 +145,8 @@ impl Catalog {
         log.all(|segment| segment.content.last <= range.last)
     }
 
-    /// Sorts by the log within a timeline, and by links between timelines. The clock orders only
-    /// the timelines that have no link between them.
+    /// Sorts by revision within a group, and by links between groups. The clock orders only the
+    /// groups that have no link between them.
     fn in_order<'a>(&self, mut ranges: Vec<Range<'a>>) -> Vec<Range<'a>> {
         let ends: BTreeMap<Timeline, Timestamp> = ranges
             .iter()
@@ -132,7 +158,8 @@ impl Catalog {
                 .iter()
                 .filter_map(|timeline| ends.get(timeline))
                 .max();
-            (end, ancestry.len())
+            let lineage = self.lineage(range.timeline());
+            (end, lineage.len(), lineage[0], range.first.content.revision)
         });
         ranges
     }

@@ -6,9 +6,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use itertools::Itertools as _;
+
 use super::catalog::Catalog;
 use super::note::{Link, Note, Origin, Relation};
-use super::object::{Object, Timeline};
+use super::object::{Base, Object, Timeline};
 use super::range::Range;
 use super::time::{RECORDED_STEP_MAX, Timestamp};
 
@@ -24,32 +26,74 @@ pub(super) struct Retention {
     pub(super) stalled_for: Duration,
 }
 
-/// The oldest state that must stay restorable.
-struct Horizon<'r, 'a> {
+/// The state after some of a range's segments.
+#[derive(Clone, Copy)]
+struct Point<'r, 'a> {
     range: &'r Range<'a>,
-    /// How many of the range's segments lead to the state.
     segments: usize,
 }
 
+/// The oldest state that must stay restorable.
+struct Horizon<'r, 'a> {
+    point: Point<'r, 'a>,
+    /// The timelines that have a later state, or this one.
+    needed: BTreeSet<Timeline>,
+}
+
+impl Point<'_, '_> {
+    fn time(&self) -> Timestamp {
+        let last = self.range.segments[..self.segments].last();
+        last.map_or(self.range.start_time(), |segment| segment.content.time)
+    }
+
+    /// The base from which the state is restored.
+    fn base(&self) -> Base {
+        let index = self.range.index_after(self.segments);
+        let mut bases = self.range.bases.iter();
+        let base = bases.rfind(|base| base.content.index <= index);
+        base.unwrap_or(&self.range.first).content
+    }
+}
+
 impl Retention {
-    fn horizon<'r, 'a>(&self, ranges: &'r [Range<'a>]) -> Option<Horizon<'r, 'a>> {
+    /// `points` has the newest first.
+    fn horizon<'r, 'a: 'r>(
+        &self,
+        points: impl Iterator<Item = Point<'r, 'a>>,
+    ) -> Option<Horizon<'r, 'a>> {
         let mut age = self.stalled_for;
         let mut later = self.now.minus(self.stalled_for);
-        for range in ranges.iter().rev() {
-            for segments in (0..=range.segments.len()).rev() {
-                let last = range.segments[..segments].last();
-                let time = last.map_or(range.start_time(), |segment| segment.content.time);
-                if later.since(time) <= RECORDED_STEP_MAX {
-                    age += later.since(time);
-                }
-                if age >= self.period {
-                    return Some(Horizon { range, segments });
-                }
-                later = time;
+        let mut needed = BTreeSet::new();
+        for point in points {
+            needed.insert(point.range.timeline());
+            let step = later.since(point.time());
+            if step <= RECORDED_STEP_MAX {
+                age += step;
             }
+            if age >= self.period {
+                return Some(Horizon { point, needed });
+            }
+            later = point.time();
         }
         None
     }
+}
+
+/// The states of a group, the newest first. Its timelines are interleaved, so that a time counts
+/// once although two of them have recorded it.
+fn points_of<'r, 'a>(group: &'r [Range<'a>]) -> impl Iterator<Item = Point<'r, 'a>> {
+    let timelines = group.iter().map(Range::timeline).unique();
+    let of_each = timelines.map(move |timeline| {
+        let ranges = group
+            .iter()
+            .rev()
+            .filter(move |range| range.timeline() == timeline);
+        ranges.flat_map(|range| {
+            let counts = (0..=range.segments.len()).rev();
+            counts.map(move |segments| Point { range, segments })
+        })
+    });
+    of_each.kmerge_by(|one, other| one.time() > other.time())
 }
 
 impl Catalog {
@@ -59,29 +103,36 @@ impl Catalog {
         let links = self
             .links_before(own)
             .take_while(|link| self.passes_ownership(link, retention.now));
-        let owned: Vec<Timeline> = [own]
+        let owned: Vec<Timeline> = [self.group_of(own)]
             .into_iter()
             .chain(links.map(|link| link.predecessor))
             .collect();
         let mut ranges = self.usable_ranges();
-        ranges.retain(|range| owned.contains(&range.timeline()));
-        let Some(horizon) = retention.horizon(&ranges) else {
+        ranges.retain(|range| owned.contains(&self.group_of(range.timeline())));
+        let groups = ranges.chunk_by(|one, next| self.are_joined(one.timeline(), next.timeline()));
+        let Some(mut horizon) = retention.horizon(groups.rev().flat_map(points_of)) else {
             return Self::default();
         };
+        horizon.needed.insert(own);
         let since = retention.now.minus(retention.period);
-        let mut expired = self.before(&horizon, since);
+        let oldest = horizon.point.range;
+        let mut expired = self.before(horizon.point, since);
+        for sibling in self.members_of(oldest.timeline()) {
+            if sibling != oldest.timeline() {
+                expired.extend(self.expired_of_sibling(sibling, &horizon, &ranges));
+            }
+        }
         let older = owned
             .iter()
             .rev()
-            .take_while(|timeline| **timeline != horizon.range.timeline());
-        for timeline in older {
-            expired.bases.extend(self.bases_of(*timeline));
-            expired.segments.extend(self.segments_of(*timeline));
+            .take_while(|group| !self.are_joined(**group, oldest.timeline()));
+        for timeline in older.flat_map(|group| self.members_of(*group)) {
+            expired.extend(self.objects_of(timeline));
         }
         // A timeline that has never had a base cannot be linked, and restores nothing.
-        let abandoned_before = since.min(horizon.range.start_time());
+        let abandoned_before = since.min(oldest.start_time().max(horizon.point.base().time));
         for timeline in self.timelines() {
-            if timeline.cluster == own.cluster
+            if owned.iter().any(|group| group.cluster == timeline.cluster)
                 && self.origin(timeline) <= Some(Origin::Pending)
                 && self.bases_of(timeline).next().is_none()
             {
@@ -101,6 +152,44 @@ impl Catalog {
         let is_obsolete =
             |note: &&Note| matches!(note, Note::Verdict { object, .. } if objects.contains(object));
         expired.notes.extend(self.notes.iter().filter(is_obsolete));
+        expired
+    }
+
+    fn objects_of(&self, timeline: Timeline) -> Self {
+        Self {
+            bases: self.bases_of(timeline).copied().collect(),
+            segments: self.segments_of(timeline).copied().collect(),
+            ..Self::default()
+        }
+    }
+
+    /// The objects of another timeline in the horizon's group that only earlier revisions need.
+    fn expired_of_sibling(
+        &self,
+        sibling: Timeline,
+        horizon: &Horizon<'_, '_>,
+        ranges: &[Range<'_>],
+    ) -> Self {
+        let oldest = horizon.point.base().revision;
+        let mut own = ranges.iter().filter(|range| range.timeline() == sibling);
+        let mut expired = self.objects_of(sibling);
+        if !horizon.needed.contains(&sibling)
+            && own.clone().all(|range| range.certain_revision() <= oldest)
+        {
+            return expired;
+        }
+        let kept = own.rfind(|range| range.first.content.revision <= oldest);
+        let kept = kept.and_then(|range| {
+            range
+                .bases
+                .iter()
+                .rfind(|base| base.content.revision <= oldest)
+        });
+        let index = kept.map(|base| base.content.index).unwrap_or_default();
+        expired.bases.retain(|base| base.content.index < index);
+        expired
+            .segments
+            .retain(|segment| segment.content.last < index);
         expired
     }
 
@@ -124,11 +213,9 @@ impl Catalog {
 
     /// The objects of the horizon's timeline that only earlier states need. The log does not order
     /// the objects of an idle primary, so those must also be dated before `since`.
-    fn before(&self, horizon: &Horizon<'_, '_>, since: Timestamp) -> Self {
+    fn before(&self, horizon: Point<'_, '_>, since: Timestamp) -> Self {
         let range = horizon.range;
-        let index = range.index_after(horizon.segments);
-        let kept = range.bases.iter().rfind(|base| base.content.index <= index);
-        let kept = kept.unwrap_or(&range.first).content;
+        let kept = horizon.base();
         let bases = self.bases_of(range.timeline()).filter(|base| {
             base.content.index < kept.index || base.content < kept && base.content.time < since
         });

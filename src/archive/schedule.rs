@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::catalog::Catalog;
-use super::object::Timeline;
+use super::object::{Base, Object, Timeline};
 use super::time::{RECORDED_STEP_MAX, Timestamp};
 
 const BASE_EVERY: Duration = Duration::from_secs(24 * 3600);
@@ -17,6 +17,8 @@ pub(super) enum BaseReason {
     Gap,
     /// An entry of the upgrade may be impossible to evaluate.
     Upgrade,
+    /// A watch has stood in for the log, and continues until the log has a new base.
+    Handover,
     Age,
     LogSize,
 }
@@ -47,7 +49,9 @@ impl Catalog {
         let bytes: u64 = log().map(|it| it.bytes).sum();
         let is_long =
             base.content.index.distance_to(range.last) > ENTRIES_MAX || bytes > LOG_BYTES_MAX;
-        let has_one_version = newest.versions.lowest == newest.versions.highest;
+        let has_one_version = newest
+            .versions
+            .is_some_and(|range| range.lowest == range.highest);
         // A base with a date in the future was taken with a wrong clock, and has an unknown age.
         let has_recent_base = range.bases.iter().any(|other| {
             other.content.index == base.content.index
@@ -56,10 +60,24 @@ impl Catalog {
         });
         if has_one_version && log().any(|it| it.content.versions != newest.versions) {
             Some(BaseReason::Upgrade)
+        } else if self.has_watch_after(base, now) {
+            Some(BaseReason::Handover)
         } else if !has_recent_base {
             Some(BaseReason::Age)
         } else {
             (is_long && bytes > base.bytes).then_some(BaseReason::LogSize)
         }
+    }
+
+    /// True if a watch of the same group was still recorded well after this base of a log.
+    fn has_watch_after(&self, base: &Object<Base>, now: Timestamp) -> bool {
+        let members = self.members_of(base.timeline).into_iter();
+        let mut watches = members.filter(|member| member.is_watch() && !base.timeline.is_watch());
+        watches.any(|watch| {
+            self.segments_of(watch).next_back().is_some_and(|last| {
+                let time = last.content.time;
+                time <= now && time.since(base.content.time) > RECORDED_STEP_MAX
+            })
+        })
     }
 }

@@ -14,7 +14,12 @@ const HEADER_BYTES: usize = 12;
 impl Record {
     /// The index at which the log ends with this record.
     pub(super) fn last(&self) -> u64 {
-        self.entries.last().map_or(self.after, |it| it.index)
+        let of_events = self
+            .events
+            .last()
+            .map(|event| event.mod_revision.unsigned_abs());
+        let of_entries = self.entries.last().map(|entry| entry.index);
+        of_entries.or(of_events).unwrap_or(self.after)
     }
 
     pub(super) fn framed(&self) -> Vec<u8> {

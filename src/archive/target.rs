@@ -3,6 +3,7 @@
 use itertools::Itertools as _;
 
 use super::catalog::Catalog;
+use super::lineage::latest_of;
 use super::moment::Moment;
 use super::note::Course;
 use super::object::{Base, Object, Timeline};
@@ -35,27 +36,35 @@ pub struct Choice<'a> {
     pub is_time_ambiguous: bool,
 }
 
-/// Fails unless one range is left.
-fn only<'r, 'a>(ranges: &[&'r Range<'a>]) -> Result<Option<&'r Range<'a>>, Fatal> {
-    if ranges.iter().map(|range| range.timeline()).all_equal() {
-        return Ok(ranges.last().copied());
-    }
-    let mut choices = ranges.iter().map(|range| {
-        let revision = range.last_base().content.revision;
-        format!(
-            "{} ({} to {}, last base at revision {revision})",
-            range.timeline(),
-            range.from(),
-            range.until
-        )
-    });
-    let list = choices.join(", ");
-    let text = format!("several timelines match: {list}; hint: choose one with --timeline");
-    Err(refusal("timeline-ambiguous", text))
+/// The ways to restore a target. They lie in timelines of one group.
+pub(super) struct Choices<'a> {
+    pub(super) preferred: Choice<'a>,
+    /// For a state that the preferred timeline turns out not to reach.
+    pub(super) others: Vec<Choice<'a>>,
 }
 
 impl Catalog {
-    /// Drops the objects of all other timelines.
+    /// Fails unless the ranges belong to one group.
+    fn require_one_group(&self, ranges: &[&Range<'_>]) -> Result<(), Fatal> {
+        let mut groups = ranges.iter().map(|range| self.group_of(range.timeline()));
+        if groups.all_equal() {
+            return Ok(());
+        }
+        let mut choices = ranges.iter().map(|range| {
+            let revision = range.last_base().content.revision;
+            format!(
+                "{} ({} to {}, last base at revision {revision})",
+                range.timeline(),
+                range.from(),
+                range.until
+            )
+        });
+        let list = choices.join(", ");
+        let text = format!("several timelines match: {list}; hint: choose one with --timeline");
+        Err(refusal("timeline-ambiguous", text))
+    }
+
+    /// Drops the objects of all timelines that are not joined with this one.
     pub fn keep_only(&mut self, timeline: Timeline) -> Result<(), Fatal> {
         let known = self.timelines();
         if !known.contains(&timeline) {
@@ -63,8 +72,10 @@ impl Catalog {
             let text = format!("the archive has no timeline {timeline}; hint: it has {known}");
             return Err(refusal("timeline-unknown", text));
         }
-        self.bases.retain(|it| it.timeline == timeline);
-        self.segments.retain(|it| it.timeline == timeline);
+        let kept = self.members_of(timeline);
+        self.bases.retain(|base| kept.contains(&base.timeline));
+        self.segments
+            .retain(|segment| kept.contains(&segment.timeline));
         Ok(())
     }
 
@@ -78,21 +89,37 @@ impl Catalog {
 
     /// Whether the chosen range reaches a revision is certain only once its entries are evaluated.
     pub fn choose(&self, target: Target) -> Result<Choice<'_>, Fatal> {
+        Ok(self.choices(target)?.preferred)
+    }
+
+    pub(super) fn choices(&self, target: Target) -> Result<Choices<'_>, Fatal> {
         let ranges = self.required_ranges()?;
-        let choice = match target {
+        let found = match target {
             Target::Latest => self.choose_latest(&ranges)?,
             Target::Time(time) => self.choose_time(&ranges, time)?,
             Target::Revision(revision) => self.choose_revision(&ranges, revision)?,
         };
-        choice.ok_or_else(|| self.not_restorable(target))
+        let mut found = found.into_iter();
+        Ok(Choices {
+            preferred: found.next().ok_or_else(|| self.not_restorable(target))?,
+            others: found.collect(),
+        })
     }
 
-    fn choose_latest<'a>(&self, ranges: &[Range<'a>]) -> Result<Option<Choice<'a>>, Fatal> {
-        let Some(range) = only(&self.ends(ranges))? else {
-            return Ok(None);
+    fn choose_latest<'a>(&self, ranges: &[Range<'a>]) -> Result<Vec<Choice<'a>>, Fatal> {
+        let ends = self.ends(ranges);
+        self.require_one_group(&ends)?;
+        let Some(end) = ends.last() else {
+            return Ok(Vec::new());
         };
-        self.check_is_end(range)?;
-        Ok(Some(self.last_base_of(range, |_| true)))
+        self.check_is_end(end)?;
+        let group = ranges
+            .iter()
+            .filter(|range| self.are_joined(range.timeline(), end.timeline()));
+        let latest = latest_of(group).into_iter();
+        Ok(latest
+            .map(|range| self.last_base_of(range, |_| true))
+            .collect())
     }
 
     /// Prefers a recorded moment, and then the later one, since most steps correct the clock.
@@ -100,7 +127,7 @@ impl Catalog {
         &self,
         ranges: &[Range<'a>],
         time: Timestamp,
-    ) -> Result<Option<Choice<'a>>, Fatal> {
+    ) -> Result<Vec<Choice<'a>>, Fatal> {
         let mut found: Vec<(&Range<'_>, Moment)> = Vec::new();
         for range in ranges {
             found.extend(
@@ -116,27 +143,38 @@ impl Catalog {
                 .any(|(later, _)| self.replaces(later.timeline(), range.timeline()))
         };
         let matching = found.iter().map(|(range, _)| *range);
-        only(&matching.filter(is_current).collect_vec())?;
+        self.require_one_group(&matching.filter(is_current).collect_vec())?;
         if found.iter().any(|(_, moment)| moment.is_recorded) {
             found.retain(|(_, moment)| moment.is_recorded);
         }
-        let chosen = found.iter().rfind(|(range, _)| {
+        let current = found.iter().rev().filter(|(range, _)| {
             !found
                 .iter()
                 .any(|(later, _)| self.replaces(later.timeline(), range.timeline()))
         });
-        Ok(chosen.map(|(range, moment)| Choice {
-            moment: Some(*moment),
-            is_time_ambiguous: found.len() > 1 || !moment.is_recorded && range.has_step_back(),
-            ..self.last_base_of(range, |base| range.is_before(base, *moment))
-        }))
+        // Timelines that are joined agree about a time, but one may have been held up.
+        let current = current.unique_by(|(range, _)| range.timeline());
+        let current = current.sorted_by_key(|(range, moment)| range.span_at(*moment));
+        let choices = current.map(|(range, moment)| {
+            let mut meanings = found.iter().filter(|(other, _)| {
+                other.timeline() == range.timeline()
+                    || !self.are_joined(other.timeline(), range.timeline())
+            });
+            Choice {
+                moment: Some(*moment),
+                is_time_ambiguous: meanings.nth(1).is_some()
+                    || !moment.is_recorded && range.has_step_back(),
+                ..self.last_base_of(range, |base| range.is_before(base, *moment))
+            }
+        });
+        Ok(choices.collect())
     }
 
     fn choose_revision<'a>(
         &self,
         ranges: &[Range<'a>],
         revision: Revision,
-    ) -> Result<Option<Choice<'a>>, Fatal> {
+    ) -> Result<Vec<Choice<'a>>, Fatal> {
         let found = ranges.iter().filter(|range| {
             (range.first.content.revision..=range.revision_bound()).contains(&revision)
         });
@@ -146,9 +184,13 @@ impl Catalog {
             links.take_while(|link| link.course == Course::Continues && !self.is_fork(link))
         });
         let continued = continued.map(|link| link.predecessor).collect_vec();
-        found.retain(|range| !continued.contains(&range.timeline()));
-        let range = only(&found)?;
-        Ok(range.map(|range| self.last_base_of(range, |base| base.revision <= revision)))
+        found.retain(|range| !continued.contains(&self.group_of(range.timeline())));
+        self.require_one_group(&found)?;
+        // The log also has the users and the leases without keys.
+        let found = found.into_iter().rev().unique_by(|range| range.timeline());
+        let found = found.sorted_by_key(|range| range.timeline().feed);
+        let choices = found.map(|range| self.last_base_of(range, |base| base.revision <= revision));
+        Ok(choices.collect())
     }
 
     /// An earlier base stands in for one that is known to be damaged.

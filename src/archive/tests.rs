@@ -35,7 +35,7 @@ fn log(line: u64, after: u64, last: u64, patch: u32) -> Object<Segment> {
         after: RaftIndex(after),
         time: Timestamp(line * 100 + last),
         last: RaftIndex(last),
-        versions: VersionRange::exactly(Version::new(3, 6, patch)),
+        versions: Some(VersionRange::exactly(Version::new(3, 6, patch))),
     };
     Object::of(timeline(line), content, b"segment")
 }

@@ -40,6 +40,8 @@ impl fmt::Debug for Clock {
 /// While an instance records, its segments are closer together than this. A larger step between two
 /// segments is downtime, or a step of the clock.
 pub(super) const RECORDED_STEP_MAX: Duration = Duration::from_secs(90);
+/// A recording instance stores a segment within this time, even if the primary is idle.
+pub(super) const SEGMENT_STEP_MAX: Duration = Duration::from_secs(45);
 /// The clocks of two instances may differ by this much without counting as a step.
 const SKEW_MAX: Duration = Duration::from_secs(1);
 

@@ -24,7 +24,7 @@ use super::sites::{ToSite, Wanted};
 use crate::client::log_if_slow;
 use crate::command::switchover::drill::DrillOptions;
 use crate::command::switchover::{self, Clusters, Handover, MoveKind, RecoveryOptions};
-use crate::config::{self, FenceArgs, HookArgs, PrimaryArgs, StandbyArgs, StreamName};
+use crate::config::{self, ArchiveUrl, FenceArgs, HookArgs, PrimaryArgs, StandbyArgs, StreamName};
 use crate::etcd::command_hints::ConfigFile;
 use crate::exit::{Cause, Exit, Fatal};
 
@@ -94,6 +94,8 @@ pub(super) struct Promote {
     common: Common,
     #[command(flatten)]
     fence: FenceArgs,
+    #[command(flatten)]
+    archive: ArchiveUrl,
 }
 
 /// Options of `switch`.
@@ -202,6 +204,7 @@ pub(super) fn promote(args: Promote, file: Option<ConfigFile>) -> Result<Exit, F
         recovery: RecoveryOptions {
             data_dirs: args.data_dir,
             accepts_loss: args.accept_loss,
+            archive: Some(args.archive).filter(ArchiveUrl::is_given),
         },
         force: args.force,
         ..options(&args.common)?

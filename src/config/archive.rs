@@ -50,6 +50,11 @@ fn retention(text: &str) -> Result<Duration, String> {
 }
 
 impl ArchiveUrl {
+    #[must_use]
+    pub fn is_given(&self) -> bool {
+        self.archive.is_some()
+    }
+
     /// Parses the URL here and not in clap, whose error would quote a secret in it.
     pub fn open(self, stream: &str) -> Result<Store, ConfigError> {
         let location = Location::parse(&required("archive", self.archive)?).map_err(str::to_owned);
@@ -61,7 +66,7 @@ impl ArchiveUrl {
 
 impl ArchiveArgs {
     pub(super) fn is_given(&self) -> bool {
-        self.url.archive.is_some()
+        self.url.is_given()
     }
 
     pub(super) fn check(self, stream: &str) -> Result<Option<Settings>, ConfigError> {

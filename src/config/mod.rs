@@ -298,21 +298,23 @@ impl Config {
 
     /// Rejects the options that an archive lacks, or that would silently have no effect.
     fn check_archive(self) -> Result<Self, ConfigError> {
-        let why = match self.source.learner() {
-            _ if self.archive.is_none() => return Ok(self),
-            None => "only the raft source has a log to archive, not a watch or ZooKeeper",
-            Some(_) if self.primary.is_none() => "needs --primary-endpoints, to take snapshots",
-            Some(_) if self.has_standby() => return Ok(self),
-            Some(peers) if peers.learner_urls.len() > 1 => {
-                "a second instance (--replica-peer-urls) needs a standby, which has the lock"
-            }
-            Some(_) if !self.replica.scope.is_whole() => {
-                "always has all keys; the prefix options need --standby-endpoints"
-            }
-            Some(_) if self.capture.is_some() || self.dump_state.is_some() => {
-                "--capture and --dump-state need --standby-endpoints"
-            }
-            Some(_) => return Ok(self),
+        let learner = self.source.learner();
+        let why = if self.archive.is_none() {
+            return Ok(self);
+        } else if !self.source.has_compactions() {
+            "only etcd can be archived, not ZooKeeper"
+        } else if self.primary.is_none() {
+            "needs --primary-endpoints, to take snapshots"
+        } else if self.has_standby() {
+            return Ok(self);
+        } else if learner.is_some_and(|peers| peers.learner_urls.len() > 1) {
+            "a second instance (--replica-peer-urls) needs a standby, which has the lock"
+        } else if !self.replica.scope.is_whole() {
+            "always has all keys; the prefix options need --standby-endpoints"
+        } else if self.capture.is_some() || self.dump_state.is_some() {
+            "--capture and --dump-state need --standby-endpoints"
+        } else {
+            return Ok(self);
         };
         Err(ConfigError::Archive(why.to_owned()))
     }

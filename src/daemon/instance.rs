@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
 use super::data_dir::DataDir;
-use crate::archive::write::Archiver;
+use crate::archive::write::{self, Archiver, Setup};
 use crate::config::Config;
 use crate::exit::{Cause, Fatal};
 use crate::ledger::checkpoint::Holder;
@@ -43,8 +43,13 @@ impl Instance {
     ) -> Result<Self, Fatal> {
         let data_dir = DataDir::lock(&env.config.data_dir)?;
         if let Some(settings) = env.config.archive.clone() {
-            let archiver =
-                Archiver::start(settings, &env.config.data_dir, env.board().archive.clone())?;
+            let setup = Setup {
+                has_learner: env.config.source.learner().is_some(),
+                has_standby: env.config.has_standby(),
+            };
+            let status = env.board().archive.clone();
+            let archiver = Archiver::new(settings, &env.config.data_dir, setup, status)?;
+            write::start(&archiver)?;
             env.control.archiver.get_or_init(|| archiver);
         }
         let failed = |error| Fatal::new(Cause::Failed, format!("cannot register metrics: {error}"));

@@ -13,6 +13,7 @@
 //! archives has no lock, claim or guard. For two named sites, `follow_roles` runs this life cycle
 //! in the direction that their records show.
 
+mod archived_primary;
 mod busy_signal;
 mod check_clusters;
 mod claim_standby;
@@ -100,9 +101,16 @@ pub async fn run(
     {
         tokio::spawn(tls.watch());
     }
-    let result = Box::pin(instance.follow_roles(reverse.as_ref(), &current, serve)).await;
+    let result = tokio::select! {
+        biased;
+        never = instance.name_archived_primary(reverse.as_ref(), &current) => match never {},
+        result = Box::pin(instance.follow_roles(reverse.as_ref(), &current, serve)) => result,
+    };
     if let Some(archiver) = instance.env.control.archiver.get() {
         Box::pin(archiver.finish()).await;
+        if !instance.env.shutdown.is_cancelled() {
+            tracing::warn!("NOTHING IS ARCHIVED once this process has exited");
+        }
     }
     result.map_err(|fatal| fatal.completed(&instance.env.board().connections))
 }

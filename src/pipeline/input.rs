@@ -40,15 +40,9 @@ pub(super) fn apply_update(
     mut update: Update,
 ) -> Result<Update, PipelineError> {
     let (change, revision) = (&mut update.change, update.position.revision);
-    for (key, row) in &change.puts {
-        // Nested transactions can put a key twice in one revision, so its version may skip.
-        let follows = state.key(key).is_some_and(|last| {
-            last.created == row.meta.created && last.version < row.meta.version
-        });
-        if !follows && row.meta.created <= state.position().revision {
-            let key = DisplayKey(key.clone());
-            return Err(PipelineError::Gap { revision, key });
-        }
+    if let Some(key) = state.first_discontinuous_put(change) {
+        let key = DisplayKey(key.clone());
+        return Err(PipelineError::Gap { revision, key });
     }
     let deleted = change.deletes.iter().flat_map(|range| state.keys_in(range));
     change.deletes = state.ranges_of(deleted.map(|(key, _)| key));

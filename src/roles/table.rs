@@ -280,6 +280,22 @@ impl Survey {
         }
     }
 
+    /// The site whose writes the archive needs. `before` is the last result.
+    #[must_use]
+    pub fn archived(&self, before: Option<End>) -> Option<End> {
+        // Beside a standby, a candidate without a role has lost data, and may be abandoned.
+        let is_eligible = |end: &End| {
+            self.state(*end)
+                .is_some_and(SiteState::is_writable_candidate)
+                && self.contents(end.other()) != Some(Contents::Checkpoint)
+        };
+        let eligible = Vec::from_iter(End::BOTH.into_iter().filter(is_eligible));
+        match (self.roles().primary(), &eligible[..]) {
+            (Some(primary), _) | (None, &[primary]) => Some(primary),
+            (None, _) => before.filter(|end| is_eligible(end) || self.state(*end).is_none()),
+        }
+    }
+
     /// True if both sites accept writes, and one of them has been promoted.
     #[must_use]
     pub fn has_split_brain(&self) -> bool {

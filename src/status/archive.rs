@@ -4,6 +4,7 @@ use indicatif::HumanBytes;
 use itertools::Itertools as _;
 use serde::{Deserialize, Serialize};
 
+use crate::archive::Feed;
 use crate::archive::write::{ArchiveStatus, Restorable};
 use crate::text::{Message, message, without_hints};
 
@@ -14,12 +15,15 @@ const AGE_MAX_SECONDS: f64 = 75.0;
 pub struct ArchivePage {
     pub url: String,
     pub has_standby: bool,
-    /// The newest restorable time, in seconds since the Unix epoch. Only the active instance knows
-    /// it.
+    /// The newest restorable time, in seconds since the Unix epoch. Only the instance that
+    /// archives knows it.
     pub restorable_until: Option<f64>,
     /// The start of the range that ends at `restorable_until`. Earlier ranges may precede a gap.
     #[serde(default)]
     pub restorable_from: Option<f64>,
+    /// What this instance archives.
+    #[serde(default)]
+    pub feed: Option<Feed>,
     pub summary: String,
     /// Entries that wait for their upload.
     pub spool_bytes: u64,
@@ -44,13 +48,19 @@ impl ArchivePage {
         is_passive: bool,
         now: f64,
     ) -> Self {
+        // A passive instance archives a watch if the active one does not record.
+        let is_passive = status.is_written_elsewhere || is_passive && status.feed.is_none();
         let restorable = status.restorable.filter(|_| !is_passive);
+        let through = match status.feed {
+            Some(Feed::Events) => "; recording a watch",
+            Some(Feed::Log) | None => "",
+        };
         let range = match restorable {
             Some(Restorable { from, until, .. }) => {
                 let age = (now - until.unix_seconds()).max(0.0);
                 format!("restorable until {until} ({age:.0} s ago), without a gap since {from}")
             }
-            None if is_passive => "written by the active instance".to_owned(),
+            None if is_passive => "written by another instance".to_owned(),
             None => "no restorable state is verified".to_owned(),
         };
         let pending = match status.spool_bytes {
@@ -70,7 +80,8 @@ impl ArchivePage {
             has_standby: setup.has_standby,
             restorable_until: restorable.map(|range| range.until.unix_seconds()),
             restorable_from: restorable.map(|range| range.from.unix_seconds()),
-            summary: range + &pending,
+            feed: status.feed,
+            summary: range + through + &pending,
             spool_bytes: status.spool_bytes,
             problem: failure.or_else(|| why_not_current(status, now).filter(|_| !is_passive)),
             warning: restorable.and_then(|own| warn_of_rivals(status, own)),

@@ -193,6 +193,17 @@ impl Page {
         } else {
             self.derive_source_health(source, now)
         };
+        if let Some(archive) = self.only_archive() {
+            let seconds = archive
+                .restorable_until
+                .map(|it| (self.unix_time - it).max(0.0));
+            self.loss = LossPage {
+                seconds,
+                ..LossPage::default()
+            };
+            // Nothing is installed.
+            self.snapshot.take_if(|it| it.index <= self.raft.durable);
+        }
         if let Some(counted) = &latest(&board.replica.other_writers.counted) {
             own = own.or(self.add_neighbours(counted));
         }
@@ -231,17 +242,6 @@ impl Page {
             is_lag_known.then_some(missing),
             age_now(since),
         );
-        if let Some(archive) = self.only_archive() {
-            let seconds = archive
-                .restorable_until
-                .map(|it| (self.unix_time - it).max(0.0));
-            self.loss = LossPage {
-                seconds,
-                ..LossPage::default()
-            };
-            // Nothing is installed.
-            self.snapshot.take_if(|it| it.index <= self.raft.durable);
-        }
         own
     }
 

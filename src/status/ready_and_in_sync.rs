@@ -178,6 +178,14 @@ impl Page {
         })
     }
 
+    pub(super) fn why_only_archive_fails(&self) -> Option<Finding> {
+        let why = self.only_archive()?.problem.clone()?;
+        Some(match why.id() {
+            Some("archive-starting") => State::Starting.because(why),
+            _ => State::ArchiveFailing.because(why),
+        })
+    }
+
     /// Why the standby is not verified to be in sync.
     fn why_not_in_sync(
         &self,
@@ -186,15 +194,11 @@ impl Page {
         [behind, followed]: [Option<f64>; 2],
     ) -> Option<Finding> {
         let voter = self.why_a_voter().map(|why| State::Voter.because(why));
-        if let Some(archive) = self.only_archive() {
-            let problem = archive.problem.clone().map(|why| match why.id() {
-                Some("archive-starting") => State::Starting.because(why),
-                _ => State::ArchiveFailing.because(why),
-            });
+        if self.only_archive().is_some() {
             return voter
                 .or_else(|| self.why_stopped())
                 .or_else(|| self.why_no_leader_contact())
-                .or(problem);
+                .or_else(|| self.why_only_archive_fails());
         }
         voter
             .or_else(|| self.why_not_ready())

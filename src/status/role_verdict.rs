@@ -15,12 +15,6 @@ impl Page {
         let Some(state) = self.state_by_roles(survey) else {
             return;
         };
-        if let Some(archive) = &mut self.archive {
-            let stopped = message!["nothing is archived until the primary has a standby again"];
-            archive
-                .problem
-                .get_or_insert(stopped.with_id("archive-behind"));
-        }
         let has_warnings = self
             .promotion
             .as_ref()

@@ -44,6 +44,7 @@ impl Page {
         };
         let reasons = [
             stopped,
+            self.why_only_archive_fails(),
             view.not_in_sync.clone().map(|why| state.because(why)),
             self.why_keys_differ(),
             late,

@@ -18,7 +18,7 @@ pub(crate) struct Args {
     #[arg(
         long,
         value_delimiter = ',',
-        default_value = "copy,follow,recover,large,restore,restore-day,archive-costs,undo"
+        default_value = "copy,follow,recover,large,restore,restore-day,archive-costs,undo,feed-change"
     )]
     pub(crate) parts: Vec<Part>,
     #[arg(long, value_delimiter = ',', default_value = "full,paced")]
@@ -74,4 +74,5 @@ pub(crate) enum Part {
     RestoreDay,
     ArchiveCosts,
     Undo,
+    FeedChange,
 }

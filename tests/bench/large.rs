@@ -133,7 +133,7 @@ fn number(value: &Value) -> Result<f64> {
 }
 
 /// Puts a key periodically while `work` runs. Also returns the seconds that the slowest put took.
-async fn slowest_put<T>(
+pub(crate) async fn slowest_put<T>(
     primary: &Cluster,
     work: impl Future<Output = Result<T>>,
 ) -> Result<(T, f64)> {

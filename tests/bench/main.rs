@@ -11,6 +11,7 @@
 //! 5. **Restore** (`restore`). A restore from the archive, beside `replay` and etcdbrctl.
 //! 6. **Archive** (`archive`). A day's log from a distant store, and the cost of archiving.
 //! 7. **Undo** (`undo`). `history` and `undo` of a deleted prefix, beside `restore`.
+//! 8. **Feed change** (`feed_change`). The slowest put while the archive changes to a watch.
 //!
 //! The primary, the standby, the tool and the writers share one machine's CPUs.
 
@@ -22,6 +23,7 @@ mod harness;
 mod archive;
 mod args;
 mod copy;
+mod feed_change;
 mod follow;
 mod large;
 mod load;
@@ -106,7 +108,12 @@ async fn run(args: &Args) -> Result<()> {
     if args.parts.contains(&Part::Undo) {
         undo = Box::pin(undo::run(&setup)).await?;
     }
+    let mut feed_change = None;
+    if args.parts.contains(&Part::FeedChange) {
+        feed_change = Some(Box::pin(feed_change::run(&setup)).await?);
+    }
     let figures = Figures {
+        feed_change,
         undo,
         restore_day,
         archive_costs,

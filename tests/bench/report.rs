@@ -55,6 +55,16 @@ pub(crate) fn tables(figures: &Figures) -> String {
         let head = "instance | keys | CPU s, first base | CPU µs per write | steady MiB | peak MiB";
         parts.push(table(head, rows));
     }
+    if let Some(change) = figures.feed_change {
+        let row = format!(
+            "{} | {:.0} | {:.0}",
+            change.keys,
+            change.slowest_put_alone_seconds * 1e3,
+            change.slowest_put_seconds * 1e3
+        );
+        let head = "keys | slowest put, ms: without etcd-syncer | during a change of feed";
+        parts.push(table(head, [row].into_iter()));
+    }
     parts.join("\n\n")
 }
 

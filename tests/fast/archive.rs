@@ -20,6 +20,7 @@ use crate::harness::{Archive, STREAM, assert_fails};
 const FIXTURE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/archive");
 
 const LINKED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/linked-archive");
+const WATCHED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/watched-archive");
 
 fn copy_of_fixture() -> Result<Archive> {
     copy_of(FIXTURE)
@@ -36,7 +37,13 @@ fn copy_of(fixture: &str) -> Result<Archive> {
 
 /// Compares the restored file with etcd's own response, and deletes the file.
 fn assert_restored(archive: &Archive) -> Result<()> {
-    let expected: Value = serde_json::from_slice(&fs::read(format!("{FIXTURE}/keys.json"))?)?;
+    let contents = assert_has_keys(archive, &format!("{FIXTURE}/keys.json"))?;
+    ensure!(contents.auth.users().contains_key("alice"));
+    Ok(())
+}
+
+fn assert_has_keys(archive: &Archive, response: &str) -> Result<snapshot::Contents> {
+    let expected: Value = serde_json::from_slice(&fs::read(response)?)?;
     let file = DbFile::open(&archive.path("restored.db"))?;
     let (contents, mut keys) = (snapshot::read(&file)?, Vec::new());
     for key in contents.keys.iter() {
@@ -50,11 +57,9 @@ fn assert_restored(archive: &Archive) -> Result<()> {
         }
         keys.push(found);
     }
-    ensure!(
-        expected["kvs"] == json!(keys) && contents.auth.users().contains_key("alice"),
-        "{keys:?}"
-    );
-    Ok(fs::remove_file(archive.path("restored.db"))?)
+    ensure!(expected["kvs"] == json!(keys), "{keys:?}");
+    fs::remove_file(archive.path("restored.db"))?;
+    Ok(contents)
 }
 
 fn name(file: &Path) -> Result<&str> {
@@ -167,10 +172,13 @@ async fn a_missing_segment_is_not_taken_for_the_end() -> Result<()> {
 async fn unusable_options_are_refused_without_quoting_a_secret() -> Result<()> {
     let archive = copy_of_fixture()?;
     for (line, fact) in [
-        ("run --source=watch --primary-endpoints=URL", "raft source"),
+        (
+            "run --source=watch --primary-endpoints=URL --include-prefix=a",
+            "all keys",
+        ),
         (
             "run --zookeeper-servers=127.0.0.1:1 --standby-endpoints=URL",
-            "raft source",
+            "not ZooKeeper",
         ),
         (
             "run --advertise-peer-url=URL --primary-peer-urls=URL",
@@ -244,6 +252,30 @@ async fn the_stored_links_separate_a_successor_from_an_emptied_cluster() -> Resu
         "choose with --timeline",
     )
     .await
+}
+
+#[tokio::test]
+async fn a_stored_watch_continues_its_log() -> Result<()> {
+    let archive = copy_of(WATCHED)?;
+    let listing = archive.json(&["archive", "--verify"]).await?;
+    let ranges = &listing["ranges"];
+    ensure!(
+        ranges[1]["feed"] == "events" && ranges[1]["group"] == ranges[0]["timeline"],
+        "{listing}"
+    );
+    ensure!(listing["gaps"] == json!([]), "{listing}");
+    ensure!(archive.listed_revisions().await? == [3, 4, 5, 6]);
+    archive
+        .text(&["restore", "restored.db", "--until-revision=4"])
+        .await?;
+    assert_has_keys(&archive, &format!("{WATCHED}/missed.json"))?;
+    archive.text(&["restore", "restored.db"]).await?;
+    let contents = assert_has_keys(&archive, &format!("{WATCHED}/latest.json"))?;
+    ensure!(contents.leases.iter().map(|lease| lease.ttl).eq([600, 600]));
+    let position = fs::read(format!("{WATCHED}/watch-position.json"))?;
+    let position: etcd_syncer::archive::write::WatchPosition = serde_json::from_slice(&position)?;
+    ensure!(ranges[1]["timeline"] == position.timeline.to_string() && position.revision.0 == 6);
+    Ok(())
 }
 
 async fn assert_warns(archive: &Archive, args: &[&str], warning: &str) -> Result<()> {

@@ -1,5 +1,6 @@
 //! An archive under test: starts instances that write it, and runs the commands that read it.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::process::Output;
 
@@ -9,7 +10,7 @@ use serde_json::Value;
 
 use super::cluster::Cluster;
 use super::compare::{Keys, key_differences, read_keys};
-use super::poll::PATIENCE;
+use super::poll::{PATIENCE, eventually};
 use super::secured_cluster::Security;
 use super::source::Source;
 use super::start_replication::{attach_within, primary_args};
@@ -57,7 +58,16 @@ impl Archive {
     }
 
     pub fn instance(&self, primary: &Cluster, standby: Option<&Cluster>) -> Result<SyncerBuilder> {
-        let builder = Syncer::builder_for(primary, standby)?.source(Source::Raft);
+        self.instance_of(Source::Raft, primary, standby)
+    }
+
+    fn instance_of(
+        &self,
+        source: Source,
+        primary: &Cluster,
+        standby: Option<&Cluster>,
+    ) -> Result<SyncerBuilder> {
+        let builder = Syncer::builder_for(primary, standby)?.source(source);
         let builder = builder
             .args(primary_args(primary)?)
             .env("ETCD_SYNCER_ARCHIVE", &self.url);
@@ -78,6 +88,55 @@ impl Archive {
         let (mut syncer, _) = Box::pin(attach_within(primary, builder, PATIENCE)).await?;
         wait_archived(&mut syncer, Timestamp(0)).await?;
         Ok(syncer)
+    }
+
+    /// Starts an instance with the watch source, and waits for the first base.
+    pub async fn watch(&self, primary: &Cluster, standby: Option<&Cluster>) -> Result<Syncer> {
+        let builder = self.instance_of(Source::Watch, primary, standby)?;
+        let mut syncer = builder.spawn()?;
+        wait_archived(&mut syncer, Timestamp(0)).await?;
+        Ok(syncer)
+    }
+
+    /// Waits until the archive has the primary's current revision, whichever instance writes it.
+    pub async fn wait_for(&self, primary: &Cluster) -> Result<i64> {
+        let (revision, _) = read_keys(&primary.client().await?).await?;
+        let cluster = format!("{:x}", primary.cluster_id().await?);
+        eventually("the archive has the revision", PATIENCE, async || {
+            let report = self.json(&["restore", "latest.db", "--force"]).await?;
+            let is_of_primary = report["timeline"].to_string().contains(&cluster);
+            ensure!(
+                is_of_primary && report["revision"].as_i64() >= Some(revision),
+                "{report}"
+            );
+            Ok(())
+        })
+        .await?;
+        Ok(revision)
+    }
+
+    /// Restores the state's revision into `cluster`, and compares every key.
+    pub async fn assert_restores(&self, cluster: &mut Cluster, state: &(i64, Keys)) -> Result<()> {
+        let until = format!("--until-revision={}", state.0);
+        assert_identical(state, &self.restore_into(cluster, &[&until]).await?)
+    }
+
+    /// The revisions that `history` lists, which must be in order and list no key twice.
+    pub async fn listed_revisions(&self) -> Result<Vec<i64>> {
+        let mut changes = Vec::new();
+        for line in self.text(&["history", "--json"]).await?.lines() {
+            let change: Value = serde_json::from_str(line)?;
+            let revision = change["revision"].as_i64().context("no revision")?;
+            changes.push((revision, change["key"].to_string()));
+        }
+        let mut revisions = Vec::from_iter(changes.iter().map(|(revision, _)| *revision));
+        ensure!(revisions.is_sorted(), "{revisions:?}");
+        ensure!(
+            BTreeSet::from_iter(&changes).len() == changes.len(),
+            "{changes:?}"
+        );
+        revisions.dedup();
+        Ok(revisions)
     }
 
     pub async fn run(&self, args: &[&str]) -> Result<Output> {

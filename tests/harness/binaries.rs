@@ -104,21 +104,33 @@ impl Version {
 impl Binaries {
     /// Copies this etcd into `directory` and edits the copy to report patch version 99 (or 9, if
     /// the original has one digit).
-    pub fn with_unknown_patch_version(mut self, directory: &std::path::Path) -> Result<Self> {
+    pub fn with_unknown_patch_version(self, directory: &std::path::Path) -> Result<Self> {
         let (minor, patch) = self.version.rsplit_once('.').context("no patch version")?;
         let unknown = format!("{minor}.{}", "9".repeat(patch.len()));
+        let edit = format!("s/{}/{unknown}/g", self.version.replace('.', "[.]"));
+        self.relabelled(directory, &edit, unknown)
+    }
+
+    /// A copy of etcd 3.5 that calls itself 3.9. Its table of capabilities has the name 3.5.0.
+    pub fn with_unknown_minor_version(self, directory: &std::path::Path) -> Result<Self> {
+        let patch = self.version.strip_prefix("3.5.").context("not etcd 3.5")?;
+        let edit = format!("s/3[.]5[.]{patch}/3.9.{patch}/g; s/3[.]5[.]0/3.9.0/g");
+        let unknown = format!("3.9.{patch}");
+        self.relabelled(directory, &edit, unknown)
+    }
+
+    fn relabelled(
+        mut self,
+        directory: &std::path::Path,
+        edit: &str,
+        unknown: String,
+    ) -> Result<Self> {
         let copy = directory.join("etcd");
         // A separate process writes the copy. If this process did, a concurrently forked child
         // could inherit the open file, and executing the copy would fail with ETXTBSY.
-        let script = r#"LC_ALL=C sed "s/$1/$2/g" "$3" >"$4" && chmod +x "$4""#;
+        let script = r#"LC_ALL=C sed "$1" "$2" >"$3" && chmod +x "$3""#;
         let mut command = Command::new("sh");
-        command.args([
-            "-c",
-            script,
-            "sh",
-            &self.version.replace('.', "[.]"),
-            &unknown,
-        ]);
+        command.args(["-c", script, "sh", edit]);
         if !command.args([&self.etcd, &copy]).status()?.success() {
             bail!("cannot copy {}", self.etcd.display());
         }

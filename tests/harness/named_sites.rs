@@ -333,7 +333,7 @@ impl NamedSites {
         Ok(learners.map(|learner| learner.peer_urls().len()).collect())
     }
 
-    fn logs(&self) -> String {
+    pub fn logs(&self) -> String {
         let running = self.instances.iter().flat_map(|it| &it.process);
         Vec::from_iter(running.map(Process::log_excerpt)).join("\n\n")
     }

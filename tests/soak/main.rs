@@ -17,6 +17,7 @@
 #[path = "../harness/mod.rs"]
 mod harness;
 
+mod archive_feeds;
 mod auth_changes;
 mod bursts;
 mod certificates;

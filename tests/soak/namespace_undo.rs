@@ -13,7 +13,7 @@ use tokio::time::sleep;
 
 use crate::go_client::install;
 use crate::harness::{
-    Archive, Cluster, PATIENCE, Process, Terminal, Version, eventually, read_keys,
+    Archive, Cluster, PATIENCE, Process, Source, Terminal, Version, eventually, read_keys,
 };
 use crate::kubernetes::api_server::ApiServer;
 
@@ -168,10 +168,22 @@ impl Scene {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_helm_release_and_then_its_namespace_come_back() -> Result<()> {
+    Box::pin(undo_both(Source::Raft)).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn they_also_come_back_from_the_archive_of_a_watch() -> Result<()> {
+    Box::pin(undo_both(Source::Watch)).await
+}
+
+async fn undo_both(source: Source) -> Result<()> {
     let binaries = install("tests/kubernetes/control-plane.sh").await?;
     let primary = Cluster::builder(Version::V3_6).start().await?;
     let archive = Archive::in_directory()?;
-    let _syncer = archive.attach(&primary, None, &[]).await?;
+    let _syncer = match source {
+        Source::Raft => archive.attach(&primary, None, &[]).await?,
+        Source::Watch => archive.watch(&primary, None).await?,
+    };
     let flags = vec![
         format!("--etcd-servers={}", primary.endpoints()),
         format!("--encryption-provider-config={FILES}/encryption.yaml"),

@@ -37,7 +37,7 @@ export RUSTC_WORKSPACE_WRAPPER=$PWD/tests/optimising-rustc.sh
 timed='test(/^(auth_changes|bursts|certificates::certificates_are|exact_history|kills|kubernetes::kubernetes_|learner_outages|ledger_costs|lost|moves::control_plane|partitions|repairs|revision_costs|service_registry|sites|sizes|snapshots|switchovers|takeovers|voters|watch::coming_back|zookeeper::(delay|first_copy))/)'
 
 # The tests in tests/real that call `bound`.
-bounded='test(/e2e::bad_input::(joining|messages|standby|startup|status)|lease_grants_revocations|rolling_upgrade_is|passive_instance_takes_over|damaged_wal_and_snap/)'
+bounded='test(/e2e::bad_input::(joining|messages|standby|startup|status)|lease_grants_revocations|rolling_upgrade_is|passive_instance_takes_over|damaged_wal_and_snap|a_store_that_hangs/)'
 
 # Arguments: TARGET TESTS_AT_ONCE FILTER [OPTION...]
 run() {

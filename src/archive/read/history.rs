@@ -5,13 +5,14 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::deletion_mark::{DeletionMark, namespace_of};
-use super::key_changes::{KeyChange, KeyChanges, KeyVersions, RequestKind, Resumption, Vanished};
+use super::key_changes::{KeyChange, KeyChanges, KeyVersions, Resumption, Vanished};
 use super::past_state::PastState;
 use super::reader::Reader;
 use super::replay::{Reached, Replay, Step, Until};
 use super::selection::Selection;
+use super::stretch::{Stretch, take_next};
 use crate::archive::note::Relation;
-use crate::archive::object::{Base, Object, Timeline};
+use crate::archive::object::Timeline;
 use crate::archive::range::Range;
 use crate::archive::target::Target;
 use crate::archive::time::Timestamp;
@@ -44,15 +45,16 @@ pub async fn history(
     observer: &mut dyn Observer,
 ) -> Result<Vec<Message>, Fatal> {
     let mut walk = Walk::new(reader, selection, observer);
-    for range in reader.catalog.required_ranges()? {
-        if range.until >= since {
-            let first = range
-                .bases
-                .iter()
-                .rposition(|base| base.content.time < since.minus(LOOK_BACK));
-            walk.read_bases(&range, first.unwrap_or(0)).await;
-        }
-    }
+    let ranges = reader.catalog.required_ranges()?;
+    let recent = ranges.iter().filter(|range| range.until >= since);
+    let stretches = recent.flat_map(|range| {
+        let first = range
+            .bases
+            .iter()
+            .rposition(|base| base.content.time < since.minus(LOOK_BACK));
+        Stretch::all_of(range).skip(first.unwrap_or(0))
+    });
+    walk.read_all(stretches.collect()).await;
     walk.problems.dedup();
     Ok(walk.problems)
 }
@@ -74,35 +76,27 @@ pub async fn aftermath(
 ) -> Result<Aftermath, Fatal> {
     let start = Target::Revision(Revision(revisions.first.0 - 1));
     let (mut replay, before) = Box::pin(reader.replay_to(start)).await?;
-    let range = reader.catalog.choose(start)?.range;
+    let catalog = reader.whole_catalog();
+    let timeline = before.timeline;
+    let ranges = catalog.ranges();
     let mut walk = Walk::new(reader, selection, observer);
-    let next = range
-        .bases
-        .partition_point(|base| base.content.revision < revisions.last);
-    let keys = replay.past.versions(selection)?;
-    let followed = walk
-        .follow(&mut replay, keys, &range, range.bases.get(next).copied())
-        .await;
+    let followed = Box::pin(walk.follow_through(&mut replay, &ranges, revisions.last)).await;
     let reached = replay.past.state.position().revision;
     if reached < revisions.last {
         followed?;
         let text = format!(
-            "the log of timeline {} ends or is interrupted after revision {reached}; hint: end the \
-             range there, and undo any later revisions with a second command",
-            range.timeline()
+            "the log of timeline {timeline} ends or is interrupted after revision {reached}; hint: \
+             end the range there, and undo any later revisions with a second command"
         );
         return Err(Fatal::new(Cause::Failed, text).with_id("not-restorable"));
     }
-    walk.problems
-        .extend(followed.err().map(|error| error.message));
-    walk.read_bases(&range, next).await;
-    let catalog = reader.whole_catalog();
-    for other in catalog.ranges() {
-        let is_later = other.timeline() == range.timeline() && other.last > range.last;
-        if is_later || catalog.replaces(other.timeline(), range.timeline()) {
-            walk.read_bases(&other, 0).await;
-        }
-    }
+    walk.failure = followed.err().map(|error| error.message);
+    let later = ranges.iter().filter(|other| {
+        catalog.are_joined(other.timeline(), timeline)
+            || catalog.replaces(other.timeline(), timeline)
+    });
+    walk.read_all(later.flat_map(Stretch::all_of).collect())
+        .await;
     for gap in catalog.gaps().iter().filter(|gap| gap.until > before.time) {
         walk.problems
             .push(format!("the archive has a gap from {} to {}", gap.from, gap.until).into());
@@ -119,6 +113,8 @@ struct Walk<'a> {
     selection: &'a Selection,
     observer: &'a mut dyn Observer,
     problems: Vec<Message>,
+    /// Why the last stretch has ended early. It is no problem if another timeline continues there.
+    failure: Option<Message>,
     end: Option<End>,
 }
 
@@ -150,56 +146,126 @@ impl<'a> Walk<'a> {
             selection,
             observer,
             problems: Vec::new(),
+            failure: None,
             end: None,
         }
     }
 
-    /// Starting again at each base bounds the temporary file.
-    async fn read_bases(&mut self, range: &Range<'_>, first: usize) {
-        let mut is_continuous = false;
-        for (place, base) in range.bases.iter().enumerate().skip(first) {
-            let reading = async {
-                let mut replay = self.reader.start(self.reader.whole_catalog(), base).await?;
-                let keys = replay.past.versions(self.selection)?;
-                let end = self.end.take();
-                if !is_continuous {
-                    let link = self.reader.whole_catalog().link(base.timeline);
-                    let is_new = end
-                        .as_ref()
-                        .is_some_and(|end| end.timeline != base.timeline);
-                    self.observer.resume(&Resumption {
-                        keys: &keys,
-                        time: base.content.time,
-                        is_restored: is_new
-                            && link.is_some_and(|link| link.relation == Relation::Restored),
-                        vanished: end.and_then(|end| end.vanished_from(&keys)),
-                    });
+    /// `stretches` is in the order of the ranges.
+    async fn read_all(&mut self, stretches: Vec<Stretch<'_, '_>>) {
+        let catalog = self.reader.whole_catalog();
+        let groups = stretches
+            .chunk_by(|one, next| catalog.are_joined(one.base.timeline, next.base.timeline));
+        for group in groups {
+            let mut unread = group.to_vec();
+            let timeline = group[0].base.timeline;
+            while let Some(stretch) = take_next(&mut unread, self.seen_of(timeline)) {
+                if let Err(error) = Box::pin(self.read(stretch)).await {
+                    self.problems.extend(self.failure.replace(error.message));
                 }
-                self.follow(
-                    &mut replay,
-                    keys,
-                    range,
-                    range.bases.get(place + 1).copied(),
-                )
-                .await
-            };
-            let result = Box::pin(reading).await;
-            is_continuous = result.is_ok();
-            self.problems
-                .extend(result.err().map(|error| error.message));
+            }
         }
+        self.problems.extend(self.failure.take());
+    }
+
+    /// The last observed revision, if it belongs to the timeline's group.
+    fn seen_of(&self, timeline: Timeline) -> Option<Revision> {
+        let end = self.end.as_ref()?;
+        let is_joined = self
+            .reader
+            .whole_catalog()
+            .are_joined(end.timeline, timeline);
+        is_joined.then_some(end.revision)
+    }
+
+    /// Starting again at each base bounds the temporary file.
+    async fn read(&mut self, stretch: Stretch<'_, '_>) -> Result<(), Fatal> {
+        let catalog = self.reader.whole_catalog();
+        let base = stretch.base;
+        let mut replay = self.reader.start(catalog, base).await?;
+        let seen = self.seen_of(base.timeline);
+        if let Some(seen) = seen.filter(|seen| *seen >= base.content.revision) {
+            replay
+                .roll(&stretch.range.segments, Until::Revision(seen))
+                .await?;
+            if replay.past.state.position().revision < seen {
+                return Ok(());
+            }
+            self.failure = None;
+            let keys = replay.past.versions(self.selection)?;
+            return self.follow(&mut replay, keys, stretch).await;
+        }
+        self.problems.extend(self.failure.take());
+        let keys = replay.past.versions(self.selection)?;
+        let end = self.end.take();
+        let link = catalog
+            .link(base.timeline)
+            .filter(|_| end.is_some() && seen.is_none());
+        self.observer.resume(&Resumption {
+            keys: &keys,
+            time: base.content.time,
+            is_restored: link.is_some_and(|link| link.relation == Relation::Restored),
+            vanished: end.and_then(|end| end.vanished_from(&keys)),
+        });
+        self.follow(&mut replay, keys, stretch).await
+    }
+
+    /// Rolls one state to `last` or further, so that it has the values of all those revisions.
+    /// Where its timeline ends before, a watch of the same group may continue.
+    async fn follow_through(
+        &mut self,
+        replay: &mut Replay,
+        ranges: &[Range<'_>],
+        last: Revision,
+    ) -> Result<(), Fatal> {
+        let catalog = self.reader.whole_catalog();
+        let base = replay.base;
+        let own = ranges.iter().filter(|range| range.bases.contains(&&base));
+        let watches = ranges.iter().filter(|range| {
+            range.timeline().is_watch() && catalog.are_joined(range.timeline(), base.timeline)
+        });
+        let mut followed = Ok(());
+        for range in own.chain(watches) {
+            let reached = replay.past.state.position().revision;
+            if !range.bases.contains(&&base) {
+                if reached >= last
+                    || !(range.first.content.revision..range.revision_bound()).contains(&reached)
+                {
+                    continue;
+                }
+                replay.continue_with_watch();
+            } else if self.end.is_some() {
+                continue;
+            }
+            let stretch = Stretch {
+                range,
+                base: range.first,
+                next: range
+                    .bases
+                    .iter()
+                    .copied()
+                    .find(|next| next.content.revision >= last),
+            };
+            let keys = replay.past.versions(self.selection)?;
+            followed = self.follow(replay, keys, stretch).await;
+        }
+        followed
     }
 
     async fn follow(
         &mut self,
         replay: &mut Replay,
         mut keys: KeyVersions,
-        range: &Range<'_>,
-        next: Option<&Object<Base>>,
+        stretch: Stretch<'_, '_>,
     ) -> Result<(), Fatal> {
+        let Stretch { range, next, .. } = stretch;
         let until = next.map_or(Until::End, |next| Until::Index(next.content.index));
         let visit = |step: Step<'_>| {
-            for key in keys_to_delete(&step.entry.op) {
+            for key in step
+                .entry
+                .iter()
+                .flat_map(|entry| keys_to_delete(&entry.op))
+            {
                 if !keys.contains_key(key) {
                     self.observer.observe_futile_deletion(key);
                 }
@@ -258,25 +324,14 @@ fn changes_of(
     if keys.is_empty() {
         return Ok(None);
     }
-    let request = if matches!(step.entry.op, Op::LeaseRevoke(_)) {
-        RequestKind::LeaseEnd
-    } else if step
-        .change
-        .deletes
-        .iter()
-        .all(|range| range.as_single().is_some())
-    {
-        RequestKind::Keys
-    } else {
-        RequestKind::RangeDeletion
-    };
+    let user = step.entry.map(|entry| entry.header.username.clone());
     Ok(Some(KeyChanges {
         timeline,
         revision: step.past.state.position().revision,
         time: step.time,
         is_late: step.is_late,
-        user: step.entry.header.username.clone(),
-        request,
+        user: user.unwrap_or_default(),
+        request: step.request,
         keys,
     }))
 }

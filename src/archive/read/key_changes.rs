@@ -8,7 +8,7 @@ use super::deletion_mark::DeletionMark;
 use crate::archive::object::Timeline;
 use crate::archive::time::Timestamp;
 use crate::etcd::ids::{LeaseId, Revision};
-use crate::pipeline::resolve::Digest;
+use crate::pipeline::resolve::{Change, Digest};
 use crate::snapshot::ValueAt;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,6 +56,16 @@ pub enum RequestKind {
     LeaseEnd,
 }
 
+impl RequestKind {
+    pub(super) fn of_deletions(change: &Change) -> Self {
+        let mut ranges = change.deletes.iter();
+        match ranges.all(|range| range.as_single().is_some()) {
+            true => Self::Keys,
+            false => Self::RangeDeletion,
+        }
+    }
+}
+
 #[derive(Clone, Debug)]
 pub struct KeyChanges {
     pub timeline: Timeline,
@@ -63,7 +73,7 @@ pub struct KeyChanges {
     pub time: Timestamp,
     /// The change may have happened long before `time`.
     pub is_late: bool,
-    /// Empty without auth.
+    /// Empty without auth, and on the timeline of a watch.
     pub user: String,
     pub request: RequestKind,
     /// The deletions precede the puts.

@@ -5,21 +5,25 @@ use std::io::{self, BufReader, BufWriter, Seek as _, Write as _};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use bytes::Bytes;
 use lz4_flex::frame::FrameDecoder;
 use raft::eraftpb::ConfState;
 use tokio::sync::Mutex;
 
+use super::events::events_of;
 use super::past_state::PastState;
 use super::value_file::ValueFile;
 use crate::archive::object::{Base, Object};
 use crate::archive::read_error::ReadError;
 use crate::archive::scratch::{Scratch, ScratchFile};
 use crate::archive::store::Store;
+use crate::etcd::ids::Revision;
 use crate::etcd::membership::Membership;
+use crate::etcd::range::KeyRange;
 use crate::etcd::version::Version;
 use crate::exit::Fatal;
 use crate::pipeline::resolve::{
-    DEFAULT_LEASE_TTL_MIN, DigestKey, Position, ResolverSettings, Rules,
+    Change, DEFAULT_LEASE_TTL_MIN, DigestKey, Position, ResolverSettings, Rules, UNKNOWN_TTL,
 };
 use crate::snapshot::{self, DbFile};
 
@@ -132,15 +136,53 @@ impl Loader {
                 bytes,
             }
         });
+        let raft_index = match base.timeline.is_watch() {
+            true => contents.raft.index,
+            false => base.content.index,
+        };
         let membership = Membership::new(contents.cluster.members, &ConfState::default());
-        Ok(PastState {
+        let mut past = PastState {
             state,
             membership: membership.with_removed(contents.cluster.removed),
             is_of_etcd_3_4: contents.raft.term.is_none(),
+            began_with_snapshot: contents.revision.0.unsigned_abs() > raft_index.next().0,
             values,
             scratch: self.scratch.clone(),
-        })
+        };
+        if base.content.revision < contents.revision {
+            rewind(&mut past, &database, base)?;
+        }
+        Ok(past)
     }
+}
+
+/// Gives the keys the state that the database's history has at the base's revision.
+fn rewind(past: &mut PastState, database: &DbFile, base: &Object<Base>) -> Result<(), ReadError> {
+    let revision = base.content.revision;
+    past.state
+        .apply(&Change::deleting([KeyRange::from(Bytes::new())]));
+    let mut applied = Ok(());
+    let read = snapshot::revisions(database, Revision(0), |changes| {
+        if changes.revision <= revision && applied.is_ok() {
+            let mut change = Change::of_events(&events_of(changes), past.state.digest_key());
+            let leases = change.puts.values().map(|row| row.meta.lease);
+            let expired = leases.filter(|id| id.0 != 0 && past.state.lease(*id).is_none());
+            change.leases = expired.map(|id| (id, Some(UNKNOWN_TTL))).collect();
+            applied = past.apply_revision(revision, &change);
+        }
+    });
+    read.map_err(|error| ReadError::damaged(base, &error))?;
+    let leases = past.state.leases();
+    let unused = leases.filter(|(_, lease)| lease.ttl() == UNKNOWN_TTL && lease.keys().len() == 0);
+    let leases = unused.map(|(id, _)| (id, None)).collect();
+    applied?;
+    Ok(past.apply_revision(
+        revision,
+        &Change {
+            leases,
+            ..Change::default()
+        },
+    )?)
 }
 
 fn decompress(mut compressed: File, out: &mut BufWriter<ScratchFile>) -> io::Result<u64> {

@@ -31,8 +31,8 @@ pub(super) struct Source {
     pub(super) segment: Object<Segment>,
     /// The segment's position in its log.
     pub(super) place: usize,
-    /// The etcd versions that may have applied its entries.
-    pub(super) versions: VersionRange,
+    /// The etcd versions that may have applied its entries. `None` for a watch.
+    pub(super) versions: Option<VersionRange>,
 }
 
 struct Downloaded {
@@ -49,6 +49,8 @@ pub(super) struct Decoded {
 /// A record, with its entries moved out and decoded.
 pub(super) struct Arrival {
     pub(super) record: Record,
+    /// The index at which the log ends with this record.
+    pub(super) last: u64,
     pub(super) entries: Vec<(Fingerprint, Result<Entry, EntryError>)>,
 }
 
@@ -64,8 +66,8 @@ impl Source {
             segment: *log[place],
             place,
             versions: soon
-                .map(|later| later.versions)
-                .fold(own.versions, VersionRange::union),
+                .filter_map(|later| later.versions)
+                .reduce(VersionRange::union),
         }
     }
 }
@@ -135,10 +137,12 @@ fn decode(downloaded: &Downloaded) -> Result<Decoded, ReadError> {
     let records = segment::decode(&downloaded.content);
     let records = records.map_err(|error| ReadError::damaged(&source.segment, &error))?;
     let arrivals = records.into_iter().map(|mut record| {
+        let last = record.last();
         let entries = std::mem::take(&mut record.entries).into_iter();
         let entries = entries.map(|raw| (Fingerprint::of(&raw.data), entry::decode(&raw.into())));
         Arrival {
             record,
+            last,
             entries: entries.collect(),
         }
     });

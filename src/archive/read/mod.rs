@@ -2,8 +2,10 @@
 //! or lists the result. Memory depends on the number of keys; values stay in a temporary file.
 
 mod deletion_mark;
+mod events;
 mod history;
 mod key_changes;
+mod later_writes;
 mod loader;
 mod log;
 mod past_state;
@@ -11,19 +13,23 @@ mod predecessor;
 mod reader;
 mod replay;
 mod selection;
+mod stretch;
 mod value_file;
 mod verify;
 
 pub use deletion_mark::DeletionMark;
+pub use events::by_revision;
+pub(super) use events::events_of;
 pub use history::{Aftermath, Observer, aftermath, history};
 pub use key_changes::{
     KeyChange, KeyChanges, KeyVersion, KeyVersions, RequestKind, Resumption, Vanished,
 };
+pub use later_writes::{LaterWrites, Remainder};
 pub(super) use loader::Loader;
 pub use loader::Progress;
 pub use past_state::PastState;
-pub(super) use predecessor::find_origin;
 pub use predecessor::promoted_timeline;
+pub(super) use predecessor::{find_origin, is_same_history};
 pub use reader::Reader;
 pub use replay::Reached;
 pub(super) use replay::{CONFIRMED_WITHIN, Replay, Until};

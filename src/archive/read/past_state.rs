@@ -13,14 +13,14 @@ use super::selection::Selection;
 use super::value_file::ValueFile;
 use crate::archive::read_error::{Obstacle, ReadError};
 use crate::archive::scratch::Scratch;
-use crate::etcd::ids::Revision;
+use crate::etcd::ids::{RaftIndex, Revision};
 use crate::etcd::membership::Membership;
 use crate::etcd::pb::storagepb;
 use crate::etcd::secret::Secret;
 use crate::exit::{Cause, Fatal};
 use crate::pipeline::entry::{Entry, Op};
 use crate::pipeline::resolve::{
-    AuthState, Change, KeyMeta, Password, PrimaryState, Resolution, ResolveError, Values,
+    AuthState, Change, KeyMeta, Password, Position, PrimaryState, Resolution, ResolveError, Values,
 };
 use crate::snapshot;
 
@@ -32,6 +32,8 @@ pub struct PastState {
     pub membership: Membership,
     /// A base of that version may have the leases of a later index.
     pub is_of_etcd_3_4: bool,
+    /// The base has more revisions than entries, as only a restored cluster does.
+    pub(super) began_with_snapshot: bool,
     /// `None` if only the digests in `state` are kept.
     pub(super) values: Option<ValueFile>,
     pub(super) scratch: Scratch,
@@ -66,12 +68,37 @@ impl PastState {
                 Err(error) => return Ok(Err(error)),
             }
         };
-        if let Some(file) = &mut self.values {
-            let appended = file.append(&change, &self.state);
-            appended.map_err(|error| self.scratch.failed(&error))?;
-        }
+        self.keep_values(&change)?;
         self.follow_members(entry);
         Ok(Ok(change))
+    }
+
+    /// Applies the effect of a watch's events.
+    pub(super) fn apply_revision(
+        &mut self,
+        revision: Revision,
+        change: &Change,
+    ) -> Result<(), Fatal> {
+        self.state.apply(change);
+        self.index_by_revision(revision);
+        self.keep_values(change)
+    }
+
+    /// Sets the position as the timeline of a watch counts it.
+    pub(super) fn index_by_revision(&mut self, revision: Revision) {
+        self.state.restore_position(Position {
+            index: RaftIndex(revision.0.unsigned_abs()),
+            revision,
+            ..self.state.position()
+        });
+    }
+
+    fn keep_values(&mut self, change: &Change) -> Result<(), Fatal> {
+        let Some(file) = &mut self.values else {
+            return Ok(());
+        };
+        let appended = file.append(change, &self.state);
+        appended.map_err(|error| self.scratch.failed(&error))
     }
 
     /// The members serve only for the printed commands, so they never stop a restore.

@@ -6,6 +6,7 @@
 use bytes::Bytes;
 use itertools::Itertools as _;
 
+use super::later_writes::timeline_of;
 use super::loader::Loader;
 use super::past_state::PastState;
 use super::replay::{Replay, Until};
@@ -34,10 +35,7 @@ pub(in crate::archive) async fn find_origin(
     let mut new = loader.with_values().load(first).await?;
     let promoted_from = promoted_from(&new)?;
     new.values = None;
-    // Only a cluster that began with a snapshot has more revisions than entries.
-    let began_with_snapshot =
-        first.content.revision.0.unsigned_abs() > first.content.index.next().0;
-    let is_copy = began_with_snapshot || !promoted_from.is_empty();
+    let is_copy = new.began_with_snapshot || !promoted_from.is_empty();
     let mut restores = Vec::new();
     for candidate in candidates(catalog, &ranges) {
         let predecessor = candidate.timeline();
@@ -55,7 +53,10 @@ pub(in crate::archive) async fn find_origin(
                 false => Course::Diverges,
             },
         };
-        if promoted_from.contains(&predecessor) && !was_promoted_from(catalog, predecessor) {
+        if promoted_from
+            .iter()
+            .any(|record| is_first_promotion(catalog, *record, predecessor))
+        {
             return Ok(Origin::Follows(link(Relation::Promoted)));
         }
         // A cluster that has returned with old data files must not replace its own later state.
@@ -79,7 +80,7 @@ pub(in crate::archive) async fn find_origin(
                 is_end: catalog
                     .ends(&ranges)
                     .iter()
-                    .any(|end| end.timeline() == predecessor),
+                    .any(|end| catalog.are_joined(end.timeline(), predecessor)),
                 is_original: !catalog
                     .links_before(predecessor)
                     .any(|link| link.relation == Relation::Restored && catalog.is_fork(&link)),
@@ -89,6 +90,50 @@ pub(in crate::archive) async fn find_origin(
     }
     let best = restores.into_iter().max();
     Ok(best.map_or(Origin::Unrelated, |best| Origin::Follows(best.link)))
+}
+
+/// True if `own` records the history that `other` does. `own` must have everything that the primary
+/// had when `other` was listed, or a cluster that has gone back to old data would pass.
+pub(in crate::archive) async fn is_same_history(
+    loader: &Loader,
+    own: &Range<'_>,
+    other: &Range<'_>,
+) -> Result<bool, ReadError> {
+    let mut old = Box::pin(Replay::start(loader, *other.last_base())).await?;
+    let revision = old.roll(&other.segments, Until::End).await?.revision;
+    let base = own
+        .bases
+        .iter()
+        .rfind(|base| base.content.revision <= revision);
+    let base = **base.unwrap_or(&own.first);
+    let mut new = Box::pin(Replay::start(loader, base)).await?;
+    new.roll(
+        &own.segments,
+        Until::Revision(revision.max(base.content.revision)),
+    )
+    .await?;
+    let has_learner = old
+        .past
+        .membership
+        .members()
+        .any(|member| member.is_learner);
+    let is_same_cluster = match has_learner {
+        true => shares_learner(&old.past, &new.past),
+        false => shares_keys(&old.past.state, &new.past.state),
+    };
+    Ok(is_same_cluster && continues(&new.past.state, &old.past.state))
+}
+
+/// The evidence for a cluster without a learner: the keys from the time of `old` were created as
+/// they were there, and there are such keys unless `old` had none.
+fn shares_keys(old: &PrimaryState, new: &PrimaryState) -> bool {
+    let revision = old.position().revision;
+    let mut shared = new
+        .keys()
+        .filter(|(_, meta)| meta.created <= revision)
+        .peekable();
+    (shared.peek().is_some() || old.keys().len() == 0)
+        && shared.all(|(key, meta)| old.key(key).is_some_and(|old| old.created == meta.created))
 }
 
 fn earlier_ranges(catalog: &Catalog, first: Object<Base>) -> Vec<Range<'_>> {
@@ -126,7 +171,7 @@ fn candidates<'r, 'a>(catalog: &Catalog, ranges: &'r [Range<'a>]) -> Vec<&'r Ran
     candidates.extend(others);
     candidates
         .into_iter()
-        .unique_by(|range| range.timeline())
+        .unique_by(|range| catalog.group_of(range.timeline()))
         .collect()
 }
 
@@ -153,28 +198,31 @@ fn promoted_from(past: &PastState) -> Result<Vec<Timeline>, Fatal> {
 #[must_use]
 pub fn promoted_timeline(record: &Bytes) -> Option<Timeline> {
     let checkpoint = StreamRecord::decode(record).ok()?.promotion()?.checkpoint;
-    let learner = checkpoint.member.stored_id();
-    Some(Timeline::new(
-        checkpoint.primary,
-        learner,
-        &checkpoint.ledger.digest_key,
-    ))
+    Some(timeline_of(&checkpoint))
 }
 
+/// True if a promotion's record identifies the predecessor, which has no promoted successor yet.
 /// The record outlives the promotion, and is also in every copy of the promoted cluster.
-fn was_promoted_from(catalog: &Catalog, predecessor: Timeline) -> bool {
+fn is_first_promotion(catalog: &Catalog, record: Timeline, predecessor: Timeline) -> bool {
+    let members = catalog.members_of(predecessor);
+    // A record names a log, which may never have had a base beside a watch.
+    let is_named = members.contains(&record)
+        || record.cluster == predecessor.cluster && members.iter().any(|member| member.is_watch());
     let mut links = catalog
         .timelines()
         .into_iter()
         .flat_map(|timeline| catalog.links_before(timeline));
-    links.any(|link| link.predecessor == predecessor && link.relation == Relation::Promoted)
+    is_named
+        && !links
+            .any(|link| members.contains(&link.predecessor) && link.relation == Relation::Promoted)
 }
 
 /// The latest time among the segments that the new timeline is known to follow.
 fn known_until(catalog: &Catalog, predecessor: Timeline) -> Timestamp {
     let timelines = catalog.timelines().into_iter();
-    let earlier = timelines
-        .filter(|other| *other == predecessor || catalog.bases_of(*other).next().is_none());
+    let earlier = timelines.filter(|other| {
+        catalog.are_joined(*other, predecessor) || catalog.bases_of(*other).next().is_none()
+    });
     let segments = earlier.flat_map(|timeline| catalog.segments_of(timeline));
     segments
         .map(|segment| segment.content.time)

@@ -12,7 +12,7 @@ use crate::archive::object::{Base, Object, ObjectId, Timeline};
 use crate::archive::range::Range;
 use crate::archive::read_error::{Obstacle, ReadError};
 use crate::archive::store::Store;
-use crate::archive::target::{Choice, Target};
+use crate::archive::target::{Choice, Choices, Target};
 use crate::archive::time::Timestamp;
 use crate::etcd::ids::Revision;
 use crate::etcd::version::Version;
@@ -22,7 +22,7 @@ use crate::text::without_hints;
 pub struct Reader {
     pub store: Store,
     pub catalog: Catalog,
-    /// Set if `catalog` has only the chosen timeline.
+    /// Set if `catalog` has only the group of the chosen timeline.
     unfiltered: Option<Catalog>,
     /// No restorable revision of any timeline is higher.
     pub revision_bound: Revision,
@@ -115,7 +115,7 @@ impl Reader {
     fn warn_of_other_clusters(&self, chosen: Timeline) {
         let ranges = self.catalog.ranges();
         let is_unrelated = |other: Timeline| {
-            other != chosen
+            !self.catalog.are_joined(other, chosen)
                 && !self.catalog.replaces(chosen, other)
                 && !self.catalog.replaces(other, chosen)
         };
@@ -131,12 +131,39 @@ impl Reader {
         }
     }
 
+    /// Turns to another timeline of the group if one fails, or may lack writes. No timeline has a
+    /// write from after the target, so the highest revision is the best result.
     async fn read(
         &self,
         catalog: &Catalog,
         target: Target,
     ) -> Result<(Replay, Reached), ReadError> {
-        let choice = catalog.choose(target)?;
+        let Choices { preferred, others } = catalog.choices(target)?;
+        let mut best = Box::pin(self.read_choice(catalog, &preferred, target)).await;
+        for other in others {
+            let reached = best.as_ref().ok().map(|(_, reached)| *reached);
+            if reached.is_some_and(|reached| !may_improve(&reached, &other, target)) {
+                continue;
+            }
+            match Box::pin(self.read_choice(catalog, &other, target)).await {
+                Ok(read) if Some(read.1.revision) > reached.map(|reached| reached.revision) => {
+                    best = Ok(read);
+                }
+                Ok(_) => {}
+                Err(failure) => {
+                    tracing::debug!(error = %failure.error, "another timeline does not help")
+                }
+            }
+        }
+        best
+    }
+
+    async fn read_choice(
+        &self,
+        catalog: &Catalog,
+        choice: &Choice<'_>,
+        target: Target,
+    ) -> Result<(Replay, Reached), ReadError> {
         let until = match target {
             Target::Revision(revision) => Until::Revision(revision),
             Target::Latest | Target::Time(_) => choice.moment.map_or(Until::End, Until::Moment),
@@ -144,7 +171,7 @@ impl Reader {
         let progress = &self.loader.progress;
         progress
             .total
-            .store(bytes_to_read(&choice), Ordering::Relaxed);
+            .store(bytes_to_read(choice), Ordering::Relaxed);
         progress.done.store(0, Ordering::Relaxed);
         let mut replay = Box::pin(self.start(catalog, choice.base)).await?;
         let reached = Reached {
@@ -170,6 +197,15 @@ impl Reader {
         replay.may_omit_users = true;
         Ok(replay)
     }
+}
+
+fn may_improve(reached: &Reached, other: &Choice<'_>, target: Target) -> bool {
+    let may_lack_writes = match target {
+        Target::Latest => true,
+        Target::Time(_) => reached.complete_until.is_some(),
+        Target::Revision(_) => false,
+    };
+    may_lack_writes && other.range.revision_bound() > reached.revision
 }
 
 fn needs(choice: &Choice<'_>, object: ObjectId) -> bool {

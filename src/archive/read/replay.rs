@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use futures_util::TryStreamExt as _;
 
+use super::events::{Effect, by_revision, check_continues, effect};
+use super::key_changes::RequestKind;
 use super::loader::Loader;
 use super::log::{self, Arrival, Source};
 use super::past_state::PastState;
@@ -16,9 +18,10 @@ use crate::archive::read_error::{Obstacle, ReadError};
 use crate::archive::time::Timestamp;
 use crate::etcd::fingerprint::Fingerprint;
 use crate::etcd::ids::{RaftIndex, Revision};
+use crate::etcd::pb::archivepb::Record;
 use crate::exit::{Cause, Fatal};
 use crate::pipeline::VersionRange;
-use crate::pipeline::entry::Entry;
+use crate::pipeline::entry::{Entry, Op};
 use crate::pipeline::resolve::{Change, Position, UnknownUsers};
 use crate::text::without_hints;
 
@@ -37,13 +40,17 @@ pub struct Reached {
     pub complete_until: Option<Timestamp>,
     /// Set if a change of users could not be evaluated. Users and roles are those of this time.
     pub users_until: Option<Timestamp>,
+    /// Set if a watch has recorded the state. Users, roles and leases without keys are then those
+    /// of the base with this time.
+    pub watched_since: Option<Timestamp>,
     /// The instance's clock was set back, so the time may also mean another state.
     pub is_time_ambiguous: bool,
 }
 
-/// An applied entry.
+/// An applied entry, or a revision that a watch has delivered.
 pub(super) struct Step<'a> {
-    pub(super) entry: &'a Entry,
+    pub(super) entry: Option<&'a Entry>,
+    pub(super) request: RequestKind,
     pub(super) change: &'a Change,
     /// Includes the change.
     pub(super) past: &'a PastState,
@@ -140,7 +147,7 @@ impl Replay {
         {
             let source = decoded.source;
             for arrival in decoded.arrivals {
-                if arrival.record.after + (arrival.entries.len() as u64) < self.index().0 {
+                if arrival.last < self.index().0 {
                     continue;
                 }
                 self.is_backlog = arrival.record.is_backlog;
@@ -155,7 +162,12 @@ impl Replay {
                 if passed.is_some() {
                     return Ok(self.reached(until));
                 }
-                self.apply_arrival(&arrival, &source, until, &mut visit)?;
+                match source.versions {
+                    Some(versions) => {
+                        self.apply_entries(&arrival, &source, versions, until, &mut visit)?
+                    }
+                    None => self.apply_events(&arrival.record, &source, until, &mut visit)?,
+                }
                 if self.is_at(until) {
                     return Ok(self.reached(until));
                 }
@@ -204,25 +216,82 @@ impl Replay {
             time,
             complete_until: is_incomplete.then_some(self.complete_at),
             users_until: self.omission.as_ref().map(|omission| omission.time),
+            watched_since: self
+                .base
+                .timeline
+                .is_watch()
+                .then_some(self.base.content.time),
             is_time_ambiguous: false,
         }
     }
 
-    fn apply_arrival(
+    /// Prepares to roll through the segments of a watch in the same group, which needs no base.
+    pub(super) fn continue_with_watch(&mut self) {
+        self.past
+            .index_by_revision(self.past.state.position().revision);
+    }
+
+    fn apply_events(
+        &mut self,
+        record: &Record,
+        source: &Source,
+        until: Until,
+        visit: &mut dyn FnMut(Step<'_>) -> Result<(), Fatal>,
+    ) -> Result<(), ReadError> {
+        self.time = Timestamp(record.time);
+        for (revision, events) in by_revision(&record.events) {
+            let reached = self.past.state.position().revision;
+            if revision <= reached {
+                continue;
+            }
+            if revision.0 != reached.0 + 1 {
+                let why = format!("it does not continue the watch at revision {reached}");
+                return Err(ReadError::damaged(&source.segment, &why));
+            }
+            let Effect { change, request } = effect(&self.past.state, events, &record.leases);
+            check_continues(&self.past.state, &change)
+                .map_err(|why| self.undecided(source, &why, ""))?;
+            self.past.apply_revision(revision, &change)?;
+            visit(self.step(None, request, &change))?;
+            if self.is_at(until) {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    fn step<'a>(
+        &'a self,
+        entry: Option<&'a Entry>,
+        request: RequestKind,
+        change: &'a Change,
+    ) -> Step<'a> {
+        Step {
+            entry,
+            request,
+            change,
+            past: &self.past,
+            time: self.time,
+            is_late: self.is_behind_at(self.time),
+        }
+    }
+
+    fn apply_entries(
         &mut self,
         arrival: &Arrival,
         source: &Source,
+        versions: VersionRange,
         until: Until,
         visit: &mut dyn FnMut(Step<'_>) -> Result<(), Fatal>,
     ) -> Result<(), ReadError> {
         let known = self.count_known_entries(arrival, &source.segment)?;
         self.time = Timestamp(arrival.record.time);
-        if self.versions != Some(source.versions) {
+        if self.versions != Some(versions) {
             let chosen = self.loader.version.map(|version| vec![version]);
-            let candidates = chosen.unwrap_or_else(|| source.versions.candidates());
+            let candidates = chosen.unwrap_or_else(|| versions.candidates());
             let set = self.past.state.set_candidate_versions(&candidates);
             set.map_err(|error| self.undecided(source, &error.to_string(), UPGRADE))?;
-            self.versions = Some(source.versions);
+            self.versions = Some(versions);
         }
         let voters = usize::try_from(arrival.record.voters).unwrap_or(usize::MAX);
         self.past.state.set_voters(voters);
@@ -232,13 +301,11 @@ impl Replay {
                 entry.map_err(|error| self.undecided(source, &error.to_string(), UPGRADE))?;
             let change = self.apply_entry(entry, source)?;
             self.fingerprint = Some(*fingerprint);
-            visit(Step {
-                entry,
-                change: &change,
-                past: &self.past,
-                time: self.time,
-                is_late: self.is_behind_at(self.time),
-            })?;
+            let request = match matches!(entry.op, Op::LeaseRevoke(_)) {
+                true => RequestKind::LeaseEnd,
+                false => RequestKind::of_deletions(&change),
+            };
+            visit(self.step(Some(entry), request, &change))?;
             if self.is_at(until) {
                 break;
             }

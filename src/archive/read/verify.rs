@@ -26,7 +26,8 @@ pub async fn verify(reader: &Reader) -> Vec<Message> {
             let rolling = async {
                 let mut replay = Box::pin(Replay::start(&reader.loader, **base)).await?;
                 replay.skipped = reader.catalog.unusable();
-                let difference = previous.and_then(|previous| difference(&previous, &replay.past));
+                let difference =
+                    previous.and_then(|previous| difference(&previous, &replay.past, base));
                 problems.extend(difference.map(|what| differs(base, Some(&what))));
                 let next = range.bases.get(place + 1);
                 let until = next.map_or(Until::End, |next| Until::Index(next.content.index));
@@ -88,16 +89,19 @@ pub(in crate::archive) async fn compare_with_log(
     replay.roll(log, Until::Index(base.content.index)).await?;
     replay.past.values = None;
     let stored = loader.load(base).await?;
-    Ok(difference(&replay.past, &stored))
+    Ok(difference(&replay.past, &stored, &base))
 }
 
-fn difference(rolled: &PastState, stored: &PastState) -> Option<String> {
+fn difference(rolled: &PastState, stored: &PastState, base: &Object<Base>) -> Option<String> {
     let (ours, theirs) = (&rolled.state, &stored.state);
     let mut keys = ours.keys().chain(theirs.keys()).map(|it| it.0);
     let difference = if let Some(key) = keys.find(|it| ours.key(it) != theirs.key(it)) {
         format!("key {}", key.in_quotes())
     } else if ours.position().revision != theirs.position().revision {
         "the revision".to_owned()
+    } else if base.timeline.is_watch() {
+        // A watch sees only the keys.
+        return None;
     } else if !stored.is_of_etcd_3_4
         && ours
             .leases()

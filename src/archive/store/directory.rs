@@ -30,6 +30,9 @@ pub(super) fn check_is_writable(directory: &Path) -> io::Result<()> {
 
 /// A killed writer leaves a file `NAME#NUMBER`, which object_store does not list.
 pub(super) fn remove_partial_files(directory: &Path) -> io::Result<()> {
+    if !directory.exists() {
+        return Ok(());
+    }
     for entry in fs::read_dir(directory)? {
         let entry = entry?;
         if entry.file_type()?.is_dir() {

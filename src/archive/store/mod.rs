@@ -41,6 +41,8 @@ const PART_BYTES: usize = 8 << 20;
 /// The directory of bases and segments, in which version 0.3.0 tolerates no other names.
 const OBJECTS: &str = "v1";
 const NOTES: &str = "v2";
+/// The bases and segments of watches, which that version could not read.
+const WATCHED: &str = "v3";
 
 #[derive(Clone)]
 pub struct Store {
@@ -49,7 +51,7 @@ pub struct Store {
     /// `None` for a bucket.
     directory: Option<PathBuf>,
     pub location: Location,
-    stream: String,
+    pub(super) stream: String,
 }
 
 #[derive(Clone)]
@@ -134,19 +136,35 @@ impl Store {
 
     pub async fn list(&self) -> Result<Catalog, Fatal> {
         let mut catalog = self.list_directory(OBJECTS, None).await?;
+        catalog.extend(self.list_directory(WATCHED, None).await?);
         // A timeline's first note is stored before its base, so this order cannot miss the note.
         catalog.extend(self.list_directory(NOTES, None).await?);
         Ok(catalog)
     }
 
     pub(super) async fn list_tail(&self, tail: Tail) -> Result<Catalog, Fatal> {
-        let log = format!("{OBJECTS}/{}/{}", tail.timeline, Segment::DIRECTORY);
-        let bases = format!("{OBJECTS}/{}/{}", tail.timeline, Base::DIRECTORY);
-        let offset = Path::from(format!("{log}/{:016}", tail.after.0));
-        let mut catalog = self.list_directory(&log, Some(&offset)).await?;
+        let bases = format!("{}/{}", directory_of(tail.timeline), Base::DIRECTORY);
+        let mut catalog = self.list_segments(tail).await?;
         catalog.extend(self.list_directory(&bases, None).await?);
-        catalog.extend(self.list_directory(NOTES, None).await?);
+        catalog.extend(self.list_notes().await?);
         Ok(catalog)
+    }
+
+    /// Like `list_tail`, without the bases and the notes.
+    pub(super) async fn list_segments(&self, tail: Tail) -> Result<Catalog, Fatal> {
+        let log = format!("{}/{}", directory_of(tail.timeline), Segment::DIRECTORY);
+        let offset = Path::from(format!("{log}/{:016}", tail.after.0));
+        self.list_directory(&log, Some(&offset)).await
+    }
+
+    /// The segments of the same timeline whose names sort after this one's.
+    pub(super) async fn list_after(&self, segment: &Object<Segment>) -> Result<Catalog, Fatal> {
+        let log = format!("{}/{}", directory_of(segment.timeline), Segment::DIRECTORY);
+        self.list_directory(&log, Some(&object_path(segment))).await
+    }
+
+    pub(super) async fn list_notes(&self) -> Result<Catalog, Fatal> {
+        self.list_directory(NOTES, None).await
     }
 
     async fn list_directory(&self, name: &str, offset: Option<&Path>) -> Result<Catalog, Fatal> {
@@ -160,7 +178,7 @@ impl Store {
             while let Some(found) = listing.try_next().await? {
                 let tag = Tag::of(found.e_tag.as_deref(), found.size);
                 match found.location.as_ref().split_once('/') {
-                    Some((OBJECTS, name)) => catalog.add(name, found.size, tag),
+                    Some((OBJECTS | WATCHED, name)) => catalog.add(name, found.size, tag),
                     // A later version may write other notes.
                     Some((NOTES, name)) => catalog.notes.extend(Note::parse(name)),
                     Some(_) | None => {}
@@ -286,7 +304,7 @@ impl Store {
     /// Lists the archive, and tests that objects can be written, read and deleted.
     pub async fn check_access(&self) -> Result<Catalog, Fatal> {
         let catalog = self.list().await?;
-        for name in [OBJECTS, NOTES] {
+        for name in [OBJECTS, NOTES, WATCHED] {
             let checked = self.in_directory(name, directory::check_is_writable).await;
             checked.map_err(|error| self.failed("write to the archive", &error))?;
             if self.directory.is_none() {
@@ -311,10 +329,13 @@ impl Store {
             .await?;
         self.delete_paths(expired.notes.iter().map(note_path).collect())
             .await?;
-        let removed = self
-            .in_directory(OBJECTS, directory::remove_partial_files)
-            .await;
-        removed.map_err(|error| self.failed("delete from the archive", &error))
+        for name in [OBJECTS, WATCHED] {
+            let removed = self
+                .in_directory(name, directory::remove_partial_files)
+                .await;
+            removed.map_err(|error| self.failed("delete from the archive", &error))?;
+        }
+        Ok(())
     }
 
     async fn delete_paths(&self, paths: Vec<Path>) -> Result<(), Fatal> {
@@ -352,8 +373,20 @@ impl Store {
     }
 }
 
+fn format_of(timeline: Timeline) -> &'static str {
+    if timeline.is_watch() {
+        WATCHED
+    } else {
+        OBJECTS
+    }
+}
+
+fn directory_of(timeline: Timeline) -> String {
+    format!("{}/{timeline}", format_of(timeline))
+}
+
 fn object_path<C: Content>(object: &Object<C>) -> Path {
-    format!("{OBJECTS}/{object}").into()
+    format!("{}/{object}", format_of(object.timeline)).into()
 }
 
 fn note_path(note: &Note) -> Path {

@@ -1,31 +1,34 @@
-//! Starts the archive's tasks that last as long as the process, and uploads the spool. IO.
+//! The state that the archive's tasks share for as long as the process runs, and the upload of the
+//! spool. IO.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::runtime::{Builder, Handle};
 use tokio::sync::{Mutex, Notify, watch};
 use tokio::time::{Instant, timeout, timeout_at};
 
+use super::current_primary::CurrentPrimary;
 use super::inventory::Inventory;
-use super::scrub;
+use super::pace::Pace;
+use super::recording::Recording;
 use super::spool::{Closing, Spool};
 use super::spool_file::SpoolFile;
 use super::status::{ArchiveStatus, Task};
-use super::verifier::Verifier;
-use crate::archive::object::Timeline;
-use crate::archive::read::Loader;
+use crate::archive::range::Range;
+use crate::archive::read::{Loader, Reached};
 use crate::archive::scratch::Scratch;
 use crate::archive::store::Store;
-use crate::archive::time::Clock;
+use crate::archive::time::{Clock, Timestamp};
+use crate::etcd::command_hints::Connections;
 use crate::etcd::ids::RaftIndex;
-use crate::exit::{Cause, Fatal};
+use crate::exit::Fatal;
 use crate::text::Message;
 
 const SPOOL_DIRECTORY: &str = "archive-spool";
 /// Leaves a second for the upload, so that a write is stored within five.
-const UPLOAD_EVERY: Duration = Duration::from_secs(4);
+pub(super) const UPLOAD_EVERY: Duration = Duration::from_secs(4);
 const SLOW_AFTER: Duration = Duration::from_secs(10);
 const LAST_UPLOAD_WITHIN: Duration = Duration::from_secs(5);
 
@@ -37,17 +40,30 @@ pub struct Settings {
     pub clock: Clock,
 }
 
-#[derive(Debug)]
+/// What the rest of the instance does.
+#[derive(Clone, Copy, Debug)]
+pub struct Setup {
+    /// Without a learner, a watch need not wait for a log.
+    pub has_learner: bool,
+    /// Without a standby, there is no other instance to wait for.
+    pub has_standby: bool,
+}
+
 pub struct Archiver {
     pub(super) settings: Settings,
+    pub(super) setup: Setup,
+    /// The learner's latest recording, which may have ended.
+    pub(super) log: watch::Sender<Option<Recording>>,
+    pub(super) primary: watch::Sender<Option<Arc<dyn CurrentPrimary>>>,
+    /// Completes the commands that an error suggests.
+    connections: watch::Sender<Connections>,
+    /// Outlasts a timeline, so that many short ones do not cause as many snapshots.
+    pub(super) pace: Mutex<Pace>,
     /// The spool's directory.
     pub directory: PathBuf,
     pub(super) spool: Spool,
     pub(super) inventory: Arc<Inventory>,
     pub(super) loader: Loader,
-    /// Runs the archive's tasks, which compress and hash, on a thread that replication does not
-    /// use.
-    pub(super) runtime: Handle,
     pub(super) upload_now: Notify,
     uploading: Mutex<()>,
     uploads: watch::Sender<Uploads>,
@@ -60,33 +76,19 @@ enum Uploads {
     FailingSince(Instant),
 }
 
-impl Archiver {
-    /// Uploads until the process exits.
-    pub fn start(
-        settings: Settings,
-        data_dir: &Path,
-        status: watch::Sender<ArchiveStatus>,
-    ) -> Result<Arc<Self>, Fatal> {
-        let failed = |error| Fatal::new(Cause::Failed, format!("cannot start archiving: {error}"));
-        let runtime = Builder::new_current_thread()
-            .enable_all()
-            .build()
-            .map_err(failed)?;
-        let archiver = Self::new(settings, data_dir, status, runtime.handle().clone())?;
-        let running = Arc::clone(&archiver).run();
-        let thread = std::thread::Builder::new().name("archive".to_owned());
-        thread
-            .spawn(move || runtime.block_on(running))
-            .map_err(failed)?;
-        Ok(archiver)
+impl std::fmt::Debug for Archiver {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.settings.store.fmt(f)
     }
+}
 
-    /// The caller must drive [`Self::run`] on `runtime`.
+impl Archiver {
+    /// The archiver does nothing until it is started, or [`run`](super::run) is driven.
     pub fn new(
         settings: Settings,
         data_dir: &Path,
+        setup: Setup,
         status: watch::Sender<ArchiveStatus>,
-        runtime: Handle,
     ) -> Result<Arc<Self>, Fatal> {
         let directory = data_dir.join(SPOOL_DIRECTORY);
         let scratch = Scratch::of_instance(data_dir.to_owned());
@@ -96,31 +98,33 @@ impl Archiver {
             loader: Loader::for_instance(settings.store.clone(), scratch),
             settings,
             directory,
-            runtime,
+            setup,
+            log: watch::Sender::default(),
+            primary: watch::Sender::default(),
+            connections: watch::Sender::default(),
+            pace: Mutex::new(Pace::new(Instant::now())),
             upload_now: Notify::new(),
             uploading: Mutex::default(),
             uploads: watch::Sender::new(Uploads::None),
         }))
     }
 
-    pub async fn run(self: Arc<Self>) {
-        let inventory = &self.inventory;
-        while Task::Upload
-            .report(&inventory.status, inventory.refresh().await)
-            .is_none()
-        {
-            tokio::time::sleep(UPLOAD_EVERY).await;
-        }
-        let verifier = Verifier::new(Arc::clone(inventory), self.loader.clone());
-        tokio::join!(
-            Box::pin(self.keep_uploading()),
-            Box::pin(inventory.keep_listing()),
-            Box::pin(verifier.run()),
-            Box::pin(scrub::run(inventory)),
-        );
+    /// Names the cluster to watch while no log arrives, or none if that is unknown.
+    pub fn set_primary(&self, primary: Option<Arc<dyn CurrentPrimary>>, connections: Connections) {
+        self.connections.send_replace(connections);
+        self.primary.send_replace(primary);
     }
 
-    async fn keep_uploading(&self) {
+    pub(super) fn complete(&self, error: Fatal) -> Fatal {
+        error.completed(&self.connections.borrow())
+    }
+
+    /// Rounded up, so that a restore never includes a write from after its target.
+    pub(super) fn arrival_time(&self) -> Timestamp {
+        Timestamp(self.settings.clock.now().0 + 1)
+    }
+
+    pub(super) async fn keep_uploading(&self) {
         let mut closing = Closing::IfDue;
         loop {
             let next = Instant::now() + UPLOAD_EVERY;
@@ -145,6 +149,11 @@ impl Archiver {
         }
     }
 
+    /// Stores every record that has been appended so far.
+    pub(super) async fn upload_all(&self) -> Result<(), Fatal> {
+        self.upload(Closing::Always).await
+    }
+
     /// Uploads in log order, so that the store never shows a gap that is about to close.
     async fn upload(&self, closing: Closing) -> Result<(), Fatal> {
         let _only_upload = self.uploading.lock().await;
@@ -157,6 +166,7 @@ impl Archiver {
             for file in pending {
                 match file.seal() {
                     Ok(Some((segment, content))) => {
+                        self.inventory.uploading.send_replace(Some(segment));
                         let putting = self.settings.store.put_segment(&segment, &content);
                         let tag = self.report_if_slow(putting).await?;
                         let before = self
@@ -165,10 +175,7 @@ impl Archiver {
                         if !matches!(before, Uploads::SucceededAt(_)) {
                             self.inventory.recovered.notify_waiters();
                         }
-                        let name = segment.to_string();
-                        self.inventory
-                            .catalog
-                            .send_modify(|catalog| catalog.add(&name, segment.bytes, tag));
+                        self.inventory.add(&segment.to_string(), segment.bytes, tag);
                     }
                     Ok(None) => {}
                     // A retry would keep all later entries from the archive.
@@ -198,15 +205,18 @@ impl Archiver {
         request.await
     }
 
-    /// Where the newest timeline in the store ends.
+    /// Where the log of the newest history in the store ends.
     #[must_use]
     pub fn last_index(&self) -> RaftIndex {
         let catalog = self.inventory.catalog.borrow();
-        catalog
-            .ranges()
-            .last()
-            .map(|range| range.last)
-            .unwrap_or_default()
+        let ranges = catalog.ranges();
+        let newest = ranges.last().map(Range::timeline);
+        let log = ranges.iter().rfind(|range| {
+            let timeline = range.timeline();
+            !timeline.is_watch()
+                && newest.is_some_and(|newest| catalog.are_joined(newest, timeline))
+        });
+        log.map(|range| range.last).unwrap_or_default()
     }
 
     /// Syncs the spool to disk. `first` is 0, or the result of the previous call.
@@ -216,7 +226,7 @@ impl Archiver {
 
     /// Uploads the rest of the spool before the process exits.
     pub async fn finish(&self) {
-        let error = match timeout(LAST_UPLOAD_WITHIN, self.upload(Closing::Always)).await {
+        let error = match timeout(LAST_UPLOAD_WITHIN, self.upload_all()).await {
             Ok(Ok(())) => return,
             Ok(Err(error)) => error.to_string(),
             Err(_) => format!("not finished within {LAST_UPLOAD_WITHIN:?}"),
@@ -228,17 +238,26 @@ impl Archiver {
     }
 }
 
-/// The last entry of a timeline that waits for its upload in `data_dir`.
-pub fn last_spooled(data_dir: &Path, timeline: Timeline) -> std::io::Result<Option<RaftIndex>> {
-    for file in SpoolFile::find_all(&data_dir.join(SPOOL_DIRECTORY))?
-        .iter()
-        .rev()
-    {
-        if file.origin.0 == timeline
+/// How many entries or revisions after a restored state wait for their upload in `data_dir`.
+pub fn spooled_after(data_dir: &Path, restored: &Reached) -> std::io::Result<u64> {
+    let files = SpoolFile::find_all(&data_dir.join(SPOOL_DIRECTORY))?;
+    let mut seen = BTreeSet::new();
+    let mut most = 0;
+    for file in files.iter().rev() {
+        let timeline = file.origin.timeline;
+        let reached = if timeline == restored.timeline {
+            restored.index
+        } else if timeline.is_watch() && timeline.cluster == restored.timeline.cluster {
+            RaftIndex(restored.revision.0.unsigned_abs())
+        } else {
+            continue;
+        };
+        if !seen.contains(&timeline)
             && let Some((segment, _)) = file.seal()?
         {
-            return Ok(Some(segment.content.last));
+            seen.insert(timeline);
+            most = most.max(reached.distance_to(segment.content.last));
         }
     }
-    Ok(None)
+    Ok(most)
 }

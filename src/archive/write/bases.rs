@@ -1,4 +1,4 @@
-//! The active instance's task that stores bases. IO.
+//! The task that stores the bases of the timeline that the instance archives. IO.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,52 +7,35 @@ use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::archiver::Archiver;
-use super::fetch_base::{Fetch, Snapshots};
-use super::status::{ArchiveStatus, Task};
+use super::fetch_base::{Fetch, Fetched};
+use super::pace::Pace;
+use super::recording::Recording;
+use super::seam::{self, StoredSegment};
+use super::status::Task;
 use super::upkeep::Upkeep;
 use crate::archive::note::{Note, Origin};
-use crate::archive::object::Timeline;
 use crate::archive::schedule::BaseReason;
-use crate::etcd::command_hints::Connections;
-use crate::etcd::ids::MemberId;
 use crate::exit::Fatal;
 use crate::text::message;
 
 const RETRY_AFTER: Duration = Duration::from_secs(4);
-/// Whatever keeps failing, the primary spends at most a tenth of its time on snapshots.
-const PAUSE_FACTOR: u32 = 9;
-/// While each base is soon followed by another gap, as during some alarms, the pause between bases
-/// doubles up to this limit. They would otherwise fill the store.
-const GAP_PAUSE_MAX: Duration = Duration::from_secs(900);
-const GAP_PAUSE_MIN: Duration = Duration::from_secs(1);
-const GAP_NOTICED_WITHIN: Duration = Duration::from_secs(60);
 
-pub struct BaseKeeper {
-    pub archiver: Arc<Archiver>,
-    pub timeline: Timeline,
-    pub learner: MemberId,
-    pub primary: Box<dyn Snapshots>,
-    /// Completes the commands that an error suggests.
-    pub connections: Connections,
-}
-
-/// Limits how often the primary is asked for a snapshot.
-struct Pace {
-    next: Instant,
-    gap_pause: Duration,
-    failures: u32,
+pub(super) struct BaseKeeper {
+    pub(super) archiver: Arc<Archiver>,
+    pub(super) recording: Recording,
 }
 
 impl BaseKeeper {
-    pub fn spawn(self) -> AbortOnDropHandle<()> {
+    pub(super) fn spawn(self) -> AbortOnDropHandle<()> {
         let inventory = &self.archiver.inventory;
-        inventory.timeline.send_replace(Some(self.timeline));
-        let runtime = self.archiver.runtime.clone();
-        AbortOnDropHandle::new(runtime.spawn(async move {
+        inventory
+            .timeline
+            .send_replace(Some(self.recording.timeline));
+        AbortOnDropHandle::new(tokio::spawn(async move {
             let upkeep = Upkeep {
                 archiver: &self.archiver,
-                timeline: self.timeline,
-                learner: self.learner,
+                recording: &self.recording,
+                timeline: self.recording.timeline,
             };
             tokio::join!(Box::pin(self.run()), Box::pin(upkeep.run()));
         }))
@@ -62,27 +45,24 @@ impl BaseKeeper {
     async fn run(&self) {
         let status = &self.archiver.inventory.status;
         let mut changes = self.archiver.inventory.catalog.subscribe();
-        let started = Instant::now();
-        let mut pace = Pace {
-            next: started,
-            gap_pause: Duration::ZERO,
-            failures: 0,
-        };
+        let mut pace = self.archiver.pace.lock().await;
+        let mut failures = 0;
         loop {
             changes.mark_unchanged();
-            if self.archiver.has_uploaded_since(started) && self.why_due().is_some() {
+            if self.archiver.has_uploaded_since(self.recording.started) && self.why_due().is_some()
+            {
                 sleep_until(pace.next).await;
-                let stored = Box::pin(self.store_base(&mut pace)).await;
+                let stored = Box::pin(self.store_base(&mut pace, failures)).await;
                 let stored = stored.map_err(|error| {
-                    message!["cannot store a base: ", error.completed(&self.connections)]
+                    message!["cannot store a base: ", self.archiver.complete(error)]
                 });
                 if Task::Base.report(status, stored).is_none() {
-                    pace.failures += 1;
-                    sleep(RETRY_AFTER * pace.failures.min(8)).await;
+                    failures += 1;
+                    sleep(RETRY_AFTER * failures.min(8)).await;
                 }
                 continue;
             }
-            pace.failures = 0;
+            failures = 0;
             Task::Base.report(status, Ok::<_, Fatal>(()));
             if changes.changed().await.is_err() {
                 return;
@@ -93,54 +73,60 @@ impl BaseKeeper {
     fn why_due(&self) -> Option<BaseReason> {
         let settings = &self.archiver.settings;
         let catalog = self.archiver.inventory.catalog.borrow();
-        catalog.why_base_is_due(self.timeline, settings.retention, settings.clock.now())
+        catalog.why_base_is_due(
+            self.recording.timeline,
+            settings.retention,
+            settings.clock.now(),
+        )
     }
 
-    async fn store_base(&self, pace: &mut Pace) -> Result<(), Fatal> {
+    async fn store_base(&self, pace: &mut Pace, failures: u32) -> Result<(), Fatal> {
         let inventory = &self.archiver.inventory;
         // The previously active instance may have closed the gap.
-        if pace.failures == 0 {
+        if failures == 0 {
             inventory.refresh().await?;
         }
         let Some(reason) = self.why_due() else {
             return Ok(());
         };
         self.announce_timeline().await?;
+        let timeline = self.recording.timeline;
         let fetch = Fetch {
-            timeline: self.timeline,
+            timeline,
             is_first: reason == BaseReason::Gap,
+            seam: Box::pin(seam::find(inventory, &self.archiver.loader, timeline)).await,
             scratch: &self.archiver.loader.scratch,
             clock: &self.archiver.settings.clock,
         };
-        let member = self.primary.choose_member(pace.failures as usize).await?;
+        let member = self
+            .recording
+            .snapshots
+            .choose_member(failures as usize)
+            .await?;
         let disk = self.archiver.loader.disk.lock().await;
         let started = Instant::now();
-        if started > pace.next + pace.gap_pause + GAP_NOTICED_WITHIN {
-            pace.gap_pause = Duration::ZERO;
-        }
-        let fetched = fetch.run(&*member).await;
+        let fetched = Box::pin(fetch.run(&*member)).await;
         drop(disk);
-        pace.next = Instant::now() + started.elapsed() * PAUSE_FACTOR;
-        let (base, file) = fetched?;
-        self.confirm_history().await?;
+        pace.note_snapshot(started, Instant::now());
+        let Fetched {
+            base,
+            file,
+            backlog,
+        } = fetched?;
+        // Had the primary been restored before the snapshot, the feed would not continue now.
+        self.recording.catch_up().await;
         let store = inventory.store.patient();
-        let mut wait = RETRY_AFTER;
-        let tag = loop {
-            if let Some(tag) =
-                Task::Base.report(&inventory.status, store.put_base(&base, &file).await)
-            {
-                break tag;
-            }
-            inventory.pause(wait).await;
-            wait = (wait * 2).min(RETRY_AFTER * 8);
-        };
-        inventory
-            .catalog
-            .send_modify(|catalog| catalog.add(&base.to_string(), base.bytes, tag));
+        for StoredSegment { segment, content } in &backlog {
+            let tag = self
+                .until_stored(|| store.put_segment(segment, content))
+                .await;
+            inventory.add(&segment.to_string(), segment.bytes, tag);
+        }
+        let tag = self.until_stored(|| store.put_base(&base, &file)).await;
+        inventory.add(&base.to_string(), base.bytes, tag);
         self.archiver.upload_now.notify_one();
-        if reason == BaseReason::Gap {
-            pace.gap_pause = (pace.gap_pause * 2).clamp(GAP_PAUSE_MIN, GAP_PAUSE_MAX);
-            pace.next = pace.next.max(Instant::now() + pace.gap_pause);
+        if matches!(reason, BaseReason::Gap | BaseReason::Handover) {
+            pace.note_gap_closed(Instant::now());
         }
         let revision = base.content.revision.0;
         tracing::info!(
@@ -156,7 +142,7 @@ impl BaseKeeper {
     /// Without this note, readers would order a new timeline by the clock until it is linked.
     async fn announce_timeline(&self) -> Result<(), Fatal> {
         let inventory = &self.archiver.inventory;
-        let timeline = self.timeline;
+        let timeline = self.recording.timeline;
         if inventory
             .catalog
             .borrow()
@@ -170,11 +156,19 @@ impl BaseKeeper {
         inventory.store_link(Note::Link { timeline, origin }).await
     }
 
-    /// Had the primary been restored before the snapshot, the learner would accept no leader now.
-    async fn confirm_history(&self) -> Result<(), Fatal> {
-        let now = Some(Instant::now());
-        let mut status = self.archiver.inventory.status.subscribe();
-        let confirmed = status.wait_for(|status: &ArchiveStatus| status.confirmed_at >= now);
-        confirmed.await.map(drop).map_err(|_| Fatal::panicked())
+    /// Retries for as long as it takes, because another snapshot would cost the primary more.
+    async fn until_stored<T, F: Future<Output = Result<T, Fatal>>>(
+        &self,
+        put: impl Fn() -> F,
+    ) -> T {
+        let inventory = &self.archiver.inventory;
+        let mut wait = RETRY_AFTER;
+        loop {
+            if let Some(stored) = Task::Base.report(&inventory.status, Box::pin(put()).await) {
+                return stored;
+            }
+            inventory.pause(wait).await;
+            wait = (wait * 2).min(RETRY_AFTER * 8);
+        }
     }
 }

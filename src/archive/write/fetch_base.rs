@@ -6,6 +6,7 @@ use std::io::{self, BufRead as _, BufReader, BufWriter, Seek as _};
 use lz4_flex::frame::FrameEncoder;
 use xxhash_rust::xxh3::Xxh3;
 
+use super::seam::{Seam, StoredSegment};
 use crate::archive::object::{Base, Object, Timeline};
 use crate::archive::scratch::{Scratch, ScratchFile, check_space};
 use crate::archive::time::{Clock, Timestamp};
@@ -39,16 +40,20 @@ pub struct Applied {
 pub(super) struct Fetch<'a> {
     pub(super) timeline: Timeline,
     pub(super) is_first: bool,
+    pub(super) seam: Option<Seam>,
     pub(super) scratch: &'a Scratch,
     pub(super) clock: &'a Clock,
 }
 
+pub(super) struct Fetched {
+    pub(super) base: Object<Base>,
+    pub(super) file: File,
+    /// The revisions between the base and the start of a watch.
+    pub(super) backlog: Vec<StoredSegment>,
+}
+
 impl Fetch<'_> {
-    /// Returns the base, and a file with its content.
-    pub(super) async fn run(
-        self,
-        member: &dyn SnapshotMember,
-    ) -> Result<(Object<Base>, File), Fatal> {
+    pub(super) async fn run(self, member: &dyn SnapshotMember) -> Result<Fetched, Fatal> {
         let failed = |error: io::Error| self.scratch.failed(&error);
         let (ScratchFile(saved), _) = self.scratch.create().map_err(failed)?.into_parts();
         let compressed = self.scratch.create().map_err(failed)?;
@@ -56,19 +61,26 @@ impl Fetch<'_> {
         check_space(&saved, applied.database_bytes).map_err(failed)?;
         member.save(saved.try_clone().map_err(failed)?).await?;
         let time = self.clock.now();
-        let Self {
-            timeline, is_first, ..
-        } = self;
+        let description = Description {
+            timeline: self.timeline,
+            is_first: self.is_first,
+            seam: self.seam,
+            applied,
+            time,
+        };
         let scratch = self.scratch.clone();
         let preparing = tokio::task::spawn_blocking(move || {
-            let base = describe(&saved, applied, time, is_first).map_err(|error| {
+            let (base, backlog) = description.of(&saved).map_err(|error| {
                 Fatal::new(Cause::Failed, format!("cannot read the snapshot: {error}"))
             })?;
             let stored = compress(&saved, compressed).and_then(|file| {
-                Ok((
-                    Object::new(timeline, base, hash(&file)?, file.metadata()?.len()),
+                let bytes = file.metadata()?.len();
+                let base = Object::new(description.timeline, base, hash(&file)?, bytes);
+                Ok(Fetched {
+                    base,
                     file,
-                ))
+                    backlog,
+                })
             });
             stored.map_err(|error| scratch.failed(&error))
         });
@@ -76,24 +88,43 @@ impl Fetch<'_> {
     }
 }
 
-fn describe(saved: &File, applied: Applied, time: Timestamp, is_first: bool) -> io::Result<Base> {
-    let database = DbFile::of(saved.try_clone()?)?;
-    if snapshot::check_hash(&database).map_err(io::Error::other)? != FileForm::Saved {
-        return Err(io::Error::other("the snapshot is incomplete"));
+/// What is known about a snapshot before it is read.
+struct Description {
+    timeline: Timeline,
+    is_first: bool,
+    seam: Option<Seam>,
+    applied: Applied,
+    time: Timestamp,
+}
+
+impl Description {
+    fn of(&self, saved: &File) -> io::Result<(Base, Vec<StoredSegment>)> {
+        let database = DbFile::of(saved.try_clone()?)?;
+        if snapshot::check_hash(&database).map_err(io::Error::other)? != FileForm::Saved {
+            return Err(io::Error::other("the snapshot is incomplete"));
+        }
+        let contents = snapshot::read(&database).map_err(io::Error::other)?;
+        let index = if self.timeline.is_watch() {
+            RaftIndex(contents.revision.0.unsigned_abs())
+        } else if contents.revision >= self.applied.revision {
+            // The database's own index may omit the entries after the last write. Its revision
+            // shows whether it has those writes, even if a load balancer has chosen another member.
+            contents.raft.index.max(self.applied.index)
+        } else {
+            contents.raft.index
+        };
+        let mut base = Base {
+            index,
+            time: self.time,
+            revision: contents.revision,
+            is_first: self.is_first,
+        };
+        let backlog = match &self.seam {
+            Some(seam) => seam.close(&mut base, &database, &contents)?,
+            None => Vec::new(),
+        };
+        Ok((base, backlog))
     }
-    let contents = snapshot::read(&database).map_err(io::Error::other)?;
-    // The database's own index may omit the entries after the last write. Its revision shows
-    // whether it has those writes, even if a load balancer has chosen another member.
-    let index = match contents.revision >= applied.revision {
-        true => contents.raft.index.max(applied.index),
-        false => contents.raft.index,
-    };
-    Ok(Base {
-        index,
-        time,
-        revision: contents.revision,
-        is_first,
-    })
 }
 
 fn compress(mut saved: &File, compressed: BufWriter<ScratchFile>) -> io::Result<File> {

@@ -1,7 +1,8 @@
 //! What an instance knows about its store: the last listing, its own changes since, and the objects
 //! that it could not read. IO.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tokio::sync::{Notify, watch};
@@ -10,7 +11,7 @@ use tokio::time::{Instant, timeout};
 use super::status::{ArchiveStatus, Task};
 use crate::archive::catalog::Catalog;
 use crate::archive::note::{Note, Verdict};
-use crate::archive::object::{Content, Object, Timeline};
+use crate::archive::object::{Content, Object, Segment, Tag, Timeline};
 use crate::archive::read_error::{Obstacle, ReadError};
 use crate::archive::store::{Store, Tail};
 use crate::exit::Fatal;
@@ -21,6 +22,9 @@ const LIST_TAIL_AFTER_MIN: Duration = Duration::from_secs(10);
 const LIST_TAIL_AFTER_MAX: Duration = Duration::from_secs(45);
 const LIST_DELAY_PER_OBJECT: Duration = Duration::from_millis(5);
 const LIST_ALL_EVERY: Duration = Duration::from_secs(900);
+/// One undecidable entry costs a base. If another follows within this time, a watch is cheaper.
+const UNDECIDABLE_AGAIN_WITHIN: Duration = Duration::from_secs(900);
+const UNDECIDABLE_FOR: Duration = Duration::from_secs(60);
 
 #[derive(Debug)]
 pub(super) struct Inventory {
@@ -29,6 +33,13 @@ pub(super) struct Inventory {
     pub(super) status: watch::Sender<ArchiveStatus>,
     /// The timeline that the instance records, or has recorded last.
     pub(super) timeline: watch::Sender<Option<Timeline>>,
+    /// When a listing last had a new segment of each timeline from another process.
+    pub(super) sightings: watch::Sender<BTreeMap<Timeline, Instant>>,
+    /// A listing may show this segment before its upload has returned.
+    pub(super) uploading: watch::Sender<Option<Object<Segment>>>,
+    is_listed: AtomicBool,
+    /// When entries were found to be undecidable, the latest time first.
+    undecided_at: watch::Sender<[Option<Instant>; 2]>,
     /// Notified when uploads succeed again.
     pub(super) recovered: Notify,
     /// Verdicts that count although the store has not accepted them yet.
@@ -42,9 +53,78 @@ impl Inventory {
             catalog: watch::Sender::default(),
             status,
             timeline: watch::Sender::default(),
+            sightings: watch::Sender::default(),
+            uploading: watch::Sender::default(),
+            is_listed: AtomicBool::new(false),
+            undecided_at: watch::Sender::default(),
             recovered: Notify::new(),
             unsaved: watch::Sender::default(),
         }
+    }
+
+    /// Adds an object that this instance has stored.
+    pub(super) fn add(&self, name: &str, bytes: u64, tag: Tag) {
+        self.catalog
+            .send_modify(|catalog| catalog.add(name, bytes, tag));
+    }
+
+    pub(super) fn own_watch(&self) -> Option<Timeline> {
+        self.timeline
+            .borrow()
+            .filter(|timeline| timeline.is_watch())
+    }
+
+    pub(super) fn is_often_undecidable(&self) -> bool {
+        let [last, previous] = *self.undecided_at.borrow();
+        last.zip(previous).is_some_and(|(last, previous)| {
+            last.elapsed() < UNDECIDABLE_FOR && last - previous < UNDECIDABLE_AGAIN_WITHIN
+        })
+    }
+
+    /// Looks for new segments with one request. `with_bases` adds requests if there are any.
+    pub(super) async fn list_news(
+        &self,
+        known: Object<Segment>,
+        with_bases: bool,
+    ) -> Result<(), Fatal> {
+        let mut listed = self.store.list_after(&known).await?;
+        let is_new = self.note_sightings(&listed);
+        if is_new {
+            self.catalog.send_modify(|catalog| {
+                // A changed tag is left to the listing that then reads the object.
+                listed
+                    .tags
+                    .retain(|object, _| !catalog.tags.contains_key(object));
+                catalog.extend(listed);
+            });
+        }
+        if is_new && with_bases {
+            let tail = Tail {
+                timeline: known.timeline,
+                after: known.content.after,
+            };
+            Box::pin(self.refresh_part(Some(tail))).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns true if the listing has a new segment of another process.
+    fn note_sightings(&self, listed: &Catalog) -> bool {
+        if !self.is_listed.load(Ordering::Relaxed) {
+            return false;
+        }
+        let known = self.catalog.borrow();
+        let own = *self.uploading.borrow();
+        let new = listed
+            .segments
+            .iter()
+            .filter(|segment| !known.segments.contains(segment) && own.as_ref() != Some(segment));
+        let sightings: Vec<_> = new
+            .map(|segment| (segment.timeline, Instant::now()))
+            .collect();
+        let is_new = !sightings.is_empty();
+        self.sightings.send_modify(|all| all.extend(sightings));
+        is_new
     }
 
     /// Ends early if the store recovers, so that no task's error outlasts an outage.
@@ -116,6 +196,8 @@ impl Inventory {
             damage.extend(self.read_if_overwritten(*segment, &listed).await?);
         }
         let count = listed.tags.len();
+        self.note_sightings(&added);
+        self.is_listed.store(true, Ordering::Relaxed);
         added.tags = listed.tags;
         self.catalog.send_modify(|known| {
             let own = *self.timeline.borrow();
@@ -188,10 +270,14 @@ impl Inventory {
     pub(super) fn mark_unusable(&self, failure: &ReadError) {
         let note = match failure.obstacle {
             Obstacle::Damaged(object) => self.catalog.borrow().damage_of(object),
-            Obstacle::Undecidable(object) => Note::Verdict {
-                object,
-                verdict: Verdict::Undecidable,
-            },
+            Obstacle::Undecidable(object) => {
+                self.undecided_at
+                    .send_modify(|times| *times = [Some(Instant::now()), times[0]]);
+                Note::Verdict {
+                    object,
+                    verdict: Verdict::Undecidable,
+                }
+            }
             Obstacle::Missing | Obstacle::Unavailable | Obstacle::NeedsValues | Obstacle::Local => {
                 return;
             }

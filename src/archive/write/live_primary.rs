@@ -5,19 +5,27 @@ use std::fs::File;
 use futures_util::future::join_all;
 
 use super::fetch_base::{Applied, SnapshotMember, Snapshots};
+use crate::archive::range::Head;
 use crate::client::Cluster;
-use crate::etcd::ids::{MemberId, RaftIndex, Revision};
+use crate::etcd::ids::{ClusterId, MemberId, RaftIndex, Revision};
 use crate::exit::{Cause, Fatal};
 
 pub struct LivePrimary {
     /// Creates a client with the primary's current endpoints.
     pub connect: Box<dyn Fn() -> Cluster + Send + Sync>,
-    pub learner: MemberId,
+    pub identity: Identity,
+}
+
+/// How a member is known to belong to the cluster that is recorded.
+#[derive(Clone, Copy, Debug)]
+pub enum Identity {
+    Learner(MemberId),
+    Cluster(ClusterId),
 }
 
 struct LiveMember {
     client: Cluster,
-    learner: MemberId,
+    identity: Identity,
 }
 
 #[async_trait::async_trait]
@@ -25,14 +33,31 @@ impl Snapshots for LivePrimary {
     async fn choose_member(&self, attempt: usize) -> Result<Box<dyn SnapshotMember>, Fatal> {
         Ok(Box::new(LiveMember {
             client: choose_member(&(self.connect)(), attempt).await?,
-            learner: self.learner,
+            identity: self.identity,
         }))
     }
 }
 
-/// A member that may send a snapshot: a follower if there is one, to spare the leader. Successive
-/// attempts try each member in turn.
-async fn choose_member(primary: &Cluster, attempt: usize) -> Result<Cluster, Fatal> {
+impl Head {
+    /// After the linearizable read, the member's index covers every acknowledged write.
+    pub async fn read(cluster: &Cluster) -> Result<Self, Fatal> {
+        let failed = |failure| cluster.fatal("read", &failure);
+        let header = cluster.find_reachable_endpoint().await.map_err(failed)?;
+        let status = cluster.try_status().await.map_err(failed)?;
+        let revision = status
+            .header()
+            .map_or(header.revision, |header| header.revision());
+        Ok(Self {
+            cluster: header.cluster,
+            index: RaftIndex(status.raft_index()),
+            revision: Revision(revision),
+        })
+    }
+}
+
+/// A member that may send a snapshot or serve a watch: a follower if there is one, to spare the
+/// leader. Successive attempts try each member in turn.
+pub async fn choose_member(primary: &Cluster, attempt: usize) -> Result<Cluster, Fatal> {
     let members = primary.endpoints().iter().map(|url| async {
         let member = primary.member(url).require_reachable().await?;
         let status = member.status().await?;
@@ -66,10 +91,20 @@ impl SnapshotMember for LiveMember {
 
     async fn save(&self, file: File) -> Result<(), Fatal> {
         self.client.save(file).await?;
-        let members = self.client.member_list().await?;
-        if !members.iter().any(|member| member.id == self.learner) {
-            let endpoint = self.client.endpoint();
-            let text = format!("the cluster at {endpoint} does not have this learner");
+        let mismatch = match self.identity {
+            Identity::Learner(learner) => {
+                let members = self.client.member_list().await?;
+                let is_missing = !members.iter().any(|member| member.id == learner);
+                is_missing.then_some("does not have this learner")
+            }
+            Identity::Cluster(cluster) => {
+                let status = self.client.status().await?;
+                let found = status.header().map(|header| ClusterId(header.cluster_id()));
+                (found != Some(cluster)).then_some("is not the one that is watched")
+            }
+        };
+        if let Some(mismatch) = mismatch {
+            let text = format!("the cluster at {} {mismatch}", self.client.endpoint());
             return Err(Fatal::new(Cause::ClusterMismatch, text));
         }
         Ok(())

@@ -1,27 +1,42 @@
 //! Writes the archive of a running instance.
 //!
-//! A [`Recorder`] hands the learner's entries to the spool's thread, and never waits. The
-//! [`Archiver`] uploads the spool for the life of the process, so an instance that is restarted as
-//! a passive one still delivers what it had received. The process also reads back its latest
-//! timeline for as long as it runs: only that verification makes a time "restorable". Only the
-//! active instance takes bases, links timelines and deletes expired objects.
+//! The [`Archiver`] lasts as long as the process, whatever becomes of replication. Its `supervisor`
+//! chooses the feed: the log that a [`Recorder`] receives from the learner, else a watch of the
+//! [`CurrentPrimary`], or none while another instance records. Both feeds hand their records to the
+//! spool's thread, and never wait. For the chosen feed's timeline, the instance takes bases, links
+//! timelines, deletes expired objects, and reads back what it has stored: only that verification
+//! makes a time "restorable".
 
 mod archiver;
 mod bases;
+mod current_primary;
+mod feed_policy;
 mod fetch_base;
 mod inventory;
+mod join;
 mod live_primary;
+mod lookout;
+mod other_instances;
+mod pace;
 mod recorder;
+mod recording;
 mod scrub;
+mod seam;
 mod spool;
 mod spool_file;
 mod status;
+mod supervisor;
+mod tasks;
 mod upkeep;
 mod verifier;
+mod watch_position;
+mod watch_recorder;
 
-pub use archiver::{Archiver, Settings, last_spooled};
-pub use bases::BaseKeeper;
+pub use archiver::{Archiver, Settings, Setup, spooled_after};
+pub use current_primary::{CurrentPrimary, Delivery, EventStream, OpenWatch, WatchEnd};
 pub use fetch_base::{Applied, SnapshotMember, Snapshots};
-pub use live_primary::LivePrimary;
-pub use recorder::{LogEnd, Recorder};
+pub use live_primary::{Identity, LivePrimary, choose_member};
+pub use recorder::{LogEnd, LogSource, Recorder};
 pub use status::{ArchiveStatus, Restorable};
+pub use tasks::{run, start};
+pub use watch_position::WatchPosition;

@@ -2,10 +2,14 @@
 
 use std::sync::Arc;
 
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::archiver::Archiver;
-use crate::archive::object::Timeline;
+use super::fetch_base::Snapshots;
+use super::recording::{Progress, Recording};
+use super::spool_file::Origin;
+use crate::archive::object::{Timeline, are_known};
 use crate::archive::read::CONFIRMED_WITHIN;
 use crate::archive::time::Timestamp;
 use crate::etcd::fingerprint::Fingerprint;
@@ -23,6 +27,14 @@ pub struct LogEnd {
     pub learners: Vec<MemberId>,
 }
 
+/// Where a log comes from.
+pub struct LogSource {
+    pub timeline: Timeline,
+    pub learner: MemberId,
+    pub snapshots: Arc<dyn Snapshots>,
+}
+
+/// The archiver knows of the log for as long as this exists.
 #[derive(Debug)]
 pub struct Recorder {
     archiver: Arc<Archiver>,
@@ -30,23 +42,31 @@ pub struct Recorder {
     pub end: LogEnd,
     /// The etcd versions that may have applied the next entry.
     pub versions: VersionRange,
-    confirmed_at: Option<Instant>,
+    progress: watch::Sender<Progress>,
 }
 
 impl Recorder {
     #[must_use]
     pub fn new(
         archiver: Arc<Archiver>,
-        timeline: Timeline,
+        source: LogSource,
         end: LogEnd,
         versions: VersionRange,
     ) -> Self {
+        let progress = watch::Sender::default();
+        archiver.log.send_replace(Some(Recording {
+            timeline: source.timeline,
+            learner: Some(source.learner),
+            snapshots: source.snapshots,
+            started: Instant::now(),
+            progress: progress.subscribe(),
+        }));
         Self {
             archiver,
-            timeline,
+            timeline: source.timeline,
             end,
             versions,
-            confirmed_at: None,
+            progress,
         }
     }
 
@@ -62,12 +82,13 @@ impl Recorder {
             &[],
             self.archiver.settings.clock.now().minus(time.elapsed()),
         );
-        let status = &self.archiver.inventory.status;
-        status.send_modify(|status| status.confirmed_at = Some(time));
+        let previous = self.progress.send_replace(Progress {
+            confirmed_at: Some(time),
+            has_unknown_version: !are_known(self.versions),
+        });
         // The first segment shows whether a base is needed. After a delay, the stored entries count
         // as current only with this record.
-        let previous = self.confirmed_at.replace(time);
-        if previous.is_none_or(|previous| {
+        if previous.confirmed_at.is_none_or(|previous| {
             previous.elapsed() > CONFIRMED_WITHIN && time.elapsed() < CONFIRMED_WITHIN
         }) {
             self.archiver.upload_now.notify_one();
@@ -85,18 +106,20 @@ impl Recorder {
             });
         let end = &mut self.end;
         let record = archivepb::Record {
-            // Rounded up, so that a restore never includes a write from after its target.
-            time: self.archiver.settings.clock.now().0 + 1,
+            time: self.archiver.arrival_time().0,
             after: end.index.0,
             after_fingerprint: end.fingerprint,
             entries: entries.collect(),
             voters: end.voters.len() as u64,
             complete_at: complete_at.0,
-            is_backlog: self.confirmed_at.is_none() && !run.is_empty(),
+            is_backlog: self.progress.borrow().confirmed_at.is_none() && !run.is_empty(),
+            ..archivepb::Record::default()
         };
-        self.archiver
-            .spool
-            .append((self.timeline, self.versions), record);
+        let origin = Origin {
+            timeline: self.timeline,
+            versions: Some(self.versions),
+        };
+        self.archiver.spool.append(origin, record);
         let Some(CommittedEntry { entry, members }) = run.last() else {
             return;
         };

@@ -1,11 +1,11 @@
 //! The local files in which records wait for their upload. One thread owns them, so that a slow
 //! disk delays nothing else. A record that does not fit is dropped, which leaves a gap. IO.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,6 +14,7 @@ use tokio::time::Instant;
 
 use super::spool_file::{Origin, SpoolFile};
 use super::status::{ArchiveStatus, Task};
+use crate::archive::object::Feed;
 use crate::archive::time::Timestamp;
 use crate::etcd::pb::archivepb::Record;
 use crate::exit::{Cause, Fatal};
@@ -45,15 +46,21 @@ pub(super) struct Files {
     bytes_max: u64,
     closed: VecDeque<SpoolFile>,
     closed_bytes: u64,
-    open: Option<OpenFile>,
+    /// Both feeds record while one takes over from the other.
+    lanes: BTreeMap<Feed, Lane>,
     next_number: u64,
+    /// Set when a record did not fit, until the spool is empty, so that an outage causes one gap.
+    is_full: bool,
+    status: watch::Sender<ArchiveStatus>,
+}
+
+#[derive(Default)]
+struct Lane {
+    open: Option<OpenFile>,
     /// The origin and the last index of the previous record.
     end: Option<(Origin, u64)>,
     /// The time of the previous record.
     time: Timestamp,
-    /// Set when a record did not fit, until the spool is empty, so that an outage causes one gap.
-    is_full: bool,
-    status: watch::Sender<ArchiveStatus>,
 }
 
 struct OpenFile {
@@ -88,9 +95,7 @@ impl Spool {
             next_number: closed.last().map_or(0, |it| it.number + 1),
             closed_bytes: closed.iter().map(|it| it.bytes).sum(),
             closed: closed.into(),
-            open: None,
-            end: None,
-            time: Timestamp(0),
+            lanes: BTreeMap::new(),
             is_full: false,
             status: status.clone(),
         };
@@ -131,10 +136,28 @@ impl Spool {
             .entries
             .iter()
             .map(|it| size_of_val(it) + it.data.len());
-        let bytes = u32::try_from(size_of_val(record) + entries.sum::<usize>()).unwrap_or(u32::MAX);
+        let events = record.events.iter();
+        let events = events.map(|event| size_of_val(event) + event.key.len() + event.value.len());
+        let bytes = size_of_val(record) + entries.chain(events).sum::<usize>();
+        let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
         Arc::clone(&self.queue)
             .try_acquire_many_owned(bytes.min(QUEUE_BYTES_MAX))
             .ok()
+    }
+
+    /// Changes a file beside the spool after all earlier records are appended, without waiting.
+    pub(super) fn in_directory(
+        &self,
+        change: impl FnOnce(&Path) -> io::Result<()> + Send + 'static,
+    ) {
+        let job = move |files: &mut Files| {
+            if let Err(error) = change(&files.directory) {
+                Task::Spool.report::<()>(&files.status, Err(unusable(&error)));
+            }
+        };
+        if self.jobs.send(Box::new(job)).is_err() {
+            Task::Spool.report::<()>(&self.status, Err(Fatal::panicked()));
+        }
     }
 
     /// Runs `job` after all earlier records are appended.
@@ -156,47 +179,60 @@ impl Spool {
 
 impl Files {
     fn append(&mut self, origin: Origin, record: &Record, now: Instant) -> Result<(), Fatal> {
-        let bytes = self.closed_bytes + self.open.as_ref().map_or(0, |it| it.name.bytes);
+        let bytes = self.closed_bytes + self.open_files().map(|open| open.name.bytes).sum::<u64>();
         self.is_full = bytes >= self.bytes_max || self.is_full && bytes > 0;
         if self.is_full {
             return dropped(FULL);
         }
-        self.write(origin, record, now)
-            .map_err(|error| unusable(&error))
+        let feed = origin.timeline.feed;
+        let mut lane = self.lanes.remove(&feed).unwrap_or_default();
+        let written = self.write(&mut lane, origin, record, now);
+        self.lanes.insert(feed, lane);
+        written.map_err(|error| unusable(&error))
     }
 
-    fn write(&mut self, origin: Origin, record: &Record, now: Instant) -> io::Result<()> {
+    fn open_files(&self) -> impl Iterator<Item = &OpenFile> {
+        self.lanes.values().flat_map(|lane| &lane.open)
+    }
+
+    fn write(
+        &mut self,
+        lane: &mut Lane,
+        origin: Origin,
+        record: &Record,
+        now: Instant,
+    ) -> io::Result<()> {
         // After an error `end` stays unset, so no record follows a torn one.
-        let continues = self.end.take() == Some((origin, record.after));
+        let continues = lane.end.take() == Some((origin, record.after));
         let time = Timestamp(record.time);
-        let previous = std::mem::replace(&mut self.time, time);
+        let previous = std::mem::replace(&mut lane.time, time);
         // The record after a step of the clock gets its own segment, whose name shows the step.
         let is_step = time.is_step_back_from(previous) || time.since(previous) > FILE_SPAN_MAX;
-        let is_complete = self.open.as_ref().is_some_and(|open| {
+        let is_complete = lane.open.as_ref().is_some_and(|open| {
             open.name.bytes >= FILE_BYTES_MAX || time.since(open.since) > FILE_SPAN_MAX
         });
         if !continues || is_step || is_complete {
-            self.close()?;
+            self.close(lane.open.take())?;
         }
-        let open = self
+        let open = lane
             .open
             .take()
-            .map_or_else(|| self.create(origin, now), Ok)?;
-        let open = self.open.insert(open);
-        if !continues || !record.entries.is_empty() {
+            .map_or_else(|| self.create(origin, time, now), Ok)?;
+        let open = lane.open.insert(open);
+        if !continues || record.last() != record.after {
             open.due = now;
         }
         let frame = record.framed();
         open.file.write_all(&frame)?;
         open.name.bytes += frame.len() as u64;
-        self.end = Some((origin, record.last()));
+        lane.end = Some((origin, record.last()));
         if is_step {
-            self.close()?;
+            self.close(lane.open.take())?;
         }
         Ok(())
     }
 
-    fn create(&mut self, origin: Origin, now: Instant) -> io::Result<OpenFile> {
+    fn create(&mut self, origin: Origin, since: Timestamp, now: Instant) -> io::Result<OpenFile> {
         service_files::create_private_directory(&self.directory)?;
         let name = SpoolFile::new(&self.directory, self.next_number, origin);
         self.next_number += 1;
@@ -210,12 +246,12 @@ impl Files {
             name,
             file,
             due: now + IDLE_SEGMENT_EVERY,
-            since: self.time,
+            since,
         })
     }
 
-    fn close(&mut self) -> io::Result<()> {
-        match self.open.take() {
+    fn close(&mut self, open: Option<OpenFile>) -> io::Result<()> {
+        match open {
             Some(open) if open.name.bytes == 0 => return fs::remove_file(open.name.path),
             Some(open) => {
                 self.closed_bytes += open.name.bytes;
@@ -228,9 +264,13 @@ impl Files {
         Ok(())
     }
 
-    /// Syncs the files from number `first` on. Returns the number to pass next time.
+    /// Syncs the log's files from number `first` on. Returns the number to pass next time.
     pub(super) fn sync(&mut self, first: u64) -> io::Result<u64> {
-        let open = self.open.as_ref().map(|it| &it.name);
+        let open = self
+            .lanes
+            .get(&Feed::Log)
+            .and_then(|lane| lane.open.as_ref());
+        let open = open.map(|open| &open.name);
         for file in self
             .closed
             .iter()
@@ -242,12 +282,15 @@ impl Files {
         Ok(open.map_or(self.next_number, |it| it.number))
     }
 
-    /// The files to upload. During an outage of the store, the open file keeps growing instead.
+    /// The files to upload. During an outage of the store, the open files keep growing instead.
     pub(super) fn pending(&mut self, closes: Closing, now: Instant) -> io::Result<Vec<SpoolFile>> {
-        let is_due = self.open.as_ref().is_some_and(|it| it.due <= now);
-        if closes == Closing::Always || closes == Closing::IfDue && (is_due || self.is_full) {
-            self.close()?;
-        }
+        let is_full = self.is_full;
+        let is_due = |open: &mut OpenFile| {
+            closes == Closing::Always || closes == Closing::IfDue && (open.due <= now || is_full)
+        };
+        let lanes = self.lanes.values_mut();
+        let due: Vec<_> = lanes.map(|lane| lane.open.take_if(is_due)).collect();
+        due.into_iter().try_for_each(|open| self.close(open))?;
         Ok(self.closed.iter().cloned().collect())
     }
 

@@ -7,16 +7,20 @@ use bytes::Bytes;
 use itertools::Itertools as _;
 use prost::Message as _;
 
-use crate::archive::object::{Object, Segment, Timeline};
+use crate::archive::object::{Object, Segment, Timeline, parse_versions};
 use crate::archive::segment;
 use crate::archive::time::Timestamp;
 use crate::etcd::ids::RaftIndex;
 use crate::etcd::pb::archivepb::Record;
-use crate::etcd::version::Version;
 use crate::pipeline::VersionRange;
 
 /// What all records of a file have in common.
-pub(super) type Origin = (Timeline, VersionRange);
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Origin {
+    pub(super) timeline: Timeline,
+    /// `None` for a watch.
+    pub(super) versions: Option<VersionRange>,
+}
 
 #[derive(Clone, Debug)]
 pub(super) struct SpoolFile {
@@ -28,8 +32,15 @@ pub(super) struct SpoolFile {
 
 impl SpoolFile {
     pub(super) fn new(directory: &Path, number: u64, origin: Origin) -> Self {
-        let (timeline, VersionRange { lowest, highest }) = origin;
-        let path = directory.join(format!("{number}_{timeline}_{lowest}_{highest}"));
+        let versions = origin
+            .versions
+            .map(|range| format!("_{}_{}", range.lowest, range.highest));
+        let name = format!(
+            "{number}_{}{}",
+            origin.timeline,
+            versions.unwrap_or_default()
+        );
+        let path = directory.join(name);
         Self {
             number,
             origin,
@@ -51,12 +62,12 @@ impl SpoolFile {
 
     fn parse(path: PathBuf, bytes: u64) -> Option<Self> {
         let name = path.file_name()?.to_str()?;
-        let (number, timeline, lowest, highest) = name.split('_').collect_tuple()?;
-        let (lowest, highest) = (Version::parse(lowest)?, Version::parse(highest)?);
-        let origin = (
-            Timeline::parse(timeline).ok()?,
-            VersionRange { lowest, highest },
-        );
+        let fields = name.split('_').collect_vec();
+        let ([number, timeline], versions) = fields.split_first_chunk()?;
+        let origin = Origin {
+            timeline: Timeline::parse(timeline).ok()?,
+            versions: parse_versions(versions)?,
+        };
         Some(Self {
             number: number.parse().ok()?,
             origin,
@@ -83,11 +94,11 @@ impl SpoolFile {
             after: RaftIndex(Record::decode(first)?.after),
             time: Timestamp(last.time),
             last: RaftIndex(last.last()),
-            versions: self.origin.1,
+            versions: self.origin.versions,
         };
         let stored = segment::compress(&all[..all.len() - rest.len()])?;
         Ok(Some((
-            Object::of(self.origin.0, content, &stored),
+            Object::of(self.origin.timeline, content, &stored),
             stored.into(),
         )))
     }

@@ -3,9 +3,8 @@
 use std::collections::BTreeMap;
 
 use tokio::sync::watch;
-use tokio::time::Instant;
 
-use crate::archive::object::Timeline;
+use crate::archive::object::{Feed, Timeline};
 use crate::archive::time::Timestamp;
 use crate::text::{Message, ToMessage};
 
@@ -13,6 +12,8 @@ use crate::text::{Message, ToMessage};
 pub enum Task {
     Upload,
     Spool,
+    Primary,
+    Watch,
     Listing,
     Base,
     Verification,
@@ -32,8 +33,10 @@ pub struct Restorable {
 #[derive(Clone, Debug, Default)]
 pub struct ArchiveStatus {
     pub restorable: Option<Restorable>,
-    /// When this instance last had every committed entry, by its monotonic clock.
-    pub confirmed_at: Option<Instant>,
+    /// The feed that this instance archives.
+    pub feed: Option<Feed>,
+    /// The store shows that another instance archives the primary.
+    pub is_written_elsewhere: bool,
     /// The latest entries cannot be restored until a base is stored and verified.
     pub needs_base: bool,
     /// Why verification has failed, while a base is needed for that reason.
@@ -45,6 +48,21 @@ pub struct ArchiveStatus {
 }
 
 impl Task {
+    /// The tasks that run only while this instance archives.
+    pub(super) const OF_TIMELINE: [Self; 6] = [
+        Self::Listing,
+        Self::Base,
+        Self::Verification,
+        Self::Link,
+        Self::Comparison,
+        Self::Retention,
+    ];
+
+    /// Withdraws the error of a task that has ended.
+    pub(super) fn clear(self, status: &watch::Sender<ArchiveStatus>) {
+        status.send_if_modified(|status| status.errors.remove(&self).is_some());
+    }
+
     /// Publishes the task's result, and logs the start and the end of a failure.
     pub(super) fn report<T>(
         self,

@@ -1,6 +1,7 @@
-//! The active instance's work on stored objects: links its timeline to the previous one, compares
+//! The work on stored objects: joins and links the timeline that the instance archives, compares
 //! each base with the log before it, and deletes expired objects. IO.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use itertools::Itertools as _;
@@ -8,6 +9,8 @@ use tokio::time::{Instant, timeout_at};
 
 use super::archiver::Archiver;
 use super::inventory::Inventory;
+use super::join::Joiner;
+use super::recording::Recording;
 use super::status::Task;
 use crate::archive::note::{Course, Link, Note, Origin, Verdict};
 use crate::archive::object::{Base, Object, Segment, Timeline};
@@ -15,7 +18,6 @@ use crate::archive::read::{CONFIRMED_WITHIN, compare_with_log, differs, find_ori
 use crate::archive::read_error::ReadError;
 use crate::archive::retention::Retention;
 use crate::etcd::backoff::Backoff;
-use crate::etcd::ids::MemberId;
 use crate::exit::Fatal;
 use crate::text::message;
 
@@ -26,7 +28,7 @@ const EXPIRE_EVERY: Duration = Duration::from_secs(3600);
 pub(super) struct Upkeep<'a> {
     pub(super) archiver: &'a Archiver,
     pub(super) timeline: Timeline,
-    pub(super) learner: MemberId,
+    pub(super) recording: &'a Recording,
 }
 
 struct Comparison {
@@ -43,9 +45,14 @@ impl Upkeep<'_> {
         let mut backoff = Backoff::new(RETRY_AFTER_MIN, RETRY_AFTER_MAX);
         let expire_every = EXPIRE_EVERY.min(self.archiver.settings.retention / 2);
         let mut next_expiry = Instant::now();
+        let mut joiner = Joiner {
+            archiver: self.archiver,
+            recording: self.recording,
+            others: BTreeSet::new(),
+        };
         loop {
             changes.mark_unchanged();
-            let linked = Box::pin(self.link()).await;
+            let linked = Box::pin(self.link(&mut joiner)).await;
             let linked = linked.map_err(|error| message!["cannot link the timeline: ", error]);
             let mut has_failed = Task::Link.report(status, linked).is_none();
             let compared = Box::pin(self.compare()).await;
@@ -72,10 +79,12 @@ impl Upkeep<'_> {
     }
 
     /// Also links the predecessors that an earlier instance has left without a link.
-    async fn link(&self) -> Result<(), Fatal> {
+    async fn link(&self, joiner: &mut Joiner<'_>) -> Result<(), Fatal> {
+        Box::pin(joiner.join_all()).await?;
         while self.first_unlinked_base().is_some() {
             self.inventory().refresh().await?;
-            let Some(first) = self.first_unlinked_base() else {
+            Box::pin(joiner.join_all()).await?;
+            let Some(first) = self.first_unlinked_base().filter(|_| !joiner.has_work()) else {
                 break;
             };
             let catalog = self.inventory().catalog.borrow().clone();
@@ -98,7 +107,7 @@ impl Upkeep<'_> {
 
     /// Corrects the links by which other clusters claim to replace a primary that is still running.
     fn forks(&self) -> Vec<Note> {
-        let confirmed_at = self.inventory().status.borrow().confirmed_at;
+        let confirmed_at = self.recording.confirmed_at();
         if confirmed_at.is_none_or(|at| at.elapsed() > CONFIRMED_WITHIN) {
             return Vec::new();
         }
@@ -107,7 +116,7 @@ impl Upkeep<'_> {
         let forks = timelines.filter_map(|timeline| {
             let link = catalog
                 .link(timeline)
-                .filter(|link| link.predecessor == self.timeline)?;
+                .filter(|link| catalog.are_joined(link.predecessor, self.timeline))?;
             let origin = Origin::Follows(Link {
                 course: Course::Forks,
                 ..link
@@ -119,15 +128,15 @@ impl Upkeep<'_> {
 
     fn first_unlinked_base(&self) -> Option<Object<Base>> {
         let catalog = self.inventory().catalog.borrow();
-        let oldest = catalog.ancestry(self.timeline).pop()?;
+        let oldest = catalog.lineage(self.timeline).pop()?;
         if catalog.origin(oldest) > Some(Origin::Pending) {
             return None;
         }
         let unusable = catalog.unusable();
-        catalog
-            .bases_of(oldest)
-            .find(|base| !unusable.contains(&base.id()))
-            .copied()
+        let members = catalog.members_of(oldest).into_iter();
+        let bases = members.flat_map(|member| catalog.bases_of(member));
+        let usable = bases.filter(|base| !unusable.contains(&base.id()));
+        usable.min_by_key(|base| base.content.revision).copied()
     }
 
     async fn compare(&self) -> Result<(), Fatal> {
@@ -252,6 +261,9 @@ impl Upkeep<'_> {
                 .map(|end| *end.last_base())
                 .collect_vec()
         };
+        let Some(learner) = self.recording.learner else {
+            return Ok(None);
+        };
         for base in last_bases {
             if base.timeline.cluster == self.timeline.cluster
                 && self
@@ -260,7 +272,7 @@ impl Upkeep<'_> {
                     .load(base)
                     .await?
                     .membership
-                    .has_ever_had(self.learner)
+                    .has_ever_had(learner)
             {
                 return Ok(Some(base.timeline));
             }

@@ -112,6 +112,11 @@ impl Verifier {
     fn review(&mut self) -> Vec<Object<Segment>> {
         let inventory = Arc::clone(&self.inventory);
         let Some(timeline) = *inventory.timeline.borrow() else {
+            self.current = None;
+            self.loading = None;
+            inventory
+                .status
+                .send_if_modified(|status| status.restorable.take().is_some());
             return Vec::new();
         };
         let catalog = inventory.catalog.borrow();
@@ -134,13 +139,26 @@ impl Verifier {
         // Until its link is stored, `restore` cannot tell that this timeline is the latest.
         let is_linked = catalog.origin(timeline) != Some(Origin::Pending);
         let ends = catalog.ends(&ranges).into_iter().map(Range::timeline);
-        let rivals = ends.filter(|end| *end != timeline && is_linked && !own.is_empty());
+        let rivals =
+            ends.filter(|end| !catalog.are_joined(*end, timeline) && is_linked && !own.is_empty());
         let is_current = verified.is_some_and(|(range, _)| catalog.reaches_end_of_log(range));
         let reported = verified.filter(|_| is_linked);
         let reported = reported.map(|(range, replay)| restorable(range, replay));
         inventory.status.send_modify(|status| {
-            status.restorable = reported;
-            status.needs_base = !is_current;
+            // After a change of feed, the last range stands until the new one is verified.
+            let earlier = status.restorable.filter(|earlier| {
+                let is_intact = |range: &Range<'_>| {
+                    range.timeline() == earlier.timeline && range.until >= earlier.until
+                };
+                earlier.timeline != timeline
+                    && (earlier.timeline.is_watch() || timeline.is_watch())
+                    && ranges.iter().any(is_intact)
+            });
+            status.restorable = match is_current && is_linked {
+                true => reported,
+                false => earlier.or(reported),
+            };
+            status.needs_base = !is_current || !is_linked;
             status.obstacle.take_if(|_| is_current);
             status.rivals = rivals.collect();
         });
@@ -189,7 +207,12 @@ fn leads_to(range: &Range<'_>, replay: &Replay) -> bool {
         .iter()
         .filter(|segment| replay.needs(segment));
     let has_same_versions = replay.versions.is_none_or(|versions| {
-        unread.all(|segment| segment.content.versions.union(versions) == versions)
+        unread.all(|segment| {
+            segment
+                .content
+                .versions
+                .is_none_or(|own| own.union(versions) == versions)
+        })
     });
     range.bases.contains(&&replay.base) && replay.index() <= range.last && has_same_versions
 }

@@ -6,10 +6,11 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::options::ReaderArgs;
 use crate::archive::read::Reader;
+use crate::archive::{Head, Range};
 use crate::client::{Cluster, log_if_slow};
-use crate::etcd::ids::{ClusterId, RaftIndex};
 use crate::etcd::plural::pluralize;
 use crate::exit::Fatal;
+use crate::text::without_hints;
 
 const RESPONSE_WITHIN: Duration = Duration::from_secs(3);
 /// Twice the time within which a write is stored.
@@ -20,12 +21,6 @@ pub(super) struct Opened {
     pub(super) reader: Reader,
     /// Why the latest writes may be missing.
     pub(super) doubt: Option<String>,
-}
-
-#[derive(Clone, Copy)]
-struct Committed {
-    cluster: ClusterId,
-    index: RaftIndex,
 }
 
 pub(super) async fn open(args: &ReaderArgs, primary: Option<&Cluster>) -> Result<Opened, Fatal> {
@@ -47,52 +42,60 @@ pub(super) async fn open(args: &ReaderArgs, primary: Option<&Cluster>) -> Result
     }
 }
 
-async fn committed(primary: &Cluster) -> Result<Committed, String> {
-    let reading = async {
-        // After this linearizable read, the member has every acknowledged write.
-        let cluster = primary.find_reachable_endpoint().await?.cluster;
-        let status = primary.try_status().await;
-        status.map(|status| Committed {
-            cluster,
-            index: RaftIndex(status.raft_index()),
-        })
-    };
+async fn committed(primary: &Cluster) -> Result<Head, String> {
     let patience = RESPONSE_WITHIN * u32::try_from(primary.endpoints().len()).unwrap_or(1);
     match log_if_slow(
         "connecting to the primary",
-        timeout(patience, Box::pin(reading)),
+        timeout(patience, Box::pin(Head::read(primary))),
     )
     .await
     {
-        Ok(response) => response.map_err(|failure| failure.reason().to_owned()),
+        Ok(response) => response.map_err(|error| without_hints(&error.message).to_string()),
         Err(_) => Err("the primary does not respond".to_owned()),
     }
 }
 
-async fn wait(args: &ReaderArgs, committed: Committed) -> Result<Opened, Fatal> {
+async fn wait(args: &ReaderArgs, committed: Head) -> Result<Opened, Fatal> {
     let deadline = Instant::now() + STORED_WITHIN;
     loop {
         let is_last_attempt = Instant::now() >= deadline;
         let reader = args.open().await?;
-        let mut ranges = reader.whole_catalog().ranges().into_iter();
-        let newest = ranges.rfind(|range| range.timeline().cluster == committed.cluster);
-        drop(ranges);
+        let catalog = reader.whole_catalog();
+        let ranges = catalog.ranges();
+        let of_primary = ranges
+            .iter()
+            .filter(|range| range.timeline().cluster == committed.cluster);
+        let last = of_primary.clone().next_back().map(Range::timeline);
+        let group = of_primary
+            .filter(|range| last.is_some_and(|last| catalog.are_joined(last, range.timeline())));
+        let newest = group.max_by_key(|range| (range.reaches(committed), range.until));
         let doubt = match newest {
             None => Some(format!(
                 "the primary, cluster {}, is not being archived",
                 committed.cluster
             )),
-            Some(range) if range.last >= committed.index => None,
+            Some(range) if range.reaches(committed) => None,
             Some(range) if is_last_attempt => Some(format!(
                 "the archive ends at {}, {} behind the primary",
                 range.until,
-                pluralize(range.last.distance_to(committed.index), "log entry")
+                distance(range, committed)
             )),
             Some(_) => {
                 sleep(LIST_EVERY).await;
                 continue;
             }
         };
+        drop(ranges);
         return Ok(Opened { reader, doubt });
+    }
+}
+
+fn distance(range: &Range<'_>, head: Head) -> String {
+    match range.timeline().is_watch() {
+        true => pluralize(
+            head.revision.0.abs_diff(range.revision_bound().0),
+            "revision",
+        ),
+        false => pluralize(range.last.distance_to(head.index), "log entry"),
     }
 }

@@ -47,6 +47,8 @@ struct Listing {
     since: Timestamp,
     as_json: bool,
     revisions: u64,
+    /// How many of them a watch has recorded.
+    watched: u64,
     /// Stops growing after `LINES_MAX`.
     lines: Vec<String>,
     removals: Removals,
@@ -66,6 +68,7 @@ impl Observer for Listing {
             return ignore_broken_pipe(write_json(changes, &mut io::stdout().lock()));
         }
         self.revisions += 1;
+        self.watched += u64::from(changes.timeline.is_watch());
         self.updates.note(changes);
         if self.lines.len() <= LINES_MAX {
             self.lines.extend(lines(changes));
@@ -109,7 +112,12 @@ impl Listing {
             .min()
             .unwrap_or_default()
             .max(self.since);
-        let until = ranges.last().map(|range| range.until).unwrap_or_default();
+        let until = reader
+            .catalog
+            .ends(&ranges)
+            .last()
+            .map(|range| range.until)
+            .unwrap_or_default();
         let count = pluralize(self.revisions, "revision");
         print_wrapped(&match is_summary {
             true => format!(
@@ -117,7 +125,15 @@ impl Listing {
                  keys or a shorter time, or pass --json."
             ),
             false => format!("Listed {count} from {from} to {until}."),
-        })
+        })?;
+        if self.watched == 0 {
+            return Ok(());
+        }
+        print_wrapped(&format!(
+            "A watch has recorded {} of them. It does not show the writing user, and a deletion of \
+             all keys of one lease counts as that lease's expiry.",
+            self.watched
+        ))
     }
 }
 

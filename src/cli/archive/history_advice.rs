@@ -4,11 +4,12 @@ use itertools::Itertools as _;
 
 use super::history_rows::most_important;
 use super::options::{KeyArgs, ReaderArgs};
-use crate::archive::Timeline;
 use crate::archive::read::{Reader, Vanished};
+use crate::archive::{Target, Timeline};
 use crate::cli::output::print_wrapped;
 use crate::command::archive::history::{Deletion, Deletions};
 use crate::etcd::command_hints::Connections;
+use crate::etcd::ids::Revision;
 use crate::etcd::plural::pluralize;
 use crate::exit::Fatal;
 use crate::text::{Command, Escape as _};
@@ -34,7 +35,11 @@ impl Advice<'_> {
             revision,
         } in vanished
         {
-            let undo = self.undo_command("until-revision", &revision.to_string(), Some(*timeline));
+            let undo = self.undo_command(
+                "until-revision",
+                &revision.to_string(),
+                self.if_ambiguous(*timeline, *revision),
+            );
             print_wrapped(&format!(
                 "\nAfter revision {revision}, {} disappeared in a gap or with a restore. To get \
                  back whatever is missing since then: `{undo} --missing-only`",
@@ -114,7 +119,7 @@ impl Advice<'_> {
         let undo = self.undo_command(
             "deletions",
             &activity.revisions.to_string(),
-            Some(activity.timeline),
+            self.if_ambiguous(activity.timeline, Revision(activity.revisions.first.0 - 1)),
         );
         print_wrapped(&format!("\n{purpose}:\n\n    {undo}"))?;
         if deletion.replaced > 0 {
@@ -137,7 +142,7 @@ impl Advice<'_> {
             let undo = advice.undo_command(
                 "changes",
                 &record.revisions.to_string(),
-                Some(record.timeline),
+                self.if_ambiguous(record.timeline, Revision(record.revisions.first.0 - 1)),
             );
             print_wrapped(&format!(
                 "\nTo mark its Helm release as deployed again:\n\n    {undo}"
@@ -184,6 +189,15 @@ impl Advice<'_> {
         Ok(())
     }
 
+    /// The timeline, unless the revision leads to it anyway.
+    fn if_ambiguous(&self, timeline: Timeline, revision: Revision) -> Option<Timeline> {
+        let catalog = &self.reader.catalog;
+        let choice = catalog.choose(Target::Revision(revision));
+        let is_implied =
+            choice.is_ok_and(|choice| catalog.are_joined(choice.range.timeline(), timeline));
+        (!is_implied).then_some(timeline)
+    }
+
     fn undo_command(
         &self,
         option: &'static str,
@@ -203,13 +217,7 @@ impl Advice<'_> {
         for pattern in &keys.pattern {
             undo = undo.option("pattern", pattern);
         }
-        let is_only_one = reader
-            .catalog
-            .bases
-            .iter()
-            .map(|base| base.timeline)
-            .all_equal();
-        if let Some(timeline) = args.timeline.or(timeline.filter(|_| !is_only_one)) {
+        if let Some(timeline) = args.timeline.or(timeline) {
             undo = undo.option("timeline", timeline);
         }
         if let Some(version) = args.primary_version {

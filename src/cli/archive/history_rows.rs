@@ -28,7 +28,7 @@ pub(super) fn write_json(changes: &KeyChanges, out: &mut impl Write) -> io::Resu
     for change in changes.keys.iter().sorted_by_key(order) {
         let row = serde_json::json!({
             "time": changes.time, "is_late": changes.is_late, "timeline": changes.timeline,
-            "revision": changes.revision, "user": changes.user,
+            "feed": changes.timeline.feed, "revision": changes.revision, "user": changes.user,
             "action": action(change, changes.request), "key": change.key.escaped(),
         });
         writeln!(out, "{row}")?;

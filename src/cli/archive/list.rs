@@ -9,7 +9,7 @@ use itertools::Itertools as _;
 use super::options::ReaderArgs;
 use super::progress::with_progress;
 use crate::archive::read::verify;
-use crate::archive::{Catalog, Gap, Range, Timeline, Timestamp};
+use crate::archive::{Catalog, Feed, Gap, Range, Timeline, Timestamp};
 use crate::cli::output;
 use crate::etcd::ids::Revision;
 use crate::etcd::plural::pluralize;
@@ -44,6 +44,9 @@ struct Listing {
 #[derive(serde::Serialize)]
 struct Row {
     timeline: Timeline,
+    feed: Feed,
+    /// The timeline that represents all those of the same history of this cluster.
+    group: Timeline,
     predecessor: Option<Timeline>,
     from: Timestamp,
     until: Timestamp,
@@ -58,6 +61,8 @@ impl Row {
         let bases = range.bases.iter().map(|it| it.bytes);
         Self {
             timeline: range.first.timeline,
+            feed: range.timeline().feed,
+            group: catalog.group_of(range.timeline()),
             predecessor: catalog.link(range.timeline()).map(|link| link.predecessor),
             from: range.from(),
             until: range.until,
@@ -104,10 +109,17 @@ fn print(listing: &Listing, out: &mut impl Write) -> io::Result<()> {
         )
     });
     let ranges = listing.ranges.iter().map(|it| {
-        let (bases, entries) = (pluralize(it.bases, "base"), pluralize(it.entries, "entry"));
-        let link = it
-            .predecessor
-            .map(|timeline| format!(", follows {timeline}"));
+        let bases = pluralize(it.bases, "base");
+        let entries = match it.feed {
+            Feed::Log => pluralize(it.entries, "entry"),
+            Feed::Events => pluralize(it.entries, "watched revision"),
+        };
+        let link = match it.group == it.timeline {
+            true => it
+                .predecessor
+                .map(|timeline| format!(", follows {timeline}")),
+            false => Some(format!(", same history as {}", it.group)),
+        };
         let text = format!(
             "restorable  {} to {}\n            timeline {}{}\n            from revision {}: \
              {bases}, {entries}, {}",

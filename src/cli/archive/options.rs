@@ -12,7 +12,7 @@ use crate::exit::{Cause, Fatal};
 
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct ReaderArgs {
-    /// Use only this timeline.
+    /// Use only the history that this timeline belongs to.
     #[arg(long, value_name = "ID", value_parser = Timeline::parse)]
     pub(super) timeline: Option<Timeline>,
     /// Evaluate entries as this etcd version does. [default: the recorded versions]
@@ -71,6 +71,13 @@ pub(super) fn warn_if_incomplete(at: &Reached, out: &mut impl Write) -> io::Resu
             out,
             "WARNING: a change of users at {time} cannot be evaluated, so users and roles are as \
              they were before it. The keys are not affected."
+        )?;
+    }
+    if let Some(time) = at.watched_since {
+        writeln!(
+            out,
+            "NOTE: a watch has recorded this state, and sees only keys. Users, roles and leases \
+             without keys are those of the base from about {time}."
         )?;
     }
     Ok(())

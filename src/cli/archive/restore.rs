@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use super::options::{ReaderArgs, TargetArgs, warn_if_incomplete};
 use super::progress::with_progress;
 use crate::archive::read::Reached;
-use crate::archive::write::last_spooled;
+use crate::archive::write::spooled_after;
 use crate::archive::{Target, Timestamp};
 use crate::cli::initial_cluster::{self, restore_commands};
 use crate::cli::output;
@@ -83,11 +83,11 @@ pub(in crate::cli) fn main(args: &Args, data_dir: Option<&Path>) -> Result<Exit,
 
 fn warn_of_spool(data_dir: &Path, restored: &Reached) {
     let shown = data_dir.display();
-    match last_spooled(data_dir, restored.timeline) {
-        Ok(Some(last)) if last > restored.index => tracing::warn!(
+    match spooled_after(data_dir, restored) {
+        Ok(count @ 1..) => tracing::warn!(
             "WARNING: the file lacks {} that {shown} has not uploaded yet; hint: run the instance \
              until its status shows no pending upload, and restore again",
-            pluralize(restored.index.distance_to(last), "entry")
+            pluralize(count, "entry")
         ),
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
             tracing::warn!("cannot check {shown} for pending uploads: {error}");

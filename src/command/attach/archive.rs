@@ -1,7 +1,7 @@
 //! The checks of `attach` that the archive can be written, and belongs to this primary. IO.
 
 use super::checklist::Checklist;
-use crate::archive::Catalog;
+use crate::archive::{Catalog, Head};
 use crate::client::Cluster;
 use crate::config::Config;
 use crate::etcd::plural::pluralize;
@@ -26,20 +26,18 @@ pub(super) async fn check(config: &Config, primary: Option<&Cluster>, report: &m
 async fn check_history(catalog: &Catalog, primary: &Cluster, report: &mut Checklist<'_>) {
     let ranges = catalog.ranges();
     for end in catalog.ends(&ranges) {
-        let status = match primary.status().await {
-            Ok(status) => status,
+        let head = match Head::read(primary).await {
+            Ok(head) => head,
             Err(error) => return report.warning("archive", error, None),
         };
         let timeline = end.timeline();
-        let continues = status.header().is_some_and(|header| {
-            // A restore raises the revision above the archive's, and above the number of entries.
-            header.revision()
-                > end
-                    .revision_bound()
-                    .0
-                    .max(status.raft_index().cast_signed())
-                || header.cluster_id() == timeline.cluster.0 && status.raft_index() >= end.last.0
-        });
+        // A restore raises the revision above the archive's, and above the number of entries.
+        let is_restored = head.revision.0 > end.revision_bound().0.max(head.index.0.cast_signed());
+        let is_as_far = match timeline.is_watch() {
+            true => head.revision >= end.revision_bound(),
+            false => head.index >= end.last,
+        };
+        let continues = is_restored || head.cluster == timeline.cluster && is_as_far;
         if !continues {
             let found = format!(
                 "the archive has timeline {timeline} until {}, which this primary may not continue",

@@ -41,8 +41,7 @@ struct Run<'a> {
     switchover: Option<Switchover>,
     /// `None` in a switchover, and if the standby is already open.
     lost_primary: Option<LostPrimary>,
-    /// The number of entries that a failover has recovered.
-    recovered: u64,
+    recovered: promote::Recovered,
     replica: Option<Box<Replica<EtcdStandby>>>,
     promoting: Option<Box<Promoting<EtcdStandby>>>,
     is_index_raised: bool,
@@ -77,7 +76,7 @@ pub(super) async fn run_move<'a>(
         keeper: LeaseKeeper::default(),
         switchover: None,
         lost_primary,
-        recovered: 0,
+        recovered: promote::Recovered::default(),
         replica: None,
         promoting: None,
         is_index_raised: false,
@@ -88,10 +87,13 @@ pub(super) async fn run_move<'a>(
     for step in Step::sequence(kind, assessment.start()) {
         run_step(clusters, step, run.perform(step)).await?;
     }
+    let report = from_earlier_step(run.report)?;
+    let in_archive = Some(run.recovered.missing).filter(|count| *count > 0);
     Ok(PromotionReport {
-        brought_over: run.recovered,
+        missing_at_least: report.missing_at_least.max(in_archive),
+        brought_over: run.recovered.entries,
         steps: run.steps.take_done(),
-        ..from_earlier_step(run.report)?
+        ..report
     })
 }
 
@@ -187,7 +189,7 @@ impl Run<'_> {
                     .take_stream(self.clusters, &mut self.steps)
                     .await?
             }
-            None => promote::take_stream(self.clusters, self.assessment, &mut self.steps).await?,
+            None => promote::take_stream(self.clusters, self.recovered, &mut self.steps).await?,
         };
         self.clusters.group.note_writer(replica.checkpoint().writer);
         self.replica = Some(Box::new(replica));

@@ -10,9 +10,11 @@ use bytes::Bytes;
 
 use super::alarm::Alarms;
 use super::auth::AuthChange;
+use super::digest::DigestKey;
 use super::split_tail::split_tail;
 use super::state::{KeyMeta, PrimaryState};
 use crate::etcd::ids::{LeaseId, Revision};
+use crate::etcd::pb::storagepb::KeyValue;
 use crate::etcd::range::KeyRange;
 use crate::etcd::range_set::RangeSet;
 
@@ -70,6 +72,31 @@ impl Change {
             deletes: ranges.into_iter().collect(),
             ..Self::default()
         }
+    }
+
+    /// The net effect of a watch's events on the keys. A deletion has version 0.
+    #[must_use]
+    pub fn of_events<'a>(
+        events: impl IntoIterator<Item = &'a KeyValue>,
+        digests: &DigestKey,
+    ) -> Self {
+        let mut change = Self::default();
+        for event in events {
+            if event.version == 0 {
+                change.delete(KeyRange::single(&event.key));
+                continue;
+            }
+            let meta = KeyMeta {
+                created: Revision(event.create_revision),
+                modified: Revision(event.mod_revision),
+                version: event.version,
+                lease: LeaseId(event.lease),
+                digest: digests.digest(&event.value),
+            };
+            let value = Some(Value::Given(event.value.clone()));
+            change.put(event.key.clone(), Row { meta, value });
+        }
+        change
     }
 
     /// A change that creates or updates these leases, with TTLs in seconds.
@@ -214,6 +241,19 @@ impl PrimaryState {
         if let Some(alarms) = &change.alarms {
             self.alarms = alarms.clone();
         }
+    }
+
+    /// A key whose put in the next revision shows that an earlier event was lost.
+    #[must_use]
+    pub fn first_discontinuous_put<'a>(&self, change: &'a Change) -> Option<&'a Bytes> {
+        let found = change.puts.iter().find(|(key, row)| {
+            // Nested transactions can put a key twice in one revision, so its version may skip.
+            let follows = self.key(key).is_some_and(|last| {
+                last.created == row.meta.created && last.version < row.meta.version
+            });
+            !follows && row.meta.created <= self.position.revision
+        });
+        found.map(|(key, _)| key)
     }
 
     /// Drops the re-put records that are already compacted. Call it after the last

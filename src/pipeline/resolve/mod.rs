@@ -67,7 +67,9 @@ pub use change::{Change, Row, Value};
 pub use digest::{Digest, DigestKey, Values};
 pub use error::{DisplayKey, ResolveError, ResolveProblem};
 pub use resolved::{Cause, Disagreement, EntryOutcome, Resolved};
-pub use state::{DEFAULT_LEASE_TTL_MIN, KeyMeta, Lease, Position, PrimaryState, ResolverSettings};
+pub use state::{
+    DEFAULT_LEASE_TTL_MIN, KeyMeta, Lease, Position, PrimaryState, ResolverSettings, UNKNOWN_TTL,
+};
 pub use unknown_users::UnknownUsers;
 pub(in crate::pipeline) use version_rules::{LAST_KNOWN, known_versions};
 pub use version_rules::{Rules, UnknownVersion};

@@ -17,6 +17,9 @@ use crate::etcd::version::Version;
 
 /// The minimum lease TTL, in seconds, of members that use etcd's default timeouts.
 pub const DEFAULT_LEASE_TTL_MIN: i64 = 2;
+/// Placeholder TTL, in seconds, for a lease whose TTL a watch does not know. Few clients choose
+/// this number, so the ledger needs no separate flag for the leases to query again.
+pub const UNKNOWN_TTL: i64 = 61;
 
 #[derive(Clone, Debug)]
 pub struct ResolverSettings {

@@ -8,7 +8,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::shared_state::ActiveLearner;
 use crate::archive::Timeline;
-use crate::archive::write::{BaseKeeper, LivePrimary, LogEnd, Recorder};
+use crate::archive::write::{Identity, LivePrimary, LogEnd, LogSource, Recorder};
 use crate::client::Role;
 use crate::etcd::ids::{MemberId, RaftIndex};
 use crate::ledger::checkpoint::Checkpoint;
@@ -21,7 +21,7 @@ const CONFIRM_EVERY: Duration = Duration::from_millis(500);
 /// Archives one unbroken run of entries.
 pub(super) struct ArchiveTap {
     recorder: Arc<Mutex<Recorder>>,
-    _tasks: [AbortOnDropHandle<()>; 2],
+    _confirming: AbortOnDropHandle<()>,
 }
 
 fn lock(recorder: &Mutex<Recorder>) -> MutexGuard<'_, Recorder> {
@@ -68,24 +68,25 @@ impl ActiveLearner<'_> {
         let archiver = Arc::clone(control.archiver.get()?);
         let versions = before.into_iter().chain(running(&self.transport));
         let versions = versions.reduce(VersionRange::union)?;
-        let recorder = Recorder::new(Arc::clone(&archiver), timeline, end, versions);
-        let (recorder, board) = (Arc::new(Mutex::new(recorder)), Arc::clone(self.cx.board()));
+        let board = Arc::clone(self.cx.board());
         let connect = Box::new(move || {
             control
                 .with_discovered(primary.clone())
                 .cluster(Role::PRIMARY, Duration::ZERO)
         });
-        let bases = BaseKeeper {
-            archiver,
+        let identity = Identity::Learner(learner);
+        let source = LogSource {
             timeline,
             learner,
-            primary: Box::new(LivePrimary { connect, learner }),
-            connections: board.connections.clone(),
-        }
-        .spawn();
+            snapshots: Arc::new(LivePrimary { connect, identity }),
+        };
+        let recorder = Arc::new(Mutex::new(Recorder::new(archiver, source, end, versions)));
         let confirming = keep_confirming(Arc::clone(&recorder), board, self.transport.clone());
-        let _tasks = [bases, AbortOnDropHandle::new(tokio::spawn(confirming))];
-        Some(ArchiveTap { recorder, _tasks })
+        let _confirming = AbortOnDropHandle::new(tokio::spawn(confirming));
+        Some(ArchiveTap {
+            recorder,
+            _confirming,
+        })
     }
 }
 

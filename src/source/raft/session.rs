@@ -11,6 +11,7 @@ use super::member_versions::{PrimaryVersion, VersionQuery};
 use super::revision_check;
 use super::shared_state::{ActiveLearner, ReplicationState};
 use crate::etcd::url::canonical;
+use crate::exit::{Cause, Halt};
 use crate::ledger::checkpoint::Checkpoint;
 use crate::peer::Inbound;
 use crate::peer::member_lookup::Enrollment;
@@ -51,7 +52,14 @@ impl<'a> RaftSession<'a> {
             member,
             transport: transport.clone(),
         }));
-        let release = PrimaryVersion::of(&joined)?;
+        let release = match PrimaryVersion::of(&joined) {
+            Ok(release) => release,
+            // The process must keep running, because the archive's watch needs no rules.
+            Err(unknown) if learner.cx.config.archive.is_some() => {
+                return Err(Stop::Halt(Halt::new(Cause::Halted, &unknown)));
+            }
+            Err(unknown) => return Err(unknown.into()),
+        };
         learner.check_standby_is_not_primary(&joined)?;
         Ok(Self {
             learner,

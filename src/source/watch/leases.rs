@@ -9,11 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::events::RevisionEvents;
 use super::packed_keys::PackedKeys;
 use crate::etcd::ids::LeaseId;
+pub use crate::pipeline::resolve::UNKNOWN_TTL;
 use crate::pipeline::resolve::{Change, Lease, PrimaryState};
 
-/// Placeholder TTL, in seconds, for a lease whose TTL is not known yet. Few clients choose this
-/// number, so the ledger needs no separate flag for the leases to query again.
-pub const UNKNOWN_TTL: i64 = 61;
 /// How many known leases without keys one poll queries again.
 const KEYLESS_MAX: usize = 1_000;
 

@@ -11,10 +11,9 @@ use super::packed_keys::{KeyState, PackedKeys};
 use crate::etcd::fingerprint::Fingerprint;
 use crate::etcd::ids::{LeaseId, Revision, Term};
 use crate::etcd::pb::storagepb::KeyValue;
-use crate::etcd::range::KeyRange;
 use crate::ledger::checkpoint::{Checkpoint, RecordedSource};
 use crate::pipeline::plan::{Update, UpdateOrigin};
-use crate::pipeline::resolve::{Change, Digest, KeyMeta, Position, PrimaryState, Row, Value};
+use crate::pipeline::resolve::{Change, Digest, KeyMeta, Position, PrimaryState};
 use crate::pipeline::scope::Scope;
 
 const LEASES_PER_UPDATE: usize = 5_000;
@@ -259,34 +258,14 @@ impl Mirror {
     }
 
     fn net_effect<'a>(&self, events: impl IntoIterator<Item = &'a KeyValue>) -> Change {
-        let mut change = Change::default();
-        for event in events {
-            if event.version == 0 {
-                change.delete(KeyRange::single(&event.key));
-                continue;
-            }
-            let meta = KeyMeta {
-                created: Revision(event.create_revision),
-                modified: Revision(event.mod_revision),
-                version: event.version,
-                lease: LeaseId(event.lease),
-                digest: self.keyless.digest_key().digest(&event.value),
-            };
-            change.put(
-                event.key.clone(),
-                Row {
-                    meta,
-                    value: Some(Value::Given(event.value.clone())),
-                },
-            );
-        }
-        change
+        Change::of_events(events, self.keyless.digest_key())
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::etcd::range::KeyRange;
     use crate::pipeline::resolve::{DigestKey, ResolverSettings, Rules};
     use crate::source::watch::leases::{possibly_keyless, to_poll};
 

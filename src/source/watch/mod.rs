@@ -16,6 +16,8 @@
 //! 3. A watch is either read continuously or closed. A member serves a lagging watch under the lock
 //!    that all writes need, so a standby that is far behind gets a full copy instead.
 
+mod archive_feed;
+mod archived_updates;
 pub mod control;
 pub mod discover_urls;
 mod events;
@@ -40,6 +42,8 @@ mod stream_reader;
 mod switchover;
 mod users;
 
+pub use archive_feed::ArchivedCluster;
+pub(crate) use archived_updates::ArchivedUpdates;
 pub use events::Interruption;
 pub use follower::Follower;
 pub use full_copy::{CompletedCopy, CopyAttempt, FIRST_INDEX, target};

@@ -49,7 +49,7 @@ impl WatchSession<'_> {
         Stop::Reconnect
     }
 
-    fn has_new_url(&self, discovered: &[String]) -> bool {
+    pub(super) fn has_new_url(&self, discovered: &[String]) -> bool {
         let endpoints = self.primary.cluster.endpoints();
         discovered.iter().any(|url| !endpoints.contains(url))
     }

@@ -95,6 +95,15 @@ impl Session for WatchSession<'_> {
         }
     }
 
+    /// The archiver has its own watch, so the session only shows whether the primary responds.
+    async fn archive(&mut self) -> Stop {
+        self.cx.control.report(Event::Streams);
+        tokio::select! {
+            () = self.cx.stop.cancelled() => Stop::Cancelled,
+            () = Box::pin(self.publish_contact()) => Stop::Yield,
+        }
+    }
+
     async fn replicate(&mut self, replica: &mut Replica<EtcdStandby>) -> Stop {
         let checkpoint = replica.checkpoint();
         let was_raft = checkpoint.source == RecordedSource::Raft && checkpoint.index.0 > 0;

@@ -7,10 +7,11 @@ use tokio::time::Instant;
 
 use super::session::WatchSession;
 use crate::etcd::ids::Revision;
-use crate::source::watch::{NOT_SHARED, Poll, Progress};
+use crate::source::watch::{Interruption, NOT_SHARED, Poll, Progress};
 use crate::status::{SourceRow, SourceView};
 use crate::text::{Message, message};
 
+const CONTACT_EVERY: Duration = Duration::from_secs(1);
 const PUBLISH_EVERY: Duration = Duration::from_millis(50);
 /// An update that waits for the next revision is written without one after this time, if the
 /// primary is silent or the update has a revision itself.
@@ -49,6 +50,28 @@ impl WatchSession<'_> {
             let head = progress.borrow().head;
             self.cx.control.replica.primary_revision.send_replace(head);
             tokio::time::sleep(PUBLISH_EVERY).await;
+        }
+    }
+
+    /// For an instance without a standby. Returns if another cluster responds, as after a restore.
+    pub(super) async fn publish_contact(&self) {
+        loop {
+            let asked = Instant::now();
+            match self.primary.head().await {
+                Ok(head) => drop(self.cx.board().source.send_replace(SourceView {
+                    primary: Some(self.primary.id),
+                    last_heard: Some(asked),
+                    evidence: format!("the primary is at revision {head}"),
+                    ..SourceView::default()
+                })),
+                Err(Interruption::OtherCluster { .. }) => return,
+                Err(_) if self.has_new_url(&self.cx.control.discovered_endpoints.borrow()) => {
+                    return;
+                }
+                // The status shows how long the primary has been silent.
+                Err(_) => self.primary.cluster.switch_endpoint(),
+            }
+            tokio::time::sleep(CONTACT_EVERY).await;
         }
     }
 

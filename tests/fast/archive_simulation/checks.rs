@@ -1,10 +1,13 @@
 //! Compares the status, the listing and real restores with what happened.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use etcd_syncer::archive::read::{Reached, Reader};
 use etcd_syncer::archive::{Catalog, Range, Target, Timeline, Timestamp};
 use etcd_syncer::etcd::pb::storagepb::KeyValue;
 use etcd_syncer::exit::Fatal;
+use object_store::memory::InMemory;
 
 use super::primary::State;
 use super::site::open;
@@ -19,27 +22,35 @@ fn has_state(ranges: &[Range<'_>], seen: &Observation) -> bool {
     })
 }
 
+pub(super) async fn restore(
+    objects: &Arc<InMemory>,
+    timeline: Option<Timeline>,
+    target: Target,
+) -> Result<(State, Reached), Fatal> {
+    let reader = Reader::open(open(objects.clone()), timeline, None).await?;
+    let (past, reached) = Box::pin(reader.state_at(target)).await?;
+    let keys = past.state.keys().map(|(key, meta)| KeyValue {
+        key: Bytes::copy_from_slice(key),
+        create_revision: meta.created.0,
+        mod_revision: meta.modified.0,
+        version: meta.version,
+        value: past.value(meta).unwrap(),
+        lease: meta.lease.0,
+    });
+    let state = State {
+        revision: reached.revision.0,
+        keys: keys.map(|stored| (stored.key.clone(), stored)).collect(),
+    };
+    Ok((state, reached))
+}
+
 impl World {
     pub(super) async fn restore(
         &self,
         timeline: Option<Timeline>,
         target: Target,
     ) -> Result<(State, Reached), Fatal> {
-        let reader = Reader::open(open(self.objects.clone()), timeline, None).await?;
-        let (past, reached) = Box::pin(reader.state_at(target)).await?;
-        let keys = past.state.keys().map(|(key, meta)| KeyValue {
-            key: Bytes::copy_from_slice(key),
-            create_revision: meta.created.0,
-            mod_revision: meta.modified.0,
-            version: meta.version,
-            value: past.value(meta).unwrap(),
-            lease: meta.lease.0,
-        });
-        let state = State {
-            revision: reached.revision.0,
-            keys: keys.map(|stored| (stored.key.clone(), stored)).collect(),
-        };
-        Ok((state, reached))
+        restore(&self.objects, timeline, target).await
     }
 
     /// The time must restore a state that the primary had while the clock showed that time.

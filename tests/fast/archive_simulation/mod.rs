@@ -1,12 +1,15 @@
 //! Simulates the real archiver, catalog and reader over weeks, on an in-memory store and a paused
-//! clock. `world` has the faults, and `checks` the properties.
+//! clock. `world` has the faults, and `checks` the properties. `feeds` has the same for changes
+//! between the log and a watch.
 //!
 //! `ETCD_SYNCER_TEST_SEEDS=10..20` chooses the seeds of the random runs.
 
 mod checks;
+mod feeds;
 mod primary;
 mod site;
 mod store;
+mod watch;
 mod world;
 
 use std::ops::Range;

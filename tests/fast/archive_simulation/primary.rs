@@ -37,6 +37,13 @@ pub(super) struct Model {
     pub(super) removed: Vec<MemberId>,
     pub(super) state: State,
     pub(super) log: Vec<CommittedEntry>,
+    /// One for each revision since the cluster was created or restored.
+    pub(super) events: Vec<KeyValue>,
+    /// The state at the last compaction. `None` for a cluster that keeps no history.
+    pub(super) compacted: Option<State>,
+    pub(super) snapshots: usize,
+    /// Each open watch has a clone.
+    pub(super) watches: Arc<()>,
 }
 
 #[derive(Clone)]
@@ -67,6 +74,10 @@ impl Primary {
             removed: Vec::new(),
             state,
             log: Vec::new(),
+            events: Vec::new(),
+            compacted: None,
+            snapshots: 0,
+            watches: Arc::default(),
         })))
     }
 
@@ -100,6 +111,7 @@ impl Model {
         stored.value = request.value;
         stored.mod_revision = self.state.revision;
         stored.version += 1;
+        self.events.push(stored.clone());
     }
 
     pub(super) fn delete(&mut self, key: &str) {
@@ -108,7 +120,28 @@ impl Model {
             ..DeleteRangeRequest::default()
         };
         self.append(DELETE_RANGE, &request);
-        self.state.revision += i64::from(self.state.keys.remove(&request.key).is_some());
+        if self.state.keys.remove(&request.key).is_some() {
+            self.state.revision += 1;
+            self.events.push(KeyValue {
+                key: request.key,
+                mod_revision: self.state.revision,
+                ..KeyValue::default()
+            });
+        }
+    }
+
+    pub(super) fn compact(&mut self) {
+        self.compacted = Some(self.state.clone());
+    }
+
+    pub(super) fn oldest_state(&self) -> &State {
+        self.compacted.as_ref().unwrap_or(&self.state)
+    }
+
+    pub(super) fn events_after(&self, revision: i64) -> &[KeyValue] {
+        &self.events[self
+            .events
+            .partition_point(|event| event.mod_revision <= revision)..]
     }
 
     /// Does not change the state.
@@ -138,12 +171,25 @@ impl Model {
             }
             bucket.finish()
         };
-        let keys = self.state.keys.values();
-        write(
-            "key",
-            keys.map(|key| (revision_key(key.mod_revision), key.encode_to_vec()))
-                .collect(),
-        )?;
+        let oldest = self.oldest_state();
+        let records = oldest
+            .keys
+            .values()
+            .chain(self.events_after(oldest.revision));
+        let records = records.map(|record| match record.version {
+            0 => {
+                let tombstone = KeyValue {
+                    key: record.key.clone(),
+                    ..KeyValue::default()
+                };
+                (
+                    [&revision_key(record.mod_revision)[..], b"t"].concat(),
+                    tombstone.encode_to_vec(),
+                )
+            }
+            _ => (revision_key(record.mod_revision), record.encode_to_vec()),
+        });
+        write("key", records.collect())?;
         write(
             "meta",
             vec![
@@ -151,14 +197,8 @@ impl Model {
                     "consistent_index".into(),
                     self.index().0.to_be_bytes().into(),
                 ),
-                (
-                    "finishedCompactRev".into(),
-                    revision_key(self.state.revision),
-                ),
-                (
-                    "scheduledCompactRev".into(),
-                    revision_key(self.state.revision),
-                ),
+                ("finishedCompactRev".into(), revision_key(oldest.revision)),
+                ("scheduledCompactRev".into(), revision_key(oldest.revision)),
             ],
         )?;
         let learner = format!(r#"{{"id":{},"isLearner":true}}"#, self.learner.0);
@@ -204,6 +244,7 @@ impl SnapshotMember for Primary {
     }
 
     async fn save(&self, mut file: File) -> Result<(), Fatal> {
+        self.lock().snapshots += 1;
         let database = self.lock().database().unwrap();
         let hash = snapshot::hash(&database[..], database.len() as u64).unwrap();
         file.write_all(&[&database[..], &hash].concat()).unwrap();

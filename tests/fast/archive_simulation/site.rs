@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use etcd_syncer::archive::write::{
-    ArchiveStatus, Archiver, BaseKeeper, LogEnd, Recorder, Settings,
+    self, ArchiveStatus, Archiver, LogEnd, LogSource, Recorder, Settings, Setup,
 };
 use etcd_syncer::archive::{Clock, Location, Store, Timeline, Timestamp};
 use etcd_syncer::etcd::ids::{MemberId, RaftIndex};
@@ -13,7 +13,6 @@ use etcd_syncer::etcd::version::Version;
 use etcd_syncer::pipeline::VersionRange;
 use object_store::ObjectStore;
 use tempfile::TempDir;
-use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
@@ -34,15 +33,19 @@ pub(super) struct Site {
     /// The timelines of the primary's history, the current one last.
     pub(super) timelines: Vec<Timeline>,
     pub(super) data_dir: TempDir,
-    recorded: RaftIndex,
+    /// False for an instance that is given no primary to watch.
+    pub(super) can_watch: bool,
+    /// The learner's position.
+    pub(super) recorded: RaftIndex,
     instance: Option<Instance>,
 }
 
 struct Instance {
     archiver: Arc<Archiver>,
-    recorder: Recorder,
+    /// `None` while no log arrives.
+    recorder: Option<Recorder>,
     status: watch::Sender<ArchiveStatus>,
-    tasks: [AbortOnDropHandle<()>; 2],
+    task: AbortOnDropHandle<()>,
 }
 
 pub(super) fn open(objects: Arc<dyn ObjectStore>) -> Store {
@@ -51,6 +54,17 @@ pub(super) fn open(objects: Arc<dyn ObjectStore>) -> Store {
 
 impl Site {
     pub(super) fn new(
+        primary: Primary,
+        store: Arc<FaultyStore>,
+        retention: Duration,
+        began: Instant,
+    ) -> Self {
+        let mut site = Self::stopped(primary, store, retention, began);
+        site.start();
+        site
+    }
+
+    pub(super) fn stopped(
         primary: Primary,
         store: Arc<FaultyStore>,
         retention: Duration,
@@ -70,11 +84,11 @@ impl Site {
             clock_error,
             timelines: Vec::new(),
             data_dir: TempDir::new().unwrap(),
+            can_watch: false,
             recorded: RaftIndex(0),
             instance: None,
         };
         site.begin_timeline();
-        site.start();
         site
     }
 
@@ -92,6 +106,15 @@ impl Site {
     }
 
     pub(super) fn start(&mut self) {
+        self.start_without_log(true);
+        self.begin_log();
+    }
+
+    pub(super) fn start_without_log(&mut self, has_learner: bool) {
+        let setup = Setup {
+            has_learner,
+            has_standby: true,
+        };
         let settings = Settings {
             store: open(self.store.clone()),
             retention: self.retention,
@@ -99,13 +122,21 @@ impl Site {
             clock: self.clock.clone(),
         };
         let status = watch::Sender::default();
-        let archiver = Archiver::new(
-            settings,
-            self.data_dir.path(),
-            status.clone(),
-            Handle::current(),
-        )
-        .unwrap();
+        let archiver =
+            Archiver::new(settings, self.data_dir.path(), setup, status.clone()).unwrap();
+        if self.can_watch {
+            archiver.set_primary(Some(Arc::new(self.primary.clone())), Default::default());
+        }
+        self.instance = Some(Instance {
+            task: AbortOnDropHandle::new(tokio::spawn(write::run(Arc::clone(&archiver)))),
+            recorder: None,
+            archiver,
+            status,
+        });
+    }
+
+    /// The learner resumes after `recorded`.
+    pub(super) fn begin_log(&mut self) {
         let learner = self.primary.lock().learner;
         let end = LogEnd {
             index: self.recorded,
@@ -115,35 +146,37 @@ impl Site {
             learners: vec![learner],
         };
         let versions = VersionRange::exactly(Version::new(3, 6, 5));
-        let keeper = BaseKeeper {
-            archiver: Arc::clone(&archiver),
+        let source = LogSource {
             timeline: self.timeline(),
             learner,
-            primary: Box::new(self.primary.clone()),
-            connections: Default::default(),
+            snapshots: Arc::new(self.primary.clone()),
         };
-        let running = AbortOnDropHandle::new(tokio::spawn(Arc::clone(&archiver).run()));
-        self.instance = Some(Instance {
-            recorder: Recorder::new(Arc::clone(&archiver), self.timeline(), end, versions),
-            archiver,
-            status,
-            tasks: [running, keeper.spawn()],
-        });
+        let instance = self.instance.as_mut().unwrap();
+        instance.recorder = Some(Recorder::new(
+            Arc::clone(&instance.archiver),
+            source,
+            end,
+            versions,
+        ));
+    }
+
+    pub(super) fn end_log(&mut self) {
+        self.instance.as_mut().unwrap().recorder = None;
     }
 
     pub(super) async fn kill(&mut self) {
         let instance = self.instance.take().unwrap();
-        for task in instance.tasks {
-            task.abort();
-            assert!(task.await.unwrap_err().is_cancelled());
-        }
+        instance.task.abort();
+        assert!(instance.task.await.unwrap_err().is_cancelled());
         // Waits for the spool's thread, without syncing any file.
         instance.archiver.sync(u64::MAX).await.unwrap();
     }
 
-    /// Delivers the new entries to the instance.
+    /// Delivers the new entries to the instance, if it receives the log.
     pub(super) fn record(&mut self) {
-        let recorder = &mut self.instance.as_mut().unwrap().recorder;
+        let Some(recorder) = &mut self.instance.as_mut().unwrap().recorder else {
+            return;
+        };
         let model = self.primary.lock();
         recorder.append(&model.log[self.recorded.0 as usize..]);
         recorder.confirm(Instant::now());

@@ -263,7 +263,7 @@ fn replace_learner(site: &mut Site, id: u64) {
     site.begin_timeline();
 }
 
-fn write(primary: &Primary, random: &mut Rng) {
+pub(super) fn write(primary: &Primary, random: &mut Rng) {
     for _ in 0..random.usize(..3) {
         let key = format!("key{}", random.u8(..6));
         match random.u8(..4) {

@@ -41,9 +41,11 @@ pub async fn descends(
         .await
         .ok()
         .flatten();
+    let was_watched =
+        |promoted: Timeline| archived.is_watch() && promoted.cluster == archived.cluster;
     if record
         .and_then(|record| promoted_timeline(&record.value))
-        .is_some_and(is_descendant)
+        .is_some_and(|promoted| is_descendant(promoted) || was_watched(promoted))
     {
         return Ok(true);
     }
@@ -52,7 +54,9 @@ pub async fn descends(
         let revision = status.header().map_or(0, |header| header.revision());
         revision.unsigned_abs() > status.raft_index() + 1
     });
-    if is_restored && shares_a_write(&undo.past, cluster).await? {
+    // Without a learner, only the keys are evidence.
+    let is_watched = archived.is_watch() && archived.cluster == id;
+    if (is_restored || is_watched) && shares_a_write(&undo.past, cluster).await? {
         return Ok(true);
     }
     let mut ranges = catalog.usable_ranges().into_iter();

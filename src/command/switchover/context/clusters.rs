@@ -17,7 +17,7 @@ use crate::command::freeze_alarms::{frozen_by, half_frozen_by};
 use crate::command::primary_status::sort_endpoints;
 use crate::command::sites::Surveyor;
 use crate::command::wait_for_stream;
-use crate::config::{ClusterConfig, Hook};
+use crate::config::{ArchiveUrl, ClusterConfig, Hook};
 use crate::etcd::auth_session::AuthSession;
 use crate::etcd::command_hints::Connections;
 use crate::etcd::ids::{ClusterId, MemberId};
@@ -110,8 +110,9 @@ impl Default for Margins {
 pub struct RecoveryOptions {
     /// Data directories of stopped members.
     pub data_dirs: Vec<PathBuf>,
-    /// Promote without the entries that only the reachable members of the primary have.
+    /// Promote without the entries that only reachable members, or the archive, have.
     pub accepts_loss: bool,
+    pub archive: Option<ArchiveUrl>,
 }
 
 pub(crate) struct EarlierFreezes {

@@ -10,6 +10,7 @@ mod pacer;
 pub(super) mod prepare_switch;
 pub(super) mod promote;
 pub(super) mod recover_entries;
+pub(super) mod recover_from_archive;
 pub(super) mod refuse_live_primary;
 pub(super) mod refuse_stray_writes;
 pub(super) mod switch;

@@ -3,6 +3,7 @@
 
 use super::lost_primary::{LostPrimary, returned, unless_returned};
 use super::recover_entries::recover_entries;
+use super::recover_from_archive::recover_from_archive;
 use super::refuse_live_primary::check_primary_is_lost;
 use super::take_over;
 use super::wait_for_instance;
@@ -22,13 +23,22 @@ use crate::status::Writability;
 const NOT_GUARDED: &str = "ignored --fence-primary: the old primary was made a standby, or an \
                            earlier version promoted this cluster";
 
-/// Writes what is left of the primary to the standby. Returns the number of recovered entries.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Recovered {
+    pub(crate) entries: u64,
+    /// The primary is known to have reached this revision.
+    pub(crate) revision: Revision,
+    /// What the archive has, and the standby still lacks.
+    pub(crate) missing: u64,
+}
+
+/// Writes what is left of the primary to the standby.
 pub(crate) async fn recover(
     clusters: &Clusters,
     assessment: &Assessment,
     lost_primary: Option<&LostPrimary>,
     steps: &mut Steps<'_>,
-) -> Result<u64, Fatal> {
+) -> Result<Recovered, Fatal> {
     let (mut standby, _) = clusters.standby().await?;
     require_free_space(&mut standby).await?;
     if assessment.is_unguarded {
@@ -52,17 +62,29 @@ pub(crate) async fn recover(
         "replication-stopped",
         format!("replication has stopped at index {index}"),
     );
-    Box::pin(recover_entries(clusters, assessment, steps)).await
+    let mut recovered = Recovered {
+        entries: Box::pin(recover_entries(clusters, assessment, steps)).await?,
+        revision: Revision(assessment.primary.revision().unwrap_or_default()),
+        missing: 0,
+    };
+    // A frozen primary has accepted no later write, and one that accepts writes is always ahead.
+    if assessment.checkpoint.frozen.is_none() && !assessment.primary.accepts_writes() {
+        let archived = Box::pin(recover_from_archive(clusters, steps)).await?;
+        recovered.missing = archived.missing;
+        recovered.entries += archived.recovered;
+        recovered.revision = recovered.revision.max(archived.revision);
+    }
+    Ok(recovered)
 }
 
 pub(crate) async fn take_stream(
     clusters: &Clusters,
-    assessment: &Assessment,
+    recovered: Recovered,
     steps: &mut Steps<'_>,
 ) -> Result<Replica<EtcdStandby>, Fatal> {
     let mut replica = Box::pin(take_over::take_stream(clusters, steps)).await?;
     // Record how far the primary was: its members may be gone at a second attempt.
-    replica.record_backlog_to(Revision(assessment.primary.revision().unwrap_or_default()));
+    replica.record_backlog_to(recovered.revision);
     if let Some(step) = watch::unknown_ttls(&replica) {
         steps.warning("lease-ttls-unknown", step);
     }

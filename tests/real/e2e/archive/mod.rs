@@ -1,7 +1,10 @@
 //! Tests the archive: `restore` compares restored clusters with the primary's own history, `faults`
 //! does so on a real S3 server under faults, and `undo` follows the runbook for deleted keys.
+//! `feeds` archives a watch, and `failover` recovers from the archive.
 
+mod failover;
 mod faults;
+mod feeds;
 mod hosts;
 mod restore;
 mod stores;

@@ -1,0 +1,167 @@
+//! Finds and reads the archived writes that a standby does not have, for a failover. Needs neither
+//! a base nor a complete listing. IO.
+
+use std::time::Duration;
+
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use itertools::Itertools as _;
+use tokio::time::timeout;
+
+use crate::archive::catalog::Catalog;
+use crate::archive::note::Note;
+use crate::archive::object::{Object, Segment, Timeline};
+use crate::archive::read_error::ReadError;
+use crate::archive::segment;
+use crate::archive::store::{Store, Tail};
+use crate::etcd::ids::{RaftIndex, Revision};
+use crate::etcd::pb::archivepb::Record;
+use crate::exit::{Cause, Fatal};
+use crate::ledger::checkpoint::Checkpoint;
+
+/// Clients are waiting.
+const RESPONSE_WITHIN: Duration = Duration::from_secs(3);
+const READ_WITHIN: Duration = Duration::from_secs(60);
+const REQUESTS_MAX: usize = 32;
+/// By this factor a listing starts further back, until it has the segment with a given index.
+const LOOK_BACK_FACTOR: u64 = 64;
+
+/// The end of a timeline, from some index on.
+#[derive(Clone, Debug)]
+pub struct Remainder {
+    pub timeline: Timeline,
+    /// They continue from that index without a gap.
+    pub segments: Vec<Object<Segment>>,
+    /// The timeline's last index, which may lie after a gap.
+    pub last: RaftIndex,
+    /// True if the timeline is known to record the history that the standby has.
+    pub is_same_history: bool,
+}
+
+pub struct LaterWrites {
+    store: Store,
+    notes: Catalog,
+    /// The timeline of the standby's own learner.
+    own: Timeline,
+}
+
+/// The timeline that an instance records beside this checkpoint, if it is a learner.
+pub(super) fn timeline_of(checkpoint: &Checkpoint) -> Timeline {
+    let learner = checkpoint.member.stored_id();
+    Timeline::new(checkpoint.primary, learner, &checkpoint.ledger.digest_key)
+}
+
+impl LaterWrites {
+    pub async fn open(store: Store, checkpoint: &Checkpoint) -> Result<Self, Fatal> {
+        Ok(Self {
+            notes: within(RESPONSE_WITHIN, store.list_notes()).await?,
+            own: timeline_of(checkpoint),
+            store,
+        })
+    }
+
+    /// The log after `index`, if it has any entry.
+    pub async fn log_after(&self, index: RaftIndex) -> Result<Option<Remainder>, Fatal> {
+        self.remainder(self.own, index).await
+    }
+
+    /// The watches of the primary that go beyond `revision`, the furthest first.
+    pub async fn watches_after(&self, revision: Revision) -> Result<Vec<Remainder>, Fatal> {
+        let announced = self.notes.notes.iter().filter_map(|note| match note {
+            Note::Link { timeline, .. } => Some(*timeline),
+            Note::Join { .. } | Note::Verdict { .. } => None,
+        });
+        let watches = announced
+            .filter(|timeline| timeline.is_watch() && timeline.cluster == self.own.cluster);
+        let index = RaftIndex(revision.0.unsigned_abs());
+        let listings = watches
+            .dedup()
+            .map(|timeline| self.remainder(timeline, index))
+            .collect_vec();
+        let found: Vec<_> = stream::iter(listings)
+            .buffered(REQUESTS_MAX)
+            .try_collect()
+            .await?;
+        let found = found.into_iter().flatten();
+        Ok(found
+            .sorted_by_key(|remainder| remainder.last)
+            .rev()
+            .collect())
+    }
+
+    async fn remainder(
+        &self,
+        timeline: Timeline,
+        index: RaftIndex,
+    ) -> Result<Option<Remainder>, Fatal> {
+        let mut look_back = LOOK_BACK_FACTOR;
+        let listed = loop {
+            let after = RaftIndex(index.0.saturating_sub(look_back));
+            let listed = within(
+                READ_WITHIN,
+                self.store.list_segments(Tail { timeline, after }),
+            )
+            .await?;
+            if after.0 == 0
+                || listed
+                    .segments
+                    .first()
+                    .is_some_and(|first| first.content.after < index)
+            {
+                break listed.segments;
+            }
+            look_back = look_back.saturating_mul(LOOK_BACK_FACTOR);
+        };
+        // The segment with `index` itself shows whether a watch has the standby's history.
+        let mut reached = index;
+        let adjacent = listed.iter().filter(|segment| {
+            let Segment { after, last, .. } = segment.content;
+            let is_needed = after <= reached && (last > reached || after < index && last == index);
+            reached = reached.max(if is_needed { last } else { reached });
+            is_needed
+        });
+        let segments = adjacent.copied().collect();
+        let last = listed.iter().map(|segment| segment.content.last).max();
+        Ok(last.filter(|last| *last > index).map(|last| Remainder {
+            timeline,
+            segments,
+            last,
+            is_same_history: self.notes.are_joined(timeline, self.own),
+        }))
+    }
+
+    /// The records of these segments, in order.
+    pub async fn read(&self, segments: &[Object<Segment>]) -> Result<Vec<Record>, Fatal> {
+        let reads = segments
+            .iter()
+            .map(|segment| self.read_one(*segment))
+            .collect_vec();
+        within(
+            READ_WITHIN,
+            stream::iter(reads).buffered(REQUESTS_MAX).try_concat(),
+        )
+        .await
+    }
+
+    async fn read_one(&self, object: Object<Segment>) -> Result<Vec<Record>, Fatal> {
+        let mut content = Vec::new();
+        let mut receive = |part: &[u8]| {
+            content.extend_from_slice(part);
+            Ok(())
+        };
+        Box::pin(self.store.get(object, &mut receive)).await?;
+        Ok(segment::decode(&content).map_err(|error| ReadError::damaged(&object, &error))?)
+    }
+}
+
+async fn within<T>(
+    limit: Duration,
+    request: impl Future<Output = Result<T, Fatal>>,
+) -> Result<T, Fatal> {
+    let silent = |_| {
+        Fatal::new(
+            Cause::Failed,
+            format!("the archive does not respond within {limit:?}"),
+        )
+    };
+    timeout(limit, Box::pin(request)).await.map_err(silent)?
+}

@@ -1,0 +1,60 @@
+//! Chooses the order in which the log is read from one base to the next, so that each revision is
+//! seen once although the timelines of a group overlap. Pure.
+
+use std::cmp::Reverse;
+
+use crate::archive::object::{Base, Object};
+use crate::archive::range::Range;
+use crate::etcd::ids::Revision;
+
+/// A base, and its log up to the next base.
+#[derive(Clone, Copy)]
+pub(super) struct Stretch<'r, 'a> {
+    pub(super) range: &'r Range<'a>,
+    pub(super) base: &'a Object<Base>,
+    pub(super) next: Option<&'a Object<Base>>,
+}
+
+impl<'r, 'a> Stretch<'r, 'a> {
+    /// In log order.
+    pub(super) fn all_of(range: &'r Range<'a>) -> impl Iterator<Item = Self> {
+        range
+            .bases
+            .iter()
+            .enumerate()
+            .map(move |(place, base)| Self {
+                range,
+                base,
+                next: range.bases.get(place + 1).copied(),
+            })
+    }
+
+    pub(super) fn first_revision(&self) -> Revision {
+        self.base.content.revision
+    }
+
+    fn revision_bound(&self) -> Revision {
+        self.next
+            .map_or(self.range.revision_bound(), |next| next.content.revision)
+    }
+}
+
+/// Removes the stretch of a group that is read next, after the revisions up to `seen`. A log is
+/// preferred, because it also has the requests and their users.
+pub(super) fn take_next<'r, 'a>(
+    unread: &mut Vec<Stretch<'r, 'a>>,
+    seen: Option<Revision>,
+) -> Option<Stretch<'r, 'a>> {
+    unread.retain(|stretch| Some(stretch.revision_bound()) > seen);
+    let earliest = unread.iter().map(Stretch::first_revision).min();
+    let start = seen.max(earliest)?;
+    let places = (0..unread.len()).filter(|place| unread[*place].first_revision() <= start);
+    let best = places.min_by_key(|place| {
+        let stretch = &unread[*place];
+        (
+            stretch.base.timeline.feed,
+            Reverse(stretch.first_revision()),
+        )
+    })?;
+    Some(unread.remove(best))
+}

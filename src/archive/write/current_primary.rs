@@ -1,0 +1,63 @@
+//! The interface through which the archiver watches the cluster that has the clients.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use tokio::time::Instant;
+
+use super::fetch_base::Snapshots;
+use super::watch_position::WatchPosition;
+use crate::archive::range::Head;
+use crate::etcd::ids::{ClusterId, Revision};
+use crate::etcd::pb::archivepb::LeaseTtl;
+use crate::etcd::pb::storagepb::KeyValue;
+use crate::exit::Fatal;
+
+#[async_trait]
+pub trait CurrentPrimary: Send + Sync {
+    /// From a linearizable read.
+    async fn head(&self) -> Result<Head, Fatal>;
+
+    /// Watches all keys. Starts at the revision of `resume` if the cluster may still have that
+    /// history and can catch up without harm, and otherwise now. `attempt` counts the consecutive
+    /// failures.
+    async fn watch(
+        &self,
+        resume: Option<WatchPosition>,
+        attempt: usize,
+    ) -> Result<OpenWatch, Fatal>;
+
+    fn snapshots(&self, cluster: ClusterId) -> Arc<dyn Snapshots>;
+}
+
+pub struct OpenWatch {
+    pub cluster: ClusterId,
+    /// Every later revision is delivered. A resumed watch first delivers this one again, unless it
+    /// is compacted.
+    pub start: Revision,
+    pub is_resumed: bool,
+    /// See [`WatchPosition::index_lead`].
+    pub index_lead: Option<i64>,
+    pub events: Box<dyn EventStream>,
+}
+
+#[async_trait]
+pub trait EventStream: Send {
+    async fn next(&mut self) -> Result<Delivery, WatchEnd>;
+}
+
+pub enum Delivery {
+    /// The events of whole, consecutive revisions.
+    Revisions {
+        events: Vec<KeyValue>,
+        leases: Vec<LeaseTtl>,
+    },
+    /// Every revision from before this time has been delivered.
+    Complete(Instant),
+}
+
+pub struct WatchEnd {
+    pub error: Fatal,
+    /// False if the next revisions cannot be had from a watch, as after a compaction.
+    pub can_resume: bool,
+}

@@ -1,0 +1,133 @@
+//! Polls the primary and the store while this instance has no log to archive, to learn whether a
+//! watch can be opened and whether another instance records. IO.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::archiver::Archiver;
+use super::current_primary::CurrentPrimary;
+use super::other_instances::{OtherInstances, Sighting};
+use super::status::Task;
+use crate::archive::object::{Object, Segment};
+use crate::archive::time::SEGMENT_STEP_MAX;
+use crate::etcd::ids::ClusterId;
+use crate::exit::Fatal;
+
+const POLL_EVERY: Duration = Duration::from_secs(3);
+/// A store that hangs must not keep the primary from being polled.
+const LISTED_WITHIN: Duration = Duration::from_secs(3);
+
+pub(super) struct Lookout {
+    pub(super) archiver: Arc<Archiver>,
+    pub(super) primary: Arc<dyn CurrentPrimary>,
+    /// `None` while the primary does not respond.
+    pub(super) others: watch::Sender<Option<OtherInstances>>,
+}
+
+impl Lookout {
+    pub(super) async fn run(self) {
+        let started = Instant::now();
+        let mut responded_at = started;
+        loop {
+            let known = *self.others.borrow();
+            let observed = Box::pin(self.observe(known, started)).await;
+            self.others.send_replace(observed.as_ref().ok().copied());
+            if observed.is_ok() {
+                responded_at = Instant::now();
+            }
+            // Replication reports a short outage of its primary.
+            if observed.is_ok()
+                || !self.archiver.setup.has_learner
+                || responded_at.elapsed() > SEGMENT_STEP_MAX
+            {
+                let observed = observed.map_err(|error| self.archiver.complete(error));
+                Task::Primary.report(&self.archiver.inventory.status, observed);
+            }
+            sleep(POLL_EVERY).await;
+        }
+    }
+
+    async fn observe(
+        &self,
+        known: Option<OtherInstances>,
+        started: Instant,
+    ) -> Result<OtherInstances, Fatal> {
+        let is_due =
+            known.is_some_and(|known| known.is_overdue(Instant::now()) && !known.is_neglected);
+        // The instance's other tasks report a store that fails.
+        let mut is_complete = false;
+        if is_due {
+            is_complete = self.archiver.inventory.refresh().await.is_ok();
+        } else if let Some(known) = known {
+            let _is_listed = timeout(LISTED_WITHIN, self.list_news(known.head.cluster)).await;
+        }
+        let head = self.primary.head().await?;
+        let now = Instant::now();
+        let mut others = known
+            .filter(|known| known.head.cluster == head.cluster)
+            .unwrap_or_else(|| OtherInstances::new(head, self.is_current(head.cluster), now));
+        let sighting = self
+            .last_sighting(head.cluster)
+            .filter(|sighting| sighting.at >= started);
+        others.observe(sighting, head, now);
+        others.is_neglected |= is_complete && others.is_overdue(now);
+        Ok(others)
+    }
+
+    /// One request, for the timeline that another instance most likely records.
+    async fn list_news(&self, cluster: ClusterId) {
+        let inventory = &self.archiver.inventory;
+        let Some(newest) = self.newest_foreign_segment(cluster) else {
+            return;
+        };
+        // A watch of this instance ends at the other's next base.
+        let is_watching = inventory.own_watch().is_some();
+        if let Err(error) = inventory.list_news(newest, is_watching).await {
+            tracing::debug!(%error, "cannot look for other instances");
+        }
+    }
+
+    fn newest_foreign_segment(&self, cluster: ClusterId) -> Option<Object<Segment>> {
+        let inventory = &self.archiver.inventory;
+        let own = inventory.own_watch();
+        let sighted = self
+            .last_sighting(cluster)
+            .map(|sighting| sighting.timeline);
+        let catalog = inventory.catalog.borrow();
+        let foreign = catalog
+            .segments
+            .iter()
+            .filter(|segment| segment.timeline.cluster == cluster && Some(segment.timeline) != own);
+        let newest =
+            foreign.max_by_key(|segment| (Some(segment.timeline) == sighted, segment.content.time));
+        catalog.segments_of(newest?.timeline).next_back().copied()
+    }
+
+    fn last_sighting(&self, cluster: ClusterId) -> Option<Sighting> {
+        let sightings = self.archiver.inventory.sightings.borrow();
+        let of_cluster = sightings
+            .iter()
+            .filter(|(timeline, _)| timeline.cluster == cluster);
+        // While a watch stands in for a log that is not steady yet, both are seen.
+        let sightings = of_cluster.map(|(timeline, at)| Sighting {
+            timeline: *timeline,
+            at: *at,
+        });
+        sightings.max_by_key(|sighting| (sighting.at, sighting.timeline.feed))
+    }
+
+    fn is_current(&self, cluster: ClusterId) -> bool {
+        let now = self.archiver.settings.clock.now();
+        let newest = self.newest_foreign_segment(cluster);
+        newest.is_some_and(|segment| now.since(segment.content.time) < SEGMENT_STEP_MAX)
+    }
+}
+
+impl Drop for Lookout {
+    fn drop(&mut self) {
+        Task::Primary.clear(&self.archiver.inventory.status);
+    }
+}

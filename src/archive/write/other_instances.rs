@@ -1,0 +1,105 @@
+//! Judges from the store whether another instance records the primary. Without a standby there is
+//! no lock that could tell. Pure.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::archive::object::Timeline;
+use crate::archive::range::Head;
+use crate::archive::time::SEGMENT_STEP_MAX;
+
+/// After a write, the recording instance has this long to store a segment. It includes the time in
+/// which that instance changes its feed.
+const WRITE_STORED_WITHIN: Duration = Duration::from_secs(12);
+
+/// A new segment of another process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Sighting {
+    pub(super) timeline: Timeline,
+    pub(super) at: Instant,
+}
+
+/// What an instance has observed since the primary began to respond.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct OtherInstances {
+    pub(super) head: Head,
+    pub(super) responds_since: Instant,
+    sighting: Option<Sighting>,
+    /// By when another instance must store its next segment.
+    due: Instant,
+    /// Set once a complete listing has shown that the segment is missing.
+    pub(super) is_neglected: bool,
+}
+
+impl OtherInstances {
+    /// `is_current` is true if the archive has a recent segment of this cluster.
+    pub(super) fn new(head: Head, is_current: bool, now: Instant) -> Self {
+        Self {
+            head,
+            responds_since: now,
+            sighting: None,
+            due: now
+                + if is_current {
+                    SEGMENT_STEP_MAX
+                } else {
+                    WRITE_STORED_WITHIN
+                },
+            is_neglected: false,
+        }
+    }
+
+    /// `head` must be read after the listing, so that a later write is in no listed segment.
+    pub(super) fn observe(&mut self, sighting: Option<Sighting>, head: Head, now: Instant) {
+        if sighting.is_some() && sighting != self.sighting {
+            self.sighting = sighting;
+            self.due = now + SEGMENT_STEP_MAX;
+            self.is_neglected = false;
+        } else if head.revision != self.head.revision {
+            self.due = self.due.min(now + WRITE_STORED_WITHIN);
+        }
+        self.head = head;
+    }
+
+    pub(super) fn is_overdue(&self, now: Instant) -> bool {
+        now >= self.due
+    }
+
+    /// The timeline that another instance records.
+    pub(super) fn recorded(&self) -> Option<Timeline> {
+        let sighting = self.sighting.filter(|_| !self.is_neglected);
+        sighting.map(|sighting| sighting.timeline)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::etcd::ids::{ClusterId, RaftIndex, Revision};
+
+    fn head(revision: i64) -> Head {
+        Head {
+            cluster: ClusterId(1),
+            index: RaftIndex(0),
+            revision: Revision(revision),
+        }
+    }
+
+    #[test]
+    fn a_segment_is_due_soon_after_a_write_and_later_while_the_primary_is_idle() {
+        let start = Instant::now();
+        let after = |seconds| start + Duration::from_secs(seconds);
+        let sighting = Some(Sighting {
+            timeline: Timeline::of_watch(ClusterId(1), 1),
+            at: start,
+        });
+        let mut others = OtherInstances::new(head(1), false, start);
+        assert!(others.is_overdue(after(12)));
+        others.observe(sighting, head(2), start);
+        others.observe(sighting, head(2), after(10));
+        assert!(!others.is_overdue(after(44)) && others.is_overdue(after(45)));
+        others.observe(sighting, head(3), after(20));
+        others.observe(sighting, head(4), after(25));
+        assert!(!others.is_overdue(after(31)) && others.is_overdue(after(32)));
+    }
+}

@@ -1,0 +1,260 @@
+//! Closes the gap between the end of the archive and a new watch. IO.
+//!
+//! A watch that catches up would delay the primary's writes. The watch's first base has the missed
+//! revisions in its history instead: it is named for the revision at which the archive ends, and
+//! the later revisions are stored as segments.
+
+use std::collections::BTreeMap;
+use std::io;
+
+use bytes::Bytes;
+
+use super::inventory::Inventory;
+use crate::archive::object::{Base, Object, Segment, Timeline};
+use crate::archive::read::{Loader, Replay, Until, events_of};
+use crate::archive::read_error::ReadError;
+use crate::archive::segment;
+use crate::archive::time::Timestamp;
+use crate::etcd::ids::{ClusterId, RaftIndex, Revision};
+use crate::etcd::pb::archivepb::{LeaseTtl, Record};
+use crate::ledger::checkpoint::{Checkpoint, StreamRecord};
+use crate::pipeline::reserved;
+use crate::snapshot::{self, Contents, DbFile, RevisionChanges};
+
+const SEGMENT_BYTES: usize = 4 << 20;
+/// The segments are kept in memory. More of them leave the gap open.
+const BACKLOG_BYTES_MAX: usize = 256 << 20;
+
+#[derive(Clone, Debug)]
+pub(super) struct Seam {
+    /// The cluster with which the archive ends, and its last state there.
+    cluster: ClusterId,
+    revision: Revision,
+    time: Timestamp,
+    /// The watch's first segment.
+    watched: Object<Segment>,
+    stream: String,
+}
+
+pub(super) struct StoredSegment {
+    pub(super) segment: Object<Segment>,
+    pub(super) content: Bytes,
+}
+
+/// The last promotion of a cluster.
+struct Opening {
+    revision: Revision,
+    replicated: Checkpoint,
+}
+
+/// `None` unless the timeline is a watch without a base, and the archive has an earlier one.
+pub(super) async fn find(
+    inventory: &Inventory,
+    loader: &Loader,
+    timeline: Timeline,
+) -> Option<Seam> {
+    loop {
+        let failure = match Box::pin(try_find(inventory, loader, timeline)).await {
+            Ok(seam) => return seam,
+            Err(failure) => failure,
+        };
+        // Each explained failure shortens the usable part of the archive.
+        if let Err(error) = inventory.learn_from(failure).await {
+            tracing::warn!(%error, "cannot read the end of the archive, so a gap may precede the watch");
+            return None;
+        }
+    }
+}
+
+async fn try_find(
+    inventory: &Inventory,
+    loader: &Loader,
+    timeline: Timeline,
+) -> Result<Option<Seam>, ReadError> {
+    if !timeline.is_watch()
+        || inventory
+            .catalog
+            .borrow()
+            .bases_of(timeline)
+            .next()
+            .is_some()
+    {
+        return Ok(None);
+    }
+    let catalog = inventory.catalog.borrow().clone();
+    let usable = catalog.usable_ranges();
+    let ends = catalog.ends(&usable).into_iter();
+    let end = ends.max_by_key(|end| (end.timeline().cluster == timeline.cluster, end.until));
+    let Some((end, watched)) = end.zip(catalog.segments_of(timeline).next()) else {
+        return Ok(None);
+    };
+    let mut revision = end.certain_revision();
+    if revision < end.revision_bound() {
+        // As for a restore, a later segment's etcd version may apply to earlier entries.
+        let ranges = catalog.ranges();
+        let whole = ranges
+            .iter()
+            .find(|range| range.bases.contains(&end.last_base()));
+        let mut replay = Box::pin(Replay::start(loader, *end.last_base())).await?;
+        let log = &whole.unwrap_or(end).segments;
+        revision = replay.roll(log, Until::Index(end.last)).await?.revision;
+    }
+    Ok(Some(Seam {
+        cluster: end.timeline().cluster,
+        revision,
+        time: end.until,
+        watched: *watched,
+        stream: inventory.store.stream.clone(),
+    }))
+}
+
+impl Seam {
+    /// Moves `base` back as far as the archive needs and the history allows. Returns the segments
+    /// between the base and the watch.
+    pub(super) fn close(
+        &self,
+        base: &mut Base,
+        database: &DbFile,
+        contents: &Contents,
+    ) -> io::Result<Vec<StoredSegment>> {
+        let opening = self.find_opening(database, contents)?;
+        let (wanted, is_seamless) = match opening {
+            // What a cluster had as a standby is no state of the primary.
+            Some(opening) if self.cluster != self.watched.timeline.cluster => {
+                let Opening {
+                    revision,
+                    replicated,
+                } = opening;
+                let has_all = (Revision(1)..=self.revision).contains(&replicated.revision);
+                (revision, replicated.primary == self.cluster && has_all)
+            }
+            Some(opening) if opening.revision > self.revision => (opening.revision, false),
+            _ if self.cluster == self.watched.timeline.cluster => (self.revision, true),
+            _ => return Ok(Vec::new()),
+        };
+        let revision = wanted.max(contents.compaction.revision());
+        if revision > contents.revision {
+            return Ok(Vec::new());
+        }
+        let Some(segments) = self.backlog_after(revision, database, contents)? else {
+            return Ok(Vec::new());
+        };
+        base.revision = revision;
+        base.index = RaftIndex(revision.0.unsigned_abs());
+        if is_seamless && revision == wanted {
+            base.time = base.time.min(self.time);
+        }
+        Ok(segments)
+    }
+
+    fn find_opening(&self, database: &DbFile, contents: &Contents) -> io::Result<Option<Opening>> {
+        let open = contents.keys.find(&reserved::open_key(&self.stream));
+        let record = contents.keys.find(&reserved::checkpoint_key(&self.stream));
+        let Some((open, record)) = open.zip(record) else {
+            return Ok(None);
+        };
+        let record = snapshot::value(database, record.value).map_err(io::Error::other)?;
+        let promotion = StreamRecord::decode(&record)
+            .ok()
+            .and_then(StreamRecord::promotion);
+        Ok(promotion.map(|promotion| Opening {
+            revision: open.created,
+            replicated: promotion.checkpoint,
+        }))
+    }
+
+    /// `None` if the revisions are too large.
+    fn backlog_after(
+        &self,
+        after: Revision,
+        database: &DbFile,
+        contents: &Contents,
+    ) -> io::Result<Option<Vec<StoredSegment>>> {
+        let mut backlog = Backlog {
+            watched: self.watched,
+            ttls: contents
+                .leases
+                .iter()
+                .map(|lease| (lease.id.0, lease.ttl))
+                .collect(),
+            first: after,
+            last: after,
+            frames: Vec::new(),
+            segments: Vec::new(),
+            bytes: 0,
+        };
+        let mut result = Ok(());
+        let read = snapshot::revisions(database, after, |changes| {
+            let is_missed = changes.revision.0.unsigned_abs() <= self.watched.content.after.0;
+            if is_missed && result.is_ok() && backlog.bytes <= BACKLOG_BYTES_MAX {
+                result = backlog.add(changes);
+            }
+        });
+        read.map_err(io::Error::other)?;
+        result.and_then(|()| backlog.end_segment())?;
+        let is_complete = backlog.last.0.unsigned_abs() >= self.watched.content.after.0;
+        Ok(is_complete.then_some(backlog.segments))
+    }
+}
+
+struct Backlog {
+    watched: Object<Segment>,
+    ttls: BTreeMap<i64, i64>,
+    /// `frames` has the revisions after `first`, up to `last`.
+    first: Revision,
+    last: Revision,
+    frames: Vec<u8>,
+    segments: Vec<StoredSegment>,
+    bytes: usize,
+}
+
+impl Backlog {
+    /// Ignores everything after a missing revision.
+    fn add(&mut self, changes: RevisionChanges) -> io::Result<()> {
+        let revision = changes.revision;
+        if revision.0 != self.last.0 + 1 {
+            return Ok(());
+        }
+        let events = events_of(changes);
+        let leases = events.iter().filter_map(|event| {
+            let seconds = *self.ttls.get(&event.lease)?;
+            Some(LeaseTtl {
+                id: event.lease,
+                seconds,
+            })
+        });
+        let record = Record {
+            time: self.watched.content.time.0,
+            after: self.last.0.unsigned_abs(),
+            leases: leases.collect(),
+            events,
+            is_backlog: true,
+            ..Record::default()
+        };
+        self.frames.extend(record.framed());
+        self.last = revision;
+        match self.frames.len() >= SEGMENT_BYTES {
+            true => self.end_segment(),
+            false => Ok(()),
+        }
+    }
+
+    fn end_segment(&mut self) -> io::Result<()> {
+        if self.frames.is_empty() {
+            return Ok(());
+        }
+        let stored = segment::compress(&std::mem::take(&mut self.frames))?;
+        let content = Segment {
+            after: RaftIndex(self.first.0.unsigned_abs()),
+            last: RaftIndex(self.last.0.unsigned_abs()),
+            ..self.watched.content
+        };
+        self.first = self.last;
+        self.bytes += stored.len();
+        self.segments.push(StoredSegment {
+            segment: Object::of(self.watched.timeline, content, &stored),
+            content: stored.into(),
+        });
+        Ok(())
+    }
+}

@@ -1,0 +1,51 @@
+//! Starts the archive's tasks that last as long as the process. IO.
+
+use std::sync::Arc;
+
+use tokio::runtime::Builder;
+use tokio::time::sleep;
+
+use super::archiver::{Archiver, UPLOAD_EVERY};
+use super::scrub;
+use super::status::Task;
+use super::supervisor::Supervisor;
+use super::verifier::Verifier;
+use crate::exit::{Cause, Fatal};
+
+/// Runs the tasks, which compress and hash, on a thread that replication does not use.
+pub fn start(archiver: &Arc<Archiver>) -> Result<(), Fatal> {
+    let failed = |error| Fatal::new(Cause::Failed, format!("cannot start archiving: {error}"));
+    let runtime = Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .map_err(failed)?;
+    let running = run(Arc::clone(archiver));
+    let thread = std::thread::Builder::new().name("archive".to_owned());
+    thread
+        .spawn(move || runtime.block_on(running))
+        .map(drop)
+        .map_err(failed)
+}
+
+/// A feed is recorded even while the store is unavailable.
+pub async fn run(archiver: Arc<Archiver>) {
+    let supervisor = Supervisor::new(Arc::clone(&archiver));
+    tokio::join!(Box::pin(supervisor.run()), Box::pin(tend_store(&archiver)));
+}
+
+async fn tend_store(archiver: &Archiver) {
+    let inventory = &archiver.inventory;
+    while Task::Upload
+        .report(&inventory.status, inventory.refresh().await)
+        .is_none()
+    {
+        sleep(UPLOAD_EVERY).await;
+    }
+    let verifier = Verifier::new(Arc::clone(inventory), archiver.loader.clone());
+    tokio::join!(
+        Box::pin(archiver.keep_uploading()),
+        Box::pin(inventory.keep_listing()),
+        Box::pin(verifier.run()),
+        Box::pin(scrub::run(inventory)),
+    );
+}

@@ -1,0 +1,316 @@
+//! Recovers the writes that only the archive has, because it kept recording while the standby was
+//! away: first the log's entries, and then the revisions of a watch.
+//!
+//! No failure here stops a failover. What is not recovered is reported, and stays restorable.
+
+use tokio::sync::{mpsc, watch};
+use tokio_util::sync::CancellationToken;
+
+use crate::archive::read::{LaterWrites, Remainder};
+use crate::archive::{Object, Segment, Timeline};
+use crate::command::switchover::context::clusters::Clusters;
+use crate::command::switchover::report::step_timings::Steps;
+use crate::etcd::ids::Revision;
+use crate::etcd::plural::pluralize;
+use crate::exit::{Cause, Fatal};
+use crate::ledger::checkpoint::Checkpoint;
+use crate::pipeline::entry::Committed;
+use crate::pipeline::resolve::Rules;
+use crate::pipeline::{ApplyRules, CommittedEntry, Feed};
+use crate::replica::{FollowEnd, Input, Replica, ReplicaStatus};
+use crate::source::watch::{ArchivedUpdates, adopt_checkpoint};
+use crate::standby::EtcdStandby;
+use crate::text::{Command, message, without_hints};
+
+/// The segments that are in memory at once.
+const SEGMENTS_AT_ONCE: usize = 32;
+/// The type of an entry that changes no member.
+const NORMAL_ENTRY: u32 = 0;
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct FromArchive {
+    pub(crate) recovered: u64,
+    /// The primary is known to have reached this revision.
+    pub(crate) revision: Revision,
+    /// How many entries or revisions of the standby's history were not recovered.
+    pub(crate) missing: u64,
+}
+
+struct Recovery<'a> {
+    clusters: &'a Clusters,
+    archive: LaterWrites,
+    checkpoint: Checkpoint,
+    result: FromArchive,
+    /// Why the last attempt has not recovered everything.
+    obstacle: String,
+}
+
+/// Writes of a timeline that the standby still lacks.
+struct Missing {
+    timeline: Timeline,
+    count: u64,
+    is_same_history: bool,
+}
+
+pub(crate) async fn recover_from_archive(
+    clusters: &Clusters,
+    steps: &mut Steps<'_>,
+) -> Result<FromArchive, Fatal> {
+    let Some(url) = clusters.recovery.archive.clone() else {
+        return Ok(FromArchive::default());
+    };
+    let checkpoint = read_checkpoint(clusters).await?;
+    let opening = async {
+        let store = url.open(&clusters.stream)?;
+        let location = store.location.to_string();
+        Ok::<_, Fatal>((LaterWrites::open(store, &checkpoint).await?, location))
+    };
+    let (archive, location) = match Box::pin(opening).await {
+        Ok(opened) => opened,
+        Err(error) => {
+            warn_unchecked(&error, steps);
+            return Ok(FromArchive::default());
+        }
+    };
+    let mut recovery = Box::new(Recovery {
+        clusters,
+        archive,
+        checkpoint,
+        result: FromArchive::default(),
+        obstacle: "the archive has a gap before them".to_owned(),
+    });
+    let missing = Box::pin(recovery.run()).await;
+    recovery.report(steps);
+    match missing {
+        Ok(None) => {}
+        Ok(Some(Missing {
+            timeline,
+            count,
+            is_same_history,
+        })) => {
+            recovery.result.missing = if is_same_history { count } else { 0 };
+            let amount = pluralize(
+                count,
+                if timeline.is_watch() {
+                    "revision"
+                } else {
+                    "entry"
+                },
+            );
+            let restore = Command::syncer("restore").arg("archived.db");
+            let restore = restore
+                .option("archive", &location)
+                .option("stream", &clusters.stream);
+            let obstacle = &recovery.obstacle;
+            let text = message![
+                "THE STANDBY LACKS {amount} that the archive has, because {obstacle}; hint: get \
+                 the primary's last state with ",
+                restore.option("timeline", timeline)
+            ];
+            steps.warning("archived-writes-missing", text.to_string());
+        }
+        Err(error) => warn_unchecked(&error, steps),
+    }
+    Ok(recovery.result)
+}
+
+fn warn_unchecked(error: &Fatal, steps: &mut Steps<'_>) {
+    let why = without_hints(&error.message);
+    let text =
+        format!("the archive may have writes that the standby lacks, and cannot be read: {why}");
+    steps.warning("archive-not-checked", text);
+}
+
+async fn read_checkpoint(clusters: &Clusters) -> Result<Checkpoint, Fatal> {
+    let (mut standby, _) = clusters.standby().await?;
+    Ok(clusters.checkpoint(&mut standby).await?.0)
+}
+
+impl Recovery<'_> {
+    async fn run(&mut self) -> Result<Option<Missing>, Fatal> {
+        let mut missing = None;
+        if self.checkpoint.source.traits().has_raft_index
+            && let Some(log) = self.archive.log_after(self.checkpoint.index).await?
+        {
+            let before = self.checkpoint.index;
+            if self.may_write(&log) {
+                let written = Box::pin(self.write_entries(&log)).await;
+                self.note(written).await?;
+            }
+            self.result.recovered += before.distance_to(self.checkpoint.index);
+            missing = (self.checkpoint.index < log.last).then(|| Missing {
+                timeline: log.timeline,
+                count: self.checkpoint.index.distance_to(log.last),
+                is_same_history: true,
+            });
+        }
+        // One watch may continue another.
+        loop {
+            let before = self.checkpoint.revision;
+            let watches = self.archive.watches_after(before).await?;
+            let Some(furthest) = watches.first() else {
+                return Ok(missing);
+            };
+            for watched in &watches {
+                if self.checkpoint.revision == before && self.may_write(watched) {
+                    let written = Box::pin(self.write_revisions(watched)).await;
+                    self.note(written).await?;
+                }
+            }
+            self.result.recovered += self.checkpoint.revision.0.abs_diff(before.0);
+            if self.checkpoint.revision == before {
+                return Ok(Some(self.missing_of(furthest)));
+            }
+            missing = None;
+        }
+    }
+
+    fn missing_of(&mut self, watched: &Remainder) -> Missing {
+        let revision = Revision(watched.last.0.cast_signed());
+        if watched.is_same_history {
+            self.result.revision = revision;
+        }
+        Missing {
+            timeline: watched.timeline,
+            count: revision.0.abs_diff(self.checkpoint.revision.0),
+            is_same_history: watched.is_same_history,
+        }
+    }
+
+    fn may_write(&mut self, remainder: &Remainder) -> bool {
+        let obstacle = if self.clusters.recovery.accepts_loss {
+            "--accept-loss is set"
+        } else if !self.checkpoint.is_consistent() {
+            "a snapshot is half installed"
+        } else if remainder.segments.is_empty() {
+            "the archive has a gap before them"
+        } else {
+            return true;
+        };
+        obstacle.clone_into(&mut self.obstacle);
+        false
+    }
+
+    /// Even a failed attempt may have advanced the standby.
+    async fn note(&mut self, written: Result<(), Fatal>) -> Result<(), Fatal> {
+        if let Err(error) = written {
+            self.obstacle = without_hints(&error.message).to_string();
+        }
+        self.checkpoint = read_checkpoint(self.clusters).await?;
+        Ok(())
+    }
+
+    async fn take_stream(&self) -> Result<Box<Replica<EtcdStandby>>, Fatal> {
+        let (standby, _) = self.clusters.standby().await?;
+        let taking = self
+            .clusters
+            .take_over_stream(standby, ReplicaStatus::default());
+        Ok(Box::new(Box::pin(taking).await?))
+    }
+
+    async fn write_entries(&self, log: &Remainder) -> Result<(), Fatal> {
+        let mut replica = self.take_stream().await?;
+        let by_version = log
+            .segments
+            .chunk_by(|one, next| one.content.versions == next.content.versions);
+        for segments in by_version.flat_map(|same| same.chunks(SEGMENTS_AT_ONCE)) {
+            let rules = rules_of(&segments[0])?;
+            let mut reached = replica.checkpoint().index.0;
+            let records = self.archive.read(segments).await?;
+            let mut entries = records
+                .into_iter()
+                .flat_map(|record| record.entries)
+                .filter(|entry| {
+                    let is_next = entry.index == reached + 1;
+                    reached += u64::from(is_next);
+                    is_next
+                })
+                .peekable();
+            let normal =
+                std::iter::from_fn(|| entries.next_if(|entry| entry.r#type == NORMAL_ENTRY));
+            let committed = normal.map(|entry| CommittedEntry {
+                entry: Committed::from(entry),
+                members: None,
+            });
+            Box::pin(write(&mut replica, committed.collect(), rules)).await?;
+            if entries.peek().is_some() {
+                return Err(Fatal::new(
+                    Cause::Failed,
+                    "the primary's members changed before them",
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    async fn write_revisions(&self, watched: &Remainder) -> Result<(), Fatal> {
+        let mut replica = self.take_stream().await?;
+        let scope = self.checkpoint.checked_scope()?;
+        let mut archived = ArchivedUpdates::new(replica.state(), watched.is_same_history);
+        for segments in watched.segments.chunks(SEGMENTS_AT_ONCE) {
+            let updates = archived.of(&self.archive.read(segments).await?, &scope);
+            if !archived.is_same_history {
+                let text = "they are not known to continue the standby's history";
+                return Err(Fatal::new(Cause::Failed, text));
+            }
+            adopt_checkpoint(&mut replica);
+            Box::pin(write(&mut replica, updates, Rules::newest())).await?;
+        }
+        Ok(())
+    }
+
+    fn report(&self, steps: &mut Steps<'_>) {
+        if self.result.recovered == 0 {
+            return;
+        }
+        let limit = match self.checkpoint.source.traits().has_raft_index {
+            true => "",
+            false => "; a watch has recorded no change of users or roles",
+        };
+        let entries = pluralize(self.result.recovered, "entry");
+        let revision = self.checkpoint.revision;
+        steps.progress(
+            "recovered-from-archive",
+            format!("recovered {entries} from the archive, up to revision {revision}{limit}"),
+        );
+    }
+}
+
+fn rules_of(segment: &Object<Segment>) -> Result<Rules, Fatal> {
+    let versions = segment
+        .content
+        .versions
+        .iter()
+        .flat_map(|range| range.candidates());
+    let mut rules = versions.map(|version| Rules::of(version).ok());
+    let first = rules.next().flatten();
+    first
+        .filter(|_| rules.all(|other| other == first))
+        .ok_or_else(|| {
+            Fatal::new(
+                Cause::Failed,
+                "the etcd version that applied them is unknown",
+            )
+        })
+}
+
+async fn write(
+    replica: &mut Replica<EtcdStandby>,
+    changes: Vec<impl Feed>,
+    rules: Rules,
+) -> Result<(), Fatal> {
+    let (sender, entries) = mpsc::unbounded_channel();
+    sender.send(changes).map_err(|_| Fatal::panicked())?;
+    drop(sender);
+    let (_judging, judge) = watch::channel(Ok(ApplyRules::Fixed(rules)));
+    let input = Input {
+        entries,
+        durable: watch::Sender::default(),
+        primary: None,
+        judge,
+        hurry: None,
+    };
+    let end: FollowEnd = Box::pin(replica.follow(input, &CancellationToken::new())).await;
+    end.halt()
+        .map_or(Ok(()), |halt| Err(Fatal::new(halt.cause, halt.reason)))
+}

@@ -1,0 +1,230 @@
+//! Gives the archiver a watch of all keys of the cluster that has the clients. IO.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use itertools::Itertools as _;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+use tokio_util::task::AbortOnDropHandle;
+
+use super::{Interruption, Reader, WatchedPrimary};
+use crate::archive::Head;
+use crate::archive::write::{
+    CurrentPrimary, Delivery, EventStream, Identity, LivePrimary, OpenWatch, Snapshots, WatchEnd,
+    WatchPosition, choose_member,
+};
+use crate::client::{Cluster, Role};
+use crate::config::ClusterConfig;
+use crate::etcd::ids::{ClusterId, LeaseId, Revision};
+use crate::etcd::pb::archivepb::LeaseTtl;
+use crate::etcd::pb::storagepb::KeyValue;
+use crate::exit::Fatal;
+use crate::pipeline::scope::Scope;
+
+/// A member serves a watch that is further behind under the lock that all writes need. The archive
+/// then takes a base instead.
+const CATCH_UP_MAX: i64 = 10_000;
+const READ_HEAD_EVERY: Duration = Duration::from_millis(500);
+/// An ID can be granted again with another TTL, so the known TTLs are dropped now and then.
+const TTLS_KEPT_FOR: Duration = Duration::from_secs(60);
+
+type CurrentConfig = Arc<dyn Fn() -> ClusterConfig + Send + Sync>;
+
+pub struct ArchivedCluster {
+    config: CurrentConfig,
+}
+
+impl ArchivedCluster {
+    /// `config` has the cluster's current endpoints.
+    pub fn new(config: impl Fn() -> ClusterConfig + Send + Sync + 'static) -> Self {
+        Self {
+            config: Arc::new(config),
+        }
+    }
+}
+
+fn connect(config: &CurrentConfig) -> Cluster {
+    config().cluster(Role::PRIMARY, Duration::ZERO)
+}
+
+#[async_trait]
+impl CurrentPrimary for ArchivedCluster {
+    async fn head(&self) -> Result<Head, Fatal> {
+        Head::read(&connect(&self.config)).await
+    }
+
+    async fn watch(
+        &self,
+        resume: Option<WatchPosition>,
+        attempt: usize,
+    ) -> Result<OpenWatch, Fatal> {
+        let member = choose_member(&connect(&self.config), attempt).await?;
+        let config = (self.config)().starting_at(member.endpoint());
+        let primary = WatchedPrimary::discover(&config, &Scope::all()).await?;
+        let resumed = Box::pin(resumable(&primary, resume)).await?;
+        let reader = Reader::open(&primary, resumed).await?;
+        let index_lead = primary.progress.borrow().index_lead;
+        Ok(OpenWatch {
+            cluster: primary.id,
+            start: reader.start,
+            is_resumed: resumed.is_some(),
+            index_lead,
+            events: Box::new(Events::new(primary, reader)),
+        })
+    }
+
+    fn snapshots(&self, cluster: ClusterId) -> Arc<dyn Snapshots> {
+        let config = Arc::clone(&self.config);
+        Arc::new(LivePrimary {
+            connect: Box::new(move || connect(&config)),
+            identity: Identity::Cluster(cluster),
+        })
+    }
+}
+
+/// The revision at which the watch can resume. Also records the primary's lead.
+async fn resumable(
+    primary: &WatchedPrimary,
+    position: Option<WatchPosition>,
+) -> Result<Option<Revision>, Interruption> {
+    let head = primary.head().await?;
+    let position = position.filter(|position| {
+        position.timeline.cluster == primary.id
+            && (0..=CATCH_UP_MAX).contains(&(head.0 - position.revision.0))
+    });
+    let expect = |lead| {
+        primary
+            .progress
+            .send_modify(|progress| progress.index_lead = lead)
+    };
+    expect(position.and_then(|position| position.index_lead));
+    match primary.check_history().await {
+        Ok(()) => Ok(position.map(|position| position.revision)),
+        Err(Interruption::NewHistory(_)) => {
+            expect(None);
+            primary.check_history().await.map(|()| None)
+        }
+        Err(other) => Err(other),
+    }
+}
+
+/// A linearizable read.
+#[derive(Clone, Copy)]
+struct Reading {
+    revision: Revision,
+    asked: Instant,
+}
+
+struct Events {
+    primary: WatchedPrimary,
+    reader: Reader,
+    delivered: Revision,
+    readings: watch::Receiver<Option<Reading>>,
+    /// The reading that the watch has not reached yet.
+    awaited: Option<Reading>,
+    ttls: HashMap<LeaseId, Option<i64>>,
+    ttls_since: Instant,
+    _reading: AbortOnDropHandle<()>,
+}
+
+impl Events {
+    fn new(primary: WatchedPrimary, reader: Reader) -> Self {
+        let (sender, readings) = watch::channel(None);
+        let reading = tokio::spawn(keep_reading(primary.clone(), sender));
+        Self {
+            delivered: reader.start,
+            primary,
+            reader,
+            readings,
+            awaited: None,
+            ttls: HashMap::new(),
+            ttls_since: Instant::now(),
+            _reading: AbortOnDropHandle::new(reading),
+        }
+    }
+
+    /// A TTL that cannot be read is omitted, because the keys matter more.
+    async fn leases_of(&mut self, events: &[KeyValue]) -> Vec<LeaseTtl> {
+        if self.ttls_since.elapsed() > TTLS_KEPT_FOR {
+            self.ttls.clear();
+            self.ttls_since = Instant::now();
+        }
+        let ids = events
+            .iter()
+            .filter(|event| event.lease != 0)
+            .map(|event| LeaseId(event.lease));
+        let ids = ids.unique().collect_vec();
+        let unknown = ids
+            .iter()
+            .copied()
+            .filter(|id| !self.ttls.contains_key(id))
+            .collect_vec();
+        match self.primary.cluster.granted_ttls(unknown).await {
+            Ok(ttls) => self.ttls.extend(ttls),
+            Err(failure) => tracing::warn!(%failure, "archiving leases without their TTLs"),
+        }
+        let known = ids.into_iter().filter_map(|id| {
+            let seconds = (*self.ttls.get(&id)?)?;
+            Some(LeaseTtl { id: id.0, seconds })
+        });
+        known.collect()
+    }
+}
+
+/// The reader ends the watch if its own reads fail.
+async fn keep_reading(primary: WatchedPrimary, readings: watch::Sender<Option<Reading>>) {
+    loop {
+        sleep(READ_HEAD_EVERY).await;
+        let asked = Instant::now();
+        if let Ok(revision) = primary.head().await {
+            readings.send_replace(Some(Reading { revision, asked }));
+        }
+    }
+}
+
+#[async_trait]
+impl EventStream for Events {
+    async fn next(&mut self) -> Result<Delivery, WatchEnd> {
+        let revisions = loop {
+            if let Some(reading) = self
+                .awaited
+                .take_if(|reading| reading.revision <= self.delivered)
+            {
+                return Ok(Delivery::Complete(reading.asked));
+            }
+            tokio::select! {
+                biased;
+                Ok(()) = self.readings.changed(), if self.awaited.is_none() => {
+                    self.awaited = *self.readings.borrow();
+                }
+                taken = self.reader.take() => break taken.map_err(end_of)?,
+            }
+        };
+        let last = revisions
+            .last()
+            .map_or(self.delivered, |revised| revised.revision);
+        self.delivered = last;
+        self.primary.progress.send_modify(|progress| {
+            progress.note_durable(last);
+        });
+        let events = revisions
+            .into_iter()
+            .flat_map(|revised| revised.events)
+            .collect_vec();
+        let leases = self.leases_of(&events).await;
+        Ok(Delivery::Revisions { events, leases })
+    }
+}
+
+fn end_of(interruption: Interruption) -> WatchEnd {
+    WatchEnd {
+        can_resume: !matches!(
+            interruption,
+            Interruption::NeedsCopy(_) | Interruption::Gap { .. }
+        ),
+        error: interruption.into(),
+    }
+}

@@ -1,0 +1,74 @@
+//! A model of the primary's watch.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use etcd_syncer::archive::Head;
+use etcd_syncer::archive::write::{
+    CurrentPrimary, Delivery, EventStream, OpenWatch, Snapshots, WatchEnd, WatchPosition,
+};
+use etcd_syncer::etcd::ids::{ClusterId, Revision};
+use etcd_syncer::exit::Fatal;
+use tokio::time::{Instant, sleep};
+
+use super::primary::Primary;
+
+struct Watch {
+    primary: Primary,
+    delivered: i64,
+    /// When the last events were read, until that is confirmed.
+    read_at: Option<Instant>,
+    _open: Arc<()>,
+}
+
+#[async_trait::async_trait]
+impl CurrentPrimary for Primary {
+    async fn head(&self) -> Result<Head, Fatal> {
+        let model = self.lock();
+        Ok(Head {
+            cluster: model.id,
+            index: model.index(),
+            revision: Revision(model.state.revision),
+        })
+    }
+
+    async fn watch(&self, resume: Option<WatchPosition>, _: usize) -> Result<OpenWatch, Fatal> {
+        let model = self.lock();
+        let kept = model.oldest_state().revision..=model.state.revision;
+        let resumed = resume
+            .map(|position| position.revision.0)
+            .filter(|revision| kept.contains(revision));
+        Ok(OpenWatch {
+            cluster: model.id,
+            start: Revision(resumed.unwrap_or(model.state.revision)),
+            is_resumed: resumed.is_some(),
+            index_lead: None,
+            events: Box::new(Watch {
+                primary: self.clone(),
+                delivered: resumed.map_or(model.state.revision, |revision| revision - 1),
+                read_at: None,
+                _open: Arc::clone(&model.watches),
+            }),
+        })
+    }
+
+    fn snapshots(&self, _: ClusterId) -> Arc<dyn Snapshots> {
+        Arc::new(self.clone())
+    }
+}
+
+#[async_trait::async_trait]
+impl EventStream for Watch {
+    async fn next(&mut self) -> Result<Delivery, WatchEnd> {
+        if let Some(time) = self.read_at.take() {
+            return Ok(Delivery::Complete(time));
+        }
+        sleep(Duration::from_secs(1)).await;
+        self.read_at = Some(Instant::now());
+        let model = self.primary.lock();
+        let events = model.events_after(self.delivered).to_vec();
+        self.delivered = model.state.revision;
+        let leases = Vec::new();
+        Ok(Delivery::Revisions { events, leases })
+    }
+}

@@ -1,0 +1,129 @@
+//! Fails over to a standby that has missed writes which the archive has.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use etcd_client::PutOptions;
+use serde_json::Value;
+
+use crate::harness::{
+    Archive, Cluster, Keys, Link, META_PREFIX, S3, Source, Syncer, Terminal, Version, attach,
+    bound, clusters, read_keys, report, wait_in_sync,
+};
+
+struct Scene {
+    archive: Archive,
+    primary: Cluster,
+    standby: Cluster,
+    syncer: Syncer,
+}
+
+fn values(keys: Keys) -> Vec<(Vec<u8>, Vec<u8>, i64)> {
+    let own = keys
+        .into_iter()
+        .filter(|(key, _)| !key.starts_with(META_PREFIX));
+    own.map(|(key, stored)| (key, stored.value, stored.lease))
+        .collect()
+}
+
+fn step<'a>(report: &'a Value, id: &str) -> Result<&'a str> {
+    let mut steps = report["steps"].as_array().into_iter().flatten();
+    let step = steps.find(|step| step["id"] == id);
+    step.and_then(|step| step["what"].as_str())
+        .with_context(|| format!("no {id} in {report}"))
+}
+
+impl Scene {
+    /// The standby goes down, and the archive receives `writes` further puts.
+    async fn after_outage(source: Source, writes: usize) -> Result<Self> {
+        let (primary, mut standby) = clusters(Version::V3_6, Version::V3_6).await?;
+        let archive = Archive::in_directory()?;
+        let mut syncer = match source {
+            Source::Raft => archive.attach(&primary, Some(&standby), &[]).await?,
+            Source::Watch => archive.watch(&primary, Some(&standby)).await?,
+        };
+        let mut client = primary.client().await?;
+        client.put("early", "", None).await?;
+        wait_in_sync(&mut syncer, &primary).await?;
+        standby.kill(0)?;
+        for number in 0..writes {
+            client
+                .put(format!("late/{}", number % 50), number.to_string(), None)
+                .await?;
+        }
+        let lease = PutOptions::new().with_lease(client.lease_grant(600, None).await?.id());
+        client.put("leased", "", Some(lease)).await?;
+        client.delete("early", None).await?;
+        archive.wait_for(&primary).await?;
+        Ok(Self {
+            archive,
+            primary,
+            standby,
+            syncer,
+        })
+    }
+
+    /// Loses the primary and the instance, and promotes the standby that has returned.
+    async fn promote(&mut self, args: &[&str]) -> Result<Value> {
+        self.syncer.kill()?;
+        self.primary.kill(0)?;
+        self.standby.restart(0).await?;
+        let url = format!("--archive={}", self.archive.url);
+        report("promote", &self.standby, &[&["--yes", &url], args].concat()).await
+    }
+}
+
+async fn recovers_everything(source: Source, writes: usize) -> Result<()> {
+    let mut scene = Box::pin(Scene::after_outage(source, writes)).await?;
+    let (revision, expected) = read_keys(&scene.primary.client().await?).await?;
+    let report = scene.promote(&[]).await?;
+    step(&report, "recovered-from-archive")?;
+    ensure!(
+        report["revision"] == revision && step(&report, "archived-writes-missing").is_err(),
+        "{report}"
+    );
+    let (_, found) = read_keys(&scene.standby.client().await?).await?;
+    ensure!(values(found) == values(expected), "{report}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_log_and_then_a_watch_are_recovered() -> Result<()> {
+    Box::pin(recovers_everything(Source::Raft, 700)).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_standby_of_a_watch_source_is_recovered() -> Result<()> {
+    Box::pin(recovers_everything(Source::Watch, 20)).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn writes_that_are_not_recovered_are_counted_and_restorable() -> Result<()> {
+    let mut scene = Box::pin(Scene::after_outage(Source::Raft, 20)).await?;
+    let report = scene.promote(&["--accept-loss"]).await?;
+    let warning = step(&report, "archived-writes-missing")?;
+    ensure!(report["missing_at_least"].as_u64() >= Some(22), "{report}");
+    let terminal = Terminal::new(scene.standby.binaries()?)?;
+    let printed = terminal
+        .run(warning.split('`').nth(1).context("no command")?, "")
+        .await?;
+    ensure!(printed.contains("21 keys, 1 lease"), "{printed}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_store_that_hangs_delays_a_failover_by_seconds() -> Result<()> {
+    let (mut primary, standby) = clusters(Version::V3_6, Version::V3_6).await?;
+    let mut syncer = attach(&primary, &standby, &[]).await?;
+    let s3 = S3::start().await?;
+    let link = Link::to(&s3.endpoint()).await?;
+    link.pause();
+    syncer.kill()?;
+    primary.kill(0)?;
+    let started = Instant::now();
+    let url = format!("--archive={}", s3.url_via(&link.url));
+    let report = report("promote", &standby, &["--yes", &url]).await?;
+    ensure!(started.elapsed() < bound(Duration::from_secs(8)));
+    ensure!(step(&report, "archive-not-checked")?.contains("within 3s"));
+    Ok(())
+}

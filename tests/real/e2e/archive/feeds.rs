@@ -1,0 +1,192 @@
+//! Archives a watch: as the only source, and while the log stops.
+
+use anyhow::{Context, Result, ensure};
+use etcd_client::{DeleteOptions, PutOptions};
+use serde_json::Value;
+
+use crate::harness::Site::{Berlin, Paris};
+use crate::harness::program::assert_contains_all;
+use crate::harness::{
+    Archive, Cluster, Login, NamedSites, PATIENCE, SYNCER, Source, Version, Workload, clusters, on,
+    read_keys, read_keys_at, read_leases,
+};
+
+async fn work(primary: &Cluster, seed: u64) -> Result<i64> {
+    Workload::new(seed).operations(60).run(primary).await?;
+    Ok(read_keys(&primary.client().await?).await?.0)
+}
+
+fn is_watching(status: &Value) -> bool {
+    status["archive"]["feed"] == "events" && status["archive"]["problem"].is_null()
+}
+
+async fn watch_alone(version: Version) -> Result<()> {
+    let (primary, mut restored) = clusters(version, version).await?;
+    let archive = Archive::in_directory()?;
+    let mut client = primary.client().await?;
+    client.put("first", "", None).await?;
+    let mut syncer = archive.watch(&primary, None).await?;
+    let mut states = Vec::new();
+    // The watch continues, then resumes after a restart, and then finds its revision compacted.
+    for round in 0..3 {
+        if round > 0 {
+            syncer.kill()?;
+        }
+        let first = read_keys(&client).await?.0;
+        let last = work(&primary, round).await?;
+        let oldest = if round == 2 { last } else { first };
+        states.push(read_keys_at(&client, fastrand::i64(oldest..=last)).await?);
+        client.compact(oldest, None).await?;
+        if round > 0 {
+            syncer.respawn()?;
+        }
+        client.put("round", round.to_string(), None).await?;
+        archive.wait_for(&primary).await?;
+    }
+    let lease = client.lease_grant(600, None).await?.id();
+    client
+        .put("leased", "", Some(PutOptions::new().with_lease(lease)))
+        .await?;
+    states.push(read_keys(&client).await?);
+    archive.wait_for(&primary).await?;
+    for state in &states {
+        archive.assert_restores(&mut restored, state).await?;
+    }
+    ensure!(read_leases(&restored.client().await?).await?[&lease].granted_ttl == 600);
+    let listing = archive.json(&["archive", "--verify"]).await?;
+    ensure!(
+        listing["ranges"].as_array().map(Vec::len) == Some(2),
+        "{listing}"
+    );
+    ensure!(
+        listing["gaps"].as_array().map(Vec::len) == Some(1),
+        "{listing}"
+    );
+    let status = syncer
+        .wait_status("archiving", PATIENCE, is_watching)
+        .await?;
+    ensure!(status["verdict"]["headline"] == "Archiving", "{status}");
+    ensure!(primary.member_list().await?.len() == 1);
+    assert_contains_all(
+        &archive.text(&["restore", "note.db"]).await?,
+        &["a watch has recorded"],
+    )
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_watch_source_archives_without_a_standby_under_compactions() -> Result<()> {
+    on(&[Version::V3_4], watch_alone).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_watch_without_the_root_role_says_so_at_the_start() -> Result<()> {
+    let primary = Cluster::builder(Version::V3_6)
+        .secured(Login::Both)
+        .start()
+        .await?;
+    let archive = Archive::in_directory()?;
+    let mut syncer = archive.watch(&primary, None).await?;
+    syncer.kill()?;
+    primary
+        .etcdctl(&["user", "revoke-role", SYNCER, "root"])
+        .await?;
+    syncer.respawn()?;
+    syncer.wait_logged("root-role-missing").await?;
+    primary
+        .etcdctl(&["user", "grant-role", SYNCER, "root"])
+        .await?;
+    syncer
+        .wait_status("archiving", PATIENCE, is_watching)
+        .await
+        .map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_unknown_etcd_version_is_archived_through_a_watch() -> Result<()> {
+    let directory = tempfile::tempdir()?;
+    let binaries = Version::V3_5
+        .binaries()?
+        .with_unknown_minor_version(directory.path())?;
+    let primary = Cluster::builder(Version::V3_5).start_from(binaries).await?;
+    let archive = Archive::in_directory()?;
+    let builder = archive.instance(&primary, None)?;
+    primary.add_learner(&builder.peer_url()).await?;
+    let mut syncer = builder.spawn()?;
+    let status = syncer
+        .wait_status("a watch is archived", PATIENCE, is_watching)
+        .await?;
+    assert_contains_all(&status["halted"]["reason"].to_string(), &["3.9."])?;
+    work(&primary, 1).await?;
+    archive.wait_for(&primary).await.map(drop)
+}
+
+/// Half of the keys are deleted in the log's time, and half in the watch's.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn readers_see_one_history_across_an_outage_of_the_standby_and_a_switchover() -> Result<()> {
+    let archive = Archive::in_directory()?;
+    let both = clusters(Version::V3_6, Version::V3_6).await?;
+    let mut sites =
+        NamedSites::configure(both, Source::Raft, &format!("archive: {}", archive.url))?;
+    sites.protect_paris().await?;
+    let mut paris = sites[Paris].client().await?;
+    for key in ["/lost/a", "/lost/b", "/lost/c"] {
+        sites.put(Paris, key).await?;
+    }
+    let first = archive.wait_for(&sites[Paris]).await?;
+    paris.delete("/lost/a", None).await?;
+    sites[Berlin].kill(0)?;
+    // More entries than the leader sends without an acknowledgement.
+    for _ in 0..600 {
+        paris.put("counter", "", None).await?;
+    }
+    paris
+        .delete("/lost/", Some(DeleteOptions::new().with_prefix()))
+        .await?;
+    let deleted = read_keys(&paris).await?.0;
+    sites
+        .wait_status("a watch is archived", is_watching)
+        .await?;
+    let last = work(&sites[Paris], 1).await?;
+    archive.wait_for(&sites[Paris]).await?;
+    let mut states = Vec::new();
+    for revision in [deleted - 1, fastrand::i64(first..=last), last] {
+        states.push(read_keys_at(&paris, revision).await?);
+    }
+    let range = format!("--deletions={}-{deleted}", first + 1);
+    let preview = sites
+        .report(&format!("undo --prefix=/lost/ {range} --dry-run"))
+        .await?;
+    assert_contains_all(&preview.to_string(), &["/lost/a", "/lost/c"])?;
+
+    sites[Berlin].restart(0).await?;
+    sites.wait_replicating(Paris).await?;
+    sites.report("switch --to berlin").await?;
+    sites.put(Berlin, "moved").await?;
+    states.push(read_keys(&sites[Berlin].client().await?).await?);
+    archive.wait_for(&sites[Berlin]).await?;
+    let suggested = sites.run("history --prefix=/lost/").await?;
+    ensure!(!suggested.contains("--timeline"), "{suggested}");
+    sites
+        .report(&format!("undo --prefix=/lost/ {range}"))
+        .await?;
+    ensure!(sites.has(Berlin, "/lost/a").await? && sites.has(Berlin, "/lost/c").await?);
+
+    let listing = archive.json(&["archive", "--verify"]).await?;
+    ensure!(
+        listing["gaps"][0].is_null() && listing["latest"][1].is_null(),
+        "{listing}"
+    );
+    let listed = archive.listed_revisions().await?;
+    let start = listed
+        .iter()
+        .position(|revision| *revision == first)
+        .context("not listed")?;
+    ensure!(
+        listed[start..].starts_with(&Vec::from_iter(first..=last)),
+        "{listed:?}"
+    );
+    for state in &states {
+        archive.assert_restores(&mut sites[Paris], state).await?;
+    }
+    Ok(())
+}
