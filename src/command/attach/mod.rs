@@ -22,6 +22,8 @@ mod data_dir;
 mod detach;
 mod extend_learner;
 mod learner_checks;
+mod platform;
+mod platform_markers;
 mod primary;
 mod reachability;
 mod sites;
@@ -81,8 +83,7 @@ impl AttachOptions {
             let opened = Box::pin(PrimaryConnection::connect(config, primary, &mut report)).await;
             open = report.passed(opened);
             if let Some(open) = &open {
-                watch_source::check_distribution(&open.cluster, &primary.members, &mut report)
-                    .await;
+                platform::check(&open.cluster, &primary.members, &mut report).await;
                 chain::check(&open.cluster, &mut report).await;
             }
             // Reachability is tested only if the learner has not been added yet.

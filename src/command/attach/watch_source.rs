@@ -1,9 +1,8 @@
-//! The checks of `attach --source watch`, and the detection of primaries (k3s, RKE2) that support
-//! only a watch source. Changes nothing.
+//! The checks of `attach --source watch`. Changes nothing.
 
 use super::checklist::{Check, Checklist};
 use super::primary::PrimaryMembers;
-use super::{chain, data_dir, standby};
+use super::{archive, chain, data_dir, standby};
 use crate::client::Cluster;
 use crate::command::primary_status::require_one_cluster;
 use crate::config::{ClusterConfig, Config};
@@ -46,6 +45,41 @@ async fn check(
         Some(limits) => report.warning("keys", limits, None),
         None => report.ok("keys", "all keys can be read"),
     }
+    if config.has_standby() {
+        Box::pin(check_replication(config, &watched, report)).await?;
+    }
+    // A managed service may hide the status and the member list, and a watch needs neither.
+    let sizes = tokio::try_join!(cluster.status(), cluster.member_list());
+    let sizes = sizes.inspect_err(|fatal| report.warning("limits", fatal, None));
+    let (used_bytes, members) = sizes
+        .map(|(status, members)| (u64::try_from(status.db_size()).ok(), members))
+        .unwrap_or_default();
+    chain::check(cluster, report).await;
+    data_dir::check(config, used_bytes, report);
+    if config.archive.is_some() {
+        check_snapshot_permission(cluster, report).await;
+    }
+    Box::pin(archive::check(config, Some(cluster), report)).await;
+    if config.has_standby() {
+        check_learners(&members, report);
+        let primary = PrimaryMembers {
+            cluster: watched.id,
+            members,
+            learner_id: None,
+            voters: Vec::new(),
+        };
+        Box::pin(standby::check(config, &primary, used_bytes, report)).await;
+    }
+    Ok(())
+}
+
+/// Checks what can be replicated besides keys, and that the primary has the standby's history.
+async fn check_replication(
+    config: &Config,
+    watched: &watch::WatchedPrimary,
+    report: &mut Checklist<'_>,
+) -> Result<(), Fatal> {
+    let cluster = &watched.cluster;
     match cluster.try_listing_users().await {
         _ if config.replica.scope.is_shared() => report.ok("users", NOT_SHARED),
         Ok(()) => report.ok("users", "can be read"),
@@ -62,7 +96,7 @@ async fn check(
             None,
         );
     }
-    // An unreadable standby is reported by the standby checks below.
+    // The checks of the standby report if it cannot be read.
     if let Ok(Some(stored)) = config
         .standby
         .open()
@@ -75,23 +109,20 @@ async fn check(
         watched.expect_history_of(&held);
         watched.check_history().await?;
     }
-    // A managed service may hide the status and the member list, and a watch needs neither.
-    let sizes = tokio::try_join!(cluster.status(), cluster.member_list());
-    let sizes = sizes.inspect_err(|fatal| report.warning("limits", fatal, None));
-    let (used_bytes, members) = sizes
-        .map(|(status, members)| (u64::try_from(status.db_size()).ok(), members))
-        .unwrap_or_default();
-    check_learners(&members, report);
-    chain::check(cluster, report).await;
-    data_dir::check(config, used_bytes, report);
-    let primary = PrimaryMembers {
-        cluster: watched.id,
-        members,
-        learner_id: None,
-        voters: Vec::new(),
-    };
-    Box::pin(standby::check(config, &primary, used_bytes, report)).await;
     Ok(())
+}
+
+/// An archive's bases are snapshots, which only role root may take.
+async fn check_snapshot_permission(primary: &Cluster, report: &mut Checklist<'_>) {
+    if let Some(denial) = primary.root_denial().await {
+        let found = format!(
+            "the archive needs snapshots, but the primary's user lacks role root: {}",
+            denial.reason()
+        );
+        let remedy = "grant --primary-user the root role, or set --primary-cert to the \
+                      certificate of a user with that role";
+        report.error("archive", found, Some(remedy.into()));
+    }
 }
 
 fn check_learners(members: &[Member], report: &mut Checklist<'_>) {
@@ -110,45 +141,5 @@ fn check_learners(members: &[Member], report: &mut Checklist<'_>) {
             "the primary has a learner, which a watch source does not need",
             Some(remedy),
         );
-    }
-}
-
-/// Refuses a learner for the embedded etcd of k3s and RKE2, which promotes every learner to a
-/// voter. A replicated copy of such a cluster has the same keys but different member names, and
-/// gets only a warning.
-///
-/// # Source
-/// k3s `pkg/etcd/etcd.go`: `AddressKey`, `setName`, `manageLearners`.
-pub(super) async fn check_distribution(
-    cluster: &Cluster,
-    members: &[Member],
-    report: &mut Checklist<'_>,
-) {
-    let is_named_so = |member: &Member| {
-        let suffix = member
-            .name
-            .rsplit_once('-')
-            .map_or("", |(_, suffix)| suffix);
-        suffix.len() == 8 && suffix.bytes().all(|digit| digit.is_ascii_hexdigit())
-    };
-    for name in ["k3s", "rke2"] {
-        let found = format!(
-            "the primary contains keys of {name}, whose embedded etcd promotes every learner to \
-             a voter"
-        );
-        let remedy = Some("use --source watch, which needs no learner".into());
-        match cluster
-            .read(format!("{name}/apiaddresses").as_bytes())
-            .await
-        {
-            Ok(None) => {}
-            Ok(Some(_)) if members.iter().any(is_named_so) => {
-                report.error("learner", found, remedy)
-            }
-            Ok(Some(_)) => report.warning("learner", found, remedy),
-            Err(failure) => {
-                return report.error("client URLs", cluster.fatal("read", &failure), None);
-            }
-        }
     }
 }

@@ -157,6 +157,33 @@ async fn mistakes_in_the_primary_urls_are_found() -> Result<()> {
     assert_found(&primary, &valid, mistakes).await
 }
 
+/// Plain etcd imitates each platform with one key.
+#[tokio::test]
+async fn platforms_on_which_a_learner_does_harm_get_a_warning() -> Result<()> {
+    let (primary, standby) = clusters(single_member(), single_member()).await?;
+    let members = primary.member_list().await?;
+    let node = format!("/registry/minions/{}", members[0].name());
+    let mut client = primary.client().await?;
+    for (key, value) in [
+        ("rke2/apiaddresses", ""),
+        (&node, "cluster.x-k8s.io/owner-kind KubeadmControlPlane"),
+        ("/kubernetes.io/namespaces/openshift-etcd", ""),
+        ("/registry/clusterroles/system:talos-nodes", ""),
+        ("/registry/configmaps/kube-system/kops-controller", ""),
+    ] {
+        client.put(key, value, None).await?;
+    }
+    let directory = tempfile::tempdir()?;
+    let (checks, has_passed) = checks(&valid_options(&primary, &standby, &directory)?).await?;
+    ensure!(has_passed, "{checks:#?}");
+    let warnings = checks
+        .iter()
+        .filter(|check| check["what"] == "learner" && check["outcome"] == "warning");
+    let warnings = Vec::from_iter(warnings.filter_map(|check| check["found"].as_str()));
+    assert_wording("attach-platforms", &warnings.join("\n"));
+    Ok(())
+}
+
 #[tokio::test]
 async fn mistakes_in_the_learner_urls_are_found() -> Result<()> {
     let (primary, standby) = clusters(single_member(), single_member()).await?;
