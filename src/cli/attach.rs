@@ -10,8 +10,8 @@ use super::sites::ToSite;
 use super::terminal::Screen;
 use crate::client::log_if_slow;
 use crate::command::attach::{
-    Added, AttachOptions, Check, CheckOutcome, DetachOptions, FoundLearner, Preflight, check_roles,
-    look_for_watch, mark_standby,
+    Added, AttachOptions, Check, CheckOutcome, DetachOptions, FoundLearner, Preflight, Replacement,
+    check_roles, look_for_watch, mark_standby,
 };
 use crate::config::{ClusterConfig, Config, PrimaryArgs, RunArgs, TlsArgs, advertised_url};
 use crate::etcd::command_hints::ConfigFile;
@@ -101,7 +101,7 @@ pub(super) fn attach(args: Attach, file: Option<&ConfigFile>) -> Result<Exit, Fa
     let (verb, runtime) = (args.verb, super::runtime()?);
     let mut show = rows(&verb);
     let looking = Box::pin(attaching.preflight(&mut show));
-    let known = runtime.block_on(log_if_slow("checking both clusters", looking));
+    let known = runtime.block_on(log_if_slow("running the checks", looking));
     let done = runtime.block_on(Box::pin(change(&attaching, &known, &verb)));
     if verb.json {
         let added = done.as_ref().ok().cloned().flatten();
@@ -112,11 +112,17 @@ pub(super) fn attach(args: Attach, file: Option<&ConfigFile>) -> Result<Exit, Fa
     if !verb.dry_run {
         runtime.block_on(mark(&attaching.config))?;
     }
-    let member = added.map(|added| added.member).or(known.member());
+    let usable = known.member().filter(|_| known.extension.is_none());
+    let member = added.map(|added| added.member).or(usable);
     if let (false, Some(member)) = (verb.json, member) {
-        let restart = match &known.extension {
-            Some(extension) if extension.member != member => " RESTART THE OTHER INSTANCES.",
-            Some(_) | None => "",
+        let restart = match known
+            .extension
+            .as_ref()
+            .and_then(|change| change.replacement)
+        {
+            Some(Replacement::UpdateMakesVoter) => " RESTART THE OTHER INSTANCES.",
+            Some(Replacement::RanWithoutStandby) => " An instance of the old learner now exits.",
+            None => "",
         };
         let text = format!(
             "\nLearner {member} is attached.{restart} Start `etcd-syncer run` with the same \
@@ -129,6 +135,9 @@ pub(super) fn attach(args: Attach, file: Option<&ConfigFile>) -> Result<Exit, Fa
 }
 
 async fn mark(config: &Config) -> Result<(), Fatal> {
+    if !config.has_standby() {
+        return Ok(());
+    }
     let marked = log_if_slow(
         "writing the first checkpoint",
         Box::pin(mark_standby(config)),
@@ -191,7 +200,7 @@ fn check_watch(config: &Config, client: &ClusterConfig, verb: &ChangeFlags) -> R
     let mut show = rows(verb);
     let looking = Box::pin(look_for_watch(config, client, &mut show));
     let runtime = super::runtime()?;
-    let checks = &runtime.block_on(log_if_slow("checking both clusters", looking));
+    let checks = &runtime.block_on(log_if_slow("running the checks", looking));
     if verb.json {
         print_json(&Attached {
             checks,
@@ -233,7 +242,7 @@ async fn change(
         .map(|it| primary.name(it))
         .unwrap_or_default();
     let (action, urls) = match &known.extension {
-        Some(it) if it.is_replaced => ("Replace the learner by one with", &it.urls[..]),
+        Some(it) if it.replacement.is_some() => ("Replace the learner by one with", &it.urls[..]),
         Some(it) => ("Set the learner's URLs to", &it.urls[..]),
         None => ("Add a learner with", attaching.learner_urls()),
     };

@@ -99,6 +99,13 @@ impl SyncerBuilder {
         format!("{}://{}:{}", self.scheme, self.host.peer, self.peer_port)
     }
 
+    /// Listens on the port of an earlier instance, instead of a free one.
+    #[must_use]
+    pub fn peer_port(mut self, port: u16) -> Self {
+        self.peer_port = port;
+        self
+    }
+
     /// Advertises another peer URL to the primary, such as a proxy's.
     #[must_use]
     pub fn advertise(mut self, url: String) -> Self {

@@ -23,7 +23,7 @@ use crate::etcd::ids::RaftIndex;
 use crate::exit::{Cause, Fatal};
 use crate::text::Message;
 
-const SPOOL_DIRECTORY: &str = "archive-spool";
+pub const SPOOL_DIRECTORY: &str = "archive-spool";
 /// Leaves a second for the upload, so that a write is stored within five.
 const UPLOAD_EVERY: Duration = Duration::from_secs(4);
 const SLOW_AFTER: Duration = Duration::from_secs(10);

@@ -19,7 +19,7 @@ mod status;
 mod upkeep;
 mod verifier;
 
-pub use archiver::{Archiver, Settings, last_spooled};
+pub use archiver::{Archiver, SPOOL_DIRECTORY, Settings, last_spooled};
 pub use bases::BaseKeeper;
 pub use fetch_base::{Applied, SnapshotMember, Snapshots};
 pub use live_primary::LivePrimary;

@@ -1,28 +1,42 @@
-//! Registers the URL of another instance for the stream's existing learner.
+//! Makes the stream's existing learner usable: registers the URL of another instance, or replaces
+//! the learner.
 
+use super::learner_use::{self, StandbyStream};
 use super::primary::PrimaryMembers;
 use super::{Added, AttachOptions, Preflight};
 use crate::config::Config;
 use crate::etcd::command_hints::update_keeps_learner;
-use crate::etcd::ids::{ClusterId, MemberId};
+use crate::etcd::ids::MemberId;
 use crate::etcd::member::Member;
 use crate::exit::{Cause, Fatal};
-use crate::ledger::checkpoint::StreamRecord;
-use crate::replica::{Signal, read_record};
 
-/// The change of a learner that lacks some of the instances' URLs.
+/// The change of a learner that cannot be used as it is.
 #[derive(Clone, Debug)]
 pub struct Extension {
     pub member: MemberId,
     /// The old URLs, and then the new ones.
     pub urls: Vec<String>,
-    /// The learner must be removed and added again, because `member update` would make it a voter.
-    pub is_replaced: bool,
+    /// `None` if it is enough to update the learner's URLs.
+    pub replacement: Option<Replacement>,
+}
+
+/// Why a learner must be removed and added again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Replacement {
+    /// It needs another URL, and `member update` would make it a voter.
+    UpdateMakesVoter,
+    /// It has acknowledged entries that only the archive has, and that a leader never resends.
+    RanWithoutStandby,
 }
 
 impl Extension {
-    /// `None` if the learner has all of `urls`.
-    pub(super) fn of(learner: &Member, urls: &[String], primary: &PrimaryMembers) -> Option<Self> {
+    /// `None` if the learner has all of `urls`, and can feed the standby.
+    pub(super) async fn plan(
+        config: &Config,
+        primary: &PrimaryMembers,
+        learner: &Member,
+        urls: &[String],
+    ) -> Option<Self> {
         let missing = urls.iter().filter(|url| !learner.has_peer_url(url));
         let urls: Vec<String> = learner.peer_urls.iter().chain(missing).cloned().collect();
         // Every member applies the update, so every member's version must be known.
@@ -30,11 +44,19 @@ impl Extension {
         let safe = primary
             .voters
             .iter()
-            .filter(|it| update_keeps_learner(it.version));
-        (urls.len() > learner.peer_urls.len()).then(|| Self {
+            .filter(|it| update_keeps_learner(it.version))
+            .count();
+        let replacement = if learner_use::ran_without_standby(config, primary, learner.id).await {
+            Some(Replacement::RanWithoutStandby)
+        } else if urls.len() > learner.peer_urls.len() {
+            (safe < voters).then_some(Replacement::UpdateMakesVoter)
+        } else {
+            return None;
+        };
+        Some(Self {
             member: learner.id,
             urls,
-            is_replaced: safe.count() < voters,
+            replacement,
         })
     }
 }
@@ -53,33 +75,13 @@ pub(super) async fn find<'a>(
         return Some(learner);
     }
     learners.first().filter(|_| config.has_standby())?;
-    let (recorded, is_connected) = stream_learner(config, primary.cluster).await?;
+    let stream = StandbyStream::read(config, primary.cluster).await?;
+    let recorded = stream.checkpoint?.member.stored_id();
     match learners[..] {
         // An idle, aligned standby has not recorded the learner yet.
-        [only] if is_connected => Some(only),
+        [only] if stream.is_connected => Some(only),
         _ => learners.into_iter().find(|it| it.id == recorded),
     }
-}
-
-/// The learner in the checkpoint, and whether an instance is now connected as a learner. The checks
-/// of the standby report any error.
-async fn stream_learner(config: &Config, primary: ClusterId) -> Option<(MemberId, bool)> {
-    let (mut standby, stream) = (config.standby_client(None), &config.replica.stream);
-    standby.cluster().find_reachable_endpoint().await.ok()?;
-    let (Ok(StreamRecord::Following(at)), _) = read_record(&mut standby, stream).await.ok()??
-    else {
-        return None;
-    };
-    let is_connected = at.source.traits().has_raft_index
-        && Signal::LeaderContact
-            .is_raised(&mut standby, stream)
-            .await
-            .ok()?
-        && !Signal::Watching
-            .is_raised(&mut standby, stream)
-            .await
-            .ok()?;
-    (at.primary == primary).then(|| (at.member.stored_id(), is_connected))
 }
 
 impl AttachOptions {
@@ -87,7 +89,7 @@ impl AttachOptions {
         let no_client = || Fatal::new(Cause::Failed, "no client connection to the primary");
         let cluster = &known.connection.as_ref().ok_or_else(no_client)?.cluster;
         let (mut member, urls) = (extension.member, extension.urls.clone());
-        if extension.is_replaced {
+        if extension.replacement.is_some() {
             cluster.remove_member(member).await?;
             let adding = self.add_with(cluster, &urls).await;
             member = adding.map_err(|error| {

@@ -4,12 +4,13 @@
 use itertools::Itertools as _;
 
 use super::checklist::Checklist;
-use super::extend_learner::Extension;
+use super::extend_learner::{Extension, Replacement};
 use super::primary::PrimaryMembers;
 use crate::config::Config;
 use crate::etcd::command_hints::ConnectionFlags;
-use crate::etcd::ids::RaftIndex;
+use crate::etcd::ids::{MemberId, RaftIndex};
 use crate::etcd::member::Member;
+use crate::ledger::checkpoint::Checkpoint;
 use crate::text::{Command, Escape as _, message};
 
 /// `learner` is the stream's learner, if it has one.
@@ -27,21 +28,37 @@ pub(super) fn check(
         return report.ok("learner", found);
     };
     let new = extension.urls.iter().skip(peer_urls.len()).join(",");
-    if !extension.is_replaced {
-        return report.ok(
-            "learner",
-            format!("{id} is this stream's, and gets {new} too"),
-        );
-    }
-    let found = format!(
-        "{id} is this stream's, and lacks {new}. `member update` would make it a voter on this etcd \
-         version, so it is removed and added again, and a running instance exits with code 17"
-    );
+    let reason = match extension.replacement {
+        None => {
+            let found = format!("{id} is this stream's, and gets {new} too");
+            return report.ok("learner", found);
+        }
+        Some(Replacement::UpdateMakesVoter) => format!(
+            "{id} is this stream's, and lacks {new}. `member update` would make it a voter on this \
+             etcd version"
+        ),
+        Some(Replacement::RanWithoutStandby) => format!(
+            "{id} has fed the archive without this standby. A leader never resends what a learner \
+             has acknowledged"
+        ),
+    };
     report.warning(
         "learner",
-        found,
+        format!(
+            "{reason}, so the learner is removed and added again, and a running instance exits \
+             with code 17"
+        ),
         Some("restart that instance afterwards".into()),
     );
+}
+
+/// The index after which a standby needs the primary's log. `None` if it waits for a snapshot.
+pub(super) fn resume_index(checkpoint: Option<&Checkpoint>) -> Option<RaftIndex> {
+    let Some(checkpoint) = checkpoint else {
+        return Some(RaftIndex(0));
+    };
+    let has_index = checkpoint.source.traits().has_raft_index;
+    (has_index && checkpoint.is_consistent() && !checkpoint.resync).then_some(checkpoint.index)
 }
 
 /// Checks that the learner has acknowledged nothing beyond the checkpoint, because a leader never
@@ -50,24 +67,21 @@ pub(super) fn check(
 pub(super) fn check_acknowledged(
     config: &Config,
     primary: &PrimaryMembers,
+    id: MemberId,
     held: RaftIndex,
     report: &mut Checklist<'_>,
 ) {
-    let Some(learner) = own_learner(primary) else {
+    let Some(learner) = primary.members.iter().find(|member| member.id == id) else {
         return;
     };
-    let (id, urls) = (learner.id, learner.peer_urls.join(","));
+    let urls = learner.peer_urls.join(",");
     let again = etcdctl_flags(config, primary).add_again(id, &config.replica.stream, &urls);
-    let voters = primary.voters.iter();
-    match voters
-        .filter_map(|voter| voter.flags.acknowledged_by(id))
-        .max()
-    {
+    match primary.acknowledged_by(id) {
         Some(acknowledged) if acknowledged > held => {
             let found = format!(
                 "`run` would halt: {id} has acknowledged index {acknowledged}, but this stream's \
                  checkpoint is at {held}. The standby was emptied or restored, or the learner \
-                 was used for another --stream"
+                 was used without this standby or for another --stream"
             );
             report.error("learner", found, Some(again));
         }
@@ -80,11 +94,6 @@ pub(super) fn check_acknowledged(
         }
         Some(_) | None => {}
     }
-}
-
-fn own_learner(primary: &PrimaryMembers) -> Option<&Member> {
-    let mut members = primary.members.iter();
-    members.find(|member| Some(member.id) == primary.learner_id)
 }
 
 /// The etcdctl connection options for the primary.

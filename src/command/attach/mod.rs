@@ -6,7 +6,8 @@
 //!            reachability                 the members are made to connect to the peer port
 //!            disk, standby, limits        the results form a table of checks
 //! add        member add --learner         the first step that changes the primary
-//!            member update                for another instance; or remove and add
+//!            member update                for another instance
+//!            member remove and add        if that is unsafe, or for a standby that is added later
 //! detach     member remove                only for a learner
 //! ```
 //!
@@ -22,6 +23,7 @@ mod data_dir;
 mod detach;
 mod extend_learner;
 mod learner_checks;
+mod learner_use;
 mod platform;
 mod platform_markers;
 mod primary;
@@ -34,7 +36,7 @@ pub use add_learner::Added;
 use checklist::Checklist;
 pub use checklist::{Check, CheckOutcome};
 pub use detach::{DetachOptions, FoundLearner};
-pub use extend_learner::Extension;
+pub use extend_learner::{Extension, Replacement};
 use primary::{PrimaryConnection, PrimaryMembers};
 use reachability::TestListener;
 pub use sites::{check_roles, mark_standby};
@@ -52,7 +54,7 @@ pub struct AttachOptions {
 
 pub struct Preflight {
     pub checks: Vec<Check>,
-    /// Set if the stream has a learner that lacks an instance's URL.
+    /// Set if the stream has a learner that cannot be used as it is.
     pub extension: Option<Extension>,
     primary: Option<PrimaryMembers>,
     connection: Option<PrimaryConnection>,
@@ -78,7 +80,10 @@ impl AttachOptions {
         if let Some(primary) = &primary {
             let urls = self.learner_urls();
             let learner = Box::pin(extend_learner::find(config, primary, urls)).await;
-            extension = learner.and_then(|it| Extension::of(it, urls, primary));
+            if let Some(learner) = learner {
+                let planning = Extension::plan(config, primary, learner, urls);
+                extension = Box::pin(planning).await;
+            }
             learner_checks::check(primary, learner, extension.as_ref(), &mut report);
             let opened = Box::pin(PrimaryConnection::connect(config, primary, &mut report)).await;
             open = report.passed(opened);
@@ -104,7 +109,11 @@ impl AttachOptions {
         Box::pin(archive::check(config, cluster, &mut report)).await;
         if let Some(primary) = &primary {
             if config.has_standby() {
-                Box::pin(standby::check(config, primary, used_bytes, &mut report)).await;
+                let replacement = extension.as_ref().and_then(|change| change.replacement);
+                let starts_anew = replacement == Some(Replacement::RanWithoutStandby);
+                let learner = primary.learner_id.filter(|_| !starts_anew);
+                let checking = standby::check(config, primary, learner, used_bytes, &mut report);
+                Box::pin(checking).await;
             }
             // Measuring the write rate takes seconds, so skip it after an error.
             if let Some(open) = open.as_ref().filter(|_| !report.has_errors()) {

@@ -16,7 +16,7 @@ use crate::client::{Cluster, MemberClients, Role};
 use crate::config::{ClusterConfig, Config, RaftSettings};
 use crate::etcd::auth_session::AuthSession;
 use crate::etcd::command_hints::ConnectionFlags;
-use crate::etcd::ids::{ClusterId, MemberId};
+use crate::etcd::ids::{ClusterId, MemberId, RaftIndex};
 use crate::etcd::member::Member;
 use crate::etcd::plural::pluralize;
 use crate::etcd::version::Version;
@@ -167,6 +167,14 @@ impl PrimaryMembers {
             .map(|value| value.unwrap_or(default))
             .min()
             .unwrap_or(default)
+    }
+
+    /// The last index that a member has acknowledged, if the leader reports it.
+    pub(super) fn acknowledged_by(&self, member: MemberId) -> Option<RaftIndex> {
+        let voters = self.voters.iter();
+        voters
+            .filter_map(|voter| voter.flags.acknowledged_by(member))
+            .max()
     }
 
     /// The largest request that any voter accepts.

@@ -11,19 +11,22 @@ use itertools::Itertools as _;
 use self::limits::RequestLimits;
 use super::check_rules::{self, Fit, QUOTA_BYTES, TXN_OPS};
 use super::checklist::Checklist;
+use super::learner_checks::{check_acknowledged, resume_index};
 use super::primary::{PrimaryMembers, RESPONSE_TIMEOUT, alarm_list, size};
 use crate::client::{MemberClients, Role};
 use crate::config::Config;
 use crate::etcd::auth_session::AuthSession;
-use crate::etcd::ids::{ClusterId, RaftIndex};
+use crate::etcd::ids::{ClusterId, MemberId, RaftIndex};
 use crate::exit::Fatal;
 use crate::replica::{Claim, Contact, ContactError, RevisionMode, first_contact};
 use crate::standby::Space;
 use crate::text::{Command, Escape as _, message};
 
+/// `learner` is the existing learner with which replication is to resume.
 pub(super) async fn check(
     config: &Config,
     primary: &PrimaryMembers,
+    learner: Option<MemberId>,
     used_bytes: Option<u64>,
     report: &mut Checklist<'_>,
 ) {
@@ -66,14 +69,8 @@ pub(super) async fn check(
     }
     report_contents(config, &contact, report);
     let checkpoint = contact.checkpoint.as_ref();
-    // A stream that waits for a snapshot does not resume from its checkpoint's index.
-    if checkpoint.is_none_or(|checkpoint| {
-        checkpoint.is_consistent()
-            && !checkpoint.resync
-            && checkpoint.source.traits().has_raft_index
-    }) {
-        let held = checkpoint.map_or(RaftIndex(0), |checkpoint| checkpoint.index);
-        super::learner_checks::check_acknowledged(config, primary, held, report);
+    if let (Some(learner), Some(held)) = (learner, resume_index(checkpoint)) {
+        check_acknowledged(config, primary, learner, held, report);
     }
     check_seed(config, &contact, report);
     let checking = beyond_scope::check(config, (primary.cluster, checkpoint.is_none()), report);

@@ -68,7 +68,7 @@ async fn check(
             learner_id: None,
             voters: Vec::new(),
         };
-        Box::pin(standby::check(config, &primary, used_bytes, report)).await;
+        Box::pin(standby::check(config, &primary, None, used_bytes, report)).await;
     }
     Ok(())
 }

@@ -1,13 +1,16 @@
 //! Where a learner without a standby resumes: a file beside the archive's spool, or else the end of
-//! the primary's log. IO.
+//! the primary's log. The file also shows that a learner is ahead of a standby that is added later.
+//! IO.
 
+use std::convert::Infallible;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write as _};
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
 
-use crate::archive::write::LogEnd;
+use crate::archive::write::{LogEnd, SPOOL_DIRECTORY};
 use crate::client::Cluster;
 use crate::etcd::ids::{MemberId, RaftIndex, Term};
 use crate::exit::{Cause, Fatal};
@@ -31,6 +34,32 @@ fn unusable(directory: &Path, error: &io::Error) -> Fatal {
         directory.join(FILE).display()
     );
     Fatal::new(Cause::DataDir, text)
+}
+
+/// The learner that has run with this data directory and without a standby, unless a standby has
+/// caught up with it since. A file that cannot be read is no evidence.
+pub(crate) fn archive_only_learner(data_dir: &Path) -> Option<MemberId> {
+    let position = Position::load(&data_dir.join(SPOOL_DIRECTORY)).ok()??;
+    Some(position.learner)
+}
+
+/// Deletes the position once a standby has taken its place as the learner's disk. It would be
+/// outdated when the standby is removed again. `durable` is the standby's index.
+pub(super) async fn delete_when_superseded(
+    data_dir: &Path,
+    learner: MemberId,
+    mut durable: watch::Receiver<RaftIndex>,
+) -> Infallible {
+    let directory = data_dir.join(SPOOL_DIRECTORY);
+    if let Ok(Some(position)) = Position::load(&directory) {
+        let supersedes =
+            |index: &RaftIndex| position.learner != learner || *index >= position.end.index;
+        let is_superseded = durable.wait_for(supersedes).await.is_ok();
+        if is_superseded && let Err(error) = Position::delete(&directory) {
+            tracing::warn!(%error, "cannot delete the position from before the standby was added");
+        }
+    }
+    std::future::pending().await
 }
 
 impl Position {

@@ -29,6 +29,7 @@ mod voter_quorum;
 mod voter_removal;
 mod voter_shutdown;
 
+pub(crate) use archive_position::archive_only_learner;
 pub(crate) use join::look_up as find_own_learner;
 pub(super) use source::RaftSource;
 pub use voter_shutdown::until_not_needed_for_quorum;

@@ -9,6 +9,7 @@ use raft::eraftpb::ConfState;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
+use super::archive_position::{archive_only_learner, delete_when_superseded};
 use super::archive_tap::ArchiveTap;
 use super::learner::{self, Delivery, Learner, LearnerEnd, LearnerError, LogStart};
 use super::shared_state::{ActiveLearner, LearnerChannels, ReplicationState};
@@ -48,7 +49,10 @@ impl ActiveLearner<'_> {
         current_from.send_replace(RaftIndex(u64::MAX));
         let stop_learner = CancellationToken::new();
         let learner = tokio::spawn(learner.run(stop_learner.clone()));
+        let data_dir = &self.cx.config.data_dir;
+        let cleanup = delete_when_superseded(data_dir, state.member, channels.durable.subscribe());
         let stop = tokio::select! {
+            never = Box::pin(cleanup) => match never {},
             stop = Box::pin(self.write_deliveries(state, replica, &mut channels)) => stop?,
             never = Box::pin(self.publish_commit_index()) => match never {},
             never = Box::pin(self.abort_stalling_transfers()) => match never {},
@@ -57,7 +61,12 @@ impl ActiveLearner<'_> {
             self.transport.set_muted(true);
         }
         stop_learner.cancel();
-        let end = learner.await.map_err(|_| Fatal::panicked())?;
+        let mut end = learner.await.map_err(|_| Fatal::panicked())?;
+        if let LearnerEnd::Raft(LearnerError::AckedEntriesLost { believed, last, .. }) = end
+            && archive_only_learner(data_dir) == Some(state.member)
+        {
+            end = LearnerEnd::Raft(LearnerError::RanWithoutStandby { believed, last });
+        }
         let halt = match (stop, end.halt()) {
             (Stop::Halt(halt), _) | (Stop::Cancelled, Some(halt)) => halt,
             (Stop::Cancelled, None) => {

@@ -17,6 +17,12 @@ pub enum LearnerError {
         believed: RaftIndex,
         last: RaftIndex,
     },
+    /// `AckedEntriesLost`, where the entries are known to have gone only to the archive.
+    #[error("{}", self.to_message())]
+    RanWithoutStandby {
+        believed: RaftIndex,
+        last: RaftIndex,
+    },
     /// An operator must decide which history the standby keeps.
     #[error("{}", self.to_message())]
     NewHistory(#[from] NewHistory),
@@ -48,10 +54,17 @@ impl ToMessage for LearnerError {
             } => message![
                 "leader {leader} expects this learner to have index {believed}, but its last \
                  index is {last}: the standby was emptied or restored from a backup, or the \
-                 learner was used for another --stream; hint: remove this member from the \
-                 primary, add it again with ",
+                 learner was used without this standby or for another --stream; hint: remove this \
+                 member from the primary, add it again with ",
                 Command::add_learner(),
                 ", and restart etcd-syncer"
+            ]
+            .with_id("acked-entries-lost"),
+            Self::RanWithoutStandby { believed, last } => message![
+                "this learner has fed the archive up to index {believed} without a standby, and a \
+                 leader never resends those entries, but the standby is at index {last}; hint: run \
+                 `etcd-syncer attach` with this instance's options to replace the learner, and \
+                 restart etcd-syncer"
             ]
             .with_id("acked-entries-lost"),
             Self::NewHistory(evidence) => message![

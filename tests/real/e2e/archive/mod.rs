@@ -1,6 +1,7 @@
 //! Tests the archive: `restore` compares restored clusters with the primary's own history, `faults`
 //! does so on a real S3 server under faults, and `undo` follows the runbook for deleted keys.
 
+mod added_standby;
 mod faults;
 mod hosts;
 mod restore;
