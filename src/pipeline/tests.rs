@@ -838,13 +838,13 @@ fn unknown_field_is_ignored_only_for_known_versions() {
         };
         pipeline.set_apply_rules(seen(runs, vec![answer]), None, &[MemberId(0)]);
     };
-    let known = Version::new(3, 7, 4);
+    let known = Version::new(3, 7, 5);
     let mut same = started(known);
     answer(&mut same, known);
     assert_eq!(next(&mut same), Some((2, None)));
     assert!(same.state().key(b"a").is_some());
 
-    for newer in [Version::new(3, 7, 5), Version::new(3, 5, 37)] {
+    for newer in [Version::new(3, 7, 6), Version::new(3, 5, 37)] {
         let mut upgraded = started(known);
         answer(&mut upgraded, newer);
         let halted = upgraded.poll().unwrap_err().to_string();

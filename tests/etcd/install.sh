@@ -43,8 +43,8 @@ full_version() {
   case "$1" in
     3.4) echo 3.4.23 ;;
     3.5) echo 3.5.36 ;;
-    3.6) echo 3.6.17 ;;
-    3.7) echo 3.7.4 ;;
+    3.6) echo 3.6.18 ;;
+    3.7) echo 3.7.5 ;;
     3.[4-9].*) echo "$1" ;;
     *)
       log "etcd $1: no such version is known; ask for 3.4 to 3.7 or a full version such as 3.6.14"

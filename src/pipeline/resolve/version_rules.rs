@@ -27,8 +27,8 @@ impl Version {
 pub(in crate::pipeline) const LAST_KNOWN: [Version; 4] = [
     Version::new(3, 4, 45),
     Version::new(3, 5, 36),
-    Version::new(3, 6, 17),
-    Version::new(3, 7, 4),
+    Version::new(3, 6, 18),
+    Version::new(3, 7, 5),
 ];
 
 /// All versions whose rules are known, in ascending order.
@@ -244,9 +244,11 @@ mod tests {
             ("3.6.13", "abcdefg i kl no r"),
             ("3.6.14", "abcdefgh i kl no r"),
             ("3.6.17", "abcdefgh i kl no r"),
+            ("3.6.18", "abcdefgh i kl no r"),
             ("3.7.0", "abcde g i kl n p r"),
             ("3.7.1", "abcde gh i kl n p r"),
             ("3.7.4", "abcde gh i kl n p r"),
+            ("3.7.5", "abcde gh i kl n p r"),
         ];
         for (version, expected) in rows {
             let version = Version::parse(version).expect("is a version");
