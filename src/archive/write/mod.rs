@@ -32,7 +32,7 @@ mod verifier;
 mod watch_position;
 mod watch_recorder;
 
-pub use archiver::{Archiver, Settings, Setup, spooled_after};
+pub use archiver::{Archiver, SPOOL_DIRECTORY, Settings, Setup, spooled_after};
 pub use current_primary::{CurrentPrimary, Delivery, EventStream, OpenWatch, WatchEnd};
 pub use fetch_base::{Applied, SnapshotMember, Snapshots};
 pub use live_primary::{Identity, LivePrimary, choose_member};

@@ -2,6 +2,7 @@
 //! does so on a real S3 server under faults, and `undo` follows the runbook for deleted keys.
 //! `feeds` archives a watch, and `failover` recovers from the archive.
 
+mod added_standby;
 mod failover;
 mod faults;
 mod feeds;
