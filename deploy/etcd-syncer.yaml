@@ -87,6 +87,9 @@ compaction: follow
 # noticing (same), or uses as few revisions as possible (any).
 revisions: same
 
+# Whether to write through the standby's peer port (auto), or only through its client API (off).
+ordered-writes: auto
+
 # Maximum time to catch up one revision at a time. The revisions of a longer backlog are merged.
 # auto is one second, or a fifth of the outage that caused the backlog.
 exact-replay-max: auto

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use super::ConfigError;
 use super::tls_options::TlsOptions;
 use super::url::{self, Urls};
-use super::values::absolute;
+use super::values::{absolute, choice};
 use crate::client::{Cluster, PeerUrls};
 use crate::etcd::command_hints::ConnectionFlags;
 use crate::standby::PeerPort;
@@ -26,6 +26,17 @@ pub(super) struct StandbyPeerArgs {
         value_name = "URL,.."
     )]
     standby_peer_urls: Vec<Urls>,
+
+    /// Whether to write through the standby's peer port if its URLs are set, as they are by default
+    /// with sites (auto), or only through the client API (off).
+    #[arg(
+        long,
+        env = "ETCD_SYNCER_ORDERED_WRITES",
+        default_value = "auto",
+        value_parser = choice(&[("auto", true), ("off", false)]),
+        action = clap::ArgAction::Set
+    )]
+    ordered_writes: bool,
 
     /// Client certificate for --standby-peer-urls. It grants full control of the standby,
     /// regardless of auth. [default, without any such TLS option: --standby-cert, with
@@ -72,15 +83,23 @@ impl StandbyPeerArgs {
         });
         let skips = self.standby_peer_insecure_skip_tls_verify;
         let skips = skips.then(|| "--standby-peer-insecure-skip-tls-verify".to_owned());
-        urls.into_iter().chain(files).chain(skips).collect()
+        let off = (!self.ordered_writes).then(|| "--ordered-writes=off".to_owned());
+        urls.into_iter()
+            .chain(files)
+            .chain(skips)
+            .chain(off)
+            .collect()
     }
 
-    /// Validates the options. Returns `None` if no peer URL is set.
+    /// Validates the options. Returns `None` if no peer URL is set, or ordered writes are off.
     pub(super) fn check(
         self,
         (client, flags): (Cluster, &ConnectionFlags),
         min_version: MinVersion,
     ) -> Result<Option<PeerPort>, ConfigError> {
+        if !self.ordered_writes {
+            return Ok(None);
+        }
         let urls = self.standby_peer_urls.concat();
         let protection = TlsOptions {
             link: Link::StandbyPeer,
