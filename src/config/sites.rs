@@ -5,7 +5,7 @@ use clap::{Arg, Command};
 use super::login::{PRIMARY_PASSWORD, STANDBY_PASSWORD};
 use super::misspelled_names::{is_set, nearest};
 use super::{AfterPromotion, Config, ConfigError, OnNewHistory};
-use crate::etcd::command_hints::{ConfigFile, NamedSite};
+use crate::etcd::command_hints::{ConfigFile, NamedSite, SITE_CLIENT_OPTIONS, SITE_PEER_OPTIONS};
 use crate::text::Side;
 
 pub(super) const KEY: &str = "sites";
@@ -16,26 +16,6 @@ pub(super) const SYNTAX: &str = "sites needs exactly two names, each with lines 
     the colon";
 const NAME_BYTES_MAX: usize = 63;
 
-/// Their flat names start with the role.
-const CLIENT_OPTIONS: [&str; 9] = [
-    "endpoints",
-    "cacert",
-    "cert",
-    "key",
-    "server-name",
-    "insecure-skip-tls-verify",
-    "user",
-    "password-file",
-    "peer-urls",
-];
-/// Only the standby's flat names start with the role.
-const PEER_OPTIONS: [&str; 5] = [
-    "peer-cert-file",
-    "peer-key-file",
-    "peer-trusted-ca-file",
-    "peer-crl-file",
-    "peer-insecure-skip-tls-verify",
-];
 /// They restrict the connections of the primary's members.
 const LEARNER_OPTIONS: [&str; 3] = [
     "peer-cert-allowed-cn",
@@ -109,17 +89,17 @@ pub(super) fn only_from_file(_: &str) -> Result<NamedSite, &'static str> {
 }
 
 fn options() -> impl Iterator<Item = &'static str> {
-    CLIENT_OPTIONS
+    SITE_CLIENT_OPTIONS
         .into_iter()
-        .chain(PEER_OPTIONS)
+        .chain(SITE_PEER_OPTIONS)
         .chain(LEARNER_OPTIONS)
         .chain([HOOK])
 }
 
 /// `None` if the option has no effect while its site has this role.
 pub(super) fn flat_name(option: &str, side: Side) -> Option<String> {
-    let is_client = CLIENT_OPTIONS.contains(&option);
-    let is_peer = PEER_OPTIONS.contains(&option);
+    let is_client = SITE_CLIENT_OPTIONS.contains(&option);
+    let is_peer = SITE_PEER_OPTIONS.contains(&option);
     match side {
         Side::Primary if is_client => Some(format!("primary-{option}")),
         Side::Primary => (is_peer || LEARNER_OPTIONS.contains(&option)).then(|| option.to_owned()),

@@ -8,6 +8,27 @@ use super::member::Member;
 use super::version::Version;
 use crate::text::{Command, Message, Side, Target, ToMessage, message};
 
+/// The options of a named site whose flat names start with the role.
+pub const SITE_CLIENT_OPTIONS: [&str; 9] = [
+    "endpoints",
+    "cacert",
+    "cert",
+    "key",
+    "server-name",
+    "insecure-skip-tls-verify",
+    "user",
+    "password-file",
+    "peer-urls",
+];
+/// The options of a named site whose flat names start with the role only for the standby.
+pub const SITE_PEER_OPTIONS: [&str; 5] = [
+    "peer-cert-file",
+    "peer-key-file",
+    "peer-trusted-ca-file",
+    "peer-crl-file",
+    "peer-insecure-skip-tls-verify",
+];
+
 /// The configured connection options of one cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ConnectionFlags {
@@ -202,11 +223,44 @@ impl ConnectionFlags {
 }
 
 impl Connections {
-    /// Adds connection options to each command in the message.
+    /// Adds connection options to each command in the message. With sites, also replaces the flat
+    /// options that the text mentions, which such a file rejects.
     #[must_use]
     pub fn complete(&self, message: &(impl ToMessage + ?Sized)) -> Message {
         let message = message.to_message();
-        message.map_commands(|command| self.connect(command))
+        message.map(
+            |text| self.with_site_options(text),
+            |command| self.connect(command),
+        )
+    }
+
+    /// Text between backticks is a command that was completed earlier, and stays as it is.
+    fn with_site_options(&self, text: &str) -> String {
+        let mut is_command = false;
+        let words = text.split_inclusive([' ', '(', '`']).map(|word| {
+            let replaced = self.site_option(word).filter(|_| !is_command);
+            is_command ^= word.ends_with('`');
+            replaced.unwrap_or_else(|| word.to_owned())
+        });
+        words.collect()
+    }
+
+    /// The place in the file of the flat option with which `word` starts, and the rest of the word.
+    fn site_option(&self, word: &str) -> Option<String> {
+        let (role, rest) = word.strip_prefix("--")?.split_once('-')?;
+        let cluster = match role {
+            "primary" => &self.primary,
+            "standby" => &self.standby,
+            _ => return None,
+        };
+        let site = &cluster.site.as_ref()?.name;
+        let option = rest
+            .split(|character: char| !character.is_ascii_lowercase() && !"-*".contains(character))
+            .next()?;
+        let is_of_site = [&SITE_CLIENT_OPTIONS[..], &SITE_PEER_OPTIONS, &["*"]]
+            .iter()
+            .any(|options| options.contains(&option));
+        is_of_site.then(|| format!("sites.{site}.{rest}"))
     }
 
     #[must_use]
@@ -383,6 +437,25 @@ mod tests {
         assert_eq!(
             with(|it| it.overridden = vec!["standby-user".into(), "yes".into()]),
             "promote --fence-primary --standby-user=us --config=/c"
+        );
+    }
+
+    #[test]
+    fn with_sites_a_message_names_the_options_of_the_file() {
+        let flat = "set --primary-user (--standby-peer-urls=auto), --primary-* and \
+                    --standby-timeout; run `replay --standby-endpoints=URL` with --standby-cert.";
+        let mut connections = connections();
+        assert_eq!(&*connections.complete(flat), flat);
+        [connections.primary.site, connections.standby.site] = ["paris", "berlin"].map(|name| {
+            Some(NamedSite {
+                name: name.to_owned(),
+                file: ConfigFile::default(),
+            })
+        });
+        assert_eq!(
+            &*connections.complete(flat),
+            "set sites.paris.user (sites.berlin.peer-urls=auto), sites.paris.* and \
+             --standby-timeout; run `replay --standby-endpoints=URL` with sites.berlin.cert."
         );
     }
 

@@ -112,13 +112,23 @@ impl Message {
 
     #[must_use]
     pub fn map_commands(&self, change: impl Fn(Command) -> Command) -> Self {
+        self.map(str::to_owned, change)
+    }
+
+    /// Changes each command, and each piece of text around them.
+    #[must_use]
+    pub fn map(
+        &self,
+        change_text: impl Fn(&str) -> String,
+        change_command: impl Fn(Command) -> Command,
+    ) -> Self {
         let (mut changed, mut copied) = (Self::default(), 0);
         for (at, command) in &self.commands {
-            changed.push(&self.text[copied..at.start]);
-            changed.push(&change(command.clone()));
+            changed.push(&change_text(&self.text[copied..at.start]));
+            changed.push(&change_command(command.clone()));
             copied = at.end;
         }
-        changed.push(&self.text[copied..]);
+        changed.push(&change_text(&self.text[copied..]));
         changed.id = self.id;
         changed
     }
