@@ -7,10 +7,11 @@ use tokio::time::timeout;
 
 use super::instance::ActiveInstance;
 use super::promotion_watch::check_as_promoted_user;
-use crate::client::is_access_error;
+use crate::client::{RetryTimer, is_access_error};
 use crate::config::OnNewHistory;
 use crate::exit::{Cause, Fatal, Halt};
 use crate::ledger::checkpoint;
+use crate::replica::resync::ResyncError;
 use crate::replica::{ContactError, Replica, dump_state, resync};
 use crate::source::{Event, Outcome, Stop};
 use crate::standby::{EtcdStandby, Standby as _};
@@ -20,8 +21,8 @@ use crate::text::Command;
 /// How long a halt waits for the standby to report who writes the stream.
 const FENCE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// One lost request must not leave a diverged standby unmarked.
-const MARK_ATTEMPTS: usize = 3;
+/// Longer than two requests: a lost one must not leave a diverged standby unmarked.
+const MARK_WITHIN: Duration = Duration::from_secs(15);
 
 impl ActiveInstance {
     /// Returns `None` if a new session should start. `replica` is `None` before the claim.
@@ -139,25 +140,25 @@ impl ActiveInstance {
     /// primary in a state that no longer reveals this.
     async fn disown(&self) {
         let (mut standby, stream) = (self.cx.standby(), &self.cx.config.replica.stream);
-        let mut marked = Ok(());
-        for _ in 0..MARK_ATTEMPTS {
-            marked = resync::mark_diverged(&mut standby, stream, &self.holder)
-                .await
-                .map(drop);
-            if marked.is_ok() {
-                break;
+        let mut retry = RetryTimer::new(MARK_WITHIN);
+        let error = loop {
+            let Err(error) = resync::mark_diverged(&mut standby, stream, &self.holder).await else {
+                return;
+            };
+            let may_pass =
+                matches!(&error, ResyncError::Standby(failure) if failure.is_retryable());
+            if !may_pass || !retry.wait_for_retry("the standby", &error).await {
+                break error;
             }
             standby.try_another_endpoint();
-        }
-        if let Err(error) = marked {
-            let connections = &self.cx.board().connections;
-            let resync = connections.complete(&Command::syncer("resync"));
-            tracing::error!(
-                %error,
-                "cannot record in the standby that the primary's history has diverged; hint: do \
-                 not start another instance of this stream before running {resync}"
-            );
-        }
+        };
+        let connections = &self.cx.board().connections;
+        let resync = connections.complete(&Command::syncer("resync"));
+        tracing::error!(
+            %error,
+            "cannot record in the standby that the primary's history has diverged; hint: do not \
+             start another instance of this stream before running {resync}"
+        );
     }
 
     /// Records in the standby that its keys must be compared with a snapshot of the new history.
