@@ -1,5 +1,7 @@
 //! Fails over from a lost site, which then returns with its disks or is rebuilt from a seed.
 
+use std::time::Duration;
+
 use anyhow::{Context, Result, ensure};
 use serde_json::json;
 
@@ -34,6 +36,21 @@ async fn paris_returns_with_a_lost_write(sites: &mut NamedSites) -> Result<()> {
     Ok(())
 }
 
+/// `attach` and `rejoin` test the port just when an instance may find its direction.
+async fn the_peer_port_is_briefly_in_use(sites: &mut NamedSites) -> Result<()> {
+    sites.kill_instance(0);
+    let members = sites[Paris].member_list().await?;
+    let learner = members.iter().find(|member| member.is_learner());
+    let url = &learner.context("no learner")?.peer_urls()[0];
+    let listener = tokio::net::TcpListener::bind(url.trim_start_matches("http://")).await?;
+    sites.restart_instance(0)?;
+    sites.wait_role(Paris, "primary", "accepts_writes").await?;
+    // An instance that gives up at once has exited by then.
+    tokio::time::sleep(Duration::from_millis(300)).await;
+    drop(listener);
+    Ok(())
+}
+
 async fn berlin_is_rebuilt_from_a_seed(sites: &mut NamedSites) -> Result<()> {
     sites[Berlin].kill(0)?;
     sites.report("promote --to paris").await?;
@@ -46,6 +63,7 @@ async fn berlin_is_rebuilt_from_a_seed(sites: &mut NamedSites) -> Result<()> {
         .await?;
     let report = sites.report("rejoin berlin").await?;
     ensure!(report["is_aligned"] == true, "{report}");
+    the_peer_port_is_briefly_in_use(sites).await?;
     sites.wait_protected(Paris).await?;
     assert_aligned(&sites[Paris], &sites[Berlin]).await
 }
