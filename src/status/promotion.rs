@@ -20,6 +20,9 @@ pub struct PromotionPage {
     pub freezes: u64,
     /// How many leases clients still renew on the old primary.
     pub leases_left_behind: usize,
+    /// True while it is too early to tell whether a client renews a lease there.
+    #[serde(default)]
+    pub awaits_renewals: bool,
     /// Up to a hundred of those leases.
     pub leases: Vec<LeaseLeftBehind>,
     /// Why the leases cannot be observed or renewed.
@@ -90,7 +93,12 @@ impl PromotionPage {
         match (self.old_primary, &self.detail) {
             (OldPrimaryState::Unreachable, Some(why)) => text += &format!(": {why}"),
             (OldPrimaryState::Frozen, _) if self.leases_left_behind == 0 => {
-                text += "; no lease renewals were seen there";
+                text += match self.awaits_renewals {
+                    true => {
+                        "; clients may still be there: their leases are not yet due for renewal"
+                    }
+                    false => "; no lease renewals were seen there",
+                };
             }
             _ => {}
         }

@@ -299,6 +299,7 @@ impl LeaseGuard<'_> {
         duties.send_modify(|duties| duties.has_leases = has_leases);
         self.context.page.send_modify(|page| {
             page.leases_left_behind = renewals.left_behind();
+            page.awaits_renewals = has_leases && page.leases_left_behind == 0;
             page.leases = self.listed.values().chain(expired).cloned().collect();
         });
     }
