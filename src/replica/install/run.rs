@@ -28,8 +28,8 @@ struct Pending {
     revision: Revision,
     /// Revisions of the snapshot's history, collected for the next chain.
     chain: Chain,
-    /// Revisions that the standby's own revision has already passed. They are merged into the next
-    /// update.
+    /// Revisions that the standby's own revision has already passed, and at most one difference
+    /// that only changes the ledger. They are merged into the next update.
     merged: Vec<Update>,
     /// Cleared to stop the replay, so that the remaining history is written as a diff.
     replays: Arc<AtomicBool>,
@@ -201,7 +201,18 @@ impl<S: Standby + Auth + Leases> Replica<S> {
     ) -> Result<(), InstallError> {
         if update.origin == UpdateOrigin::Difference {
             self.replay_chain(pending).await?;
-            if !update.change.is_empty() {
+            if update.change.is_empty() {
+                return Ok(());
+            }
+            // A promoted primary has records that its history does not explain. Written alone,
+            // they would take the number of the snapshot's last revision.
+            let is_difference = |waiting: &Update| waiting.origin == UpdateOrigin::Difference;
+            let can_wait = self.checkpoint.is_aligned()
+                && !update.change.has_writes(&self.options.scope)
+                && !pending.merged.iter().any(is_difference);
+            if can_wait {
+                pending.merged.push(update);
+            } else {
                 self.publish_install(|progress| progress.stage = Stage::Writing);
                 self.commit(vec![self.batch(pending.with(update))]).await?;
             }

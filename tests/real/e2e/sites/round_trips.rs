@@ -1,7 +1,9 @@
 //! Moves the clients to the other site and back, with one service and one file.
 
+use std::time::Duration;
+
 use anyhow::{Context, Result, ensure};
-use etcd_client::{AlarmType, DeleteOptions};
+use etcd_client::{AlarmType, DeleteOptions, PutOptions};
 use serde_json::Value;
 
 use super::super::old_primary::clear_alarms;
@@ -119,4 +121,56 @@ async fn the_watch_source_follows_the_primary() -> Result<()> {
         ensure!(sites.learners(to).await?.is_empty());
     }
     sites.assert_hooks(&[Berlin, Berlin, Paris, Paris])
+}
+
+/// Writes new keys until `work` is done, so that a client's write is nearly always the last one.
+async fn under_writes(primary: &Cluster, work: impl Future<Output = Result<()>>) -> Result<()> {
+    let mut client = primary.client().await?;
+    let writing = async {
+        for number in 0.. {
+            client.put(format!("order/{number}"), "", None).await?;
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+        Ok(())
+    };
+    tokio::select! {
+        failed = writing => failed,
+        done = work => done,
+    }
+}
+
+async fn a_client_stays_in_berlin(sites: &NamedSites, lease: i64) -> Result<()> {
+    let is_early = |status: &Value| status["promotion"]["awaits_renewals"] == true;
+    sites.wait_status("no all-clear yet", is_early).await?;
+    let mut client = sites[Berlin].client().await?;
+    let renewing = eventually("the status names the lock", PATIENCE, async || {
+        client.lease_keep_alive(lease).await?;
+        let printed = failing_status(sites, "promoted").await?;
+        ensure!(printed.contains("held-lock"), "{printed}");
+        Ok(())
+    });
+    renewing.await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_rejoin_under_writes_keeps_their_revisions_without_ordered_writes() -> Result<()> {
+    let both = clusters(Version::V3_6, Version::V3_6).await?;
+    let mut sites = NamedSites::configure(both, Source::Raft, "ordered-writes: off")?;
+    sites.protect_paris().await?;
+    let status = sites.wait_status("any", |_| true).await?;
+    ensure!(status["ordered_writes"].is_null(), "{status}");
+    sites.report("switch --to berlin").await?;
+    under_writes(&sites[Berlin], async {
+        sites.report("rejoin paris").await?;
+        sites.wait_replicating(Berlin).await
+    })
+    .await?;
+
+    let mut client = sites[Berlin].client().await?;
+    let lease = client.lease_grant(20, None).await?.id();
+    let leased = PutOptions::new().with_lease(lease);
+    client.put("held-lock", "", Some(leased)).await?;
+    let report = sites.report("switch --to paris").await?;
+    ensure!(report["clients"] == "same", "{report}");
+    a_client_stays_in_berlin(&sites, lease).await
 }
