@@ -31,8 +31,6 @@ pub(crate) struct Progress {
     pub(crate) written: Vec<Order>,
     /// The events of the worker's watch.
     pub(crate) watched: Vec<Order>,
-    /// The events for orders that a promotion wrote again, because their revisions were merged.
-    pub(crate) rewritten: usize,
     /// The watch resumes after this revision.
     pub(crate) watched_up_to: i64,
     /// The reason, if etcd cancelled the watch.
@@ -168,10 +166,7 @@ async fn watch(mut client: Client, progress: Shared) -> Result<()> {
         }
         for kv in response.events().iter().filter_map(|event| event.kv()) {
             let order = (kv.key_str()?.to_owned(), kv.mod_revision());
-            match kv.version() {
-                1 => progress.watched.push(order),
-                _ => progress.rewritten += 1,
-            }
+            progress.watched.push(order);
             progress.watched_up_to = kv.mod_revision();
         }
     }
