@@ -67,6 +67,7 @@ pub(super) fn apply(process: &Process, site: Site, call: &Call) -> Reply {
         );
         tracing::info!("CHOSEN: {site:?}");
         let mut state = world.state();
+        state.has_rejoined |= order.verb == Verb::Rejoin;
         state.chosen = site;
         state.chosen_at = Instant::now();
     }

@@ -1,8 +1,10 @@
 //! Simulates two named sites through up to six moves: the real commands, and real instances that
-//! follow the roles. `play` has the course of a run, and `checks` the properties.
+//! follow the roles. `play` has the course of a random run, `cases` chosen ones, and `checks` the
+//! properties.
 //!
 //! The source is the watch, which checks a restored primary's history as the real learner does.
 
+mod cases;
 mod checks;
 mod commands;
 mod network;
@@ -12,6 +14,7 @@ mod world;
 
 use std::time::Duration;
 
+use self::play::Play;
 use self::world::World;
 use crate::trace::Trace;
 use crate::{clock, random};
@@ -20,7 +23,7 @@ use crate::{clock, random};
 const ENDS_WITHIN: Duration = Duration::from_secs(7200);
 
 /// Returns the first violation, and prints the log that led to it.
-fn run(seed: u64) -> Option<String> {
+fn run(seed: u64, course: impl AsyncFnOnce(&mut Play<'_>)) -> Option<String> {
     fastrand::seed(seed);
     let _is_first = tempfile::env::override_temp_dir(env!("CARGO_TARGET_TMPDIR").as_ref());
     let directory = tempfile::tempdir().unwrap();
@@ -32,7 +35,7 @@ fn run(seed: u64) -> Option<String> {
         let world = World::new(seed, directory.path().into(), has_hooks);
         tokio::select! {
             biased;
-            () = Box::pin(play::play(&world)) => {}
+            () = Box::pin(async { course(&mut Play::begin(&world).await).await }) => {}
             () = Box::pin(service::run_all(&world)) => unreachable!(),
             () = tokio::time::sleep(ENDS_WITHIN) => require!(world, false, "the run does not end"),
         }
@@ -42,23 +45,17 @@ fn run(seed: u64) -> Option<String> {
     Some(format!("seed {seed}: {violation}"))
 }
 
+fn run_randomly(seed: u64) -> Option<String> {
+    run(seed, async |play| play.random_moves().await)
+}
+
 #[test]
 fn changing_roles() {
-    let violations = Vec::from_iter(random::seeds(0..24).filter_map(run));
+    let violations = Vec::from_iter(random::seeds(0..24).filter_map(run_randomly));
     assert!(violations.is_empty(), "{violations:#?}");
 }
 
 #[test]
-fn a_rejoin_and_a_choice_of_the_same_site_exclude_each_other() {
-    assert_eq!([5368, 7139, 7227].into_iter().find_map(run), None);
-}
-
-#[test]
-fn the_advice_leads_on_from_a_kill_between_the_two_alarms() {
-    assert_eq!([5347, 6503, 8245].into_iter().find_map(run), None);
-}
-
-#[test]
 fn a_lost_request_does_not_hide_a_restored_primary() {
-    assert_eq!(run(4059), None);
+    assert_eq!(run_randomly(4059), None);
 }

@@ -18,7 +18,7 @@ use crate::fake_etcd::grpc::{self, Call, Reply, Route};
 use crate::instances::parse;
 use crate::world::Site;
 
-const DELAY: Duration = Duration::from_millis(5);
+pub(super) const DELAY: Duration = Duration::from_millis(5);
 /// Longer than the timeout of a request.
 const LATE_BY: Duration = Duration::from_secs(6);
 const CUT_FOR: Duration = Duration::from_secs(12);

@@ -21,42 +21,51 @@ use crate::world::Site;
 const ATTEMPTS_MAX: usize = 6;
 const SECOND: Duration = Duration::from_secs(1);
 
-struct Play<'a> {
-    world: &'a Arc<World>,
+pub(super) struct Play<'a> {
+    pub(super) world: &'a Arc<World>,
     rng: Rng,
     backups: Vec<Member>,
 }
 
-pub(super) async fn play(world: &Arc<World>) {
-    let mut play = Play {
-        world,
-        rng: Rng::with_seed(world.seed),
-        backups: Vec::new(),
-    };
-    world.cluster(Site::A).put("/first", "", 0).unwrap();
-    let is_attached = Verb::Attach.to(Site::B).run(world, Duration::ZERO).await;
-    require!(
-        world,
-        is_attached && checks::is_protected(world).await,
-        "replication does not start"
-    );
-    // The long runs are rare, because they take much longer.
-    for _ in 0..pick(&mut play.rng, &[1, 1, 1, 1, 2, 2, 2, 2, 3, 3, 4, 6]) {
-        play.take_backups();
-        play.mishaps(1).await;
-        play.move_clients().await;
-        play.take_backups();
-        play.mishaps(3).await;
-        play.heal().await;
-        checks::status_is_true(world).await;
-        play.restore_pair().await;
-        if !world.violations().is_empty() {
-            return;
+impl<'a> Play<'a> {
+    /// Makes B the standby of A.
+    pub(super) async fn begin(world: &'a Arc<World>) -> Self {
+        world.cluster(Site::A).put("/first", "", 0).unwrap();
+        let is_attached = Verb::Attach.to(Site::B).run(world, Duration::ZERO).await;
+        require!(
+            world,
+            is_attached && checks::is_protected(world).await,
+            "replication does not start"
+        );
+        Self {
+            world,
+            rng: Rng::with_seed(world.seed),
+            backups: Vec::new(),
         }
     }
-}
 
-impl Play<'_> {
+    pub(super) async fn random_moves(&mut self) {
+        // The long runs are rare, because they take much longer.
+        for _ in 0..pick(&mut self.rng, &[1, 1, 1, 1, 2, 2, 2, 2, 3, 3, 4, 6]) {
+            self.take_backups();
+            self.mishaps(1).await;
+            self.move_clients().await;
+            self.take_backups();
+            self.mishaps(3).await;
+            self.recover().await;
+            if !self.world.violations().is_empty() {
+                return;
+            }
+        }
+    }
+
+    /// Checks the status, and follows the advice until the primary has a standby.
+    pub(super) async fn recover(&mut self) {
+        self.heal().await;
+        checks::status_is_true(self.world).await;
+        self.restore_pair().await;
+    }
+
     async fn move_clients(&mut self) {
         let from = self.world.chosen();
         let verb = pick(
@@ -188,9 +197,10 @@ impl Play<'_> {
         let would_win = backup.is_some_and(|backup| backup.is_standby_at(site))
             || other.value(&reserved::guard_key(STREAM)).is_some();
         let erases_choice = site == world.chosen() && is_unaware && would_win;
-        if erases_choice || world.state().damaged.is_some() {
+        if erases_choice || world.state().damaged.is_some() || !world.state().has_rejoined {
             return;
         }
+        world.state().has_rejoined = false;
         world.state().damaged = Some(site);
         tracing::info!(
             "ACCIDENT: {site:?} gets {:x?}",

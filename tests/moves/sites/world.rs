@@ -34,6 +34,9 @@ pub(super) struct State {
     pub(super) chosen_at: Instant,
     /// The site that was emptied or restored since the last complete pair.
     pub(super) damaged: Option<Site>,
+    /// False from an accident until a rejoin renews the primary's `open`. An abort can complete a
+    /// pair too, but leaves the claims in earlier backups valid.
+    pub(super) has_rejoined: bool,
     /// Idle time that only the time of day shows.
     pub(super) skipped: Duration,
     pub(super) faults: VecDeque<Injection>,
@@ -56,6 +59,7 @@ impl World {
             chosen: Site::A,
             chosen_at: started,
             damaged: None,
+            has_rejoined: true,
             skipped: Duration::ZERO,
             faults: VecDeque::new(),
             cuts: Vec::new(),
