@@ -7,6 +7,7 @@ pub mod archive;
 pub mod attach;
 pub mod check;
 pub mod freeze_alarms;
+mod held_signals;
 pub(crate) mod old_primary;
 mod output_file;
 pub mod primary_status;

@@ -85,14 +85,18 @@ impl Choice<'_> {
     }
 }
 
-/// Forbids instances to freeze the other site on behalf of the choice at `time`.
-pub(crate) async fn lower_guard(cluster: &Cluster, stream: &str, time: u64) -> Result<(), Failure> {
-    let put = TxnOp::put(
-        reserved::guard_key(stream),
-        GuardPolicy::Alert.encode(),
-        None,
-    );
-    change_guard(cluster, stream, time, put).await
+/// Forbids instances to freeze the other site on behalf of the choice at `time`. `site` is the
+/// cluster's name, without which the file's default would apply.
+pub(crate) async fn lower_guard(
+    cluster: &Cluster,
+    site: Option<&str>,
+    stream: &str,
+    time: u64,
+) -> Result<(), Failure> {
+    let alert = GuardPolicy::Alert.encode();
+    let mut puts = vec![TxnOp::put(reserved::guard_key(stream), alert, None)];
+    puts.extend(site.map(|site| TxnOp::put(reserved::site_key(stream), site, None)));
+    change_guard(cluster, stream, time, puts).await
 }
 
 /// Ends the claim of the choice at `time` to have replaced the other site.
@@ -101,20 +105,15 @@ pub(crate) async fn release_guard(
     stream: &str,
     time: u64,
 ) -> Result<(), Failure> {
-    change_guard(
-        cluster,
-        stream,
-        time,
-        TxnOp::delete(reserved::guard_key(stream), None),
-    )
-    .await
+    let delete = TxnOp::delete(reserved::guard_key(stream), None);
+    change_guard(cluster, stream, time, vec![delete]).await
 }
 
 async fn change_guard(
     cluster: &Cluster,
     stream: &str,
     time: u64,
-    change: TxnOp,
+    changes: Vec<TxnOp>,
 ) -> Result<(), Failure> {
     let is_same_claim = [
         Compare::value(
@@ -125,7 +124,7 @@ async fn change_guard(
         Compare::version(reserved::guard_key(stream), CompareOp::Greater, 0),
     ];
     cluster
-        .txn(&Txn::new().when(is_same_claim).and_then([change]))
+        .txn(&Txn::new().when(is_same_claim).and_then(changes))
         .await
         .map(drop)
 }

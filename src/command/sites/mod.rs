@@ -5,5 +5,5 @@ mod choice_lock;
 mod surveyor;
 
 pub(crate) use choice::{Choice, lower_guard, release_guard};
-pub(crate) use choice_lock::ChoiceLock;
+pub(crate) use choice_lock::lock_choice;
 pub use surveyor::Surveyor;

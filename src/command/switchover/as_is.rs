@@ -6,7 +6,8 @@ use super::report::promotion::HookReport;
 use super::report::step_timings::{FinishedStep, Steps};
 use super::steps::{hook, take_over};
 use crate::client::log_if_slow;
-use crate::command::sites::{Choice, ChoiceLock, lower_guard, release_guard};
+use crate::command::held_signals::HeldSignals;
+use crate::command::sites::{Choice, lock_choice, lower_guard, release_guard};
 use crate::etcd::ids::Revision;
 use crate::etcd::plural::pluralize;
 use crate::exit::{Cause, Fatal};
@@ -39,27 +40,15 @@ impl AsIs {
 
     pub async fn execute(self, mut show: impl FnMut(&FinishedStep)) -> Result<AsIsReport, Fatal> {
         let mut steps = Steps::new(&mut show);
-        let lock = log_if_slow(
-            "waiting for other commands",
-            Box::pin(self.lock(&mut steps)),
-        )
-        .await?;
-        let confirmed = self.survey;
-        let now = Self::check(self.clusters).await?;
-        let choices = |survey: &Survey| {
-            End::BOTH.map(|end| survey.state(end).and_then(|state| state.chosen_at))
-        };
-        if choices(&now.survey) != choices(&confirmed) {
-            let text = "the records have changed since the summary; hint: run this command again";
-            return Err(Fatal::new(Cause::ConcurrentMove, text));
-        }
-        let has_standby = now.survey.roles() == Roles::Protected(End::Target);
-        if !has_standby {
-            log_if_slow(
-                "recording the choice",
-                Box::pin(now.choose(lock, &mut steps)),
-            )
-            .await?;
+        let recording = Box::pin(self.record(&mut steps));
+        let now = log_if_slow("recording the choice", recording).await?;
+        let has_standby = now.has_standby();
+        if !has_standby && let Err(error) = Box::pin(now.replace_other(&mut steps)).await {
+            let other = &now.survey.source.name;
+            steps.warning(
+                "primary-not-frozen",
+                format!("{other} MAY STILL ACCEPT WRITES: {error}; hint: stop its members"),
+            );
         }
         let [replaced, chosen] =
             End::BOTH.map(|end| now.survey.state(end).copied().unwrap_or_default());
@@ -76,19 +65,52 @@ impl AsIs {
         })
     }
 
-    /// Only a site that accepts writes can have the chosen one rejoin it.
-    async fn lock(&self, steps: &mut Steps<'_>) -> Result<Option<ChoiceLock>, Fatal> {
-        let Self { clusters, survey } = self;
-        if !survey.has_names
-            || !survey
-                .state(End::Source)
-                .is_some_and(SiteState::is_writable_candidate)
-        {
-            return Ok(None);
+    /// Records the choice unless it has no effect, and returns the state from which it was made.
+    async fn record(self, steps: &mut Steps<'_>) -> Result<Self, Fatal> {
+        let now = self.check_again().await?;
+        if !now.may_meet_rejoin() {
+            return Box::pin(now.choose(steps)).await.map(|()| now);
         }
-        let locking = async {
-            ChoiceLock::acquire(&clusters.connect_primary().await?, &clusters.stream).await
+        let lock = Box::pin(now.lock(steps)).await?;
+        let recording = async {
+            let now = now.check_again().await?;
+            Box::pin(now.choose(steps)).await.map(|()| now)
         };
+        let recorded = recording.await;
+        // The other site is about to be frozen, and would then keep the lease.
+        if let Some(lock) = lock {
+            lock.release().await;
+        }
+        recorded
+    }
+
+    /// Fails if a site was chosen while this command waited at its prompt, or for the lock.
+    async fn check_again(self) -> Result<Self, Fatal> {
+        let now = Self::check(self.clusters).await?;
+        let choices = |survey: &Survey| {
+            End::BOTH.map(|end| survey.state(end).and_then(|state| state.chosen_at))
+        };
+        if choices(&now.survey) != choices(&self.survey) {
+            let text = "the records have changed since the summary; hint: run this command again";
+            return Err(Fatal::new(Cause::ConcurrentMove, text));
+        }
+        Ok(now)
+    }
+
+    fn has_standby(&self) -> bool {
+        self.survey.roles() == Roles::Protected(End::Target)
+    }
+
+    /// Only a site that accepts writes can have the chosen one rejoin it.
+    fn may_meet_rejoin(&self) -> bool {
+        let other = self.survey.state(End::Source);
+        self.survey.has_names && other.is_some_and(SiteState::is_writable_candidate)
+    }
+
+    async fn lock(&self, steps: &mut Steps<'_>) -> Result<Option<HeldSignals>, Fatal> {
+        let clusters = &self.clusters;
+        let locking =
+            async { lock_choice(&clusters.connect_primary().await?, &clusters.stream).await };
         match locking.await {
             Err(error) if error.cause != Cause::ConcurrentMove => {
                 steps.warning(
@@ -101,15 +123,18 @@ impl AsIs {
         }
     }
 
-    async fn choose(&self, lock: Option<ChoiceLock>, steps: &mut Steps<'_>) -> Result<(), Fatal> {
+    async fn choose(&self, steps: &mut Steps<'_>) -> Result<(), Fatal> {
+        if self.has_standby() {
+            return Ok(());
+        }
         let Self { clusters, survey } = self;
         let other = &survey.source.name;
         // Otherwise an instance would freeze the chosen site again at once.
         if let Some(time) = self.rival_claim() {
             let lowering = async {
-                Ok::<_, Fatal>(
-                    lower_guard(&clusters.connect_primary().await?, &clusters.stream, time).await?,
-                )
+                let rival = clusters.connect_primary().await?;
+                let site = survey.has_names.then_some(other.as_str());
+                Ok::<_, Fatal>(lower_guard(&rival, site, &clusters.stream, time).await?)
             };
             if let Err(error) = lowering.await {
                 steps.warning(
@@ -138,16 +163,6 @@ impl AsIs {
             "site-chosen",
             format!("recorded {} as the primary", survey.target.name),
         );
-        // The other site is about to be frozen, and would then keep the lease.
-        if let Some(lock) = lock {
-            lock.release().await;
-        }
-        if let Err(error) = Box::pin(self.replace_other(steps)).await {
-            steps.warning(
-                "primary-not-frozen",
-                format!("{other} MAY STILL ACCEPT WRITES: {error}; hint: stop its members"),
-            );
-        }
         Ok(())
     }
 

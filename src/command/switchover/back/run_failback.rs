@@ -6,13 +6,14 @@ use futures_util::future::{FutureExt as _, LocalBoxFuture};
 
 use super::compare::OldCluster;
 use super::database;
-use super::guard::{self, Suspension};
+use super::guard;
 use super::preflight::{Failback, NO_HISTORY, StreamPlan};
 use super::records::Stage;
 use super::rejoin::first_checkpoint;
 use super::report::RejoinReport;
 use crate::client::log_if_slow;
-use crate::command::sites::{Choice, ChoiceLock};
+use crate::command::held_signals::HeldSignals;
+use crate::command::sites::{Choice, lock_choice};
 use crate::command::switchover::deadline::{from_earlier_step, limit};
 use crate::command::switchover::step::FailbackStep;
 use crate::command::switchover::step_timings::{FinishedStep, Steps};
@@ -35,10 +36,10 @@ struct Run<'a> {
     /// `None` if the old primary is already the standby of every stream.
     fetched: Option<Fetched>,
     saved: Option<PathBuf>,
-    suspension: Option<Suspension>,
+    suspension: Option<HeldSignals>,
     claimed_at: Option<u64>,
     /// Held until a named site has its checkpoint.
-    lock: Option<ChoiceLock>,
+    lock: Option<HeldSignals>,
 }
 
 /// The new primary's database.
@@ -149,8 +150,7 @@ impl Run<'_> {
     /// keeps serving them.
     async fn freeze(&mut self) -> Result<(), Fatal> {
         if self.stream().records.survey.has_names {
-            self.lock =
-                Some(ChoiceLock::acquire(&self.plan.both.new, &self.plan.options.stream).await?);
+            self.lock = Some(lock_choice(&self.plan.both.new, &self.plan.options.stream).await?);
         }
         self.require_same_records().await?;
         self.claim_for_primary().await?;
@@ -231,7 +231,7 @@ impl Run<'_> {
     /// Ends with the last checks, which no other failback can outdate while the suspension lasts.
     async fn suspend_guard(&mut self) -> Result<(), Fatal> {
         let both = &self.plan.both;
-        let begun = Suspension::begin(both, self.stream().records.promoted_at.primary).await;
+        let begun = guard::suspend(both, self.stream().records.promoted_at.primary).await;
         self.suspension = Some(begun.map_err(|why| both.new.fatal("suspend the guard in", &why))?);
         self.require_same_records().await?;
         if self.is_frozen() {
@@ -291,7 +291,7 @@ impl Run<'_> {
             let deleted = guard::delete_policies(both, replaced).await;
             deleted.map_err(|failure| both.new.fatal("end the guard in", &failure))?;
         }
-        from_earlier_step(self.suspension.take())?.end(both).await;
+        from_earlier_step(self.suspension.take())?.release().await;
         self.unlock().await;
         self.steps
             .detail("guard-ended", "ended the guard of the old primary");
@@ -345,7 +345,7 @@ impl Run<'_> {
             ];
         }
         if let Some(suspension) = self.suspension.take() {
-            suspension.end(&self.plan.both).await;
+            suspension.release().await;
         }
         self.unlock().await;
         let resume = "; hint: to continue, run this command again";

@@ -1,9 +1,13 @@
 //! Leaves the roles undecided or a move unfinished, and pastes the command that is suggested.
 
+use std::path::Path;
+
 use anyhow::{Result, ensure};
+use etcd_client::PutOptions;
 
 use super::{configured, failing_status};
 use crate::harness::Site::{Berlin, Paris};
+use crate::harness::program::assert_contains_all;
 use crate::harness::{NamedSites, Source, Version};
 
 async fn both_sites_are_new(sites: &mut NamedSites) -> Result<()> {
@@ -35,12 +39,35 @@ async fn the_standby_is_emptied(sites: &mut NamedSites) -> Result<()> {
     sites.wait_protected(Paris).await
 }
 
+/// The running instance must not write its own checkpoint over that of the seed.
+async fn the_standby_is_seeded_again(sites: &mut NamedSites) -> Result<()> {
+    sites.seed(Berlin).await?;
+    sites.wait_protected(Paris).await?;
+    sites.run("check").await.map(drop)
+}
+
+/// The restored cluster has its old ID, but lacks a write that the standby has.
+async fn the_primary_is_restored(sites: &mut NamedSites) -> Result<()> {
+    let backup = sites.path("paris.db");
+    sites[Paris].save(0, &backup).await?;
+    sites.put(Paris, "after-the-backup").await?;
+    sites.wait_protected(Paris).await?;
+    sites[Paris].kill(0)?;
+    sites[Paris].restore(&backup).await?;
+    let status = failing_status(sites, "roles_undecided").await?;
+    assert_contains_all(&status, &["--as-is --to=paris", "--force --to=berlin"])?;
+    ensure!(sites.has(Berlin, "after-the-backup").await?);
+    Ok(())
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn suggested_commands_give_the_primary_a_standby() -> Result<()> {
     let mut sites = configured(Version::V3_6, Source::Raft).await?;
     both_sites_are_new(&mut sites).await?;
     a_switchover_is_interrupted(&sites).await?;
     the_standby_is_emptied(&mut sites).await?;
+    the_standby_is_seeded_again(&mut sites).await?;
+    the_primary_is_restored(&mut sites).await?;
     sites.assert_hooks(&[])
 }
 
@@ -83,11 +110,45 @@ async fn the_standby_is_restored_from_the_primarys_backup(sites: &mut NamedSites
     Ok(())
 }
 
+/// Berlin's own backup says that it has replaced Paris, which has rejoined and been chosen since.
+async fn an_outdated_claim_is_restored(sites: &mut NamedSites) -> Result<()> {
+    sites.report("switch --to paris").await?;
+    let backup = sites.path("berlin.db");
+    sites[Berlin].kill(0)?;
+    sites[Berlin].restore(&backup).await?;
+    sites.wait_role(Berlin, "replaced", "frozen").await?;
+    sites.put(Paris, "still-chosen").await
+}
+
+/// A standby has its leases only in the ledger.
+async fn a_backup_of_the_standby_is_chosen(sites: &mut NamedSites, backup: &Path) -> Result<()> {
+    sites[Berlin].kill(0)?;
+    sites[Berlin].restore(backup).await?;
+    sites.report("promote --as-is --to berlin").await?;
+    let mut client = sites[Berlin].client().await?;
+    let found = client.get("leased", None).await?;
+    let lease = found.kvs().first().map_or(0, |key| key.lease());
+    ensure!(lease != 0 && client.lease_time_to_live(lease, None).await?.ttl() > 0);
+    Ok(())
+}
+
+async fn back_up_the_standby_with_a_lease(sites: &NamedSites, backup: &Path) -> Result<()> {
+    let mut client = sites[Berlin].client().await?;
+    let leased = PutOptions::new().with_lease(client.lease_grant(600, None).await?.id());
+    client.put("leased", "", Some(leased)).await?;
+    sites.wait_replicating(Berlin).await?;
+    sites[Paris].save(0, backup).await
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn suggested_commands_choose_the_site_with_the_data() -> Result<()> {
     let mut sites = configured(Version::V3_6, Source::Raft).await?;
     sites.protect_paris().await?;
     the_primary_is_emptied(&mut sites).await?;
     the_standby_is_restored_from_the_primarys_backup(&mut sites).await?;
-    sites.assert_hooks(&[Berlin, Berlin])
+    let backup = sites.path("standby.db");
+    back_up_the_standby_with_a_lease(&sites, &backup).await?;
+    an_outdated_claim_is_restored(&mut sites).await?;
+    a_backup_of_the_standby_is_chosen(&mut sites, &backup).await?;
+    sites.assert_hooks(&[Berlin, Berlin, Paris, Berlin])
 }

@@ -1,0 +1,69 @@
+//! Keeps signals raised for as long as a command needs them. They expire if it dies. IO.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::client::{Cluster, Failure};
+use crate::etcd::ids::LeaseId;
+use crate::replica::Signal;
+use crate::standby::{EtcdStandby, Standby as _};
+
+const POLL_EVERY: Duration = Duration::from_millis(200);
+const RENEW_EVERY: Duration = Duration::from_secs(1);
+
+pub(crate) struct HeldSignals {
+    cluster: Box<Cluster>,
+    leases: Vec<LeaseId>,
+    renewing: AbortOnDropHandle<()>,
+}
+
+impl HeldSignals {
+    /// Waits until no other process has `lock` raised, and then raises it and the `others`. Fails
+    /// with [`Failure::AlreadyDone`] if that takes longer than `patience`.
+    pub(crate) async fn acquire(
+        cluster: &Cluster,
+        name: &str,
+        lock: Signal,
+        others: &[Signal],
+        patience: Duration,
+    ) -> Result<Self, Failure> {
+        let mut leases = Box::new(EtcdStandby::new(cluster.another_connection()));
+        let started = Instant::now();
+        while !lock.claim(&mut *leases, name).await? {
+            if started.elapsed() > patience {
+                return Err(Failure::AlreadyDone("another process has the lock".into()));
+            }
+            sleep(POLL_EVERY).await;
+        }
+        for signal in others {
+            signal.raise(&mut *leases, name).await?;
+        }
+        let signals = [&[lock], others].concat();
+        Ok(Self {
+            cluster: Box::new(cluster.another_connection()),
+            leases: signals.iter().map(|signal| signal.lease(name)).collect(),
+            renewing: AbortOnDropHandle::new(tokio::spawn(renew(leases, name.to_owned(), signals))),
+        })
+    }
+
+    pub(crate) async fn release(self) {
+        drop(self.renewing);
+        if let Err(failure) = self.cluster.revoke(&self.leases).await {
+            tracing::debug!(%failure, "left the command's signals to expire");
+        }
+    }
+}
+
+async fn renew(mut leases: Box<EtcdStandby>, name: String, signals: Vec<Signal>) {
+    loop {
+        sleep(RENEW_EVERY).await;
+        for signal in &signals {
+            if let Err(failure) = signal.keep(&mut *leases, &name).await {
+                tracing::debug!(%failure, ?signal, "cannot renew a signal, retrying");
+                leases.try_another_endpoint();
+            }
+        }
+    }
+}
