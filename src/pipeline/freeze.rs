@@ -42,6 +42,16 @@ impl GuardPolicy {
             false => Self::Alert,
         }
     }
+
+    /// The policy that an instance applies. A promotion with a flat file names no site, and stores
+    /// that file's default. Once the sites are adopted, their own `default` counts too.
+    #[must_use]
+    pub fn in_effect(self, is_named: bool, default: Self) -> Self {
+        match self {
+            Self::Alert if !is_named => default,
+            Self::Alert | Self::Freeze => self,
+        }
+    }
 }
 
 /// The member id for a new freeze on behalf of this standby and stream.

@@ -58,14 +58,26 @@ impl Survey {
         self.has_names && self.state(Source).is_none() && self.unprotected() == Some(Target)
     }
 
-    /// True if an instance may freeze the source.
+    /// True if the target is a standby with alarms from an earlier move, which a failover clears.
+    /// Without names, the target may be frozen for a standby of its own.
     #[must_use]
-    pub fn permits_freeze(&self) -> bool {
+    pub fn has_leftover_freeze(&self) -> bool {
+        self.has_names
+            && self.state(Target).is_some_and(|state| {
+                matches!(state.contents, Contents::Checkpoint | Contents::Promoting)
+                    && state.alarm_by.is_some()
+            })
+    }
+
+    /// True if an instance may freeze the source. See [`GuardPolicy::in_effect`] for `default`.
+    #[must_use]
+    pub fn permits_freeze(&self, default: GuardPolicy) -> bool {
+        let policy = self
+            .state(Target)
+            .and_then(|state| Some(state.guard?.in_effect(state.is_named, default)));
         self.roles() == Roles::Replaced(Target)
             && self.contents(Source) != Some(Contents::Empty)
-            && self
-                .state(Target)
-                .is_some_and(|state| state.guard == Some(GuardPolicy::Freeze))
+            && policy == Some(GuardPolicy::Freeze)
     }
 
     /// `promote --as-is`. An unfinished move may still open the other site.

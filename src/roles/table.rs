@@ -6,10 +6,6 @@ use crate::etcd::ids::{ClusterId, MemberId};
 use crate::pipeline::freeze::{self, GuardPolicy};
 use crate::text::Message;
 
-/// Each site may be chosen while the other is unreachable. Only the clock orders such choices, and
-/// closer ones may come from two operators at once, or from clocks that differ.
-const SIMULTANEOUS_SECONDS: u64 = 30;
-
 /// One end of the direction in which a command or an instance would replicate or move clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
@@ -37,8 +33,8 @@ pub struct SiteState {
     pub index: u64,
     /// The member id in the alarms of a freeze.
     pub frozen_by: Option<MemberId>,
-    /// Also set if a command was killed between the two alarms. The site then rejects puts, but
-    /// still accepts deletions.
+    /// Also set if a freeze has only one of its two alarms, after a kill or a delayed request. The
+    /// site may then still accept some writes from clients, but no record.
     pub alarm_by: Option<MemberId>,
     pub contents: Contents,
     /// The cluster from which the record says that this one was replicated.
@@ -55,6 +51,8 @@ pub struct SiteState {
     pub chosen_at: Option<u64>,
     /// Set until the other site has rejoined: the key `guard`.
     pub guard: Option<GuardPolicy>,
+    /// False if the records were written with a flat file, and so lack the key `site`.
+    pub is_named: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -164,39 +162,29 @@ impl SiteState {
         if !self.is_candidate() && !is_new {
             return None;
         }
+        // With an alarm, a promotion can be neither finished nor aborted.
+        if other.contents == Contents::Promoting && other.alarm_by.is_none() {
+            return Some(Roles::Moving(end));
+        }
+        if let Some(member) = self.frozen_by.or(self.alarm_by) {
+            // Any other freeze came with a backup, or from a later move.
+            let is_for_other = freeze::is_for(member, other.cluster, stream);
+            return (is_followed && is_for_other).then_some(Roles::Moving(end));
+        }
         match other.contents {
-            Contents::Promoting => Some(Roles::Moving(end)),
-            Contents::Checkpoint if self.is_frozen() => {
-                // Any other freeze came with a backup.
-                let is_for_other = freeze::is_for(self.frozen_by?, other.cluster, stream);
-                (is_followed && is_for_other).then_some(Roles::Moving(end))
-            }
-            Contents::Checkpoint
-                if is_followed
-                    && self
-                        .alarm_by
-                        .is_some_and(|by| freeze::is_for(by, other.cluster, stream)) =>
-            {
-                Some(Roles::Moving(end))
-            }
             // An older claim came with a backup.
-            Contents::Checkpoint if self.guard.is_some() => (is_followed
+            Contents::Checkpoint | Contents::Promoting if self.guard.is_some() => (is_followed
                 || self.chosen_at > Some(other.written_at))
             .then_some(Roles::Rejoining(end)),
-            // This site was restored or rebuilt, and the standby may have the better data.
-            Contents::Checkpoint if !is_followed => None,
-            Contents::Checkpoint if other.is_frozen() => Some(Roles::Rejoining(end)),
-            Contents::Checkpoint => Some(Roles::Protected(end)),
+            // This site may have been restored or rebuilt, and the standby may have the better data.
+            Contents::Checkpoint | Contents::Promoting if !is_followed => None,
+            Contents::Checkpoint | Contents::Promoting => Some(match other.alarm_by {
+                Some(_) => Roles::Rejoining(end),
+                None => Roles::Protected(end),
+            }),
+            // The time alone would revive a stale site once the chosen one is emptied.
             Contents::Empty | Contents::Data | Contents::Promoted => {
-                // The time alone would revive a stale site once the chosen one is emptied.
-                let margin = if other.claims() {
-                    SIMULTANEOUS_SECONDS
-                } else {
-                    0
-                };
-                let has_won = self.claims()
-                    && self.chosen_at > other.chosen_at.map(|time| time.saturating_add(margin));
-                has_won.then_some(Roles::Replaced(end))
+                (self.claims() && self.chosen_at > other.chosen_at).then_some(Roles::Replaced(end))
             }
         }
     }
@@ -271,13 +259,9 @@ impl Survey {
     /// that they guard.
     #[must_use]
     pub fn followed(&self) -> Option<End> {
-        let primary = self.roles().primary()?;
-        match self.state(primary).is_some_and(SiteState::claims) {
-            true if self.contents(primary.other()) != Some(Contents::Promoting) => {
-                Some(primary.other())
-            }
-            _ => Some(primary),
-        }
+        self.unprotected()
+            .map(End::other)
+            .or(self.roles().primary())
     }
 
     /// True if both sites accept writes, and one of them has been promoted.

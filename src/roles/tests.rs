@@ -11,24 +11,20 @@ use crate::pipeline::freeze::{self, GuardPolicy};
 fn sites(name: &str, cluster: u64) -> Vec<Site> {
     let contents = [Empty, Data, Checkpoint, Promoting, Promoted];
     let guards = [None, Some(GuardPolicy::Freeze)];
-    let states = iproduct!(
-        contents,
-        [false, true],
-        [3 - cluster, 9],
-        [1, 2, 60],
-        guards
-    )
-    .map(|(contents, is_frozen, partner, time, guard)| SiteState {
-        cluster: ClusterId(cluster),
-        revision: 7,
-        frozen_by: is_frozen.then(|| freeze::member(ClusterId(partner), "default", 0)),
-        contents,
-        partner: Some(ClusterId(partner)),
-        had_data: true,
-        chosen_at: (contents == Promoted).then_some(time),
-        guard: guard.filter(|_| contents == Promoted),
-        ..SiteState::default()
-    });
+    let states = iproduct!(contents, 0..=2, [3 - cluster, 9], [1, 2, 60], guards).map(
+        |(contents, alarms, partner, time, guard)| SiteState {
+            cluster: ClusterId(cluster),
+            revision: 7,
+            frozen_by: (alarms == 2).then(|| freeze::member(ClusterId(partner), "default", 0)),
+            alarm_by: (alarms > 0).then(|| freeze::member(ClusterId(partner), "default", 0)),
+            contents,
+            partner: Some(ClusterId(partner)),
+            had_data: true,
+            chosen_at: (contents == Promoted).then_some(time),
+            guard: guard.filter(|_| contents == Promoted),
+            ..SiteState::default()
+        },
+    );
     let down = Err(Unreadable {
         why: "no response".into(),
         is_refused: false,
@@ -117,13 +113,31 @@ fn every_suggested_command_is_permitted_and_surviving_data_has_one() {
 }
 
 #[test]
-fn of_two_claims_only_a_clearly_later_one_wins() {
+fn of_two_claims_the_later_one_wins() {
     for survey in surveys() {
         if let [Some(source), Some(target)] =
             End::BOTH.map(|end| survey.state(end).filter(|state| state.claims()))
         {
-            let is_later = target.chosen_at == Some(60) && source.chosen_at != Some(60);
-            assert_eq!(survey.permits_freeze(), is_later, "{survey:?}");
+            let wins = target.chosen_at > source.chosen_at && target.alarm_by.is_none();
+            let freezes = survey.permits_freeze(GuardPolicy::Alert);
+            assert_eq!(freezes, wins, "{survey:?}");
+        }
+    }
+}
+
+#[test]
+fn no_role_needs_a_record_in_a_site_with_an_alarm() {
+    for survey in surveys() {
+        let written = match survey.roles() {
+            Roles::Protected(_) => End::BOTH.to_vec(),
+            Roles::Rejoining(primary) | Roles::Replaced(primary) => vec![primary],
+            Roles::Moving(primary) if survey.contents(primary.other()) == Some(Promoting) => {
+                vec![primary.other()]
+            }
+            Roles::Moving(_) | Roles::Presumed(_) | Roles::Undecided => Vec::new(),
+        };
+        for end in written {
+            assert_eq!(survey.state(end).unwrap().alarm_by, None, "{survey:?}");
         }
     }
 }

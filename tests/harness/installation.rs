@@ -114,6 +114,22 @@ impl Installation {
         Ok(std::fs::write(file, text)?)
     }
 
+    /// Moves the options of the primary below the name a, and those of the standby below b.
+    pub fn adopt_sites(&self) -> Result<()> {
+        self.edit_file(|flat| {
+            let mut lines = vec!["sites:".to_owned()];
+            for (site, role) in [("a", "primary-"), ("b", "standby-")] {
+                lines.push(format!("  {site}:"));
+                let options = flat.lines().filter_map(|line| line.strip_prefix(role));
+                lines.extend(options.map(|option| format!("    {option}")));
+            }
+            let moved = ["primary-", "standby-"];
+            let is_kept = |line: &&str| !moved.iter().any(|start| line.starts_with(start));
+            lines.extend(flat.lines().filter(is_kept).map(str::to_owned));
+            lines.join("\n")
+        })
+    }
+
     /// Uses the binary under test for every process that starts from now on.
     pub fn upgrade(&mut self) {
         binary().clone_into(&mut self.program);

@@ -82,6 +82,7 @@ fn failover(members: &[Response]) -> Input {
     let assessment = Assessment {
         chosen_at: 0,
         repeats_blindly: false,
+        has_leftover_freeze: false,
         is_unguarded: false,
         are_survivors_frozen: false,
         cluster: ClusterId(0xb),

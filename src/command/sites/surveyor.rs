@@ -287,6 +287,7 @@ impl SiteReader {
                 .open
                 .and_then(|time| str::from_utf8(&time).ok()?.parse().ok()),
             guard: keys.guard.map(|policy| GuardPolicy::decode(&policy)),
+            is_named: keys.site.is_some(),
         };
         let is_foreign = match (&self.site, &keys.site) {
             (Some(own), Some(stored)) => own.as_bytes() != stored,

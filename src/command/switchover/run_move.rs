@@ -56,7 +56,7 @@ pub(super) async fn run_move<'a>(
     assessment: &'a Assessment,
     kind: MoveKind,
     mode: CatchUpMode,
-    steps: Steps<'a>,
+    mut steps: Steps<'a>,
 ) -> Result<PromotionReport, Fatal> {
     if assessment.start() == Start::Open {
         log_if_slow(
@@ -64,6 +64,14 @@ pub(super) async fn run_move<'a>(
             confirm_repetition(clusters, assessment, kind),
         )
         .await?;
+    }
+    if assessment.has_leftover_freeze {
+        let thawing = Box::pin(thaw_standby(clusters, assessment));
+        log_if_slow("unfreezing the standby", thawing).await?;
+        steps.progress(
+            "standby-unfrozen",
+            "cleared the standby's alarms from an earlier move",
+        );
     }
     let lost_primary = match kind == MoveKind::Failover && assessment.start() != Start::Open {
         true => LostPrimary::watch(clusters, assessment),
@@ -117,6 +125,17 @@ async fn confirm_repetition(
         keeps_promotion: true,
     };
     choice.write(clusters.standby().await?.0.cluster()).await
+}
+
+/// Reads the records again: since the prompt, the site may have been promoted and then replaced.
+async fn thaw_standby(clusters: &Clusters, assessment: &Assessment) -> Result<(), Fatal> {
+    let survey = check_direction(clusters, &assessment.primary, MoveKind::Failover).await?;
+    if !survey.has_leftover_freeze() {
+        return Ok(());
+    }
+    let (standby, _) = clusters.standby().await?;
+    let standby = standby.cluster();
+    standby.thaw(&standby.half_frozen_by().await?).await
 }
 
 impl Run<'_> {
@@ -292,6 +311,11 @@ impl Run<'_> {
 
     async fn open(&mut self) -> Result<(), Fatal> {
         let promoting = from_earlier_step(self.promoting.as_mut())?;
+        let chosen_at = self
+            .assessment
+            .chosen_at
+            .max(self.clusters.clock.unix_seconds());
+        promoting.set_choice(self.clusters.standby.site(), chosen_at);
         let opening = Box::pin(open_standby::open(promoting, &mut self.steps));
         let opened = unless_returned(self.lost_primary.as_ref(), opening).await;
         self.opening = Some(opened.ok_or_else(returned_while_opening)??);
@@ -355,11 +379,6 @@ impl Run<'_> {
     }
 
     fn continue_with(&mut self, mut promoting: Promoting<EtcdStandby>) {
-        let chosen_at = self
-            .assessment
-            .chosen_at
-            .max(self.clusters.clock.unix_seconds());
-        promoting.set_choice(self.clusters.standby.site(), chosen_at);
         promoting.set_lease_keeper(self.keeper.clone());
         promoting.set_revision_scan(self.clusters.revision_scan());
         if self.clusters.surroundings.keeps_history {

@@ -34,9 +34,10 @@ use crate::etcd::ids::ClusterId;
 use crate::exit::{Cause, Exit, Fatal};
 use crate::ledger::checkpoint::{Checkpoint, Promotion, StreamRecord};
 use crate::pipeline::freeze::GuardPolicy;
+use crate::pipeline::reserved;
 use crate::replica::{Signal, read_guard_policy, read_record};
 use crate::source::Event;
-use crate::standby::{EtcdStandby, Guard, Leases as _, lock_lease_id};
+use crate::standby::{EtcdStandby, Guard, Leases as _, Standby as _, lock_lease_id};
 use crate::status::{OldPrimaryState, PromotionPage};
 use crate::text::Message;
 
@@ -78,6 +79,7 @@ struct Records {
 /// A connection to the former standby, as whichever of the stream's two users can log in.
 struct NewPrimary {
     clusters: Clusters,
+    default_policy: GuardPolicy,
     session: Option<(ClusterConfig, EtcdStandby, ClusterId)>,
 }
 
@@ -88,6 +90,7 @@ struct Context<'a> {
     /// The old primary's last replicated state.
     last: &'a Checkpoint,
     stream: &'a str,
+    default_policy: GuardPolicy,
     page: &'a watch::Sender<PromotionPage>,
     duties: watch::Sender<GuardDuties>,
 }
@@ -117,7 +120,11 @@ impl NewPrimary {
             }
             None => None,
         };
-        let policy = read_guard_policy(&mut etcd, stream).await?;
+        let mut policy = read_guard_policy(&mut etcd, stream).await?;
+        if policy == Some(GuardPolicy::Alert) && policy != Some(self.default_policy) {
+            let is_named = etcd.read(&reserved::site_key(stream)).await?.is_some();
+            policy = policy.map(|stored| stored.in_effect(is_named, self.default_policy));
+        }
         let is_locked = etcd.is_granted(lock_lease_id(stream)).await?;
         self.session = Some((client, etcd, id));
         Ok(Records {
@@ -169,6 +176,11 @@ impl Instance {
     async fn follow_promotion(&self, cause: Cause, ended: Result<Exit, Fatal>) -> Next {
         let standby = self.env.config.standby.clone();
         let mut new = NewPrimary {
+            // With a flat file, only the promotion decides.
+            default_policy: match self.env.config.fences_primary && standby.site().is_some() {
+                true => GuardPolicy::Freeze,
+                false => GuardPolicy::Alert,
+            },
             clusters: Clusters::of_standby(standby, self.env.config.replica.stream.clone()),
             session: None,
         };
@@ -281,6 +293,7 @@ impl Instance {
             new_id: *new_id,
             last: &promotion.checkpoint,
             stream: &self.env.config.replica.stream,
+            default_policy: new.default_policy,
             page: &self.env.board().promotion,
             duties: watch::Sender::new(GuardDuties::new(is_planned, records.policy, has_endpoints)),
         };

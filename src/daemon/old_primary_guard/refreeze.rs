@@ -134,7 +134,7 @@ async fn freeze_again(
     }
     // Read the records only now: a rejoin changes them before it releases the signal.
     let survey = surveyor.read().await;
-    if !survey.permits_freeze() {
+    if !survey.permits_freeze(context.default_policy) {
         Signal::Freezing.lower(new, &name).await?;
         return match survey.unprotected().is_some() && survey.source.reading.is_ok() {
             true => Ok(()),

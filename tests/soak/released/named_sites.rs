@@ -6,20 +6,6 @@ use super::{Writers, old_binary};
 use crate::harness::Direction::{self, Forward, Reverse};
 use crate::harness::{Installation, Version, key_differences, read_keys};
 
-/// Moves the options of the primary below the name a, and those of the standby below b.
-fn with_sites(flat: &str) -> String {
-    let mut lines = vec!["sites:".to_owned()];
-    for (site, role) in [("a", "primary-"), ("b", "standby-")] {
-        lines.push(format!("  {site}:"));
-        let options = flat.lines().filter_map(|line| line.strip_prefix(role));
-        lines.extend(options.map(|option| format!("    {option}")));
-    }
-    let moved = ["primary-", "standby-"];
-    let is_kept = |line: &&str| !moved.iter().any(|start| line.starts_with(start));
-    lines.extend(flat.lines().filter(is_kept).map(str::to_owned));
-    lines.join("\n")
-}
-
 /// Changes the file to the peer URL and the data directory of the reversed instance.
 async fn take_over_reversed_instance(pair: &Installation) -> Result<()> {
     let members = pair.b.member_list().await?;
@@ -58,7 +44,7 @@ async fn adopt(direction: Direction) -> Result<()> {
         take_over_reversed_instance(&pair).await?;
     }
     let logged = pair.log(Forward).len();
-    pair.edit_file(|flat| with_sites(&flat))?;
+    pair.adopt_sites()?;
     // From here on, `Forward` only means that no command gets --reverse.
     pair.start_instance(Forward)?;
     pair.wait_status(Forward).await?;

@@ -31,6 +31,8 @@ pub struct Assessment {
     pub chosen_at: u64,
     /// See [`crate::roles::Survey::repeats_blindly`].
     pub repeats_blindly: bool,
+    /// See [`crate::roles::Survey::has_leftover_freeze`].
+    pub has_leftover_freeze: bool,
 }
 
 impl Assessment {

@@ -67,6 +67,7 @@ pub(crate) async fn assess(clusters: &Clusters, kind: MoveKind) -> Result<Assess
     let assessment = Assessment {
         chosen_at: survey.next_choice(clusters.clock.unix_seconds()),
         repeats_blindly: survey.repeats_blindly(),
+        has_leftover_freeze: kind == MoveKind::Failover && survey.has_leftover_freeze(),
         is_unguarded,
         are_survivors_frozen,
         cluster,
@@ -102,7 +103,10 @@ async fn require_promotable(
     if assessment.promotion.is_none() {
         check_emptied(clusters, assessment)?;
         check_survivor(clusters, assessment)?;
-        require_free_space(standby).await?;
+        // A freeze raises NOSPACE too. The failover checks again once it has cleared that alarm.
+        if !assessment.has_leftover_freeze {
+            require_free_space(standby).await?;
+        }
         if !clusters.surroundings.keeps_history {
             check_may_compact(standby).await?;
         }

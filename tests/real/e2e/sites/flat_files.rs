@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use etcd_client::AlarmType;
 use serde_json::Value;
 
@@ -116,4 +116,23 @@ async fn an_outdated_guard_spares_the_rebuilt_primary() -> Result<()> {
     })
     .await?;
     put(&pair.a).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn adopted_sites_fence_the_primary_of_an_earlier_failover() -> Result<()> {
+    let mut pair = Box::pin(Installation::production(Version::V3_6)).await?;
+    pair.edit_file(|text| text.replace("fence-primary: true\n", ""))?;
+    pair.a.kill(0)?;
+    pair.run(Forward, "promote --yes").await?;
+    pair.stop_instance(Forward).await?;
+
+    pair.adopt_sites()?;
+    pair.a.restart(0).await?;
+    pair.start_instance(Forward)?;
+    let freezing = eventually("A is frozen", PATIENCE, async || {
+        ensure!(put(&pair.a).await.is_err(), "A accepts writes");
+        Ok(())
+    });
+    freezing.await.with_context(|| pair.log(Forward))?;
+    put(&pair.b).await
 }
