@@ -176,7 +176,7 @@ impl SiteState {
             Contents::Checkpoint | Contents::Promoting if self.guard.is_some() => (is_followed
                 || self.chosen_at > Some(other.written_at))
             .then_some(Roles::Rejoining(end)),
-            // This site may have been restored or rebuilt, and the standby may have the better data.
+            // After a restore or a rebuild of this site, the standby may have the better data.
             Contents::Checkpoint | Contents::Promoting if !is_followed => None,
             Contents::Checkpoint | Contents::Promoting => Some(match other.alarm_by {
                 Some(_) => Roles::Rejoining(end),
