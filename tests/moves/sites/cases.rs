@@ -100,6 +100,8 @@ fn of_two_choices_within_seconds_the_earlier_one_is_frozen() {
         world.cluster(A).stop();
         assert!(Verb::Promote.to(B).run(world, AT_ONCE).await);
         world.cluster(B).stop();
+        // The key `open` counts whole seconds.
+        sleep(Duration::from_secs(1)).await;
         world.cluster(A).start();
         assert!(Verb::AsIs.to(A).run(world, AT_ONCE).await);
         world.cluster(B).start();
