@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::AlarmType;
+use etcd_syncer::pipeline::reserved;
 use serde_json::Value;
 
 use super::super::old_primary::clear_alarms;
@@ -19,6 +20,15 @@ const SEVERAL_ROUNDS: Duration = Duration::from_secs(4);
 
 async fn put(cluster: &Cluster) -> Result<()> {
     cluster.client().await?.put("probe", "", None).await?;
+    Ok(())
+}
+
+/// Gives B's claim the time of A's, which would otherwise win.
+async fn choose_in_the_same_second(pair: &Installation) -> Result<()> {
+    let key = reserved::open_key("default").to_vec();
+    let found = pair.a.client().await?.get(key.clone(), None).await?;
+    let time = found.kvs().first().context("A was never chosen")?.value();
+    pair.b.client().await?.put(key, time, None).await?;
     Ok(())
 }
 
@@ -97,6 +107,7 @@ async fn an_outdated_guard_spares_the_rebuilt_primary() -> Result<()> {
     tokio::time::sleep(SEVERAL_ROUNDS).await;
     put(&pair.a).await?;
 
+    choose_in_the_same_second(&pair).await?;
     let refused = pair.try_run(Reverse, "promote --yes").await?;
     assert_fails(&refused, 1, "roles-undecided")?;
     let terminal = Terminal::new(pair.a.binaries()?)?;
