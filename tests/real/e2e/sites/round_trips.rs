@@ -160,11 +160,11 @@ async fn a_rejoin_under_writes_keeps_their_revisions_without_ordered_writes() ->
     let status = sites.wait_status("any", |_| true).await?;
     ensure!(status["ordered_writes"].is_null(), "{status}");
     sites.report("switch --to berlin").await?;
-    under_writes(&sites[Berlin], async {
+    let rejoining = Box::pin(async {
         sites.report("rejoin paris").await?;
         sites.wait_replicating(Berlin).await
-    })
-    .await?;
+    });
+    under_writes(&sites[Berlin], rejoining).await?;
 
     let mut client = sites[Berlin].client().await?;
     let lease = client.lease_grant(20, None).await?.id();
