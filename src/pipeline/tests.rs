@@ -844,7 +844,7 @@ fn unknown_field_is_ignored_only_for_known_versions() {
     assert_eq!(next(&mut same), Some((2, None)));
     assert!(same.state().key(b"a").is_some());
 
-    for newer in [Version::new(3, 7, 6), Version::new(3, 5, 37)] {
+    for newer in [Version::new(3, 7, 6), Version::new(3, 5, 38)] {
         let mut upgraded = started(known);
         answer(&mut upgraded, newer);
         let halted = upgraded.poll().unwrap_err().to_string();

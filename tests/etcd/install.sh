@@ -42,7 +42,7 @@ cleanup() {
 full_version() {
   case "$1" in
     3.4) echo 3.4.23 ;;
-    3.5) echo 3.5.36 ;;
+    3.5) echo 3.5.37 ;;
     3.6) echo 3.6.18 ;;
     3.7) echo 3.7.5 ;;
     3.[4-9].*) echo "$1" ;;

@@ -26,7 +26,7 @@ impl Version {
 /// The latest known patch of each minor version.
 pub(in crate::pipeline) const LAST_KNOWN: [Version; 4] = [
     Version::new(3, 4, 45),
-    Version::new(3, 5, 36),
+    Version::new(3, 5, 37),
     Version::new(3, 6, 18),
     Version::new(3, 7, 5),
 ];
@@ -236,6 +236,7 @@ mod tests {
             ("3.5.33", "abcdef hijkl no q"),
             ("3.5.35", "abcdef hijkl no q"),
             ("3.5.36", "abcdef hijkl no qr"),
+            ("3.5.37", "abcdef hijkl no qr"),
             ("3.6.0", "cdefg i kl no r"),
             ("3.6.8", "cdefg i kl no r"),
             ("3.6.9", "acdefg i kl no r"),
@@ -287,8 +288,8 @@ mod tests {
 
     #[test]
     fn newer_patch_versions_are_detected() {
-        assert!(!Version::new(3, 5, 36).is_beyond_known());
-        assert!(Version::new(3, 5, 37).is_beyond_known());
+        assert!(!Version::new(3, 5, 37).is_beyond_known());
+        assert!(Version::new(3, 5, 38).is_beyond_known());
         assert!(!Version::new(3, 6, 0).is_beyond_known());
     }
 }
