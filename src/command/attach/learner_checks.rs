@@ -10,7 +10,6 @@ use crate::config::Config;
 use crate::etcd::command_hints::ConnectionFlags;
 use crate::etcd::ids::{MemberId, RaftIndex};
 use crate::etcd::member::Member;
-use crate::ledger::checkpoint::Checkpoint;
 use crate::text::{Command, Escape as _, message};
 
 /// `learner` is the stream's learner, if it has one.
@@ -50,15 +49,6 @@ pub(super) fn check(
         ),
         Some("restart that instance afterwards".into()),
     );
-}
-
-/// The index after which a standby needs the primary's log. `None` if it waits for a snapshot.
-pub(super) fn resume_index(checkpoint: Option<&Checkpoint>) -> Option<RaftIndex> {
-    let Some(checkpoint) = checkpoint else {
-        return Some(RaftIndex(0));
-    };
-    let has_index = checkpoint.source.traits().has_raft_index;
-    (has_index && checkpoint.is_consistent() && !checkpoint.resync).then_some(checkpoint.index)
 }
 
 /// Checks that the learner has acknowledged nothing beyond the checkpoint, because a leader never

@@ -1,7 +1,6 @@
 //! Finds out what an existing learner was used for: to feed this standby, or only the archive. IO.
 
 use super::data_dir;
-use super::learner_checks::resume_index;
 use super::primary::PrimaryMembers;
 use crate::archive::{Catalog, Timeline};
 use crate::config::Config;
@@ -47,6 +46,15 @@ impl StandbyStream {
             is_connected,
         })
     }
+}
+
+/// The index after which a standby needs the primary's log. `None` if it waits for a snapshot.
+pub(super) fn resume_index(checkpoint: Option<&Checkpoint>) -> Option<RaftIndex> {
+    let Some(checkpoint) = checkpoint else {
+        return Some(RaftIndex(0));
+    };
+    let has_index = checkpoint.source.traits().has_raft_index;
+    (has_index && checkpoint.is_consistent() && !checkpoint.resync).then_some(checkpoint.index)
 }
 
 /// True if there is evidence that the learner has fed the archive without the configured standby.
