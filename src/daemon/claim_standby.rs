@@ -57,6 +57,10 @@ impl ActiveInstance {
             };
             match self.cx.config.on_new_history {
                 OnNewHistory::Halt => {
+                    // The roles of named sites depend on this record.
+                    if self.cx.config.standby.site().is_some() {
+                        Box::pin(self.disown()).await;
+                    }
                     return Err(Fatal::new(new.halt.cause, new.halt.reason).into());
                 }
                 OnNewHistory::Copy => self.request_resync(&new.evidence).await?,

@@ -12,9 +12,11 @@ use tokio::time::{Instant, sleep};
 
 use super::instance::Instance;
 use crate::command::sites::Surveyor;
-use crate::config::Config;
+use crate::config::{Config, OnNewHistory};
 use crate::exit::{Cause, Exit, Fatal, Halt};
-use crate::roles::{Contents, End, Roles, Survey};
+use crate::ledger::checkpoint::Checkpoint;
+use crate::replica::resync;
+use crate::roles::{Contents, End, Roles, SiteState, Survey};
 use crate::source::{Control, Event};
 use crate::status::Phase;
 
@@ -75,13 +77,13 @@ impl Instance {
         };
         tokio::select! {
             biased;
-            never = self.publish_roles(current) => match never {},
+            never = self.publish_roles(reverse, current) => match never {},
             result = Box::pin(serving) => result,
         }
     }
 
     /// With a fixed direction, the roles matter only after a promotion.
-    async fn publish_roles(&self, current: &Current) -> Infallible {
+    async fn publish_roles(&self, reverse: Option<&Config>, current: &Current) -> Infallible {
         let config = &self.env.config;
         let surveyor = Surveyor::new(
             config.primary.as_ref(),
@@ -95,6 +97,10 @@ impl Instance {
             let before = std::mem::discriminant(&phase());
             if config.standby.site().is_some() || phase() == Phase::Promoted {
                 let survey = surveyor.read().await;
+                if let Some(reverse) = reverse {
+                    Box::pin(record_divergence(&survey, End::Target, config)).await;
+                    Box::pin(record_divergence(&survey, End::Source, reverse)).await;
+                }
                 pause = pause_after(&survey, &phase());
                 let roles = survey.roles();
                 let summary = survey.summary();
@@ -187,6 +193,39 @@ impl Instance {
             .report(Event::Halted(Halt::new(error.cause, &error)));
         stop.run_until_cancelled(sleep(RETRY_AFTER_ERROR)).await;
         Ok(Exit::Stopped(error.cause))
+    }
+}
+
+/// Stores the proof that the primary of the standby at `end` has lost data. The proof is lost when
+/// that primary's clients have written beyond the standby's position. `config` writes that standby.
+async fn record_divergence(survey: &Survey, end: End, config: &Config) {
+    let (Some(state), Some(primary)) = (survey.state(end), survey.state(end.other())) else {
+        return;
+    };
+    let unmarked = SiteState {
+        has_diverged: false,
+        ..*state
+    };
+    if !state.has_diverged
+        || !unmarked.is_ahead_of(primary)
+        || config.on_new_history == OnNewHistory::Copy
+    {
+        return;
+    }
+    let is_disproved = |stored: &Checkpoint| {
+        !stored.resync
+            && stored.time == state.written_at
+            && stored.revision.0 == state.replicated.revision
+    };
+    let mut standby = config.standby_client(None);
+    let marking = async {
+        standby.cluster().find_reachable_endpoint().await?;
+        resync::mark_diverged_if(&mut standby, &survey.stream, is_disproved).await
+    };
+    match marking.await {
+        Ok(true) => tracing::warn!("the primary has lost data, so the standby's writer is fenced"),
+        Ok(false) => {}
+        Err(error) => tracing::warn!(%error, "cannot record the primary's loss of data, retrying"),
     }
 }
 

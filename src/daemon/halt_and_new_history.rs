@@ -138,7 +138,7 @@ impl ActiveInstance {
 
     /// Records in the standby that the primary has another history. A later process might find the
     /// primary in a state that no longer reveals this.
-    async fn disown(&self) {
+    pub(super) async fn disown(&self) {
         let (mut standby, stream) = (self.cx.standby(), &self.cx.config.replica.stream);
         let mut retry = RetryTimer::new(MARK_WITHIN);
         let error = loop {

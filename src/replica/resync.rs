@@ -86,6 +86,23 @@ pub async fn mark_diverged<S: Standby>(
     change(standby, stream, Some(holder), Checkpoint::mark_diverged).await
 }
 
+/// Like `mark_diverged`, for a caller without the lock. Changes nothing unless `is_disproved`
+/// accepts the checkpoint, which may have been replaced since the caller found its evidence.
+/// Returns true if this call has marked it.
+pub async fn mark_diverged_if<S: Standby>(
+    standby: &mut S,
+    stream: &str,
+    is_disproved: impl Fn(&Checkpoint) -> bool,
+) -> Result<bool, ResyncError> {
+    let must_mark = |found: &Checkpoint| !found.is_marked_diverged() && is_disproved(found);
+    let edit = |checkpoint: &mut Checkpoint| {
+        let must_mark = must_mark(checkpoint);
+        checkpoint.mark_diverged();
+        must_mark
+    };
+    Ok(must_mark(&rewrite(standby, stream, edit).await?))
+}
+
 /// Fences the process that writes the stream. While it keeps advancing the checkpoint, there is no
 /// time to load the ledger. `holder` is set if the caller holds the lock.
 pub async fn fence_writer<S: Standby>(
@@ -102,6 +119,20 @@ async fn change<S: Standby>(
     holder: Option<&Holder>,
     apply: impl Fn(&mut Checkpoint),
 ) -> Result<Checkpoint, ResyncError> {
+    let edit = |checkpoint: &mut Checkpoint| {
+        apply(checkpoint);
+        checkpoint.holder = holder.cloned();
+        true
+    };
+    rewrite(standby, stream, edit).await
+}
+
+/// Stores the edited checkpoint if `edit` returns true. Returns the previous checkpoint.
+async fn rewrite<S: Standby>(
+    standby: &mut S,
+    stream: &str,
+    edit: impl Fn(&mut Checkpoint) -> bool,
+) -> Result<Checkpoint, ResyncError> {
     let key = reserved::checkpoint_key(stream);
     let mut backoff = Backoff::new(FIRST_WAIT, LONGEST_WAIT);
     for _ in 0..ATTEMPTS_MAX {
@@ -115,13 +146,14 @@ async fn change<S: Standby>(
             }
         })?;
         let mut marked = found.clone();
-        apply(&mut marked);
+        if !edit(&mut marked) {
+            return Ok(found);
+        }
         if marked.resync && found.scope.mode.traits().foreign_primary.is_some() {
             return Err(ResyncError::NoSnapshots(stream.to_owned()));
         }
         marked.writer = fastrand::u64(1..);
         marked.batch = 0;
-        marked.holder = holder.cloned();
         let transaction = Transaction {
             replaces: Some(stored.value),
             is_link: false,

@@ -74,6 +74,13 @@ async fn suggested_commands_give_the_primary_a_standby() -> Result<()> {
 async fn the_primary_is_emptied(sites: &mut NamedSites) -> Result<()> {
     sites.empty(Paris).await?;
     sites.wait_role(Paris, "undecided", "empty").await?;
+    // Its clients write beyond the standby's revision and index.
+    for _ in 0..50 {
+        sites.put(Paris, "after the loss").await?;
+    }
+    sites
+        .wait_role(Paris, "undecided", "accepts_writes")
+        .await?;
     let status = failing_status(sites, "roles_undecided").await?;
     sites.paste(&status, &["promote", "--force"]).await?;
     // This backup says that its cluster has replaced the other site.
