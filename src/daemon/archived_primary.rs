@@ -35,11 +35,11 @@ impl Instance {
         let mut named = None;
         loop {
             let primary = if reverse.is_some() {
-                board
-                    .sites
-                    .borrow()
-                    .as_ref()
-                    .and_then(|survey| survey.archived(named))
+                board.sites.borrow().as_ref().and_then(|survey| {
+                    // After a start, only the archive knows which site the last process recorded.
+                    let resumed = || survey.archived(survey.end_of(archiver.last_cluster()?));
+                    survey.archived(named).or_else(resumed)
+                })
             } else {
                 let is_presumed =
                     !self.env.config.has_standby() || started.elapsed() > STANDBY_READ_WITHIN;

@@ -227,6 +227,12 @@ impl Survey {
     }
 
     #[must_use]
+    pub fn end_of(&self, cluster: ClusterId) -> Option<End> {
+        let has_id = |end: &End| self.state(*end).is_some_and(|it| it.cluster == cluster);
+        End::BOTH.into_iter().find(has_id)
+    }
+
+    #[must_use]
     pub fn roles(&self) -> Roles {
         let as_seen_from = |end: End| match self.state(end.other()) {
             _ if self.is_one_cluster() => None,

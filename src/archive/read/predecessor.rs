@@ -61,7 +61,8 @@ pub(in crate::archive) async fn find_origin(
         }
         // A cluster that has returned with old data files must not replace its own later state.
         if has_same_learner && continues(&new.state, &end) {
-            return Ok(Origin::Follows(link(Relation::SameCluster)));
+            let relation = relation_to_own_past(catalog, predecessor, &new.state, &end);
+            return Ok(Origin::Follows(link(relation)));
         }
         let has_gone_back = new.state.position().revision < end.position().revision;
         if has_same_learner || has_gone_back || !is_copy {
@@ -208,13 +209,34 @@ fn is_first_promotion(catalog: &Catalog, record: Timeline, predecessor: Timeline
     // A record names a log, which may never have had a base beside a watch.
     let is_named = members.contains(&record)
         || record.cluster == predecessor.cluster && members.iter().any(|member| member.is_watch());
+    is_named && !has_promoted_successor(catalog, predecessor)
+}
+
+fn has_promoted_successor(catalog: &Catalog, predecessor: Timeline) -> bool {
+    let members = catalog.members_of(predecessor);
     let mut links = catalog
         .timelines()
         .into_iter()
         .flat_map(|timeline| catalog.links_before(timeline));
-    is_named
-        && !links
-            .any(|link| members.contains(&link.predecessor) && link.relation == Relation::Promoted)
+    links.any(|link| members.contains(&link.predecessor) && link.relation == Relation::Promoted)
+}
+
+/// A replaced cluster that an operator has chosen again must not lose against the earlier
+/// promotion. `old` is the last state of `predecessor`.
+fn relation_to_own_past(
+    catalog: &Catalog,
+    predecessor: Timeline,
+    new: &PrimaryState,
+    old: &PrimaryState,
+) -> Relation {
+    let was_chosen_since = new.keys_in(&reserved::range()).any(|(key, meta)| {
+        meta.modified > old.position().revision
+            && reserved::stream_of(key).is_some_and(|stream| reserved::open_key(stream) == key)
+    });
+    match was_chosen_since && has_promoted_successor(catalog, predecessor) {
+        true => Relation::Promoted,
+        false => Relation::SameCluster,
+    }
 }
 
 /// The latest time among the segments that the new timeline is known to follow.

@@ -22,7 +22,7 @@ use crate::archive::scratch::Scratch;
 use crate::archive::store::Store;
 use crate::archive::time::{Clock, Timestamp};
 use crate::etcd::command_hints::Connections;
-use crate::etcd::ids::RaftIndex;
+use crate::etcd::ids::{ClusterId, RaftIndex};
 use crate::exit::Fatal;
 use crate::text::Message;
 
@@ -203,6 +203,14 @@ impl Archiver {
             Err(Message::from(text).with_id("archive-slow")),
         );
         request.await
+    }
+
+    /// The cluster whose writes the store has received last.
+    #[must_use]
+    pub fn last_cluster(&self) -> Option<ClusterId> {
+        let catalog = self.inventory.catalog.borrow();
+        let newest = catalog.segments.iter().max_by_key(|it| it.content.time);
+        newest.map(|segment| segment.timeline.cluster)
     }
 
     /// Where the log of the newest history in the store ends.

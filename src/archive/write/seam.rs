@@ -125,8 +125,13 @@ impl Seam {
                     revision,
                     replicated,
                 } = opening;
-                let has_all = (Revision(1)..=self.revision).contains(&replicated.revision);
-                (revision, replicated.primary == self.cluster && has_all)
+                // After a failover that lost writes, the two states differ.
+                let is_same_state = replicated.revision == self.revision
+                    || replicated.frozen.is_some() && replicated.revision < self.revision;
+                (
+                    revision,
+                    replicated.primary == self.cluster && is_same_state,
+                )
             }
             Some(opening) if opening.revision > self.revision => (opening.revision, false),
             _ if self.cluster == self.watched.timeline.cluster => (self.revision, true),

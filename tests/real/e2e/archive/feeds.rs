@@ -7,8 +7,8 @@ use serde_json::Value;
 use crate::harness::Site::{Berlin, Paris};
 use crate::harness::program::assert_contains_all;
 use crate::harness::{
-    Archive, Cluster, Login, NamedSites, PATIENCE, SYNCER, Source, Version, Workload, clusters, on,
-    read_keys, read_keys_at, read_leases,
+    Archive, Cluster, Login, NamedSites, PATIENCE, SYNCER, Source, Version, Workload, clusters,
+    eventually, on, read_keys, read_keys_at, read_leases,
 };
 
 async fn work(primary: &Cluster, seed: u64) -> Result<i64> {
@@ -152,6 +152,14 @@ async fn readers_see_one_history_across_an_outage_of_the_standby_and_a_switchove
     for revision in [deleted - 1, fastrand::i64(first..=last), last] {
         states.push(read_keys_at(&paris, revision).await?);
     }
+    // A transaction may create a key and delete it again, which is no change.
+    let mut changes = Vec::from_iter(first + 1..=deleted);
+    for revision in deleted + 1..=last {
+        let before = read_keys_at(&paris, revision - 1).await?.1;
+        if read_keys_at(&paris, revision).await?.1 != before {
+            changes.push(revision);
+        }
+    }
     let range = format!("--deletions={}-{deleted}", first + 1);
     let preview = sites
         .report(&format!("undo --prefix=/lost/ {range} --dry-run"))
@@ -179,14 +187,52 @@ async fn readers_see_one_history_across_an_outage_of_the_standby_and_a_switchove
     let listed = archive.listed_revisions().await?;
     let start = listed
         .iter()
-        .position(|revision| *revision == first)
-        .context("not listed")?;
-    ensure!(
-        listed[start..].starts_with(&Vec::from_iter(first..=last)),
-        "{listed:?}"
-    );
+        .position(|revision| *revision == first + 1)
+        .with_context(|| format!("the first deletion is not among {listed:?}"))?;
+    ensure!(listed[start..].starts_with(&changes), "{listed:?}");
     for state in &states {
         archive.assert_restores(&mut sites[Paris], state).await?;
     }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restarted_instance_archives_the_same_site_while_the_roles_are_undecided() -> Result<()> {
+    let archive = Archive::in_directory()?;
+    let both = clusters(Version::V3_6, Version::V3_6).await?;
+    let mut sites =
+        NamedSites::configure(both, Source::Raft, &format!("archive: {}", archive.url))?;
+    sites.protect_paris().await?;
+    archive.wait_for(&sites[Paris]).await?;
+    sites.kill_instance(0);
+    sites.empty(Berlin).await?;
+    sites.put(Berlin, "foreign").await?;
+    sites.restart_instance(0)?;
+    sites.put(Paris, "later").await?;
+    archive.wait_for(&sites[Paris]).await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_abandoned_site_is_not_restored_as_the_latest_state() -> Result<()> {
+    let archive = Archive::in_directory()?;
+    let both = clusters(Version::V3_6, Version::V3_6).await?;
+    let mut sites =
+        NamedSites::configure(both, Source::Raft, &format!("archive: {}", archive.url))?;
+    sites.protect_paris().await?;
+    archive.wait_for(&sites[Paris]).await?;
+    sites.report("switch --to berlin").await?;
+    sites.put(Berlin, "abandoned").await?;
+    archive.wait_for(&sites[Berlin]).await?;
+    sites[Berlin].kill(0)?;
+    sites.report("promote --to paris --as-is").await?;
+    eventually("the new timeline is linked", PATIENCE, async || {
+        let listing = archive.text(&["archive"]).await?;
+        ensure!(listing.matches("follows").count() == 2, "{listing}");
+        Ok(())
+    })
+    .await?;
+    let refusal = sites.try_run("restore latest.db").await?;
+    let printed = String::from_utf8(refusal.stderr)?;
+    ensure!(printed.contains("timeline-ambiguous"), "{printed}");
     Ok(())
 }
