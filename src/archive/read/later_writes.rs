@@ -42,6 +42,8 @@ pub struct LaterWrites {
     notes: Catalog,
     /// The timeline of the standby's own learner.
     own: Timeline,
+    /// The watches whose events have matched the standby's.
+    confirmed: Vec<Timeline>,
 }
 
 /// The timeline that an instance records beside this checkpoint, if it is a learner.
@@ -52,19 +54,44 @@ pub(super) fn timeline_of(checkpoint: &Checkpoint) -> Timeline {
 
 impl LaterWrites {
     pub async fn open(store: Store, checkpoint: &Checkpoint) -> Result<Self, Fatal> {
+        let notes = within(RESPONSE_WITHIN, store.list_notes()).await?;
+        let own = timeline_of(checkpoint);
+        let is_announced = notes.notes.iter().any(
+            |note| matches!(note, Note::Link { timeline, .. } if timeline.cluster == own.cluster),
+        );
+        // Version 0.3.0 announced no timeline.
+        let log = Tail {
+            timeline: own,
+            after: RaftIndex(0),
+        };
+        if !is_announced
+            && (within(READ_WITHIN, store.list_segments(log)).await?)
+                .segments
+                .is_empty()
+        {
+            let text = format!("{} has nothing of the primary", store.location);
+            return Err(Fatal::new(Cause::Failed, text));
+        }
         Ok(Self {
-            notes: within(RESPONSE_WITHIN, store.list_notes()).await?,
-            own: timeline_of(checkpoint),
+            notes,
+            own,
+            confirmed: Vec::new(),
             store,
         })
     }
 
     /// The log after `index`, if it has any entry.
     pub async fn log_after(&self, index: RaftIndex) -> Result<Option<Remainder>, Fatal> {
-        self.remainder(self.own, index).await
+        let log = self.remainder(self.own, index).await?;
+        Ok(log.filter(|log| log.last > index))
     }
 
-    /// The watches of the primary that go beyond `revision`, the furthest first.
+    /// Notes that a timeline has the standby's history, and so have those that are joined with it.
+    pub fn confirm(&mut self, timeline: Timeline) {
+        self.confirmed.push(timeline);
+    }
+
+    /// The watches of the primary that reach `revision`, the furthest first.
     pub async fn watches_after(&self, revision: Revision) -> Result<Vec<Remainder>, Fatal> {
         let announced = self.notes.notes.iter().filter_map(|note| match note {
             Note::Link { timeline, .. } => Some(*timeline),
@@ -121,11 +148,14 @@ impl LaterWrites {
         });
         let segments = adjacent.copied().collect();
         let last = listed.iter().map(|segment| segment.content.last).max();
-        Ok(last.filter(|last| *last > index).map(|last| Remainder {
+        Ok(last.filter(|last| *last >= index).map(|last| Remainder {
             timeline,
             segments,
             last,
-            is_same_history: self.notes.are_joined(timeline, self.own),
+            is_same_history: [self.own]
+                .iter()
+                .chain(&self.confirmed)
+                .any(|known| self.notes.are_joined(timeline, *known)),
         }))
     }
 

@@ -67,8 +67,8 @@ pub(crate) async fn recover(
         revision: Revision(assessment.primary.revision().unwrap_or_default()),
         missing: 0,
     };
-    // A frozen primary has accepted no later write, and one that accepts writes is always ahead.
-    if assessment.checkpoint.frozen.is_none() && !assessment.primary.accepts_writes() {
+    // A frozen primary has accepted no later write. One that accepts writes may have lost its data.
+    if assessment.checkpoint.frozen.is_none() {
         let archived = Box::pin(recover_from_archive(clusters, steps)).await?;
         recovered.missing = archived.missing;
         recovered.entries += archived.recovered;

@@ -6,6 +6,7 @@
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
+use super::recovery_room::Room;
 use crate::archive::read::{LaterWrites, Remainder};
 use crate::archive::{Object, Segment, Timeline};
 use crate::command::switchover::context::clusters::Clusters;
@@ -43,6 +44,8 @@ struct Recovery<'a> {
     result: FromArchive,
     /// Why the last attempt has not recovered everything.
     obstacle: String,
+    /// The revision up to which the standby was compacted to make room.
+    compacted: Option<i64>,
 }
 
 /// Writes of a timeline that the standby still lacks.
@@ -78,6 +81,7 @@ pub(crate) async fn recover_from_archive(
         checkpoint,
         result: FromArchive::default(),
         obstacle: "the archive has a gap before them".to_owned(),
+        compacted: None,
     });
     let missing = Box::pin(recovery.run()).await;
     recovery.report(steps);
@@ -116,8 +120,7 @@ pub(crate) async fn recover_from_archive(
 
 fn warn_unchecked(error: &Fatal, steps: &mut Steps<'_>) {
     let why = without_hints(&error.message);
-    let text =
-        format!("the archive may have writes that the standby lacks, and cannot be read: {why}");
+    let text = format!("cannot tell whether the archive has writes that the standby lacks: {why}");
     steps.warning("archive-not-checked", text);
 }
 
@@ -148,28 +151,38 @@ impl Recovery<'_> {
         loop {
             let before = self.checkpoint.revision;
             let watches = self.archive.watches_after(before).await?;
-            let Some(furthest) = watches.first() else {
+            let has_more = |watched: &Remainder| watched.last.0 > before.0.unsigned_abs();
+            let Some(furthest) = watches.first().filter(|watched| has_more(watched)) else {
                 return Ok(missing);
             };
-            for watched in &watches {
+            let mut has_learned = false;
+            // A watch that ends at the standby's revision may vouch for one that continues it.
+            let is_useful = |watched: &&Remainder| {
+                has_more(watched) || !watched.is_same_history && !furthest.is_same_history
+            };
+            for watched in watches.iter().filter(is_useful) {
                 if self.checkpoint.revision == before && self.may_write(watched) {
                     let written = Box::pin(self.write_revisions(watched)).await;
+                    if written.is_ok() && !watched.is_same_history {
+                        self.archive.confirm(watched.timeline);
+                        has_learned = true;
+                    }
                     self.note(written).await?;
                 }
             }
             self.result.recovered += self.checkpoint.revision.0.abs_diff(before.0);
-            if self.checkpoint.revision == before {
+            if self.checkpoint.revision != before {
+                missing = None;
+            } else if !has_learned {
                 return Ok(Some(self.missing_of(furthest)));
             }
-            missing = None;
         }
     }
 
     fn missing_of(&mut self, watched: &Remainder) -> Missing {
         let revision = Revision(watched.last.0.cast_signed());
-        if watched.is_same_history {
-            self.result.revision = revision;
-        }
+        // Clients have seen this revision, whichever history it belongs to.
+        self.result.revision = revision;
         Missing {
             timeline: watched.timeline,
             count: revision.0.abs_diff(self.checkpoint.revision.0),
@@ -243,23 +256,44 @@ impl Recovery<'_> {
         Ok(())
     }
 
-    async fn write_revisions(&self, watched: &Remainder) -> Result<(), Fatal> {
+    async fn write_revisions(&mut self, watched: &Remainder) -> Result<(), Fatal> {
         let mut replica = self.take_stream().await?;
         let scope = self.checkpoint.checked_scope()?;
         let mut archived = ArchivedUpdates::new(replica.state(), watched.is_same_history);
+        let (standby, _) = self.clusters.standby().await?;
+        let mut room = Box::pin(Room::measure(standby, &scope)).await?;
         for segments in watched.segments.chunks(SEGMENTS_AT_ONCE) {
-            let updates = archived.of(&self.archive.read(segments).await?, &scope);
+            let records = self.archive.read(segments).await?;
+            let mut rest = &records[..];
+            while !rest.is_empty() {
+                // Only writes that are known to belong here are worth a compaction.
+                let count = match archived.is_same_history {
+                    true => Box::pin(room.make_for(rest, &mut self.compacted)).await?,
+                    false => 1,
+                };
+                let updates = archived.of(&rest[..count], &scope);
+                rest = &rest[count..];
+                if !updates.is_empty() {
+                    adopt_checkpoint(&mut replica);
+                    Box::pin(write(&mut replica, updates, Rules::newest())).await?;
+                }
+            }
             if !archived.is_same_history {
                 let text = "they are not known to continue the standby's history";
                 return Err(Fatal::new(Cause::Failed, text));
             }
-            adopt_checkpoint(&mut replica);
-            Box::pin(write(&mut replica, updates, Rules::newest())).await?;
         }
         Ok(())
     }
 
     fn report(&self, steps: &mut Steps<'_>) {
+        if let Some(revision) = self.compacted {
+            let text = format!(
+                "compacted the standby to make room for the archive's writes: a watch that \
+                 resumes before revision {revision} is cancelled"
+            );
+            steps.warning("standby-compacted", text);
+        }
         if self.result.recovered == 0 {
             return;
         }

@@ -7,8 +7,8 @@ use etcd_client::PutOptions;
 use serde_json::Value;
 
 use crate::harness::{
-    Archive, Cluster, Keys, Link, META_PREFIX, S3, Source, Syncer, Terminal, Version, attach,
-    bound, clusters, read_keys, report, wait_in_sync,
+    Archive, Cluster, Keys, Link, META_PREFIX, PATIENCE, S3, Source, Syncer, Terminal, Version,
+    attach, bound, clusters, eventually, read_keys, report, wait_in_sync,
 };
 
 struct Scene {
@@ -36,7 +36,8 @@ fn step<'a>(report: &'a Value, id: &str) -> Result<&'a str> {
 impl Scene {
     /// The standby goes down, and the archive receives `writes` further puts.
     async fn after_outage(source: Source, writes: usize) -> Result<Self> {
-        let (primary, mut standby) = clusters(Version::V3_6, Version::V3_6).await?;
+        let standby = Cluster::builder(Version::V3_6).extra_args(["--quota-backend-bytes=8000000"]);
+        let (primary, mut standby) = clusters(Version::V3_6, standby).await?;
         let archive = Archive::in_directory()?;
         let mut syncer = match source {
             Source::Raft => archive.attach(&primary, Some(&standby), &[]).await?,
@@ -63,6 +64,23 @@ impl Scene {
         })
     }
 
+    /// Another timeline continues the first, with more history than the standby's quota holds.
+    async fn continue_on_another_host(&mut self) -> Result<()> {
+        self.syncer.kill()?;
+        self.syncer = self.archive.watch(&self.primary, None).await?;
+        let mut client = self.primary.client().await?;
+        for number in 0..40 {
+            client.put("large", vec![number; 250_000], None).await?;
+        }
+        self.archive.wait_for(&self.primary).await?;
+        eventually("the timelines are joined", PATIENCE, async || {
+            let listing = self.archive.json(&["archive"]).await?;
+            ensure!(listing["latest"][1].is_null(), "{listing}");
+            Ok(())
+        })
+        .await
+    }
+
     /// Loses the primary and the instance, and promotes the standby that has returned.
     async fn promote(&mut self, args: &[&str]) -> Result<Value> {
         self.syncer.kill()?;
@@ -75,8 +93,12 @@ impl Scene {
 
 async fn recovers_everything(source: Source, writes: usize) -> Result<()> {
     let mut scene = Box::pin(Scene::after_outage(source, writes)).await?;
+    if source == Source::Watch {
+        Box::pin(scene.continue_on_another_host()).await?;
+    }
     let (revision, expected) = read_keys(&scene.primary.client().await?).await?;
     let report = scene.promote(&[]).await?;
+    ensure!(step(&report, "standby-compacted").is_ok() == (source == Source::Watch));
     step(&report, "recovered-from-archive")?;
     ensure!(
         report["revision"] == revision && step(&report, "archived-writes-missing").is_err(),
@@ -108,6 +130,30 @@ async fn writes_that_are_not_recovered_are_counted_and_restorable() -> Result<()
         .run(warning.split('`').nth(1).context("no command")?, "")
         .await?;
     ensure!(printed.contains("21 keys, 1 lease"), "{printed}");
+
+    // The promoted cluster never had the archive's last state, so it must not stand in for it.
+    let _syncer = scene.archive.watch(&scene.standby, None).await?;
+    scene.archive.wait_for(&scene.standby).await?;
+    let listing = scene.archive.json(&["archive"]).await?;
+    ensure!(listing["gaps"][0].is_object(), "{listing}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn writes_are_recovered_although_the_primary_has_returned_empty() -> Result<()> {
+    let mut scene = Box::pin(Scene::after_outage(Source::Raft, 20)).await?;
+    let (_, expected) = read_keys(&scene.primary.client().await?).await?;
+    scene.syncer.kill()?;
+    scene.primary.kill_all()?;
+    scene.primary.rebuild().await?;
+    scene.primary.wait_ready().await?;
+    scene.standby.restart(0).await?;
+    let archive = format!("--archive={}", scene.archive.url);
+    let primary = format!("--primary-endpoints={}", scene.primary.endpoints());
+    let args = ["--yes", "--force", &archive, &primary];
+    let report = report("promote", &scene.standby, &args).await?;
+    let (_, found) = read_keys(&scene.standby.client().await?).await?;
+    ensure!(values(found) == values(expected), "{report}");
     Ok(())
 }
 
@@ -126,4 +172,12 @@ async fn a_store_that_hangs_delays_a_failover_by_seconds() -> Result<()> {
     ensure!(started.elapsed() < bound(Duration::from_secs(8)));
     ensure!(step(&report, "archive-not-checked")?.contains("within 3s"));
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_archive_that_is_not_mounted_is_reported() -> Result<()> {
+    let mut scene = Box::pin(Scene::after_outage(Source::Raft, 1)).await?;
+    let _mounted = std::mem::replace(&mut scene.archive, Archive::in_directory()?);
+    let report = scene.promote(&[]).await?;
+    step(&report, "archive-not-checked").map(drop)
 }

@@ -1,0 +1,100 @@
+//! Keeps the revisions that a failover recovers from a watch within the standby's quota. A watch
+//! does not record the compactions that made room for them in the primary. IO.
+
+use std::time::Duration;
+
+use prost::Message as _;
+use tokio::time::{Instant, sleep};
+
+use crate::etcd::pb::archivepb::Record;
+use crate::exit::{Cause, Fatal};
+use crate::pipeline::scope::Scope;
+use crate::standby::{EtcdStandby, Space, Standby as _};
+
+/// What etcd, the ledger and the checkpoint add to one event.
+const EVENT_BYTES: u64 = 608;
+/// This fraction of the quota is left for the promotion and for clients.
+const RESERVE_DIVISOR: u64 = 10;
+const POLL_EVERY: Duration = Duration::from_millis(200);
+/// A compaction that frees nothing for this long has finished.
+const COMPACTION_IDLE_MAX: Duration = Duration::from_secs(2);
+
+pub(super) struct Room {
+    standby: EtcdStandby,
+    /// False if the standby may have the history of other applications.
+    may_compact: bool,
+    /// With an estimate of the writes since it was read, because etcd reports those late. `None`
+    /// if the quota is disabled or unknown.
+    space: Option<Space>,
+}
+
+impl Room {
+    pub(super) async fn measure(standby: EtcdStandby, scope: &Scope) -> Result<Self, Fatal> {
+        Ok(Self {
+            may_compact: scope.is_whole() && !scope.is_shared(),
+            space: read_space(&standby).await?,
+            standby,
+        })
+    }
+
+    /// Returns how many of `records` can be written now, at least one. Compacts the standby if not
+    /// even one fits, and then sets `compacted`.
+    pub(super) async fn make_for(
+        &mut self,
+        records: &[Record],
+        compacted: &mut Option<i64>,
+    ) -> Result<usize, Fatal> {
+        let Some(mut space) = self.space else {
+            return Ok(records.len());
+        };
+        if fitting(records, space) == 0 && self.may_compact {
+            // A compaction also commits all earlier writes, so the size is then up to date.
+            let revision = self.standby.about().await?.revision;
+            self.standby.compact(revision).await?;
+            *compacted = Some(revision);
+            let mut freed_at = Instant::now();
+            while fitting(records, space) < records.len()
+                && freed_at.elapsed() < COMPACTION_IDLE_MAX
+            {
+                sleep(POLL_EVERY).await;
+                let later = read_space(&self.standby).await?.unwrap_or(space);
+                if later.used < space.used {
+                    freed_at = Instant::now();
+                }
+                space = later;
+            }
+        }
+        let count = fitting(records, space);
+        if count == 0 {
+            let text = "they do not fit into the standby's quota";
+            return Err(Fatal::new(Cause::Failed, text));
+        }
+        space.used += Space::taken_by(records[..count].iter().map(bytes_of).sum());
+        self.space = Some(space);
+        Ok(count)
+    }
+}
+
+async fn read_space(standby: &EtcdStandby) -> Result<Option<Space>, Fatal> {
+    let cluster = standby.cluster();
+    let status = cluster.status().await?;
+    let space = Box::pin(Space::of(cluster, &status)).await;
+    Ok(space.map(|space| Space {
+        used: space.used + space.quota / RESERVE_DIVISOR,
+        ..space
+    }))
+}
+
+fn bytes_of(record: &Record) -> u64 {
+    record.encoded_len() as u64 + record.events.len() as u64 * EVENT_BYTES
+}
+
+/// How many of the first records fit.
+fn fitting(records: &[Record], space: Space) -> usize {
+    let mut bytes = 0;
+    let fits = |record: &&Record| {
+        bytes += bytes_of(record);
+        space.has_room_for(bytes)
+    };
+    records.iter().take_while(fits).count()
+}
