@@ -29,6 +29,10 @@ pub(super) fn main(
 
 fn choose(args: &Dialogue, clusters: Clusters, connections: &Connections) -> Result<Exit, Fatal> {
     let runtime = crate::cli::runtime()?;
+    let archived = match clusters.recovery.archive {
+        Some(_) => " If the archive has those writes, restore it instead.",
+        None => "",
+    };
     let plan = runtime.block_on(AsIs::check(clusters))?;
     let chosen = plan.survey.target.name.clone();
     let other = &plan.survey.source.name;
@@ -37,7 +41,7 @@ fn choose(args: &Dialogue, clusters: Clusters, connections: &Connections) -> Res
         true => format!("{chosen} is already the primary, so only its on-open command is run."),
         false => format!(
             "WARNING: nothing is copied, so the writes that only {other} has ARE LOST to the \
-             clients. Restart every client that has used {other}."
+             clients. Restart every client that has used {other}.{archived}"
         ),
     };
     writeln!(io::stderr(), "{}\n\n{effect}", site_table::of(&sites)).map_err(output_error)?;
@@ -69,5 +73,5 @@ fn choose(args: &Dialogue, clusters: Clusters, connections: &Connections) -> Res
             None => Ok(()),
         }
     })?;
-    exit_after_hook(report.on_open.and_then(|hook| hook.error))
+    exit_after_hook(report.on_open.and_then(|hook| hook.error), None)
 }

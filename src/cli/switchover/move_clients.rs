@@ -20,7 +20,7 @@ use crate::command::switchover::{
 use crate::etcd::command_hints::{ConfigFile, Connections};
 use crate::etcd::plural::pluralize;
 use crate::exit::{Cause, Exit, Fatal};
-use crate::text::Command;
+use crate::text::{Command, message};
 
 /// The JSON output: one stream's report, or with `--all-streams` a list of reports.
 #[derive(Serialize)]
@@ -211,17 +211,26 @@ async fn execute(
     if let Some(time) = held {
         Box::pin(hold(streams, time)).await?;
     }
-    exit_after_hook(reports.into_iter().find_map(|it| it.on_open?.error))
+    let site = streams.selected.first().and_then(|it| it.standby.site());
+    exit_after_hook(reports.into_iter().find_map(|it| it.on_open?.error), site)
 }
 
-pub(super) fn exit_after_hook(error: Option<String>) -> Result<Exit, Fatal> {
+/// With named sites, `switch` can only be repeated while the old primary runs, which the hook may
+/// have stopped.
+pub(super) fn exit_after_hook(error: Option<String>, site: Option<&str>) -> Result<Exit, Fatal> {
     let Some(error) = error else {
         return Ok(Exit::Ok);
     };
-    let message = format!(
+    let repetition = match site {
+        Some(site) => message![Command::syncer("promote").option("to", site)],
+        None => "this command again".into(),
+    };
+    let message = message![
         "the standby accepts writes, but --on-open {error}; hint: move the clients manually, or \
-         run this command again to repeat --on-open"
-    );
+         run ",
+        repetition,
+        " to repeat --on-open"
+    ];
     Err(Fatal::new(Cause::Failed, message))
 }
 

@@ -10,6 +10,10 @@ use crate::client::{Role, log_if_slow};
 use crate::command::switchover::back::{Failback, RejoinOptions, RejoinReport};
 use crate::config::{Config, RunArgs};
 use crate::exit::{Cause, Exit, Fatal};
+use crate::text::Command;
+
+const OTHER_INSTANCES: &str = "The site had no learner that lists the peer URLs of other \
+                               instances. If other hosts run one, run this on each:";
 
 /// Options of `rejoin`: those of `run`, and what to do.
 #[derive(Debug, clap::Args)]
@@ -72,8 +76,9 @@ fn rejoin(options: &RejoinOptions, config: &Config, args: &Dialogue) -> Result<E
         .block_on(plan.execute(printer(args.verbose)))?
         .pop()
         .unwrap_or_default();
+    let mut knows_all_instances = true;
     let starting = runtime.block_on(async {
-        Box::pin(move_learner(config)).await?;
+        knows_all_instances = Box::pin(move_learner(config)).await?;
         log_if_slow("ending the guard", options.finish(&rejoined)).await?;
         log_if_slow(
             "waiting for an instance to replicate",
@@ -91,6 +96,10 @@ fn rejoin(options: &RejoinOptions, config: &Config, args: &Dialogue) -> Result<E
         args.json,
         |report, out| {
             back::print(&report.rejoined, &connections, out)?;
+            if !knows_all_instances {
+                let attach = connections.complete(&Command::syncer("attach"));
+                writeln!(out, "{OTHER_INSTANCES} {attach}")?;
+            }
             match is_replicating {
                 true => writeln!(out, "Replication is running."),
                 false => writeln!(
@@ -103,10 +112,11 @@ fn rejoin(options: &RejoinOptions, config: &Config, args: &Dialogue) -> Result<E
     Ok(Exit::Ok)
 }
 
-/// The old learner is removed last, because it lists the URLs of all instances.
-async fn move_learner(config: &Config) -> Result<(), Fatal> {
+/// The old learner is removed last, because it lists the URLs of all instances. Returns false if
+/// that list was not found, as in a rebuilt site.
+async fn move_learner(config: &Config) -> Result<bool, Fatal> {
     let Some(peers) = config.source.learner() else {
-        return Ok(());
+        return Ok(true);
     };
     let standby = config.standby.connect(Role::STANDBY).await?;
     let members = standby.member_list().await?;
@@ -118,8 +128,8 @@ async fn move_learner(config: &Config) -> Result<(), Fatal> {
                 .any(|url| member.has_peer_url(url))
     });
     attach::for_failback(config.clone(), old.map_or(&[], |old| &old.peer_urls), false).await?;
-    match old {
-        Some(old) => standby.remove_member(old.id).await,
-        None => Ok(()),
+    if let Some(old) = old {
+        standby.remove_member(old.id).await?;
     }
+    Ok(old.is_some())
 }

@@ -17,8 +17,8 @@ const STOP_FROZEN: &str = "stop the old primary's members, which still serve sta
                            then, keep etcd-syncer running, and let no job clear their alarms";
 const KEEP_FENCED: &str = "keep the old primary stopped: if it returns, only a running etcd-syncer \
                            whose status shows the promotion freezes it";
-const NO_STANDBY: &str =
-    "this cluster now has no standby or archive, unless it had its own: set one up";
+const NO_STANDBY: &str = "this cluster now has no standby, nor an archive once etcd-syncer exits, \
+                          unless it had its own: set one up";
 const CLIENTS_LEFT: &str = "check that all clients have moved: `etcd-syncer status` lists no \
                             lease, and the metric etcd_debugging_mvcc_watch_stream_total is 0 on \
                             each member of the old primary";
@@ -28,8 +28,8 @@ const STILL_WRITABLE: &str = "keep clients from writing the moved keys in the ol
                               still accepts writes";
 const KEEP_RUNNING: &str = "keep etcd-syncer running, which keeps the old primary frozen; that \
                             cluster still serves stale reads";
-pub(super) const REJOIN: &str = "the primary has NO STANDBY, and is not archived: once the other \
-                                 site runs and has no clients, run";
+pub(super) const REJOIN: &str =
+    "the primary has NO STANDBY: once the other site runs and has no clients, run";
 const NOT_GUARDED: &str = "the old primary is no longer guarded";
 
 /// `others` is the warning about streams that still write to the cluster.

@@ -75,9 +75,15 @@ impl Summary<'_> {
             false => String::new(),
         };
         let (revision, written) = (checkpoint.revision, ago(checkpoint.time));
-        let text = format!(
-            "{cluster}, replicated up to revision {revision} ({index}last write {written})"
-        );
+        let text = match self.assessment.has_unfinished_rejoin() {
+            true => format!(
+                "{cluster} has NOT FINISHED ITS REJOIN, and may lack EVERY WRITE since it was \
+                 last the primary"
+            ),
+            false => format!(
+                "{cluster}, replicated up to revision {revision} ({index}last write {written})"
+            ),
+        };
         row(out, "Standby", text)?;
         let Some((promotion, _)) = &self.assessment.promotion else {
             return Ok(());
@@ -199,6 +205,16 @@ impl Summary<'_> {
                 out,
                 "",
                 "unreplicated entries in --data-dir are recovered first",
+            )?;
+        }
+        if self.recovery.archive.is_some()
+            && !self.recovery.accepts_loss
+            && checkpoint.frozen.is_none()
+        {
+            row(
+                out,
+                "",
+                "writes that only the archive has are recovered first",
             )?;
         }
         let Some(backlog) = self.assessment.backlog() else {

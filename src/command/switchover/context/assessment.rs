@@ -6,7 +6,7 @@ use etcd_client::AlarmType;
 use super::clusters::{Clusters, replay_unfinished};
 use crate::command::primary_status::PrimaryStatus;
 use crate::command::switchover::step::Start;
-use crate::etcd::ids::{ClusterId, MemberId};
+use crate::etcd::ids::{ClusterId, MemberId, RaftIndex};
 use crate::exit::{Cause, Fatal};
 use crate::ledger::checkpoint::{Checkpoint, Phase, Promotion};
 use crate::standby::{Guard, Leases};
@@ -35,6 +35,9 @@ pub struct Assessment {
     pub has_leftover_freeze: bool,
 }
 
+/// The index in the first checkpoint of a rejoin, which knows no position in the primary's log.
+pub(crate) const REJOIN_INDEX: RaftIndex = RaftIndex(1);
+
 impl Assessment {
     pub(crate) fn start(&self) -> Start {
         match &self.promotion {
@@ -61,6 +64,12 @@ impl Assessment {
     pub fn has_unfinished_snapshot(&self) -> bool {
         self.checkpoint.phase != Phase::Streaming
             && self.checkpoint.source.traits().waits_for_snapshots
+    }
+
+    /// True if the standby is a former primary that has not yet received the data of the new one.
+    #[must_use]
+    pub fn has_unfinished_rejoin(&self) -> bool {
+        self.checkpoint.phase != Phase::Streaming && self.checkpoint.index == REJOIN_INDEX
     }
 
     pub(crate) fn missing_after(&self, checkpoint: &Checkpoint) -> Option<u64> {

@@ -61,10 +61,10 @@ async fn berlin_is_rebuilt_from_a_seed(sites: &mut NamedSites) -> Result<()> {
     sites
         .refusal("switch --yes --to berlin", "no-standby")
         .await?;
-    let report = sites.report("rejoin berlin").await?;
-    ensure!(report["is_aligned"] == true, "{report}");
+    let printed = sites.run("rejoin berlin --yes").await?;
     the_peer_port_is_briefly_in_use(sites).await?;
     sites.wait_protected(Paris).await?;
+    sites.paste(&printed, &["attach"]).await?;
     assert_aligned(&sites[Paris], &sites[Berlin]).await
 }
 
@@ -88,4 +88,32 @@ async fn each_site_is_lost_and_rejoins_and_one_is_retired() -> Result<()> {
     Box::pin(berlin_is_rebuilt_from_a_seed(&mut sites)).await?;
     paris_is_retired(&sites).await?;
     sites.assert_hooks(&[Berlin, Paris, Berlin])
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_failed_hook_is_repeatable_and_an_unfinished_rejoin_is_not_called_current() -> Result<()>
+{
+    let mut sites = configured(Version::V3_6, Source::Raft).await?;
+    sites.protect_paris().await?;
+    // The hook cannot append to a directory.
+    std::fs::create_dir(sites.path("hooks"))?;
+    let failed = sites.try_run("switch --to berlin --yes").await?;
+    std::fs::remove_dir(sites.path("hooks"))?;
+    sites[Paris].kill(0)?;
+    let printed = String::from_utf8(failed.stderr)?;
+    sites.paste(&printed, &["promote"]).await?;
+    sites.assert_hooks(&[Berlin])?;
+
+    sites[Paris].spawn(0)?;
+    sites.wait_role(Paris, "replaced", "frozen").await?;
+    sites.put(Berlin, "later").await?;
+    sites.kill_instance(0);
+    sites
+        .interrupt("rejoin paris --yes", "checkpoint-written")
+        .await?;
+    sites[Berlin].kill(0)?;
+    let preview = sites.try_run("promote --to paris --dry-run").await?;
+    let printed = String::from_utf8(preview.stderr)?;
+    ensure!(printed.contains("NOT FINISHED ITS REJOIN"), "{printed}");
+    Ok(())
 }
