@@ -12,6 +12,12 @@ use crate::etcd::command_hints::ConnectionFlags;
 use crate::standby::PeerPort;
 use crate::tls::{Link, MinVersion, TlsSettings};
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum OrderedWrites {
+    Auto,
+    Off,
+}
+
 #[derive(Clone, Debug, clap::Args)]
 #[command(next_help_heading = "Standby")]
 pub(super) struct StandbyPeerArgs {
@@ -33,10 +39,9 @@ pub(super) struct StandbyPeerArgs {
         long,
         env = "ETCD_SYNCER_ORDERED_WRITES",
         default_value = "auto",
-        value_parser = choice(&[("auto", true), ("off", false)]),
-        action = clap::ArgAction::Set
+        value_parser = choice(&[("auto", OrderedWrites::Auto), ("off", OrderedWrites::Off)])
     )]
-    ordered_writes: bool,
+    ordered_writes: OrderedWrites,
 
     /// Client certificate for --standby-peer-urls. It grants full control of the standby,
     /// regardless of auth. [default, without any such TLS option: --standby-cert, with
@@ -83,7 +88,8 @@ impl StandbyPeerArgs {
         });
         let skips = self.standby_peer_insecure_skip_tls_verify;
         let skips = skips.then(|| "--standby-peer-insecure-skip-tls-verify".to_owned());
-        let off = (!self.ordered_writes).then(|| "--ordered-writes=off".to_owned());
+        let is_off = self.ordered_writes == OrderedWrites::Off;
+        let off = is_off.then(|| "--ordered-writes=off".to_owned());
         urls.into_iter()
             .chain(files)
             .chain(skips)
@@ -97,7 +103,7 @@ impl StandbyPeerArgs {
         (client, flags): (Cluster, &ConnectionFlags),
         min_version: MinVersion,
     ) -> Result<Option<PeerPort>, ConfigError> {
-        if !self.ordered_writes {
+        if self.ordered_writes == OrderedWrites::Off {
             return Ok(None);
         }
         let urls = self.standby_peer_urls.concat();
