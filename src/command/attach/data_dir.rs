@@ -82,7 +82,7 @@ pub(super) fn check(config: &Config, used_bytes: Option<u64>, report: &mut Check
     report.ok("data directory", found);
 }
 
-pub(super) fn is_in_use(folder: &Path) -> bool {
-    let lock = File::open(folder.join("lock"));
+pub(super) fn is_in_use(directory: &Path) -> bool {
+    let lock = File::open(directory.join("lock"));
     lock.is_ok_and(|lock| matches!(lock.try_lock(), Err(std::fs::TryLockError::WouldBlock)))
 }

@@ -49,6 +49,11 @@ const ELSEWHERE: &[(&str, &str, &[&str])] = &[
         &["restore"],
     ),
     (
+        "e2e/archive/failover.rs",
+        "writes_that_are_not_recovered_are_counted_and_restorable",
+        &["restore --archive --stream --timeline"],
+    ),
+    (
         "e2e/archive/faults.rs",
         "takeovers_leave_no_gap_once_the_killed_instance_is_back",
         &["archive", "archive --verify"],

@@ -66,6 +66,16 @@ impl Host {
         Ok(())
     }
 
+    /// For a few seconds, the standby still shows an instance that has stopped as connected.
+    async fn wait_for_signals_to_expire(&self) -> Result<()> {
+        eventually("the signals have expired", PATIENCE, async || {
+            let leases = self.standby.client().await?.leases().await?;
+            ensure!(leases.leases().is_empty(), "{leases:?}");
+            Ok(())
+        })
+        .await
+    }
+
     /// Runs `attach` with the standby. Returns whether it has replaced the learner.
     async fn attach(&self, data_dir: &Path) -> Result<bool> {
         let args = [
@@ -101,22 +111,14 @@ async fn a_standby_is_added_removed_and_added_again() -> Result<()> {
         // On another host, only the archive shows how the learner was used.
         let elsewhere = host.archive.path("elsewhere");
         let mut syncer = host.only_archive("c").await?;
+        host.wait_for_signals_to_expire().await?;
         ensure!(host.attach(&elsewhere).await?);
         assert_eq!(syncer.wait_exit(PATIENCE).await?, Some(17));
         let mut syncer = host.replicate("d").await?;
         flush_archive(&mut syncer, &host.primary).await?;
         syncer.terminate()?;
         syncer.wait_exit(PATIENCE).await?;
-        eventually(
-            "the instance's signals have expired",
-            PATIENCE,
-            async || {
-                let leases = host.standby.client().await?.leases().await?;
-                ensure!(leases.leases().is_empty(), "{leases:?}");
-                Ok(())
-            },
-        )
-        .await?;
+        host.wait_for_signals_to_expire().await?;
         ensure!(!host.attach(&elsewhere).await?, "replaced without need");
 
         let restored = host.archive.json(&["restore", "latest.db"]).await?;

@@ -6,6 +6,7 @@ use anyhow::{Context, Result, ensure};
 use etcd_client::PutOptions;
 use serde_json::Value;
 
+use crate::harness::program::assert_contains_all;
 use crate::harness::{
     Archive, Cluster, Keys, Link, META_PREFIX, PATIENCE, S3, Source, Syncer, Terminal, Version,
     attach, bound, clusters, eventually, read_keys, report, wait_in_sync,
@@ -125,6 +126,7 @@ async fn writes_that_are_not_recovered_are_counted_and_restorable() -> Result<()
     let report = scene.promote(&["--accept-loss"]).await?;
     let warning = step(&report, "archived-writes-missing")?;
     ensure!(report["missing_at_least"].as_u64() >= Some(22), "{report}");
+    assert_contains_all(warning, &["restore", "--stream", "--timeline"])?;
     let terminal = Terminal::new(scene.standby.binaries()?)?;
     let printed = terminal
         .run(warning.split('`').nth(1).context("no command")?, "")
