@@ -59,6 +59,8 @@ case ${1:-all} in
   all)
     need curl:curl openssl:openssl haproxy:haproxy socat:socat "${java[@]}"
     "$here/etcd/install.sh"
+    # The last 3.6 whose members read a peer's stream without a timeout.
+    "$here/etcd/install.sh" 3.6.17
     "$here/zookeeper/install.sh"
     "$here/monitoring/install.sh"
     "$here/s3/install.sh"

@@ -9,8 +9,8 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::harness::{
-    PATIENCE, Pair, Syncer, Version, attach_within, clusters, eventually, http_get, wait_phase,
-    wait_same_keys_and_values,
+    Binaries, Cluster, PATIENCE, Pair, Syncer, Version, attach_within, eventually, http_get,
+    wait_phase, wait_same_keys_and_values,
 };
 
 /// etcd raises the cluster version only when every member, including learners, reports the new
@@ -85,7 +85,10 @@ async fn pump(
 /// Simulates a restarted firewall, which drops what etcd-syncer sends on existing connections.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn connection_that_drops_acknowledgements_is_replaced() -> Result<()> {
-    let (primary, standby) = clusters(Version::V3_6, Version::V3_6).await?;
+    // Later patches have a read timeout, and replace the connection themselves.
+    let binaries = tokio::task::spawn_blocking(|| Binaries::of("3.6.17")).await??;
+    let primary = Cluster::builder(Version::V3_6).start_from(binaries).await?;
+    let standby = Cluster::builder(Version::V3_6).start().await?;
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let proxy_url = format!("http://{}", listener.local_addr()?);
     let builder = Syncer::builder(&primary, &standby)?.advertise(proxy_url);
