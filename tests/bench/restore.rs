@@ -8,10 +8,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Error, Result, ensure};
-use etcd_syncer::archive::write::{Archiver, LogEnd, Recorder, Settings};
+use etcd_syncer::archive::write::{
+    self, Archiver, LogEnd, LogSource, Recorder, Settings, SnapshotMember, Snapshots,
+};
 use etcd_syncer::archive::{Clock, Location, Store, Timestamp};
 use etcd_syncer::etcd::ids::{MemberId, Term};
 use etcd_syncer::etcd::pb::etcdpb::PutRequest;
+use etcd_syncer::exit::{Cause, Fatal};
 use etcd_syncer::pipeline::CommittedEntry;
 use etcd_syncer::pipeline::entry::Committed;
 use serde::Serialize;
@@ -181,6 +184,16 @@ async fn record_history(
     Ok(())
 }
 
+/// A generated log has no cluster from which a base could be taken.
+struct NoPrimary;
+
+#[async_trait::async_trait]
+impl Snapshots for NoPrimary {
+    async fn choose_member(&self, _attempt: usize) -> Result<Box<dyn SnapshotMember>, Fatal> {
+        Err(Fatal::new(Cause::Failed, "the log is generated"))
+    }
+}
+
 /// Appends generated puts, because an instance would take another base long before. Each segment
 /// has `per_segment` of them at most, and is dated four seconds after the previous one.
 pub(crate) async fn extend_log(
@@ -205,7 +218,17 @@ pub(crate) async fn extend_log(
         spool_bytes_max: u64::MAX,
         clock: Clock(Arc::new(move || Timestamp(shown.load(Ordering::Relaxed)))),
     };
-    let archiver = Archiver::start(settings, &archive.path("data"), Default::default())?;
+    let instance = write::Setup {
+        has_learner: true,
+        has_standby: false,
+    };
+    // The archiver is not started, so it uploads only when it is told to finish.
+    let archiver = Archiver::new(
+        settings,
+        &archive.path("data"),
+        instance,
+        Default::default(),
+    )?;
     let (index, term) = (last.content.last, Term(2));
     let end = LogEnd {
         index,
@@ -214,7 +237,13 @@ pub(crate) async fn extend_log(
         voters: vec![MemberId(1)],
         learners: Vec::new(),
     };
-    let mut recorder = Recorder::new(archiver.clone(), last.timeline, end, last.content.versions);
+    let source = LogSource {
+        timeline: last.timeline,
+        learner: MemberId(2),
+        snapshots: Arc::new(NoPrimary),
+    };
+    let versions = last.content.versions.context("not a segment of a log")?;
+    let mut recorder = Recorder::new(archiver.clone(), source, end, versions);
     let padding = vec![0; setup.conditions.value_bytes.saturating_sub(8)];
     for number in 0..puts {
         let put = PutRequest {
