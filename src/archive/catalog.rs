@@ -220,7 +220,7 @@ impl Catalog {
         lineage
     }
 
-    /// All timelines of the groups in the [lineage](Self::lineage).
+    /// All timelines of the groups in the lineage.
     #[must_use]
     pub fn ancestry(&self, of: Timeline) -> Vec<Timeline> {
         let groups = self.lineage(of).into_iter();
