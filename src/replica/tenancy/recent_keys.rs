@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
+use tokio::time::timeout;
 
 use crate::client::{Cluster, Failure, WatchMessage};
 use crate::etcd::ids::Revision;
@@ -14,8 +15,10 @@ use crate::etcd::range_set::RangeSet;
 const REVISIONS: i64 = 200;
 /// etcd walks the keys of a smaller database in less time than it takes to start a watch.
 const LARGE_BYTES: i64 = 2 << 20;
-/// The latest revision has no event after a restore or a compaction, so the watch may stay silent.
-const PATIENCE: Duration = Duration::from_secs(1);
+/// A compaction of the latest revision may have removed its events, so the watch may stay silent.
+const SILENCE_MAX: Duration = Duration::from_secs(1);
+/// Otherwise the events are certain, and a slow cluster would suffer the most from the walk.
+const EVENTS_WITHIN: Duration = Duration::from_secs(15);
 
 /// True if the latest revisions of a large database have left a key in `ranges`.
 pub(super) async fn has_recent_key(cluster: &Cluster, ranges: &RangeSet) -> Result<bool, Failure> {
@@ -24,7 +27,7 @@ pub(super) async fn has_recent_key(cluster: &Cluster, ranges: &RangeSet) -> Resu
         return Ok(false);
     }
     let last = status.header().map_or(0, |header| header.revision());
-    let keys = match tokio::time::timeout(PATIENCE, keys_left(cluster, last)).await {
+    let keys = match timeout(EVENTS_WITHIN, keys_left(cluster, last)).await {
         Ok(Ok(keys)) => keys,
         Ok(Err(failure)) if !failure.is_permission_denied() => return Err(failure),
         // The caller reads the keys instead.
@@ -43,9 +46,16 @@ async fn keys_left(cluster: &Cluster, last: i64) -> Result<BTreeSet<Bytes>, Fail
     let first = Revision((last - REVISIONS).max(1));
     let (mut watch, _) = cluster.watch(&all, Some(first)).await?;
     let (mut keys, mut seen) = (BTreeSet::new(), 0);
+    let mut patience = if last > 1 { EVENTS_WITHIN } else { SILENCE_MAX };
     while seen < last {
-        match watch.receive().await? {
+        let Ok(message) = timeout(patience, watch.receive()).await else {
+            break;
+        };
+        match message? {
             WatchMessage::Compacted(oldest) => {
+                if oldest.0 >= last {
+                    patience = SILENCE_MAX;
+                }
                 (watch, _) = cluster.watch(&all, Some(oldest)).await?
             }
             WatchMessage::Progress(_) => {}
