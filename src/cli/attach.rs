@@ -135,7 +135,7 @@ pub(super) fn attach(args: Attach, file: Option<&ConfigFile>) -> Result<Exit, Fa
 }
 
 async fn mark(config: &Config) -> Result<(), Fatal> {
-    if !config.has_standby() {
+    if config.standby_site().is_none() {
         return Ok(());
     }
     let marked = log_if_slow(

@@ -75,7 +75,7 @@ fn released_configuration_values_keep_their_meaning() {
     let of = |name: &str| read(&released_file(name));
     let (lists, retired) = of("61993ad/typed/lists.yaml");
     let standby = ["http://127.0.0.1:18610", "http://127.0.0.1:18611"];
-    assert_eq!(lists.standby.endpoints, standby);
+    assert_eq!(lists.standby.as_ref().unwrap().endpoints, standby);
     let primary = ["http://127.0.0.1:18600", "http://127.0.0.1:18602"];
     assert_eq!(lists.primary.unwrap().endpoints, primary);
     assert_eq!(
@@ -100,7 +100,7 @@ fn released_configuration_values_keep_their_meaning() {
     assert_eq!(batch, (1_000, 1 << 20));
     let limits = (numbers.receive_bytes_max, numbers.snapshot_bytes_max);
     assert_eq!(limits, (256 << 20, 64 << 30));
-    assert_eq!(numbers.standby.timeout.as_secs(), 90);
+    assert_eq!(numbers.standby.as_ref().unwrap().timeout.as_secs(), 90);
     assert_eq!(retired, ["standby-lease-ttl"]);
 }
 

@@ -76,7 +76,7 @@ pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
         None => ReplayFrom::DataDirs(args.data_dir.into_iter().chain(args.log).collect()),
     };
     let standby = args.standby.check()?;
-    let mut replica = args.stream.check(&standby)?;
+    let mut replica = args.stream.check(Some(&standby))?;
     if replica.exact_replay_max == ReplayLimit::Auto {
         replica.exact_replay_max = FILES_REPLAY_LIMIT;
     }

@@ -184,6 +184,8 @@ pub struct ClusterConfig {
     pub connection_flags: ConnectionFlags,
     /// Set for a standby that gets ordered writes.
     pub peer_port: Option<PeerPort>,
+    /// True if the operator has declined ordered writes.
+    pub has_ordered_writes_off: bool,
 }
 
 impl ClusterConfig {
@@ -251,17 +253,29 @@ impl ClusterConfig {
         EtcdStandby::new(self.cluster(Role::STANDBY, RETRY_FOR))
             .with_peer_port(self.peer_port.clone())
     }
+
+    /// Like `open`, for a caller that has its own retry policy, as an instance does.
+    #[must_use]
+    pub fn open_without_retries(&self) -> EtcdStandby {
+        EtcdStandby::new(self.cluster(Role::STANDBY, Duration::ZERO))
+            .with_peer_port(self.peer_port.clone())
+    }
 }
 
 impl StandbyArgs {
     /// Validates the options, and reads the files that they specify.
     pub fn check(self) -> Result<ClusterConfig, ConfigError> {
         required_list("standby-endpoints", self.standby_endpoints.clone())?;
-        self.check_optional()
+        self.check_given()
     }
 
-    /// Like `check`, but the result may have no endpoints.
-    pub fn check_optional(self) -> Result<ClusterConfig, ConfigError> {
+    /// Like `check`, but returns `None` if no endpoint is set.
+    pub fn check_optional(self) -> Result<Option<ClusterConfig>, ConfigError> {
+        let standby = self.check_given()?;
+        Ok((!standby.endpoints.is_empty()).then_some(standby))
+    }
+
+    fn check_given(self) -> Result<ClusterConfig, ConfigError> {
         let endpoints = self.standby_endpoints.concat();
         let name = self.standby_server_name.iter();
         let name = name.map(|name| format!("--standby-server-name={name}"));
@@ -289,6 +303,7 @@ impl StandbyArgs {
             client.cluster(Role::STANDBY, Duration::ZERO),
             &client.connection_flags,
         );
+        client.has_ordered_writes_off = self.peers.is_off();
         client.peer_port = self.peers.check(for_discovery, self.tls.min_version)?;
         Ok(client)
     }
@@ -413,6 +428,7 @@ impl ClientOptions {
             timeout: self.timeout,
             connection_flags: reached,
             peer_port: None,
+            has_ordered_writes_off: false,
         })
     }
 }

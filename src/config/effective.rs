@@ -105,9 +105,8 @@ fn derived(config: &Config, name: &str) -> Option<String> {
             format!("{scheme}://{}", peers.listen)
         }),
         "archive" => Some(config.archive.as_ref()?.store.location.to_string()),
-        "standby-endpoints" | "standby-user" if !config.has_standby() => None,
-        "standby-endpoints" => Some(config.standby.endpoints.join(",")),
-        "standby-user" => Some(config.standby.user.clone()),
+        "standby-endpoints" => Some(config.standby.as_ref()?.endpoints.join(",")),
+        "standby-user" => Some(config.standby.as_ref()?.user.clone()),
         "primary-endpoints" => Some(primary?.endpoints.join(",")),
         "primary-user" => Some(primary?.user.clone()),
         _ => None,

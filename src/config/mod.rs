@@ -58,10 +58,9 @@ use values::choice;
 pub use values::{is_unset, lenient};
 pub use zookeeper::{EnsembleArgs, ZooKeeperSettings};
 
-use crate::client::Role;
 use crate::etcd::command_hints::Connections;
 use crate::replica;
-use crate::standby::{EtcdStandby, PeerPort};
+use crate::standby::PeerPort;
 use crate::tls::{Link, Tls};
 
 /// Options of `run`.
@@ -248,8 +247,8 @@ const RECEIVE_BYTES_MIN: usize = 16 << 20;
 #[derive(Clone, Debug)]
 pub struct Config {
     pub source: SourceConfig,
-    /// Has no endpoints if the instance only archives.
-    pub standby: ClusterConfig,
+    /// `None` if the instance only archives.
+    pub standby: Option<ClusterConfig>,
     pub archive: Option<crate::archive::write::Settings>,
     /// The primary's client API, if `--primary-endpoints` is set.
     pub primary: Option<ClusterConfig>,
@@ -291,9 +290,12 @@ pub enum AfterPromotion {
 }
 
 impl Config {
+    /// The standby, if it is one of two named sites whose roles may change.
     #[must_use]
-    pub fn has_standby(&self) -> bool {
-        !self.standby.endpoints.is_empty()
+    pub fn standby_site(&self) -> Option<&ClusterConfig> {
+        self.standby
+            .as_ref()
+            .filter(|standby| standby.site().is_some())
     }
 
     /// Rejects the options that an archive lacks, or that would silently have no effect.
@@ -305,7 +307,7 @@ impl Config {
             "only etcd can be archived, not ZooKeeper"
         } else if self.primary.is_none() {
             "needs --primary-endpoints, to take snapshots"
-        } else if self.has_standby() {
+        } else if self.standby.is_some() {
             return Ok(self);
         } else if learner.is_some_and(|peers| peers.learner_urls.len() > 1) {
             "a second instance (--replica-peer-urls) needs a standby, which has the lock"
@@ -358,34 +360,32 @@ impl Config {
     /// The connection options for the commands that messages suggest.
     #[must_use]
     pub fn connections(&self) -> Connections {
+        let flags = |cluster: &Option<ClusterConfig>| {
+            let flags = cluster.as_ref().map(|cluster| &cluster.connection_flags);
+            flags.cloned().unwrap_or_default()
+        };
         Connections {
+            standby: flags(&self.standby),
+            primary: flags(&self.primary),
+            stream: self.replica.stream.clone(),
+            is_for_all_streams: false,
             peer_urls: self.learner_urls(),
-            ..self
-                .standby
-                .connections(self.primary.as_ref(), &self.replica.stream)
+            config: None,
         }
     }
 
-    /// Creates a client for the standby that tries the endpoint `first` first. Does not connect
-    /// yet.
+    /// The standby's peer port, if it gets ordered writes.
     #[must_use]
-    pub fn standby_client(&self, first: Option<&String>) -> EtcdStandby {
-        let standby = match first {
-            Some(endpoint) => self.standby.starting_at(endpoint),
-            None => self.standby.clone(),
-        };
-        // No retries in the client: the stream's writer has its own retry policy.
-        let cluster = standby.cluster(Role::STANDBY, Duration::ZERO);
-        EtcdStandby::new(cluster).with_peer_port(standby.peer_port)
+    pub fn standby_peer_port(&self) -> Option<&PeerPort> {
+        self.standby.as_ref()?.peer_port.as_ref()
     }
 
     /// The TLS configuration of each connection that uses TLS.
     #[must_use]
     pub fn tls_configs(&self) -> Vec<Tls> {
-        let clients = [Some(&self.standby), self.primary.as_ref()];
-        let clients = clients.into_iter().flatten();
+        let clients = self.standby.iter().chain(&self.primary);
         let links = clients.filter_map(|client| client.session.tls());
-        let standby_peers = self.standby.peer_port.as_ref().and_then(PeerPort::tls);
+        let standby_peers = self.standby_peer_port().and_then(PeerPort::tls);
         let others = [standby_peers, self.source.tls(), self.status_tls.as_ref()];
         links.chain(others.into_iter().flatten()).cloned().collect()
     }
@@ -406,12 +406,12 @@ impl RunArgs {
         let min_version = self.standby.min_version();
         let standby = match self.archive.is_given() {
             true => self.standby.check_optional()?,
-            false => self.standby.check()?,
+            false => Some(self.standby.check()?),
         };
         let process = self.process;
         let mut replica = replica::ReplicaOptions {
             check_every: Some(process.check_every).filter(|every| !every.is_zero()),
-            ..self.stream.check(&standby)?
+            ..self.stream.check(standby.as_ref())?
         };
         let data_dir = || format!("{}.etcd-syncer", replica.stream).into();
         let data_dir = process.data_dir.clone().unwrap_or_else(data_dir);

@@ -195,7 +195,7 @@ pub(super) fn check_overrides(overridden: &[String]) -> Result<(), String> {
 impl Config {
     /// The service of two sites keeps running, and leaves the choice of a history to the operator.
     pub(super) fn check_sites(self) -> Result<Self, ConfigError> {
-        let option = match self.standby.site() {
+        let option = match self.standby_site() {
             Some(_) if self.after_promotion == AfterPromotion::Exit => "--after-promotion=exit",
             Some(_) if self.on_new_history == OnNewHistory::Copy => "--on-new-history=copy",
             Some(_) | None => return Ok(self),

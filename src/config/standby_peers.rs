@@ -72,6 +72,10 @@ pub(super) struct StandbyPeerArgs {
 }
 
 impl StandbyPeerArgs {
+    pub(super) fn is_off(&self) -> bool {
+        self.ordered_writes == OrderedWrites::Off
+    }
+
     /// These options as arguments for a suggested command.
     pub(super) fn options(&self) -> Vec<String> {
         let urls = self.standby_peer_urls.concat().join(",");
@@ -88,8 +92,7 @@ impl StandbyPeerArgs {
         });
         let skips = self.standby_peer_insecure_skip_tls_verify;
         let skips = skips.then(|| "--standby-peer-insecure-skip-tls-verify".to_owned());
-        let is_off = self.ordered_writes == OrderedWrites::Off;
-        let off = is_off.then(|| "--ordered-writes=off".to_owned());
+        let off = self.is_off().then(|| "--ordered-writes=off".to_owned());
         urls.into_iter()
             .chain(files)
             .chain(skips)
@@ -103,7 +106,7 @@ impl StandbyPeerArgs {
         (client, flags): (Cluster, &ConnectionFlags),
         min_version: MinVersion,
     ) -> Result<Option<PeerPort>, ConfigError> {
-        if self.ordered_writes == OrderedWrites::Off {
+        if self.is_off() {
             return Ok(None);
         }
         let urls = self.standby_peer_urls.concat();

@@ -8,7 +8,7 @@ use super::values::{choice, stream};
 use super::{ClusterConfig, ConfigError};
 use crate::pipeline::HistoryPolicy;
 use crate::pipeline::plan::CompactionPolicy;
-use crate::pipeline::plan::auth::UserSelection;
+use crate::pipeline::plan::auth::{StandbyLogin, UserSelection};
 use crate::pipeline::scope::{self, Mode, Prefixes, Scope};
 use crate::replica::{self, ReplayLimit, RevisionMode};
 
@@ -179,7 +179,10 @@ const NEEDS_PREFIXES: &str = "a stream of all keys replicates all users; set --i
 
 impl StreamArgs {
     /// Validates the options, and builds the settings for writing to `standby`.
-    pub fn check(self, standby: &ClusterConfig) -> Result<replica::ReplicaOptions, ConfigError> {
+    pub fn check(
+        self,
+        standby: Option<&ClusterConfig>,
+    ) -> Result<replica::ReplicaOptions, ConfigError> {
         let (include, exclude) = (&self.include_prefix, &self.exclude_prefix);
         let prefixes = scope::parse(include, exclude, &self.rewrite_prefix)
             .map_err(|(option, value, why)| ConfigError::Value { option, value, why })?;
@@ -212,9 +215,11 @@ impl StreamArgs {
             check_every: None,
             stray_file: None,
             obeys_resync: true,
-            user: standby.user.clone(),
-            access: standby.access,
-            site: standby.site().map(str::to_owned),
+            user: standby
+                .map_or(super::login::USER, |standby| &standby.user)
+                .to_owned(),
+            access: standby.map_or(StandbyLogin::NoPassword, |standby| standby.access),
+            site: standby.and_then(ClusterConfig::site).map(str::to_owned),
         })
     }
 }

@@ -49,6 +49,10 @@ fn login(client: &ClusterConfig) -> Option<(String, bytes::Bytes)> {
     credentials.map(|login| (login.name.clone(), login.password.expose().clone()))
 }
 
+fn standby(config: &Config) -> &ClusterConfig {
+    config.standby.as_ref().unwrap()
+}
+
 #[test]
 fn omitted_options_have_defaults() {
     let config = with(&[]).unwrap();
@@ -56,12 +60,12 @@ fn omitted_options_have_defaults() {
     assert_eq!(config.data_dir, Path::new("default.etcd-syncer"));
     assert_eq!(config.listen_status, "127.0.0.1:2391".parse().unwrap());
     let endpoints = ["http://10.1.0.1:2379"];
-    assert_eq!(config.standby.endpoints, endpoints, "as etcdctl takes it");
+    assert_eq!(standby(&config).endpoints, endpoints, "as etcdctl takes it");
     assert_eq!(
         config.source.learner().unwrap().advertise,
         "http://10.0.0.9:2390"
     );
-    assert_eq!(config.standby.timeout, Duration::from_secs(5));
+    assert_eq!(standby(&config).timeout, Duration::from_secs(5));
     assert_eq!(config.lock_ttl, Duration::from_secs(5));
     assert_eq!(config.replica.compaction, CompactionPolicy::Follow);
     let limits = (config.replica.batch_ops_max, config.receive_bytes_max);
@@ -82,12 +86,12 @@ fn shipped_file_is_valid_and_matches_the_defaults() {
         "0.0.0.0:2390"
     );
     assert_eq!(config.primary.as_ref().unwrap().endpoints.len(), 3);
-    assert_eq!(config.standby.endpoints.len(), 3);
+    assert_eq!(standby(&config).endpoints.len(), 3);
     let shown = |options: &replica::ReplicaOptions| format!("{options:?}");
     assert_eq!(shown(&config.replica), shown(&plain.replica));
     assert_eq!(config.receive_bytes_max, plain.receive_bytes_max);
     assert_eq!(config.snapshot_bytes_max, plain.snapshot_bytes_max);
-    assert_eq!(config.standby.timeout, plain.standby.timeout);
+    assert_eq!(standby(&config).timeout, standby(&plain).timeout);
     assert_eq!(config.listen_status, plain.listen_status);
     assert_eq!(config.lock_ttl, plain.lock_ttl);
 }
@@ -102,7 +106,7 @@ fn kubernetes_overlay_files_are_valid() {
         parse(file.applied_to(command()), &[&advertised])
     };
     let plain = parsed("plain", "http://a:2390").unwrap();
-    assert_eq!(plain.standby.endpoints.len(), 3);
+    assert_eq!(standby(&plain).endpoints.len(), 3);
     // The only error is that the certificate files do not exist here.
     let error = parsed("kubeadm", "https://a:2390").unwrap_err();
     assert!(error.contains("/etc/kubernetes/pki/etcd/"), "{error}");
@@ -268,9 +272,9 @@ fn password_file(bytes: &[u8]) -> tempfile::NamedTempFile {
 #[test]
 fn a_password_comes_from_a_file_and_is_not_shown() {
     let plain = with(&[]).unwrap();
-    assert_eq!(plain.standby.user, "etcd-syncer");
-    assert_eq!(plain.standby.access, StandbyLogin::NoPassword);
-    assert!(login(&plain.standby).is_none());
+    assert_eq!(standby(&plain).user, "etcd-syncer");
+    assert_eq!(standby(&plain).access, StandbyLogin::NoPassword);
+    assert!(login(standby(&plain)).is_none());
 
     let file = password_file(b"pass word\r\n");
     let file = file.path().display();
@@ -284,8 +288,8 @@ fn a_password_comes_from_a_file_and_is_not_shown() {
     assert!(!format!("{config:?}").contains("pass word"));
     let password = bytes::Bytes::from("pass word");
     let ours = Some(("etcd-syncer".to_owned(), password.clone()));
-    assert_eq!(login(&config.standby), ours);
-    assert_eq!(config.standby.access, StandbyLogin::Password);
+    assert_eq!(login(standby(&config)), ours);
+    assert_eq!(standby(&config).access, StandbyLogin::Password);
     let root = Some(("root".to_owned(), password));
     assert_eq!(login(&config.primary.unwrap()), root);
 }

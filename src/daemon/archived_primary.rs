@@ -42,7 +42,7 @@ impl Instance {
                 })
             } else {
                 let is_presumed =
-                    !self.env.config.has_standby() || started.elapsed() > STANDBY_READ_WITHIN;
+                    self.env.config.standby.is_none() || started.elapsed() > STANDBY_READ_WITHIN;
                 by_phase(&board.phase.borrow())
                     .or(named)
                     .or(is_presumed.then_some(End::Source))
@@ -61,7 +61,7 @@ impl Instance {
         match (end, reverse) {
             (End::Source, _) => self.env.config.primary.clone(),
             (End::Target, Some(reverse)) => reverse.primary.clone(),
-            (End::Target, None) => Some(self.env.config.standby.clone()),
+            (End::Target, None) => self.env.config.standby.clone(),
         }
     }
 }

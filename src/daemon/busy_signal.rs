@@ -17,7 +17,8 @@ const CHECK_EVERY: Duration = Duration::from_millis(200);
 
 impl ActiveInstance {
     pub(super) async fn signal_busy(&self) -> Infallible {
-        let (mut standby, mut is_raised) = (self.cx.standby(), false);
+        let mut standby = self.standby.open_without_retries();
+        let mut is_raised = false;
         loop {
             tokio::time::sleep(CHECK_EVERY).await;
             match self.update_busy_signal(&mut standby, is_raised).await {

@@ -39,13 +39,13 @@ pub(super) async fn run(config: &Config, control: &Control) -> Infallible {
             never = Box::pin(primary_access(primary, config, control)) => never,
         }
     };
-    if !config.has_standby() {
+    let Some(standby) = &config.standby else {
         return Box::pin(of_primary).await;
-    }
+    };
     tokio::select! {
         never = Box::pin(of_primary) => never,
-        never = Box::pin(standby_reach(&config.standby, board)) => never,
-        never = Box::pin(standby_access(config, board)) => never,
+        never = Box::pin(standby_reach(standby, board)) => never,
+        never = Box::pin(standby_access(standby, config, board)) => never,
     }
 }
 
@@ -258,14 +258,14 @@ async fn primary_access(primary: &ClusterConfig, config: &Config, control: &Cont
     }
 }
 
-async fn standby_access(config: &Config, board: &Board) -> Infallible {
+async fn standby_access(standby: &ClusterConfig, config: &Config, board: &Board) -> Infallible {
     let mut access = Access::new(board, Side::Standby);
     let (options, mut is_new) = (&config.replica, true);
     let compacts = options.compaction == CompactionPolicy::Follow && !options.scope.is_shared();
-    let mut endpoint = None;
+    let mut client = standby.clone();
     loop {
-        access.pause(&config.standby.session).await;
-        let mut standby = config.standby_client(endpoint.as_ref());
+        access.pause(&client.session).await;
+        let mut standby = client.open_without_retries();
         if access.check(standby.cluster()).await && compacts {
             // Only the second check adds an entry to the standby's log.
             let error = match standby.cluster().root_denial().await {
@@ -274,7 +274,7 @@ async fn standby_access(config: &Config, board: &Board) -> Infallible {
             };
             access.publish_role(error.map(|it| it.message));
         }
-        endpoint = Some(standby.endpoint().to_owned());
+        client = client.starting_at(standby.endpoint());
         let key = reserved::checkpoint_key(&options.stream);
         if is_new && let Ok(found) = standby.cluster().read(&key).await {
             is_new = found.is_none();

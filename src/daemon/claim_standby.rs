@@ -33,7 +33,8 @@ impl ActiveInstance {
                     reason = %fatal,
                     "taking over the stream from an instance that does not hold the lock"
                 );
-                let (mut standby, stream) = (self.cx.standby(), &self.cx.config.replica.stream);
+                let mut standby = self.standby.open_without_retries();
+                let stream = &self.cx.config.replica.stream;
                 let superseding = resync::fence_writer(&mut standby, stream, Some(&self.holder));
                 // If that fails too, the first error is the more informative one.
                 superseding.await.map_err(|_| fatal)?;
@@ -49,7 +50,7 @@ impl ActiveInstance {
             self.wait_for_roles().await?;
             let found = Box::pin(self.read_stream(&primary)).await?;
             // The site was emptied just now.
-            if found.is_first() && self.cx.config.standby.site().is_some() {
+            if found.is_first() && self.standby.site().is_some() {
                 continue;
             }
             let Some(new) = session.validate(found.checkpoint()).await? else {
@@ -58,7 +59,7 @@ impl ActiveInstance {
             match self.cx.config.on_new_history {
                 OnNewHistory::Halt => {
                     // The roles of named sites depend on this record.
-                    if self.cx.config.standby.site().is_some() {
+                    if self.standby.site().is_some() {
                         Box::pin(self.disown()).await;
                     }
                     return Err(Fatal::new(new.halt.cause, new.halt.reason).into());
@@ -69,7 +70,11 @@ impl ActiveInstance {
         if let Some(member) = primary.member {
             found = found.of_member(member);
         }
-        let found = found.controlled_by(self.cx.control.replica.clone());
+        let control = &self.cx.control.replica;
+        control
+            .other_instances
+            .send_replace(primary.other_instances.clone());
+        let found = found.controlled_by(control.clone());
         let found = found.held_by(Holder {
             others: primary.other_instances.clone(),
             ..self.holder.clone()
@@ -80,12 +85,12 @@ impl ActiveInstance {
     /// A named site is written only while the records of both sites say that it is the standby.
     async fn wait_for_roles(&self) -> Result<(), Stop> {
         let config = &self.cx.config;
-        if config.standby.site().is_none() {
+        if self.standby.site().is_none() {
             return Ok(());
         }
         let surveyor = Surveyor::new(
             config.primary.as_ref(),
-            &config.standby,
+            &self.standby,
             &config.replica.stream,
         );
         let waiting = async {
@@ -116,7 +121,8 @@ impl ActiveInstance {
         }
         let publish = |step| cx.contacting(step);
         let expected = (primary.cluster, primary.rules);
-        let searching = Claimable::inspect(cx.standby(), options, expected, &cx.stop, publish);
+        let standby = self.standby.open_without_retries();
+        let searching = Claimable::inspect(standby, options, expected, &cx.stop, publish);
         Box::pin(searching).await?.ok_or(Stop::Cancelled)
     }
 
@@ -138,7 +144,7 @@ impl ActiveInstance {
         status.metrics = Some(self.metrics.clone());
         status.addresses = config.status_addresses();
         self.measure_outages(found.checkpoint());
-        if let Some(port) = config.standby.peer_port.clone() {
+        if let Some(port) = self.standby.peer_port.clone() {
             tokio::spawn(async move { port.probe(standby).await });
         }
         let replica = Box::pin(found.take(status, &self.cx.stop)).await?;
@@ -150,7 +156,8 @@ impl ActiveInstance {
 
     /// Counts other writers' keys in a shared scope, for as long as this instance holds the lock.
     fn observe_other_writers(&self) {
-        let (standby, options) = (self.cx.standby(), self.cx.config.replica.clone());
+        let standby = self.standby.open_without_retries();
+        let options = self.cx.config.replica.clone();
         let neighbours = self.cx.board().replica.other_writers.clone();
         tokio::spawn(self.cx.stop.clone().run_until_cancelled_owned(async move {
             let (copies, scope) = (Copies::of(&options.stream), options.scope.standby_ranges());
@@ -164,8 +171,7 @@ impl ActiveInstance {
         standby: ClusterId,
         timeout: Duration,
     ) -> Result<(), Fatal> {
-        let config = &self.cx.config.standby;
-        let members = MemberClients::new(config.endpoints.clone(), &config.session);
+        let members = MemberClients::new(self.standby.endpoints.clone(), &self.standby.session);
         for (endpoint, cluster) in members.clusters(timeout).await {
             if cluster != standby {
                 let message = format!(

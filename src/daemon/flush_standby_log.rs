@@ -6,7 +6,7 @@
 use std::convert::Infallible;
 
 use crate::client::Role;
-use crate::config::Config;
+use crate::config::ClusterConfig;
 use crate::exit::Fatal;
 use crate::standby::EtcdStandby;
 use crate::status::Board;
@@ -14,7 +14,7 @@ use crate::status::Board;
 /// Less is not worth the entries.
 const INSTALLED_BYTES_MIN: u64 = 64 << 20;
 
-pub(super) async fn after_each_installation(config: &Config, board: &Board) -> Infallible {
+pub(super) async fn after_each_installation(standby: &ClusterConfig, board: &Board) -> Infallible {
     let (mut install, mut flushed) = (board.replica.install.subscribe(), None);
     // The board keeps the sender alive.
     while install.changed().await.is_ok() {
@@ -23,7 +23,7 @@ pub(super) async fn after_each_installation(config: &Config, board: &Board) -> I
         let finished = large.and_then(|it| it.finished);
         if finished > flushed {
             flushed = finished;
-            if let Err(error) = flush(config).await {
+            if let Err(error) = flush(standby).await {
                 tracing::warn!(%error, "the standby keeps the snapshot in memory until later writes");
             }
         }
@@ -32,8 +32,8 @@ pub(super) async fn after_each_installation(config: &Config, board: &Board) -> I
 }
 
 /// Uses the client API, and leaves the peer port to the replica.
-async fn flush(config: &Config) -> Result<(), Fatal> {
-    let cluster = config.standby.connect(Role::STANDBY).await?;
+async fn flush(standby: &ClusterConfig) -> Result<(), Fatal> {
+    let cluster = standby.connect(Role::STANDBY).await?;
     EtcdStandby::new(cluster).flush_log().await?;
     tracing::info!(
         event = "standby-log-flushed",

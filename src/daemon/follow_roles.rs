@@ -72,7 +72,7 @@ impl Instance {
         let serving = async {
             match reverse {
                 Some(reverse) => self.take_turns(reverse, current, &serve).await,
-                None => serve(self).await,
+                None => self.keep_direction(&serve).await,
             }
         };
         tokio::select! {
@@ -85,17 +85,16 @@ impl Instance {
     /// With a fixed direction, the roles matter only after a promotion.
     async fn publish_roles(&self, reverse: Option<&Config>, current: &Current) -> Infallible {
         let config = &self.env.config;
-        let surveyor = Surveyor::new(
-            config.primary.as_ref(),
-            &config.standby,
-            &config.replica.stream,
-        );
+        let Some(standby) = &config.standby else {
+            return std::future::pending().await;
+        };
+        let surveyor = Surveyor::new(config.primary.as_ref(), standby, &config.replica.stream);
         let phase = || current.borrow().board().phase.borrow().clone();
         let published = &self.env.board().sites;
         loop {
             let mut pause = READ_EVERY;
             let before = std::mem::discriminant(&phase());
-            if config.standby.site().is_some() || phase() == Phase::Promoted {
+            if standby.site().is_some() || phase() == Phase::Promoted {
                 let survey = surveyor.read().await;
                 if let Some(reverse) = reverse {
                     Box::pin(record_divergence(&survey, End::Target, config)).await;
@@ -105,7 +104,7 @@ impl Instance {
                 let roles = survey.roles();
                 let summary = survey.summary();
                 let earlier = published.send_replace(Some(survey));
-                if config.standby.site().is_some()
+                if standby.site().is_some()
                     && earlier.is_none_or(|earlier| {
                         earlier.roles() != roles && earlier.summary() != summary
                     })
@@ -122,6 +121,39 @@ impl Instance {
                     break;
                 }
             }
+        }
+    }
+
+    /// With a fixed direction, an error of replication ends the process, unless that would end an
+    /// archive too.
+    async fn keep_direction(
+        &self,
+        serve: &impl AsyncFn(&Self) -> Result<Exit, Fatal>,
+    ) -> Result<Exit, Fatal> {
+        loop {
+            let ended = serve(self).await;
+            // A resync asks for a new process, which continues the archive.
+            let has_failed = ended
+                .as_ref()
+                .is_err_and(|error| error.cause != Cause::Halted);
+            if !has_failed || !Box::pin(self.must_keep_archiving()).await {
+                return ended;
+            }
+            let exit = self.wait_to_restart(ended).await?;
+            if self.env.shutdown.is_cancelled() {
+                return Ok(exit);
+            }
+        }
+    }
+
+    /// False at the first start, where an error is a mistake in the configuration.
+    async fn must_keep_archiving(&self) -> bool {
+        let is_promoted = *self.env.board().phase.borrow() == Phase::Promoted;
+        match self.env.control.archiver.get() {
+            Some(archiver) if self.env.config.standby.is_some() && !is_promoted => {
+                !archiver.is_known_to_be_empty().await
+            }
+            Some(_) | None => false,
         }
     }
 
@@ -174,7 +206,8 @@ impl Instance {
         }
     }
 
-    /// The process outlives what happens to a site, because the other site may need it next.
+    /// The process outlives what happens to a cluster, because the archive or the other site may
+    /// still need it.
     async fn wait_to_restart(&self, ended: Result<Exit, Fatal>) -> Result<Exit, Fatal> {
         let stop = &self.env.shutdown;
         let error = match ended {
@@ -202,6 +235,9 @@ async fn record_divergence(survey: &Survey, end: End, config: &Config) {
     let (Some(state), Some(primary)) = (survey.state(end), survey.state(end.other())) else {
         return;
     };
+    let Some(standby) = &config.standby else {
+        return;
+    };
     let unmarked = SiteState {
         has_diverged: false,
         ..*state
@@ -217,7 +253,7 @@ async fn record_divergence(survey: &Survey, end: End, config: &Config) {
             && stored.time == state.written_at
             && stored.revision.0 == state.replicated.revision
     };
-    let mut standby = config.standby_client(None);
+    let mut standby = standby.open_without_retries();
     let marking = async {
         standby.cluster().find_reachable_endpoint().await?;
         resync::mark_diverged_if(&mut standby, &survey.stream, is_disproved).await

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
+use super::halt;
 use super::instance::ActiveInstance;
 use super::promotion_watch::check_as_promoted_user;
 use crate::client::{RetryTimer, is_access_error};
@@ -13,7 +14,7 @@ use crate::exit::{Cause, Fatal, Halt};
 use crate::ledger::checkpoint;
 use crate::replica::resync::ResyncError;
 use crate::replica::{ContactError, Replica, dump_state, resync};
-use crate::source::{Event, Outcome, Stop};
+use crate::source::{Outcome, Stop};
 use crate::standby::{EtcdStandby, Standby as _};
 use crate::status::Unwritten;
 use crate::text::Command;
@@ -49,7 +50,9 @@ impl ActiveInstance {
             tracing::error!(event = "dump-state-failed", %error, "cannot write --dump-state");
         }
         if let Some(actual) = Box::pin(self.actual_cause(replica.as_deref_mut(), &halt)).await {
-            return Ok(Some(Outcome::Ended(self.halt(actual).await)));
+            return Ok(Some(Outcome::Ended(
+                halt::halt(&self.cx, &self.quit, actual).await,
+            )));
         }
         // A primary that counts this member as a voter needs the session's acknowledgements.
         let is_voter = self.cx.board().learner.borrow().is_voter;
@@ -77,7 +80,7 @@ impl ActiveInstance {
             }
         };
         tokio::select! {
-            cause = self.halt(halt) => Ok(Some(Outcome::Ended(cause))),
+            cause = halt::halt(&self.cx, &self.quit, halt) => Ok(Some(Outcome::Ended(cause))),
             never = Box::pin(recording_backlog) => match never {},
         }
     }
@@ -109,37 +112,17 @@ impl ActiveInstance {
         if halt.cause != Cause::StandbyRefuses {
             return None;
         }
-        let checking = timeout(FENCE_TIMEOUT, check_as_promoted_user(&self.cx.config));
+        let checking = check_as_promoted_user(&self.standby, &self.cx.config.replica.stream);
+        let checking = timeout(FENCE_TIMEOUT, checking);
         let error = checking.await.ok()?.err()?;
         matches!(error, ContactError::Promoted { .. }).then(|| Halt::new(Cause::Promoted, &error))
-    }
-
-    /// Publishes the halt, and waits for shutdown unless the halt ends the process by itself.
-    async fn halt(&self, mut halt: Halt) -> Cause {
-        let event = halt.reason.id();
-        if halt.cause == Cause::TakenOver {
-            tracing::warn!(event, "{}", halt.reason);
-            return halt.cause;
-        }
-        halt.reason = self.cx.board().connections.complete(&halt.reason);
-        // The guard finds out whether the cause is a promotion, which is not an error.
-        if halt.cause.is_fenced() {
-            tracing::info!(event, reason = %halt.reason, "replication has stopped");
-            return halt.cause;
-        }
-        tracing::error!(event, reason = %halt.reason, "replication has halted");
-        let (cause, waits) = (halt.cause, !halt.ends_process());
-        self.cx.control.report(Event::Halted(halt));
-        if waits {
-            self.quit.cancelled().await;
-        }
-        cause
     }
 
     /// Records in the standby that the primary has another history. A later process might find the
     /// primary in a state that no longer reveals this.
     pub(super) async fn disown(&self) {
-        let (mut standby, stream) = (self.cx.standby(), &self.cx.config.replica.stream);
+        let mut standby = self.standby.open_without_retries();
+        let stream = &self.cx.config.replica.stream;
         let mut retry = RetryTimer::new(MARK_WITHIN);
         let error = loop {
             let Err(error) = resync::mark_diverged(&mut standby, stream, &self.holder).await else {
@@ -167,7 +150,8 @@ impl ActiveInstance {
             reason = %evidence,
             "resyncing: overwriting the standby with the primary's new history"
         );
-        let (mut standby, stream) = (self.cx.standby(), &self.cx.config.replica.stream);
+        let mut standby = self.standby.open_without_retries();
+        let stream = &self.cx.config.replica.stream;
         let marked = resync::mark_for_resync(&mut standby, stream, Some(&self.holder)).await;
         marked.map_err(|error| Fatal::new(Cause::Failed, error))?;
         Ok(())

@@ -6,7 +6,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::data_dir::DataDir;
 use crate::archive::write::{self, Archiver, Setup};
-use crate::config::Config;
+use crate::config::{ClusterConfig, Config};
 use crate::exit::{Cause, Fatal};
 use crate::ledger::checkpoint::Holder;
 use crate::replica::Metrics;
@@ -27,6 +27,8 @@ pub struct Instance {
 /// The state of an instance while it holds the lock.
 pub(super) struct ActiveInstance {
     pub(super) cx: Context,
+    /// Its first endpoint has granted the lock.
+    pub(super) standby: ClusterConfig,
     pub(super) metrics: Metrics,
     /// Cancelled on shutdown and after a promotion. Unlike `cx.stop`, it outlives the loss of the
     /// lock, so a halt remains visible.
@@ -45,7 +47,7 @@ impl Instance {
         if let Some(settings) = env.config.archive.clone() {
             let setup = Setup {
                 has_learner: env.config.source.learner().is_some(),
-                has_standby: env.config.has_standby(),
+                has_standby: env.config.standby.is_some(),
             };
             let status = env.board().archive.clone();
             let archiver = Archiver::new(settings, &env.config.data_dir, setup, status)?;
@@ -64,7 +66,7 @@ impl Instance {
     /// A successor with a fresh status, which can be stopped by itself.
     pub(super) fn in_direction(&self, config: &Config) -> Self {
         // A token of the last turn may belong to a user or a cluster that no longer exists.
-        for cluster in config.primary.iter().chain([&config.standby]) {
+        for cluster in config.primary.iter().chain(&config.standby) {
             cluster.session.forget_login();
         }
         let control = Control::new(board_for(config, self.env.board()));
@@ -78,19 +80,26 @@ impl Instance {
         }
     }
 
-    /// Without a standby there is no lock.
-    pub(super) fn activate(&self, lock: Option<&Lock<EtcdStandby>>) -> ActiveInstance {
+    pub(super) fn activate(
+        &self,
+        standby: &ClusterConfig,
+        lock: &Lock<EtcdStandby>,
+    ) -> ActiveInstance {
         let quit = self.env.shutdown.child_token();
         ActiveInstance {
-            cx: Context {
-                config: Arc::clone(&self.env.config),
-                control: Arc::clone(&self.env.control),
-                stop: quit.child_token(),
-                standby_endpoint: lock.map_or("", |it| it.standby().endpoint()).to_owned(),
-            },
+            cx: self.context(quit.child_token()),
+            standby: standby.starting_at(lock.standby().endpoint()),
             metrics: self.metrics.clone(),
             quit,
-            holder: lock.map(Lock::holder).cloned().unwrap_or_default(),
+            holder: lock.holder().clone(),
+        }
+    }
+
+    pub(super) fn context(&self, stop: CancellationToken) -> Context {
+        Context {
+            config: Arc::clone(&self.env.config),
+            control: Arc::clone(&self.env.control),
+            stop,
         }
     }
 }
@@ -102,12 +111,15 @@ pub fn board_for(config: &Config, process: &Board) -> Board {
     let mut board = Board::new(&config.replica.stream, scope, config.tls_configs());
     board.url = config.url();
     board.source_name = config.source.name();
-    board.peer_port = config.standby.peer_port.clone();
+    board.peer_port = config.standby_peer_port().cloned();
     board.archive_setup = config.archive.as_ref().map(|archive| ArchiveSetup {
         url: archive.store.location.to_string(),
-        has_standby: config.has_standby(),
+        has_standby: config.standby.is_some(),
     });
-    board.check_every = config.replica.check_every.filter(|_| config.has_standby());
+    board.check_every = config
+        .replica
+        .check_every
+        .filter(|_| config.standby.is_some());
     board.connections = config.connections();
 
     board

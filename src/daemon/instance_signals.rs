@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::client::{Cluster, Failure, Role};
-use crate::config::Config;
+use crate::config::ClusterConfig;
 use crate::etcd::ids::LeaseId;
 use crate::source::Identity;
 use crate::standby::lock_lease_id;
@@ -42,10 +42,10 @@ pub(super) struct InstanceSignals {
 }
 
 impl InstanceSignals {
-    pub(super) fn new(config: &Config) -> Self {
+    pub(super) fn new(standby: &ClusterConfig, stream: &str) -> Self {
         Self {
-            standby: config.standby.cluster(Role::STANDBY, Duration::ZERO),
-            stream: config.replica.stream.clone(),
+            standby: standby.cluster(Role::STANDBY, Duration::ZERO),
+            stream: stream.to_owned(),
             raised: Vec::new(),
         }
     }

@@ -16,7 +16,8 @@ const RENEW_EVERY: Duration = Duration::from_millis(500);
 impl ActiveInstance {
     /// Keeps the signal raised that describes the primary's leader, if there is one.
     pub(super) async fn signal_leader_contact(&self, silence_max: Duration) -> Infallible {
-        let (mut standby, stream) = (self.cx.standby(), &self.cx.config.replica.stream);
+        let mut standby = self.standby.open_without_retries();
+        let stream = &self.cx.config.replica.stream;
         let (mut raised, mut renewed) = (None, tokio::time::Instant::now());
         loop {
             tokio::time::sleep(CHECK_EVERY).await;

@@ -5,9 +5,11 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
+use super::halt::halt;
 use super::instance::{ActiveInstance, Instance};
 use super::old_primary_guard::Next;
 use super::promotion_watch;
+use crate::config::ClusterConfig;
 use crate::exit::{Cause, Exit, Fatal};
 use crate::replica::Replica;
 use crate::source::{Event, Outcome, Session, Source, Stop};
@@ -17,18 +19,28 @@ use crate::standby::EtcdStandby;
 const YIELD_FOR: Duration = Duration::from_secs(1);
 
 impl Instance {
-    /// Alternates between replicating and, after a promotion, guarding the old primary.
     pub async fn run(&self) -> Result<Exit, Fatal> {
+        match &self.env.config.standby {
+            Some(standby) => Box::pin(self.replicate_and_guard(standby)).await,
+            None => {
+                let ended = Box::pin(self.reopen_source(true)).await?;
+                Ok(ended.map_or(Exit::Ok, Exit::Stopped))
+            }
+        }
+    }
+
+    /// Alternates between replicating and, after a promotion, guarding the old primary.
+    async fn replicate_and_guard(&self, standby: &ClusterConfig) -> Result<Exit, Fatal> {
         let mut is_first = true;
         loop {
-            let result = Box::pin(self.compete_for_lock(is_first)).await;
-            match Box::pin(self.after_replication(result)).await {
+            let result = Box::pin(self.reopen_source(is_first)).await;
+            match Box::pin(self.after_replication(standby, result)).await {
                 Next::Replicate => {
                     // After `switch --back`, the primary may be a rebuilt cluster.
                     self.env.control.primary_members.send_replace(None);
                 }
                 Next::End(Err(fatal)) if fatal.cause == Cause::AccessLost => {
-                    let waiting = Box::pin(self.wait_for_access(&fatal));
+                    let waiting = Box::pin(self.wait_for_access(standby, &fatal));
                     let shutdown = &self.env.shutdown;
                     if shutdown.run_until_cancelled(waiting).await.is_none() {
                         return Ok(Exit::Stopped(fatal.cause));
@@ -40,16 +52,18 @@ impl Instance {
         }
     }
 
-    /// Replicates whenever this instance holds the lock. Returns the logged cause of the end, or
-    /// `None` on shutdown.
-    async fn compete_for_lock(&self, mut is_first: bool) -> Result<Option<Cause>, Fatal> {
+    /// Opens the source, and again whenever the instance has yielded or lost the lock. Returns the
+    /// logged cause of the end, or `None` on shutdown.
+    async fn reopen_source(&self, mut is_first: bool) -> Result<Option<Cause>, Fatal> {
         loop {
             self.env.control.report(Event::Restarted);
             self.env.control.clear();
             let source = self.source.open(&self.env, is_first).await?;
-            let outcome = match self.env.config.has_standby() {
-                true => Box::pin(self.replicate_with_lock(&source, is_first)).await,
-                false => Box::pin(self.activate(None).archive(&*source)).await,
+            let outcome = match &self.env.config.standby {
+                Some(standby) => {
+                    Box::pin(self.replicate_with_lock(standby, &source, is_first)).await
+                }
+                None => Box::pin(self.archive(&*source)).await,
             };
             match source.close(outcome).await? {
                 Outcome::ShutDown => return Ok(None),
@@ -64,32 +78,54 @@ impl Instance {
         }
     }
 
+    /// Runs a session without a standby, and therefore without a lock or a claim.
+    async fn archive(&self, source: &dyn Source) -> Result<Outcome, Fatal> {
+        let cx = self.context(self.env.shutdown.child_token());
+        let stop = match source.connect(&cx).await {
+            Ok(mut session) => session.archive().await,
+            Err(stop) => stop,
+        };
+        let halted = match stop {
+            Stop::Cancelled => return Ok(Outcome::ShutDown),
+            Stop::Reconnect | Stop::Yield => return Ok(Outcome::Yielded),
+            Stop::Reported(cause) => return Ok(Outcome::Ended(cause)),
+            Stop::Fatal(fatal) => return Err(fatal),
+            Stop::Halt(halted) => halted,
+            Stop::NewHistory(new) => new.halt,
+        };
+        Ok(Outcome::Ended(halt(&cx, &self.env.shutdown, halted).await))
+    }
+
     async fn replicate_with_lock(
         &self,
+        standby: &ClusterConfig,
         source: &Arc<dyn Source>,
         is_first: bool,
     ) -> Result<Outcome, Fatal> {
-        let mut lock = match Box::pin(self.acquire_lock(&**source, is_first)).await? {
+        let mut lock = match Box::pin(self.acquire_lock(standby, &**source, is_first)).await? {
             Ok(lock) => lock,
             Err(outcome) => return Ok(outcome),
         };
-        let active = self.activate(Some(&lock));
+        let active = self.activate(standby, &lock);
         let stop = active.cx.stop.clone();
-        let replicating = Box::pin(self.replicate_until_promoted(active, Arc::clone(source)));
-        Box::pin(self.supervise_lock(&mut lock, &**source, &stop, replicating)).await
+        let replicating =
+            Box::pin(self.replicate_until_promoted(standby, active, Arc::clone(source)));
+        Box::pin(self.supervise_lock(standby, &mut lock, &**source, &stop, replicating)).await
     }
 
     /// Replicates in a separate task, so that a long computation cannot delay the lock's renewal.
     async fn replicate_until_promoted(
         &self,
+        standby: &ClusterConfig,
         active: ActiveInstance,
         source: Arc<dyn Source>,
     ) -> Result<Outcome, Fatal> {
         let quit = active.quit.clone();
+        let stream = &self.env.config.replica.stream;
         let mut task = tokio::spawn(async move { Box::pin(active.replicate(&*source)).await });
         tokio::select! {
             result = &mut task => result.map_err(|_| Fatal::panicked())?,
-            promoted = Box::pin(promotion_watch::wait(&self.env.config, self.env.board())) => {
+            promoted = Box::pin(promotion_watch::wait(standby, stream, self.env.board())) => {
                 quit.cancel();
                 task.await.map_err(|_| Fatal::panicked())?.and(Err(promoted))
             }
@@ -113,17 +149,6 @@ impl ActiveInstance {
                 None => self.cx.control.clear(),
             }
         }
-    }
-
-    /// Runs a session that has no standby to claim.
-    async fn archive(&self, source: &dyn Source) -> Result<Outcome, Fatal> {
-        let stop = match source.connect(&self.cx).await {
-            Ok(mut session) => session.archive().await,
-            Err(stop) => stop,
-        };
-        Ok(Box::pin(self.handle_stop(stop, None))
-            .await?
-            .unwrap_or(Outcome::Yielded))
     }
 
     async fn start_session<'a>(

@@ -12,6 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::instance::Instance;
 use super::instance_signals::InstanceSignals;
+use crate::config::ClusterConfig;
 use crate::exit::{Cause, Fatal};
 use crate::ledger::checkpoint::{Checkpoint, Holder};
 use crate::pipeline::reserved;
@@ -31,6 +32,7 @@ impl Instance {
     /// again.
     pub(super) async fn acquire_lock(
         &self,
+        standby: &ClusterConfig,
         source: &dyn Source,
         is_first: bool,
     ) -> Result<Result<Box<Lock<EtcdStandby>>, Outcome>, Fatal> {
@@ -43,7 +45,7 @@ impl Instance {
             is_first,
             ttl: config.lock_ttl,
         };
-        let standby = config.standby_client(None);
+        let client = standby.open_without_retries();
         let mut had_access = !is_first;
         let publish = |reason| {
             had_access |= matches!(reason, WaitsFor::Holder(_));
@@ -52,12 +54,10 @@ impl Instance {
                 WaitsFor::Holder(reason) => Event::WaitsForLock(reason.into()),
             });
         };
-        let (mut signals, own) = (
-            InstanceSignals::new(config),
-            (source.identity(), config.url()),
-        );
+        let mut signals = InstanceSignals::new(standby, &config.replica.stream);
+        let own = (source.identity(), config.url());
         let acquired = tokio::select! {
-            lock = Box::pin(Lock::acquire(standby, &request, &self.env.shutdown, publish)) => {
+            lock = Box::pin(Lock::acquire(client, &request, &self.env.shutdown, publish)) => {
                 lock.map(|lock| lock.map(Box::new).ok_or(Outcome::ShutDown))
             }
             never = Box::pin(signals.as_passive(board, own)) => match never {},
@@ -88,16 +88,18 @@ impl Instance {
     /// yielded. Releases the lock afterwards, unless another instance may hold it.
     pub(super) async fn supervise_lock(
         &self,
+        standby: &ClusterConfig,
         lock: &mut Lock<EtcdStandby>,
         source: &dyn Source,
         stop: &CancellationToken,
         mut replicating: Pin<Box<impl Future<Output = Result<Outcome, Fatal>>>>,
     ) -> Result<Outcome, Fatal> {
-        let (mut signals, board) = (InstanceSignals::new(&self.env.config), self.env.board());
+        let mut signals = InstanceSignals::new(standby, &self.env.config.replica.stream);
+        let board = self.env.board();
         let (finished, interrupted) = tokio::select! {
             never = Box::pin(signals.as_active(board)) => match never {},
             result = &mut replicating => (Some(result), None),
-            lost = Box::pin(self.keep_lock(lock, source)) => {
+            lost = Box::pin(self.keep_lock(standby, lock, source)) => {
                 tracing::warn!("lost the lock: {lost}");
                 source.on_lock_lost();
                 (None, Some(Outcome::LockLost))
@@ -130,7 +132,12 @@ impl Instance {
 
     /// Renews the lock until replication must stop. An outage of the standby alone does not stop
     /// replication, because a lost primary could not send the buffered changes again.
-    async fn keep_lock(&self, lock: &mut Lock<EtcdStandby>, source: &dyn Source) -> Lost {
+    async fn keep_lock(
+        &self,
+        standby: &ClusterConfig,
+        lock: &mut Lock<EtcdStandby>,
+        source: &dyn Source,
+    ) -> Lost {
         loop {
             let lost = tokio::select! {
                 lost = lock.keep_alive() => lost,
@@ -150,7 +157,7 @@ impl Instance {
             );
             loop {
                 let is_regained = lock.try_reacquire().await;
-                if self.has_successor(lock).await {
+                if self.has_successor(standby, lock).await {
                     return lost;
                 }
                 if is_regained {
@@ -171,10 +178,10 @@ impl Instance {
 
     /// True if a later holder has written the checkpoint. False if the checkpoint cannot be read:
     /// the guard of the next write decides then.
-    async fn has_successor(&self, lock: &Lock<EtcdStandby>) -> bool {
-        let (config, endpoint) = (&self.env.config, lock.standby().endpoint().to_owned());
-        let key = reserved::checkpoint_key(&config.replica.stream);
-        let Ok(Some(stored)) = config.standby_client(Some(&endpoint)).read(&key).await else {
+    async fn has_successor(&self, standby: &ClusterConfig, lock: &Lock<EtcdStandby>) -> bool {
+        let standby = standby.starting_at(lock.standby().endpoint());
+        let key = reserved::checkpoint_key(&self.env.config.replica.stream);
+        let Ok(Some(stored)) = standby.open_without_retries().read(&key).await else {
             return false;
         };
         let own = lock.holder();

@@ -20,6 +20,7 @@ mod claim_standby;
 mod data_dir;
 mod flush_standby_log;
 mod follow_roles;
+mod halt;
 mod halt_and_new_history;
 mod instance;
 mod instance_signals;
@@ -61,8 +62,8 @@ pub async fn run(
     let (env, registry) = (Environment::new(config, control, shutdown), Registry::new());
     let config = Arc::clone(&env.config);
     let instance = Instance::new(env, Box::new(Configured), &registry)?;
-    if let Some(primary) = &config.primary
-        && let Some(url) = first_shared(&config.standby.endpoints, primary.endpoints.iter())
+    if let (Some(primary), Some(standby)) = (&config.primary, &config.standby)
+        && let Some(url) = first_shared(&standby.endpoints, primary.endpoints.iter())
     {
         let message = format!(
             "primary and standby are the same cluster: --primary-endpoints and \
@@ -124,15 +125,18 @@ async fn serve(instance: &Instance) -> Result<Exit, Fatal> {
         never = Box::pin(check_clusters::run(config, &instance.env.control)) => match never {},
         never = known_members::record(&instance.env) => match never {},
         never = return_memory::while_idle(board) => match never {},
-        never = Box::pin(tend_standby(config, board)), if config.has_standby() => match never {},
+        never = Box::pin(tend_standby(config, board)) => match never {},
         Some(fatal) = Box::pin(zookeeper::name_clash(config)) => Err(fatal),
     }
 }
 
 async fn tend_standby(config: &Config, board: &status::Board) -> Infallible {
-    let standby = config.standby_client(None);
+    let Some(standby) = &config.standby else {
+        return std::future::pending().await;
+    };
+    let client = standby.open_without_retries();
     tokio::select! {
-        never = Box::pin(status::poll_standby_space(board, standby.cluster())) => never,
-        never = Box::pin(flush_standby_log::after_each_installation(config, board)) => never,
+        never = Box::pin(status::poll_standby_space(board, client.cluster())) => never,
+        never = Box::pin(flush_standby_log::after_each_installation(standby, board)) => never,
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use crate::config::{ClusterConfig, Config};
+use crate::config::ClusterConfig;
 use crate::exit::{Cause, Fatal};
 use crate::replica::{ContactError, check_not_promoted, promoted_user};
 use crate::standby::{EtcdStandby, Standby as _};
@@ -14,8 +14,8 @@ use crate::status::{Board, Phase};
 const CHECK_EVERY: Duration = Duration::from_secs(2);
 
 /// Returns once the standby of an idle instance has been promoted, or refuses the instance.
-pub(super) async fn wait(config: &Config, board: &Board) -> Fatal {
-    let mut standby = config.standby_client(None);
+pub(super) async fn wait(config: &ClusterConfig, stream: &str, board: &Board) -> Fatal {
+    let mut standby = config.open_without_retries();
     loop {
         sleep(CHECK_EVERY).await;
         let is_idle = matches!(
@@ -27,7 +27,7 @@ pub(super) async fn wait(config: &Config, board: &Board) -> Fatal {
         if !is_in_doubt || board.learner.borrow().is_voter {
             continue;
         }
-        match check_access(config, &mut standby).await {
+        match check_access(config, stream, &mut standby).await {
             Ok(()) => {}
             Err(why @ ContactError::Promoted { .. }) => return Fatal::new(Cause::Promoted, why),
             Err(why @ ContactError::Refused(_)) => return Fatal::new(Cause::AccessLost, why),
@@ -41,12 +41,14 @@ pub(super) async fn wait(config: &Config, board: &Board) -> Fatal {
 
 /// Reads the stream's record. Reports a refusal as a promotion if a promotion has caused it.
 pub(super) async fn check_access(
-    config: &Config,
+    config: &ClusterConfig,
+    stream: &str,
     standby: &mut EtcdStandby,
 ) -> Result<(), ContactError> {
-    let found = check_not_promoted(standby, &config.replica.stream).await;
+    let found = check_not_promoted(standby, stream).await;
     if let Err(ContactError::Refused(_)) = found
-        && let promoted @ Err(ContactError::Promoted { .. }) = check_as_promoted_user(config).await
+        && let promoted @ Err(ContactError::Promoted { .. }) =
+            check_as_promoted_user(config, stream).await
     {
         return promoted;
     }
@@ -54,11 +56,13 @@ pub(super) async fn check_access(
 }
 
 /// A promotion removes the stream's user, and creates another one with the same password.
-pub(super) async fn check_as_promoted_user(config: &Config) -> Result<(), ContactError> {
-    let standby = &config.standby;
+pub(super) async fn check_as_promoted_user(
+    standby: &ClusterConfig,
+    stream: &str,
+) -> Result<(), ContactError> {
     let client = ClusterConfig {
         session: standby.session.as_user(&promoted_user(&standby.user)),
         ..standby.clone()
     };
-    check_not_promoted(&mut client.open(), &config.replica.stream).await
+    check_not_promoted(&mut client.open(), stream).await
 }

@@ -7,6 +7,7 @@ use tokio::time::sleep;
 
 use super::instance::Instance;
 use super::promotion_watch::check_access;
+use crate::config::ClusterConfig;
 use crate::exit::{Fatal, Halt};
 use crate::replica::ContactError;
 use crate::source::Event;
@@ -18,8 +19,8 @@ const RETRY_EVERY: Duration = Duration::from_secs(10);
 
 impl Instance {
     /// Returns once the instance should compete for the lock again.
-    pub(super) async fn wait_for_access(&self, refusal: &Fatal) {
-        let (config, control) = (&self.env.config, &self.env.control);
+    pub(super) async fn wait_for_access(&self, config: &ClusterConfig, refusal: &Fatal) {
+        let control = &self.env.control;
         let reason = self.env.board().connections.complete(&refusal.message);
         let event = reason.id();
         tracing::error!(event, %reason, "replication has halted until the standby grants access");
@@ -29,10 +30,10 @@ impl Instance {
             "; hint: replication resumes by itself once the standby grants access"
         ];
         control.report(Event::Halted(Halt::new(refusal.cause, &reason)));
-        let mut standby = config.standby_client(None);
+        let mut standby = config.open_without_retries();
         loop {
             sleep(RETRY_EVERY).await;
-            match check_access(config, &mut standby).await {
+            match check_access(config, &self.env.config.replica.stream, &mut standby).await {
                 Err(error @ (ContactError::Refused(_) | ContactError::Unreachable(_))) => {
                     tracing::debug!(%error, "no access to the standby, retrying");
                     standby.try_another_endpoint();

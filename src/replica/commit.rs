@@ -123,6 +123,11 @@ impl<S: Standby + Leases> Replica<S> {
             checkpoint.advance(update);
         }
         self.note_backlog(&mut checkpoint);
+        if let Some(holder) = &mut checkpoint.holder {
+            holder
+                .others
+                .clone_from(&self.control.other_instances.borrow());
+        }
         checkpoint.batch += 1;
         checkpoint.time = unix_now();
         let mut writes: Vec<Write> = batch.writes().collect();

@@ -15,6 +15,8 @@ pub struct ReplicaControl {
     pub current_from: watch::Sender<RaftIndex>,
     /// The deadline until which the default policy replays the backlog of an outage exactly.
     pub replay_deadline: watch::Sender<Option<Instant>>,
+    /// The peer URLs of the stream's other instances, which the checkpoint lists.
+    pub other_instances: watch::Sender<Vec<String>>,
     /// The instance is shutting down, and has the only copy of its backlog.
     pub is_shutting_down: watch::Sender<bool>,
 }

@@ -17,6 +17,7 @@ impl Site {
         let what = match state.contents {
             Contents::Empty => return "is empty".to_owned(),
             Contents::Checkpoint if state.has_diverged => "is the standby of another history",
+            Contents::Checkpoint if state.is_rejoining => "has not finished its rejoin",
             Contents::Checkpoint => "is a standby",
             Contents::Promoting => "is being promoted",
             Contents::Data | Contents::Promoted if state.is_frozen() => "is frozen",
@@ -91,6 +92,17 @@ impl Survey {
             }
             return hints;
         }
+        if let Some(standby) = self.stranded() {
+            let primary = &self[standby.other()].name;
+            return vec![
+                message!["once {primary} runs again, run ", self.rejoin(standby)],
+                message![
+                    "only if {primary} is lost for good: restore it from an archive (runbook \
+                     restore.md), or lose every write that it has accepted with ",
+                    self.to("promote --accept-loss", standby)
+                ],
+            ];
+        }
         match self.roles() {
             Roles::Moving(primary) => vec![
                 "unless its command is still running, repeat that command".into(),
@@ -130,6 +142,9 @@ impl Survey {
         let state = self.state(end)?;
         let other = self.contents(end.other());
         let command = match state.contents {
+            Contents::Checkpoint if state.is_rejoining => {
+                self.to("promote --force --accept-loss", end)
+            }
             Contents::Checkpoint | Contents::Promoting => self.to("promote --force", end),
             Contents::Empty if other == Some(Contents::Empty) => self.to("attach", end.other()),
             Contents::Empty => return None,

@@ -43,6 +43,8 @@ pub struct SiteState {
     pub replicated: Position,
     /// True for a standby whose primary is known to have another history, as after a restore.
     pub has_diverged: bool,
+    /// True for a former primary that has a checkpoint, but not yet the data of the new primary.
+    pub is_rejoining: bool,
     /// When the record's checkpoint was written, in Unix seconds.
     pub written_at: u64,
     /// False if the partner had no data yet at the record's position.
@@ -133,6 +135,7 @@ impl SiteState {
     pub fn without_records(self) -> Self {
         Self {
             contents: Contents::Data,
+            is_rejoining: false,
             partner: None,
             chosen_at: None,
             guard: None,
@@ -259,6 +262,16 @@ impl Survey {
             Roles::Presumed(primary) => self.state(primary)?.claims().then_some(primary),
             Roles::Protected(_) | Roles::Moving(_) | Roles::Undecided => None,
         }
+    }
+
+    /// The site whose rejoin has stopped halfway, if its primary cannot be read.
+    #[must_use]
+    pub fn stranded(&self) -> Option<End> {
+        let Roles::Presumed(primary) = self.roles() else {
+            return None;
+        };
+        let standby = primary.other();
+        self.state(standby)?.is_rejoining.then_some(standby)
     }
 
     /// The site that instances look after: the primary that they replicate, or the replaced one

@@ -8,7 +8,6 @@ use super::control::Control;
 use super::phase::Event;
 use crate::client::MemberClients;
 use crate::config::{ClusterConfig, Config};
-use crate::standby::EtcdStandby;
 use crate::status::{Board, Phase};
 use crate::text::Message;
 
@@ -27,19 +26,12 @@ pub struct Context {
     pub control: Arc<Control>,
     /// Cancelled on shutdown, after a promotion, and when the lock is lost or yielded.
     pub stop: CancellationToken,
-    /// The endpoint of the standby that granted the lock.
-    pub standby_endpoint: String,
 }
 
 impl Context {
     #[must_use]
     pub fn board(&self) -> &Arc<Board> {
         self.control.board()
-    }
-
-    #[must_use]
-    pub fn standby(&self) -> EtcdStandby {
-        self.config.standby_client(Some(&self.standby_endpoint))
     }
 
     /// Clients for the primary's members, if `--primary-endpoints` is set.

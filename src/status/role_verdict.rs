@@ -46,7 +46,7 @@ impl Page {
                 Roles::Protected(End::Target) | Roles::Replaced(End::Source)
             )
             .then_some(State::Promoted)
-        } else if survey.unprotected().is_some() {
+        } else if survey.unprotected().or(survey.stranded()).is_some() {
             Some(State::Promoted)
         } else {
             (roles == Roles::Undecided).then_some(State::RolesUndecided)

@@ -35,6 +35,7 @@ impl SitePage {
             }
             roles if roles.primary() == Some(end) => "primary",
             Roles::Rejoining(_) => "rejoining",
+            _ if survey.stranded() == Some(end) => "rejoining",
             _ if survey.unprotected().is_some() => "replaced",
             Roles::Presumed(_) if site.reading.is_err() => "unknown",
             Roles::Protected(_) | Roles::Moving(_) | Roles::Presumed(_) | Roles::Replaced(_) => {

@@ -114,7 +114,9 @@ async fn read(member: &mut EtcdStandby, name: &str) -> Result<Option<StoredStrea
     )?;
     let addresses = addresses.map(|it| String::from_utf8_lossy(&it.value).into_owned());
     let addresses = addresses.iter().flat_map(|list| list.split(','));
-    if let Some(holder) = checkpoint.as_ref().and_then(|it| it.holder.as_ref()) {
+    let is_promoted = matches!(state, Some(StoredState::Promoting | StoredState::Promoted));
+    let followed = checkpoint.as_ref().filter(|_| !is_promoted);
+    if let Some(holder) = followed.and_then(|checkpoint| checkpoint.holder.as_ref()) {
         for url in [&holder.url].into_iter().chain(&holder.others) {
             replicas.push(StoredReplica {
                 url: canonical(url),

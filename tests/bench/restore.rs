@@ -222,7 +222,7 @@ pub(crate) async fn extend_log(
         has_learner: true,
         has_standby: false,
     };
-    // The archiver is not started, so it uploads only when it is told to finish.
+    // The archiver is not started, so it uploads only in `finish`.
     let archiver = Archiver::new(
         settings,
         &archive.path("data"),

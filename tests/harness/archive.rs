@@ -61,7 +61,7 @@ impl Archive {
         self.instance_of(Source::Raft, primary, standby)
     }
 
-    fn instance_of(
+    pub fn instance_of(
         &self,
         source: Source,
         primary: &Cluster,

@@ -118,7 +118,7 @@ async fn supervise(world: Arc<World>, name: Name) {
 
 /// Returns the cause of a failure.
 async fn run(process: &Process, name: Name, mut config: Config) -> Option<Cause> {
-    process.connect_through(&mut config.standby);
+    process.connect_through(config.standby.as_mut().unwrap());
     process.connect_through(config.primary.as_mut().unwrap());
     if let SourceConfig::Watch(primary, _) = &mut config.source {
         process.connect_through(primary);

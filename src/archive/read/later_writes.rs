@@ -1,5 +1,5 @@
-//! Finds and reads the archived writes that a standby does not have, for a failover. Needs neither
-//! a base nor a complete listing. IO.
+//! Finds and reads the archived writes that a standby does not have, for a failover. Needs no
+//! complete listing, and a base only if nothing else shows whose history a watch has. IO.
 
 use std::time::Duration;
 
@@ -7,6 +7,9 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use itertools::Itertools as _;
 use tokio::time::timeout;
 
+use super::loader::Loader;
+use super::past_state::PastState;
+use super::replay::Replay;
 use crate::archive::catalog::Catalog;
 use crate::archive::note::Note;
 use crate::archive::object::{Object, Segment, Timeline};
@@ -17,6 +20,8 @@ use crate::etcd::ids::{RaftIndex, Revision};
 use crate::etcd::pb::archivepb::Record;
 use crate::exit::{Cause, Fatal};
 use crate::ledger::checkpoint::Checkpoint;
+use crate::pipeline::resolve::PrimaryState;
+use crate::pipeline::scope::Scope;
 
 /// Clients are waiting.
 const RESPONSE_WITHIN: Duration = Duration::from_secs(3);
@@ -159,6 +164,33 @@ impl LaterWrites {
         }))
     }
 
+    /// True if the watch begins with a base that has the keys of `state` within `scope`. Such a
+    /// watch has no event of the standby's last revision, which would be cheaper evidence.
+    pub async fn starts_with(
+        &self,
+        watched: &Remainder,
+        state: &PrimaryState,
+        scope: &Scope,
+    ) -> Result<bool, Fatal> {
+        let revision = state.position().revision;
+        let first = watched.segments.first();
+        if first.is_none_or(|first| first.content.after.0 != revision.0.unsigned_abs()) {
+            return Ok(false);
+        }
+        let tail = Tail {
+            timeline: watched.timeline,
+            after: watched.last,
+        };
+        let listed = within(READ_WITHIN, self.store.list_tail(tail)).await?;
+        let mut bases = listed.bases_of(watched.timeline);
+        let Some(base) = bases.find(|base| base.content.revision == revision) else {
+            return Ok(false);
+        };
+        let loader = Loader::for_command(self.store.clone(), None);
+        let loading = async { Ok(Box::pin(Replay::start(&loader, *base)).await?.past) };
+        has_same_keys(&within(READ_WITHIN, loading).await?, state, scope)
+    }
+
     /// The records of these segments, in order.
     pub async fn read(&self, segments: &[Object<Segment>]) -> Result<Vec<Record>, Fatal> {
         let reads = segments
@@ -181,6 +213,23 @@ impl LaterWrites {
         Box::pin(self.store.get(object, &mut receive)).await?;
         Ok(segment::decode(&content).map_err(|error| ReadError::damaged(&object, &error))?)
     }
+}
+
+fn has_same_keys(base: &PastState, state: &PrimaryState, scope: &Scope) -> Result<bool, Fatal> {
+    let mut count = 0;
+    for (key, archived) in base.state.keys().filter(|(key, _)| scope.contains(key)) {
+        let digest = state.digest_key().digest(&base.value(archived)?);
+        let is_same = state.key(key).is_some_and(|replicated| {
+            replicated.created == archived.created
+                && replicated.modified == archived.modified
+                && replicated.digest == digest
+        });
+        if !is_same {
+            return Ok(false);
+        }
+        count += 1;
+    }
+    Ok(state.keys().filter(|(key, _)| scope.contains(key)).count() == count)
 }
 
 async fn within<T>(

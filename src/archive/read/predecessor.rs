@@ -102,17 +102,7 @@ pub(in crate::archive) async fn is_same_history(
 ) -> Result<bool, ReadError> {
     let mut old = Box::pin(Replay::start(loader, *other.last_base())).await?;
     let revision = old.roll(&other.segments, Until::End).await?.revision;
-    let base = own
-        .bases
-        .iter()
-        .rfind(|base| base.content.revision <= revision);
-    let base = **base.unwrap_or(&own.first);
-    let mut new = Box::pin(Replay::start(loader, base)).await?;
-    new.roll(
-        &own.segments,
-        Until::Revision(revision.max(base.content.revision)),
-    )
-    .await?;
+    let new = Box::pin(replay_to(loader, own, revision)).await?;
     let has_learner = old
         .past
         .membership
@@ -123,6 +113,21 @@ pub(in crate::archive) async fn is_same_history(
         false => shares_keys(&old.past.state, &new.past.state),
     };
     Ok(is_same_cluster && continues(&new.past.state, &old.past.state))
+}
+
+/// The state at `revision`, or the range's first state if that is a later one.
+async fn replay_to(
+    loader: &Loader,
+    range: &Range<'_>,
+    revision: Revision,
+) -> Result<Replay, ReadError> {
+    let mut bases = range.bases.iter();
+    let base = bases.rfind(|base| base.content.revision <= revision);
+    let base = **base.unwrap_or(&range.first);
+    let mut replay = Box::pin(Replay::start(loader, base)).await?;
+    let until = Until::Revision(revision.max(base.content.revision));
+    replay.roll(&range.segments, until).await?;
+    Ok(replay)
 }
 
 /// The evidence for a cluster without a learner: the keys from the time of `old` were created as
@@ -287,18 +292,7 @@ async fn restored_revision(
         if range.revision_bound() < revision {
             continue;
         }
-        let base = range
-            .bases
-            .iter()
-            .rfind(|base| base.content.revision <= revision);
-        let base = **base.unwrap_or(&range.first);
-        let mut replay = Box::pin(Replay::start(loader, base)).await?;
-        replay
-            .roll(
-                &range.segments,
-                Until::Revision(revision.max(base.content.revision)),
-            )
-            .await?;
+        let replay = Box::pin(replay_to(loader, range, revision)).await?;
         if has_old_keys(&replay.past.state) {
             return Ok(Some(revision));
         }

@@ -30,6 +30,7 @@ pub const SPOOL_DIRECTORY: &str = "archive-spool";
 /// Leaves a second for the upload, so that a write is stored within five.
 pub(super) const UPLOAD_EVERY: Duration = Duration::from_secs(4);
 const SLOW_AFTER: Duration = Duration::from_secs(10);
+const LISTED_WITHIN: Duration = Duration::from_secs(3);
 const LAST_UPLOAD_WITHIN: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Debug)]
@@ -203,6 +204,15 @@ impl Archiver {
             Err(Message::from(text).with_id("archive-slow")),
         );
         request.await
+    }
+
+    /// True if the store responds soon, and has no base of the stream.
+    pub async fn is_known_to_be_empty(&self) -> bool {
+        if !self.inventory.catalog.borrow().bases.is_empty() {
+            return false;
+        }
+        let listed = timeout(LISTED_WITHIN, self.settings.store.list()).await;
+        matches!(listed, Ok(Ok(catalog)) if catalog.bases.is_empty())
     }
 
     /// The cluster whose writes the store has received last.

@@ -191,8 +191,10 @@ async fn confirm_and_write(
 /// This host need not have the standby's certificates.
 async fn check_standby(args: &Args, cluster: &ClusterConfig, id: ClusterId) -> Result<(), Fatal> {
     match args.standby.clone().check_optional() {
-        Ok(standby) if args.force || standby.endpoints.is_empty() => Ok(()),
-        Ok(standby) => check_is_not_replaced(cluster, id, &standby, &args.reader.stream.name).await,
+        Ok(Some(standby)) if !args.force => {
+            check_is_not_replaced(cluster, id, &standby, &args.reader.stream.name).await
+        }
+        Ok(_) => Ok(()),
         Err(error) => {
             tracing::warn!("WARNING: cannot check whether the standby was promoted: {error}");
             Ok(())

@@ -6,6 +6,7 @@ use super::Dialogue;
 use super::move_clients::{exit_after_hook, unless_interrupted};
 use super::progress::printer;
 use super::report_text::{REJOIN, print_hook};
+use crate::archive::Timestamp;
 use crate::cli::confirm::confirm;
 use crate::cli::output::{self, output_error};
 use crate::cli::site_table;
@@ -14,6 +15,7 @@ use crate::etcd::command_hints::{ConfigFile, Connections};
 use crate::exit::{Exit, Fatal};
 use crate::roles::{End, Roles};
 use crate::status::SitePage;
+use crate::text::without_hints;
 
 pub(super) fn main(
     args: &Dialogue,
@@ -29,10 +31,6 @@ pub(super) fn main(
 
 fn choose(args: &Dialogue, clusters: Clusters, connections: &Connections) -> Result<Exit, Fatal> {
     let runtime = crate::cli::runtime()?;
-    let archived = match clusters.recovery.archive {
-        Some(_) => " If the archive has those writes, restore it instead.",
-        None => "",
-    };
     let plan = runtime.block_on(AsIs::check(clusters))?;
     let chosen = plan.survey.target.name.clone();
     let other = &plan.survey.source.name;
@@ -41,7 +39,8 @@ fn choose(args: &Dialogue, clusters: Clusters, connections: &Connections) -> Res
         true => format!("{chosen} is already the primary, so only its on-open command is run."),
         false => format!(
             "WARNING: nothing is copied, so the writes that only {other} has ARE LOST to the \
-             clients. Restart every client that has used {other}.{archived}"
+             clients. Restart every client that has used {other}.{}",
+            describe_archive(runtime.block_on(plan.later_state_in_archive()), &chosen)
         ),
     };
     writeln!(io::stderr(), "{}\n\n{effect}", site_table::of(&sites)).map_err(output_error)?;
@@ -74,4 +73,18 @@ fn choose(args: &Dialogue, clusters: Clusters, connections: &Connections) -> Res
         }
     })?;
     exit_after_hook(report.on_open.and_then(|hook| hook.error), None)
+}
+
+fn describe_archive(later_state: Result<Option<Timestamp>, Fatal>, chosen: &str) -> String {
+    match later_state {
+        Ok(None) => String::new(),
+        Ok(Some(time)) => format!(
+            "\nTHE ARCHIVE HAS THE PRIMARY'S DATA UP TO {time}. Unless {chosen} was restored from \
+             it, keep those writes by restoring it instead (runbook restore.md)."
+        ),
+        Err(error) => format!(
+            "\nThe archive may have those writes, but cannot be read: {}",
+            without_hints(&error.message)
+        ),
+    }
 }

@@ -9,11 +9,12 @@ use crate::cli::{attach, output};
 use crate::client::{Role, log_if_slow};
 use crate::command::switchover::back::{Failback, RejoinOptions, RejoinReport};
 use crate::config::{Config, RunArgs};
+use crate::etcd::url::canonical;
 use crate::exit::{Cause, Exit, Fatal};
 use crate::text::Command;
 
-const OTHER_INSTANCES: &str = "The site had no learner that lists the peer URLs of other \
-                               instances. If other hosts run one, run this on each:";
+const OTHER_INSTANCES: &str = "Neither site lists the peer URLs of other instances. If other hosts \
+                               run one, run this on each:";
 
 /// Options of `rejoin`: those of `run`, and what to do.
 #[derive(Debug, clap::Args)]
@@ -42,16 +43,10 @@ struct Report {
 
 pub(in crate::cli) fn main(args: Args) -> Result<Exit, Fatal> {
     let config = args.run.check()?;
-    let primary = config
-        .primary
-        .clone()
-        .ok_or_else(|| Fatal::new(Cause::Usage, "a site has no endpoints"))?;
-    let mut options = RejoinOptions::new(
-        config.standby.clone(),
-        primary,
-        config.replica.stream.clone(),
-        args.dir,
-    );
+    let (Some(standby), Some(primary)) = (config.standby.clone(), config.primary.clone()) else {
+        return Err(Fatal::new(Cause::Usage, "a site has no endpoints"));
+    };
+    let mut options = RejoinOptions::new(standby, primary, config.replica.stream.clone(), args.dir);
     options.force = args.force;
     options.scope = config.replica.scope.prefixes().clone();
     rejoin(&options, &config, &args.dialogue)
@@ -64,9 +59,11 @@ fn rejoin(options: &RejoinOptions, config: &Config, args: &Dialogue) -> Result<E
     let plan = runtime.block_on(Failback::check(options.clone(), false))?;
     if plan.has_work() {
         // The site is no standby yet, so only the primary is checked.
-        let mut of_primary = config.clone();
-        of_primary.standby.endpoints.clear();
-        of_primary.archive = None;
+        let of_primary = Config {
+            standby: None,
+            archive: None,
+            ..config.clone()
+        };
         runtime.block_on(attach::for_failback(of_primary, &[], true))?;
     }
     if !back::confirm_plan(&plan, args, false, &connections)? {
@@ -78,7 +75,7 @@ fn rejoin(options: &RejoinOptions, config: &Config, args: &Dialogue) -> Result<E
         .unwrap_or_default();
     let mut knows_all_instances = true;
     let starting = runtime.block_on(async {
-        knows_all_instances = Box::pin(move_learner(config)).await?;
+        knows_all_instances = Box::pin(move_learner(options, config)).await?;
         log_if_slow("ending the guard", options.finish(&rejoined)).await?;
         log_if_slow(
             "waiting for an instance to replicate",
@@ -112,13 +109,13 @@ fn rejoin(options: &RejoinOptions, config: &Config, args: &Dialogue) -> Result<E
     Ok(Exit::Ok)
 }
 
-/// The old learner is removed last, because it lists the URLs of all instances. Returns false if
-/// that list was not found, as in a rebuilt site.
-async fn move_learner(config: &Config) -> Result<bool, Fatal> {
+/// The old learner is removed last, because it lists the URLs of all instances. A rebuilt site has
+/// none, but the promotion has recorded the instances too. Returns false if no list was found.
+async fn move_learner(options: &RejoinOptions, config: &Config) -> Result<bool, Fatal> {
     let Some(peers) = config.source.learner() else {
         return Ok(true);
     };
-    let standby = config.standby.connect(Role::STANDBY).await?;
+    let standby = options.standby.connect(Role::STANDBY).await?;
     let members = standby.member_list().await?;
     let old = members.iter().find(|member| {
         member.is_learner
@@ -127,9 +124,22 @@ async fn move_learner(config: &Config) -> Result<bool, Fatal> {
                 .iter()
                 .any(|url| member.has_peer_url(url))
     });
-    attach::for_failback(config.clone(), old.map_or(&[], |old| &old.peer_urls), false).await?;
+    let urls = match old {
+        Some(old) => old.peer_urls.clone(),
+        None => Box::pin(options.recorded_instances()).await?,
+    };
+    // A list without this instance is from before the instances were moved.
+    let is_current = urls
+        .iter()
+        .any(|url| peers.learner_urls.contains(&canonical(url)));
+    let urls = if is_current || old.is_some() {
+        &urls[..]
+    } else {
+        &[]
+    };
+    attach::for_failback(config.clone(), urls, false).await?;
     if let Some(old) = old {
         standby.remove_member(old.id).await?;
     }
-    Ok(old.is_some())
+    Ok(old.is_some() || urls.len() > 1)
 }

@@ -131,6 +131,10 @@ pub(super) fn print_drill(report: &PromotionReport, out: &mut Vec<u8>) -> io::Re
 
 fn contents(report: &PromotionReport) -> String {
     let (primary, revision, index) = (report.primary, report.revision, report.index);
+    // As in a cluster that was chosen with `--as-is`.
+    if index == 0 && revision <= 1 {
+        return "nothing that was replicated from the old primary".to_owned();
+    }
     format!("the data of {primary} up to revision {revision} (index {index})")
 }
 

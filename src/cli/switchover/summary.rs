@@ -75,7 +75,7 @@ impl Summary<'_> {
             false => String::new(),
         };
         let (revision, written) = (checkpoint.revision, ago(checkpoint.time));
-        let text = match self.assessment.has_unfinished_rejoin() {
+        let text = match checkpoint.is_rejoining() {
             true => format!(
                 "{cluster} has NOT FINISHED ITS REJOIN, and may lack EVERY WRITE since it was \
                  last the primary"

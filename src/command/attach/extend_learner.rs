@@ -74,7 +74,7 @@ pub(super) async fn find<'a>(
     if let Some(learner) = urls.iter().find_map(with) {
         return Some(learner);
     }
-    learners.first().filter(|_| config.has_standby())?;
+    learners.first()?;
     let stream = StandbyStream::read(config, primary.cluster).await?;
     let recorded = stream.checkpoint?.member.stored_id();
     match learners[..] {

@@ -18,10 +18,11 @@ pub(super) struct StandbyStream {
 }
 
 impl StandbyStream {
-    /// `None` if the standby cannot be read, or cannot follow this primary. The checks of the
-    /// standby report why.
+    /// `None` without a standby, or if the standby cannot be read or cannot follow this primary.
+    /// The checks of the standby report why.
     pub(super) async fn read(config: &Config, primary: ClusterId) -> Option<Self> {
-        let (mut standby, stream) = (config.standby_client(None), &config.replica.stream);
+        let mut standby = config.standby.as_ref()?.open_without_retries();
+        let stream = &config.replica.stream;
         standby.cluster().find_reachable_endpoint().await.ok()?;
         let Some((record, _)) = read_record(&mut standby, stream).await.ok()? else {
             return Some(Self {
@@ -65,7 +66,7 @@ pub(super) async fn ran_without_standby(
     primary: &PrimaryMembers,
     learner: MemberId,
 ) -> bool {
-    if !config.has_standby() {
+    if config.standby.is_none() {
         return false;
     }
     if archive_only_learner(&config.data_dir) == Some(learner) {

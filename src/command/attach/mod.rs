@@ -42,7 +42,7 @@ use reachability::TestListener;
 pub use sites::{check_roles, mark_standby};
 pub use watch_source::preflight as look_for_watch;
 
-use crate::config::{Config, RaftSettings};
+use crate::config::{ClusterConfig, Config, RaftSettings};
 use crate::etcd::ids::{ClusterId, MemberId};
 
 #[derive(Clone, Debug)]
@@ -95,7 +95,11 @@ impl AttachOptions {
             if primary.learner_id.is_none() {
                 let checked = Box::pin(reachability::check(
                     &self.peers,
-                    config.standby.site().is_some(),
+                    config
+                        .primary
+                        .as_ref()
+                        .and_then(ClusterConfig::site)
+                        .is_some(),
                     primary,
                     &mut report,
                 ))
@@ -108,11 +112,12 @@ impl AttachOptions {
         let cluster = open.as_ref().map(|open| &open.cluster);
         Box::pin(archive::check(config, cluster, &mut report)).await;
         if let Some(primary) = &primary {
-            if config.has_standby() {
+            if let Some(standby) = &config.standby {
                 let replacement = extension.as_ref().and_then(|change| change.replacement);
                 let is_replaced = replacement == Some(Replacement::RanWithoutStandby);
                 let learner = primary.learner_id.filter(|_| !is_replaced);
-                let checking = standby::check(config, primary, learner, used_bytes, &mut report);
+                let checking =
+                    standby::check(config, standby, primary, learner, used_bytes, &mut report);
                 Box::pin(checking).await;
             }
             // Measuring the write rate takes seconds, so skip it after an error.

@@ -379,6 +379,7 @@ fn client(
         session: AuthSession::new(None),
         timeout: RESPONSE_TIMEOUT,
         peer_port: None,
+        has_ordered_writes_off: false,
     })
 }
 

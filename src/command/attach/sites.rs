@@ -11,16 +11,12 @@ use crate::roles::{Contents, End, Survey};
 
 /// `None` if the configuration fixes the direction.
 pub async fn check_roles(config: &Config) -> Result<Option<Survey>, Fatal> {
-    if config.standby.site().is_none() {
+    let Some(standby) = config.standby_site() else {
         return Ok(None);
-    }
-    let survey = Surveyor::new(
-        config.primary.as_ref(),
-        &config.standby,
-        &config.replica.stream,
-    )
-    .read()
-    .await;
+    };
+    let survey = Surveyor::new(config.primary.as_ref(), standby, &config.replica.stream)
+        .read()
+        .await;
     survey.permit_attach()?;
     Ok(Some(survey))
 }
@@ -28,7 +24,7 @@ pub async fn check_roles(config: &Config) -> Result<Option<Survey>, Fatal> {
 /// Writes the first checkpoint. An instance never does: an empty site may be the primary, which has
 /// lost its data.
 pub async fn mark_standby(config: &Config) -> Result<(), Fatal> {
-    let Some(survey) = check_roles(config).await? else {
+    let Some((survey, standby)) = check_roles(config).await?.zip(config.standby_site()) else {
         return Ok(());
     };
     let Some(primary) = survey
@@ -43,7 +39,7 @@ pub async fn mark_standby(config: &Config) -> Result<(), Fatal> {
     let never = CancellationToken::new();
     let expected = (primary.cluster, Rules::newest());
     let inspecting = Claimable::inspect(
-        config.standby.open(),
+        standby.open(),
         config.replica.clone(),
         expected,
         &never,

@@ -15,7 +15,7 @@ use super::learner_checks::check_acknowledged;
 use super::learner_use::resume_index;
 use super::primary::{PrimaryMembers, RESPONSE_TIMEOUT, alarm_list, size};
 use crate::client::{MemberClients, Role};
-use crate::config::Config;
+use crate::config::{ClusterConfig, Config};
 use crate::etcd::auth_session::AuthSession;
 use crate::etcd::ids::{ClusterId, MemberId, RaftIndex};
 use crate::exit::Fatal;
@@ -26,6 +26,7 @@ use crate::text::{Command, Escape as _, message};
 /// `learner` is the existing learner with which replication is to resume.
 pub(super) async fn check(
     config: &Config,
+    client: &ClusterConfig,
     primary: &PrimaryMembers,
     learner: Option<MemberId>,
     used_bytes: Option<u64>,
@@ -34,7 +35,7 @@ pub(super) async fn check(
     for doubt in config.replica.scope.prefixes().warnings() {
         report.warning("scope", doubt, None);
     }
-    let mut standby = config.standby_client(None);
+    let mut standby = client.open_without_retries();
     // `first_contact` explains a refusal.
     if let Err(failure) = standby.cluster().find_reachable_endpoint().await
         && failure.is_retryable()
@@ -42,10 +43,7 @@ pub(super) async fn check(
         return report.error("standby", ContactError::Unreachable(failure), None);
     }
     // Some checks send their requests only once, so all start at the member that responded.
-    let config = &Config {
-        standby: config.standby.starting_at(standby.endpoint()),
-        ..config.clone()
-    };
+    let client = &client.starting_at(standby.endpoint());
     let claim = Claim {
         stream: &config.replica.stream,
         primary: primary.cluster,
@@ -65,7 +63,7 @@ pub(super) async fn check(
             };
         }
     };
-    if !check_endpoints(config, &contact, report).await {
+    if !check_endpoints(client, &contact, report).await {
         return;
     }
     report_contents(config, &contact, report);
@@ -74,7 +72,13 @@ pub(super) async fn check(
         check_acknowledged(config, primary, learner, held, report);
     }
     check_seed(config, &contact, report);
-    let checking = beyond_scope::check(config, (primary.cluster, checkpoint.is_none()), report);
+    let checking = beyond_scope::check(
+        config,
+        client,
+        primary.cluster,
+        checkpoint.is_none(),
+        report,
+    );
     if let Err(failure) = Box::pin(checking).await {
         report.error(
             "standby",
@@ -82,7 +86,7 @@ pub(super) async fn check(
             None,
         );
     }
-    if let Err(fatal) = check_limits(config, &contact, primary, used_bytes, report).await {
+    if let Err(fatal) = check_limits(config, client, &contact, primary, used_bytes, report).await {
         report.error("standby", fatal.message, None);
     }
 }
@@ -131,8 +135,11 @@ async fn swapped_reason(config: &Config, standby: ClusterId) -> Option<&'static 
 }
 
 /// Returns true if all reachable standby endpoints belong to one cluster.
-async fn check_endpoints(config: &Config, contact: &Contact, report: &mut Checklist<'_>) -> bool {
-    let client = &config.standby;
+async fn check_endpoints(
+    client: &ClusterConfig,
+    contact: &Contact,
+    report: &mut Checklist<'_>,
+) -> bool {
     if let Err(failure) = client
         .cluster(Role::STANDBY, client.timeout)
         .check_password()
@@ -205,12 +212,13 @@ fn check_seed(config: &Config, contact: &Contact, report: &mut Checklist<'_>) {
 /// that any member of the primary accepts.
 async fn check_limits(
     config: &Config,
+    standby: &ClusterConfig,
     contact: &Contact,
     primary: &PrimaryMembers,
     used_bytes: Option<u64>,
     report: &mut Checklist<'_>,
 ) -> Result<(), Fatal> {
-    let cluster = Box::pin(config.standby.connect(Role::STANDBY)).await?;
+    let cluster = Box::pin(standby.connect(Role::STANDBY)).await?;
     let alarms = cluster.alarms().await?;
     if !alarms.is_empty() {
         let found = format!("the standby has alarms: {}", alarm_list(&alarms));
@@ -221,8 +229,10 @@ async fn check_limits(
         return Ok(());
     }
     let members = cluster.member_list().await?;
-    Box::pin(ordered_writes::check(config, contact, &members, report)).await?;
-    let standby = &config.standby;
+    Box::pin(ordered_writes::check(
+        config, standby, contact, &members, report,
+    ))
+    .await?;
     let asking = limits::of(&members, &standby.endpoints, &standby.session);
     let (ours, silent) = Box::pin(asking).await;
     let noted = report.count();
@@ -300,7 +310,7 @@ async fn check_requests(
     let Some(least) = standby.iter().min_by_key(|member| member.request_bytes) else {
         return;
     };
-    let enough = match config.standby.site() {
+    let enough = match config.standby_site() {
         Some(_) => longest,
         None => check_rules::required_request_bytes(longest),
     };
@@ -309,7 +319,7 @@ async fn check_requests(
     match check_rules::fit(longest, least.request_bytes) {
         Fit::All => {}
         // Neither of two sites can have twice the limit of the other.
-        Fit::AlmostAll if config.standby.site().is_some() => {
+        Fit::AlmostAll if config.standby_site().is_some() => {
             let safe = size(
                 least
                     .request_bytes

@@ -45,8 +45,8 @@ async fn check(
         Some(limits) => report.warning("keys", limits, None),
         None => report.ok("keys", "all keys can be read"),
     }
-    if config.has_standby() {
-        Box::pin(check_replication(config, &watched, report)).await?;
+    if let Some(standby) = &config.standby {
+        Box::pin(check_replication(config, standby, &watched, report)).await?;
     }
     // A managed service may hide the status and the member list, and a watch needs neither.
     let sizes = tokio::try_join!(cluster.status(), cluster.member_list());
@@ -60,7 +60,7 @@ async fn check(
         check_snapshot_permission(cluster, report).await;
     }
     Box::pin(archive::check(config, Some(cluster), report)).await;
-    if config.has_standby() {
+    if let Some(standby) = &config.standby {
         check_learners(&members, report);
         let primary = PrimaryMembers {
             cluster: watched.id,
@@ -68,7 +68,10 @@ async fn check(
             learner_id: None,
             voters: Vec::new(),
         };
-        Box::pin(standby::check(config, &primary, None, used_bytes, report)).await;
+        Box::pin(standby::check(
+            config, standby, &primary, None, used_bytes, report,
+        ))
+        .await;
     }
     Ok(())
 }
@@ -76,6 +79,7 @@ async fn check(
 /// Checks what can be replicated besides keys, and that the primary has the standby's history.
 async fn check_replication(
     config: &Config,
+    standby: &ClusterConfig,
     watched: &watch::WatchedPrimary,
     report: &mut Checklist<'_>,
 ) -> Result<(), Fatal> {
@@ -97,8 +101,7 @@ async fn check_replication(
         );
     }
     // The checks of the standby report if it cannot be read.
-    if let Ok(Some(stored)) = config
-        .standby
+    if let Ok(Some(stored)) = standby
         .open()
         .cluster()
         .read(&checkpoint_key(&config.replica.stream))

@@ -132,6 +132,16 @@ fn of_this_pair(source: SiteState, target: ClusterId) -> Result<SiteState, Unrea
     }
 }
 
+fn contents_of(record: Option<&StreamRecord>, revision: i64) -> Contents {
+    match record {
+        None if revision <= 1 => Contents::Empty,
+        None => Contents::Data,
+        Some(StreamRecord::Following(_)) => Contents::Checkpoint,
+        Some(StreamRecord::Promoted(promotion)) if promotion.is_open() => Contents::Promoted,
+        Some(StreamRecord::Promoted(_)) => Contents::Promoting,
+    }
+}
+
 fn unreachable(why: &str) -> Unreadable {
     Unreadable {
         why: why.into(),
@@ -262,6 +272,10 @@ impl SiteReader {
             index: status.raft_index(),
             replicated: replicated.unwrap_or_default(),
             has_diverged: binding.is_some_and(|last| last.is_marked_diverged()),
+            is_rejoining: matches!(
+                &keys.record,
+                Some(StreamRecord::Following(checkpoint)) if checkpoint.is_rejoining()
+            ),
             cluster: header.cluster,
             revision: header.revision,
             frozen_by: blocking
@@ -271,15 +285,7 @@ impl SiteReader {
                 .iter()
                 .map(|(member, _)| *member)
                 .find(|member| freeze::is_member(*member)),
-            contents: match &keys.record {
-                None if header.revision <= 1 => Contents::Empty,
-                None => Contents::Data,
-                Some(StreamRecord::Following(_)) => Contents::Checkpoint,
-                Some(StreamRecord::Promoted(promotion)) if promotion.is_open() => {
-                    Contents::Promoted
-                }
-                Some(StreamRecord::Promoted(_)) => Contents::Promoting,
-            },
+            contents: contents_of(keys.record.as_ref(), header.revision),
             partner: last.map(|last| last.primary),
             written_at: last.map_or(0, |last| last.time),
             had_data: last.is_some_and(|last| last.revision.0 > 1 || !last.is_consistent()),

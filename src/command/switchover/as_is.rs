@@ -1,10 +1,15 @@
 //! Implements `promote --as-is`: makes a cluster the primary with the data that it has, where the
 //! records show no primary, or one that is lost.
 
+use std::time::Duration;
+
+use tokio::time::timeout;
+
 use super::context::clusters::Clusters;
 use super::report::promotion::HookReport;
 use super::report::step_timings::{FinishedStep, Steps};
 use super::steps::{hook, take_over};
+use crate::archive::Timestamp;
 use crate::client::log_if_slow;
 use crate::command::held_signals::HeldSignals;
 use crate::command::sites::{Choice, lock_choice, lower_guard, release_guard};
@@ -15,6 +20,9 @@ use crate::ledger::checkpoint::{Checkpoint, Promotion, PromotionStep, StreamReco
 use crate::pipeline::freeze;
 use crate::pipeline::scope::Prefixes;
 use crate::roles::{Contents, End, Roles, SiteState, Survey};
+
+/// Clients are waiting.
+const LISTED_WITHIN: Duration = Duration::from_secs(4);
 
 /// A choice that the roles permit, and that has changed nothing yet.
 pub struct AsIs {
@@ -36,6 +44,28 @@ impl AsIs {
         let survey = log_if_slow("querying both clusters", clusters.surveyor().read()).await;
         survey.permit_choice()?;
         Ok(Self { clusters, survey })
+    }
+
+    /// When the archive last had a state that the chosen site may lack.
+    pub async fn later_state_in_archive(&self) -> Result<Option<Timestamp>, Fatal> {
+        let Some(url) = self.clusters.recovery.archive.clone() else {
+            return Ok(None);
+        };
+        let store = url.open(&self.clusters.stream)?;
+        let catalog = timeout(LISTED_WITHIN, Box::pin(store.list()))
+            .await
+            .map_err(|_| {
+                Fatal::new(
+                    Cause::Failed,
+                    format!("it is not listed within {LISTED_WITHIN:?}"),
+                )
+            })??;
+        let chosen = self.survey.state(End::Target).copied().unwrap_or_default();
+        let ranges = catalog.usable_ranges();
+        let later = catalog.ends(&ranges).into_iter().filter(|end| {
+            end.timeline().cluster != chosen.cluster || end.certain_revision().0 > chosen.revision
+        });
+        Ok(later.map(|end| end.until).max())
     }
 
     pub async fn execute(self, mut show: impl FnMut(&FinishedStep)) -> Result<AsIsReport, Fatal> {

@@ -226,7 +226,8 @@ impl Run<'_> {
 
     async fn fence(&mut self) -> Result<(), Fatal> {
         let replica = from_earlier_step(self.replica.take())?;
-        self.continue_with(replica.fence().await?);
+        let last_holder = self.assessment.checkpoint.holder.clone();
+        self.continue_with(replica.fence(last_holder).await?);
         let what = "fenced the standby against further replication";
         match self.switchover {
             Some(_) => self.steps.detail("standby-fenced", what),

@@ -154,7 +154,11 @@ impl Context<'_> {
 impl Instance {
     /// Decides what follows the end of replication. The instance exits with `ended` unless a
     /// promotion was the cause.
-    pub(super) async fn after_replication(&self, ended: Result<Option<Cause>, Fatal>) -> Next {
+    pub(super) async fn after_replication(
+        &self,
+        standby: &ClusterConfig,
+        ended: Result<Option<Cause>, Fatal>,
+    ) -> Next {
         let (cause, ended) = match ended {
             Ok(None) => return Next::End(Ok(Exit::Ok)),
             Ok(Some(cause)) => (cause, Ok(Exit::Stopped(cause))),
@@ -164,7 +168,7 @@ impl Instance {
         if !cause.is_fenced() && !cause.is_refusal() && cause != Cause::AlreadyPromoted {
             return Next::End(ended);
         }
-        let following = Box::pin(self.follow_promotion(cause, ended));
+        let following = Box::pin(self.follow_promotion(standby.clone(), cause, ended));
         let next = self.env.shutdown.run_until_cancelled(following).await;
         self.env
             .board()
@@ -173,8 +177,12 @@ impl Instance {
         next.unwrap_or(Next::End(Ok(Exit::Ok)))
     }
 
-    async fn follow_promotion(&self, cause: Cause, ended: Result<Exit, Fatal>) -> Next {
-        let standby = self.env.config.standby.clone();
+    async fn follow_promotion(
+        &self,
+        standby: ClusterConfig,
+        cause: Cause,
+        ended: Result<Exit, Fatal>,
+    ) -> Next {
         let mut new = NewPrimary {
             // With a flat file, only the promotion decides.
             default_policy: match self.env.config.fences_primary && standby.site().is_some() {
@@ -298,14 +306,15 @@ impl Instance {
             duties: watch::Sender::new(GuardDuties::new(is_planned, records.policy, has_endpoints)),
         };
         self.env.board().standby.send_replace(Some(context.new_id));
+        let standby = new.clusters.standby.clone();
         tokio::select! {
             end = Box::pin(self.supervise(new, &context, records)) => end,
-            never = Box::pin(self.run_duties(&context)) => match never {},
+            never = Box::pin(self.run_duties(&standby, &context)) => match never {},
         }
     }
 
     /// Runs the freeze guard and the lease guard while the new primary has a guard policy.
-    async fn run_duties(&self, context: &Context<'_>) -> Infallible {
+    async fn run_duties(&self, standby: &ClusterConfig, context: &Context<'_>) -> Infallible {
         let mut duties = context.duties.subscribe();
         loop {
             let show = |state| context.page.send_modify(|page| page.stop_guarding(state));
@@ -319,7 +328,7 @@ impl Instance {
             }
             // `context` keeps the sender alive, so neither `wait_for` can fail.
             drop(duties.wait_for(|duties| duties.policy.is_some()).await);
-            let surveyor = Surveyor::new(Some(&primary), &self.env.config.standby, context.stream);
+            let surveyor = Surveyor::new(Some(&primary), standby, context.stream);
             let members = examine::OldPrimaryMembers::new(&primary, surveyor);
             let released = async { drop(duties.wait_for(|it| it.policy.is_none()).await) };
             tokio::select! {

@@ -316,6 +316,21 @@ impl Checkpoint {
             Phase::Streaming => true,
         }
     }
+
+    /// The index in the first checkpoint of a rejoin, which knows no position in the primary's log.
+    pub const REJOIN_INDEX: RaftIndex = RaftIndex(1);
+
+    /// True if the standby is a former primary that has not yet received the data of the new one.
+    #[must_use]
+    pub fn is_rejoining(&self) -> bool {
+        self.phase != Phase::Streaming && self.index == Self::REJOIN_INDEX
+    }
+
+    /// True if a failover loses at most the writes that replication had not reached yet.
+    #[must_use]
+    pub fn is_promotable(&self) -> bool {
+        self.is_consistent() && !self.is_rejoining()
+    }
 }
 
 #[cfg(test)]

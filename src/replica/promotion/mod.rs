@@ -39,7 +39,7 @@ use crate::client::RetryTimer;
 use crate::etcd::ids::MemberId;
 use crate::exit::Fatal;
 use crate::ledger::HistorySample;
-use crate::ledger::checkpoint::{Promotion, PromotionStep};
+use crate::ledger::checkpoint::{Checkpoint, Holder, Promotion, PromotionStep};
 use crate::pipeline::freeze::GuardPolicy;
 use crate::pipeline::plan::{Write, list_max, nest};
 use crate::pipeline::reserved;
@@ -100,9 +100,14 @@ pub const PADDING_MAX: i64 = 200_000;
 impl<S: Standby> Replica<S> {
     /// Ends the stream. Afterwards no instance can write it, not even with a request that is
     /// already in flight.
-    pub async fn fence(self) -> Result<Promoting<S>, WriteError> {
+    ///
+    /// The record keeps `last_holder`, whose list of instances a rebuilt site needs for its rejoin.
+    pub async fn fence(self, last_holder: Option<Holder>) -> Result<Promoting<S>, WriteError> {
         let record = Promotion {
-            checkpoint: self.checkpoint,
+            checkpoint: Checkpoint {
+                holder: last_holder,
+                ..self.checkpoint
+            },
             time: unix_now(),
             step: PromotionStep::Fenced,
             fenced_at: self.aligner.standby_revision() + 1,
@@ -374,7 +379,11 @@ impl<S: Standby + Auth> Promoting<S> {
     /// If another process has resumed the promotion, or the standby rejects a request. The
     /// promotion can then be aborted again, or finished.
     pub async fn abort(mut self, ours: Option<&str>) -> Result<bool, Fatal> {
-        let mut checkpoint = self.record.checkpoint.clone();
+        // No instance has written this checkpoint.
+        let mut checkpoint = Checkpoint {
+            holder: None,
+            ..self.record.checkpoint.clone()
+        };
         if self.record.step > PromotionStep::Fenced && self.detach_keys().await? > 0 {
             checkpoint.request_resync();
         }

@@ -11,7 +11,6 @@ use crate::ledger::checkpoint::Checkpoint;
 use crate::peer::Transport;
 use crate::peer::member_lookup::{self, Enrollment, Lookup};
 use crate::pipeline::reserved;
-use crate::standby::Standby as _;
 
 impl ActiveLearner<'_> {
     /// Queries the members that connect to this instance's peer port, which send their own peer
@@ -24,12 +23,14 @@ impl ActiveLearner<'_> {
             known.push(self.peers.advertise.clone());
         }
         callers.retain(|(_, url)| is_as_secure(url, &known));
-        if callers.is_empty() || !self.cx.config.has_standby() {
+        if callers.is_empty() {
             return None;
         }
+        let standby = self.cx.config.standby.as_ref()?.open_without_retries();
+        standby.cluster().find_reachable_endpoint().await.ok()?;
         let key = reserved::checkpoint_key(&self.cx.config.replica.stream);
         // Errors are ignored, as the next attempt follows within seconds.
-        let stored = self.cx.standby().read(&key).await.ok()??;
+        let stored = standby.cluster().read(&key).await.ok()??;
         let primary = Checkpoint::decode(&stored.value).ok()?.primary;
         let urls = callers.into_iter().filter(|(of, _)| *of == primary);
         let urls: Vec<String> = urls.map(|(_, url)| url).collect();

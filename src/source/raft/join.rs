@@ -271,5 +271,6 @@ async fn look_up_and_publish(peers: &RaftSettings, board: &Board) -> Result<Look
 fn same_cluster(config: &Config, primary: ClusterId, members: &[Member]) -> Option<Fatal> {
     let theirs = members.iter().flat_map(|member| &member.client_urls);
     let same = ContactError::SameCluster(primary);
-    first_shared(&config.standby.endpoints, theirs).map(|_| Fatal::new(Cause::SameCluster, same))
+    first_shared(&config.standby.as_ref()?.endpoints, theirs)
+        .map(|_| Fatal::new(Cause::SameCluster, same))
 }

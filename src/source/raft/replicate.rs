@@ -51,8 +51,10 @@ impl ActiveLearner<'_> {
         let learner = tokio::spawn(learner.run(stop_learner.clone()));
         let data_dir = &self.cx.config.data_dir;
         let cleanup = delete_when_superseded(data_dir, state.member, channels.durable.subscribe());
+        let publishing = self.publish_other_instances(state.member);
         let stop = tokio::select! {
             never = Box::pin(cleanup) => match never {},
+            never = Box::pin(publishing) => match never {},
             stop = Box::pin(self.write_deliveries(state, replica, &mut channels)) => stop?,
             never = Box::pin(self.publish_commit_index()) => match never {},
             never = Box::pin(self.abort_stalling_transfers()) => match never {},
@@ -207,6 +209,15 @@ impl ActiveLearner<'_> {
             if learner.is_waited_for || silent.is_some_and(|silent| silent > SILENT_AFTER) {
                 flush.notify_waiters();
             }
+        }
+    }
+
+    /// Lets the next checkpoint list an instance that is attached while this one is active.
+    async fn publish_other_instances(&self, learner: MemberId) -> Infallible {
+        loop {
+            let urls = self.other_instances(&self.transport.members(), learner);
+            self.cx.control.replica.other_instances.send_replace(urls);
+            tokio::time::sleep(CHECK_EVERY).await;
         }
     }
 

@@ -10,7 +10,6 @@ use tokio::task::JoinSet;
 use super::member_versions::{PrimaryVersion, VersionQuery};
 use super::revision_check;
 use super::shared_state::{ActiveLearner, ReplicationState};
-use crate::etcd::url::canonical;
 use crate::exit::{Cause, Halt};
 use crate::ledger::checkpoint::Checkpoint;
 use crate::peer::Inbound;
@@ -119,17 +118,14 @@ impl<'a> RaftSession<'a> {
 impl Session for RaftSession<'_> {
     fn primary(&self) -> Primary {
         let identity = self.joined.identity;
-        let own = self.joined.members.iter().find(|it| it.id == identity.us);
-        let urls = own.into_iter().flat_map(|own| &own.peer_urls);
-        let urls = urls.map(|url| canonical(url));
         Primary {
             cluster: identity.cluster,
             member: Some(identity.us),
             rules: self.release.rules,
             sees_all_revisions: true,
-            other_instances: urls
-                .filter(|url| *url != self.learner.peers.advertise)
-                .collect(),
+            other_instances: self
+                .learner
+                .other_instances(&self.joined.members, identity.us),
             silence_max: Some(SILENCE_MAX),
         }
     }

@@ -6,6 +6,8 @@ use super::capture::Capture;
 use super::learner::Delivery;
 use crate::config::RaftSettings;
 use crate::etcd::ids::{MemberId, RaftIndex};
+use crate::etcd::member::Member;
+use crate::etcd::url::canonical;
 use crate::peer::Transport;
 use crate::pipeline::ApplyRules;
 use crate::pipeline::resolve::UnknownVersion;
@@ -15,6 +17,17 @@ pub(super) struct ActiveLearner<'a> {
     pub(super) cx: &'a Context,
     pub(super) peers: &'a RaftSettings,
     pub(super) transport: Transport,
+}
+
+impl ActiveLearner<'_> {
+    /// The peer URLs of `learner` among `members`, without that of this instance.
+    pub(super) fn other_instances(&self, members: &[Member], learner: MemberId) -> Vec<String> {
+        let own = members.iter().filter(|member| member.id == learner);
+        own.flat_map(|member| &member.peer_urls)
+            .map(|url| canonical(url))
+            .filter(|url| *url != self.peers.advertise)
+            .collect()
+    }
 }
 
 /// The state that exists once the standby is claimed.

@@ -45,7 +45,7 @@ impl RaftSource {
         is_first: bool,
     ) -> Result<Self, Fatal> {
         // With sites, each change of direction starts again, while `rejoin` may test the port.
-        let is_first = is_first && env.config.standby.site().is_none();
+        let is_first = is_first && env.config.standby_site().is_none();
         let listener = PeerListener::bind(peers.listen, !is_first).await;
         let listener = listener.map_err(|error| cannot_listen(peers, &error))?;
         let (transport, inbox) = Transport::new(peer::TransportConfig {

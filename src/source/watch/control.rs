@@ -27,8 +27,12 @@ pub(crate) async fn announced_traits(
 impl WatchSession<'_> {
     /// `was_raft`: the stored checkpoint is a learner's. That changes only with the next batch,
     /// because a separate write would cost an aligned standby a revision.
-    pub(super) async fn respond_to_commands(&self, mut was_raft: bool) -> Infallible {
-        let (mut standby, mut is_polling) = (self.cx.standby(), false);
+    pub(super) async fn respond_to_commands(
+        &self,
+        mut standby: EtcdStandby,
+        mut was_raft: bool,
+    ) -> Infallible {
+        let mut is_polling = false;
         loop {
             let responding = async {
                 was_raft = was_raft && self.announce(&mut standby).await?;

@@ -107,11 +107,12 @@ impl Session for WatchSession<'_> {
     async fn replicate(&mut self, replica: &mut Replica<EtcdStandby>) -> Stop {
         let checkpoint = replica.checkpoint();
         let was_raft = checkpoint.source == RecordedSource::Raft && checkpoint.index.0 > 0;
+        let standby = EtcdStandby::new(replica.standby().cluster().another_connection());
         tokio::select! {
             stop = Box::pin(self.resume(replica)) => stop,
             never = Box::pin(self.primary.poll_status()) => match never {},
             never = Box::pin(self.publish_status()) => match never {},
-            never = Box::pin(self.respond_to_commands(was_raft)) => match never {},
+            never = Box::pin(self.respond_to_commands(standby, was_raft)) => match never {},
         }
     }
 }

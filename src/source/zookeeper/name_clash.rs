@@ -10,7 +10,8 @@ use crate::pipeline::scope::Mode;
 /// instances of one stream. Returns `None` if the standby does not respond: the claim rejects the
 /// checkpoint later.
 pub async fn name_clash(config: &Config) -> Option<Fatal> {
-    let (standby, stream) = (config.standby_client(None), &config.replica.stream);
+    let standby = config.standby.as_ref()?.open_without_retries();
+    let stream = &config.replica.stream;
     standby.cluster().find_reachable_endpoint().await.ok()?;
     let stored = standby
         .cluster()

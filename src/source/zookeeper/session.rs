@@ -7,6 +7,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::follow::follow;
 use super::{ZooKeeperView, check};
+use crate::client::Cluster;
 use crate::config::ZooKeeperSettings;
 use crate::exit::Halt;
 use crate::ledger::checkpoint::RecordedSource;
@@ -68,27 +69,29 @@ impl Session for ReplicationSession<'_> {
                 copied.cancel();
             }
         };
+        let standby = replica.standby().cluster().another_connection();
+        let logging = Box::pin(log_leftovers(cx, &standby, &copied));
         cx.control.report(Event::Streams);
         let Err(error) = tokio::select! {
             () = cx.stop.cancelled() => return Stop::Cancelled,
             failed = Box::pin(follow(self.settings, replica, &publish)) => failed,
-            never = Box::pin(log_leftovers(cx, &copied)), if !was_copied => match never {},
+            never = logging, if !was_copied => match never {},
         };
         Stop::Halt(Halt::new(error.cause(), &error))
     }
 }
 
 /// Logs the keys that an earlier tool may have left, once the first copy is complete.
-async fn log_leftovers(cx: &Context, copied: &CancellationToken) -> Infallible {
+async fn log_leftovers(cx: &Context, standby: &Cluster, copied: &CancellationToken) -> Infallible {
     copied.cancelled().await;
-    let (standby, options) = (cx.standby(), &cx.config.replica);
+    let options = &cx.config.replica;
     let remarks = [
         "leftover keys that have no ZooKeeper node are kept until you delete them; hint: list \
          them with `etcd-syncer check`, using the same servers, endpoints and stream",
         "keys whose value differs from their ZooKeeper node were not adopted; hint: adopt them \
          with `etcd-syncer check --repair --take`, using the same servers, endpoints and stream",
     ];
-    match check::leftovers(standby.cluster(), &options.stream, &options.scope).await {
+    match check::leftovers(standby, &options.stream, &options.scope).await {
         Ok(lists) => {
             for (keys, remark) in lists
                 .iter()

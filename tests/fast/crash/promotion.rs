@@ -107,7 +107,7 @@ async fn fence(connection: &FaultyConnection) -> Result<Promoting<FaultyConnecti
         Some(begun) => Promoting::resume(standby, STREAM, (begun, guard), fastrand::u64(1..)).await,
         None => Ok(instance::claim_keeping_alignment(standby)
             .await?
-            .fence()
+            .fence(None)
             .await?),
     }
 }
@@ -196,7 +196,7 @@ async fn promotion_fences_the_running_instance() {
     let connection = standby().await;
     let late = instance::claim_standby(connection.clone()).await.unwrap();
     promote(&connection).await.unwrap();
-    let refused = late.fence().await.unwrap_err();
+    let refused = late.fence(None).await.unwrap_err();
     assert_eq!(Fatal::from(refused).cause.exit_code(), 18);
     let again = instance::claim_standby(connection.clone())
         .await

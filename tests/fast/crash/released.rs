@@ -167,7 +167,7 @@ async fn running_instance_of_an_older_release_exits() {
         .await
         .unwrap();
     assert_eq!(checkpoint(&standby).holder, Some(us));
-    let ended = old.fence().await.unwrap_err();
+    let ended = old.fence(None).await.unwrap_err();
     assert!(Halt::new(ended.cause(), &ended).ends_process(), "{ended}");
     let run = stream::resume_from(standby, "superseded").await;
     stream::check_end(&run).await;

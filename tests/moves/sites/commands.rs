@@ -27,6 +27,7 @@ pub(super) enum Verb {
     Switch,
     Promote,
     Force,
+    AcceptLoss,
     AsIs,
     Abort,
     Rejoin,
@@ -46,7 +47,7 @@ impl Verb {
     pub(super) fn moves_clients(self) -> bool {
         matches!(
             self,
-            Self::Switch | Self::Promote | Self::Force | Self::AsIs
+            Self::Switch | Self::Promote | Self::Force | Self::AcceptLoss | Self::AsIs
         )
     }
 }
@@ -69,6 +70,7 @@ impl Order {
             ["switch", "--abort", _] => Verb::Abort,
             ["promote", "--fence-primary", _] => Verb::Promote,
             ["promote", "--force", _] => Verb::Force,
+            ["promote", .., "--accept-loss", _] => Verb::AcceptLoss,
             ["promote", "--as-is", _] => Verb::AsIs,
             _ => panic!("unknown advice: {command}"),
         };
@@ -138,7 +140,7 @@ impl Order {
                 let reports = Box::pin(plan.execute(show)).await?;
                 options.finish(&reports[0]).await
             }
-            Verb::Switch | Verb::Promote | Verb::Force => {
+            Verb::Switch | Verb::Promote | Verb::Force | Verb::AcceptLoss => {
                 let kind = if self.verb == Verb::Switch {
                     MoveKind::Switchover
                 } else {
@@ -157,10 +159,14 @@ impl Order {
     fn clusters(self, process: &Process) -> Clusters {
         let world = &process.world;
         let config = process.config(self.to);
-        let mut clusters = Clusters::of_standby(config.standby, STREAM.to_owned());
+        let mut clusters = Clusters::of_standby(config.standby.unwrap(), STREAM.to_owned());
         clusters.primary = config.primary;
         clusters.clock = time_of_day(world.started, world.state().skipped);
-        clusters.force = matches!(self.verb, Verb::Switch | Verb::Abort | Verb::Force);
+        clusters.force = matches!(
+            self.verb,
+            Verb::Switch | Verb::Abort | Verb::Force | Verb::AcceptLoss
+        );
+        clusters.recovery.accepts_loss = self.verb == Verb::AcceptLoss;
         clusters.handover.fences_primary = !matches!(self.verb, Verb::Switch | Verb::Abort);
         clusters.handover.on_open = world.has_hooks.then(|| Hook {
             command: format!(": > '{}'", self.hook_file(world).display()),
@@ -182,7 +188,7 @@ fn show(step: &FinishedStep) {
 /// The commands that `status` suggests for the roles.
 pub(super) async fn advice(world: &Arc<World>) -> Vec<Order> {
     let config = Verb::Attach.to(Site::B).process(world).config(Site::B);
-    let advice = Surveyor::new(config.primary.as_ref(), &config.standby, STREAM)
+    let advice = Surveyor::new(config.primary.as_ref(), &config.standby.unwrap(), STREAM)
         .read()
         .await
         .advice();

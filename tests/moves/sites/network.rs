@@ -84,7 +84,7 @@ impl Process {
             "--after-promotion=stay".to_owned(),
         ];
         let mut config = parse::<RunArgs>(&options).check().unwrap();
-        self.connect_site(&mut config.standby, standby);
+        self.connect_site(config.standby.as_mut().unwrap(), standby);
         self.connect_site(config.primary.as_mut().unwrap(), standby.other());
         if let SourceConfig::Watch(primary, _) = &mut config.source {
             self.connect_site(primary, standby.other());

@@ -59,6 +59,11 @@ const ELSEWHERE: &[(&str, &str, &[&str])] = &[
         &["archive", "archive --verify"],
     ),
     (
+        "e2e/sites/lost_sites.rs",
+        "an_unfinished_rejoin_is_promoted_after_the_primary_was_emptied",
+        &["promote --force --accept-loss"],
+    ),
+    (
         "e2e/tenants.rs",
         "one_tenant_moves_into_a_cluster_whose_residents_keep_working",
         &["promote --force"],

@@ -3,7 +3,7 @@
 
 use crate::client::{Failure, Role};
 use crate::command::attach::checklist::Checklist;
-use crate::config::Config;
+use crate::config::{ClusterConfig, Config};
 use crate::etcd::ids::ClusterId;
 use crate::pipeline::plan::CompactionPolicy;
 use crate::pipeline::plan::auth::{Name, Store, UserSelection, list_of_names, names_of};
@@ -20,10 +20,13 @@ const RAISES: &str = "the standby is never compacted; a promotion raises its rev
 /// `is_new` is true if the standby does not have the stream yet.
 pub(super) async fn check(
     config: &Config,
-    (primary, is_new): (ClusterId, bool),
+    client: &ClusterConfig,
+    primary: ClusterId,
+    is_new: bool,
     report: &mut Checklist<'_>,
 ) -> Result<(), Failure> {
-    let (mut standby, options) = (config.standby_client(None), &config.replica);
+    let mut standby = client.open_without_retries();
+    let options = &config.replica;
     standby.cluster().find_reachable_endpoint().await?;
     let mut tenancy = Tenancy::new(standby.cluster(), options, primary);
     let mut is_shared = false;

@@ -4,7 +4,7 @@
 use itertools::Itertools as _;
 
 use crate::command::attach::checklist::Checklist;
-use crate::config::Config;
+use crate::config::{ClusterConfig, Config};
 use crate::etcd::member::Member;
 use crate::etcd::url::canonical;
 use crate::exit::Fatal;
@@ -20,6 +20,7 @@ const REACH_PEER_PORT: &str = "open the standby's peer port to this host. With T
 /// Reports at most a warning, because the client API is always enough.
 pub(super) async fn check(
     config: &Config,
+    standby: &ClusterConfig,
     contact: &Contact,
     members: &[Member],
     report: &mut Checklist<'_>,
@@ -30,9 +31,12 @@ pub(super) async fn check(
         "--standby-peer-urls={}",
         shell_word(&advertised.iter().join(","))
     );
-    let Some(port) = &config.standby.peer_port else {
+    let Some(port) = &standby.peer_port else {
         let is_whole = config.replica.scope.is_whole();
-        if is_whole && config.replica.revisions == RevisionMode::Same {
+        if is_whole
+            && config.replica.revisions == RevisionMode::Same
+            && !standby.has_ordered_writes_off
+        {
             suggest(report);
         }
         return Ok(());
@@ -45,7 +49,7 @@ pub(super) async fn check(
         false => format!("the standby's members advertise {option}"),
     };
     let failure = match unreachable.is_empty() {
-        true => test(config, port).await?,
+        true => test(standby, port).await?,
         false => Some(unreachable.join("; ")),
     };
     if let Some(failure) = failure {
@@ -64,8 +68,8 @@ pub(super) async fn check(
 }
 
 /// Sends test proposals, and returns the reason if they fail.
-async fn test(config: &Config, port: &PeerPort) -> Result<Option<String>, Fatal> {
-    Box::pin(config.standby.open().test_ordered_writes()).await?;
+async fn test(standby: &ClusterConfig, port: &PeerPort) -> Result<Option<String>, Fatal> {
+    Box::pin(standby.open().test_ordered_writes()).await?;
     Ok(port.status().fallback)
 }
 

@@ -36,6 +36,17 @@ impl RejoinOptions {
         )
     }
 
+    /// The peer URLs of the instances, as of the primary's promotion.
+    pub async fn recorded_instances(&self) -> Result<Vec<String>, Fatal> {
+        let primary = self.as_standby(&self.primary);
+        let (mut keys, _) = primary.standby().await?;
+        let record = primary.record(&mut keys).await?;
+        let holder = record.and_then(|(record, _)| record.checkpoint().holder.clone());
+        Ok(holder.map_or_else(Vec::new, |holder| {
+            [vec![holder.url], holder.others].concat()
+        }))
+    }
+
     /// False if no instance has reached the primary in time.
     pub async fn wait_for_instance(&self) -> Result<bool, Fatal> {
         let (mut standby, _) = self.as_standby(&self.standby).standby().await?;

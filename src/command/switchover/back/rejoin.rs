@@ -11,7 +11,6 @@ use super::compare::Comparison;
 use super::options::RejoinOptions;
 use super::report::RejoinReport;
 use super::space::Copying;
-use crate::command::switchover::context::assessment::REJOIN_INDEX;
 use crate::command::switchover::step_timings::Steps;
 use crate::etcd::ids::{ClusterId, RaftIndex, Revision, Term};
 use crate::etcd::plural::pluralize;
@@ -51,7 +50,7 @@ pub(super) fn first_checkpoint(
     let digest_key = *comparison.state.digest_key().random();
     let initial = Checkpoint::initial(new, digest_key, scope.prefixes().clone());
     Checkpoint {
-        index: REJOIN_INDEX,
+        index: Checkpoint::REJOIN_INDEX,
         revision: aligned_at.unwrap_or(initial.revision),
         phase: Phase::Installing {
             index: RaftIndex(0),

@@ -6,7 +6,7 @@ use etcd_client::AlarmType;
 use super::clusters::{Clusters, replay_unfinished};
 use crate::command::primary_status::PrimaryStatus;
 use crate::command::switchover::step::Start;
-use crate::etcd::ids::{ClusterId, MemberId, RaftIndex};
+use crate::etcd::ids::{ClusterId, MemberId};
 use crate::exit::{Cause, Fatal};
 use crate::ledger::checkpoint::{Checkpoint, Phase, Promotion};
 use crate::standby::{Guard, Leases};
@@ -35,9 +35,6 @@ pub struct Assessment {
     pub has_leftover_freeze: bool,
 }
 
-/// The index in the first checkpoint of a rejoin, which knows no position in the primary's log.
-pub(crate) const REJOIN_INDEX: RaftIndex = RaftIndex(1);
-
 impl Assessment {
     pub(crate) fn start(&self) -> Start {
         match &self.promotion {
@@ -64,12 +61,6 @@ impl Assessment {
     pub fn has_unfinished_snapshot(&self) -> bool {
         self.checkpoint.phase != Phase::Streaming
             && self.checkpoint.source.traits().waits_for_snapshots
-    }
-
-    /// True if the standby is a former primary that has not yet received the data of the new one.
-    #[must_use]
-    pub fn has_unfinished_rejoin(&self) -> bool {
-        self.checkpoint.phase != Phase::Streaming && self.checkpoint.index == REJOIN_INDEX
     }
 
     pub(crate) fn missing_after(&self, checkpoint: &Checkpoint) -> Option<u64> {
@@ -128,7 +119,21 @@ pub(crate) fn out_of_space(alarms: &[(MemberId, AlarmType)]) -> Option<Fatal> {
     Some(Fatal::new(Cause::StandbyRefuses, message))
 }
 
-pub(crate) fn half_installed(checkpoint: &Checkpoint, clusters: &Clusters) -> Fatal {
+/// The error for a checkpoint that is not [promotable](Checkpoint::is_promotable).
+pub(crate) fn not_promotable(checkpoint: &Checkpoint, clusters: &Clusters) -> Fatal {
+    if !checkpoint.is_rejoining() {
+        return half_installed(checkpoint, clusters);
+    }
+    let message = message![
+        "the standby has not finished its rejoin, and may lack EVERY WRITE since it was last the \
+         primary; hint: if the primary can be started again, do that, and finish the rejoin; \
+         hint: if there is an archive, restore it instead (runbook restore.md); hint: to \
+         continue with the standby's outdated data, pass --accept-loss"
+    ];
+    Fatal::new(Cause::CannotResume, message).with_id("rejoin-unfinished")
+}
+
+fn half_installed(checkpoint: &Checkpoint, clusters: &Clusters) -> Fatal {
     let (index, stream) = (checkpoint.index, clusters.stream.in_quotes());
     let message = message![
         "the standby is between two states of the primary: a snapshot is half installed (stream \

@@ -5,7 +5,7 @@ use super::direction::check_direction;
 use crate::command::old_primary::{self, Identity, Replaced, UNKNOWN_CLUSTER};
 use crate::command::primary_status::{PrimaryStatus, QueryError};
 use crate::command::switchover::context::assessment::{
-    Assessment, half_installed, require_free_space,
+    Assessment, not_promotable, require_free_space,
 };
 use crate::command::switchover::context::clusters::Clusters;
 use crate::command::switchover::step::{MoveKind, Start};
@@ -63,6 +63,8 @@ pub(crate) async fn assess(clusters: &Clusters, kind: MoveKind) -> Result<Assess
     // A missing instance does not prevent a failover, so an error only omits the warning.
     let is_unguarded = clusters.handover.fences_primary
         && promotion.is_none()
+        // Until a rejoin has ended, the instances wait without the lock.
+        && !checkpoint.is_rejoining()
         && standby.is_granted(lock_lease_id(&clusters.stream)).await == Ok(false);
     let assessment = Assessment {
         chosen_at: survey.next_choice(clusters.clock.unix_seconds()),
@@ -86,7 +88,7 @@ async fn require_promotable(
 ) -> Result<(), Fatal> {
     check_data_dirs_are_usable(clusters, assessment)?;
     let will_be_whole = assessment.promotion.is_some()
-        || assessment.checkpoint.is_consistent()
+        || assessment.checkpoint.is_promotable()
         || can_complete(clusters, assessment)
         || wait_for_instance::is_being_completed(standby, &clusters.stream).await?;
     check(clusters, assessment, will_be_whole)?;
@@ -242,15 +244,15 @@ fn check_emptied(clusters: &Clusters, assessment: &Assessment) -> Result<(), Fat
     Ok(())
 }
 
-/// Fails if the primary is frozen for another standby, or if a half-installed snapshot cannot be
-/// completed.
+/// Fails if the primary is frozen for another standby, or if a half-installed snapshot or a rejoin
+/// cannot be completed.
 fn check(clusters: &Clusters, assessment: &Assessment, will_be_whole: bool) -> Result<(), Fatal> {
     let promotion = assessment.promotion.as_ref();
     if promotion.is_some_and(|(record, _)| record.is_open()) {
         return Ok(());
     }
     if !will_be_whole && !clusters.recovery.accepts_loss {
-        return Err(half_installed(&assessment.checkpoint, clusters));
+        return Err(not_promotable(&assessment.checkpoint, clusters));
     }
     let is_for_another = assessment
         .primary

@@ -67,7 +67,7 @@ pub(crate) async fn recover_entries(
     let fetched = Box::pin(fetch(clusters, primary, endpoint, &checkpoint)).await;
     if let Err(error) = &fetched
         && missing == 0
-        && checkpoint.is_consistent()
+        && checkpoint.is_promotable()
     {
         steps.warning(
             "last-poll-failed",
@@ -120,7 +120,7 @@ fn survivor<'a>(
     if clusters.recovery.accepts_loss || (assessment.primary.accepts_writes() && !may_lack_polls) {
         return None;
     }
-    let (ahead, completes) = (status.ahead_of(checkpoint)?, !checkpoint.is_consistent());
+    let (ahead, completes) = (status.ahead_of(checkpoint)?, !checkpoint.is_promotable());
     // After the freeze, the log contains only rejected writes.
     let has_more = !assessment.are_survivors_frozen && (ahead > 0 || may_lack_polls);
     (completes || has_more).then_some((endpoint, status))

@@ -3,6 +3,7 @@
 //!
 //! No failure here stops a failover. What is not recovered is reported, and stays restorable.
 
+use raft::eraftpb::ConfState;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -11,22 +12,22 @@ use crate::archive::read::{LaterWrites, Remainder};
 use crate::archive::{Object, Segment, Timeline};
 use crate::command::switchover::context::clusters::Clusters;
 use crate::command::switchover::report::step_timings::Steps;
-use crate::etcd::ids::Revision;
+use crate::etcd::ids::{MemberId, Revision};
+use crate::etcd::membership::Membership;
 use crate::etcd::plural::pluralize;
 use crate::exit::{Cause, Fatal};
 use crate::ledger::checkpoint::Checkpoint;
 use crate::pipeline::entry::Committed;
 use crate::pipeline::resolve::Rules;
-use crate::pipeline::{ApplyRules, CommittedEntry, Feed};
+use crate::pipeline::{ApplyRules, Feed};
 use crate::replica::{FollowEnd, Input, Replica, ReplicaStatus};
+use crate::source::files::offline::with_members;
 use crate::source::watch::{ArchivedUpdates, adopt_checkpoint};
 use crate::standby::EtcdStandby;
 use crate::text::{Command, message, without_hints};
 
 /// The segments that are in memory at once.
 const SEGMENTS_AT_ONCE: usize = 32;
-/// The type of an entry that changes no member.
-const NORMAL_ENTRY: u32 = 0;
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct FromArchive {
@@ -193,6 +194,8 @@ impl Recovery<'_> {
     fn may_write(&mut self, remainder: &Remainder) -> bool {
         let obstacle = if self.clusters.recovery.accepts_loss {
             "--accept-loss is set"
+        } else if self.checkpoint.is_rejoining() {
+            "its rejoin is not finished"
         } else if !self.checkpoint.is_consistent() {
             "a snapshot is half installed"
         } else if remainder.segments.is_empty() {
@@ -223,6 +226,7 @@ impl Recovery<'_> {
 
     async fn write_entries(&self, log: &Remainder) -> Result<(), Fatal> {
         let mut replica = self.take_stream().await?;
+        let mut membership = membership_of(replica.checkpoint());
         let by_version = log
             .segments
             .chunk_by(|one, next| one.content.versions == next.content.versions);
@@ -230,28 +234,19 @@ impl Recovery<'_> {
             let rules = rules_of(&segments[0])?;
             let mut reached = replica.checkpoint().index.0;
             let records = self.archive.read(segments).await?;
-            let mut entries = records
+            let entries = records
                 .into_iter()
                 .flat_map(|record| record.entries)
                 .filter(|entry| {
                     let is_next = entry.index == reached + 1;
                     reached += u64::from(is_next);
                     is_next
-                })
-                .peekable();
-            let normal =
-                std::iter::from_fn(|| entries.next_if(|entry| entry.r#type == NORMAL_ENTRY));
-            let committed = normal.map(|entry| CommittedEntry {
-                entry: Committed::from(entry),
-                members: None,
-            });
-            Box::pin(write(&mut replica, committed.collect(), rules)).await?;
-            if entries.peek().is_some() {
-                return Err(Fatal::new(
-                    Cause::Failed,
-                    "the primary's members changed before them",
-                ));
-            }
+                });
+            let committed = entries
+                .map(|entry| with_members(&mut membership, Committed::from(entry)))
+                .collect::<Result<Vec<_>, _>>()
+                .map_err(|error| Fatal::new(Cause::Failed, error.to_string()))?;
+            Box::pin(write(&mut replica, committed, rules)).await?;
         }
         Ok(())
     }
@@ -259,7 +254,9 @@ impl Recovery<'_> {
     async fn write_revisions(&mut self, watched: &Remainder) -> Result<(), Fatal> {
         let mut replica = self.take_stream().await?;
         let scope = self.checkpoint.checked_scope()?;
-        let mut archived = ArchivedUpdates::new(replica.state(), watched.is_same_history);
+        let is_same_history = watched.is_same_history
+            || Box::pin(self.archive.starts_with(watched, replica.state(), &scope)).await?;
+        let mut archived = ArchivedUpdates::new(replica.state(), is_same_history);
         let (standby, _) = self.clusters.standby().await?;
         let mut room = Box::pin(Room::measure(standby, &scope)).await?;
         for segments in watched.segments.chunks(SEGMENTS_AT_ONCE) {
@@ -308,6 +305,12 @@ impl Recovery<'_> {
             format!("recovered {entries} from the archive, up to revision {revision}{limit}"),
         );
     }
+}
+
+fn membership_of(checkpoint: &Checkpoint) -> Membership {
+    let ids = |members: &[MemberId]| members.iter().map(|id| id.0).collect::<Vec<_>>();
+    let group = ConfState::from((ids(&checkpoint.voters), ids(&checkpoint.learners)));
+    Membership::new([], &group)
 }
 
 fn rules_of(segment: &Object<Segment>) -> Result<Rules, Fatal> {

@@ -3,7 +3,7 @@
 
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::command::switchover::context::assessment::{HALF_INSTALLED_WARNING, half_installed};
+use crate::command::switchover::context::assessment::{HALF_INSTALLED_WARNING, not_promotable};
 use crate::command::switchover::context::clusters::Clusters;
 use crate::command::switchover::report::step_timings::Steps;
 use crate::etcd::plural::pluralize;
@@ -28,8 +28,8 @@ pub(crate) fn preload_ledger(clusters: &Clusters) -> AbortOnDropHandle<()> {
     }))
 }
 
-/// Takes over the stream and loads the ledger. Fails for a half-installed snapshot, unless the
-/// operator accepts the loss.
+/// Takes over the stream and loads the ledger. Fails for a half-installed snapshot or an
+/// unfinished rejoin, unless the operator accepts the loss.
 pub(crate) async fn take_stream(
     clusters: &Clusters,
     steps: &mut Steps<'_>,
@@ -41,10 +41,10 @@ pub(crate) async fn take_stream(
         Ok(replica) => replica,
         Err(error) => Box::pin(take_from_active_writer(clusters, read_at, error)).await?,
     };
+    if !replica.checkpoint().is_promotable() && !clusters.recovery.accepts_loss {
+        return Err(not_promotable(replica.checkpoint(), clusters));
+    }
     if !replica.checkpoint().is_consistent() {
-        if !clusters.recovery.accepts_loss {
-            return Err(half_installed(replica.checkpoint(), clusters));
-        }
         steps.warning("half-installed-snapshot-accepted", HALF_INSTALLED_WARNING);
     }
     let state = replica.state();

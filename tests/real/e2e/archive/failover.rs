@@ -121,6 +121,66 @@ async fn the_standby_of_a_watch_source_is_recovered() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_log_is_recovered_across_a_change_of_members() -> Result<()> {
+    let mut scene = Box::pin(Scene::after_outage(Source::Raft, 1)).await?;
+    let members = scene.primary.member_list().await?;
+    let voter = members
+        .iter()
+        .find(|member| !member.is_learner())
+        .context("no voter")?;
+    let urls = [voter.peer_urls(), &["http://127.0.0.1:1".to_owned()]].concat();
+    let mut client = scene.primary.client().await?;
+    client.member_update(voter.id(), urls).await?;
+    client.put("after", "", None).await?;
+    scene.archive.wait_for(&scene.primary).await?;
+    let (_, expected) = read_keys(&client).await?;
+    let report = scene.promote(&[]).await?;
+    let (_, found) = read_keys(&scene.standby.client().await?).await?;
+    ensure!(values(found) == values(expected), "{report}");
+    Ok(())
+}
+
+/// No event of the standby's last revision is archived, so only the base can vouch for the watch.
+async fn promote_at_first_base(replicated: &str, archived: &str) -> Result<Value> {
+    let (mut primary, standby) = clusters(Version::V3_6, Version::V3_6).await?;
+    primary.client().await?.put("key", replicated, None).await?;
+    let earlier = Archive::in_directory()?;
+    let mut syncer = earlier.watch(&primary, Some(&standby)).await?;
+    wait_in_sync(&mut syncer, &primary).await?;
+    syncer.kill()?;
+    primary.kill_all()?;
+    primary.rebuild().await?;
+    primary.wait_ready().await?;
+    primary.client().await?.put("key", archived, None).await?;
+    let archive = Archive::in_directory()?;
+    let syncer = archive.watch(&primary, None).await?;
+    primary.client().await?.put("late", "", None).await?;
+    archive.wait_for(&primary).await?;
+    let mut scene = Scene {
+        archive,
+        primary,
+        standby,
+        syncer,
+    };
+    scene.standby.kill(0)?;
+    scene.promote(&[]).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_watch_is_recovered_if_its_base_has_the_standbys_keys() -> Result<()> {
+    let report = Box::pin(promote_at_first_base("value", "value")).await?;
+    ensure!(report["revision"] == 3, "{report}");
+    step(&report, "recovered-from-archive").map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_watch_of_another_history_is_only_reported() -> Result<()> {
+    let report = Box::pin(promote_at_first_base("value", "other")).await?;
+    ensure!(report["revision"] == 2, "{report}");
+    step(&report, "archived-writes-missing").map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn writes_that_are_not_recovered_are_counted_and_restorable() -> Result<()> {
     let mut scene = Box::pin(Scene::after_outage(Source::Raft, 20)).await?;
     let report = scene.promote(&["--accept-loss"]).await?;

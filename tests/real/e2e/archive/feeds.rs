@@ -224,6 +224,13 @@ async fn an_abandoned_site_is_not_restored_as_the_latest_state() -> Result<()> {
     sites.put(Berlin, "abandoned").await?;
     archive.wait_for(&sites[Berlin]).await?;
     sites[Berlin].kill(0)?;
+    let preview = sites
+        .try_run("promote --to paris --as-is --dry-run")
+        .await?;
+    assert_contains_all(
+        &String::from_utf8(preview.stderr)?,
+        &["THE ARCHIVE HAS", "restore.md"],
+    )?;
     sites.report("promote --to paris --as-is").await?;
     eventually("the new timeline is linked", PATIENCE, async || {
         let listing = archive.text(&["archive"]).await?;
@@ -235,4 +242,35 @@ async fn an_abandoned_site_is_not_restored_as_the_latest_state() -> Result<()> {
     let printed = String::from_utf8(refusal.stderr)?;
     ensure!(printed.contains("timeline-ambiguous"), "{printed}");
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_standby_that_is_unusable_at_a_restart_does_not_end_the_archive() -> Result<()> {
+    let (primary, mut standby) = clusters(Version::V3_6, Version::V3_6).await?;
+    let archive = Archive::in_directory()?;
+    let mut syncer = archive.watch(&primary, Some(&standby)).await?;
+    syncer.kill()?;
+    standby.kill_all()?;
+    standby.rebuild().await?;
+    standby.wait_ready().await?;
+    standby.client().await?.put("foreign", "", None).await?;
+
+    // Without an earlier archive, the error is a mistake in the configuration.
+    let unused = Archive::in_directory()?;
+    let mut first = unused
+        .instance_of(Source::Watch, &primary, Some(&standby))?
+        .spawn()?;
+    ensure!(first.wait_exit(PATIENCE).await? == Some(14));
+
+    syncer.respawn()?;
+    primary.client().await?.put("later", "", None).await?;
+    archive.wait_for(&primary).await?;
+    let is_halted = |status: &Value| status["phase"] == "halted";
+    syncer.wait_status("halted", PATIENCE, is_halted).await?;
+    standby.client().await?.delete("foreign", None).await?;
+    eventually("replication resumes", PATIENCE, async || {
+        ensure!(standby.client().await?.get("later", None).await?.count() == 1);
+        Ok(())
+    })
+    .await
 }

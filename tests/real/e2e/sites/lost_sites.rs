@@ -3,11 +3,17 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use etcd_syncer::exit::Cause;
+use etcd_syncer::ledger::checkpoint::Checkpoint;
+use etcd_syncer::pipeline::reserved;
 use serde_json::json;
 
 use super::{configured, failing_status};
 use crate::harness::Site::{Berlin, Paris};
-use crate::harness::{META_PREFIX, NamedSites, STREAM, Source, Version, assert_aligned, read_keys};
+use crate::harness::{
+    META_PREFIX, NamedSites, PATIENCE, STREAM, Source, Version, assert_aligned, assert_fails,
+    eventually, read_keys,
+};
 
 async fn paris_returns_with_a_lost_write(sites: &mut NamedSites) -> Result<()> {
     sites.kill_instance(0);
@@ -91,8 +97,7 @@ async fn each_site_is_lost_and_rejoins_and_one_is_retired() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_failed_hook_is_repeatable_and_an_unfinished_rejoin_is_not_called_current() -> Result<()>
-{
+async fn a_failed_hook_is_repeatable_and_an_unfinished_rejoin_needs_consent() -> Result<()> {
     let mut sites = configured(Version::V3_6, Source::Raft).await?;
     sites.protect_paris().await?;
     // The hook cannot append to a directory.
@@ -112,8 +117,64 @@ async fn a_failed_hook_is_repeatable_and_an_unfinished_rejoin_is_not_called_curr
         .interrupt("rejoin paris --yes", "checkpoint-written")
         .await?;
     sites[Berlin].kill(0)?;
-    let preview = sites.try_run("promote --to paris --dry-run").await?;
-    let printed = String::from_utf8(preview.stderr)?;
-    ensure!(printed.contains("NOT FINISHED ITS REJOIN"), "{printed}");
-    Ok(())
+    let refusal = sites.try_run("promote --to paris --yes").await?;
+    assert_fails(
+        &refusal,
+        Cause::CannotResume.exit_code().into(),
+        "rejoin-unfinished",
+    )?;
+
+    sites.restart_instance(0)?;
+    sites
+        .wait_role(Paris, "rejoining", "has_checkpoint")
+        .await?;
+    let advice = failing_status(&sites, "promoted").await?;
+    sites.paste(&advice, &["promote", "--accept-loss"]).await?;
+    sites.assert_hooks(&[Berlin, Paris])?;
+    ensure!(!sites.has(Paris, "later").await?);
+    sites.put(Paris, "accepted").await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_unfinished_rejoin_is_promoted_after_the_primary_was_emptied() -> Result<()> {
+    let mut sites = configured(Version::V3_6, Source::Raft).await?;
+    sites.protect_paris().await?;
+    sites.report("switch --to berlin").await?;
+    sites.kill_instance(0);
+    sites
+        .interrupt("rejoin paris --yes", "checkpoint-written")
+        .await?;
+    sites.empty(Berlin).await?;
+    sites.restart_instance(0)?;
+    let advice = failing_status(&sites, "roles_undecided").await?;
+    sites
+        .paste(&advice, &["promote", "--force", "--accept-loss"])
+        .await?;
+    ensure!(sites.has(Paris, "first").await?);
+    sites.assert_hooks(&[Berlin, Paris])
+}
+
+/// The second instance is attached while the first is active, as in the manual.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_rebuilt_site_rejoins_with_all_instances() -> Result<()> {
+    let mut sites = configured(Version::V3_6, Source::Raft).await?;
+    sites.configure_instance(Source::Raft, "")?;
+    sites.protect_paris().await?;
+    eventually("the checkpoint lists both", PATIENCE, async || {
+        sites.wait_protected(Paris).await?;
+        let (_, keys) = read_keys(&sites[Berlin].client().await?).await?;
+        let stored = &keys[&reserved::checkpoint_key(STREAM)[..]];
+        let holder = Checkpoint::decode(&stored.value)?.holder;
+        ensure!(holder.is_some_and(|holder| holder.others.len() == 1));
+        Ok(())
+    })
+    .await?;
+    sites[Paris].kill(0)?;
+    sites.report("promote --to berlin").await?;
+    sites.seed(Paris).await?;
+    let printed = sites.run("rejoin paris --yes").await?;
+    ensure!(!printed.contains("attach"), "{printed}");
+    ensure!(sites.learners(Berlin).await? == [2]);
+    sites.kill_instance(0);
+    sites.wait_protected(Berlin).await
 }
