@@ -235,7 +235,17 @@ impl Catalog {
         };
         let (earlier, later): (Vec<_>, Vec<_>) =
             self.usable_ranges().into_iter().partition(starts_earlier);
-        let before = earlier.last().map(|it| format!("{} (earlier)", it.until));
+        // Of two joined timelines, the one that starts later may end earlier.
+        let before = earlier.last().map(|last| {
+            let overlapping = earlier.iter().filter(|other| {
+                other.timeline() != last.timeline()
+                    && self.are_joined(other.timeline(), last.timeline())
+            });
+            let until = overlapping
+                .map(|other| other.until)
+                .fold(last.until, Ord::max);
+            format!("{until} (earlier)")
+        });
         let after = later.iter().map(Range::from).min();
         let nearest = before
             .into_iter()

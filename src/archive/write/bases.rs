@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::archiver::Archiver;
-use super::fetch_base::{Fetch, Fetched};
+use super::fetch_base::{Description, Fetched, Snapshot};
 use super::pace::Pace;
 use super::recording::Recording;
 use super::seam::{self, StoredSegment};
@@ -19,6 +19,8 @@ use crate::exit::Fatal;
 use crate::text::message;
 
 const RETRY_AFTER: Duration = Duration::from_secs(4);
+/// A store that has not accepted the first segment of a watch by then is unavailable.
+const FIRST_UPLOAD_WITHIN: Duration = Duration::from_secs(5);
 
 pub(super) struct BaseKeeper {
     pub(super) archiver: Arc<Archiver>,
@@ -41,33 +43,100 @@ impl BaseKeeper {
         }))
     }
 
-    /// Acts only after an upload, so it takes no snapshot while the store is unavailable.
+    /// Acts only after an upload, so it takes at most one snapshot while the store is unavailable.
     async fn run(&self) {
         let status = &self.archiver.inventory.status;
         let mut changes = self.archiver.inventory.catalog.subscribe();
         let mut pace = self.archiver.pace.lock().await;
+        let mut early = Box::pin(self.snapshot_if_store_is_down(&mut pace)).await;
         let mut failures = 0;
         loop {
             changes.mark_unchanged();
             if self.archiver.has_uploaded_since(self.recording.started) && self.why_due().is_some()
             {
-                sleep_until(pace.next).await;
-                let stored = Box::pin(self.store_base(&mut pace, failures)).await;
-                let stored = stored.map_err(|error| {
-                    message!["cannot store a base: ", self.archiver.complete(error)]
-                });
-                if Task::Base.report(status, stored).is_none() {
+                if early.is_none() {
+                    sleep_until(pace.next).await;
+                }
+                let stored = Box::pin(self.store_base(&mut early, &mut pace, failures)).await;
+                if let Err(error) = stored {
+                    self.report_failure(error);
                     failures += 1;
                     sleep(RETRY_AFTER * failures.min(8)).await;
+                } else {
+                    Task::Base.report(status, Ok::<_, Fatal>(()));
                 }
                 continue;
             }
             failures = 0;
+            early.take_if(|_| self.has_base());
             Task::Base.report(status, Ok::<_, Fatal>(()));
             if changes.changed().await.is_err() {
                 return;
             }
         }
+    }
+
+    /// Only the first base of a watch has the revisions before that watch. By the time the store
+    /// returns, the primary may have compacted them, or may be lost.
+    async fn snapshot_if_store_is_down(&self, pace: &mut Pace) -> Option<Snapshot> {
+        let is_waiting =
+            || !self.has_base() && !self.archiver.has_uploaded_since(self.recording.started);
+        if !self.recording.timeline.is_watch() {
+            return None;
+        }
+        let mut changes = self.archiver.inventory.catalog.subscribe();
+        let mut due = pace.next.max(self.recording.started + FIRST_UPLOAD_WITHIN);
+        let mut failures = 0;
+        while is_waiting() {
+            if timeout_at(due, changes.changed()).await.is_ok() {
+                continue;
+            }
+            let _disk = self.archiver.loader.disk.lock().await;
+            match Box::pin(self.take_snapshot(pace, failures)).await {
+                Ok(snapshot) => {
+                    self.recording.catch_up().await;
+                    tracing::info!(
+                        event = "base-kept",
+                        "keeping a base in --data-dir until the store accepts it"
+                    );
+                    return Some(snapshot);
+                }
+                Err(error) => self.report_failure(error),
+            }
+            failures += 1;
+            due = pace
+                .next
+                .max(Instant::now() + RETRY_AFTER * failures.min(8));
+        }
+        None
+    }
+
+    fn report_failure(&self, error: Fatal) {
+        let error = message!["cannot store a base: ", self.archiver.complete(error)];
+        Task::Base.report::<()>(&self.archiver.inventory.status, Err(error));
+    }
+
+    fn has_base(&self) -> bool {
+        let catalog = self.archiver.inventory.catalog.borrow();
+        catalog.bases_of(self.recording.timeline).next().is_some()
+    }
+
+    async fn take_snapshot(&self, pace: &mut Pace, failures: u32) -> Result<Snapshot, Fatal> {
+        let member = self
+            .recording
+            .snapshots
+            .choose_member(failures as usize)
+            .await?;
+        let started = Instant::now();
+        let clock = &self.archiver.settings.clock;
+        let taken = Box::pin(Snapshot::take(
+            &*member,
+            &self.archiver.loader.scratch,
+            clock,
+        ))
+        .await;
+        pace.note_snapshot(started, Instant::now());
+        taken
     }
 
     fn why_due(&self) -> Option<BaseReason> {
@@ -80,7 +149,13 @@ impl BaseKeeper {
         )
     }
 
-    async fn store_base(&self, pace: &mut Pace, failures: u32) -> Result<(), Fatal> {
+    /// Uses the snapshot `early`, if there is one.
+    async fn store_base(
+        &self,
+        early: &mut Option<Snapshot>,
+        pace: &mut Pace,
+        failures: u32,
+    ) -> Result<(), Fatal> {
         let inventory = &self.archiver.inventory;
         // The previously active instance may have closed the gap.
         if failures == 0 {
@@ -91,30 +166,27 @@ impl BaseKeeper {
         };
         self.announce_timeline().await?;
         let timeline = self.recording.timeline;
-        let fetch = Fetch {
+        let description = Description {
             timeline,
             is_first: reason == BaseReason::Gap,
             seam: Box::pin(seam::find(inventory, &self.archiver.loader, timeline)).await,
-            scratch: &self.archiver.loader.scratch,
-            clock: &self.archiver.settings.clock,
         };
-        let member = self
-            .recording
-            .snapshots
-            .choose_member(failures as usize)
-            .await?;
+        let is_confirmed = early.is_some();
         let disk = self.archiver.loader.disk.lock().await;
-        let started = Instant::now();
-        let fetched = Box::pin(fetch.run(&*member)).await;
-        drop(disk);
-        pace.note_snapshot(started, Instant::now());
+        let snapshot = match early.take() {
+            Some(snapshot) => snapshot,
+            None => Box::pin(self.take_snapshot(pace, failures)).await?,
+        };
         let Fetched {
             base,
             file,
             backlog,
-        } = fetched?;
+        } = Box::pin(snapshot.into_base(description, &self.archiver.loader.scratch)).await?;
+        drop(disk);
         // Had the primary been restored before the snapshot, the feed would not continue now.
-        self.recording.catch_up().await;
+        if !is_confirmed {
+            self.recording.catch_up().await;
+        }
         let store = inventory.store.patient();
         for StoredSegment { segment, content } in &backlog {
             let tag = self
@@ -143,13 +215,7 @@ impl BaseKeeper {
     async fn announce_timeline(&self) -> Result<(), Fatal> {
         let inventory = &self.archiver.inventory;
         let timeline = self.recording.timeline;
-        if inventory
-            .catalog
-            .borrow()
-            .bases_of(timeline)
-            .next()
-            .is_some()
-        {
+        if self.has_base() {
             return Ok(());
         }
         let origin = Origin::Pending;

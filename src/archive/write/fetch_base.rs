@@ -37,12 +37,18 @@ pub struct Applied {
     pub database_bytes: u64,
 }
 
-pub(super) struct Fetch<'a> {
+/// A snapshot in a temporary file.
+pub(super) struct Snapshot {
+    file: File,
+    applied: Applied,
+    time: Timestamp,
+}
+
+/// What makes a snapshot a base.
+pub(super) struct Description {
     pub(super) timeline: Timeline,
     pub(super) is_first: bool,
     pub(super) seam: Option<Seam>,
-    pub(super) scratch: &'a Scratch,
-    pub(super) clock: &'a Clock,
 }
 
 pub(super) struct Fetched {
@@ -52,28 +58,36 @@ pub(super) struct Fetched {
     pub(super) backlog: Vec<StoredSegment>,
 }
 
-impl Fetch<'_> {
-    pub(super) async fn run(self, member: &dyn SnapshotMember) -> Result<Fetched, Fatal> {
-        let failed = |error: io::Error| self.scratch.failed(&error);
-        let (ScratchFile(saved), _) = self.scratch.create().map_err(failed)?.into_parts();
-        let compressed = self.scratch.create().map_err(failed)?;
+impl Snapshot {
+    pub(super) async fn take(
+        member: &dyn SnapshotMember,
+        scratch: &Scratch,
+        clock: &Clock,
+    ) -> Result<Self, Fatal> {
+        let failed = |error: io::Error| scratch.failed(&error);
+        let (ScratchFile(file), _) = scratch.create().map_err(failed)?.into_parts();
         let applied = member.applied().await?;
-        check_space(&saved, applied.database_bytes).map_err(failed)?;
-        member.save(saved.try_clone().map_err(failed)?).await?;
-        let time = self.clock.now();
-        let description = Description {
-            timeline: self.timeline,
-            is_first: self.is_first,
-            seam: self.seam,
+        check_space(&file, applied.database_bytes).map_err(failed)?;
+        member.save(file.try_clone().map_err(failed)?).await?;
+        Ok(Self {
+            file,
             applied,
-            time,
-        };
-        let scratch = self.scratch.clone();
+            time: clock.now(),
+        })
+    }
+
+    pub(super) async fn into_base(
+        self,
+        description: Description,
+        scratch: &Scratch,
+    ) -> Result<Fetched, Fatal> {
+        let compressed = scratch.create().map_err(|error| scratch.failed(&error))?;
+        let scratch = scratch.clone();
         let preparing = tokio::task::spawn_blocking(move || {
-            let (base, backlog) = description.of(&saved).map_err(|error| {
+            let (base, backlog) = description.of(&self).map_err(|error| {
                 Fatal::new(Cause::Failed, format!("cannot read the snapshot: {error}"))
             })?;
-            let stored = compress(&saved, compressed).and_then(|file| {
+            let stored = compress(&self.file, compressed).and_then(|file| {
                 let bytes = file.metadata()?.len();
                 let base = Object::new(description.timeline, base, hash(&file)?, bytes);
                 Ok(Fetched {
@@ -88,34 +102,25 @@ impl Fetch<'_> {
     }
 }
 
-/// What is known about a snapshot before it is read.
-struct Description {
-    timeline: Timeline,
-    is_first: bool,
-    seam: Option<Seam>,
-    applied: Applied,
-    time: Timestamp,
-}
-
 impl Description {
-    fn of(&self, saved: &File) -> io::Result<(Base, Vec<StoredSegment>)> {
-        let database = DbFile::of(saved.try_clone()?)?;
+    fn of(&self, snapshot: &Snapshot) -> io::Result<(Base, Vec<StoredSegment>)> {
+        let database = DbFile::of(snapshot.file.try_clone()?)?;
         if snapshot::check_hash(&database).map_err(io::Error::other)? != FileForm::Saved {
             return Err(io::Error::other("the snapshot is incomplete"));
         }
         let contents = snapshot::read(&database).map_err(io::Error::other)?;
         let index = if self.timeline.is_watch() {
             RaftIndex(contents.revision.0.unsigned_abs())
-        } else if contents.revision >= self.applied.revision {
+        } else if contents.revision >= snapshot.applied.revision {
             // The database's own index may omit the entries after the last write. Its revision
             // shows whether it has those writes, even if a load balancer has chosen another member.
-            contents.raft.index.max(self.applied.index)
+            contents.raft.index.max(snapshot.applied.index)
         } else {
             contents.raft.index
         };
         let mut base = Base {
             index,
-            time: self.time,
+            time: snapshot.time,
             revision: contents.revision,
             is_first: self.is_first,
         };

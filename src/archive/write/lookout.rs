@@ -12,6 +12,7 @@ use super::current_primary::CurrentPrimary;
 use super::other_instances::{OtherInstances, Sighting};
 use super::status::Task;
 use crate::archive::object::{Object, Segment};
+use crate::archive::range::Head;
 use crate::archive::time::SEGMENT_STEP_MAX;
 use crate::etcd::ids::ClusterId;
 use crate::exit::Fatal;
@@ -72,7 +73,7 @@ impl Lookout {
         let sighting = self
             .last_sighting(head.cluster)
             .filter(|sighting| sighting.at >= started);
-        others.observe(sighting, head, now);
+        others.observe(sighting, head, self.is_stored(head), now);
         others.is_neglected |= is_complete && others.is_overdue(now);
         Ok(others)
     }
@@ -117,6 +118,17 @@ impl Lookout {
             at: *at,
         });
         sightings.max_by_key(|sighting| (sighting.at, sighting.timeline.feed))
+    }
+
+    fn is_stored(&self, head: Head) -> bool {
+        let catalog = self.archiver.inventory.catalog.borrow();
+        catalog.segments.iter().any(|segment| {
+            let position = match segment.timeline.is_watch() {
+                true => head.revision.0.unsigned_abs(),
+                false => head.index.0,
+            };
+            segment.timeline.cluster == head.cluster && segment.content.last.0 >= position
+        })
     }
 
     fn is_current(&self, cluster: ClusterId) -> bool {

@@ -50,12 +50,24 @@ impl OtherInstances {
     }
 
     /// `head` must be read after the listing, so that a later write is in no listed segment.
-    pub(super) fn observe(&mut self, sighting: Option<Sighting>, head: Head, now: Instant) {
+    /// `is_stored` is true if a listed segment reaches `head`.
+    pub(super) fn observe(
+        &mut self,
+        sighting: Option<Sighting>,
+        head: Head,
+        is_stored: bool,
+        now: Instant,
+    ) {
+        let mut has_write = !is_stored;
         if sighting.is_some() && sighting != self.sighting {
             self.sighting = sighting;
             self.due = now + SEGMENT_STEP_MAX;
             self.is_neglected = false;
-        } else if head.revision != self.head.revision {
+        } else {
+            // A segment of an earlier history may reach any revision.
+            has_write |= head.revision != self.head.revision;
+        }
+        if has_write {
             self.due = self.due.min(now + WRITE_STORED_WITHIN);
         }
         self.head = head;
@@ -95,11 +107,21 @@ mod tests {
         });
         let mut others = OtherInstances::new(head(1), false, start);
         assert!(others.is_overdue(after(12)));
-        others.observe(sighting, head(2), start);
-        others.observe(sighting, head(2), after(10));
+        others.observe(sighting, head(2), true, start);
+        others.observe(sighting, head(2), true, after(10));
         assert!(!others.is_overdue(after(44)) && others.is_overdue(after(45)));
-        others.observe(sighting, head(3), after(20));
-        others.observe(sighting, head(4), after(25));
+        others.observe(sighting, head(3), true, after(20));
+        others.observe(sighting, head(4), true, after(25));
         assert!(!others.is_overdue(after(31)) && others.is_overdue(after(32)));
+    }
+
+    #[test]
+    fn a_write_from_before_the_first_observation_is_due_soon() {
+        let start = Instant::now();
+        let mut others = OtherInstances::new(head(5), true, start);
+        others.observe(None, head(5), true, start);
+        assert!(!others.is_overdue(start + WRITE_STORED_WITHIN));
+        others.observe(None, head(5), false, start);
+        assert!(others.is_overdue(start + WRITE_STORED_WITHIN));
     }
 }

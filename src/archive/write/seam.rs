@@ -125,9 +125,9 @@ impl Seam {
                     revision,
                     replicated,
                 } = opening;
-                // After a failover that lost writes, the two states differ.
-                let is_same_state = replicated.revision == self.revision
-                    || replicated.frozen.is_some() && replicated.revision < self.revision;
+                // Only a freeze shows that the primary accepted no write after the archive's end.
+                let is_same_state =
+                    replicated.frozen.is_some() && replicated.revision <= self.revision;
                 (
                     revision,
                     replicated.primary == self.cluster && is_same_state,

@@ -9,7 +9,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::recovery_room::Room;
 use crate::archive::read::{LaterWrites, Remainder};
-use crate::archive::{Object, Segment, Timeline};
+use crate::archive::{Object, Segment, Timeline, Timestamp};
 use crate::command::switchover::context::clusters::Clusters;
 use crate::command::switchover::report::step_timings::Steps;
 use crate::etcd::ids::{MemberId, Revision};
@@ -28,6 +28,7 @@ use crate::text::{Command, message, without_hints};
 
 /// The segments that are in memory at once.
 const SEGMENTS_AT_ONCE: usize = 32;
+const GAP: &str = "the archive has a gap before them";
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct FromArchive {
@@ -43,8 +44,11 @@ struct Recovery<'a> {
     archive: LaterWrites,
     checkpoint: Checkpoint,
     result: FromArchive,
-    /// Why the last attempt has not recovered everything.
-    obstacle: String,
+    /// What has stopped the recovery at the standby's present position. Later attempts fail too,
+    /// but only as a consequence.
+    obstacle: Option<String>,
+    /// When the standby last had the primary's users, unless the log has brought later ones.
+    users_as_of: Timestamp,
     /// The revision up to which the standby was compacted to make room.
     compacted: Option<i64>,
 }
@@ -79,9 +83,10 @@ pub(crate) async fn recover_from_archive(
     let mut recovery = Box::new(Recovery {
         clusters,
         archive,
+        users_as_of: Timestamp(checkpoint.time.saturating_mul(1000)),
         checkpoint,
         result: FromArchive::default(),
-        obstacle: "the archive has a gap before them".to_owned(),
+        obstacle: None,
         compacted: None,
     });
     let missing = Box::pin(recovery.run()).await;
@@ -106,7 +111,7 @@ pub(crate) async fn recover_from_archive(
             let restore = restore
                 .option("archive", &location)
                 .option("stream", &clusters.stream);
-            let obstacle = &recovery.obstacle;
+            let obstacle = recovery.obstacle.as_deref().unwrap_or(GAP);
             let text = message![
                 "THE STANDBY LACKS {amount} that the archive has, because {obstacle}; hint: get \
                  the primary's last state with ",
@@ -199,20 +204,25 @@ impl Recovery<'_> {
         } else if !self.checkpoint.is_consistent() {
             "a snapshot is half installed"
         } else if remainder.segments.is_empty() {
-            "the archive has a gap before them"
+            GAP
         } else {
             return true;
         };
-        obstacle.clone_into(&mut self.obstacle);
+        self.obstacle.get_or_insert_with(|| obstacle.to_owned());
         false
     }
 
     /// Even a failed attempt may have advanced the standby.
     async fn note(&mut self, written: Result<(), Fatal>) -> Result<(), Fatal> {
-        if let Err(error) = written {
-            self.obstacle = without_hints(&error.message).to_string();
+        let reached = read_checkpoint(self.clusters).await?;
+        if reached.revision != self.checkpoint.revision {
+            self.obstacle = None;
         }
-        self.checkpoint = read_checkpoint(self.clusters).await?;
+        self.checkpoint = reached;
+        if let Err(error) = written {
+            self.obstacle
+                .get_or_insert_with(|| without_hints(&error.message).to_string());
+        }
         Ok(())
     }
 
@@ -294,16 +304,20 @@ impl Recovery<'_> {
         if self.result.recovered == 0 {
             return;
         }
-        let limit = match self.checkpoint.source.traits().has_raft_index {
-            true => "",
-            false => "; a watch has recorded no change of users or roles",
-        };
         let entries = pluralize(self.result.recovered, "entry");
         let revision = self.checkpoint.revision;
         steps.progress(
             "recovered-from-archive",
-            format!("recovered {entries} from the archive, up to revision {revision}{limit}"),
+            format!("recovered {entries} from the archive, up to revision {revision}"),
         );
+        if !self.checkpoint.source.traits().has_raft_index {
+            let text = format!(
+                "USERS, ROLES AND THE AUTH SETTING MAY BE OUTDATED, because a watch cannot record \
+                 them; hint: repeat any change of them since {}",
+                self.users_as_of
+            );
+            steps.warning("archived-users-unknown", text);
+        }
     }
 }
 

@@ -101,6 +101,7 @@ async fn recovers_everything(source: Source, writes: usize) -> Result<()> {
     let report = scene.promote(&[]).await?;
     ensure!(step(&report, "standby-compacted").is_ok() == (source == Source::Watch));
     step(&report, "recovered-from-archive")?;
+    step(&report, "archived-users-unknown")?;
     ensure!(
         report["revision"] == revision && step(&report, "archived-writes-missing").is_err(),
         "{report}"
@@ -242,4 +243,83 @@ async fn an_archive_that_is_not_mounted_is_reported() -> Result<()> {
     let _mounted = std::mem::replace(&mut scene.archive, Archive::in_directory()?);
     let report = scene.promote(&[]).await?;
     step(&report, "archive-not-checked").map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn writes_that_neither_the_standby_nor_the_archive_has_leave_a_gap() -> Result<()> {
+    let (mut primary, standby) = clusters(Version::V3_6, Version::V3_6).await?;
+    let archive = Archive::in_directory()?;
+    let mut syncer = archive.attach(&primary, Some(&standby), &[]).await?;
+    primary.client().await?.put("replicated", "", None).await?;
+    archive.wait_for(&primary).await?;
+    wait_in_sync(&mut syncer, &primary).await?;
+    syncer.kill()?;
+    primary.client().await?.put("lost", "", None).await?;
+    primary.kill(0)?;
+    report("promote", &standby, &["--yes"]).await?;
+    let _syncer = archive.watch(&standby, None).await?;
+    archive.wait_for(&standby).await?;
+    let listing = archive.json(&["archive"]).await?;
+    ensure!(listing["gaps"][0].is_object(), "{listing}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_store_that_is_lost_with_the_standby_gets_every_write_when_both_return() -> Result<()> {
+    let (primary, mut standby) = clusters(Version::V3_6, Version::V3_6).await?;
+    let mut s3 = S3::start().await?;
+    let archive = Archive::at(s3.url_via(&s3.endpoint()))?;
+    let mut syncer = archive.attach(&primary, Some(&standby), &[]).await?;
+    wait_in_sync(&mut syncer, &primary).await?;
+    standby.kill(0)?;
+    s3.process.kill()?;
+    let mut client = primary.client().await?;
+    for number in 0..700 {
+        client
+            .put(format!("late/{}", number % 50), number.to_string(), None)
+            .await?;
+    }
+    syncer.wait_logged("base-kept").await?;
+    let (_, expected) = read_keys(&client).await?;
+    let mut scene = Scene {
+        archive,
+        primary,
+        standby,
+        syncer,
+    };
+    scene.primary.kill(0)?;
+    s3.restart().await?;
+    eventually("the kept base is stored", PATIENCE, async || {
+        ensure!(scene.syncer.events("base-stored")?.len() == 2);
+        Ok(())
+    })
+    .await?;
+    let report = scene.promote(&[]).await?;
+    let (_, found) = read_keys(&scene.standby.client().await?).await?;
+    ensure!(values(found) == values(expected), "{report}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_entry_that_stops_a_recovery_is_reported_as_its_cause() -> Result<()> {
+    let standby = Cluster::builder(Version::V3_6).extra_args(["--max-request-bytes=200000"]);
+    let (mut primary, standby) = clusters(Version::V3_6, standby).await?;
+    let archive = Archive::in_directory()?;
+    let mut syncer = archive.attach(&primary, Some(&standby), &[]).await?;
+    wait_in_sync(&mut syncer, &primary).await?;
+    let mut client = primary.client().await?;
+    client.put("large", vec![1; 900_000], None).await?;
+    syncer.wait_logged("archive-watch-started").await?;
+    client.put("later", "", None).await?;
+    archive.wait_for(&primary).await?;
+    syncer.kill()?;
+    primary.kill(0)?;
+    let url = format!("--archive={}", archive.url);
+    let report = report("promote", &standby, &["--yes", &url]).await?;
+    let warning = step(&report, "archived-writes-missing")?;
+    ensure!(
+        warning.contains("too large") && !warning.contains("gap"),
+        "{warning}"
+    );
+    Ok(())
 }
