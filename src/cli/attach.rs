@@ -120,9 +120,11 @@ pub(super) fn attach(args: Attach, file: Option<&ConfigFile>) -> Result<Exit, Fa
             .as_ref()
             .and_then(|change| change.replacement)
         {
+            // The instances of two sites start over by themselves.
+            _ if attaching.config.standby_site().is_some() => "",
             Some(Replacement::UpdateMakesVoter) => " RESTART THE OTHER INSTANCES.",
             Some(Replacement::RanWithoutStandby) => " An instance of the old learner now exits.",
-            None => "",
+            Some(Replacement::AheadOfStandby) | None => "",
         };
         let text = format!(
             "\nLearner {member} is attached.{restart} Start `etcd-syncer run` with the same \

@@ -162,7 +162,7 @@ impl Command {
             }
             Self::Undo(_) => Wanted::FromPrimary,
             Self::History(_) => Wanted::FromPrimaryIfAny,
-            Self::Detach(_) => Wanted::FromFollowed,
+            Self::Detach(_) => Wanted::FromPrimary,
             Self::Run(_)
             | Self::Status(_)
             | Self::Config(_)

@@ -27,8 +27,6 @@ pub(super) enum Wanted<'a> {
     FromPrimary,
     /// The command works without a cluster too.
     FromPrimaryIfAny,
-    /// From the site that has the learner.
-    FromFollowed,
 }
 
 #[derive(Debug, clap::Args)]
@@ -124,7 +122,6 @@ pub(super) fn choose(wanted: &Wanted<'_>, sources: &Sources) -> Result<End, Fata
         Wanted::ToPrimary => |survey| survey.roles().primary().map(End::other),
         Wanted::FromPrimary => |survey| survey.roles().primary(),
         Wanted::FromPrimaryIfAny => |survey| survey.roles().primary().or(Some(End::Source)),
-        Wanted::FromFollowed => Survey::followed,
     };
     let Some(pair) = Pair::of(sources)? else {
         return Ok(End::Source);

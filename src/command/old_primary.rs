@@ -7,7 +7,7 @@ use tokio::time::Instant;
 use super::primary_status::Status;
 use super::renewal_detection::Observation;
 use crate::client::{Cluster, Failure};
-use crate::etcd::ids::LeaseId;
+use crate::etcd::ids::{ClusterId, LeaseId};
 use crate::ledger::HistorySample;
 use crate::ledger::checkpoint::Checkpoint;
 use crate::pipeline::reserved;
@@ -50,11 +50,19 @@ impl Replaced<'_> {
         if let Some(identity) = self.by_records() {
             return Ok(identity);
         }
-        // A restore with a new cluster token changes the id. Another standby of the old primary and
-        // a copy of the new primary have the same data, but also the records of a stream.
-        let is_old_primary = cluster.is_old_primary(self.sample, self.last).await?
-            && (status.cluster == self.last.primary
-                || !self.sample.0.is_empty() && stream_names(cluster).await?.is_empty());
+        let has_old_id = status.cluster == self.last.primary;
+        let is_old_primary = if self.survey.has_names {
+            // The name stands unless both the id and the keys are known to be others.
+            has_old_id
+                || self.last.primary == ClusterId::default()
+                || cluster.is_old_primary(self.sample, self.last).await?
+        } else {
+            // A restore with a new cluster token changes the id. Another standby of the old primary
+            // and a copy of the new primary have the same data, but also the records of a stream.
+            cluster.is_old_primary(self.sample, self.last).await?
+                && (has_old_id
+                    || !self.sample.0.is_empty() && stream_names(cluster).await?.is_empty())
+        };
         Ok(if is_old_primary {
             Identity::OldPrimary
         } else {
@@ -62,7 +70,7 @@ impl Replaced<'_> {
         })
     }
 
-    /// A named site is the old primary whatever data it has. Other addresses may have been reused.
+    /// `None` for a cluster without records, whose addresses may have been reused.
     fn by_records(&self) -> Option<Identity> {
         let old = self.survey.contents(End::Source);
         match self.survey.roles() {
@@ -83,8 +91,7 @@ impl Replaced<'_> {
                 Some(Identity::Rejoined)
             }
             Roles::Replaced(End::Target) | Roles::Presumed(_) | Roles::Undecided => {
-                (self.survey.has_names || old == Some(Contents::Promoted))
-                    .then_some(Identity::OldPrimary)
+                (old == Some(Contents::Promoted)).then_some(Identity::OldPrimary)
             }
         }
     }

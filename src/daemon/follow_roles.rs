@@ -18,7 +18,7 @@ use crate::ledger::checkpoint::Checkpoint;
 use crate::replica::resync;
 use crate::roles::{Contents, End, Roles, SiteState, Survey};
 use crate::source::{Control, Event};
-use crate::status::Phase;
+use crate::status::{Board, Phase};
 
 const READ_EVERY: Duration = Duration::from_secs(1);
 /// While replication runs, and notices a promotion by itself.
@@ -176,8 +176,11 @@ impl Instance {
             let stop = &instance.env.shutdown;
             let _stopping = stop.drop_guard_ref();
             let ending = async {
-                self.wait_for(|survey| turn.is_ended_by(survey).then_some(()))
-                    .await;
+                tokio::select! {
+                    biased;
+                    () = self.wait_for(|survey| turn.is_ended_by(survey).then_some(())) => {}
+                    () = until_halted_learner_is_removed(instance.env.board()) => {}
+                }
                 stop.cancel();
                 std::future::pending::<Infallible>().await
             };
@@ -226,6 +229,21 @@ impl Instance {
             .report(Event::Halted(Halt::new(error.cause, &error)));
         stop.run_until_cancelled(sleep(RETRY_AFTER_ERROR)).await;
         Ok(Exit::Stopped(error.cause))
+    }
+}
+
+/// Replacing the learner is the remedy for some halts, and a halted learner receives nothing more.
+async fn until_halted_learner_is_removed(board: &Board) {
+    loop {
+        sleep(READ_EVERY).await;
+        let is_halted = matches!(*board.phase.borrow(), Phase::Halted(_));
+        let joined = board.joined.borrow();
+        let is_removed = joined
+            .as_ref()
+            .is_some_and(|joined| joined.transport.removed_by().borrow().is_some());
+        if is_halted && is_removed {
+            return;
+        }
     }
 }
 

@@ -136,8 +136,11 @@ impl Survey {
         let is_allowed = self.roles() == Roles::Protected(Source)
             || self.state(Source).is_none()
             || self.state(Source).is_some_and(is_free) && self.state(Target).is_none_or(is_new);
+        let is_misnamed = [&self.source, &self.target]
+            .iter()
+            .any(|site| site.reading.as_ref().is_err_and(|error| error.is_misnamed));
         self.require(
-            is_allowed && !is_swapped,
+            is_allowed && !is_swapped && !is_misnamed,
             &format!("attach {} as the standby", self.target.name),
         )
     }

@@ -68,6 +68,8 @@ pub struct Unreadable {
     pub why: Message,
     /// The cluster runs, and rejects the login or the connection.
     pub is_refused: bool,
+    /// The cluster is one of the pair, and its records give it another name.
+    pub is_misnamed: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -28,6 +28,7 @@ fn sites(name: &str, cluster: u64) -> Vec<Site> {
     let down = Err(Unreadable {
         why: "no response".into(),
         is_refused: false,
+        is_misnamed: false,
     });
     states
         .map(Ok)

@@ -59,8 +59,7 @@ pub(super) fn log_retention(
     LogRetention { lasts, remedy }
 }
 
-/// True if this etcd version adds a member only while all voters are connected, not just a
-/// majority.
+/// True if this etcd version adds a member only while all voters are connected.
 ///
 /// # Source
 /// etcd `server/etcdserver/server.go` mayAddMember.
@@ -70,6 +69,12 @@ pub(super) fn needs_all_voters(release: Version) -> bool {
         (3, 6) => release.patch < 11,
         line => line < (3, 5),
     }
+}
+
+/// How many of its `voters` a newer version needs to add a member: the quorum with one more voter,
+/// even if that member is a learner. Three voters must therefore all be connected.
+pub(super) fn voters_needed_to_add(voters: usize) -> usize {
+    voters.min(voters.div_ceil(2) + 1)
 }
 
 /// Returns why etcd would reject a peer URL, if it would: nothing may follow the port.
@@ -203,6 +208,11 @@ mod tests {
         for bad in ["http://a:1/x", "http://a:1?x"] {
             assert!(malformed(bad).is_some(), "{bad}");
         }
+    }
+
+    #[test]
+    fn a_new_member_counts_for_the_quorum_that_admits_it() {
+        assert_eq!([1, 2, 3, 4, 5].map(voters_needed_to_add), [1, 2, 3, 3, 4]);
     }
 
     #[test]

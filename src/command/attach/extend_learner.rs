@@ -27,6 +27,9 @@ pub enum Replacement {
     UpdateMakesVoter,
     /// It has acknowledged entries that only the archive has, and that a leader never resends.
     RanWithoutStandby,
+    /// The same for a named site that was restored or seeded again. With a flat file, the learner
+    /// may belong to another stream.
+    AheadOfStandby,
 }
 
 impl Extension {
@@ -48,6 +51,8 @@ impl Extension {
             .count();
         let replacement = if learner_use::ran_without_standby(config, primary, learner.id).await {
             Some(Replacement::RanWithoutStandby)
+        } else if Box::pin(learner_use::is_ahead_of_site(config, primary, learner.id)).await {
+            Some(Replacement::AheadOfStandby)
         } else if urls.len() > learner.peer_urls.len() {
             (safe < voters).then_some(Replacement::UpdateMakesVoter)
         } else {

@@ -17,6 +17,7 @@ pub(super) fn check(
     primary: &PrimaryMembers,
     learner: Option<&Member>,
     extension: Option<&Extension>,
+    has_sites: bool,
     report: &mut Checklist<'_>,
 ) {
     let Some(Member { id, peer_urls, .. }) = learner else {
@@ -40,7 +41,16 @@ pub(super) fn check(
             "{id} has fed the archive without this standby. A leader never resends what a learner \
              has acknowledged"
         ),
+        Some(Replacement::AheadOfStandby) => format!(
+            "{id} has acknowledged entries that the standby no longer has. A leader never resends \
+             them"
+        ),
     };
+    // The instances of two sites start over by themselves.
+    if has_sites {
+        let found = format!("{reason}, so the learner is removed and added again");
+        return report.warning("learner", found, None);
+    }
     report.warning(
         "learner",
         format!(

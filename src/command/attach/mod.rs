@@ -84,7 +84,12 @@ impl AttachOptions {
                 let planning = Extension::plan(config, primary, learner, urls);
                 extension = Box::pin(planning).await;
             }
-            learner_checks::check(primary, learner, extension.as_ref(), &mut report);
+            let has_sites = config
+                .primary
+                .as_ref()
+                .and_then(ClusterConfig::site)
+                .is_some();
+            learner_checks::check(primary, learner, extension.as_ref(), has_sites, &mut report);
             let opened = Box::pin(PrimaryConnection::connect(config, primary, &mut report)).await;
             open = report.passed(opened);
             if let Some(open) = &open {
@@ -95,11 +100,7 @@ impl AttachOptions {
             if primary.learner_id.is_none() {
                 let checked = Box::pin(reachability::check(
                     &self.peers,
-                    config
-                        .primary
-                        .as_ref()
-                        .and_then(ClusterConfig::site)
-                        .is_some(),
+                    has_sites,
                     primary,
                     &mut report,
                 ))
@@ -114,7 +115,10 @@ impl AttachOptions {
         if let Some(primary) = &primary {
             if let Some(standby) = &config.standby {
                 let replacement = extension.as_ref().and_then(|change| change.replacement);
-                let is_replaced = replacement == Some(Replacement::RanWithoutStandby);
+                let is_replaced = matches!(
+                    replacement,
+                    Some(Replacement::RanWithoutStandby | Replacement::AheadOfStandby)
+                );
                 let learner = primary.learner_id.filter(|_| !is_replaced);
                 let checking =
                     standby::check(config, standby, primary, learner, used_bytes, &mut report);

@@ -113,7 +113,9 @@ impl PrimaryMembers {
         let needs_all = self
             .lowest_version()
             .is_none_or(check_rules::needs_all_voters);
-        if needs_all || count <= silent.len() {
+        let refuses_learner = self.learner_id.is_none()
+            && count < check_rules::voters_needed_to_add(count + silent.len());
+        if needs_all || refuses_learner || count <= silent.len() {
             report.error("members", found, Some(remedy.into()));
         } else {
             report.warning("members", found, Some(remedy.into()));

@@ -18,7 +18,7 @@ use crate::pipeline::freeze::{self, GuardPolicy};
 use crate::pipeline::reserved;
 use crate::replica::promoted_user;
 use crate::roles::{Contents, Position, Roles, Site, SiteState, Survey, Unreadable};
-use crate::text::Message;
+use crate::text::{Escape as _, Message};
 
 /// How long the member that responded last is asked alone.
 const HEAD_START: Duration = Duration::from_millis(300);
@@ -41,6 +41,17 @@ struct SiteReader {
 struct MemberLogins {
     own: Cluster,
     promoted: Cluster,
+}
+
+struct Reading {
+    state: SiteState,
+    /// Set if the records, which then count as absent, were written under another name.
+    foreign: Option<ForeignRecords>,
+}
+
+struct ForeignRecords {
+    name: String,
+    partner: Option<ClusterId>,
 }
 
 /// A stream's keys at one revision.
@@ -95,7 +106,11 @@ impl Surveyor {
                     None => Err(unreachable("no member with a quorum responds")),
                 }
             };
-            let (mut source, target) = future::join(reading_source, self.target.read()).await;
+            let (source, target) = future::join(reading_source, self.target.read()).await;
+            let [source_id, target_id] =
+                [&source, &target].map(|site| Some(site.as_ref().ok()?.state.cluster));
+            let mut source = source.and_then(|reading| reading.checked(target_id));
+            let target = target.and_then(|reading| reading.checked(source_id));
             let has_names = self.target.site.is_some();
             if let (Ok(found), Ok(target), false) = (&source, &target, has_names) {
                 source = of_this_pair(*found, target.cluster);
@@ -117,6 +132,23 @@ impl Surveyor {
                 stream: self.target.stream.clone(),
             }
         })
+    }
+}
+
+impl Reading {
+    /// Records of a replication from the `other` site cannot have come with a backup of that site.
+    fn checked(self, other: Option<ClusterId>) -> Result<SiteState, Unreadable> {
+        match self.foreign {
+            Some(foreign) if other.is_some() && foreign.partner == other => Err(Unreadable {
+                why: Message::plain(format!(
+                    "its records call it {}, so check the sites' names and endpoints in the file",
+                    foreign.name.in_quotes()
+                )),
+                is_refused: false,
+                is_misnamed: true,
+            }),
+            Some(_) | None => Ok(self.state),
+        }
     }
 }
 
@@ -146,6 +178,7 @@ fn unreachable(why: &str) -> Unreadable {
     Unreadable {
         why: why.into(),
         is_refused: false,
+        is_misnamed: false,
     }
 }
 
@@ -179,7 +212,7 @@ impl SiteReader {
         }
     }
 
-    async fn read(&self) -> Result<SiteState, Unreadable> {
+    async fn read(&self) -> Result<Reading, Unreadable> {
         let attempts = (0..self.members.len()).map(|place| self.try_member(place).boxed());
         let mut attempts = FuturesUnordered::from_iter(attempts);
         let mut unreadable = unreachable("no endpoint is set");
@@ -193,7 +226,7 @@ impl SiteReader {
         Err(unreadable)
     }
 
-    async fn try_member(&self, place: usize) -> Result<SiteState, Unreadable> {
+    async fn try_member(&self, place: usize) -> Result<Reading, Unreadable> {
         if place != self.preferred.load(Ordering::Relaxed) {
             sleep(HEAD_START).await;
         }
@@ -225,6 +258,7 @@ impl SiteReader {
             }
             Ok(Err(failure)) => Unreadable {
                 why: failure.detail(),
+                is_misnamed: false,
                 is_refused: matches!(
                     failure,
                     Failure::Refused(_) | Failure::ConnectionRejected(_)
@@ -242,7 +276,7 @@ impl SiteReader {
     }
 
     /// The status follows a linearizable read, so it has every alarm that a majority has.
-    async fn read_member(&self, member: &Cluster) -> Result<SiteState, Failure> {
+    async fn read_member(&self, member: &Cluster) -> Result<Reading, Failure> {
         let header = member
             .read_header_via_key(&reserved::open_key(&self.stream))
             .await?;
@@ -295,15 +329,27 @@ impl SiteReader {
             guard: keys.guard.map(|policy| GuardPolicy::decode(&policy)),
             is_named: keys.site.is_some(),
         };
-        let is_foreign = match (&self.site, &keys.site) {
-            (Some(own), Some(stored)) => own.as_bytes() != stored,
-            _ => state.partner == Some(state.cluster),
+        Ok(self.without_foreign_records(state, keys.site))
+    }
+
+    fn without_foreign_records(&self, state: SiteState, stored_name: Option<Bytes>) -> Reading {
+        let (is_foreign, foreign) = match (&self.site, stored_name) {
+            (Some(own), Some(stored)) if own.as_bytes() != stored => {
+                let name = String::from_utf8_lossy(&stored).into_owned();
+                let partner = state.partner;
+                (true, Some(ForeignRecords { name, partner }))
+            }
+            (Some(_), Some(_)) => (false, None),
+            _ => (state.partner == Some(state.cluster), None),
         };
-        Ok(if is_foreign {
-            state.without_records()
-        } else {
-            state
-        })
+        Reading {
+            state: if is_foreign {
+                state.without_records()
+            } else {
+                state
+            },
+            foreign,
+        }
     }
 
     /// Not a transaction, which a full cluster would reject.

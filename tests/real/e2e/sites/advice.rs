@@ -46,6 +46,38 @@ async fn the_standby_is_seeded_again(sites: &mut NamedSites) -> Result<()> {
     sites.run("check").await.map(drop)
 }
 
+/// The learner has acknowledged a write that the seed lacks.
+async fn the_standby_is_restored_from_an_older_seed(sites: &mut NamedSites) -> Result<()> {
+    sites.run("seed --to berlin older.db").await?;
+    sites.wait_protected(Paris).await?;
+    let file = sites.path("older.db");
+    sites[Berlin].kill_all()?;
+    sites[Berlin].restore(&file).await?;
+    sites
+        .wait_status("halted", |status| status["phase"] == "halted")
+        .await?;
+    sites.report("rejoin berlin").await?;
+    sites.wait_protected(Paris).await?;
+    sites.run("check").await.map(drop)
+}
+
+async fn a_host_misspells_the_standbys_name(sites: &NamedSites) -> Result<()> {
+    let file = std::fs::read_to_string(sites.path("instance-0.yaml"))?;
+    std::fs::write(
+        sites.path("typo.yaml"),
+        file.replace("  berlin:", "  Berlin:"),
+    )?;
+    let refused = sites
+        .try_run("attach --to Berlin --yes --config=typo.yaml")
+        .await?;
+    ensure!(!refused.status.success(), "{refused:?}");
+    assert_contains_all(
+        &String::from_utf8(refused.stderr)?,
+        &["its records call it \"berlin\""],
+    )?;
+    sites.wait_protected(Paris).await
+}
+
 /// The restored cluster has its old ID, but lacks a write that the standby has.
 async fn the_primary_is_restored(sites: &mut NamedSites) -> Result<()> {
     let backup = sites.path("paris.db");
@@ -67,6 +99,8 @@ async fn suggested_commands_give_the_primary_a_standby() -> Result<()> {
     a_switchover_is_interrupted(&sites).await?;
     the_standby_is_emptied(&mut sites).await?;
     the_standby_is_seeded_again(&mut sites).await?;
+    the_standby_is_restored_from_an_older_seed(&mut sites).await?;
+    a_host_misspells_the_standbys_name(&sites).await?;
     the_primary_is_restored(&mut sites).await?;
     sites.assert_hooks(&[])
 }

@@ -6,13 +6,13 @@ use anyhow::{Context, Result, ensure};
 use etcd_syncer::exit::Cause;
 use etcd_syncer::ledger::checkpoint::Checkpoint;
 use etcd_syncer::pipeline::reserved;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::{configured, failing_status};
 use crate::harness::Site::{Berlin, Paris};
 use crate::harness::{
-    META_PREFIX, NamedSites, PATIENCE, STREAM, Source, Version, assert_aligned, assert_fails,
-    eventually, read_keys,
+    Cluster, META_PREFIX, NamedSites, PATIENCE, STREAM, Source, Version, assert_aligned,
+    assert_fails, clusters, eventually, read_keys,
 };
 
 async fn paris_returns_with_a_lost_write(sites: &mut NamedSites) -> Result<()> {
@@ -132,6 +132,10 @@ async fn a_failed_hook_is_repeatable_and_an_unfinished_rejoin_needs_consent() ->
     sites.paste(&advice, &["promote", "--accept-loss"]).await?;
     sites.assert_hooks(&[Berlin, Paris])?;
     ensure!(!sites.has(Paris, "later").await?);
+    // The rejoin had not moved the learner yet.
+    sites.kill_instance(0);
+    sites.run("detach --yes").await?;
+    ensure!(sites.learners(Paris).await?.is_empty());
     sites.put(Paris, "accepted").await
 }
 
@@ -177,4 +181,48 @@ async fn a_rebuilt_site_rejoins_with_all_instances() -> Result<()> {
     ensure!(sites.learners(Berlin).await? == [2]);
     sites.kill_instance(0);
     sites.wait_protected(Berlin).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_unrelated_cluster_at_a_lost_sites_addresses_is_not_frozen() -> Result<()> {
+    let mut sites = configured(Version::V3_6, Source::Raft).await?;
+    sites.protect_paris().await?;
+    let old_id = sites[Paris].cluster_id().await?;
+    sites[Paris].kill(0)?;
+    sites.report("promote --to berlin").await?;
+    let unrelated = Cluster::builder(Version::V3_6).start().await?;
+    unrelated.client().await?.put("theirs", "", None).await?;
+    let file = sites.path("unrelated.db");
+    unrelated.save(0, &file).await?;
+    sites[Paris]
+        .restore_with(&file, &["--initial-cluster-token=unrelated"])
+        .await?;
+    ensure!(sites[Paris].cluster_id().await? != old_id);
+    let is_in_doubt = |status: &Value| status.to_string().contains("or to another cluster");
+    sites
+        .wait_status("the guard has examined it", is_in_doubt)
+        .await?;
+    ensure!(!sites.try_run("status").await?.status.success());
+    sites.put(Paris, "still-theirs").await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_rejoin_changes_nothing_while_the_primary_would_refuse_the_learner() -> Result<()> {
+    let berlin = Cluster::builder(Version::V3_6)
+        .members(3)
+        .with_reconfig_check();
+    let mut sites =
+        NamedSites::configure(clusters(Version::V3_6, berlin).await?, Source::Raft, "")?;
+    sites.protect_paris().await?;
+    sites.report("switch --to berlin").await?;
+    let follower = (sites[Berlin].leader().await? + 1) % 3;
+    sites[Berlin].kill(follower)?;
+    let refused = sites.try_run("rejoin paris --yes").await?;
+    let printed = String::from_utf8(refused.stderr)?;
+    ensure!(
+        !refused.status.success() && printed.contains("do not respond"),
+        "{printed}"
+    );
+    ensure!(sites.put(Paris, "late").await.is_err());
+    Ok(())
 }
