@@ -132,9 +132,13 @@ impl Ends {
     }
 }
 
-/// Replaces etcd's server certificate. etcd rereads these files for each handshake.
+/// Replaces etcd's server certificate. etcd rereads these files for each handshake, and
+/// exits if it finds one half written while it starts.
 fn serve(directory: &TempDir, pair: &KeyPairPaths) -> Result<()> {
-    fs::copy(&pair.cert, directory.path().join("served.crt"))?;
-    fs::copy(&pair.key, directory.path().join("served.key"))?;
+    let partial = directory.path().join("served.new");
+    for (source, name) in [(&pair.cert, "served.crt"), (&pair.key, "served.key")] {
+        fs::copy(source, &partial)?;
+        fs::rename(&partial, directory.path().join(name))?;
+    }
     Ok(())
 }
