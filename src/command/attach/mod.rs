@@ -68,12 +68,7 @@ impl AttachOptions {
             &self.config,
             Checklist::new(self.config.connections(), show),
         );
-        for url in self.learner_urls().iter().skip(1) {
-            if let Some(why) = check_rules::malformed(url) {
-                let found = format!("--replica-peer-urls {url}: {why}");
-                report.error("our URL", found, None);
-            }
-        }
+        self.check_other_urls(&mut report);
         let met = Box::pin(PrimaryMembers::query(config, &self.peers, &mut report)).await;
         let primary = report.passed(met);
         let (mut open, mut door, mut extension) = (None, None, None);
@@ -135,6 +130,15 @@ impl AttachOptions {
             primary,
             connection: open,
             listener: door,
+        }
+    }
+
+    fn check_other_urls(&self, report: &mut Checklist<'_>) {
+        for url in self.learner_urls().iter().skip(1) {
+            if let Some(why) = check_rules::malformed(url) {
+                let found = format!("--replica-peer-urls {url}: {why}");
+                report.error("our URL", found, None);
+            }
         }
     }
 }

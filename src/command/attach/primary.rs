@@ -113,7 +113,9 @@ impl PrimaryMembers {
         let needs_all = self
             .lowest_version()
             .is_none_or(check_rules::needs_all_voters);
+        let is_strict = |voter: &Voter| voter.flags.value("strict-reconfig-check") != Some("false");
         let refuses_learner = self.learner_id.is_none()
+            && self.voters.iter().any(is_strict)
             && count < check_rules::voters_needed_to_add(count + silent.len());
         if needs_all || refuses_learner || count <= silent.len() {
             report.error("members", found, Some(remedy.into()));
