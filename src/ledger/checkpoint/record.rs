@@ -320,6 +320,13 @@ impl Checkpoint {
     /// The index in the first checkpoint of a rejoin, which knows no position in the primary's log.
     pub const REJOIN_INDEX: RaftIndex = RaftIndex(1);
 
+    /// The primary's voters and learners at the checkpoint's index.
+    #[must_use]
+    pub fn conf_state(&self) -> ConfState {
+        let ids = |members: &[MemberId]| members.iter().map(|id| id.0).collect::<Vec<_>>();
+        ConfState::from((ids(&self.voters), ids(&self.learners)))
+    }
+
     /// True if the standby is a former primary that has not yet received the data of the new one.
     #[must_use]
     pub fn is_rejoining(&self) -> bool {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use crate::client::{Cluster, Failure, WatchMessage};
 use crate::etcd::ids::Revision;
@@ -46,16 +46,15 @@ async fn keys_left(cluster: &Cluster, last: i64) -> Result<BTreeSet<Bytes>, Fail
     let first = Revision((last - REVISIONS).max(1));
     let (mut watch, _) = cluster.watch(&all, Some(first)).await?;
     let (mut keys, mut seen) = (BTreeSet::new(), 0);
-    let mut patience = if last > 1 { EVENTS_WITHIN } else { SILENCE_MAX };
+    let mut may_stay_silent = last <= 1;
     while seen < last {
-        let Ok(message) = timeout(patience, watch.receive()).await else {
-            break;
+        let message = tokio::select! {
+            message = watch.receive() => message,
+            () = sleep(SILENCE_MAX), if may_stay_silent => break,
         };
         match message? {
             WatchMessage::Compacted(oldest) => {
-                if oldest.0 >= last {
-                    patience = SILENCE_MAX;
-                }
+                may_stay_silent |= oldest.0 >= last;
                 (watch, _) = cluster.watch(&all, Some(oldest)).await?
             }
             WatchMessage::Progress(_) => {}

@@ -5,7 +5,6 @@ use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::Arc;
 use std::time::Duration;
 
-use raft::eraftpb::ConfState;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -42,7 +41,7 @@ impl ActiveLearner<'_> {
             index: at.index,
             term: at.term,
             fingerprint: at.fingerprint,
-            members: members(at),
+            members: at.conf_state(),
         });
         let (learner, mut channels) = self.new_learner(state.member, (at.index, start), inbox)?;
         let current_from = &self.cx.control.replica.current_from;
@@ -272,9 +271,4 @@ impl ActiveLearner<'_> {
         }
         halt
     }
-}
-
-fn members(checkpoint: &Checkpoint) -> ConfState {
-    let ids = |members: &[MemberId]| members.iter().map(|id| id.0).collect::<Vec<_>>();
-    ConfState::from((ids(&checkpoint.voters), ids(&checkpoint.learners)))
 }

@@ -11,12 +11,11 @@ use super::error::RecoveryError;
 use super::member_dir::{MemberDir, restored_at};
 use super::snap_dir::MemberDatabase;
 use crate::etcd::ids::{ClusterId, MemberId, RaftIndex, Term};
-use crate::etcd::pb::raftpb;
 use crate::etcd::version::Version;
 use crate::ledger::checkpoint::{Checkpoint, Phase};
 use crate::pipeline::CommittedEntry;
 use crate::pipeline::entry::Committed;
-use crate::source::raft::learner::{Membership, conf_state_to_raft};
+use crate::source::raft::learner::Membership;
 
 /// The evidence that the entries up to the bound are committed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -330,13 +329,7 @@ impl Recovery {
                 return Ok(membership);
             }
         }
-        let ids = |members: &[MemberId]| members.iter().map(|member| member.0).collect();
-        let group = raftpb::ConfState {
-            voters: ids(&checkpoint.voters),
-            learners: ids(&checkpoint.learners),
-            ..raftpb::ConfState::default()
-        };
-        Ok(Membership::new([], &conf_state_to_raft(&group)))
+        Ok(Membership::new([], &checkpoint.conf_state()))
     }
 }
 
