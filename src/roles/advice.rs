@@ -97,7 +97,7 @@ impl Survey {
             return vec![
                 message!["once {primary} runs again, run ", self.rejoin(standby)],
                 message![
-                    "only if {primary} is lost for good: restore it from an archive (runbook \
+                    "only if {primary} is permanently lost: restore it from an archive (runbook \
                      restore.md), or lose every write that it has accepted with ",
                     self.to("promote --accept-loss", standby)
                 ],
@@ -159,7 +159,7 @@ impl Survey {
         let name = &self[end].name;
         let condition = match other {
             Some(_) => String::new(),
-            None => format!("only if {} is lost for good: ", self[end.other()].name),
+            None => format!("only if {} is permanently lost: ", self[end.other()].name),
         };
         Some(message![
             "{condition}to continue with the data of {name}, run ",

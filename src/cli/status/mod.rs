@@ -153,8 +153,12 @@ async fn print_roles(sources: &Sources) -> Result<(), Fatal> {
         Ok(Some(pair)) => {
             let survey = pair.survey().await;
             let advice = with_hint_lines(&pair.connections.complete(&survey.advice()));
+            let headline = match survey.has_split_brain() {
+                true => "SPLIT BRAIN: both clusters accept writes, and ",
+                false => "",
+            };
             format!(
-                "{advice}\n\n{}\n",
+                "{headline}{advice}\n\n{}\n",
                 super::site_table::of(&SitePage::both(&survey))
             )
         }

@@ -60,6 +60,12 @@ impl AsIs {
                     format!("it is not listed within {LISTED_WITHIN:?}"),
                 )
             })??;
+        if catalog.timelines().is_empty() {
+            return Err(Fatal::new(
+                Cause::Failed,
+                format!("{} is empty", store.location),
+            ));
+        }
         let chosen = self.survey.state(End::Target).copied().unwrap_or_default();
         let ranges = catalog.usable_ranges();
         let later = catalog.ends(&ranges).into_iter().filter(|end| {

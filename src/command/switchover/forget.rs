@@ -122,7 +122,7 @@ pub async fn check_forget(base: &Clusters, is_all: bool) -> Result<(), Fatal> {
             Roles::Presumed(primary) => primary == End::Target && base.force,
             Roles::Rejoining(_) | Roles::Moving(_) | Roles::Undecided => false,
         };
-        let hint = "; hint: if a site is gone for good, pass --force";
+        let hint = "; hint: if a site is permanently lost, pass --force";
         survey
             .require(is_primary, "remove the records")
             .map_err(|error| error.followed_by(hint))?;

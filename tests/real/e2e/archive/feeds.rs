@@ -231,6 +231,16 @@ async fn an_abandoned_site_is_not_restored_as_the_latest_state() -> Result<()> {
         &String::from_utf8(preview.stderr)?,
         &["THE ARCHIVE HAS", "restore.md"],
     )?;
+    let unmounted = Archive::in_directory()?;
+    let words = format!(
+        "promote --to paris --as-is --dry-run --archive={}",
+        unmounted.url
+    );
+    let preview = sites.try_run(&words).await?;
+    assert_contains_all(
+        &String::from_utf8(preview.stderr)?,
+        &["The archive may have those writes"],
+    )?;
     sites.report("promote --to paris --as-is").await?;
     eventually("the new timeline is linked", PATIENCE, async || {
         let listing = archive.text(&["archive"]).await?;

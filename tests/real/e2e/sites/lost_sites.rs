@@ -21,6 +21,10 @@ async fn paris_returns_with_a_lost_write(sites: &mut NamedSites) -> Result<()> {
     sites[Paris].stop(0).await?;
     sites.report("promote --to berlin").await?;
     sites.put(Berlin, "newer").await?;
+    sites[Paris].restart(0).await?;
+    let status = String::from_utf8(sites.try_run("status").await?.stdout)?;
+    ensure!(status.starts_with("SPLIT BRAIN"), "{status}");
+    sites[Paris].stop(0).await?;
 
     sites.restart_instance(0)?;
     sites.wait_role(Paris, "replaced", "unreachable").await?;
@@ -123,6 +127,11 @@ async fn a_failed_hook_is_repeatable_and_an_unfinished_rejoin_needs_consent() ->
         Cause::CannotResume.exit_code().into(),
         "rejoin-unfinished",
     )?;
+    let preview = sites
+        .try_run("promote --to paris --accept-loss --dry-run")
+        .await?;
+    let summary = String::from_utf8([preview.stdout, preview.stderr].concat())?;
+    ensure!(summary.contains("NOT FINISHED ITS REJOIN"), "{summary}");
 
     sites.restart_instance(0)?;
     sites
