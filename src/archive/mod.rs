@@ -26,6 +26,7 @@ mod segment;
 mod store;
 mod target;
 mod time;
+mod users;
 pub mod write;
 
 pub use catalog::Catalog;
@@ -33,9 +34,11 @@ pub use lineage::Gap;
 pub use note::{Course, Link, Origin, Relation};
 pub use object::{Base, Feed, Object, Segment, Timeline};
 pub use range::{Head, Range};
+pub(crate) use scratch::check_space;
 pub use store::{Location, Store};
 pub use target::Target;
 pub use time::{Clock, Timestamp};
+pub use users::ArchivedUsers;
 
 #[cfg(test)]
 mod tests;

@@ -12,7 +12,7 @@ const BUFFER_BYTES: usize = 1 << 20;
 
 #[derive(Clone, Debug)]
 pub(super) struct Scratch {
-    directory: PathBuf,
+    pub(super) directory: PathBuf,
     remedy: &'static str,
 }
 
@@ -49,7 +49,7 @@ impl Scratch {
 }
 
 /// Fails if `bytes` more would leave too little space on the file's disk.
-pub(super) fn check_space(file: &File, bytes: u64) -> io::Result<()> {
+pub(crate) fn check_space(file: &File, bytes: u64) -> io::Result<()> {
     let disk = rustix::fs::fstatvfs(file)?;
     let size = disk.f_blocks.saturating_mul(disk.f_frsize);
     let free = disk.f_bavail.saturating_mul(disk.f_frsize);

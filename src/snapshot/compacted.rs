@@ -8,10 +8,10 @@ use prost::Message as _;
 
 use super::Contents;
 use super::bbolt::BboltWriter;
-use super::store::RecordKey;
+use super::store::{RecordKey, stored_role, stored_user};
 use crate::etcd::ids::{LeaseId, RaftIndex, Revision};
-use crate::etcd::pb::{etcdpb, storagepb};
-use crate::pipeline::resolve::{AuthState, Login, Password};
+use crate::etcd::pb::storagepb;
+use crate::pipeline::resolve::AuthState;
 
 const EMPTY: [&str; 4] = ["alarm", "cluster", "members", "members_removed"];
 
@@ -67,37 +67,14 @@ fn write_auth<W: Write + Seek>(
     bucket.finish()?;
     let mut bucket = writer.bucket("authRoles");
     for (name, role) in auth.into_iter().flat_map(AuthState::roles) {
-        let permissions = role.permissions().iter().map(|it| etcdpb::Permission {
-            perm_type: it.kind,
-            key: it.key.clone(),
-            range_end: it.range_end.clone(),
-        });
-        let role = etcdpb::StoredRole {
-            name: name.clone(),
-            permissions: permissions.collect(),
-        };
-        bucket.put(name.as_bytes(), &role.encode_to_vec())?;
+        bucket.put(name.as_bytes(), &stored_role(name, role).encode_to_vec())?;
     }
     bucket.finish()?;
     let mut bucket = writer.bucket("authUsers");
     for (name, user) in auth.into_iter().flat_map(AuthState::users) {
-        let hash = match &user.password {
-            Password::None => Vec::new(),
-            Password::Hash(hash) => hash.expose().to_vec(),
-            Password::Clear(_) | Password::Digest(_) => {
-                return Err(io::Error::other("a password has no hash"));
-            }
-        };
-        let options = etcdpb::UserAddOptions {
-            no_password: user.login == Login::NoPassword,
-        };
-        let user = etcdpb::StoredUser {
-            name: name.clone(),
-            password: hash.into(),
-            roles: user.roles.clone(),
-            options: (user.login != Login::Unspecified).then_some(options),
-        };
-        bucket.put(name.as_bytes(), &user.encode_to_vec())?;
+        let stored =
+            stored_user(name, user).ok_or_else(|| io::Error::other("a password has no hash"))?;
+        bucket.put(name.as_bytes(), &stored.encode_to_vec())?;
     }
     bucket.finish()
 }

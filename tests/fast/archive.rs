@@ -21,6 +21,7 @@ const FIXTURE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/archive");
 
 const LINKED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/linked-archive");
 const WATCHED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/watched-archive");
+const POLLED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/polled-users");
 
 fn copy_of_fixture() -> Result<Archive> {
     copy_of(FIXTURE)
@@ -275,6 +276,16 @@ async fn a_stored_watch_continues_its_log() -> Result<()> {
     let position = fs::read(format!("{WATCHED}/watch-position.json"))?;
     let position: etcd_syncer::archive::write::WatchPosition = serde_json::from_slice(&position)?;
     ensure!(ranges[1]["timeline"] == position.timeline.to_string() && position.revision.0 == 6);
+    Ok(())
+}
+
+#[tokio::test]
+async fn stored_users_replace_those_of_the_base() -> Result<()> {
+    let archive = copy_of(POLLED)?;
+    archive.text(&["restore", "restored.db"]).await?;
+    let restored = snapshot::auth(DbFile::open(&archive.path("restored.db"))?)?;
+    ensure!(restored.users().keys().eq(["added", "certified"]));
+    ensure!(restored == snapshot::auth(DbFile::open(&Path::new(POLLED).join("latest.db"))?)?);
     Ok(())
 }
 

@@ -16,6 +16,7 @@ use crate::archive::object::{Object, Segment, Timeline};
 use crate::archive::read_error::ReadError;
 use crate::archive::segment;
 use crate::archive::store::{Store, Tail};
+use crate::archive::users::ArchivedUsers;
 use crate::etcd::ids::{RaftIndex, Revision};
 use crate::etcd::pb::archivepb::Record;
 use crate::exit::{Cause, Fatal};
@@ -29,6 +30,9 @@ const READ_WITHIN: Duration = Duration::from_secs(60);
 const REQUESTS_MAX: usize = 32;
 /// By this factor a listing starts further back, until it has the segment with a given index.
 const LOOK_BACK_FACTOR: u64 = 64;
+/// A watch repeats the users within this many segments, and usually within the first few.
+const USERS_WITHIN_SEGMENTS: usize = 256;
+const USERS_READ_AHEAD: usize = 4;
 
 /// The end of a timeline, from some index on.
 #[derive(Clone, Debug)]
@@ -36,6 +40,8 @@ pub struct Remainder {
     pub timeline: Timeline,
     /// They continue from that index without a gap.
     pub segments: Vec<Object<Segment>>,
+    /// The timeline's last segments, the newest first. Includes those without entries.
+    newest: Vec<Object<Segment>>,
     /// The timeline's last index, which may lie after a gap.
     pub last: RaftIndex,
     /// True if the timeline is known to record the history that the standby has.
@@ -153,15 +159,34 @@ impl LaterWrites {
         });
         let segments = adjacent.copied().collect();
         let last = listed.iter().map(|segment| segment.content.last).max();
+        let newest = listed.iter().rev().take(USERS_WITHIN_SEGMENTS);
         Ok(last.filter(|last| *last >= index).map(|last| Remainder {
             timeline,
             segments,
             last,
-            is_same_history: [self.own]
-                .iter()
-                .chain(&self.confirmed)
-                .any(|known| self.notes.are_joined(timeline, *known)),
+            is_same_history: self.is_same_history(timeline),
+            newest: newest.copied().collect(),
         }))
+    }
+
+    /// True if the timeline is known by now to record the history that the standby has.
+    #[must_use]
+    pub fn is_same_history(&self, timeline: Timeline) -> bool {
+        let mut known = self.confirmed.iter().chain([&self.own]);
+        known.any(|known| self.notes.are_joined(timeline, *known))
+    }
+
+    /// The users that a watch has recorded last.
+    pub async fn last_users(&self, watched: &Remainder) -> Result<Option<ArchivedUsers>, Fatal> {
+        for segments in watched.newest.chunks(USERS_READ_AHEAD) {
+            let in_order = segments.iter().rev().copied().collect_vec();
+            let records = self.read(&in_order).await?;
+            if let Some(users) = records.into_iter().rev().find_map(|record| record.users) {
+                let invalid = |error| Fatal::new(Cause::Failed, format!("invalid users: {error}"));
+                return ArchivedUsers::decode(&users).map(Some).map_err(invalid);
+            }
+        }
+        Ok(None)
     }
 
     /// True if the watch begins with a base that has the keys of `state` within `scope`. Such a
@@ -174,7 +199,7 @@ impl LaterWrites {
     ) -> Result<bool, Fatal> {
         let revision = state.position().revision;
         let first = watched.segments.first();
-        if first.is_none_or(|first| first.content.after.0 != revision.0.unsigned_abs()) {
+        if first.is_some_and(|first| first.content.after.0 != revision.0.unsigned_abs()) {
             return Ok(false);
         }
         let tail = Tail {

@@ -16,6 +16,7 @@ use crate::archive::moment::Moment;
 use crate::archive::object::{Base, Object, ObjectId, Segment, Timeline};
 use crate::archive::read_error::{Obstacle, ReadError};
 use crate::archive::time::Timestamp;
+use crate::archive::users::ArchivedUsers;
 use crate::etcd::fingerprint::Fingerprint;
 use crate::etcd::ids::{RaftIndex, Revision};
 use crate::etcd::pb::archivepb::Record;
@@ -40,9 +41,11 @@ pub struct Reached {
     pub complete_until: Option<Timestamp>,
     /// Set if a change of users could not be evaluated. Users and roles are those of this time.
     pub users_until: Option<Timestamp>,
-    /// Set if a watch has recorded the state. Users, roles and leases without keys are then those
-    /// of the base with this time.
+    /// Set if a watch has recorded the state. Leases without keys are then those of the base with
+    /// this time.
     pub watched_since: Option<Timestamp>,
+    /// Set if a watch has recorded the state. Later changes of users and roles may be missing.
+    pub users_polled_at: Option<Timestamp>,
     /// The instance's clock was set back, so the time may also mean another state.
     pub is_time_ambiguous: bool,
 }
@@ -99,6 +102,7 @@ pub(in crate::archive) struct Replay {
     /// The arrival of the last applied record.
     time: Timestamp,
     complete_at: Timestamp,
+    users_polled_at: Timestamp,
     is_backlog: bool,
 }
 
@@ -118,6 +122,7 @@ impl Replay {
             fingerprint: None,
             time: base.content.time,
             complete_at: base.content.time,
+            users_polled_at: base.content.time,
             is_backlog: false,
         })
     }
@@ -209,6 +214,7 @@ impl Replay {
     pub(in crate::archive) fn reached(&self, until: Until) -> Reached {
         let time = until.moment().map_or(self.time, |moment| moment.time);
         let is_incomplete = self.is_behind_at(time) && !self.is_at(until);
+        let is_watch = self.base.timeline.is_watch();
         Reached {
             timeline: self.base.timeline,
             revision: self.past.state.position().revision,
@@ -216,11 +222,8 @@ impl Replay {
             time,
             complete_until: is_incomplete.then_some(self.complete_at),
             users_until: self.omission.as_ref().map(|omission| omission.time),
-            watched_since: self
-                .base
-                .timeline
-                .is_watch()
-                .then_some(self.base.content.time),
+            watched_since: is_watch.then_some(self.base.content.time),
+            users_polled_at: is_watch.then_some(self.users_polled_at),
             is_time_ambiguous: false,
         }
     }
@@ -239,6 +242,12 @@ impl Replay {
         visit: &mut dyn FnMut(Step<'_>) -> Result<(), Fatal>,
     ) -> Result<(), ReadError> {
         self.time = Timestamp(record.time);
+        if let Some(users) = &record.users {
+            let users = ArchivedUsers::decode(users)
+                .map_err(|error| ReadError::damaged(&source.segment, &error))?;
+            self.past.state.restore_auth(users.auth);
+            self.users_polled_at = users.complete_at;
+        }
         for (revision, events) in by_revision(&record.events) {
             let reached = self.past.state.position().revision;
             if revision <= reached {

@@ -100,7 +100,7 @@ fn difference(rolled: &PastState, stored: &PastState, base: &Object<Base>) -> Op
     } else if ours.position().revision != theirs.position().revision {
         "the revision".to_owned()
     } else if base.timeline.is_watch() {
-        // A watch sees only the keys.
+        // Only the keys of a watch are exact at each revision.
         return None;
     } else if !stored.is_of_etcd_3_4
         && ours

@@ -125,6 +125,10 @@ impl Archiver {
         Timestamp(self.settings.clock.now().0 + 1)
     }
 
+    pub(super) fn time_of(&self, instant: Instant) -> Timestamp {
+        self.settings.clock.now().minus(instant.elapsed())
+    }
+
     pub(super) async fn keep_uploading(&self) {
         let mut closing = Closing::IfDue;
         loop {

@@ -7,6 +7,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::archiver::Archiver;
+use super::current_primary::PolledUsers;
 use super::fetch_base::{Description, Fetched, Snapshot};
 use super::pace::Pace;
 use super::recording::Recording;
@@ -91,8 +92,10 @@ impl BaseKeeper {
             if timeout_at(due, changes.changed()).await.is_ok() {
                 continue;
             }
-            let _disk = self.archiver.loader.disk.lock().await;
-            match Box::pin(self.take_snapshot(pace, failures)).await {
+            let disk = self.archiver.loader.disk.lock().await;
+            let taken = Box::pin(self.take_snapshot(pace, failures)).await;
+            drop(disk);
+            match taken {
                 Ok(snapshot) => {
                     self.recording.catch_up().await;
                     tracing::info!(
@@ -136,7 +139,13 @@ impl BaseKeeper {
         ))
         .await;
         pace.note_snapshot(started, Instant::now());
-        taken
+        let snapshot = taken?;
+        self.recording.users_of_base.send_replace(Some(PolledUsers {
+            auth: snapshot.users()?,
+            polled_at: started,
+            complete_at: started,
+        }));
+        Ok(snapshot)
     }
 
     fn why_due(&self) -> Option<BaseReason> {

@@ -1,5 +1,6 @@
 //! The interface through which the archiver watches the cluster that has the clients.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use async_trait::async_trait;
@@ -12,6 +13,7 @@ use crate::etcd::ids::{ClusterId, Revision};
 use crate::etcd::pb::archivepb::LeaseTtl;
 use crate::etcd::pb::storagepb::KeyValue;
 use crate::exit::Fatal;
+use crate::pipeline::resolve::AuthState;
 
 #[async_trait]
 pub trait CurrentPrimary: Send + Sync {
@@ -28,6 +30,28 @@ pub trait CurrentPrimary: Send + Sync {
     ) -> Result<OpenWatch, Fatal>;
 
     fn snapshots(&self, cluster: ClusterId) -> Arc<dyn Snapshots>;
+
+    /// `known` saves a snapshot, which would be kept in `directory` while it is read.
+    fn users(
+        &self,
+        cluster: ClusterId,
+        known: Option<PolledUsers>,
+        directory: &Path,
+    ) -> Box<dyn UserPolls>;
+}
+
+#[async_trait]
+pub trait UserPolls: Send {
+    /// Waits until the next poll is due. After a failure, the next call tries another member.
+    async fn next(&mut self) -> Result<PolledUsers, Fatal>;
+}
+
+#[derive(Clone, Debug)]
+pub struct PolledUsers {
+    pub auth: AuthState,
+    pub polled_at: Instant,
+    /// No change from before this time is missing.
+    pub complete_at: Instant,
 }
 
 pub struct OpenWatch {

@@ -12,6 +12,7 @@ use crate::archive::scratch::{Scratch, ScratchFile, check_space};
 use crate::archive::time::{Clock, Timestamp};
 use crate::etcd::ids::{RaftIndex, Revision};
 use crate::exit::{Cause, Fatal};
+use crate::pipeline::resolve::AuthState;
 use crate::snapshot::{self, DbFile, FileForm};
 
 /// The primary, as the source of bases.
@@ -76,6 +77,15 @@ impl Snapshot {
         })
     }
 
+    pub(super) fn users(&self) -> Result<AuthState, Fatal> {
+        let database = self
+            .file
+            .try_clone()
+            .and_then(DbFile::of)
+            .map_err(unreadable)?;
+        snapshot::auth(database).map_err(unreadable)
+    }
+
     pub(super) async fn into_base(
         self,
         description: Description,
@@ -84,9 +94,7 @@ impl Snapshot {
         let compressed = scratch.create().map_err(|error| scratch.failed(&error))?;
         let scratch = scratch.clone();
         let preparing = tokio::task::spawn_blocking(move || {
-            let (base, backlog) = description.of(&self).map_err(|error| {
-                Fatal::new(Cause::Failed, format!("cannot read the snapshot: {error}"))
-            })?;
+            let (base, backlog) = description.of(&self).map_err(unreadable)?;
             let stored = compress(&self.file, compressed).and_then(|file| {
                 let bytes = file.metadata()?.len();
                 let base = Object::new(description.timeline, base, hash(&file)?, bytes);
@@ -100,6 +108,10 @@ impl Snapshot {
         });
         preparing.await.map_err(|_| Fatal::panicked())?
     }
+}
+
+fn unreadable(error: impl std::fmt::Display) -> Fatal {
+    Fatal::new(Cause::Failed, format!("cannot read the snapshot: {error}"))
 }
 
 impl Description {

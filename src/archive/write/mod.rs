@@ -28,12 +28,15 @@ mod status;
 mod supervisor;
 mod tasks;
 mod upkeep;
+mod user_recorder;
 mod verifier;
 mod watch_position;
 mod watch_recorder;
 
 pub use archiver::{Archiver, SPOOL_DIRECTORY, Settings, Setup, spooled_after};
-pub use current_primary::{CurrentPrimary, Delivery, EventStream, OpenWatch, WatchEnd};
+pub use current_primary::{
+    CurrentPrimary, Delivery, EventStream, OpenWatch, PolledUsers, UserPolls, WatchEnd,
+};
 pub use fetch_base::{Applied, SnapshotMember, Snapshots};
 pub use live_primary::{Identity, LivePrimary, choose_member};
 pub use recorder::{LogEnd, LogSource, Recorder};

@@ -58,6 +58,7 @@ impl Recorder {
             timeline: source.timeline,
             learner: Some(source.learner),
             snapshots: source.snapshots,
+            users_of_base: watch::Sender::default(),
             started: Instant::now(),
             progress: progress.subscribe(),
         }));
@@ -78,10 +79,7 @@ impl Recorder {
 
     /// Records that every entry that was committed before `time` has been appended.
     pub fn confirm(&mut self, time: Instant) {
-        self.write(
-            &[],
-            self.archiver.settings.clock.now().minus(time.elapsed()),
-        );
+        self.write(&[], self.archiver.time_of(time));
         let previous = self.progress.send_replace(Progress {
             confirmed_at: Some(time),
             has_unknown_version: !are_known(self.versions),

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::current_primary::PolledUsers;
 use super::fetch_base::Snapshots;
 use crate::archive::object::Timeline;
 use crate::etcd::ids::MemberId;
@@ -15,6 +16,8 @@ pub(super) struct Recording {
     /// `None` for a watch.
     pub(super) learner: Option<MemberId>,
     pub(super) snapshots: Arc<dyn Snapshots>,
+    /// The users in the latest snapshot, from which a watch starts to poll.
+    pub(super) users_of_base: watch::Sender<Option<PolledUsers>>,
     pub(super) started: Instant,
     /// Closed once the recording has ended.
     pub(super) progress: watch::Receiver<Progress>,

@@ -20,6 +20,7 @@ pub enum Task {
     Link,
     Comparison,
     Retention,
+    Users,
 }
 
 /// The newest range of this instance's timeline, as far as the instance has read it back.

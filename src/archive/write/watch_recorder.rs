@@ -13,6 +13,7 @@ use super::current_primary::{CurrentPrimary, Delivery, EventStream, OpenWatch, W
 use super::recording::{Progress, Recording};
 use super::spool_file::Origin;
 use super::status::Task;
+use super::user_recorder::UserRecorder;
 use super::watch_position::{WatchPosition, digest_of};
 use crate::archive::object::Timeline;
 use crate::archive::read::by_revision;
@@ -34,6 +35,7 @@ pub(super) struct WatchRecorder {
     primary: Arc<dyn CurrentPrimary>,
     recording: watch::Sender<Option<Recording>>,
     progress: watch::Sender<Progress>,
+    users: Option<UserRecorder>,
     /// The consecutive watches that have ended without a confirmation.
     failures: usize,
     backoff: Backoff,
@@ -50,6 +52,7 @@ impl WatchRecorder {
             primary,
             recording,
             progress: watch::Sender::default(),
+            users: None,
             failures: 0,
             backoff: Backoff::new(RETRY_AFTER_MIN, RETRY_AFTER_MAX),
         }
@@ -118,13 +121,21 @@ impl WatchRecorder {
         }
         tracing::info!(event = "archive-watch-started", %timeline, revision = opened.start.0, "archiving a watch of the primary");
         self.progress = watch::Sender::default();
-        self.recording.send_replace(Some(Recording {
+        let recording = Recording {
             timeline,
             learner: None,
             snapshots: self.primary.snapshots(opened.cluster),
+            users_of_base: watch::Sender::default(),
             started: Instant::now(),
             progress: self.progress.subscribe(),
-        }));
+        };
+        self.users = Some(UserRecorder::start(
+            Arc::clone(&self.archiver),
+            Arc::clone(&self.primary),
+            recording.clone(),
+            resumed.is_none(),
+        ));
+        self.recording.send_replace(Some(recording));
         if resumed.is_none() {
             // The first segment shows the other instances that they need not record.
             self.append(&position, Record::default());
@@ -193,8 +204,11 @@ impl WatchRecorder {
 
     fn confirm(&mut self, position: WatchPosition, time: Instant, was_behind: bool) {
         let archiver = &self.archiver;
+        let due = self.users.as_mut().and_then(UserRecorder::take_due);
+        let has_new_users = due.as_ref().is_some_and(|due| due.have_changed);
         let record = Record {
-            complete_at: archiver.settings.clock.now().minus(time.elapsed()).0,
+            complete_at: archiver.time_of(time).0,
+            users: due.map(|due| due.users),
             ..Record::default()
         };
         self.append(&position, record);
@@ -203,7 +217,7 @@ impl WatchRecorder {
             .in_directory(move |directory| position.save(directory));
         self.progress
             .send_modify(|progress| progress.confirmed_at = Some(time));
-        if was_behind {
+        if was_behind || has_new_users {
             archiver.upload_now.notify_one();
         }
         Task::Watch.report(&archiver.inventory.status, Ok::<_, Fatal>(()));

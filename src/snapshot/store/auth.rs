@@ -1,18 +1,16 @@
-//! Decodes the records of buckets `authUsers` and `authRoles`.
+//! Decodes and encodes the records of buckets `authUsers` and `authRoles`.
 
 use bytes::Bytes;
 
 use super::{RecordDecodeError, bytes, number, open_enum, text};
+use crate::etcd::pb::etcdpb;
 use crate::etcd::secret::Secret;
 use crate::etcd::wire::WireFields;
 use crate::pipeline::resolve::{Login, Password, Permission, Role, User};
 
 /// If a 3.4 entry set the password, each member hashed it separately, so the hash differs between
 /// members.
-pub(in crate::snapshot) fn user(
-    key: &[u8],
-    value: &[u8],
-) -> Result<(String, User), RecordDecodeError> {
+pub(crate) fn user(key: &[u8], value: &[u8]) -> Result<(String, User), RecordDecodeError> {
     let mut name: &[u8] = b"";
     let mut hash: &[u8] = b"";
     let mut login = Login::Unspecified;
@@ -59,10 +57,7 @@ fn options(options: &[u8]) -> Result<Login, RecordDecodeError> {
 }
 
 /// Keeps the permissions in etcd's order.
-pub(in crate::snapshot) fn role(
-    key: &[u8],
-    value: &[u8],
-) -> Result<(String, Role), RecordDecodeError> {
+pub(crate) fn role(key: &[u8], value: &[u8]) -> Result<(String, Role), RecordDecodeError> {
     let mut name: &[u8] = b"";
     let mut permissions = Vec::new();
     let mut fields = WireFields::of(value);
@@ -95,6 +90,39 @@ fn permission(permission: &[u8]) -> Result<Permission, RecordDecodeError> {
         }
     }
     Ok(found)
+}
+
+/// `None` if the hash of the user's password is unknown.
+pub(crate) fn stored_user(name: &str, user: &User) -> Option<etcdpb::StoredUser> {
+    let hash = match &user.password {
+        Password::None => Vec::new(),
+        Password::Hash(hash) => hash.expose().to_vec(),
+        Password::Clear(_) | Password::Digest(_) => return None,
+    };
+    let options = etcdpb::UserAddOptions {
+        no_password: user.login == Login::NoPassword,
+    };
+    Some(etcdpb::StoredUser {
+        name: name.to_owned(),
+        password: hash.into(),
+        roles: user.roles.clone(),
+        options: (user.login != Login::Unspecified).then_some(options),
+    })
+}
+
+pub(crate) fn stored_role(name: &str, role: &Role) -> etcdpb::StoredRole {
+    let permissions = role
+        .permissions()
+        .iter()
+        .map(|permission| etcdpb::Permission {
+            perm_type: permission.kind,
+            key: permission.key.clone(),
+            range_end: permission.range_end.clone(),
+        });
+    etcdpb::StoredRole {
+        name: name.to_owned(),
+        permissions: permissions.collect(),
+    }
 }
 
 #[cfg(test)]

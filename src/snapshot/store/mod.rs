@@ -14,7 +14,7 @@ mod key_value;
 mod lease;
 mod revision;
 
-pub(super) use auth::{role, user};
+pub(crate) use auth::{role, stored_role, stored_user, user};
 pub use cluster::{ConfState, Downgrade};
 pub(super) use cluster::{json, member, member_id};
 pub(super) use key_value::{KeyRecord, put, without_lease};

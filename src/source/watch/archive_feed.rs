@@ -1,6 +1,7 @@
 //! Gives the archiver a watch of all keys of the cluster that has the clients. IO.
 
 use std::collections::HashMap;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,19 +11,19 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 
+use super::archive_connection::{CurrentConfig, connect, discover};
+use super::archive_users::Polls;
 use super::{Interruption, Reader, WatchedPrimary};
 use crate::archive::Head;
 use crate::archive::write::{
-    CurrentPrimary, Delivery, EventStream, Identity, LivePrimary, OpenWatch, Snapshots, WatchEnd,
-    WatchPosition, choose_member,
+    CurrentPrimary, Delivery, EventStream, Identity, LivePrimary, OpenWatch, PolledUsers,
+    Snapshots, UserPolls, WatchEnd, WatchPosition,
 };
-use crate::client::{Cluster, Role};
 use crate::config::ClusterConfig;
 use crate::etcd::ids::{ClusterId, LeaseId, Revision};
 use crate::etcd::pb::archivepb::LeaseTtl;
 use crate::etcd::pb::storagepb::KeyValue;
 use crate::exit::Fatal;
-use crate::pipeline::scope::Scope;
 
 /// A member serves a watch that is further behind under the lock that all writes need. The archive
 /// then takes a base instead.
@@ -30,8 +31,6 @@ const CATCH_UP_MAX: i64 = 10_000;
 const READ_HEAD_EVERY: Duration = Duration::from_millis(500);
 /// An ID can be granted again with another TTL, so the known TTLs are dropped now and then.
 const TTLS_KEPT_FOR: Duration = Duration::from_secs(60);
-
-type CurrentConfig = Arc<dyn Fn() -> ClusterConfig + Send + Sync>;
 
 pub struct ArchivedCluster {
     config: CurrentConfig,
@@ -46,10 +45,6 @@ impl ArchivedCluster {
     }
 }
 
-fn connect(config: &CurrentConfig) -> Cluster {
-    config().cluster(Role::PRIMARY, Duration::ZERO)
-}
-
 #[async_trait]
 impl CurrentPrimary for ArchivedCluster {
     async fn head(&self) -> Result<Head, Fatal> {
@@ -61,9 +56,7 @@ impl CurrentPrimary for ArchivedCluster {
         resume: Option<WatchPosition>,
         attempt: usize,
     ) -> Result<OpenWatch, Fatal> {
-        let member = choose_member(&connect(&self.config), attempt).await?;
-        let config = (self.config)().starting_at(member.endpoint());
-        let primary = WatchedPrimary::discover(&config, &Scope::all()).await?;
+        let primary = discover(&self.config, attempt).await?;
         let resumed = Box::pin(resumable(&primary, resume)).await?;
         let reader = Reader::open(&primary, resumed).await?;
         let index_lead = primary.progress.borrow().index_lead;
@@ -82,6 +75,20 @@ impl CurrentPrimary for ArchivedCluster {
             connect: Box::new(move || connect(&config)),
             identity: Identity::Cluster(cluster),
         })
+    }
+
+    fn users(
+        &self,
+        cluster: ClusterId,
+        known: Option<PolledUsers>,
+        directory: &Path,
+    ) -> Box<dyn UserPolls> {
+        Box::new(Polls::new(
+            Arc::clone(&self.config),
+            cluster,
+            known,
+            directory,
+        ))
     }
 }
 

@@ -18,9 +18,9 @@ use prost::Message as _;
 use super::leases::UNKNOWN_TTL;
 use super::namespace_check::verify;
 use super::page_merge::PageMerge;
-use super::read_snapshot::{contents_of, unreadable};
+use super::read_snapshot::contents_of;
 use super::{Interruption, Reader, WatchedPrimary};
-use crate::client::{Cluster, Failure, SnapshotError, over, to_stored_key_value};
+use crate::client::{Failure, SnapshotError, over, to_stored_key_value};
 use crate::etcd::ids::{LeaseId, RaftIndex, Revision, Term};
 use crate::etcd::pager::{PageSize, PageSummary, Pager};
 use crate::etcd::pb::storagepb::KeyValue;
@@ -206,18 +206,6 @@ impl WatchedPrimary {
             .map(|(id, ttl)| (id, ttl.unwrap_or(UNKNOWN_TTL)))
             .collect())
     }
-}
-
-/// Downloads a snapshot and verifies its hash.
-pub(super) async fn save(
-    cluster: &Cluster,
-    file: &File,
-    bytes_max: u64,
-) -> Result<DbFile, SnapshotError> {
-    cluster.download(file.try_clone()?, bytes_max).await?;
-    let database = DbFile::of(file.try_clone()?)?;
-    block_in_place(|| snapshot::check_hash(&database)).map_err(|error| unreadable(&error))?;
-    Ok(database)
 }
 
 /// Describes a copy for installation. `index` is the stream's current update counter, which takes

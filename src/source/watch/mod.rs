@@ -16,7 +16,9 @@
 //! 3. A watch is either read continuously or closed. A member serves a lagging watch under the lock
 //!    that all writes need, so a standby that is far behind gets a full copy instead.
 
+mod archive_connection;
 mod archive_feed;
+mod archive_users;
 mod archived_updates;
 pub mod control;
 pub mod discover_urls;

@@ -1,4 +1,4 @@
-//! Polls the primary's users, roles and password hashes for the watch source. IO.
+//! Polls the primary's users, roles and password hashes beside a watch. IO.
 //!
 //! Each auth request is an entry in the primary's raft log, and password hashes are available only
 //! from a snapshot. The lists are therefore read only if the auth revision has changed or is
@@ -10,14 +10,14 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::WatchedPrimary;
-use super::full_copy::save;
+use crate::archive::check_space;
 use crate::client::{Cluster, Failure};
 use crate::exit::with_causes;
 use crate::pipeline::plan::auth::Store;
 use crate::pipeline::resolve::{
     AuthChange, AuthState, Change, Login, Password, PrimaryState, Role, User,
 };
-use crate::snapshot::{self, bbolt::PageSource as _};
+use crate::snapshot::{self, DbFile};
 use crate::standby::{Auth as _, EtcdStandby, read_users};
 
 pub const NOT_ROOT: &str = "users, roles and passwords are not replicated, and this stream does \
@@ -34,7 +34,9 @@ pub struct UserPoller {
     /// When the last snapshot was attempted, and the pause that must follow.
     tried: Option<(Instant, Duration)>,
     /// Why the last snapshot failed.
-    failed: Option<String>,
+    pub(super) failed: Option<String>,
+    /// The last poll has missed no change, not even of a password.
+    pub(super) is_complete: bool,
     /// Why passwords may be outdated.
     pub warning: Option<String>,
     /// The minimum pause until the next poll: one second for each raft entry that the last poll
@@ -51,9 +53,15 @@ impl UserPoller {
             has_listed: false,
             tried: None,
             failed: None,
+            is_complete: false,
             warning: None,
             pause: Duration::ZERO,
         }
+    }
+
+    /// Notes that the known users are from a snapshot that was taken for another purpose.
+    pub(super) fn note_snapshot(&mut self, taken_at: Instant) {
+        self.tried = Some((taken_at, Duration::ZERO));
     }
 
     /// Lets the next change trigger a snapshot immediately, unless the last snapshot failed.
@@ -72,6 +80,7 @@ impl UserPoller {
     ) -> Result<AuthState, Failure> {
         let status = primary.cluster.auth_status().await?;
         (self.warning, self.pause) = (None, Duration::ZERO);
+        self.is_complete = true;
         let is_current = status == Some((known.is_enabled(), known.revision()));
         // A different history can have the same auth revision, so the lists are read at least once.
         if is_current && self.has_listed {
@@ -106,7 +115,7 @@ impl UserPoller {
             .values()
             .any(|user| user.password == UNKNOWN_PASSWORD);
         let has_changed = status.is_some() || has_unread || listed != *known;
-        if self.is_due(has_changed) {
+        if self.is_due(has_changed || self.failed.is_some()) {
             match self
                 .snapshot(member.cluster(), primary.snapshot_bytes_max)
                 .await
@@ -117,6 +126,7 @@ impl UserPoller {
                 Err(why) => (self.tried, self.failed) = (Some((Instant::now(), MINUTE)), Some(why)),
             }
         }
+        self.is_complete = false;
         let waits = has_changed.then_some("password hashes are replicated with the next snapshot");
         self.warning = self
             .failed
@@ -140,15 +150,25 @@ impl UserPoller {
     }
 
     async fn snapshot(&mut self, member: &Cluster, bytes_max: u64) -> Result<AuthState, String> {
-        let file = tempfile::tempfile_in(&self.temp_dir);
-        let file =
-            file.map_err(|error| format!("cannot write to {}: {error}", self.temp_dir.display()))?;
-        let saved = save(member, &file, bytes_max).await;
-        let database = saved.map_err(|why| format!("cannot save a snapshot: {why}"))?;
+        let status = member.status().await.map_err(|error| error.to_string())?;
+        let unwritable = |error| format!("cannot write to {}: {error}", self.temp_dir.display());
+        let file = tempfile::tempfile_in(&self.temp_dir).map_err(unwritable)?;
+        check_space(&file, status.db_size().unsigned_abs()).map_err(unwritable)?;
+        let saved = member
+            .download(file.try_clone().map_err(unwritable)?, bytes_max)
+            .await;
+        let bytes = saved.map_err(|why| format!("cannot save a snapshot: {why}"))?;
         // One second per megabyte.
-        let pause = Duration::from_micros(database.size()).min(60 * MINUTE);
-        (self.tried, self.failed) = (Some((Instant::now(), pause)), None);
-        snapshot::auth(database).map_err(|error| with_causes(&error))
+        let pause = Duration::from_micros(bytes).min(60 * MINUTE);
+        self.tried = Some((Instant::now(), pause));
+        self.failed = None;
+        // The archive's watch is read on the calling thread.
+        let reading = tokio::task::spawn_blocking(|| {
+            let database = DbFile::of(file).map_err(|error| with_causes(&error))?;
+            snapshot::check_hash(&database).map_err(|error| with_causes(&error))?;
+            snapshot::auth(database).map_err(|error| with_causes(&error))
+        });
+        reading.await.map_err(|error| with_causes(&error))?
     }
 }
 

@@ -1,14 +1,17 @@
 //! A model of the primary's watch.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_syncer::archive::Head;
 use etcd_syncer::archive::write::{
-    CurrentPrimary, Delivery, EventStream, OpenWatch, Snapshots, WatchEnd, WatchPosition,
+    CurrentPrimary, Delivery, EventStream, OpenWatch, PolledUsers, Snapshots, UserPolls, WatchEnd,
+    WatchPosition,
 };
 use etcd_syncer::etcd::ids::{ClusterId, Revision};
 use etcd_syncer::exit::Fatal;
+use etcd_syncer::pipeline::resolve::AuthState;
 use tokio::time::{Instant, sleep};
 
 use super::primary::Primary;
@@ -54,6 +57,23 @@ impl CurrentPrimary for Primary {
 
     fn snapshots(&self, _: ClusterId) -> Arc<dyn Snapshots> {
         Arc::new(self.clone())
+    }
+
+    fn users(&self, _: ClusterId, _: Option<PolledUsers>, _: &Path) -> Box<dyn UserPolls> {
+        Box::new(self.clone())
+    }
+}
+
+/// The model has no users.
+#[async_trait::async_trait]
+impl UserPolls for Primary {
+    async fn next(&mut self) -> Result<PolledUsers, Fatal> {
+        sleep(Duration::from_secs(4)).await;
+        Ok(PolledUsers {
+            auth: AuthState::default(),
+            polled_at: Instant::now(),
+            complete_at: Instant::now(),
+        })
     }
 }
 

@@ -11,6 +11,7 @@ pub(super) mod prepare_switch;
 pub(super) mod promote;
 pub(super) mod recover_entries;
 pub(super) mod recover_from_archive;
+mod recover_users;
 mod recovery_room;
 pub(super) mod refuse_live_primary;
 pub(super) mod refuse_stray_writes;

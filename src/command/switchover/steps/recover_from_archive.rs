@@ -1,18 +1,18 @@
 //! Recovers the writes that only the archive has, because it kept recording while the standby was
-//! away: first the log's entries, and then the revisions of a watch.
+//! away: first the log's entries, then the revisions of a watch, and then that watch's users.
 //!
 //! No failure here stops a failover. What is not recovered is reported, and stays restorable.
 
-use raft::eraftpb::ConfState;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
+use super::recover_users::MissingUsers;
 use super::recovery_room::Room;
 use crate::archive::read::{LaterWrites, Remainder};
 use crate::archive::{Object, Segment, Timeline, Timestamp};
 use crate::command::switchover::context::clusters::Clusters;
 use crate::command::switchover::report::step_timings::Steps;
-use crate::etcd::ids::{MemberId, Revision};
+use crate::etcd::ids::Revision;
 use crate::etcd::membership::Membership;
 use crate::etcd::plural::pluralize;
 use crate::exit::{Cause, Fatal};
@@ -47,7 +47,9 @@ struct Recovery<'a> {
     /// What has stopped the recovery at the standby's present position. Later attempts fail too,
     /// but only as a consequence.
     obstacle: Option<String>,
-    /// When the standby last had the primary's users, unless the log has brought later ones.
+    /// The watches that reach the revision at which the log has ended.
+    watches: Vec<Remainder>,
+    /// The standby has every change of users from before this time.
     users_as_of: Timestamp,
     /// The revision up to which the standby was compacted to make room.
     compacted: Option<i64>,
@@ -87,10 +89,13 @@ pub(crate) async fn recover_from_archive(
         checkpoint,
         result: FromArchive::default(),
         obstacle: None,
+        watches: Vec::new(),
         compacted: None,
     });
     let missing = Box::pin(recovery.run()).await;
     recovery.report(steps);
+    let users = Box::pin(recovery.recover_users()).await;
+    recovery.report_users(users, steps);
     match missing {
         Ok(None) => {}
         Ok(Some(Missing {
@@ -157,6 +162,9 @@ impl Recovery<'_> {
         loop {
             let before = self.checkpoint.revision;
             let watches = self.archive.watches_after(before).await?;
+            if self.watches.is_empty() {
+                self.watches.clone_from(&watches);
+            }
             let has_more = |watched: &Remainder| watched.last.0 > before.0.unsigned_abs();
             let Some(furthest) = watches.first().filter(|watched| has_more(watched)) else {
                 return Ok(missing);
@@ -196,16 +204,21 @@ impl Recovery<'_> {
         }
     }
 
-    fn may_write(&mut self, remainder: &Remainder) -> bool {
-        let obstacle = if self.clusters.recovery.accepts_loss {
-            "--accept-loss is set"
+    fn why_not_writable(&self) -> Option<&'static str> {
+        if self.clusters.recovery.accepts_loss {
+            Some("--accept-loss is set")
         } else if self.checkpoint.is_rejoining() {
-            "its rejoin is not finished"
+            Some("its rejoin is not finished")
         } else if !self.checkpoint.is_consistent() {
-            "a snapshot is half installed"
-        } else if remainder.segments.is_empty() {
-            GAP
+            Some("a snapshot is half installed")
         } else {
+            None
+        }
+    }
+
+    fn may_write(&mut self, remainder: &Remainder) -> bool {
+        let gap = remainder.segments.is_empty().then_some(GAP);
+        let Some(obstacle) = self.why_not_writable().or(gap) else {
             return true;
         };
         self.obstacle.get_or_insert_with(|| obstacle.to_owned());
@@ -236,7 +249,7 @@ impl Recovery<'_> {
 
     async fn write_entries(&self, log: &Remainder) -> Result<(), Fatal> {
         let mut replica = self.take_stream().await?;
-        let mut membership = membership_of(replica.checkpoint());
+        let mut membership = Membership::new([], &replica.checkpoint().conf_state());
         let by_version = log
             .segments
             .chunk_by(|one, next| one.content.versions == next.content.versions);
@@ -286,9 +299,12 @@ impl Recovery<'_> {
                 }
             }
             if !archived.is_same_history {
-                let text = "they are not known to continue the standby's history";
-                return Err(Fatal::new(Cause::Failed, text));
+                break;
             }
+        }
+        if !archived.is_same_history {
+            let text = "they are not known to continue the standby's history";
+            return Err(Fatal::new(Cause::Failed, text));
         }
         Ok(())
     }
@@ -301,30 +317,80 @@ impl Recovery<'_> {
             );
             steps.warning("standby-compacted", text);
         }
-        if self.result.recovered == 0 {
-            return;
+        if self.result.recovered > 0 {
+            let entries = pluralize(self.result.recovered, "entry");
+            let revision = self.checkpoint.revision;
+            steps.progress(
+                "recovered-from-archive",
+                format!("recovered {entries} from the archive, up to revision {revision}"),
+            );
         }
-        let entries = pluralize(self.result.recovered, "entry");
-        let revision = self.checkpoint.revision;
-        steps.progress(
-            "recovered-from-archive",
-            format!("recovered {entries} from the archive, up to revision {revision}"),
-        );
-        if !self.checkpoint.source.traits().has_raft_index {
+    }
+
+    /// Returns how many users and roles were changed.
+    async fn recover_users(&mut self) -> Result<usize, Fatal> {
+        let revision = self.checkpoint.revision.0.unsigned_abs();
+        let mut changed = 0;
+        for mut watched in std::mem::take(&mut self.watches) {
+            watched.is_same_history = self.archive.is_same_history(watched.timeline);
+            // The users must not be ahead of the keys.
+            let is_usable =
+                watched.last.0 == revision || watched.last.0 < revision && watched.is_same_history;
+            if !is_usable {
+                continue;
+            }
+            let Some(archived) = self.archive.last_users(&watched).await? else {
+                continue;
+            };
+            let finding = MissingUsers::find(self.clusters, &archived, self.users_as_of);
+            let Some(missing) = Box::pin(finding).await? else {
+                continue;
+            };
+            if missing.count() > 0 {
+                if let Some(obstacle) = self.why_not_writable() {
+                    return Err(Fatal::new(Cause::Failed, obstacle));
+                }
+                if !watched.is_same_history {
+                    // No revision is left to write, so this only compares the histories.
+                    Box::pin(self.write_revisions(&watched)).await?;
+                }
+                let mut replica = self.take_stream().await?;
+                missing.write(&mut replica).await?;
+                changed += missing.count();
+            }
+            self.users_as_of = self.users_as_of.max(missing.complete_at);
+        }
+        Ok(changed)
+    }
+
+    fn report_users(&self, changed: Result<usize, Fatal>, steps: &mut Steps<'_>) {
+        let since = self.users_as_of;
+        let changed = match changed {
+            Ok(changed) => changed,
+            Err(error) => {
+                let text = format!(
+                    "USERS, ROLES AND THE AUTH SETTING MAY BE OUTDATED, because those in the \
+                     archive were not recovered: {}; hint: repeat any change of them since {since}",
+                    without_hints(&error.message)
+                );
+                steps.warning("archived-users-missing", text);
+                return;
+            }
+        };
+        if changed > 0 {
+            let changes = pluralize(changed, "change");
+            let text = format!("recovered {changes} of users, roles and auth from the archive");
+            steps.progress("users-recovered-from-archive", text);
+        }
+        let is_from_watch = !self.checkpoint.source.traits().has_raft_index;
+        if changed > 0 || self.result.recovered > 0 && is_from_watch {
             let text = format!(
-                "USERS, ROLES AND THE AUTH SETTING MAY BE OUTDATED, because a watch cannot record \
-                 them; hint: repeat any change of them since {}",
-                self.users_as_of
+                "users, roles and the auth setting are known only up to {since}; hint: repeat any \
+                 later change of them"
             );
             steps.warning("archived-users-unknown", text);
         }
     }
-}
-
-fn membership_of(checkpoint: &Checkpoint) -> Membership {
-    let ids = |members: &[MemberId]| members.iter().map(|id| id.0).collect::<Vec<_>>();
-    let group = ConfState::from((ids(&checkpoint.voters), ids(&checkpoint.learners)));
-    Membership::new([], &group)
 }
 
 fn rules_of(segment: &Object<Segment>) -> Result<Rules, Fatal> {

@@ -12,3 +12,4 @@ mod stores;
 mod timelines;
 mod undo;
 mod undo_safety;
+mod watched_users;

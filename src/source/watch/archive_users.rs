@@ -1,0 +1,116 @@
+//! Gives the archiver the users of the cluster that it watches. IO.
+
+use std::path::Path;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use tokio::time::{Instant, sleep};
+
+use super::archive_connection::{CurrentConfig, discover};
+use super::{Interruption, UserPoller, WatchedPrimary};
+use crate::archive::Head;
+use crate::archive::write::{PolledUsers, UserPolls};
+use crate::etcd::ids::{ClusterId, RaftIndex};
+use crate::exit::{Cause, Fatal};
+use crate::pipeline::resolve::AuthState;
+
+const POLL_EVERY: Duration = Duration::from_secs(4);
+
+pub(super) struct Polls {
+    config: CurrentConfig,
+    cluster: ClusterId,
+    /// `None` after a failure.
+    primary: Option<WatchedPrimary>,
+    failures: usize,
+    pause: Duration,
+    poller: UserPoller,
+    auth: AuthState,
+    complete_at: Option<Instant>,
+    /// The users are those of `auth` while the log ends at this index. A poll is itself an entry,
+    /// and this keeps the log of an idle primary from growing.
+    current_at: Option<RaftIndex>,
+}
+
+impl Polls {
+    pub(super) fn new(
+        config: CurrentConfig,
+        cluster: ClusterId,
+        known: Option<PolledUsers>,
+        directory: &Path,
+    ) -> Self {
+        let mut poller = UserPoller::new(directory.to_owned());
+        let complete_at = known.as_ref().map(|known| known.complete_at);
+        if let Some(taken_at) = complete_at {
+            poller.note_snapshot(taken_at);
+        }
+        Self {
+            config,
+            cluster,
+            primary: None,
+            failures: 0,
+            pause: Duration::ZERO,
+            poller,
+            auth: known.map(|known| known.auth).unwrap_or_default(),
+            complete_at,
+            current_at: None,
+        }
+    }
+
+    async fn poll(&mut self) -> Result<PolledUsers, Fatal> {
+        let primary = match self.primary.take() {
+            Some(primary) => primary,
+            None => discover(&self.config, self.failures).await?,
+        };
+        let polled_at = Instant::now();
+        let before = self.last_index(&primary).await?;
+        if self.current_at != Some(before) {
+            let read = Box::pin(self.poller.read(&primary, &self.auth)).await;
+            let auth = read.map_err(|failure| primary.cluster.fatal("poll", &failure))?;
+            let after = self.last_index(&primary).await?;
+            let is_only_entry = after <= before.next();
+            self.current_at = (self.poller.is_complete && is_only_entry).then_some(after);
+            self.auth = auth;
+        }
+        if self.poller.is_complete {
+            self.complete_at = Some(polled_at);
+        } else if let Some(why) = &self.poller.failed {
+            return Err(Fatal::new(Cause::Failed, why.clone()));
+        }
+        let lagging = || {
+            Fatal::new(
+                Cause::Failed,
+                "the snapshot is from a member that is behind",
+            )
+        };
+        let complete_at = self.complete_at.ok_or_else(lagging)?;
+        self.primary = Some(primary);
+        Ok(PolledUsers {
+            auth: self.auth.clone(),
+            polled_at,
+            complete_at,
+        })
+    }
+
+    async fn last_index(&self, primary: &WatchedPrimary) -> Result<RaftIndex, Fatal> {
+        let head = Head::read(&primary.cluster).await?;
+        if head.cluster != self.cluster {
+            let other = Interruption::OtherCluster {
+                found: head.cluster,
+                expected: self.cluster,
+            };
+            return Err(other.into());
+        }
+        Ok(head.index)
+    }
+}
+
+#[async_trait]
+impl UserPolls for Polls {
+    async fn next(&mut self) -> Result<PolledUsers, Fatal> {
+        sleep(self.pause).await;
+        let polled = self.poll().await;
+        self.failures = if polled.is_ok() { 0 } else { self.failures + 1 };
+        self.pause = POLL_EVERY.max(self.poller.pause);
+        polled
+    }
+}
