@@ -15,7 +15,7 @@ use super::shared_state::{ActiveLearner, LearnerChannels, ReplicationState};
 use super::{join, unfinished_snapshot};
 use crate::etcd::ids::{MemberId, RaftIndex};
 use crate::exit::{Cause, Fatal, Halt};
-use crate::ledger::checkpoint::{self, Checkpoint};
+use crate::ledger::checkpoint;
 use crate::peer::Inbound;
 use crate::pipeline::CommittedEntry;
 use crate::replica::{self, Replica};

@@ -6,19 +6,32 @@ use tokio::task::spawn_blocking;
 
 use crate::client::SnapshotError;
 use crate::exit::with_causes;
-use crate::snapshot::{self, Contents, DbFile};
+use crate::pipeline::resolve::AuthState;
+use crate::snapshot::{self, Contents, DatabaseError, DbFile};
 
 /// Verifies the hash of a saved snapshot and reads its contents.
 pub(super) async fn contents_of(file: &File) -> Result<Contents, SnapshotError> {
+    verify_and_read(file, |database| snapshot::read(database)).await
+}
+
+/// The same for only its users and roles.
+pub(super) async fn users_of(file: &File) -> Result<AuthState, SnapshotError> {
+    verify_and_read(file, |database| snapshot::auth(database)).await
+}
+
+async fn verify_and_read<T: Send + 'static>(
+    file: &File,
+    read: fn(&DbFile) -> Result<T, DatabaseError>,
+) -> Result<T, SnapshotError> {
     let database = DbFile::of(file.try_clone()?)?;
     let reading = spawn_blocking(move || {
         snapshot::check_hash(&database)?;
-        snapshot::read(&database)
+        read(&database)
     });
     let read = reading.await.map_err(|error| unreadable(&error))?;
     read.map_err(|error| unreadable(&error))
 }
 
-pub(super) fn unreadable(error: &dyn std::error::Error) -> SnapshotError {
+fn unreadable(error: &dyn std::error::Error) -> SnapshotError {
     SnapshotError::Failed(with_causes(error))
 }

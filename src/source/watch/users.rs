@@ -10,14 +10,13 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::WatchedPrimary;
+use super::read_snapshot::users_of;
 use crate::archive::check_space;
 use crate::client::{Cluster, Failure};
-use crate::exit::with_causes;
 use crate::pipeline::plan::auth::Store;
 use crate::pipeline::resolve::{
     AuthChange, AuthState, Change, Login, Password, PrimaryState, Role, User,
 };
-use crate::snapshot::{self, DbFile};
 use crate::standby::{Auth as _, EtcdStandby, read_users};
 
 pub const NOT_ROOT: &str = "users, roles and passwords are not replicated, and this stream does \
@@ -162,13 +161,7 @@ impl UserPoller {
         let pause = Duration::from_micros(bytes).min(60 * MINUTE);
         self.tried = Some((Instant::now(), pause));
         self.failed = None;
-        // The archive's watch is read on the calling thread.
-        let reading = tokio::task::spawn_blocking(|| {
-            let database = DbFile::of(file).map_err(|error| with_causes(&error))?;
-            snapshot::check_hash(&database).map_err(|error| with_causes(&error))?;
-            snapshot::auth(database).map_err(|error| with_causes(&error))
-        });
-        reading.await.map_err(|error| with_causes(&error))?
+        users_of(&file).await.map_err(|error| error.to_string())
     }
 }
 
