@@ -12,6 +12,7 @@
 //! instance therefore reads back what it has stored, and records its findings as notes.
 
 mod catalog;
+mod leases;
 mod lineage;
 mod moment;
 mod note;
@@ -30,6 +31,7 @@ mod users;
 pub mod write;
 
 pub use catalog::Catalog;
+pub use leases::{RecordedLeases, only_deletes};
 pub use lineage::Gap;
 pub use note::{Course, Link, Origin, Relation};
 pub use object::{Base, Feed, Object, Segment, Timeline};

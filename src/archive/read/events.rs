@@ -1,15 +1,10 @@
 //! Applies the events of a watch to a state. Pure.
 //!
-//! An event is an effect, so no rules of an etcd version are needed. No event shows a lease: it
-//! exists from its first key on, and counts as expired once a revision deletes all of its keys.
-
-use std::collections::BTreeMap;
-
-use itertools::Itertools as _;
+//! An event is an effect, so no rules of an etcd version are needed.
 
 use super::key_changes::RequestKind;
-use crate::etcd::ids::{LeaseId, Revision};
-use crate::etcd::pb::archivepb::LeaseTtl;
+use crate::archive::leases::RecordedLeases;
+use crate::etcd::ids::Revision;
 use crate::etcd::pb::storagepb::KeyValue;
 use crate::etcd::range::KeyRange;
 use crate::pipeline::resolve::{Change, PrimaryState, UNKNOWN_TTL};
@@ -62,46 +57,46 @@ pub(super) fn check_continues(state: &PrimaryState, change: &Change) -> Result<(
     }
 }
 
-pub(super) fn effect(state: &PrimaryState, events: &[KeyValue], ttls: &[LeaseTtl]) -> Effect {
+pub(super) fn effect(state: &PrimaryState, events: &[KeyValue], leases: &RecordedLeases) -> Effect {
     let mut change = Change::of_events(events, state.digest_key());
+    let ended = leases
+        .ended_by(events, |key| Some(state.key(key)?.lease))
+        .filter(|id| {
+            state
+                .lease(*id)
+                .is_some_and(|lease| lease.keys().len() == events.len())
+        });
+    change.leases.extend(ended.map(|id| (id, None)));
     let deleted = change.deletes.iter().flat_map(|range| state.keys_in(range));
-    let deleted = deleted.collect_vec();
-    let mut lost_keys = BTreeMap::<LeaseId, usize>::new();
-    for (_, meta) in &deleted {
-        *lost_keys.entry(meta.lease).or_default() += 1;
-    }
-    let is_emptied = |id: LeaseId| {
-        state
-            .lease(id)
-            .is_some_and(|lease| lost_keys.get(&id) == Some(&lease.keys().len()))
-    };
-    let emptied = lost_keys
-        .keys()
-        .copied()
-        .filter(|id| is_emptied(*id))
-        .collect_vec();
-    let is_lease_end = change.puts.is_empty() && lost_keys.len() == 1 && emptied.len() == 1;
-    change.deletes = state.ranges_of(deleted.into_iter().map(|(key, _)| key));
-    change
-        .leases
-        .extend(emptied.into_iter().map(|id| (id, None)));
+    change.deletes = state.ranges_of(deleted.map(|(key, _)| key));
     for (key, row) in &change.puts {
         change.deletes.remove(&KeyRange::single(key));
         let id = row.meta.lease;
         if id.0 != 0 {
-            let recorded = ttls
-                .iter()
-                .find(|ttl| ttl.id == id.0)
-                .map(|ttl| ttl.seconds);
+            let recorded = leases.ttls.get(&id).copied();
             let known = state.lease(id).map(|lease| lease.ttl());
             change
                 .leases
                 .insert(id, Some(recorded.or(known).unwrap_or(UNKNOWN_TTL)));
         }
     }
-    let request = match is_lease_end {
-        true => RequestKind::LeaseEnd,
-        false => RequestKind::of_deletions(&change),
+    let request = match ended {
+        Some(_) => RequestKind::LeaseEnd,
+        None => RequestKind::of_deletions(&change),
     };
     Effect { change, request }
+}
+
+/// `None` unless the record is that of a poll. A lease with keys ends only with their deletion.
+pub(super) fn effect_of_poll(state: &PrimaryState, leases: &RecordedLeases) -> Option<Change> {
+    let listed = leases.listed.as_ref()?;
+    let ended = state
+        .leases()
+        .filter(|(id, lease)| lease.keys().len() == 0 && !listed.contains(id))
+        .map(|(id, _)| (id, None));
+    let granted = leases.ttls.iter().map(|(id, ttl)| (*id, Some(*ttl)));
+    Some(Change {
+        leases: ended.chain(granted).collect(),
+        ..Change::default()
+    })
 }

@@ -7,11 +7,12 @@ use std::time::Duration;
 
 use futures_util::TryStreamExt as _;
 
-use super::events::{Effect, by_revision, check_continues, effect};
+use super::events::{Effect, by_revision, check_continues, effect, effect_of_poll};
 use super::key_changes::RequestKind;
 use super::loader::Loader;
 use super::log::{self, Arrival, Source};
 use super::past_state::PastState;
+use crate::archive::leases::RecordedLeases;
 use crate::archive::moment::Moment;
 use crate::archive::object::{Base, Object, ObjectId, Segment, Timeline};
 use crate::archive::read_error::{Obstacle, ReadError};
@@ -41,9 +42,6 @@ pub struct Reached {
     pub complete_until: Option<Timestamp>,
     /// Set if a change of users could not be evaluated. Users and roles are those of this time.
     pub users_until: Option<Timestamp>,
-    /// Set if a watch has recorded the state. Leases without keys are then those of the base with
-    /// this time.
-    pub watched_since: Option<Timestamp>,
     /// Set if a watch has recorded the state. Later changes of users and roles may be missing.
     pub users_polled_at: Option<Timestamp>,
     /// The instance's clock was set back, so the time may also mean another state.
@@ -222,7 +220,6 @@ impl Replay {
             time,
             complete_until: is_incomplete.then_some(self.complete_at),
             users_until: self.omission.as_ref().map(|omission| omission.time),
-            watched_since: is_watch.then_some(self.base.content.time),
             users_polled_at: is_watch.then_some(self.users_polled_at),
             is_time_ambiguous: false,
         }
@@ -248,6 +245,10 @@ impl Replay {
             self.past.state.restore_auth(users.auth);
             self.users_polled_at = users.complete_at;
         }
+        let leases = RecordedLeases::of(record);
+        if let Some(change) = effect_of_poll(&self.past.state, &leases) {
+            self.past.state.apply(&change);
+        }
         for (revision, events) in by_revision(&record.events) {
             let reached = self.past.state.position().revision;
             if revision <= reached {
@@ -257,7 +258,7 @@ impl Replay {
                 let why = format!("it does not continue the watch at revision {reached}");
                 return Err(ReadError::damaged(&source.segment, &why));
             }
-            let Effect { change, request } = effect(&self.past.state, events, &record.leases);
+            let Effect { change, request } = effect(&self.past.state, events, &leases);
             check_continues(&self.past.state, &change)
                 .map_err(|why| self.undecided(source, &why, ""))?;
             self.past.apply_revision(revision, &change)?;

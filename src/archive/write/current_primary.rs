@@ -10,7 +10,7 @@ use super::fetch_base::Snapshots;
 use super::watch_position::WatchPosition;
 use crate::archive::range::Head;
 use crate::etcd::ids::{ClusterId, Revision};
-use crate::etcd::pb::archivepb::LeaseTtl;
+use crate::etcd::pb::archivepb::{LeaseList, LeaseTtl};
 use crate::etcd::pb::storagepb::KeyValue;
 use crate::exit::Fatal;
 use crate::pipeline::resolve::AuthState;
@@ -75,6 +75,11 @@ pub enum Delivery {
     Revisions {
         events: Vec<KeyValue>,
         leases: Vec<LeaseTtl>,
+    },
+    /// All leases, and the TTLs of those that are new.
+    Leases {
+        listed: LeaseList,
+        ttls: Vec<LeaseTtl>,
     },
     /// Every revision from before this time has been delivered.
     Complete(Instant),

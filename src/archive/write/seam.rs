@@ -4,7 +4,7 @@
 //! revisions in its history instead: it is named for the revision at which the archive ends, and
 //! the later revisions are stored as segments.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use bytes::Bytes;
@@ -17,6 +17,7 @@ use crate::archive::segment;
 use crate::archive::time::Timestamp;
 use crate::etcd::ids::{ClusterId, RaftIndex, Revision};
 use crate::etcd::pb::archivepb::{LeaseTtl, Record};
+use crate::etcd::pb::storagepb::KeyValue;
 use crate::ledger::checkpoint::{Checkpoint, StreamRecord};
 use crate::pipeline::reserved;
 use crate::snapshot::{self, Contents, DbFile, RevisionChanges};
@@ -182,6 +183,7 @@ impl Seam {
                 .iter()
                 .map(|lease| (lease.id.0, lease.ttl))
                 .collect(),
+            leased_keys: BTreeMap::new(),
             first: after,
             last: after,
             frames: Vec::new(),
@@ -189,7 +191,7 @@ impl Seam {
             bytes: 0,
         };
         let mut result = Ok(());
-        let read = snapshot::revisions(database, after, |changes| {
+        let read = snapshot::revisions(database, Revision(0), |changes| {
             let is_missed = changes.revision.0.unsigned_abs() <= self.watched.content.after.0;
             if is_missed && result.is_ok() && backlog.bytes <= BACKLOG_BYTES_MAX {
                 result = backlog.add(changes);
@@ -205,6 +207,8 @@ impl Seam {
 struct Backlog {
     watched: Object<Segment>,
     ttls: BTreeMap<i64, i64>,
+    /// The keys that are attached to a lease in `ttls`, as of the last revision that was read.
+    leased_keys: BTreeMap<Bytes, i64>,
     /// `frames` has the revisions after `first`, up to `last`.
     first: Revision,
     last: Revision,
@@ -214,24 +218,37 @@ struct Backlog {
 }
 
 impl Backlog {
-    /// Ignores everything after a missing revision.
+    /// The leases that the events' keys have or had, and that still exist.
+    fn track_leases(&mut self, events: &[KeyValue]) -> Vec<LeaseTtl> {
+        let mut ids = BTreeSet::new();
+        for event in events {
+            ids.extend(self.leased_keys.remove(&event.key));
+            if self.ttls.contains_key(&event.lease) {
+                self.leased_keys.insert(event.key.clone(), event.lease);
+                ids.insert(event.lease);
+            }
+        }
+        let with_ttl = |id| {
+            Some(LeaseTtl {
+                id,
+                seconds: *self.ttls.get(&id)?,
+            })
+        };
+        ids.into_iter().filter_map(with_ttl).collect()
+    }
+
+    /// Stores nothing before `last`, or after a missing revision.
     fn add(&mut self, changes: RevisionChanges) -> io::Result<()> {
         let revision = changes.revision;
+        let events = events_of(changes);
+        let leases = self.track_leases(&events);
         if revision.0 != self.last.0 + 1 {
             return Ok(());
         }
-        let events = events_of(changes);
-        let leases = events.iter().filter_map(|event| {
-            let seconds = *self.ttls.get(&event.lease)?;
-            Some(LeaseTtl {
-                id: event.lease,
-                seconds,
-            })
-        });
         let record = Record {
             time: self.watched.content.time.0,
             after: self.last.0.unsigned_abs(),
-            leases: leases.collect(),
+            leases,
             events,
             is_backlog: true,
             ..Record::default()

@@ -219,7 +219,7 @@ impl Files {
             .take()
             .map_or_else(|| self.create(origin, time, now), Ok)?;
         let open = lane.open.insert(open);
-        if !continues || record.last() != record.after {
+        if !continues || record.last() != record.after || record.listed_leases.is_some() {
             open.due = now;
         }
         let frame = record.framed();

@@ -156,6 +156,15 @@ impl WatchRecorder {
                 Delivery::Revisions { events, leases } => {
                     self.record(position, events, leases, is_backlog)?;
                 }
+                Delivery::Leases { listed, ttls } => {
+                    let record = Record {
+                        listed_leases: Some(listed),
+                        leases: ttls,
+                        is_backlog,
+                        ..Record::default()
+                    };
+                    self.append(position, record);
+                }
                 Delivery::Complete(time) => {
                     self.confirm(*position, time, std::mem::take(&mut is_backlog));
                 }

@@ -130,8 +130,7 @@ impl Listing {
             return Ok(());
         }
         print_wrapped(&format!(
-            "A watch has recorded {} of them. It does not show the writing user, and a deletion of \
-             all keys of one lease counts as that lease's expiry.",
+            "A watch has recorded {} of them. It does not show the writing user.",
             self.watched
         ))
     }

@@ -73,11 +73,11 @@ pub(super) fn warn_if_incomplete(at: &Reached, out: &mut impl Write) -> io::Resu
              they were before it. The keys are not affected."
         )?;
     }
-    if let Some((based_at, polled_at)) = at.watched_since.zip(at.users_polled_at) {
+    if let Some(polled_at) = at.users_polled_at {
         writeln!(
             out,
             "NOTE: a watch has recorded this state. Users and roles are those of {polled_at}, \
-             and leases without keys are those of the base from about {based_at}."
+             and leases without keys are those of the last poll."
         )?;
     }
     Ok(())

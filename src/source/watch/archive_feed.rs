@@ -1,6 +1,5 @@
 //! Gives the archiver a watch of all keys of the cluster that has the clients. IO.
 
-use std::collections::HashMap;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,6 +11,7 @@ use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::archive_connection::{CurrentConfig, connect, discover};
+use super::archive_leases::LeaseQueries;
 use super::archive_users::Polls;
 use super::{Interruption, Reader, WatchedPrimary};
 use crate::archive::Head;
@@ -20,17 +20,13 @@ use crate::archive::write::{
     Snapshots, UserPolls, WatchEnd, WatchPosition,
 };
 use crate::config::ClusterConfig;
-use crate::etcd::ids::{ClusterId, LeaseId, Revision};
-use crate::etcd::pb::archivepb::LeaseTtl;
-use crate::etcd::pb::storagepb::KeyValue;
+use crate::etcd::ids::{ClusterId, Revision};
 use crate::exit::Fatal;
 
 /// A member serves a watch that is further behind under the lock that all writes need. The archive
 /// then takes a base instead.
 const CATCH_UP_MAX: i64 = 10_000;
 const READ_HEAD_EVERY: Duration = Duration::from_millis(500);
-/// An ID can be granted again with another TTL, so the known TTLs are dropped now and then.
-const TTLS_KEPT_FOR: Duration = Duration::from_secs(60);
 
 pub struct ArchivedCluster {
     config: CurrentConfig,
@@ -132,8 +128,9 @@ struct Events {
     readings: watch::Receiver<Option<Reading>>,
     /// The reading that the watch has not reached yet.
     awaited: Option<Reading>,
-    ttls: HashMap<LeaseId, Option<i64>>,
-    ttls_since: Instant,
+    leases: LeaseQueries,
+    /// True directly after a confirmation, which shows that the member's leases are current.
+    is_confirmed: bool,
     _reading: AbortOnDropHandle<()>,
 }
 
@@ -143,41 +140,14 @@ impl Events {
         let reading = tokio::spawn(keep_reading(primary.clone(), sender));
         Self {
             delivered: reader.start,
+            leases: LeaseQueries::new(primary.clone()),
             primary,
             reader,
             readings,
             awaited: None,
-            ttls: HashMap::new(),
-            ttls_since: Instant::now(),
+            is_confirmed: false,
             _reading: AbortOnDropHandle::new(reading),
         }
-    }
-
-    /// A TTL that cannot be read is omitted, because the keys matter more.
-    async fn leases_of(&mut self, events: &[KeyValue]) -> Vec<LeaseTtl> {
-        if self.ttls_since.elapsed() > TTLS_KEPT_FOR {
-            self.ttls.clear();
-            self.ttls_since = Instant::now();
-        }
-        let ids = events
-            .iter()
-            .filter(|event| event.lease != 0)
-            .map(|event| LeaseId(event.lease));
-        let ids = ids.unique().collect_vec();
-        let unknown = ids
-            .iter()
-            .copied()
-            .filter(|id| !self.ttls.contains_key(id))
-            .collect_vec();
-        match self.primary.cluster.granted_ttls(unknown).await {
-            Ok(ttls) => self.ttls.extend(ttls),
-            Err(failure) => tracing::warn!(%failure, "archiving leases without their TTLs"),
-        }
-        let known = ids.into_iter().filter_map(|id| {
-            let seconds = (*self.ttls.get(&id)?)?;
-            Some(LeaseTtl { id: id.0, seconds })
-        });
-        known.collect()
     }
 }
 
@@ -195,11 +165,17 @@ async fn keep_reading(primary: WatchedPrimary, readings: watch::Sender<Option<Re
 #[async_trait]
 impl EventStream for Events {
     async fn next(&mut self) -> Result<Delivery, WatchEnd> {
+        if std::mem::take(&mut self.is_confirmed)
+            && let Some(polled) = self.leases.poll_if_due().await
+        {
+            return Ok(polled);
+        }
         let revisions = loop {
             if let Some(reading) = self
                 .awaited
                 .take_if(|reading| reading.revision <= self.delivered)
             {
+                self.is_confirmed = true;
                 return Ok(Delivery::Complete(reading.asked));
             }
             tokio::select! {
@@ -221,7 +197,7 @@ impl EventStream for Events {
             .into_iter()
             .flat_map(|revised| revised.events)
             .collect_vec();
-        let leases = self.leases_of(&events).await;
+        let leases = self.leases.of_events(&events).await;
         Ok(Delivery::Revisions { events, leases })
     }
 }

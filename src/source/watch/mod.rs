@@ -18,6 +18,7 @@
 
 mod archive_connection;
 mod archive_feed;
+mod archive_leases;
 mod archive_users;
 mod archived_updates;
 pub mod control;
