@@ -11,6 +11,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::current_primary::CurrentPrimary;
 use super::inventory::Inventory;
+use super::kept_base::KeptBase;
 use super::pace::Pace;
 use super::recording::Recording;
 use super::spool::{Closing, Spool};
@@ -63,6 +64,7 @@ pub struct Archiver {
     /// The spool's directory.
     pub directory: PathBuf,
     pub(super) spool: Spool,
+    pub(super) kept_base: watch::Sender<Option<KeptBase>>,
     pub(super) inventory: Arc<Inventory>,
     pub(super) loader: Loader,
     pub(super) upload_now: Notify,
@@ -93,8 +95,11 @@ impl Archiver {
     ) -> Result<Arc<Self>, Fatal> {
         let directory = data_dir.join(SPOOL_DIRECTORY);
         let scratch = Scratch::of_instance(data_dir.to_owned());
+        let spool = Spool::start(directory.clone(), settings.spool_bytes_max, status.clone())?;
+        let kept_base = KeptBase::find(&directory).map_err(|error| scratch.failed(&error))?;
         Ok(Arc::new(Self {
-            spool: Spool::start(directory.clone(), settings.spool_bytes_max, status.clone())?,
+            spool,
+            kept_base: watch::Sender::new(kept_base),
             inventory: Arc::new(Inventory::new(settings.store.clone(), status)),
             loader: Loader::for_instance(settings.store.clone(), scratch),
             settings,
@@ -174,6 +179,9 @@ impl Archiver {
                         self.inventory.uploading.send_replace(Some(segment));
                         let putting = self.settings.store.put_segment(&segment, &content);
                         let tag = self.report_if_slow(putting).await?;
+                        if segment.timeline.is_watch() {
+                            self.inventory.announce(segment.timeline).await?;
+                        }
                         let before = self
                             .uploads
                             .send_replace(Uploads::SucceededAt(Instant::now()));

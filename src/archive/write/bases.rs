@@ -8,18 +8,18 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::archiver::Archiver;
 use super::current_primary::PolledUsers;
-use super::fetch_base::{Description, Fetched, Snapshot};
+use super::fetch_base::{Description, Snapshot};
+use super::kept_base::KeptBase;
 use super::pace::Pace;
 use super::recording::Recording;
-use super::seam::{self, StoredSegment};
+use super::seam;
 use super::status::Task;
 use super::upkeep::Upkeep;
-use crate::archive::note::{Note, Origin};
+use super::upload_base::{RETRY_AFTER, upload_base};
 use crate::archive::schedule::BaseReason;
 use crate::exit::Fatal;
 use crate::text::message;
 
-const RETRY_AFTER: Duration = Duration::from_secs(4);
 /// A store that has not accepted the first segment of a watch by then is unavailable.
 const FIRST_UPLOAD_WITHIN: Duration = Duration::from_secs(5);
 
@@ -49,16 +49,19 @@ impl BaseKeeper {
         let status = &self.archiver.inventory.status;
         let mut changes = self.archiver.inventory.catalog.subscribe();
         let mut pace = self.archiver.pace.lock().await;
-        let mut early = Box::pin(self.snapshot_if_store_is_down(&mut pace)).await;
+        Box::pin(self.snapshot_if_store_is_down(&mut pace)).await;
+        // Bases are stored in their order, so that each can be linked to the one before it.
+        let mut kept = self.archiver.kept_base.subscribe();
+        if kept.wait_for(Option::is_none).await.is_err() {
+            return;
+        }
         let mut failures = 0;
         loop {
             changes.mark_unchanged();
             if self.archiver.has_uploaded_since(self.recording.started) && self.why_due().is_some()
             {
-                if early.is_none() {
-                    sleep_until(pace.next).await;
-                }
-                let stored = Box::pin(self.store_base(&mut early, &mut pace, failures)).await;
+                sleep_until(pace.next).await;
+                let stored = Box::pin(self.store_base(&mut pace, failures)).await;
                 if let Err(error) = stored {
                     self.report_failure(error);
                     failures += 1;
@@ -69,7 +72,6 @@ impl BaseKeeper {
                 continue;
             }
             failures = 0;
-            early.take_if(|_| self.has_base());
             Task::Base.report(status, Ok::<_, Fatal>(()));
             if changes.changed().await.is_err() {
                 return;
@@ -79,11 +81,17 @@ impl BaseKeeper {
 
     /// Only the first base of a watch has the revisions before that watch. By the time the store
     /// returns, the primary may have compacted them, or may be lost.
-    async fn snapshot_if_store_is_down(&self, pace: &mut Pace) -> Option<Snapshot> {
+    async fn snapshot_if_store_is_down(&self, pace: &mut Pace) {
         let is_waiting =
             || !self.has_base() && !self.archiver.has_uploaded_since(self.recording.started);
-        if !self.recording.timeline.is_watch() {
-            return None;
+        let kept = self
+            .archiver
+            .kept_base
+            .borrow()
+            .as_ref()
+            .map(|kept| kept.timeline);
+        if !self.recording.timeline.is_watch() || kept == Some(self.recording.timeline) {
+            return;
         }
         let mut changes = self.archiver.inventory.catalog.subscribe();
         let mut due = pace.next.max(self.recording.started + FIRST_UPLOAD_WITHIN);
@@ -92,18 +100,8 @@ impl BaseKeeper {
             if timeout_at(due, changes.changed()).await.is_ok() {
                 continue;
             }
-            let disk = self.archiver.loader.disk.lock().await;
-            let taken = Box::pin(self.take_snapshot(pace, failures)).await;
-            drop(disk);
-            match taken {
-                Ok(snapshot) => {
-                    self.recording.catch_up().await;
-                    tracing::info!(
-                        event = "base-kept",
-                        "keeping a base in --data-dir until the store accepts it"
-                    );
-                    return Some(snapshot);
-                }
+            match Box::pin(self.keep_snapshot(pace, failures)).await {
+                Ok(()) => return,
                 Err(error) => self.report_failure(error),
             }
             failures += 1;
@@ -111,7 +109,30 @@ impl BaseKeeper {
                 .next
                 .max(Instant::now() + RETRY_AFTER * failures.min(8));
         }
-        None
+    }
+
+    async fn keep_snapshot(&self, pace: &mut Pace, failures: u32) -> Result<(), Fatal> {
+        let disk = self.archiver.loader.disk.lock().await;
+        let snapshot = Box::pin(self.take_snapshot(pace, failures)).await?;
+        drop(disk);
+        self.recording.catch_up().await;
+        let archiver = Arc::clone(&self.archiver);
+        let timeline = self.recording.timeline;
+        let disk = Arc::clone(&archiver.loader.disk).lock_owned().await;
+        let saving = tokio::task::spawn_blocking(move || {
+            let _disk = disk;
+            let kept = KeptBase::save(&archiver.directory, timeline, &snapshot);
+            let kept = kept.map_err(|error| archiver.loader.scratch.failed(&error))?;
+            archiver.kept_base.send_replace(Some(kept));
+            Ok::<_, Fatal>(())
+        });
+        saving.await.map_err(|_| Fatal::panicked())??;
+        pace.note_gap_closed(Instant::now());
+        tracing::info!(
+            event = "base-kept",
+            "keeping a base in --data-dir until the store accepts it"
+        );
+        Ok(())
     }
 
     fn report_failure(&self, error: Fatal) {
@@ -158,14 +179,10 @@ impl BaseKeeper {
         )
     }
 
-    /// Uses the snapshot `early`, if there is one.
-    async fn store_base(
-        &self,
-        early: &mut Option<Snapshot>,
-        pace: &mut Pace,
-        failures: u32,
-    ) -> Result<(), Fatal> {
-        let inventory = &self.archiver.inventory;
+    async fn store_base(&self, pace: &mut Pace, failures: u32) -> Result<(), Fatal> {
+        let Archiver {
+            inventory, loader, ..
+        } = &*self.archiver;
         // The previously active instance may have closed the gap.
         if failures == 0 {
             inventory.refresh().await?;
@@ -173,77 +190,23 @@ impl BaseKeeper {
         let Some(reason) = self.why_due() else {
             return Ok(());
         };
-        self.announce_timeline().await?;
         let timeline = self.recording.timeline;
+        inventory.announce(timeline).await?;
         let description = Description {
             timeline,
             is_first: reason == BaseReason::Gap,
-            seam: Box::pin(seam::find(inventory, &self.archiver.loader, timeline)).await,
+            seam: Box::pin(seam::find(inventory, loader, timeline)).await,
         };
-        let is_confirmed = early.is_some();
-        let disk = self.archiver.loader.disk.lock().await;
-        let snapshot = match early.take() {
-            Some(snapshot) => snapshot,
-            None => Box::pin(self.take_snapshot(pace, failures)).await?,
-        };
-        let Fetched {
-            base,
-            file,
-            backlog,
-        } = Box::pin(snapshot.into_base(description, &self.archiver.loader.scratch)).await?;
+        let disk = loader.disk.lock().await;
+        let snapshot = Box::pin(self.take_snapshot(pace, failures)).await?;
+        let fetched = Box::pin(snapshot.into_base(description, &loader.scratch)).await?;
         drop(disk);
         // Had the primary been restored before the snapshot, the feed would not continue now.
-        if !is_confirmed {
-            self.recording.catch_up().await;
-        }
-        let store = inventory.store.patient();
-        for StoredSegment { segment, content } in &backlog {
-            let tag = self
-                .until_stored(|| store.put_segment(segment, content))
-                .await;
-            inventory.add(&segment.to_string(), segment.bytes, tag);
-        }
-        let tag = self.until_stored(|| store.put_base(&base, &file)).await;
-        inventory.add(&base.to_string(), base.bytes, tag);
-        self.archiver.upload_now.notify_one();
+        self.recording.catch_up().await;
+        upload_base(&self.archiver, fetched, reason).await;
         if matches!(reason, BaseReason::Gap | BaseReason::Handover) {
             pace.note_gap_closed(Instant::now());
         }
-        let revision = base.content.revision.0;
-        tracing::info!(
-            event = "base-stored",
-            revision,
-            bytes = base.bytes,
-            ?reason,
-            "archived a base"
-        );
         Ok(())
-    }
-
-    /// Without this note, readers would order a new timeline by the clock until it is linked.
-    async fn announce_timeline(&self) -> Result<(), Fatal> {
-        let inventory = &self.archiver.inventory;
-        let timeline = self.recording.timeline;
-        if self.has_base() {
-            return Ok(());
-        }
-        let origin = Origin::Pending;
-        inventory.store_link(Note::Link { timeline, origin }).await
-    }
-
-    /// Retries for as long as it takes, because another snapshot would cost the primary more.
-    async fn until_stored<T, F: Future<Output = Result<T, Fatal>>>(
-        &self,
-        put: impl Fn() -> F,
-    ) -> T {
-        let inventory = &self.archiver.inventory;
-        let mut wait = RETRY_AFTER;
-        loop {
-            if let Some(stored) = Task::Base.report(&inventory.status, Box::pin(put()).await) {
-                return stored;
-            }
-            inventory.pause(wait).await;
-            wait = (wait * 2).min(RETRY_AFTER * 8);
-        }
     }
 }

@@ -38,11 +38,11 @@ pub struct Applied {
     pub database_bytes: u64,
 }
 
-/// A snapshot in a temporary file.
 pub(super) struct Snapshot {
-    file: File,
-    applied: Applied,
-    time: Timestamp,
+    pub(super) file: File,
+    /// The base of a watch does not need this.
+    pub(super) applied: Option<Applied>,
+    pub(super) time: Timestamp,
 }
 
 /// What makes a snapshot a base.
@@ -72,7 +72,7 @@ impl Snapshot {
         member.save(file.try_clone().map_err(failed)?).await?;
         Ok(Self {
             file,
-            applied,
+            applied: Some(applied),
             time: clock.now(),
         })
     }
@@ -123,10 +123,12 @@ impl Description {
         let contents = snapshot::read(&database).map_err(io::Error::other)?;
         let index = if self.timeline.is_watch() {
             RaftIndex(contents.revision.0.unsigned_abs())
-        } else if contents.revision >= snapshot.applied.revision {
+        } else if let Some(applied) = snapshot.applied
+            && contents.revision >= applied.revision
+        {
             // The database's own index may omit the entries after the last write. Its revision
             // shows whether it has those writes, even if a load balancer has chosen another member.
-            contents.raft.index.max(snapshot.applied.index)
+            contents.raft.index.max(applied.index)
         } else {
             contents.raft.index
         };

@@ -10,7 +10,7 @@ use tokio::time::{Instant, timeout};
 
 use super::status::{ArchiveStatus, Task};
 use crate::archive::catalog::Catalog;
-use crate::archive::note::{Note, Verdict};
+use crate::archive::note::{Note, Origin, Verdict};
 use crate::archive::object::{Content, Object, Segment, Tag, Timeline};
 use crate::archive::read_error::{Obstacle, ReadError};
 use crate::archive::store::{Store, Tail};
@@ -306,6 +306,20 @@ impl Inventory {
                 .send_modify(|unsaved| unsaved.retain(|other| *other != note));
         }
         Ok(())
+    }
+
+    /// Without this note, readers would order a new timeline by the clock until it is linked, and
+    /// a failover would not find it.
+    pub(super) async fn announce(&self, timeline: Timeline) -> Result<(), Fatal> {
+        let is_known = {
+            let catalog = self.catalog.borrow();
+            catalog.bases_of(timeline).next().is_some() || catalog.origin(timeline).is_some()
+        };
+        if is_known {
+            return Ok(());
+        }
+        let origin = Origin::Pending;
+        self.store_link(Note::Link { timeline, origin }).await
     }
 
     /// Unlike a verdict, a link counts only once it is stored.

@@ -9,6 +9,7 @@ use super::archiver::{Archiver, UPLOAD_EVERY};
 use super::scrub;
 use super::status::Task;
 use super::supervisor::Supervisor;
+use super::upload_base::upload_kept_bases;
 use super::verifier::Verifier;
 use crate::exit::{Cause, Fatal};
 
@@ -45,6 +46,7 @@ async fn tend_store(archiver: &Archiver) {
     tokio::join!(
         Box::pin(archiver.keep_uploading()),
         Box::pin(inventory.keep_listing()),
+        Box::pin(upload_kept_bases(archiver)),
         Box::pin(verifier.run()),
         Box::pin(scrub::run(inventory)),
     );

@@ -55,9 +55,6 @@ impl WatchPosition {
     }
 
     pub(super) fn delete(directory: &Path) -> io::Result<()> {
-        match fs::remove_file(directory.join(FILE)) {
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-            removed => removed,
-        }
+        service_files::remove_if_present(&directory.join(FILE))
     }
 }

@@ -10,6 +10,7 @@ use crate::command::temporary_database::TemporaryDatabase;
 use crate::etcd::ids::ClusterId;
 use crate::exit::{Cause, Fatal, with_causes};
 use crate::pipeline::resolve::{Digest, PrimaryState, ResolverSettings};
+use crate::service_files::remove_if_present;
 use crate::snapshot::{self, DatabaseError, DbFile};
 
 pub(super) fn create(directory: &Path) -> Result<TemporaryDatabase, Fatal> {
@@ -91,13 +92,6 @@ fn copy(mut source: File, path: &Path) -> io::Result<()> {
     source.rewind()?;
     io::copy(&mut source, &mut copy)?;
     copy.sync_all()
-}
-
-fn remove_if_present(path: &Path) -> io::Result<()> {
-    match fs::remove_file(path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        removed => removed,
-    }
 }
 
 fn unwritable(directory: &Path, error: &io::Error) -> Fatal {

@@ -1,0 +1,110 @@
+//! Uploads a base, and runs the task that uploads one which was kept during an outage. IO.
+
+use std::time::Duration;
+
+use super::archiver::Archiver;
+use super::fetch_base::{Description, Fetched};
+use super::inventory::Inventory;
+use super::kept_base::KeptBase;
+use super::seam::{self, StoredSegment};
+use super::status::Task;
+use crate::archive::schedule::BaseReason;
+use crate::exit::Fatal;
+
+pub(super) const RETRY_AFTER: Duration = Duration::from_secs(4);
+
+pub(super) async fn upload_base(archiver: &Archiver, fetched: Fetched, reason: BaseReason) {
+    let Fetched {
+        base,
+        file,
+        backlog,
+    } = fetched;
+    let inventory = &archiver.inventory;
+    let store = inventory.store.patient();
+    for StoredSegment { segment, content } in &backlog {
+        let tag = until_stored(inventory, || store.put_segment(segment, content)).await;
+        inventory.add(&segment.to_string(), segment.bytes, tag);
+    }
+    let tag = until_stored(inventory, || store.put_base(&base, &file)).await;
+    inventory.add(&base.to_string(), base.bytes, tag);
+    archiver.upload_now.notify_one();
+    let revision = base.content.revision.0;
+    tracing::info!(
+        event = "base-stored",
+        revision,
+        bytes = base.bytes,
+        ?reason,
+        "archived a base"
+    );
+}
+
+/// Retries for as long as it takes, because another snapshot would cost the primary more.
+async fn until_stored<T, F: Future<Output = Result<T, Fatal>>>(
+    inventory: &Inventory,
+    put: impl Fn() -> F,
+) -> T {
+    let mut wait = RETRY_AFTER;
+    loop {
+        if let Some(stored) = Task::Base.report(&inventory.status, Box::pin(put()).await) {
+            return stored;
+        }
+        inventory.pause(wait).await;
+        wait = (wait * 2).min(RETRY_AFTER * 8);
+    }
+}
+
+/// Needs no primary.
+pub(super) async fn upload_kept_bases(archiver: &Archiver) {
+    let mut waiting = archiver.kept_base.subscribe();
+    while let Ok(Some(kept)) = waiting
+        .wait_for(Option::is_some)
+        .await
+        .map(|kept| kept.clone())
+    {
+        if let Err(error) = Box::pin(upload_kept(archiver, &kept)).await {
+            tracing::error!(%error, "discarding the base in --data-dir, which may leave a gap");
+        }
+        if let Err(error) = kept.remove() {
+            tracing::warn!(%error, "cannot remove the base in --data-dir");
+        }
+        archiver
+            .kept_base
+            .send_if_modified(|current| current.take_if(|current| *current == kept).is_some());
+    }
+}
+
+async fn upload_kept(archiver: &Archiver, kept: &KeptBase) -> Result<(), Fatal> {
+    let Archiver {
+        inventory, loader, ..
+    } = archiver;
+    let timeline = kept.timeline;
+    let preparing = || async {
+        archiver.upload_all().await?;
+        inventory.refresh().await?;
+        inventory.announce(timeline).await
+    };
+    until_stored(inventory, preparing).await;
+    let is_replaced = archiver.kept_base.borrow().as_ref() != Some(kept);
+    if is_replaced || is_obsolete(inventory, kept) {
+        return Ok(());
+    }
+    let description = Description {
+        timeline,
+        is_first: true,
+        seam: Box::pin(seam::find(inventory, loader, timeline)).await,
+    };
+    let disk = loader.disk.lock().await;
+    let snapshot = kept.open().map_err(|error| loader.scratch.failed(&error))?;
+    let fetched = Box::pin(snapshot.into_base(description, &loader.scratch)).await?;
+    drop(disk);
+    upload_base(archiver, fetched, BaseReason::Gap).await;
+    Ok(())
+}
+
+/// Once another instance has continued the archive, an ended watch would be a second history.
+fn is_obsolete(inventory: &Inventory, kept: &KeptBase) -> bool {
+    let has_ended = inventory.own_watch() != Some(kept.timeline);
+    let catalog = inventory.catalog.borrow();
+    let mut bases = catalog.bases.iter();
+    bases.any(|base| base.timeline == kept.timeline || has_ended && base.content.time > kept.time)
+}
