@@ -280,10 +280,12 @@ async fn a_stored_watch_continues_its_log() -> Result<()> {
 }
 
 #[tokio::test]
-async fn stored_users_replace_those_of_the_base() -> Result<()> {
+async fn stored_users_and_leases_replace_those_of_the_base() -> Result<()> {
     let archive = copy_of(POLLED)?;
     archive.text(&["restore", "restored.db"]).await?;
-    let restored = snapshot::auth(DbFile::open(&archive.path("restored.db"))?)?;
+    let contents = snapshot::read(DbFile::open(&archive.path("restored.db"))?)?;
+    ensure!(contents.leases.iter().map(|lease| lease.ttl).eq([700]));
+    let restored = contents.auth;
     ensure!(restored.users().keys().eq(["added", "certified"]));
     ensure!(restored == snapshot::auth(DbFile::open(&Path::new(POLLED).join("latest.db"))?)?);
     Ok(())

@@ -25,6 +25,8 @@ pub struct Quirks {
     /// This many requests whose URL contains `busy_at` get status 503.
     pub busy_responses: usize,
     pub busy_at: &'static str,
+    /// Requests whose URL contains this text get no response.
+    pub hangs_at: Option<&'static str>,
     /// The next download of a base stalls halfway for this long, and then breaks.
     pub cuts_base_after: Option<Duration>,
 }
@@ -100,6 +102,9 @@ impl Relay {
         if quirks.busy_responses > 0 && path.contains(quirks.busy_at) {
             self.quirks().busy_responses = quirks.busy_responses - 1;
             return Ok(refusal(StatusCode::SERVICE_UNAVAILABLE, "Slow down"));
+        }
+        if quirks.hangs_at.is_some_and(|text| path.contains(text)) {
+            return std::future::pending().await;
         }
         sleep(quirks.latency).await;
         let is_base = head.method == Method::GET && path.ends_with(".db.lz4");

@@ -1,18 +1,17 @@
 //! Finds and reads the archived writes that a standby does not have, for a failover. Needs no
-//! complete listing, and a base only if nothing else shows whose history a watch has. IO.
+//! complete listing, and a base only after a gap, or to learn whose history a watch has. IO.
 
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use itertools::Itertools as _;
-use tokio::time::timeout;
 
 use super::loader::Loader;
 use super::past_state::PastState;
-use super::replay::Replay;
+use super::replay::{Reached, Replay, Until};
 use crate::archive::catalog::Catalog;
-use crate::archive::note::Note;
-use crate::archive::object::{Object, Segment, Timeline};
+use crate::archive::note::{Course, Note, Origin, Relation};
+use crate::archive::object::{Base, Feed, Object, Segment, Timeline};
 use crate::archive::read_error::ReadError;
 use crate::archive::segment;
 use crate::archive::store::{Store, Tail};
@@ -26,7 +25,8 @@ use crate::pipeline::scope::Scope;
 
 /// Clients are waiting.
 const RESPONSE_WITHIN: Duration = Duration::from_secs(3);
-const READ_WITHIN: Duration = Duration::from_secs(60);
+/// A store that has responded once may have writes, which are worth a few retries.
+const SILENCE_MAX: Duration = Duration::from_secs(10);
 const REQUESTS_MAX: usize = 32;
 /// By this factor a listing starts further back, until it has the segment with a given index.
 const LOOK_BACK_FACTOR: u64 = 64;
@@ -48,6 +48,14 @@ pub struct Remainder {
     pub is_same_history: bool,
 }
 
+/// The last state of a timeline, which needs no earlier segment.
+#[derive(Clone, Copy, Debug)]
+pub struct LastState {
+    pub base: Object<Base>,
+    /// The state's revision is no higher.
+    pub revision_bound: Revision,
+}
+
 pub struct LaterWrites {
     store: Store,
     notes: Catalog,
@@ -65,7 +73,12 @@ pub(super) fn timeline_of(checkpoint: &Checkpoint) -> Timeline {
 
 impl LaterWrites {
     pub async fn open(store: Store, checkpoint: &Checkpoint) -> Result<Self, Fatal> {
-        let notes = within(RESPONSE_WITHIN, store.list_notes()).await?;
+        let notes = store
+            .clone()
+            .with_silence_limit(RESPONSE_WITHIN)
+            .list_notes()
+            .await?;
+        let store = store.with_silence_limit(SILENCE_MAX);
         let own = timeline_of(checkpoint);
         let is_announced = notes.notes.iter().any(
             |note| matches!(note, Note::Link { timeline, .. } if timeline.cluster == own.cluster),
@@ -75,11 +88,7 @@ impl LaterWrites {
             timeline: own,
             after: RaftIndex(0),
         };
-        if !is_announced
-            && (within(READ_WITHIN, store.list_segments(log)).await?)
-                .segments
-                .is_empty()
-        {
+        if !is_announced && store.list_segments(log).await?.segments.is_empty() {
             let text = format!("{} has nothing of the primary", store.location);
             return Err(Fatal::new(Cause::Failed, text));
         }
@@ -104,14 +113,29 @@ impl LaterWrites {
 
     /// The watches of the primary that reach `revision`, the furthest first.
     pub async fn watches_after(&self, revision: Revision) -> Result<Vec<Remainder>, Fatal> {
+        self.remainders(Feed::Events, RaftIndex(revision.0.unsigned_abs()))
+            .await
+    }
+
+    /// The primary's logs that go beyond `index`, except those of another history. An instance
+    /// records a further log while it has no standby, or with a new learner.
+    pub async fn logs_after(&self, index: RaftIndex) -> Result<Vec<Remainder>, Fatal> {
+        let is_examined = |timeline| self.notes.origin(timeline) > Some(Origin::Pending);
+        let mut logs = self.remainders(Feed::Log, index.next()).await?;
+        logs.retain(|log| {
+            self.continues_history(log.timeline)
+                || !(is_examined(self.own) && is_examined(log.timeline))
+        });
+        Ok(logs)
+    }
+
+    async fn remainders(&self, feed: Feed, index: RaftIndex) -> Result<Vec<Remainder>, Fatal> {
         let announced = self.notes.notes.iter().filter_map(|note| match note {
             Note::Link { timeline, .. } => Some(*timeline),
             Note::Join { .. } | Note::Verdict { .. } => None,
         });
-        let watches = announced
-            .filter(|timeline| timeline.is_watch() && timeline.cluster == self.own.cluster);
-        let index = RaftIndex(revision.0.unsigned_abs());
-        let listings = watches
+        let listings = announced
+            .filter(|timeline| timeline.feed == feed && timeline.cluster == self.own.cluster)
             .dedup()
             .map(|timeline| self.remainder(timeline, index))
             .collect_vec();
@@ -134,11 +158,7 @@ impl LaterWrites {
         let mut look_back = LOOK_BACK_FACTOR;
         let listed = loop {
             let after = RaftIndex(index.0.saturating_sub(look_back));
-            let listed = within(
-                READ_WITHIN,
-                self.store.list_segments(Tail { timeline, after }),
-            )
-            .await?;
+            let listed = self.store.list_segments(Tail { timeline, after }).await?;
             if after.0 == 0
                 || listed
                     .segments
@@ -153,7 +173,9 @@ impl LaterWrites {
         let mut reached = index;
         let adjacent = listed.iter().filter(|segment| {
             let Segment { after, last, .. } = segment.content;
-            let is_needed = after <= reached && (last > reached || after < index && last == index);
+            let may_have_polls = timeline.is_watch() && after == reached && after > index;
+            let has_entries = last > reached || after < index && last == index;
+            let is_needed = after <= reached && (has_entries || may_have_polls);
             reached = reached.max(if is_needed { last } else { reached });
             is_needed
         });
@@ -174,6 +196,40 @@ impl LaterWrites {
     pub fn is_same_history(&self, timeline: Timeline) -> bool {
         let mut known = self.confirmed.iter().chain([&self.own]);
         known.any(|known| self.notes.are_joined(timeline, *known))
+    }
+
+    /// Like `is_same_history`, but the timeline may also follow after a gap.
+    #[must_use]
+    pub fn continues_history(&self, timeline: Timeline) -> bool {
+        let mut links = self.notes.links_before(timeline).take_while(|link| {
+            link.relation == Relation::SameCluster && link.course == Course::Continues
+        });
+        self.is_same_history(timeline) || links.any(|link| self.is_same_history(link.predecessor))
+    }
+
+    /// `None` if the timeline has no base.
+    pub async fn last_state(&self, remainder: &Remainder) -> Result<Option<LastState>, Fatal> {
+        let listed = self.store.list_bases(remainder.timeline).await?;
+        Ok(listed.bases.last().map(|&base| {
+            let entries = base.content.index.distance_to(remainder.last);
+            let revision_bound = Revision(base.content.revision.0.saturating_add_unsigned(entries));
+            LastState {
+                base,
+                revision_bound,
+            }
+        }))
+    }
+
+    /// Evaluates the state as `restore` does.
+    pub async fn restore(&self, state: LastState) -> Result<(PastState, Reached), Fatal> {
+        let base = state.base;
+        let log = self.remainder(base.timeline, base.content.index).await?;
+        let segments = log.iter().flat_map(|log| &log.segments).collect_vec();
+        let loader = Loader::for_command(self.store.clone(), None);
+        let mut replay = Box::pin(Replay::start(&loader, base)).await?;
+        replay.may_omit_users = true;
+        let reached = replay.roll(&segments, Until::End).await?;
+        Ok((replay.past, reached))
     }
 
     /// The users that a watch has recorded last.
@@ -202,18 +258,13 @@ impl LaterWrites {
         if first.is_some_and(|first| first.content.after.0 != revision.0.unsigned_abs()) {
             return Ok(false);
         }
-        let tail = Tail {
-            timeline: watched.timeline,
-            after: watched.last,
-        };
-        let listed = within(READ_WITHIN, self.store.list_tail(tail)).await?;
+        let listed = self.store.list_bases(watched.timeline).await?;
         let mut bases = listed.bases_of(watched.timeline);
         let Some(base) = bases.find(|base| base.content.revision == revision) else {
             return Ok(false);
         };
         let loader = Loader::for_command(self.store.clone(), None);
-        let loading = async { Ok(Box::pin(Replay::start(&loader, *base)).await?.past) };
-        has_same_keys(&within(READ_WITHIN, loading).await?, state, scope)
+        has_same_keys(&Box::pin(loader.load(*base)).await?, state, scope)
     }
 
     /// The records of these segments, in order.
@@ -222,11 +273,10 @@ impl LaterWrites {
             .iter()
             .map(|segment| self.read_one(*segment))
             .collect_vec();
-        within(
-            READ_WITHIN,
-            stream::iter(reads).buffered(REQUESTS_MAX).try_concat(),
-        )
-        .await
+        stream::iter(reads)
+            .buffered(REQUESTS_MAX)
+            .try_concat()
+            .await
     }
 
     async fn read_one(&self, object: Object<Segment>) -> Result<Vec<Record>, Fatal> {
@@ -255,17 +305,4 @@ fn has_same_keys(base: &PastState, state: &PrimaryState, scope: &Scope) -> Resul
         count += 1;
     }
     Ok(state.keys().filter(|(key, _)| scope.contains(key)).count() == count)
-}
-
-async fn within<T>(
-    limit: Duration,
-    request: impl Future<Output = Result<T, Fatal>>,
-) -> Result<T, Fatal> {
-    let silent = |_| {
-        Fatal::new(
-            Cause::Failed,
-            format!("the archive does not respond within {limit:?}"),
-        )
-    };
-    timeout(limit, Box::pin(request)).await.map_err(silent)?
 }

@@ -18,7 +18,7 @@ use crate::archive::read_error::ReadError;
 use crate::archive::time::Timestamp;
 use crate::etcd::ids::Revision;
 use crate::exit::Fatal;
-use crate::ledger::checkpoint::StreamRecord;
+use crate::ledger::checkpoint::{Checkpoint, StreamRecord};
 use crate::pipeline::reserved;
 use crate::pipeline::resolve::{KeyMeta, PrimaryState};
 
@@ -187,14 +187,19 @@ fn shares_learner(old: &PastState, new: &PastState) -> bool {
     learners.any(|learner| new.membership.has_ever_had(learner.id))
 }
 
-/// The timelines of the streams that were promoted in this cluster.
+/// The timelines of the streams that were promoted in this cluster. A cluster that has received
+/// only some prefixes does not replace its primary, whose backup must neither expire nor be hidden.
 fn promoted_from(past: &PastState) -> Result<Vec<Timeline>, Fatal> {
     let mut timelines = Vec::new();
     for (key, meta) in past.state.keys_in(&reserved::range()) {
         if reserved::stream_of(key).is_none_or(|stream| reserved::checkpoint_key(stream) != key) {
             continue;
         }
-        timelines.extend(promoted_timeline(&past.value(meta)?));
+        let promoted = promoted_checkpoint(&past.value(meta)?).filter(|checkpoint| {
+            let scope = &checkpoint.scope;
+            scope.include.is_empty() && scope.rewrite.is_empty()
+        });
+        timelines.extend(promoted.as_ref().map(timeline_of));
     }
     Ok(timelines)
 }
@@ -203,8 +208,11 @@ fn promoted_from(past: &PastState) -> Result<Vec<Timeline>, Fatal> {
 /// be read is no evidence.
 #[must_use]
 pub fn promoted_timeline(record: &Bytes) -> Option<Timeline> {
-    let checkpoint = StreamRecord::decode(record).ok()?.promotion()?.checkpoint;
-    Some(timeline_of(&checkpoint))
+    promoted_checkpoint(record).as_ref().map(timeline_of)
+}
+
+fn promoted_checkpoint(record: &Bytes) -> Option<Checkpoint> {
+    Some(StreamRecord::decode(record).ok()?.promotion()?.checkpoint)
 }
 
 /// True if a promotion's record identifies the predecessor, which has no promoted successor yet.

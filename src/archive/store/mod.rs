@@ -6,6 +6,7 @@ mod directory;
 mod http;
 mod location;
 mod response;
+mod silence;
 #[cfg(test)]
 mod tests;
 
@@ -15,6 +16,7 @@ use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
@@ -35,6 +37,7 @@ use bucket::{Clients, Operation};
 use http::Patience;
 use location::Kind;
 pub use location::Location;
+use silence::SilenceLimit;
 
 /// S3 allows 10,000 parts.
 const PART_BYTES: usize = 8 << 20;
@@ -48,6 +51,7 @@ const WATCHED: &str = "v3";
 pub struct Store {
     backend: Backend,
     patience: Patience,
+    silence: SilenceLimit,
     /// `None` for a bucket.
     directory: Option<PathBuf>,
     pub location: Location,
@@ -109,6 +113,7 @@ impl Store {
         Self {
             backend,
             patience: Patience::Brief,
+            silence: SilenceLimit::default(),
             directory: None,
             location: location.clone(),
             stream: stream.to_owned(),
@@ -120,6 +125,14 @@ impl Store {
         Self {
             patience: Patience::Minutes,
             ..self.clone()
+        }
+    }
+
+    /// The same store, whose listings and reads all fail once it has been silent for `limit`.
+    pub(super) fn with_silence_limit(self, limit: Duration) -> Self {
+        Self {
+            silence: SilenceLimit::new(limit),
+            ..self
         }
     }
 
@@ -143,11 +156,15 @@ impl Store {
     }
 
     pub(super) async fn list_tail(&self, tail: Tail) -> Result<Catalog, Fatal> {
-        let bases = format!("{}/{}", directory_of(tail.timeline), Base::DIRECTORY);
         let mut catalog = self.list_segments(tail).await?;
-        catalog.extend(self.list_directory(&bases, None).await?);
+        catalog.extend(self.list_bases(tail.timeline).await?);
         catalog.extend(self.list_notes().await?);
         Ok(catalog)
+    }
+
+    pub(super) async fn list_bases(&self, timeline: Timeline) -> Result<Catalog, Fatal> {
+        let bases = format!("{}/{}", directory_of(timeline), Base::DIRECTORY);
+        self.list_directory(&bases, None).await
     }
 
     /// Like `list_tail`, without the bases and the notes.
@@ -175,7 +192,7 @@ impl Store {
                 None => objects.list(Some(prefix)),
             };
             let mut catalog = Catalog::default();
-            while let Some(found) = listing.try_next().await? {
+            while let Some(found) = self.silence.wait(listing.try_next()).await? {
                 let tag = Tag::of(found.e_tag.as_deref(), found.size);
                 match found.location.as_ref().split_once('/') {
                     Some((OBJECTS | WATCHED, name)) => catalog.add(name, found.size, tag),
@@ -217,15 +234,11 @@ impl Store {
         };
         let path = &object_path(&object);
         let response = self.request(Operation::Other, |objects| async move {
-            Ok(objects.get(path).await?)
+            self.silence.wait(objects.get(path)).await
         });
         let mut parts = response.await.map_err(failed)?.into_stream();
         let mut hash = Box::new(Xxh3::new());
-        while let Some(part) = parts
-            .try_next()
-            .await
-            .map_err(|error| failed(error.into()))?
-        {
+        while let Some(part) = self.silence.wait(parts.try_next()).await.map_err(failed)? {
             hash.update(&part);
             receive(&part)?;
         }

@@ -214,7 +214,7 @@ impl Summary<'_> {
             row(
                 out,
                 "",
-                "writes that only the archive has are recovered first",
+                "writes that only the archive has are recovered first, or else reported",
             )?;
         }
         let Some(backlog) = self.assessment.backlog() else {

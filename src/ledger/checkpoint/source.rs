@@ -73,7 +73,7 @@ impl RecordedSource {
     }
 
     /// The recorded lower bound for the primary's raft index minus its revision.
-    pub(super) fn index_lead(&self) -> Option<i64> {
+    pub(crate) fn index_lead(&self) -> Option<i64> {
         match self {
             Self::Watch(lead) => *lead,
             Self::Raft | Self::ZooKeeper(_) => None,

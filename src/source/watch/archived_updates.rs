@@ -1,8 +1,11 @@
 //! Turns the archive's records of a watch into updates of a standby, for a failover. Pure.
 
+use std::collections::BTreeMap;
+
 use super::events::RevisionEvents;
-use super::leases::Ttls;
-use super::mirror::Mirror;
+use super::leases::{Ttls, change_from_poll};
+use super::mirror::{Mirror, split_change};
+use crate::archive::RecordedLeases;
 use crate::archive::read::by_revision;
 use crate::etcd::ids::LeaseId;
 use crate::etcd::pb::archivepb::Record;
@@ -12,6 +15,9 @@ use crate::pipeline::scope::Scope;
 
 pub(crate) struct ArchivedUpdates {
     mirror: Mirror,
+    /// The TTLs of the primary's leases. The mirror gets those without keys only at the end,
+    /// because each update without a revision would shift the standby's revisions.
+    leases: BTreeMap<LeaseId, i64>,
     /// True once the watch is known to record the history that the standby has.
     pub(crate) is_same_history: bool,
 }
@@ -20,6 +26,10 @@ impl ArchivedUpdates {
     pub(crate) fn new(state: &PrimaryState, is_same_history: bool) -> Self {
         Self {
             mirror: Mirror::new(state, None),
+            leases: state
+                .leases()
+                .map(|(id, lease)| (id, lease.ttl()))
+                .collect(),
             is_same_history,
         }
     }
@@ -29,10 +39,12 @@ impl ArchivedUpdates {
     pub(crate) fn of(&mut self, records: &[Record], scope: &Scope) -> Vec<Update> {
         let mut updates = Vec::new();
         for record in records {
-            let leases = record.leases.iter();
-            let ttls: Ttls = leases
-                .map(|lease| (LeaseId(lease.id), Some(lease.seconds)))
-                .collect();
+            let leases = RecordedLeases::of(record);
+            let is_current = record.after >= self.mirror.revision().0.unsigned_abs();
+            if let Some(listed) = leases.listed.as_ref().filter(|_| is_current) {
+                self.leases.retain(|id, _| listed.contains(id));
+                self.leases.extend(&leases.ttls);
+            }
             for (revision, events) in by_revision(&record.events) {
                 let events = events.to_vec();
                 let revised = RevisionEvents { revision, events };
@@ -40,10 +52,38 @@ impl ArchivedUpdates {
                 if revision == reached && !self.is_same_history {
                     self.is_same_history = self.mirror.matches_last_revision(&revised, scope);
                 } else if revision.0 == reached.0 + 1 && self.is_same_history {
-                    updates.push(self.mirror.advance(&revised, &ttls, true));
+                    updates.push(self.advance(&revised, &leases));
                 }
             }
         }
         updates
+    }
+
+    fn advance(&mut self, revised: &RevisionEvents, leases: &RecordedLeases) -> Update {
+        let mut ttls = Ttls::new();
+        for id in revised.events.iter().map(|event| LeaseId(event.lease)) {
+            if let Some(&ttl) = leases.ttls.get(&id).or(self.leases.get(&id)) {
+                self.leases.insert(id, ttl);
+                ttls.insert(id, Some(ttl));
+            }
+        }
+        let lease_of = |key: &[u8]| Some(self.mirror.keys.get(key)?.lease);
+        if let Some(ended) = leases.ended_by(&revised.events, lease_of) {
+            self.leases.remove(&ended);
+            ttls.insert(ended, None);
+        }
+        self.mirror.advance(revised, &ttls, true)
+    }
+
+    /// The updates of the leases without keys, after the last revision.
+    pub(crate) fn finish(mut self) -> Vec<Update> {
+        let mut ttls: Ttls = self.mirror.leases.keys().map(|id| (*id, None)).collect();
+        ttls.extend(self.leases.iter().map(|(id, ttl)| (*id, Some(*ttl))));
+        let mut parts = split_change(change_from_poll(&self.mirror.leases, ttls));
+        parts.retain(|part| !part.is_empty());
+        parts
+            .into_iter()
+            .map(|part| self.mirror.update(part))
+            .collect()
     }
 }

@@ -12,6 +12,7 @@ use crate::command::switchover::step::{MoveKind, Start};
 use crate::command::switchover::steps::recover_entries::{
     can_complete, check_data_dirs_are_usable, check_survivor,
 };
+use crate::command::switchover::steps::recover_from_archive::archive_can_complete;
 use crate::command::switchover::steps::refuse_live_primary::check_primary_is_lost;
 use crate::command::switchover::steps::wait_for_instance;
 use crate::etcd::ids::ClusterId;
@@ -90,7 +91,9 @@ async fn require_promotable(
     let will_be_whole = assessment.promotion.is_some()
         || assessment.checkpoint.is_promotable()
         || can_complete(clusters, assessment)
-        || wait_for_instance::is_being_completed(standby, &clusters.stream).await?;
+        || wait_for_instance::is_being_completed(standby, &clusters.stream).await?
+        || !assessment.primary.accepts_writes()
+            && archive_can_complete(clusters, &assessment.checkpoint).await;
     check(clusters, assessment, will_be_whole)?;
     match assessment.start() == Start::Open {
         true => check_still_frozen(clusters, assessment, standby).await?,

@@ -1,33 +1,23 @@
 //! Recovers the writes that only the archive has, because it kept recording while the standby was
-//! away: first the log's entries, then the revisions of a watch, and then that watch's users.
+//! away: first the log's entries, then the revisions of a watch, then any later state that those do
+//! not lead to, and then the users.
 //!
-//! No failure here stops a failover. What is not recovered is reported, and stays restorable.
+//! What is not recovered is reported, and stays restorable. The failover continues without it,
+//! unless the standby is left with a half-installed state.
 
-use tokio::sync::{mpsc, watch};
-use tokio_util::sync::CancellationToken;
-
+use super::recover_state::{self, Candidate, accepts_state, candidates, index_in_primary};
 use super::recover_users::MissingUsers;
-use super::recovery_room::Room;
-use crate::archive::read::{LaterWrites, Remainder};
-use crate::archive::{Object, Segment, Timeline, Timestamp};
+use super::write_archived::{OTHER_HISTORY, take_stream, write_entries, write_revisions};
+use crate::archive::read::{LastState, LaterWrites, Remainder};
+use crate::archive::{ArchivedUsers, Timeline, Timestamp};
 use crate::command::switchover::context::clusters::Clusters;
 use crate::command::switchover::report::step_timings::Steps;
-use crate::etcd::ids::Revision;
-use crate::etcd::membership::Membership;
+use crate::etcd::ids::{RaftIndex, Revision};
 use crate::etcd::plural::pluralize;
 use crate::exit::{Cause, Fatal};
 use crate::ledger::checkpoint::Checkpoint;
-use crate::pipeline::entry::Committed;
-use crate::pipeline::resolve::Rules;
-use crate::pipeline::{ApplyRules, Feed};
-use crate::replica::{FollowEnd, Input, Replica, ReplicaStatus};
-use crate::source::files::offline::with_members;
-use crate::source::watch::{ArchivedUpdates, adopt_checkpoint};
-use crate::standby::EtcdStandby;
 use crate::text::{Command, message, without_hints};
 
-/// The segments that are in memory at once.
-const SEGMENTS_AT_ONCE: usize = 32;
 const GAP: &str = "the archive has a gap before them";
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -44,11 +34,14 @@ struct Recovery<'a> {
     archive: LaterWrites,
     checkpoint: Checkpoint,
     result: FromArchive,
+    missing: Option<Missing>,
     /// What has stopped the recovery at the standby's present position. Later attempts fail too,
     /// but only as a consequence.
     obstacle: Option<String>,
     /// The watches that reach the revision at which the log has ended.
     watches: Vec<Remainder>,
+    /// The users of the last state that was installed.
+    installed_users: Option<ArchivedUsers>,
     /// The standby has every change of users from before this time.
     users_as_of: Timestamp,
     /// The revision up to which the standby was compacted to make room.
@@ -56,6 +49,7 @@ struct Recovery<'a> {
 }
 
 /// Writes of a timeline that the standby still lacks.
+#[derive(Clone, Copy)]
 struct Missing {
     timeline: Timeline,
     count: u64,
@@ -88,45 +82,42 @@ pub(crate) async fn recover_from_archive(
         users_as_of: Timestamp(checkpoint.time.saturating_mul(1000)),
         checkpoint,
         result: FromArchive::default(),
+        missing: None,
         obstacle: None,
         watches: Vec::new(),
+        installed_users: None,
         compacted: None,
     });
-    let missing = Box::pin(recovery.run()).await;
+    let checked = Box::pin(recovery.run()).await;
     recovery.report(steps);
     let users = Box::pin(recovery.recover_users()).await;
     recovery.report_users(users, steps);
-    match missing {
-        Ok(None) => {}
-        Ok(Some(Missing {
-            timeline,
-            count,
-            is_same_history,
-        })) => {
-            recovery.result.missing = if is_same_history { count } else { 0 };
-            let amount = pluralize(
-                count,
-                if timeline.is_watch() {
-                    "revision"
-                } else {
-                    "entry"
-                },
-            );
-            let restore = Command::syncer("restore").arg("archived.db");
-            let restore = restore
-                .option("archive", &location)
-                .option("stream", &clusters.stream);
-            let obstacle = recovery.obstacle.as_deref().unwrap_or(GAP);
-            let text = message![
-                "THE STANDBY LACKS {amount} that the archive has, because {obstacle}; hint: get \
-                 the primary's last state with ",
-                restore.option("timeline", timeline)
-            ];
-            steps.warning("archived-writes-missing", text.to_string());
-        }
-        Err(error) => warn_unchecked(&error, steps),
+    recovery.report_missing(&location, steps);
+    if let Err(error) = checked {
+        warn_unchecked(&error, steps);
     }
     Ok(recovery.result)
+}
+
+/// True if the archive has a state with which a half-installed snapshot can be completed.
+pub(crate) async fn archive_can_complete(clusters: &Clusters, checkpoint: &Checkpoint) -> bool {
+    let is_wanted = !clusters.recovery.accepts_loss && accepts_state(checkpoint);
+    let Some(url) = clusters.recovery.archive.clone().filter(|_| is_wanted) else {
+        return false;
+    };
+    let finding = async {
+        let archive = LaterWrites::open(url.open(&clusters.stream)?, checkpoint).await?;
+        candidates(&archive, checkpoint).await
+    };
+    match Box::pin(finding).await {
+        Ok(found) => found
+            .iter()
+            .any(|candidate| candidate.is_related && candidate.state.is_some()),
+        Err(error) => {
+            tracing::warn!("cannot complete the snapshot from the archive: {error}");
+            false
+        }
+    }
 }
 
 fn warn_unchecked(error: &Fatal, steps: &mut Steps<'_>) {
@@ -141,23 +132,98 @@ async fn read_checkpoint(clusters: &Clusters) -> Result<Checkpoint, Fatal> {
 }
 
 impl Recovery<'_> {
-    async fn run(&mut self) -> Result<Option<Missing>, Fatal> {
-        let mut missing = None;
-        if self.checkpoint.source.traits().has_raft_index
-            && let Some(log) = self.archive.log_after(self.checkpoint.index).await?
-        {
-            let before = self.checkpoint.index;
-            if self.may_write(&log) {
-                let written = Box::pin(self.write_entries(&log)).await;
-                self.note(written).await?;
+    async fn run(&mut self) -> Result<(), Fatal> {
+        self.missing = Box::pin(self.replay_log()).await?;
+        Box::pin(self.replay_watches()).await?;
+        for candidate in candidates(&self.archive, &self.checkpoint).await? {
+            let before = self.checkpoint.revision;
+            let rest = Box::pin(self.install_later_state(&candidate)).await?;
+            if self.checkpoint.revision == before {
+                self.missing = self.missing.or(rest);
+            } else {
+                self.missing = rest;
+                self.watches.clear();
+                Box::pin(self.replay_watches()).await?;
             }
-            self.result.recovered += before.distance_to(self.checkpoint.index);
-            missing = (self.checkpoint.index < log.last).then(|| Missing {
-                timeline: log.timeline,
-                count: self.checkpoint.index.distance_to(log.last),
-                is_same_history: true,
-            });
         }
+        Ok(())
+    }
+
+    async fn replay_log(&mut self) -> Result<Option<Missing>, Fatal> {
+        let before = self.checkpoint.index;
+        if !self.checkpoint.source.traits().has_raft_index {
+            return Ok(None);
+        }
+        let Some(log) = self.archive.log_after(before).await? else {
+            return Ok(None);
+        };
+        if self.may_write(&log) {
+            let written = Box::pin(write_entries(self.clusters, &self.archive, &log)).await;
+            self.note(written).await?;
+        }
+        self.result.recovered += before.distance_to(self.checkpoint.index);
+        Ok((self.checkpoint.index < log.last).then(|| Missing {
+            timeline: log.timeline,
+            count: self.checkpoint.index.distance_to(log.last),
+            is_same_history: true,
+        }))
+    }
+
+    /// Returns what the standby still lacks of a log. `replay_watches` counts the rest of a watch.
+    async fn install_later_state(
+        &mut self,
+        candidate: &Candidate,
+    ) -> Result<Option<Missing>, Fatal> {
+        let before = self.checkpoint.revision;
+        let mut index = index_in_primary(&self.checkpoint);
+        let may_install = !self.clusters.recovery.accepts_loss && accepts_state(&self.checkpoint);
+        match candidate.state {
+            Some(state) if state.revision_bound <= before => return Ok(None),
+            Some(state) if may_install && candidate.is_related => {
+                let installed = Box::pin(self.install(state)).await;
+                self.obstacle.take_if(|_| installed.is_err());
+                index = *installed.as_ref().unwrap_or(&index);
+                self.note(installed.map(drop)).await?;
+                self.result.recovered += self.checkpoint.revision.0.abs_diff(before.0);
+            }
+            Some(_) | None => {
+                let why = if candidate.state.is_some() {
+                    OTHER_HISTORY
+                } else {
+                    GAP
+                };
+                let why = self.why_not_writable().unwrap_or(why);
+                self.obstacle.get_or_insert_with(|| why.to_owned());
+            }
+        }
+        let Remainder { timeline, last, .. } = candidate.remainder;
+        Ok((!timeline.is_watch() && index < last).then(|| Missing {
+            timeline,
+            count: index.distance_to(last),
+            is_same_history: candidate.is_related,
+        }))
+    }
+
+    /// Returns the index of the state in its timeline.
+    async fn install(&mut self, state: LastState) -> Result<RaftIndex, Fatal> {
+        let (past, reached) = Box::pin(self.archive.restore(state)).await?;
+        if reached.revision > self.checkpoint.revision {
+            self.result.revision = self.result.revision.max(reached.revision);
+            let users = recover_state::users_of(&past, &reached);
+            let installing =
+                recover_state::install(self.clusters, &self.checkpoint, past, &mut self.compacted);
+            Box::pin(installing).await?;
+            self.archive.confirm(reached.timeline);
+            self.installed_users = Some(users);
+        }
+        Ok(reached.index)
+    }
+
+    async fn write_revisions(&mut self, watched: &Remainder) -> Result<(), Fatal> {
+        write_revisions(self.clusters, &self.archive, watched, &mut self.compacted).await
+    }
+
+    async fn replay_watches(&mut self) -> Result<(), Fatal> {
         // One watch may continue another.
         loop {
             let before = self.checkpoint.revision;
@@ -167,7 +233,7 @@ impl Recovery<'_> {
             }
             let has_more = |watched: &Remainder| watched.last.0 > before.0.unsigned_abs();
             let Some(furthest) = watches.first().filter(|watched| has_more(watched)) else {
-                return Ok(missing);
+                return Ok(());
             };
             let mut has_learned = false;
             // A watch that ends at the standby's revision may vouch for one that continues it.
@@ -186,9 +252,10 @@ impl Recovery<'_> {
             }
             self.result.recovered += self.checkpoint.revision.0.abs_diff(before.0);
             if self.checkpoint.revision != before {
-                missing = None;
+                self.missing = None;
             } else if !has_learned {
-                return Ok(Some(self.missing_of(furthest)));
+                self.missing = Some(self.missing_of(furthest));
+                return Ok(());
             }
         }
     }
@@ -196,7 +263,7 @@ impl Recovery<'_> {
     fn missing_of(&mut self, watched: &Remainder) -> Missing {
         let revision = Revision(watched.last.0.cast_signed());
         // Clients have seen this revision, whichever history it belongs to.
-        self.result.revision = revision;
+        self.result.revision = self.result.revision.max(revision);
         Missing {
             timeline: watched.timeline,
             count: revision.0.abs_diff(self.checkpoint.revision.0),
@@ -239,76 +306,6 @@ impl Recovery<'_> {
         Ok(())
     }
 
-    async fn take_stream(&self) -> Result<Box<Replica<EtcdStandby>>, Fatal> {
-        let (standby, _) = self.clusters.standby().await?;
-        let taking = self
-            .clusters
-            .take_over_stream(standby, ReplicaStatus::default());
-        Ok(Box::new(Box::pin(taking).await?))
-    }
-
-    async fn write_entries(&self, log: &Remainder) -> Result<(), Fatal> {
-        let mut replica = self.take_stream().await?;
-        let mut membership = Membership::new([], &replica.checkpoint().conf_state());
-        let by_version = log
-            .segments
-            .chunk_by(|one, next| one.content.versions == next.content.versions);
-        for segments in by_version.flat_map(|same| same.chunks(SEGMENTS_AT_ONCE)) {
-            let rules = rules_of(&segments[0])?;
-            let mut reached = replica.checkpoint().index.0;
-            let records = self.archive.read(segments).await?;
-            let entries = records
-                .into_iter()
-                .flat_map(|record| record.entries)
-                .filter(|entry| {
-                    let is_next = entry.index == reached + 1;
-                    reached += u64::from(is_next);
-                    is_next
-                });
-            let committed = entries
-                .map(|entry| with_members(&mut membership, Committed::from(entry)))
-                .collect::<Result<Vec<_>, _>>()
-                .map_err(|error| Fatal::new(Cause::Failed, error.to_string()))?;
-            Box::pin(write(&mut replica, committed, rules)).await?;
-        }
-        Ok(())
-    }
-
-    async fn write_revisions(&mut self, watched: &Remainder) -> Result<(), Fatal> {
-        let mut replica = self.take_stream().await?;
-        let scope = self.checkpoint.checked_scope()?;
-        let is_same_history = watched.is_same_history
-            || Box::pin(self.archive.starts_with(watched, replica.state(), &scope)).await?;
-        let mut archived = ArchivedUpdates::new(replica.state(), is_same_history);
-        let (standby, _) = self.clusters.standby().await?;
-        let mut room = Box::pin(Room::measure(standby, &scope)).await?;
-        for segments in watched.segments.chunks(SEGMENTS_AT_ONCE) {
-            let records = self.archive.read(segments).await?;
-            let mut rest = &records[..];
-            while !rest.is_empty() {
-                // Only writes that are known to belong here are worth a compaction.
-                let count = match archived.is_same_history {
-                    true => Box::pin(room.make_for(rest, &mut self.compacted)).await?,
-                    false => 1,
-                };
-                let updates = archived.of(&rest[..count], &scope);
-                rest = &rest[count..];
-                if !updates.is_empty() {
-                    adopt_checkpoint(&mut replica);
-                    Box::pin(write(&mut replica, updates, Rules::newest())).await?;
-                }
-            }
-            if !archived.is_same_history {
-                break;
-            }
-        }
-        if !archived.is_same_history {
-            let text = "they are not known to continue the standby's history";
-            return Err(Fatal::new(Cause::Failed, text));
-        }
-        Ok(())
-    }
-
     fn report(&self, steps: &mut Steps<'_>) {
         if let Some(revision) = self.compacted {
             let text = format!(
@@ -327,10 +324,40 @@ impl Recovery<'_> {
         }
     }
 
+    fn report_missing(&mut self, location: &str, steps: &mut Steps<'_>) {
+        let Some(missing) = self.missing else {
+            return;
+        };
+        if missing.is_same_history {
+            self.result.missing = missing.count;
+        }
+        let unit = if missing.timeline.is_watch() {
+            "revision"
+        } else {
+            "entry"
+        };
+        let amount = pluralize(missing.count, unit);
+        let restore = Command::syncer("restore")
+            .arg("archived.db")
+            .option("archive", location)
+            .option("stream", &self.clusters.stream)
+            .option("timeline", missing.timeline);
+        let obstacle = self.obstacle.as_deref().unwrap_or(GAP);
+        let text = message![
+            "THE STANDBY LACKS {amount} that the archive has, because {obstacle}; hint: get the \
+             primary's last state with ",
+            restore
+        ];
+        steps.warning("archived-writes-missing", text.to_string());
+    }
+
     /// Returns how many users and roles were changed.
     async fn recover_users(&mut self) -> Result<usize, Fatal> {
         let revision = self.checkpoint.revision.0.unsigned_abs();
         let mut changed = 0;
+        if let Some(archived) = self.installed_users.take() {
+            changed += Box::pin(self.write_users(&archived, None)).await?;
+        }
         for mut watched in std::mem::take(&mut self.watches) {
             watched.is_same_history = self.archive.is_same_history(watched.timeline);
             // The users must not be ahead of the keys.
@@ -339,28 +366,37 @@ impl Recovery<'_> {
             if !is_usable {
                 continue;
             }
-            let Some(archived) = self.archive.last_users(&watched).await? else {
-                continue;
-            };
-            let finding = MissingUsers::find(self.clusters, &archived, self.users_as_of);
-            let Some(missing) = Box::pin(finding).await? else {
-                continue;
-            };
-            if missing.count() > 0 {
-                if let Some(obstacle) = self.why_not_writable() {
-                    return Err(Fatal::new(Cause::Failed, obstacle));
-                }
-                if !watched.is_same_history {
-                    // No revision is left to write, so this only compares the histories.
-                    Box::pin(self.write_revisions(&watched)).await?;
-                }
-                let mut replica = self.take_stream().await?;
-                missing.write(&mut replica).await?;
-                changed += missing.count();
+            if let Some(archived) = self.archive.last_users(&watched).await? {
+                let unproven = (!watched.is_same_history).then_some(&watched);
+                changed += Box::pin(self.write_users(&archived, unproven)).await?;
             }
-            self.users_as_of = self.users_as_of.max(missing.complete_at);
         }
         Ok(changed)
+    }
+
+    /// `unproven` is the users' watch, if that is not yet known to have the standby's history.
+    async fn write_users(
+        &mut self,
+        archived: &ArchivedUsers,
+        unproven: Option<&Remainder>,
+    ) -> Result<usize, Fatal> {
+        let finding = MissingUsers::find(self.clusters, archived, self.users_as_of);
+        let Some(missing) = Box::pin(finding).await? else {
+            return Ok(0);
+        };
+        if missing.count() > 0 {
+            if let Some(obstacle) = self.why_not_writable() {
+                return Err(Fatal::new(Cause::Failed, obstacle));
+            }
+            if let Some(watched) = unproven {
+                // No revision is left to write, so this only compares the histories.
+                Box::pin(self.write_revisions(watched)).await?;
+            }
+            let mut replica = take_stream(self.clusters).await?;
+            missing.write(&mut replica).await?;
+        }
+        self.users_as_of = self.users_as_of.max(missing.complete_at);
+        Ok(missing.count())
     }
 
     fn report_users(&self, changed: Result<usize, Fatal>, steps: &mut Steps<'_>) {
@@ -391,43 +427,4 @@ impl Recovery<'_> {
             steps.warning("archived-users-unknown", text);
         }
     }
-}
-
-fn rules_of(segment: &Object<Segment>) -> Result<Rules, Fatal> {
-    let versions = segment
-        .content
-        .versions
-        .iter()
-        .flat_map(|range| range.candidates());
-    let mut rules = versions.map(|version| Rules::of(version).ok());
-    let first = rules.next().flatten();
-    first
-        .filter(|_| rules.all(|other| other == first))
-        .ok_or_else(|| {
-            Fatal::new(
-                Cause::Failed,
-                "the etcd version that applied them is unknown",
-            )
-        })
-}
-
-async fn write(
-    replica: &mut Replica<EtcdStandby>,
-    changes: Vec<impl Feed>,
-    rules: Rules,
-) -> Result<(), Fatal> {
-    let (sender, entries) = mpsc::unbounded_channel();
-    sender.send(changes).map_err(|_| Fatal::panicked())?;
-    drop(sender);
-    let (_judging, judge) = watch::channel(Ok(ApplyRules::Fixed(rules)));
-    let input = Input {
-        entries,
-        durable: watch::Sender::default(),
-        primary: None,
-        judge,
-        hurry: None,
-    };
-    let end: FollowEnd = Box::pin(replica.follow(input, &CancellationToken::new())).await;
-    end.halt()
-        .map_or(Ok(()), |halt| Err(Fatal::new(halt.cause, halt.reason)))
 }

@@ -37,25 +37,23 @@ impl Room {
         })
     }
 
-    /// Returns how many of `records` can be written now, at least one. Compacts the standby if not
+    /// Returns how many writes of these sizes fit now, at least one. Compacts the standby if not
     /// even one fits, and then sets `compacted`.
     pub(super) async fn make_for(
         &mut self,
-        records: &[Record],
+        sizes: &[u64],
         compacted: &mut Option<i64>,
     ) -> Result<usize, Fatal> {
         let Some(mut space) = self.space else {
-            return Ok(records.len());
+            return Ok(sizes.len());
         };
-        if fitting(records, space) == 0 && self.may_compact {
+        if fitting(sizes, space) == 0 && self.may_compact {
             // A compaction also commits all earlier writes, so the size is then up to date.
             let revision = self.standby.about().await?.revision;
             self.standby.compact(revision).await?;
             *compacted = Some(revision);
             let mut freed_at = Instant::now();
-            while fitting(records, space) < records.len()
-                && freed_at.elapsed() < COMPACTION_IDLE_MAX
-            {
+            while fitting(sizes, space) < sizes.len() && freed_at.elapsed() < COMPACTION_IDLE_MAX {
                 sleep(POLL_EVERY).await;
                 let later = read_space(&self.standby).await?.unwrap_or(space);
                 if later.used < space.used {
@@ -64,12 +62,12 @@ impl Room {
                 space = later;
             }
         }
-        let count = fitting(records, space);
+        let count = fitting(sizes, space);
         if count == 0 {
             let text = "they do not fit into the standby's quota";
             return Err(Fatal::new(Cause::Failed, text));
         }
-        space.used += Space::taken_by(records[..count].iter().map(bytes_of).sum());
+        space.used += Space::taken_by(sizes[..count].iter().sum());
         self.space = Some(space);
         Ok(count)
     }
@@ -85,16 +83,16 @@ async fn read_space(standby: &EtcdStandby) -> Result<Option<Space>, Fatal> {
     }))
 }
 
-fn bytes_of(record: &Record) -> u64 {
+pub(super) fn bytes_of(record: &Record) -> u64 {
     record.encoded_len() as u64 + record.events.len() as u64 * EVENT_BYTES
 }
 
-/// How many of the first records fit.
-fn fitting(records: &[Record], space: Space) -> usize {
+/// How many of the first writes fit.
+fn fitting(sizes: &[u64], space: Space) -> usize {
     let mut bytes = 0;
-    let fits = |record: &&Record| {
-        bytes += bytes_of(record);
+    let fits = |size: &&u64| {
+        bytes += **size;
         space.has_room_for(bytes)
     };
-    records.iter().take_while(fits).count()
+    sizes.iter().take_while(fits).count()
 }

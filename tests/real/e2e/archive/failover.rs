@@ -12,14 +12,14 @@ use crate::harness::{
     attach, bound, clusters, eventually, read_keys, report, wait_in_sync,
 };
 
-struct Scene {
-    archive: Archive,
-    primary: Cluster,
-    standby: Cluster,
-    syncer: Syncer,
+pub(super) struct Scene {
+    pub(super) archive: Archive,
+    pub(super) primary: Cluster,
+    pub(super) standby: Cluster,
+    pub(super) syncer: Syncer,
 }
 
-fn values(keys: Keys) -> Vec<(Vec<u8>, Vec<u8>, i64)> {
+pub(super) fn values(keys: Keys) -> Vec<(Vec<u8>, Vec<u8>, i64)> {
     let own = keys
         .into_iter()
         .filter(|(key, _)| !key.starts_with(META_PREFIX));
@@ -27,7 +27,7 @@ fn values(keys: Keys) -> Vec<(Vec<u8>, Vec<u8>, i64)> {
         .collect()
 }
 
-fn step<'a>(report: &'a Value, id: &str) -> Result<&'a str> {
+pub(super) fn step<'a>(report: &'a Value, id: &str) -> Result<&'a str> {
     let mut steps = report["steps"].as_array().into_iter().flatten();
     let step = steps.find(|step| step["id"] == id);
     step.and_then(|step| step["what"].as_str())
@@ -36,7 +36,7 @@ fn step<'a>(report: &'a Value, id: &str) -> Result<&'a str> {
 
 impl Scene {
     /// The standby goes down, and the archive receives `writes` further puts.
-    async fn after_outage(source: Source, writes: usize) -> Result<Self> {
+    pub(super) async fn after_outage(source: Source, writes: usize) -> Result<Self> {
         let standby = Cluster::builder(Version::V3_6).extra_args(["--quota-backend-bytes=8000000"]);
         let (primary, mut standby) = clusters(Version::V3_6, standby).await?;
         let archive = Archive::in_directory()?;
@@ -83,7 +83,7 @@ impl Scene {
     }
 
     /// Loses the primary and the instance, and promotes the standby that has returned.
-    async fn promote(&mut self, args: &[&str]) -> Result<Value> {
+    pub(super) async fn promote(&mut self, args: &[&str]) -> Result<Value> {
         self.syncer.kill()?;
         self.primary.kill(0)?;
         self.standby.restart(0).await?;
@@ -266,6 +266,17 @@ async fn writes_that_neither_the_standby_nor_the_archive_has_leave_a_gap() -> Re
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_store_that_is_lost_with_the_standby_gets_every_write_when_both_return() -> Result<()> {
+    Box::pin(lose_store_and_standby(|_| Ok(()))).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_base_that_waits_for_the_store_outlasts_the_process() -> Result<()> {
+    let restart = |syncer: &mut Syncer| syncer.kill().and_then(|()| syncer.respawn());
+    Box::pin(lose_store_and_standby(restart)).await
+}
+
+/// `meanwhile` runs once the primary is lost too.
+async fn lose_store_and_standby(meanwhile: fn(&mut Syncer) -> Result<()>) -> Result<()> {
     let (primary, mut standby) = clusters(Version::V3_6, Version::V3_6).await?;
     let mut s3 = S3::start().await?;
     let archive = Archive::at(s3.url_via(&s3.endpoint()))?;
@@ -288,6 +299,7 @@ async fn a_store_that_is_lost_with_the_standby_gets_every_write_when_both_return
         syncer,
     };
     scene.primary.kill(0)?;
+    meanwhile(&mut scene.syncer)?;
     s3.restart().await?;
     eventually("the kept base is stored", PATIENCE, async || {
         ensure!(scene.syncer.events("base-stored")?.len() == 2);

@@ -4,6 +4,7 @@
 
 mod added_standby;
 mod failover;
+mod failover_after_gap;
 mod faults;
 mod feeds;
 mod hosts;
@@ -12,4 +13,5 @@ mod stores;
 mod timelines;
 mod undo;
 mod undo_safety;
+mod watched_leases;
 mod watched_users;

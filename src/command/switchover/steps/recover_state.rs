@@ -1,0 +1,164 @@
+//! Installs the archive's last state in a standby to which its writes cannot be replayed, as after
+//! a gap. The state takes the same way as the snapshot of a surviving member.
+
+use std::cmp::Reverse;
+use std::io::{self, BufWriter, Write as _};
+
+use etcd_client::{Compare, CompareOp, Txn, TxnOp};
+
+use super::recovery_room::Room;
+use crate::archive::ArchivedUsers;
+use crate::archive::read::{LastState, LaterWrites, PastState, Reached, Remainder};
+use crate::command::switchover::context::clusters::Clusters;
+use crate::command::temporary_database::TemporaryDatabase;
+use crate::etcd::ids::{RaftIndex, Revision};
+use crate::exit::{Cause, Fatal};
+use crate::ledger::checkpoint::Checkpoint;
+use crate::pipeline::reserved;
+use crate::pipeline::scope::Scope;
+use crate::replica::ReplicaStatus;
+use crate::source::watch::{adopt_checkpoint, install_saved};
+
+/// What etcd and the ledger add to one key.
+const KEY_BYTES: usize = 96;
+/// What the checkpoint and the journal add to a transaction.
+const TRANSACTION_BYTES: usize = 2 << 10;
+
+/// A timeline that may end after the standby's revision.
+pub(super) struct Candidate {
+    pub(super) remainder: Remainder,
+    /// `None` if the timeline has no base.
+    pub(super) state: Option<LastState>,
+    /// True if the state is known to come from the standby's history.
+    pub(super) is_related: bool,
+}
+
+/// The primary's raft index at the checkpoint, or a lower bound of it.
+pub(super) fn index_in_primary(checkpoint: &Checkpoint) -> RaftIndex {
+    if checkpoint.source.traits().has_raft_index {
+        return checkpoint.index;
+    }
+    let lead = checkpoint.source.index_lead().unwrap_or_default();
+    RaftIndex(
+        checkpoint
+            .revision
+            .0
+            .unsigned_abs()
+            .saturating_add_signed(lead),
+    )
+}
+
+/// False for a standby whose ledger could not show that a state has another history.
+pub(super) fn accepts_state(checkpoint: &Checkpoint) -> bool {
+    checkpoint.index > Checkpoint::REJOIN_INDEX
+        && !checkpoint.is_by_content()
+        && !checkpoint.is_marked_diverged()
+}
+
+/// The furthest candidate comes first.
+pub(super) async fn candidates(
+    archive: &LaterWrites,
+    checkpoint: &Checkpoint,
+) -> Result<Vec<Candidate>, Fatal> {
+    let logs = archive.logs_after(index_in_primary(checkpoint)).await?;
+    let watches = archive
+        .watches_after(Revision(checkpoint.revision.0 + 1))
+        .await?;
+    // An interrupted installation has removed the learner, which names the standby's timeline.
+    // Such a standby has no state to lose, and the installation still compares the histories.
+    let was_interrupted = !checkpoint.is_consistent() && !checkpoint.source.traits().has_raft_index;
+    let mut candidates = Vec::new();
+    for remainder in logs.into_iter().chain(watches) {
+        let state = archive.last_state(&remainder).await?;
+        if state.is_none_or(|state| state.revision_bound > checkpoint.revision) {
+            candidates.push(Candidate {
+                is_related: was_interrupted || archive.continues_history(remainder.timeline),
+                remainder,
+                state,
+            });
+        }
+    }
+    candidates.sort_by_key(|candidate| Reverse(candidate.state.map(|state| state.revision_bound)));
+    Ok(candidates)
+}
+
+/// An installation leaves the users as they are.
+pub(super) fn users_of(past: &PastState, reached: &Reached) -> ArchivedUsers {
+    let time = reached
+        .users_until
+        .or(reached.users_polled_at)
+        .unwrap_or(reached.time);
+    ArchivedUsers {
+        auth: past.state.auth().clone(),
+        polled_at: time,
+        complete_at: time,
+    }
+}
+
+/// A half-installed state cannot be promoted, so nothing is written unless everything fits.
+pub(super) async fn install(
+    clusters: &Clusters,
+    checkpoint: &Checkpoint,
+    past: PastState,
+    compacted: &mut Option<i64>,
+) -> Result<(), Fatal> {
+    let scope = checkpoint.checked_scope()?;
+    let (standby, _) = clusters.standby().await?;
+    let mut room = Box::pin(Room::measure(standby, &scope)).await?;
+    let replicated = checkpoint.revision;
+    let saving = tokio::task::spawn_blocking(move || SavedState::of(&past, &scope, replicated));
+    let saved = saving.await.map_err(|_| Fatal::panicked())??;
+
+    let (standby, _) = clusters.standby().await?;
+    let key = reserved::checkpoint_key(&clusters.stream);
+    // etcd checks a request's size before its condition, and this condition never holds.
+    let probe = Txn::new()
+        .when([Compare::version(key.clone(), CompareOp::Less, 0)])
+        .and_then([TxnOp::put(
+            key,
+            vec![0; saved.largest_bytes + TRANSACTION_BYTES],
+            None,
+        )]);
+    Box::pin(room.make_for(&[saved.changed_bytes], compacted)).await?;
+    standby.cluster().txn(&probe).await?;
+
+    let mut replica =
+        Box::pin(clusters.take_over_stream(standby, ReplicaStatus::default())).await?;
+    adopt_checkpoint(&mut replica);
+    Box::pin(install_saved(replica, saved.database.path())).await
+}
+
+struct SavedState {
+    database: TemporaryDatabase,
+    /// The total size of the keys that the standby lacks, and that of the largest one.
+    changed_bytes: u64,
+    largest_bytes: usize,
+}
+
+impl SavedState {
+    fn of(past: &PastState, scope: &Scope, replicated: Revision) -> Result<Self, Fatal> {
+        let directory = tempfile::env::temp_dir();
+        let failed = |error: io::Error| {
+            let text = format!("cannot write to TMPDIR ({}): {error}", directory.display());
+            Fatal::new(Cause::Failed, text)
+        };
+        let database = TemporaryDatabase::create_in(&directory).map_err(failed)?;
+        let out = BufWriter::new(database.as_file());
+        past.write_database(past.state.position().revision, out)
+            .and_then(|mut out| out.flush())
+            .map_err(failed)?;
+        let mut saved = Self {
+            database,
+            changed_bytes: 0,
+            largest_bytes: 0,
+        };
+        for (key, meta) in past.state.keys() {
+            if meta.modified > replicated && scope.contains(key) {
+                let bytes = key.len() + past.value(meta)?.len() + KEY_BYTES;
+                saved.changed_bytes += bytes as u64;
+                saved.largest_bytes = saved.largest_bytes.max(bytes);
+            }
+        }
+        Ok(saved)
+    }
+}

@@ -1,0 +1,144 @@
+//! Replays an archived log, or an archived watch, to the standby of a failover.
+
+use tokio::sync::{mpsc, watch};
+use tokio_util::sync::CancellationToken;
+
+use super::recovery_room::{Room, bytes_of};
+use crate::archive::read::{LaterWrites, Remainder};
+use crate::archive::{Object, Segment};
+use crate::command::switchover::context::clusters::Clusters;
+use crate::etcd::membership::Membership;
+use crate::exit::{Cause, Fatal};
+use crate::pipeline::entry::Committed;
+use crate::pipeline::resolve::Rules;
+use crate::pipeline::{ApplyRules, Feed};
+use crate::replica::{FollowEnd, Input, Replica, ReplicaStatus};
+use crate::source::files::offline::with_members;
+use crate::source::watch::{ArchivedUpdates, adopt_checkpoint};
+use crate::standby::EtcdStandby;
+
+/// The segments that are in memory at once.
+const SEGMENTS_AT_ONCE: usize = 32;
+pub(super) const OTHER_HISTORY: &str = "they are not known to continue the standby's history";
+
+pub(super) async fn take_stream(clusters: &Clusters) -> Result<Box<Replica<EtcdStandby>>, Fatal> {
+    let (standby, _) = clusters.standby().await?;
+    let taking = clusters.take_over_stream(standby, ReplicaStatus::default());
+    Ok(Box::new(Box::pin(taking).await?))
+}
+
+pub(super) async fn write_entries(
+    clusters: &Clusters,
+    archive: &LaterWrites,
+    log: &Remainder,
+) -> Result<(), Fatal> {
+    let mut replica = take_stream(clusters).await?;
+    let mut membership = Membership::new([], &replica.checkpoint().conf_state());
+    let by_version = log
+        .segments
+        .chunk_by(|one, next| one.content.versions == next.content.versions);
+    for segments in by_version.flat_map(|same| same.chunks(SEGMENTS_AT_ONCE)) {
+        let rules = rules_of(&segments[0])?;
+        let mut reached = replica.checkpoint().index.0;
+        let records = archive.read(segments).await?;
+        let entries = records
+            .into_iter()
+            .flat_map(|record| record.entries)
+            .filter(|entry| {
+                let is_next = entry.index == reached + 1;
+                reached += u64::from(is_next);
+                is_next
+            });
+        let committed = entries
+            .map(|entry| with_members(&mut membership, Committed::from(entry)))
+            .collect::<Result<Vec<_>, _>>()
+            .map_err(|error| Fatal::new(Cause::Failed, error.to_string()))?;
+        Box::pin(write(&mut replica, committed, rules)).await?;
+    }
+    Ok(())
+}
+
+/// Sets `compacted` if the standby had to be compacted.
+pub(super) async fn write_revisions(
+    clusters: &Clusters,
+    archive: &LaterWrites,
+    watched: &Remainder,
+    compacted: &mut Option<i64>,
+) -> Result<(), Fatal> {
+    let mut replica = take_stream(clusters).await?;
+    let scope = replica.checkpoint().checked_scope()?;
+    let is_same_history = watched.is_same_history
+        || Box::pin(archive.starts_with(watched, replica.state(), &scope)).await?;
+    let mut archived = ArchivedUpdates::new(replica.state(), is_same_history);
+    let (standby, _) = clusters.standby().await?;
+    let mut room = Box::pin(Room::measure(standby, &scope)).await?;
+    for segments in watched.segments.chunks(SEGMENTS_AT_ONCE) {
+        let records = archive.read(segments).await?;
+        let sizes = Vec::from_iter(records.iter().map(bytes_of));
+        let mut done = 0;
+        while done < records.len() {
+            // Only writes that are known to belong here are worth a compaction.
+            let count = match archived.is_same_history {
+                true => Box::pin(room.make_for(&sizes[done..], compacted)).await?,
+                false => 1,
+            };
+            let updates = archived.of(&records[done..done + count], &scope);
+            done += count;
+            if !updates.is_empty() {
+                adopt_checkpoint(&mut replica);
+                Box::pin(write(&mut replica, updates, Rules::newest())).await?;
+            }
+        }
+        if !archived.is_same_history {
+            break;
+        }
+    }
+    if !archived.is_same_history {
+        return Err(Fatal::new(Cause::Failed, OTHER_HISTORY));
+    }
+    for update in archived.finish() {
+        adopt_checkpoint(&mut replica);
+        let applied = Box::pin(replica.apply(update)).await;
+        applied.map_err(|error| Fatal::new(error.cause(), error))?;
+    }
+    Ok(())
+}
+
+fn rules_of(segment: &Object<Segment>) -> Result<Rules, Fatal> {
+    let versions = segment
+        .content
+        .versions
+        .iter()
+        .flat_map(|range| range.candidates());
+    let mut rules = versions.map(|version| Rules::of(version).ok());
+    let first = rules.next().flatten();
+    first
+        .filter(|_| rules.all(|other| other == first))
+        .ok_or_else(|| {
+            Fatal::new(
+                Cause::Failed,
+                "the etcd version that applied them is unknown",
+            )
+        })
+}
+
+async fn write(
+    replica: &mut Replica<EtcdStandby>,
+    changes: Vec<impl Feed>,
+    rules: Rules,
+) -> Result<(), Fatal> {
+    let (sender, entries) = mpsc::unbounded_channel();
+    sender.send(changes).map_err(|_| Fatal::panicked())?;
+    drop(sender);
+    let (_judging, judge) = watch::channel(Ok(ApplyRules::Fixed(rules)));
+    let input = Input {
+        entries,
+        durable: watch::Sender::default(),
+        primary: None,
+        judge,
+        hurry: None,
+    };
+    let end: FollowEnd = Box::pin(replica.follow(input, &CancellationToken::new())).await;
+    end.halt()
+        .map_or(Ok(()), |halt| Err(Fatal::new(halt.cause, halt.reason)))
+}

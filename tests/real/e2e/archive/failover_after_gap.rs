@@ -1,0 +1,194 @@
+//! Fails over to a standby from which no archived log or watch leads to the archive's last state.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
+use etcd_client::{DeleteOptions, PutOptions};
+use serde_json::Value;
+
+use super::failover::{Scene, step, values};
+use crate::harness::{
+    Archive, Cluster, Link, PATIENCE, Quirks, S3, S3Front, Source, Version, bound, clusters,
+    read_keys, report, wait_in_sync,
+};
+
+impl Scene {
+    /// The standby and the instance are down, while the primary writes and compacts.
+    async fn with_gap(source: Source) -> Result<Self> {
+        let mut scene = Box::pin(Self::after_outage(source, 20)).await?;
+        scene.syncer.kill()?;
+        let mut client = scene.primary.client().await?;
+        let lease = PutOptions::new().with_lease(client.lease_grant(600, None).await?.id());
+        client.put("lock", "", Some(lease)).await?;
+        client
+            .delete("late/1", Some(DeleteOptions::new().with_prefix()))
+            .await?;
+        client.put("late/2", "changed", None).await?;
+        client.user_add("added", "password", None).await?;
+        client.compact(read_keys(&client).await?.0, None).await?;
+        Ok(scene)
+    }
+
+    async fn watch_again(&mut self) -> Result<()> {
+        self.syncer = self.archive.watch(&self.primary, None).await?;
+        self.archive_one_write().await
+    }
+
+    async fn archive_one_write(&self) -> Result<()> {
+        self.primary.client().await?.put("last", "", None).await?;
+        self.archive.wait_for(&self.primary).await.map(drop)
+    }
+
+    async fn assert_recovers_everything(&mut self) -> Result<()> {
+        let (revision, expected) = read_keys(&self.primary.client().await?).await?;
+        let report = self.promote(&[]).await?;
+        ensure!(report["revision"] == revision, "{report}");
+        ensure!(
+            step(&report, "archived-writes-missing").is_err(),
+            "{report}"
+        );
+        let mut client = self.standby.client().await?;
+        ensure!(
+            values(read_keys(&client).await?.1) == values(expected),
+            "{report}"
+        );
+        ensure!(client.user_list().await?.users() == ["added"], "{report}");
+        Ok(())
+    }
+
+    async fn log_with_another_learner(&mut self) -> Result<()> {
+        let mut client = self.primary.client().await?;
+        for member in self.primary.member_list().await? {
+            if member.is_learner() {
+                client.member_remove(member.id()).await?;
+            }
+        }
+        self.syncer = self.archive.attach(&self.primary, None, &[]).await?;
+        self.archive_one_write().await
+    }
+
+    async fn put_large_keys(&self, count: u8) -> Result<()> {
+        let mut client = self.primary.client().await?;
+        for number in 0..count {
+            client
+                .put(format!("large/{number}"), vec![number; 100_000], None)
+                .await?;
+        }
+        client.compact(read_keys(&client).await?.0, None).await?;
+        Ok(())
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_watch_after_a_gap_is_recovered() -> Result<()> {
+    let mut scene = Box::pin(Scene::with_gap(Source::Watch)).await?;
+    Box::pin(scene.watch_again()).await?;
+    Box::pin(scene.assert_recovers_everything()).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_log_that_was_recorded_without_the_standby_is_recovered() -> Result<()> {
+    let mut scene = Box::pin(Scene::with_gap(Source::Raft)).await?;
+    Box::pin(scene.log_with_another_learner()).await?;
+    Box::pin(scene.assert_recovers_everything()).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_state_that_does_not_fit_is_reported_and_not_begun() -> Result<()> {
+    let mut scene = Box::pin(Scene::with_gap(Source::Raft)).await?;
+    scene.put_large_keys(90).await?;
+    Box::pin(scene.log_with_another_learner()).await?;
+    let report = scene.promote(&[]).await?;
+    ensure!(
+        step(&report, "archived-writes-missing")?.contains("quota"),
+        "{report}"
+    );
+    ensure!(report["missing_at_least"].as_u64() > Some(90), "{report}");
+    let (_, found) = read_keys(&scene.standby.client().await?).await?;
+    ensure!(values(found).len() == 21, "{report}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_interrupted_installation_is_completed() -> Result<()> {
+    let mut scene = Box::pin(Scene::with_gap(Source::Raft)).await?;
+    scene.put_large_keys(22).await?;
+    Box::pin(scene.watch_again()).await?;
+    scene.syncer.kill()?;
+    scene.standby.restart(0).await?;
+    let link = Link::to(&scene.standby.endpoints()).await?;
+    link.pause_after(1_700_000);
+    let args = [
+        "promote",
+        "--yes",
+        "--force",
+        "--standby-endpoints",
+        &link.url,
+    ];
+    tokio::select! {
+        output = Box::pin(scene.archive.run(&args)) => anyhow::bail!("not held: {output:?}"),
+        paused = link.wait_paused() => paused?,
+    }
+    drop(link);
+    let refusal = report("promote", &scene.standby, &["--dry-run"]).await;
+    ensure!(
+        format!("{refusal:?}").contains("half installed"),
+        "{refusal:?}"
+    );
+    scene.standby.kill(0)?;
+    Box::pin(scene.assert_recovers_everything()).await
+}
+
+async fn promote_with(standby: &Cluster, url: &str) -> Result<Value> {
+    report("promote", standby, &["--yes", &format!("--archive={url}")]).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_store_that_hangs_after_its_first_response_is_waited_for_once() -> Result<()> {
+    let (mut primary, standby) = clusters(Version::V3_6, Version::V3_6).await?;
+    let s3 = S3::start().await?;
+    let archive = Archive::at(s3.url_via(&s3.endpoint()))?;
+    let mut syncer = archive.attach(&primary, Some(&standby), &[]).await?;
+    syncer.kill()?;
+    primary.kill(0)?;
+    let quirks = Quirks {
+        hangs_at: Some("log"),
+        ..Quirks::default()
+    };
+    let front = S3Front::start(&s3, quirks).await?;
+    let started = Instant::now();
+    let report = promote_with(&standby, &s3.url_via(&front.endpoint())).await?;
+    ensure!(started.elapsed() < bound(Duration::from_secs(15)));
+    ensure!(
+        step(&report, "archive-not-checked")?.contains("within 10s"),
+        "{report}"
+    );
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_promoted_prefix_does_not_stand_in_for_the_whole_primary() -> Result<()> {
+    let (mut primary, standby) = clusters(Version::V3_6, Version::V3_6).await?;
+    let archive = Archive::in_directory()?;
+    let mut syncer = archive
+        .attach(&primary, Some(&standby), &["--include-prefix=app/"])
+        .await?;
+    for key in ["other", "app/key"] {
+        primary.client().await?.put(key, "", None).await?;
+    }
+    wait_in_sync(&mut syncer, &primary).await?;
+    archive.wait_for(&primary).await?;
+    syncer.kill()?;
+    primary.kill(0)?;
+    promote_with(&standby, &archive.url).await?;
+    let mut syncer = archive
+        .instance_of(Source::Watch, &standby, None)?
+        .spawn()?;
+    let warns = |status: &Value| status["archive"]["warning"].is_string();
+    syncer
+        .wait_status("a second history", PATIENCE, warns)
+        .await?;
+    let output = archive.run(&["restore", "latest.db"]).await?;
+    ensure!(String::from_utf8(output.stderr)?.contains("timeline-ambiguous"));
+    Ok(())
+}
