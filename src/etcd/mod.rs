@@ -11,6 +11,7 @@ pub mod fingerprint;
 pub mod grpc_channel;
 mod grpc_codec;
 pub mod ids;
+pub mod lock_key;
 pub mod member;
 pub mod membership;
 pub mod pager;

@@ -257,7 +257,7 @@ pub(super) fn print(
         out,
         "{}",
         if report.is_aligned {
-            "It preserves the primary's revisions."
+            "It preserves the primary's revisions from here on."
         } else {
             "It has its own revisions: when clients are moved back, they must restart their \
              watches and acquire their locks again."

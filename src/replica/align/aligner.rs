@@ -275,7 +275,7 @@ impl Aligner {
         Ok(())
     }
 
-    async fn pad(
+    pub(in crate::replica) async fn pad(
         &mut self,
         writer: &mut StreamWriter<impl Standby>,
         stream: &str,

@@ -1,10 +1,13 @@
 //! Computes the difference between a snapshot and the standby, in parts of bounded size and in key
-//! order. Pure over a [`PageSource`]. Pure.
+//! order. New locks come last, one by one in the order of their creation: with equal create
+//! revisions, a waiter would take itself for the holder. Pure over a [`PageSource`]. Pure.
 
 use bytes::Bytes;
 use itertools::EitherOrBoth::{Both, Left, Right};
 use itertools::Itertools as _;
 
+use crate::etcd::ids::Revision;
+use crate::etcd::lock_key::is_lock_key;
 use crate::etcd::range::KeyRange;
 use crate::pipeline::resolve::{
     AuthChange, Change, Digest, KeyMeta, Lease, PrimaryState, ResolverSettings, Row, Value,
@@ -18,6 +21,8 @@ const OPS_MAX: usize = 1_000;
 /// Keys compared per part, so that progress is reported even if nothing differs.
 const COMPARED_MAX: usize = 50_000;
 const LEASES_MAX: usize = 20_000;
+/// Each lock costs a transaction. Further ones are written like other keys.
+const LOCKS_MAX: usize = 1_000;
 /// Encoding overhead of a row in a request, in addition to its key (twice) and its value.
 const ROW_BYTES: usize = 64;
 
@@ -39,8 +44,17 @@ pub(super) struct Diff<'a, S> {
     pub(super) contents: &'a Contents,
     /// The standby's state.
     pub(super) before: &'a PrimaryState,
+    /// The revision of that state, if it is known.
+    pub(super) replicated: Option<Revision>,
     pub(super) scope: &'a Scope,
     pub(super) bytes_max: usize,
+}
+
+struct NewLock {
+    created: Revision,
+    value: ValueAt,
+    /// Among the snapshot's keys.
+    place: usize,
 }
 
 /// Placeholder for a digest until the value is read.
@@ -63,6 +77,7 @@ impl<S: PageSource> Diff<'_, S> {
         let live = self.contents.keys.iter();
         let pairs = live.merge_join_by(self.before.keys(), |live, (key, _)| live.key.cmp(key));
         let mut pairs = pairs.peekable();
+        let mut locks = Vec::new();
         while pairs.peek().is_some() {
             let (mut change, mut wanted, mut bytes) = (Change::default(), Vec::new(), 0);
             for pair in pairs.by_ref().take(COMPARED_MAX) {
@@ -73,6 +88,19 @@ impl<S: PageSource> Diff<'_, S> {
                         change.delete(KeyRange::single(&Bytes::copy_from_slice(key)));
                     }
                     Both(live, (_, old)) if self.is_same(old, &live) => digests.push(old.digest),
+                    Both(live, _) | Left(live)
+                        if locks.len() < LOCKS_MAX && self.is_new_lock(&live) =>
+                    {
+                        if self.before.key(live.key).is_some() {
+                            change.delete(KeyRange::single(&Bytes::copy_from_slice(live.key)));
+                        }
+                        locks.push(NewLock {
+                            created: live.created,
+                            value: live.value,
+                            place: digests.len(),
+                        });
+                        digests.push(Digest::from_bytes(UNREAD));
+                    }
                     Both(live, _) | Left(live) => {
                         let value_bytes =
                             usize::try_from(live.value.bytes).unwrap_or(self.bytes_max);
@@ -89,10 +117,30 @@ impl<S: PageSource> Diff<'_, S> {
             self.read(wanted, &mut change, &mut digests, tally)?;
             send(change, *tally);
         }
+        locks.sort_by_key(|lock| lock.created);
+        for same_revision in locks.chunk_by(|one, next| one.created == next.created) {
+            let mut change = Change::default();
+            let wanted = same_revision.iter().map(|lock| (lock.value, lock.place));
+            self.read(wanted.collect(), &mut change, &mut digests, tally)?;
+            send(change, *tally);
+        }
         let unread = Digest::from_bytes(UNREAD);
         Ok(self.contents.primary_state(settings, |place, _| {
             digests.get(place).copied().unwrap_or(unread)
         }))
+    }
+
+    /// A session that takes a lock again creates the same key again.
+    fn is_new_lock(&self, live: &LiveKey<'_>) -> bool {
+        let is_recreated = |old: &KeyMeta| {
+            old.created != live.created
+                && self
+                    .replicated
+                    .is_some_and(|replicated| live.created > replicated)
+        };
+        is_lock_key(live.key, live.lease)
+            && self.scope.contains(live.key)
+            && self.before.key(live.key).is_none_or(is_recreated)
     }
 
     /// Compares metadata only: within one history, a key's revision identifies its value.
@@ -121,7 +169,8 @@ impl<S: PageSource> Diff<'_, S> {
             *digest = self.before.digest_key().digest(value);
             let mut row = Row::from(meta(&live, *digest));
             let in_scope = self.scope.contains(live.key);
-            if self.before.key(live.key).map(|old| old.digest) == Some(*digest) {
+            let has_value = self.before.key(live.key).map(|old| old.digest) == Some(*digest);
+            if has_value && !self.is_new_lock(&live) {
                 tally.same_value += usize::from(in_scope);
             } else if in_scope {
                 tally.puts += 1;
@@ -132,6 +181,14 @@ impl<S: PageSource> Diff<'_, S> {
         }
         Ok(())
     }
+}
+
+/// The primary's create revision, if a part has only locks of one revision.
+pub(super) fn revision_of_locks(part: &Change) -> Option<Revision> {
+    let puts = part.puts.iter();
+    let mut revisions =
+        puts.map(|(key, row)| is_lock_key(key, row.meta.lease).then_some(row.meta.created));
+    revisions.all_equal_value().ok()?
 }
 
 fn meta(live: &LiveKey<'_>, digest: Digest) -> KeyMeta {

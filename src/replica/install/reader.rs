@@ -136,6 +136,7 @@ fn read(
         source: &source,
         contents: &contents,
         before: &known.before,
+        replicated: known.replicated_revision,
         scope: &known.scope,
         bytes_max,
     };

@@ -7,20 +7,26 @@ use bytes::Bytes;
 
 use super::diff::new_leases;
 use crate::etcd::ids::{LeaseId, Revision};
+use crate::etcd::lock_key::is_lock_key;
 use crate::etcd::range::KeyRange;
 use crate::pipeline::plan::{Update, UpdateOrigin};
 use crate::pipeline::resolve::{Change, DEFAULT_LEASE_TTL_MIN, KeyMeta, PrimaryState, Row, Value};
 use crate::snapshot::bbolt::PageSource;
-use crate::snapshot::{self, Contents, RevisionChanges};
+use crate::snapshot::{self, Contents, LiveKey, RevisionChanges};
 
 /// Up to this many compacted revisions are merged into one, in memory, and the history after them
 /// is still replayed. An old primary that rejoins is missing a few revisions that the promotion
 /// compacted.
 const GAP_MAX: i64 = 100;
 
-/// Whether the snapshot contains all, or nearly all, revisions after `held`.
+/// Whether the snapshot contains all, or nearly all, revisions after `held`. The missing ones must
+/// not have created a lock, which only a diff can give its own revision.
 pub(super) fn has_history_since(contents: &Contents, held: Revision) -> bool {
-    contents.compaction.revision().0 <= held.0 + GAP_MAX
+    let compacted = contents.compaction.revision();
+    let is_merged_lock = |live: LiveKey<'_>| {
+        held < live.created && live.created < compacted && is_lock_key(live.key, live.lease)
+    };
+    compacted.0 <= held.0 + GAP_MAX && !contents.keys.iter().any(is_merged_lock)
 }
 
 /// Applies each revision after that of `last` to `before` and sends it, until `send` returns false.

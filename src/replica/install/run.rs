@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use tokio::time::Instant;
 
-use super::diff::InstallCounts;
+use super::diff::{InstallCounts, revision_of_locks};
 use super::error::InstallError;
 use super::progress::{Progress, Stage};
 use super::reader::{Baseline, Message, SnapshotFile, start};
@@ -16,10 +16,14 @@ use crate::ledger::checkpoint::{Basis, Numbering, Phase};
 use crate::pipeline::Alignment;
 use crate::pipeline::plan::{Update, UpdateOrigin};
 use crate::pipeline::resolve::{ResolverSettings, Rules};
-use crate::replica::Replica;
 use crate::replica::align::chain::Chain;
 use crate::replica::align::merge_policy::Decision;
+use crate::replica::{CommitError, Replica};
 use crate::standby::{Auth, Leases, Standby};
+
+/// The most padding, about ten seconds, with which an installation gives locks the primary's create
+/// revisions. Later locks keep only their order.
+const PADDED_FOR_LOCKS_MAX: u64 = 100_000;
 
 /// Updates that have been read but not written.
 #[derive(Default)]
@@ -214,6 +218,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
                 pending.merged.push(update);
             } else {
                 self.publish_install(|progress| progress.stage = Stage::Writing);
+                self.pad_for_locks(&update).await?;
                 self.commit(vec![self.batch(pending.with(update))]).await?;
             }
         } else if update.position.revision.0 <= self.aligner.standby_revision() {
@@ -224,6 +229,18 @@ impl<S: Standby + Auth + Leases> Replica<S> {
             if pending.chain.is_full(self.writer.standby()) {
                 self.replay_chain(pending).await?;
             }
+        }
+        Ok(())
+    }
+
+    async fn pad_for_locks(&mut self, update: &Update) -> Result<(), CommitError> {
+        if self.checkpoint.is_aligned()
+            && let Some(created) = revision_of_locks(&update.change)
+            && self.checkpoint.distance_to(created) <= PADDED_FOR_LOCKS_MAX
+        {
+            self.aligner
+                .pad(&mut self.writer, &self.options.stream, created.0 - 1)
+                .await?;
         }
         Ok(())
     }

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 
 use crate::archive::read::KeyVersion;
-use crate::command::archive::key_path::name;
 use crate::etcd::ids::{LeaseId, Revision};
+use crate::etcd::lock_key::is_lock_key;
 use crate::pipeline::resolve::Digest;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
@@ -147,7 +147,6 @@ impl UndoItem {
 
     /// True for the keys of etcd's locks and elections.
     pub(super) fn is_named_after_lease(&self) -> bool {
-        let lease = self.wanted.lease.0;
-        lease != 0 && name(&self.key) == format!("{lease:x}").as_bytes()
+        is_lock_key(&self.key, self.wanted.lease)
     }
 }

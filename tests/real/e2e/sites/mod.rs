@@ -5,6 +5,7 @@ mod advice;
 mod flat_files;
 mod lost_sites;
 mod round_trips;
+mod second_accidents;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
