@@ -49,6 +49,13 @@ pub fn open_key(stream: &str) -> Bytes {
     format!("{PREFIX}{stream}/open").into()
 }
 
+/// The other site's `open`, or the value that a switchover is about to give it. A choice of this
+/// site comes after that time, even if the other site is lost and a clock is wrong.
+#[must_use]
+pub fn other_open_key(stream: &str) -> Bytes {
+    format!("{PREFIX}{stream}/other-open").into()
+}
+
 /// Exists while the old primary of a promoted cluster must be guarded. The value is a
 /// `GuardPolicy`.
 #[must_use]

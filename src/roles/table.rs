@@ -6,6 +6,9 @@ use crate::etcd::ids::{ClusterId, MemberId};
 use crate::pipeline::freeze::{self, GuardPolicy};
 use crate::text::Message;
 
+/// Behind a load balancer, a site's index may come from a member that lags by many entries.
+const BUMP_MIN: u64 = 100_000;
+
 /// One end of the direction in which a command or an instance would replicate or move clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
@@ -51,6 +54,8 @@ pub struct SiteState {
     pub had_data: bool,
     /// When an operator last chose this site, in Unix seconds: the key `open`.
     pub chosen_at: Option<u64>,
+    /// When the other site may have been chosen: the key `other-open`.
+    pub other_chosen_at: Option<u64>,
     /// Set until the other site has rejoined: the key `guard`.
     pub guard: Option<GuardPolicy>,
     /// False if the records were written with a flat file, and so lack the key `site`.
@@ -155,9 +160,11 @@ impl SiteState {
     /// Proves another history, if `primary` was read after this site.
     #[must_use]
     pub fn is_ahead_of(&self, primary: &Self) -> bool {
-        self.follows(primary)
-            && (self.replicated.revision > primary.revision
-                || self.replicated.index > primary.index)
+        let Position { revision, index } = self.replicated;
+        // Each revision takes an entry, unless a restore has bumped the revision.
+        let entries = primary.index.saturating_sub(index);
+        let is_bumped = index > 0 && primary.revision.abs_diff(revision) > entries + BUMP_MIN;
+        self.follows(primary) && (revision > primary.revision || index > primary.index || is_bumped)
     }
 
     /// The roles, if this site at `end` is the primary of `other`.
@@ -320,7 +327,8 @@ impl Survey {
             let is_orphan = self
                 .state(end.other())
                 .is_some_and(|other| !state.follows(other));
-            state.chosen_at.or(is_orphan.then_some(state.written_at))
+            let own = state.chosen_at.or(is_orphan.then_some(state.written_at));
+            own.max(state.other_chosen_at)
         });
         earlier
             .map(|time| time.saturating_add(1))

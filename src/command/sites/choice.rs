@@ -85,6 +85,17 @@ impl Choice<'_> {
     }
 }
 
+/// Tells a site the time of the other site's choice. This only orders later choices, so it needs
+/// no condition.
+pub(crate) async fn note_other_choice(
+    cluster: &Cluster,
+    stream: &str,
+    time: u64,
+) -> Result<(), Failure> {
+    let put = TxnOp::put(reserved::other_open_key(stream), time.to_string(), None);
+    cluster.txn(&Txn::new().and_then([put])).await.map(drop)
+}
+
 /// Forbids instances to freeze the other site on behalf of the choice at `time`. `site` is the
 /// cluster's name, without which the file's default would apply.
 pub(crate) async fn lower_guard(

@@ -4,6 +4,6 @@ mod choice;
 mod choice_lock;
 mod surveyor;
 
-pub(crate) use choice::{Choice, lower_guard, release_guard};
+pub(crate) use choice::{Choice, lower_guard, note_other_choice, release_guard};
 pub(crate) use choice_lock::lock_choice;
 pub use surveyor::Surveyor;

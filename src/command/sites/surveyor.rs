@@ -58,6 +58,7 @@ struct ForeignRecords {
 struct StoredKeys {
     record: Option<StreamRecord>,
     open: Option<Bytes>,
+    other_open: Option<Bytes>,
     guard: Option<Bytes>,
     site: Option<Bytes>,
 }
@@ -172,6 +173,10 @@ fn contents_of(record: Option<&StreamRecord>, revision: i64) -> Contents {
         Some(StreamRecord::Promoted(promotion)) if promotion.is_open() => Contents::Promoted,
         Some(StreamRecord::Promoted(_)) => Contents::Promoting,
     }
+}
+
+fn parse_time(value: &Bytes) -> Option<u64> {
+    str::from_utf8(value).ok()?.parse().ok()
 }
 
 fn unreachable(why: &str) -> Unreadable {
@@ -323,9 +328,8 @@ impl SiteReader {
             partner: last.map(|last| last.primary),
             written_at: last.map_or(0, |last| last.time),
             had_data: last.is_some_and(|last| last.revision.0 > 1 || !last.is_consistent()),
-            chosen_at: keys
-                .open
-                .and_then(|time| str::from_utf8(&time).ok()?.parse().ok()),
+            chosen_at: keys.open.as_ref().and_then(parse_time),
+            other_chosen_at: keys.other_open.as_ref().and_then(parse_time),
             guard: keys.guard.map(|policy| GuardPolicy::decode(&policy)),
             is_named: keys.site.is_some(),
         };
@@ -359,14 +363,14 @@ impl SiteReader {
             let found = member.get_large(&key, options).await?.take_kvs().pop();
             Ok::<_, Failure>(found.map(|found| Bytes::from(found.into_key_value().1)))
         };
-        let (record, separate, open, guard, site) = future::try_join5(
+        let (record, separate, open, other_open, guard, site) = tokio::try_join!(
             read(reserved::checkpoint_key(&self.stream)),
             read(reserved::promotion_key(&self.stream)),
             read(reserved::open_key(&self.stream)),
+            read(reserved::other_open_key(&self.stream)),
             read(reserved::guard_key(&self.stream)),
             read(reserved::site_key(&self.stream)),
-        )
-        .await?;
+        )?;
         let separate =
             separate.map(|bytes| Promotion::decode_separate(&bytes, 0).map(StreamRecord::Promoted));
         let record = record
@@ -377,6 +381,7 @@ impl SiteReader {
         Ok(StoredKeys {
             record,
             open,
+            other_open,
             guard,
             site,
         })

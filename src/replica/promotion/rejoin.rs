@@ -30,6 +30,7 @@ pub struct Rejoining<S> {
     writer: StreamWriter<S>,
     stream: String,
     site: Option<String>,
+    primary_chosen_at: Option<u64>,
     /// The checkpoint to write at the end.
     checkpoint: Checkpoint,
     batch: u64,
@@ -57,6 +58,7 @@ impl<S: Standby> Rejoining<S> {
             writer,
             stream: stream.to_owned(),
             site: None,
+            primary_chosen_at: None,
             checkpoint: Checkpoint {
                 writer: fastrand::u64(1..),
                 ..checkpoint
@@ -68,9 +70,10 @@ impl<S: Standby> Rejoining<S> {
     }
 
     #[must_use]
-    pub fn for_site(self, site: Option<&str>) -> Self {
+    pub fn for_site(self, site: Option<&str>, primary_chosen_at: Option<u64>) -> Self {
         Self {
             site: site.map(str::to_owned),
+            primary_chosen_at,
             ..self
         }
     }
@@ -115,6 +118,12 @@ impl<S: Standby> Rejoining<S> {
                 &self.stream,
                 self.site.as_deref(),
             ));
+            if let Some(time) = self.primary_chosen_at {
+                writes.push(Write::put(
+                    reserved::other_open_key(&self.stream),
+                    Bytes::from(time.to_string()),
+                ));
+            }
             // Left by an earlier promotion of this cluster.
             for key in [reserved::open_key, reserved::guard_key] {
                 writes.push(Write::Delete(KeyRange::single(&key(&self.stream))));

@@ -78,6 +78,7 @@ impl RejoinOptions {
         &self,
         comparison: Comparison,
         checkpoint: Checkpoint,
+        claimed_at: Option<u64>,
         steps: &mut Steps<'_>,
     ) -> Result<(), Fatal> {
         let scope = checkpoint.checked_scope()?;
@@ -99,7 +100,7 @@ impl RejoinOptions {
         let old = keys.cluster().another_connection();
         let mut rejoining = Rejoining::begin(keys, &self.stream, checkpoint)
             .await?
-            .for_site(self.standby.site());
+            .for_site(self.standby.site(), claimed_at);
         old.thaw(&old.half_frozen_by().await?).await?;
         steps.progress("old-primary-unfrozen", "unfroze the old primary");
         // Once their keys are detached, a repeated command could not find these leases.

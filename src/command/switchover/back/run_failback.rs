@@ -277,7 +277,7 @@ impl Run<'_> {
             is_frozen,
         );
         options
-            .unfreeze_as_standby(comparison, checkpoint, &mut self.steps)
+            .unfreeze_as_standby(comparison, checkpoint, self.claimed_at, &mut self.steps)
             .await
     }
 

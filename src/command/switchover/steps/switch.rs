@@ -15,6 +15,7 @@ use super::prepare_switch::{CatchUpMode, prepare};
 use super::take_over::take_stream;
 use super::thaw_lock::wait_for_thaw;
 use crate::client::Cluster;
+use crate::command::sites::note_other_choice;
 use crate::command::switchover::context::assessment::Assessment;
 use crate::command::switchover::context::clusters::{Clusters, EarlierFreezes};
 use crate::command::switchover::report::step_timings::Steps;
@@ -80,6 +81,14 @@ impl Switchover {
             None => last_poll = Box::pin(prepare_last_poll(clusters, &mut standby)).await?,
         }
         if !earlier.has_any {
+            // A full primary accepts no record, and is a reason for a switchover.
+            if clusters.standby.site().is_some()
+                && let Err(failure) =
+                    note_other_choice(&primary, &clusters.stream, assessment.chosen_at).await
+            {
+                let text = format!("cannot record the switchover's time in the primary: {failure}");
+                steps.warning("choice-not-noted", text);
+            }
             verified = Box::pin(prepare(clusters, &primary, mode, keeper, steps)).await?;
         }
         Ok(Self {

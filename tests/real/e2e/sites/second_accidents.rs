@@ -2,11 +2,13 @@
 
 use anyhow::{Result, ensure};
 use etcd_client::{GetOptions, LeaseGrantOptions, PutOptions};
+use etcd_syncer::archive::Timestamp;
+use etcd_syncer::pipeline::reserved;
 use serde_json::json;
 
 use super::configured;
 use crate::harness::Site::{Berlin, Paris};
-use crate::harness::{Cluster, Login, NamedSites, Source, Version, clusters};
+use crate::harness::{Cluster, Login, NamedSites, STREAM, Source, Version, clusters};
 
 async fn protected() -> Result<NamedSites> {
     let mut sites = configured(Version::V3_6, Source::Raft).await?;
@@ -65,4 +67,40 @@ async fn locks_from_after_a_failover_survive_the_failback() -> Result<()> {
         "{found:?} instead of {expected:?}: {report}"
     );
     Ok(())
+}
+
+/// Leaves the record of a command whose clock was an hour fast. The next choice comes after it.
+async fn choose_with_fast_clock(cluster: &Cluster) -> Result<()> {
+    let time = Timestamp::now().0 / 1000 + 3600;
+    cluster
+        .client()
+        .await?
+        .put(reserved::open_key(STREAM), time.to_string(), None)
+        .await?;
+    Ok(())
+}
+
+async fn assert_choice_of_paris_holds(sites: &mut NamedSites, command: &str) -> Result<()> {
+    sites[Berlin].stop(0).await?;
+    sites.report(command).await?;
+    sites[Berlin].spawn(0)?;
+    sites.wait_role(Berlin, "replaced", "frozen").await?;
+    sites.put(Paris, "chosen").await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_switchover_with_a_fast_clock_does_not_outrank_a_later_choice() -> Result<()> {
+    let mut sites = Box::pin(protected()).await?;
+    choose_with_fast_clock(&sites[Paris]).await?;
+    sites.report("switch --to berlin").await?;
+    assert_choice_of_paris_holds(&mut sites, "promote --to paris --as-is").await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_rejoin_with_a_fast_clock_does_not_outrank_a_later_failover() -> Result<()> {
+    let mut sites = Box::pin(protected()).await?;
+    sites.report("switch --to berlin").await?;
+    choose_with_fast_clock(&sites[Berlin]).await?;
+    sites.report("rejoin paris").await?;
+    assert_choice_of_paris_holds(&mut sites, "promote --to paris").await
 }
