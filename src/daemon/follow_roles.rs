@@ -11,12 +11,10 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use super::instance::Instance;
-use crate::command::sites::Surveyor;
+use crate::command::sites::{Surveyor, record_divergence};
 use crate::config::{Config, OnNewHistory};
 use crate::exit::{Cause, Exit, Fatal, Halt};
-use crate::ledger::checkpoint::Checkpoint;
-use crate::replica::resync;
-use crate::roles::{Contents, End, Roles, SiteState, Survey};
+use crate::roles::{Contents, End, Roles, Survey};
 use crate::source::{Control, Event};
 use crate::status::{Board, Phase};
 
@@ -97,8 +95,8 @@ impl Instance {
             if standby.site().is_some() || phase() == Phase::Promoted {
                 let survey = surveyor.read().await;
                 if let Some(reverse) = reverse {
-                    Box::pin(record_divergence(&survey, End::Target, config)).await;
-                    Box::pin(record_divergence(&survey, End::Source, reverse)).await;
+                    Box::pin(note_divergence(&survey, End::Target, config)).await;
+                    Box::pin(note_divergence(&survey, End::Source, reverse)).await;
                 }
                 pause = pause_after(&survey, &phase());
                 let roles = survey.roles();
@@ -247,36 +245,16 @@ async fn until_halted_learner_is_removed(board: &Board) {
     }
 }
 
-/// Stores the proof that the primary of the standby at `end` has lost data. The proof is lost when
-/// that primary's clients have written beyond the standby's position. `config` writes that standby.
-async fn record_divergence(survey: &Survey, end: End, config: &Config) {
-    let (Some(state), Some(primary)) = (survey.state(end), survey.state(end.other())) else {
+/// `config` writes the standby at `end`.
+async fn note_divergence(survey: &Survey, end: End, config: &Config) {
+    let Some(standby) = config
+        .standby
+        .as_ref()
+        .filter(|_| config.on_new_history != OnNewHistory::Copy)
+    else {
         return;
     };
-    let Some(standby) = &config.standby else {
-        return;
-    };
-    let unmarked = SiteState {
-        has_diverged: false,
-        ..*state
-    };
-    if !state.has_diverged
-        || !unmarked.is_ahead_of(primary)
-        || config.on_new_history == OnNewHistory::Copy
-    {
-        return;
-    }
-    let is_disproved = |stored: &Checkpoint| {
-        !stored.resync
-            && stored.time == state.written_at
-            && stored.revision.0 == state.replicated.revision
-    };
-    let mut standby = standby.open_without_retries();
-    let marking = async {
-        standby.cluster().find_reachable_endpoint().await?;
-        resync::mark_diverged_if(&mut standby, &survey.stream, is_disproved).await
-    };
-    match marking.await {
+    match record_divergence(survey, end, standby).await {
         Ok(true) => tracing::warn!("the primary has lost data, so the standby's writer is fenced"),
         Ok(false) => {}
         Err(error) => tracing::warn!(%error, "cannot record the primary's loss of data, retrying"),

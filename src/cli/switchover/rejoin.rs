@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use super::progress::printer;
 use super::{Dialogue, back};
+use crate::cli::confirm::confirm;
 use crate::cli::{attach, output};
 use crate::client::{Role, log_if_slow};
 use crate::command::switchover::back::{Failback, RejoinOptions, RejoinReport};
@@ -68,6 +69,12 @@ fn rejoin(options: &RejoinOptions, config: &Config, args: &Dialogue) -> Result<E
     }
     if !back::confirm_plan(&plan, args, false, &connections)? {
         return Ok(Exit::Ok);
+    }
+    if !args.yes && !plan.has_work() {
+        confirm(
+            "Attach the standby, and start replication?",
+            "rejoin cancelled: nothing was changed",
+        )?;
     }
     let rejoined = runtime
         .block_on(plan.execute(printer(args.verbose)))?

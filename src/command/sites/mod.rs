@@ -2,8 +2,10 @@
 
 mod choice;
 mod choice_lock;
+mod divergence;
 mod surveyor;
 
 pub(crate) use choice::{Choice, lower_guard, note_other_choice, release_guard};
 pub(crate) use choice_lock::lock_choice;
+pub(crate) use divergence::record_divergence;
 pub use surveyor::Surveyor;

@@ -1,10 +1,12 @@
 //! Implements `promote --as-is`: makes a cluster the primary with the data that it has, where the
 //! records show no primary, or one that is lost.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use tokio::time::timeout;
 
+use super::back::RejoinOptions;
 use super::context::clusters::Clusters;
 use super::report::promotion::HookReport;
 use super::report::step_timings::{FinishedStep, Steps};
@@ -12,7 +14,7 @@ use super::steps::{hook, take_over};
 use crate::archive::Timestamp;
 use crate::client::log_if_slow;
 use crate::command::held_signals::HeldSignals;
-use crate::command::sites::{Choice, lock_choice, lower_guard, release_guard};
+use crate::command::sites::{Choice, lock_choice, lower_guard, record_divergence, release_guard};
 use crate::etcd::ids::Revision;
 use crate::etcd::plural::pluralize;
 use crate::exit::{Cause, Fatal};
@@ -28,6 +30,8 @@ const LISTED_WITHIN: Duration = Duration::from_secs(4);
 pub struct AsIs {
     clusters: Clusters,
     pub survey: Survey,
+    /// Set if the site was restored from the other site's data, and has only that site's user.
+    missing_login: Option<Box<RejoinOptions>>,
 }
 
 #[derive(Debug, serde::Serialize)]
@@ -41,9 +45,37 @@ pub struct AsIsReport {
 
 impl AsIs {
     pub async fn check(clusters: Clusters) -> Result<Self, Fatal> {
-        let survey = log_if_slow("querying both clusters", clusters.surveyor().read()).await;
+        let mut survey = log_if_slow("querying both clusters", clusters.surveyor().read()).await;
+        let mut missing_login = None;
+        let is_refused = survey
+            .target
+            .reading
+            .as_ref()
+            .is_err_and(|error| error.is_refused);
+        if let Some(other) = clusters
+            .primary
+            .as_ref()
+            .filter(|_| is_refused && survey.has_names)
+        {
+            let options = RejoinOptions::new(
+                clusters.standby.clone(),
+                other.clone(),
+                clusters.stream.clone(),
+                PathBuf::new(),
+            );
+            let options = missing_login.insert(Box::new(options));
+            let reading = async {
+                options.find_login().await;
+                options.survey().await
+            };
+            survey = log_if_slow("trying the other site's login", Box::pin(reading)).await;
+        }
         survey.permit_choice()?;
-        Ok(Self { clusters, survey })
+        Ok(Self {
+            clusters,
+            survey,
+            missing_login,
+        })
     }
 
     /// When the archive last had a state that the chosen site may lack.
@@ -103,6 +135,9 @@ impl AsIs {
 
     /// Records the choice unless it has no effect, and returns the state from which it was made.
     async fn record(self, steps: &mut Steps<'_>) -> Result<Self, Fatal> {
+        if let Some(options) = &self.missing_login {
+            Box::pin(options.create_primary_login(steps)).await?;
+        }
         let now = self.check_again().await?;
         if !now.may_meet_rejoin() {
             return Box::pin(now.choose(steps)).await.map(|()| now);
@@ -163,8 +198,19 @@ impl AsIs {
         if self.has_standby() {
             return Ok(());
         }
-        let Self { clusters, survey } = self;
+        let Self {
+            clusters, survey, ..
+        } = self;
         let other = &survey.source.name;
+        // No instance may be running, and `rejoin` would later take the site for a valid standby.
+        if let Some(standby) = clusters.primary.as_ref().filter(|_| survey.has_names)
+            && let Err(error) = Box::pin(record_divergence(survey, End::Source, standby)).await
+        {
+            steps.warning(
+                "divergence-not-recorded",
+                format!("cannot write to {other}: {error}"),
+            );
+        }
         // Otherwise an instance would freeze the chosen site again at once.
         if let Some(time) = self.rival_claim() {
             let lowering = async {
@@ -247,7 +293,9 @@ impl AsIs {
     }
 
     async fn replace_other(&self, steps: &mut Steps<'_>) -> Result<(), Fatal> {
-        let Self { clusters, survey } = self;
+        let Self {
+            clusters, survey, ..
+        } = self;
         if survey.source.reading.is_err() {
             let text = "it cannot be read, and only a running instance can freeze it later";
             return Err(Fatal::new(Cause::Failed, text));

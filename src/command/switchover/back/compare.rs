@@ -14,8 +14,9 @@ use crate::client::Cluster;
 use crate::command::switchover::preflight::remaining_clients::leases_in_scope;
 use crate::command::temporary_database::TemporaryDatabase;
 use crate::etcd::ids::{LeaseId, MemberId, RaftIndex};
+use crate::etcd::range::KeyRange;
 use crate::exit::Fatal;
-use crate::pipeline::resolve::PrimaryState;
+use crate::pipeline::resolve::{Change, PrimaryState};
 use crate::replica::{LedgerParts, promoted_user, state_at};
 use crate::standby::Leases as _;
 
@@ -90,21 +91,32 @@ impl RejoinOptions {
         old: &PrimaryState,
         recorded: &PrimaryState,
         records: &Records,
-        new: &Cluster,
+        both: &mut ClusterPair,
     ) -> Result<LostWrites, Fatal> {
         let own_users = [self.standby.user.clone(), promoted_user(&self.standby.user)];
         if records.promoted_at.index > RaftIndex(0) {
             return Ok(LostWrites::of(old, recorded, &records.scope, &own_users));
         }
         // Without a common state, only the current keys show what the new primary lacks.
-        let file = database::download(new, &self.dir).await?;
+        let file = database::download(&both.new, &self.dir).await?;
         let settings = recorded.settings().clone();
-        let current = database::read(&file, |source| database::state(source, settings)).await?;
-        Ok(LostWrites {
-            deleted: Vec::new(),
-            expired: 0,
-            ..LostWrites::of(old, &current, &records.scope, &own_users)
-        })
+        let mut current = database::read(&file, |source| database::state(source, settings)).await?;
+        let record = self
+            .as_standby(&self.standby)
+            .record(&mut both.old_keys)
+            .await?;
+        let replicated = record
+            .map(|(record, _)| record.checkpoint().revision)
+            .filter(|revision| revision.0 > 1);
+        // The old primary cannot have deleted a key that it never had.
+        let known_until = replicated.unwrap_or(old.position().revision);
+        let never_had = current
+            .keys()
+            .filter(|(key, meta)| meta.created > known_until && old.key(key).is_none())
+            .map(|(key, _)| KeyRange::single(&Bytes::copy_from_slice(key)));
+        let change = Change::deleting(never_had);
+        current.apply(&change);
+        Ok(LostWrites::of(old, &current, &records.scope, &own_users))
     }
 
     /// `None` if the old primary is already a standby.
@@ -154,9 +166,7 @@ impl RejoinOptions {
             leases.extend(leases_in_scope(&state, &records.scope));
             // Client writes made after an earlier command wrote the checkpoint are not saved.
             if is_new && !records.was_old_primary_emptied() {
-                lost_writes = self
-                    .lost_writes(&state, &recorded, records, &both.new)
-                    .await?;
+                lost_writes = self.lost_writes(&state, &recorded, records, both).await?;
             }
             if is_unchanged { recorded } else { state }
         };

@@ -7,6 +7,7 @@ use crate::client::{Failure, Role};
 use crate::command::switchover::step_timings::Steps;
 use crate::config::ClusterConfig;
 use crate::exit::Fatal;
+use crate::replica::promoted_user;
 use crate::text::Escape as _;
 
 pub(super) const OLD_PRIMARY: Role = Role::STANDBY.with_name("old primary");
@@ -14,7 +15,7 @@ pub(super) const OLD_PRIMARY: Role = Role::STANDBY.with_name("old primary");
 impl RejoinOptions {
     /// If the old primary rejects the standby's login and accepts the primary's, uses the latter
     /// until `create_login`. Changes nothing.
-    pub(super) async fn find_login(&mut self) {
+    pub(in crate::command::switchover) async fn find_login(&mut self) {
         let is_rejected = match self.as_standby(&self.standby).connect_standby().await {
             // The request may have succeeded as the user of the client certificate.
             Ok((client, _, _)) => client.session.has_rejected_password(),
@@ -32,6 +33,21 @@ impl RejoinOptions {
         if self.as_standby(&admin).standby().await.is_ok() {
             self.admin = Some(admin);
         }
+    }
+
+    /// For a site that becomes the primary. If the other site's user has its name, the site gets
+    /// the user that a promotion would create.
+    pub(in crate::command::switchover) async fn create_primary_login(
+        &self,
+        steps: &mut Steps<'_>,
+    ) -> Result<(), Fatal> {
+        let Err(error) = Box::pin(self.create_login(steps)).await else {
+            return Ok(());
+        };
+        let mut promoted = self.clone();
+        promoted.standby.user = promoted_user(&self.standby.user);
+        promoted.standby.session = self.standby.session.as_user(&promoted.standby.user);
+        Box::pin(promoted.create_login(steps)).await.or(Err(error))
     }
 
     /// Safe to repeat. Never changes the password of an existing user.
@@ -71,7 +87,8 @@ impl RejoinOptions {
             to.client.auth_client().user_grant_role(user, "root").await
         });
         granting.await.map_err(|it| failed(&it))?;
-        let what = format!("created user {} in the old primary", user.in_quotes());
+        let site = self.standby.site().unwrap_or("the old primary");
+        let what = format!("created user {} in {site}", user.in_quotes());
         steps.progress("login-created", what);
         Ok(())
     }

@@ -75,7 +75,7 @@ impl RejoinOptions {
     }
 
     /// From the new primary to the old one.
-    pub(super) async fn survey(&self) -> Survey {
+    pub(in crate::command::switchover) async fn survey(&self) -> Survey {
         let old = self.admin.as_ref().unwrap_or(&self.standby);
         Surveyor::new(Some(&self.primary), old, &self.stream)
             .read()

@@ -104,3 +104,80 @@ async fn a_rejoin_with_a_fast_clock_does_not_outrank_a_later_failover() -> Resul
     sites.report("rejoin paris").await?;
     assert_choice_of_paris_holds(&mut sites, "promote --to paris").await
 }
+
+/// No instance sees that paris has gone back. Its clients then pass the standby's position.
+async fn restore_choose_and_rejoin(flags: &[&str], early_writes: usize) -> Result<()> {
+    let mut sites = Box::pin(protected()).await?;
+    let backup = sites.path("backup.db");
+    sites[Paris].save(0, &backup).await?;
+    sites.put(Paris, "later").await?;
+    sites.wait_protected(Paris).await?;
+    sites.kill_instance(0);
+    sites[Paris].kill_all()?;
+    sites[Paris].restore_with(&backup, flags).await?;
+    for number in 0..40 {
+        if number == early_writes {
+            sites.report("promote --to paris --as-is").await?;
+        }
+        sites.put(Paris, "counter").await?;
+    }
+    sites.restart_instance(0)?;
+    let report = sites.report("rejoin berlin").await?;
+    ensure!(report["lost"]["written"][0] == "later", "{report}");
+    sites.wait_protected(Paris).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_choice_records_that_the_standby_has_another_history() -> Result<()> {
+    Box::pin(restore_choose_and_rejoin(&[], 0)).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_bumped_revision_shows_another_history_at_any_time() -> Result<()> {
+    let flags = ["--bump-revision=1000000", "--mark-compacted"];
+    Box::pin(restore_choose_and_rejoin(&flags, 39)).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_rejoin_lists_the_deletions_of_an_abandoned_site() -> Result<()> {
+    let sites = Box::pin(protected()).await?;
+    sites.report("switch --to berlin").await?;
+    sites[Berlin].client().await?.delete("first", None).await?;
+    sites.report("promote --to paris --as-is").await?;
+    sites.put(Paris, "never in berlin").await?;
+    let report = sites.report("rejoin berlin").await?;
+    ensure!(
+        report["lost"]["deleted"] == json!(["first"]) && report["saved"].is_string(),
+        "{report}"
+    );
+
+    sites.run("detach --yes").await?;
+    ensure!(!sites.try_run("rejoin berlin").await?.status.success());
+    ensure!(sites.learners(Paris).await?.is_empty());
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_site_that_is_restored_from_the_other_one_gets_its_own_login() -> Result<()> {
+    let secured = |login| Cluster::builder(Version::V3_6).secured(login);
+    let both = clusters(secured(Login::Both), secured(Login::ProductionStandby)).await?;
+    let mut sites = NamedSites::configure(both, Source::Raft, "")?;
+    sites.protect_paris().await?;
+    let [of_paris, of_berlin] = ["paris.db", "berlin.db"].map(|name| sites.path(name));
+    sites[Paris].save(0, &of_paris).await?;
+    sites.report("switch --to berlin").await?;
+    sites[Berlin].save(0, &of_berlin).await?;
+    for (site, backup) in [(Paris, of_berlin), (Berlin, of_paris)] {
+        sites.kill_instance(0);
+        sites[Paris].kill_all()?;
+        sites[Berlin].kill_all()?;
+        sites[site].restore(&backup).await?;
+        let report = sites
+            .report(&format!("promote --to {site} --as-is"))
+            .await?;
+        ensure!(report["steps"][0]["id"] == "login-created", "{report}");
+        sites.restart_instance(0)?;
+        sites.wait_role(site, "primary", "accepts_writes").await?;
+    }
+    Ok(())
+}
