@@ -41,6 +41,8 @@ pub struct Claimable<S> {
     checkpoint: Checkpoint,
     stored: ledger::Loaded,
     control: ReplicaControl,
+    /// True if only the first batch needs to fence other writers.
+    may_defer_fence: bool,
 }
 
 impl<S: Standby> Claimable<S> {
@@ -112,6 +114,7 @@ impl<S: Standby> Claimable<S> {
             },
             stored,
             control: ReplicaControl::default(),
+            may_defer_fence: false,
         }))
     }
 
@@ -157,7 +160,16 @@ impl<S: Standby> Claimable<S> {
     #[must_use]
     pub fn held_by(mut self, holder: Holder) -> Self {
         self.checkpoint.holder = Some(holder);
-        self
+        self.deferring_fence()
+    }
+
+    /// Saves an aligned standby the revision of a separate fence.
+    #[must_use]
+    pub fn deferring_fence(self) -> Self {
+        Self {
+            may_defer_fence: true,
+            ..self
+        }
     }
 }
 
@@ -187,6 +199,7 @@ impl<S: Standby + Leases> Claimable<S> {
             mut checkpoint,
             stored,
             control,
+            may_defer_fence,
         } = self;
         let is_first = contact.guard == Guard::EmptyScope;
         let reading = Box::pin(async {
@@ -209,7 +222,7 @@ impl<S: Standby + Leases> Claimable<S> {
         let must_write = is_first || changed.is_some();
         let record = first_record(&contact, &checkpoint);
         let claiming = Box::pin(async {
-            if !must_write && checkpoint.is_aligned() && checkpoint.holder.is_some() {
+            if !must_write && checkpoint.is_aligned() && may_defer_fence {
                 return writer.remember_record().await.map(|()| seen);
             }
             let writes = first_writes(&options, &status, verified, changed);

@@ -266,9 +266,10 @@ async fn a_stored_watch_continues_its_log() -> Result<()> {
     );
     ensure!(listing["gaps"] == json!([]), "{listing}");
     ensure!(archive.listed_revisions().await? == [3, 4, 5, 6]);
-    archive
+    let printed = archive
         .text(&["restore", "restored.db", "--until-revision=4"])
         .await?;
+    assert_contains_all(&printed, &["may have been taken later"])?;
     assert_has_keys(&archive, &format!("{WATCHED}/missed.json"))?;
     archive.text(&["restore", "restored.db"]).await?;
     let contents = assert_has_keys(&archive, &format!("{WATCHED}/latest.json"))?;

@@ -23,8 +23,6 @@ use crate::ledger::checkpoint::Checkpoint;
 use crate::pipeline::resolve::PrimaryState;
 use crate::pipeline::scope::Scope;
 
-/// Clients are waiting.
-const RESPONSE_WITHIN: Duration = Duration::from_secs(3);
 /// A store that has responded once may have writes, which are worth a few retries.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 const REQUESTS_MAX: usize = 32;
@@ -56,6 +54,14 @@ pub struct LastState {
     pub revision_bound: Revision,
 }
 
+/// A cluster that was restored from the primary's history, and has replaced that primary.
+#[derive(Clone, Copy, Debug)]
+pub struct Successor {
+    pub timeline: Timeline,
+    /// True if the restore has discarded the primary's last writes.
+    pub has_diverged: bool,
+}
+
 pub struct LaterWrites {
     store: Store,
     notes: Catalog,
@@ -66,16 +72,21 @@ pub struct LaterWrites {
 }
 
 /// The timeline that an instance records beside this checkpoint, if it is a learner.
-pub(super) fn timeline_of(checkpoint: &Checkpoint) -> Timeline {
+#[must_use]
+pub fn timeline_of(checkpoint: &Checkpoint) -> Timeline {
     let learner = checkpoint.member.stored_id();
     Timeline::new(checkpoint.primary, learner, &checkpoint.ledger.digest_key)
 }
 
 impl LaterWrites {
-    pub async fn open(store: Store, checkpoint: &Checkpoint) -> Result<Self, Fatal> {
+    pub async fn open(
+        store: Store,
+        checkpoint: &Checkpoint,
+        response_within: Duration,
+    ) -> Result<Self, Fatal> {
         let notes = store
             .clone()
-            .with_silence_limit(RESPONSE_WITHIN)
+            .with_silence_limit(response_within)
             .list_notes()
             .await?;
         let store = store.with_silence_limit(SILENCE_MAX);
@@ -130,13 +141,9 @@ impl LaterWrites {
     }
 
     async fn remainders(&self, feed: Feed, index: RaftIndex) -> Result<Vec<Remainder>, Fatal> {
-        let announced = self.notes.notes.iter().filter_map(|note| match note {
-            Note::Link { timeline, .. } => Some(*timeline),
-            Note::Join { .. } | Note::Verdict { .. } => None,
-        });
-        let listings = announced
+        let listings = self
+            .announced()
             .filter(|timeline| timeline.feed == feed && timeline.cluster == self.own.cluster)
-            .dedup()
             .map(|timeline| self.remainder(timeline, index))
             .collect_vec();
         let found: Vec<_> = stream::iter(listings)
@@ -205,6 +212,46 @@ impl LaterWrites {
             link.relation == Relation::SameCluster && link.course == Course::Continues
         });
         self.is_same_history(timeline) || links.any(|link| self.is_same_history(link.predecessor))
+    }
+
+    /// The latest successor that a standby at `revision` has never followed.
+    pub async fn restored_successor(&self, revision: Revision) -> Result<Option<Successor>, Fatal> {
+        // Without a learner, only the cluster ID names the standby's primary.
+        let is_primary = |timeline: Timeline| match self.notes.origin(self.own) {
+            Some(_) => self.continues_history(timeline),
+            None => timeline.cluster == self.own.cluster,
+        };
+        let links = self
+            .announced()
+            .filter_map(|timeline| Some((timeline, self.notes.link(timeline)?)));
+        let restores = links.filter(|(_, link)| {
+            link.relation == Relation::Restored
+                && link.course != Course::Forks
+                && is_primary(link.predecessor)
+        });
+        for (timeline, link) in restores.sorted_by_key(|(_, link)| link.time).rev() {
+            let listed = self.store.list_bases(timeline).await?;
+            let is_later = listed
+                .bases
+                .first()
+                .is_some_and(|base| base.content.revision > revision);
+            if is_later && timeline.cluster != self.own.cluster {
+                let has_diverged = link.course == Course::Diverges;
+                return Ok(Some(Successor {
+                    timeline,
+                    has_diverged,
+                }));
+            }
+        }
+        Ok(None)
+    }
+
+    fn announced(&self) -> impl Iterator<Item = Timeline> {
+        let timelines = self.notes.notes.iter().filter_map(|note| match note {
+            Note::Link { timeline, .. } => Some(*timeline),
+            Note::Join { .. } | Note::Verdict { .. } => None,
+        });
+        timelines.dedup()
     }
 
     /// `None` if the timeline has no base.

@@ -24,7 +24,7 @@ pub use history::{Aftermath, Observer, aftermath, history};
 pub use key_changes::{
     KeyChange, KeyChanges, KeyVersion, KeyVersions, RequestKind, Resumption, Vanished,
 };
-pub use later_writes::{LastState, LaterWrites, Remainder};
+pub use later_writes::{LastState, LaterWrites, Remainder, Successor, timeline_of};
 pub(super) use loader::Loader;
 pub use loader::Progress;
 pub use past_state::PastState;

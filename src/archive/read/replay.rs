@@ -42,7 +42,7 @@ pub struct Reached {
     pub complete_until: Option<Timestamp>,
     /// Set if a change of users could not be evaluated. Users and roles are those of this time.
     pub users_until: Option<Timestamp>,
-    /// Set if a watch has recorded the state. Later changes of users and roles may be missing.
+    /// Set if a watch has recorded the state, and the time of its users and roles is known.
     pub users_polled_at: Option<Timestamp>,
     /// The instance's clock was set back, so the time may also mean another state.
     pub is_time_ambiguous: bool,
@@ -100,7 +100,7 @@ pub(in crate::archive) struct Replay {
     /// The arrival of the last applied record.
     time: Timestamp,
     complete_at: Timestamp,
-    users_polled_at: Timestamp,
+    users_polled_at: Option<Timestamp>,
     is_backlog: bool,
 }
 
@@ -120,7 +120,8 @@ impl Replay {
             fingerprint: None,
             time: base.content.time,
             complete_at: base.content.time,
-            users_polled_at: base.content.time,
+            // A first base may be named for an earlier state of its keys.
+            users_polled_at: (!base.content.is_first).then_some(base.content.time),
             is_backlog: false,
         })
     }
@@ -220,7 +221,7 @@ impl Replay {
             time,
             complete_until: is_incomplete.then_some(self.complete_at),
             users_until: self.omission.as_ref().map(|omission| omission.time),
-            users_polled_at: is_watch.then_some(self.users_polled_at),
+            users_polled_at: self.users_polled_at.filter(|_| is_watch),
             is_time_ambiguous: false,
         }
     }
@@ -243,7 +244,7 @@ impl Replay {
             let users = ArchivedUsers::decode(users)
                 .map_err(|error| ReadError::damaged(&source.segment, &error))?;
             self.past.state.restore_auth(users.auth);
-            self.users_polled_at = users.complete_at;
+            self.users_polled_at = Some(users.complete_at);
         }
         let leases = RecordedLeases::of(record);
         if let Some(change) = effect_of_poll(&self.past.state, &leases) {

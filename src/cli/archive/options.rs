@@ -79,6 +79,12 @@ pub(super) fn warn_if_incomplete(at: &Reached, out: &mut impl Write) -> io::Resu
             "NOTE: a watch has recorded this state. Users and roles are those of {polled_at}, \
              and leases without keys are those of the last poll."
         )?;
+    } else if at.timeline.is_watch() {
+        writeln!(
+            out,
+            "NOTE: a watch has recorded this state. Users, roles and leases without keys are those \
+             of its first base, which may have been taken later."
+        )?;
     }
     Ok(())
 }

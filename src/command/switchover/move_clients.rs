@@ -25,6 +25,7 @@ use super::run_move::run_move;
 use super::step::MoveKind;
 use super::steps::hook;
 use super::steps::margins::failover_impact;
+use super::steps::open_archive::archive_warning;
 use super::steps::prepare_switch::{CatchUpMode, ready_to_switch, switchover_impact};
 use super::steps::take_over::preload_ledger;
 use crate::client::log_if_slow;
@@ -334,6 +335,10 @@ async fn forecast(
     let mut caveats = Box::pin(caveats(clusters, assessment, mode.is_some())).await?;
     let elevated = Box::pin(elevated_user(clusters, assessment)).await?;
     caveats.extend(elevated.map(|user| Caveat::new("users", user.warning())));
+    if mode.is_none() && assessment.promotion.is_none() && assessment.checkpoint.frozen.is_none() {
+        let warning = Box::pin(archive_warning(clusters, &assessment.checkpoint)).await;
+        caveats.extend(warning.map(|text| Caveat::new("archive", text)));
+    }
     let (clients, found) = match mode {
         _ if assessment.promotion.is_some() => (None, None),
         Some(mode) => Some(switchover_impact(clusters, assessment, mode).await?).unzip(),

@@ -41,8 +41,13 @@ pub async fn descends(
         .await
         .ok()
         .flatten();
-    let was_watched =
-        |promoted: Timeline| archived.is_watch() && promoted.cluster == archived.cluster;
+    // A record names a log, which is not archived while a watch is.
+    let was_watched = |promoted: Timeline| {
+        let mut timelines = catalog.timelines().into_iter();
+        timelines.any(|watch| {
+            watch.is_watch() && watch.cluster == promoted.cluster && is_descendant(watch)
+        })
+    };
     if record
         .and_then(|record| promoted_timeline(&record.value))
         .is_some_and(|promoted| is_descendant(promoted) || was_watched(promoted))

@@ -281,8 +281,31 @@ impl Clusters {
     /// Takes over the stream from its current writer.
     pub(crate) async fn take_over_stream(
         &self,
+        standby: EtcdStandby,
+        status: ReplicaStatus,
+    ) -> Result<replica::Replica<EtcdStandby>, Fatal> {
+        self.claim(standby, status, |claimable| claimable).await
+    }
+
+    /// Like `take_over_stream`, for a stream whose instance has stopped writing. The next revision
+    /// of an aligned standby is then still the primary's.
+    pub(crate) async fn continue_stream(
+        &self,
+    ) -> Result<Box<replica::Replica<EtcdStandby>>, Fatal> {
+        let (standby, _) = self.standby().await?;
+        let claiming = self.claim(
+            standby,
+            ReplicaStatus::default(),
+            Claimable::deferring_fence,
+        );
+        Box::pin(claiming).await.map(Box::new)
+    }
+
+    async fn claim(
+        &self,
         mut standby: EtcdStandby,
         status: ReplicaStatus,
+        configure: fn(Claimable<EtcdStandby>) -> Claimable<EtcdStandby>,
     ) -> Result<replica::Replica<EtcdStandby>, Fatal> {
         let (checkpoint, _) = self.checkpoint(&mut standby).await?;
         let options = wait_for_stream::options(&self.standby, &self.stream, &checkpoint)?;
@@ -291,7 +314,7 @@ impl Clusters {
         let cache = self.ledger();
         let searching = Claimable::inspect_cached(standby, options, primary, &cache, &stop, |_| {});
         let stopped = || Fatal::new(Cause::Failed, "stopped");
-        let found = Box::pin(searching).await?.ok_or_else(stopped)?;
+        let found = configure(Box::pin(searching).await?.ok_or_else(stopped)?);
         let taking = timeout(
             TAKEOVER_TIMEOUT,
             Box::pin(found.take(status.clone(), &stop)),

@@ -9,10 +9,10 @@ use crate::command::switchover::context::assessment::{
 };
 use crate::command::switchover::context::clusters::Clusters;
 use crate::command::switchover::step::{MoveKind, Start};
+use crate::command::switchover::steps::open_archive::archive_can_complete;
 use crate::command::switchover::steps::recover_entries::{
     can_complete, check_data_dirs_are_usable, check_survivor,
 };
-use crate::command::switchover::steps::recover_from_archive::archive_can_complete;
 use crate::command::switchover::steps::refuse_live_primary::check_primary_is_lost;
 use crate::command::switchover::steps::wait_for_instance;
 use crate::etcd::ids::ClusterId;

@@ -2,7 +2,8 @@
 
 #[derive(Clone, Debug, serde::Serialize)]
 pub struct Caveat {
-    /// `history`, `hook`, `keys`, `ownership`, `primary`, `scope`, `space`, `streams` or `users`.
+    /// `archive`, `history`, `hook`, `keys`, `ownership`, `primary`, `scope`, `space`, `streams`
+    /// or `users`.
     pub subject: &'static str,
     pub text: String,
     /// True if keys of the primary will not be in the promoted standby.

@@ -5,6 +5,7 @@ pub(super) mod hook;
 pub(super) mod inspect;
 pub(super) mod lost_primary;
 pub(super) mod margins;
+pub(super) mod open_archive;
 pub mod open_standby;
 mod pacer;
 pub(super) mod prepare_switch;

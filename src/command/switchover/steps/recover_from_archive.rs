@@ -5,9 +5,12 @@
 //! What is not recovered is reported, and stays restorable. The failover continues without it,
 //! unless the standby is left with a half-installed state.
 
+use super::open_archive::{
+    RESPONSE_WITHIN, open, restore_hint, successor_warning, unchecked_warning,
+};
 use super::recover_state::{self, Candidate, accepts_state, candidates, index_in_primary};
 use super::recover_users::MissingUsers;
-use super::write_archived::{OTHER_HISTORY, take_stream, write_entries, write_revisions};
+use super::write_archived::{OTHER_HISTORY, write_entries, write_revisions};
 use crate::archive::read::{LastState, LaterWrites, Remainder};
 use crate::archive::{ArchivedUsers, Timeline, Timestamp};
 use crate::command::switchover::context::clusters::Clusters;
@@ -15,8 +18,8 @@ use crate::command::switchover::report::step_timings::Steps;
 use crate::etcd::ids::{RaftIndex, Revision};
 use crate::etcd::plural::pluralize;
 use crate::exit::{Cause, Fatal};
-use crate::ledger::checkpoint::Checkpoint;
-use crate::text::{Command, message, without_hints};
+use crate::ledger::checkpoint::{Checkpoint, Phase};
+use crate::text::without_hints;
 
 const GAP: &str = "the archive has a gap before them";
 
@@ -60,27 +63,34 @@ pub(crate) async fn recover_from_archive(
     clusters: &Clusters,
     steps: &mut Steps<'_>,
 ) -> Result<FromArchive, Fatal> {
-    let Some(url) = clusters.recovery.archive.clone() else {
+    if clusters.recovery.archive.is_none() {
+        return Ok(FromArchive::default());
+    }
+    let checkpoint = read_checkpoint(clusters).await?;
+    let warn_unchecked = |error: &Fatal, steps: &mut Steps<'_>| {
+        steps.warning(
+            "archive-not-checked",
+            unchecked_warning(clusters, &checkpoint, error),
+        );
+    };
+    let opened = Box::pin(open(clusters, &checkpoint, RESPONSE_WITHIN)).await;
+    let Ok(Some(opened)) = opened.inspect_err(|error| warn_unchecked(error, steps)) else {
         return Ok(FromArchive::default());
     };
-    let checkpoint = read_checkpoint(clusters).await?;
-    let opening = async {
-        let store = url.open(&clusters.stream)?;
-        let location = store.location.to_string();
-        Ok::<_, Fatal>((LaterWrites::open(store, &checkpoint).await?, location))
-    };
-    let (archive, location) = match Box::pin(opening).await {
-        Ok(opened) => opened,
-        Err(error) => {
-            warn_unchecked(&error, steps);
-            return Ok(FromArchive::default());
-        }
-    };
+    if let Some(successor) = opened.successor {
+        steps.warning(
+            "primary-was-restored",
+            successor_warning(clusters, successor),
+        );
+    }
+    if opened.is_abandoned() {
+        return Ok(FromArchive::default());
+    }
     let mut recovery = Box::new(Recovery {
         clusters,
-        archive,
+        archive: opened.writes,
         users_as_of: Timestamp(checkpoint.time.saturating_mul(1000)),
-        checkpoint,
+        checkpoint: checkpoint.clone(),
         result: FromArchive::default(),
         missing: None,
         obstacle: None,
@@ -92,38 +102,11 @@ pub(crate) async fn recover_from_archive(
     recovery.report(steps);
     let users = Box::pin(recovery.recover_users()).await;
     recovery.report_users(users, steps);
-    recovery.report_missing(&location, steps);
+    recovery.report_missing(steps);
     if let Err(error) = checked {
         warn_unchecked(&error, steps);
     }
     Ok(recovery.result)
-}
-
-/// True if the archive has a state with which a half-installed snapshot can be completed.
-pub(crate) async fn archive_can_complete(clusters: &Clusters, checkpoint: &Checkpoint) -> bool {
-    let is_wanted = !clusters.recovery.accepts_loss && accepts_state(checkpoint);
-    let Some(url) = clusters.recovery.archive.clone().filter(|_| is_wanted) else {
-        return false;
-    };
-    let finding = async {
-        let archive = LaterWrites::open(url.open(&clusters.stream)?, checkpoint).await?;
-        candidates(&archive, checkpoint).await
-    };
-    match Box::pin(finding).await {
-        Ok(found) => found
-            .iter()
-            .any(|candidate| candidate.is_related && candidate.state.is_some()),
-        Err(error) => {
-            tracing::warn!("cannot complete the snapshot from the archive: {error}");
-            false
-        }
-    }
-}
-
-fn warn_unchecked(error: &Fatal, steps: &mut Steps<'_>) {
-    let why = without_hints(&error.message);
-    let text = format!("cannot tell whether the archive has writes that the standby lacks: {why}");
-    steps.warning("archive-not-checked", text);
 }
 
 async fn read_checkpoint(clusters: &Clusters) -> Result<Checkpoint, Fatal> {
@@ -151,7 +134,10 @@ impl Recovery<'_> {
 
     async fn replay_log(&mut self) -> Result<Option<Missing>, Fatal> {
         let before = self.checkpoint.index;
-        if !self.checkpoint.source.traits().has_raft_index {
+        // While a snapshot's revisions are replayed, the keys advance and the index does not.
+        if !self.checkpoint.source.traits().has_raft_index
+            || self.checkpoint.phase != Phase::Streaming
+        {
             return Ok(None);
         }
         let Some(log) = self.archive.log_after(before).await? else {
@@ -324,7 +310,7 @@ impl Recovery<'_> {
         }
     }
 
-    fn report_missing(&mut self, location: &str, steps: &mut Steps<'_>) {
+    fn report_missing(&mut self, steps: &mut Steps<'_>) {
         let Some(missing) = self.missing else {
             return;
         };
@@ -337,18 +323,11 @@ impl Recovery<'_> {
             "entry"
         };
         let amount = pluralize(missing.count, unit);
-        let restore = Command::syncer("restore")
-            .arg("archived.db")
-            .option("archive", location)
-            .option("stream", &self.clusters.stream)
-            .option("timeline", missing.timeline);
         let obstacle = self.obstacle.as_deref().unwrap_or(GAP);
-        let text = message![
-            "THE STANDBY LACKS {amount} that the archive has, because {obstacle}; hint: get the \
-             primary's last state with ",
-            restore
-        ];
-        steps.warning("archived-writes-missing", text.to_string());
+        let hint = restore_hint(self.clusters, Some(missing.timeline));
+        let text =
+            format!("THE STANDBY LACKS {amount} that the archive has, because {obstacle}{hint}");
+        steps.warning("archived-writes-missing", text);
     }
 
     /// Returns how many users and roles were changed.
@@ -392,7 +371,7 @@ impl Recovery<'_> {
                 // No revision is left to write, so this only compares the histories.
                 Box::pin(self.write_revisions(watched)).await?;
             }
-            let mut replica = take_stream(self.clusters).await?;
+            let mut replica = self.clusters.continue_stream().await?;
             missing.write(&mut replica).await?;
         }
         self.users_as_of = self.users_as_of.max(missing.complete_at);

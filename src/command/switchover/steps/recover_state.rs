@@ -16,7 +16,6 @@ use crate::exit::{Cause, Fatal};
 use crate::ledger::checkpoint::Checkpoint;
 use crate::pipeline::reserved;
 use crate::pipeline::scope::Scope;
-use crate::replica::ReplicaStatus;
 use crate::source::watch::{adopt_checkpoint, install_saved};
 
 /// What etcd and the ledger add to one key.
@@ -122,10 +121,9 @@ pub(super) async fn install(
     Box::pin(room.make_for(&[saved.changed_bytes], compacted)).await?;
     standby.cluster().txn(&probe).await?;
 
-    let mut replica =
-        Box::pin(clusters.take_over_stream(standby, ReplicaStatus::default())).await?;
+    let mut replica = clusters.continue_stream().await?;
     adopt_checkpoint(&mut replica);
-    Box::pin(install_saved(replica, saved.database.path())).await
+    Box::pin(install_saved(*replica, saved.database.path())).await
 }
 
 struct SavedState {

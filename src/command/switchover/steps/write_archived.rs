@@ -12,7 +12,7 @@ use crate::exit::{Cause, Fatal};
 use crate::pipeline::entry::Committed;
 use crate::pipeline::resolve::Rules;
 use crate::pipeline::{ApplyRules, Feed};
-use crate::replica::{FollowEnd, Input, Replica, ReplicaStatus};
+use crate::replica::{FollowEnd, Input, Replica};
 use crate::source::files::offline::with_members;
 use crate::source::watch::{ArchivedUpdates, adopt_checkpoint};
 use crate::standby::EtcdStandby;
@@ -21,18 +21,12 @@ use crate::standby::EtcdStandby;
 const SEGMENTS_AT_ONCE: usize = 32;
 pub(super) const OTHER_HISTORY: &str = "they are not known to continue the standby's history";
 
-pub(super) async fn take_stream(clusters: &Clusters) -> Result<Box<Replica<EtcdStandby>>, Fatal> {
-    let (standby, _) = clusters.standby().await?;
-    let taking = clusters.take_over_stream(standby, ReplicaStatus::default());
-    Ok(Box::new(Box::pin(taking).await?))
-}
-
 pub(super) async fn write_entries(
     clusters: &Clusters,
     archive: &LaterWrites,
     log: &Remainder,
 ) -> Result<(), Fatal> {
-    let mut replica = take_stream(clusters).await?;
+    let mut replica = clusters.continue_stream().await?;
     let mut membership = Membership::new([], &replica.checkpoint().conf_state());
     let by_version = log
         .segments
@@ -65,7 +59,7 @@ pub(super) async fn write_revisions(
     watched: &Remainder,
     compacted: &mut Option<i64>,
 ) -> Result<(), Fatal> {
-    let mut replica = take_stream(clusters).await?;
+    let mut replica = clusters.continue_stream().await?;
     let scope = replica.checkpoint().checked_scope()?;
     let is_same_history = watched.is_same_history
         || Box::pin(archive.starts_with(watched, replica.state(), &scope)).await?;

@@ -2,14 +2,15 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use etcd_client::{DeleteOptions, PutOptions};
 use serde_json::Value;
 
 use super::failover::{Scene, step, values};
+use crate::harness::program::assert_contains_all;
 use crate::harness::{
-    Archive, Cluster, Link, PATIENCE, Quirks, S3, S3Front, Source, Version, bound, clusters,
-    read_keys, report, wait_in_sync,
+    Archive, Cluster, Link, META_PREFIX, PATIENCE, Quirks, S3, S3Front, Source, Terminal, Version,
+    bound, clusters, read_keys, report, seed, wait_in_sync,
 };
 
 impl Scene {
@@ -190,5 +191,138 @@ async fn a_promoted_prefix_does_not_stand_in_for_the_whole_primary() -> Result<(
         .await?;
     let output = archive.run(&["restore", "latest.db"]).await?;
     ensure!(String::from_utf8(output.stderr)?.contains("timeline-ambiguous"));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_accident_that_a_restore_has_undone_is_not_recovered() -> Result<()> {
+    let mut scene = Box::pin(Scene::after_outage(Source::Raft, 1)).await?;
+    scene.syncer.kill()?;
+    scene.primary.kill(0)?;
+    scene.primary = Cluster::builder(Version::V3_6).start().await?;
+    scene
+        .archive
+        .restore_into(&mut scene.primary, &["--until-revision=3"])
+        .await?;
+    Box::pin(scene.watch_again()).await?;
+    let preview = scene.promote(&["--dry-run"]).await?;
+    ensure!(
+        preview["caveats"].to_string().contains("was restored"),
+        "{preview}"
+    );
+    let report = promote_with(&scene.standby, &scene.archive.url).await?;
+    ensure!(
+        scene
+            .standby
+            .client()
+            .await?
+            .get("early", None)
+            .await?
+            .count()
+            == 1,
+        "{report}"
+    );
+    let printed = run_hint(&scene.standby, step(&report, "primary-was-restored")?).await?;
+    ensure!(printed.contains("3 keys"), "{printed}");
+    Ok(())
+}
+
+async fn run_hint(cluster: &Cluster, warning: &str) -> Result<String> {
+    let command = warning.split('`').nth(1).context("no command")?;
+    Terminal::new(cluster.binaries()?)?.run(command, "").await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_hint_for_an_unavailable_archive_works_once_it_returns() -> Result<()> {
+    let fail_over = async |source, expected| {
+        let mut scene = Box::pin(Scene::after_outage(source, 1)).await?;
+        scene.syncer.kill()?;
+        let [mounted, away] = ["store", "away"].map(|name| scene.archive.path(name));
+        std::fs::rename(&mounted, &away)?;
+        let preview = scene.promote(&["--dry-run"]).await?;
+        ensure!(
+            preview["caveats"].to_string().contains("may be lost"),
+            "{preview}"
+        );
+        let report = promote_with(&scene.standby, &scene.archive.url).await?;
+        std::fs::rename(away, mounted)?;
+        let printed = run_hint(&scene.standby, step(&report, "archive-not-checked")?).await?;
+        assert_contains_all(&printed, &[expected])
+    };
+    let of_log = Box::pin(fail_over(Source::Raft, "2 keys"));
+    let of_watch = Box::pin(fail_over(Source::Watch, "timeline"));
+    tokio::try_join!(of_log, of_watch).map(drop)
+}
+
+/// The standby is seeded, and then misses `writes` puts, of which the log has the first.
+async fn aligned_scene(writes: usize) -> Result<Scene> {
+    let (primary, mut standby) = clusters(Version::V3_6, Version::V3_6).await?;
+    let mut client = primary.client().await?;
+    client.put("first", "", None).await?;
+    seed(&primary, &mut standby, &[]).await?;
+    let archive = Archive::in_directory()?;
+    let mut syncer = archive.attach(&primary, Some(&standby), &[]).await?;
+    client.put("second", "", None).await?;
+    wait_in_sync(&mut syncer, &primary).await?;
+    standby.kill(0)?;
+    for number in 0..writes {
+        client
+            .put(format!("key/{number}"), vec![1; 1_000], None)
+            .await?;
+    }
+    archive.wait_for(&primary).await?;
+    syncer.kill()?;
+    Ok(Scene {
+        archive,
+        primary,
+        standby,
+        syncer,
+    })
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_first_recovered_write_keeps_its_revision() -> Result<()> {
+    let mut scene = Box::pin(aligned_scene(3)).await?;
+    let (_, expected) = read_keys(&scene.primary.client().await?).await?;
+    scene.promote(&[]).await?;
+    let (_, mut found) = read_keys(&scene.standby.client().await?).await?;
+    found.retain(|key, _| !key.starts_with(META_PREFIX));
+    ensure!(found == expected, "{found:?}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_log_is_not_applied_again_after_a_part_of_a_snapshots_history() -> Result<()> {
+    let mut scene = Box::pin(aligned_scene(600)).await?;
+    let (_, expected) = read_keys(&scene.primary.client().await?).await?;
+    scene
+        .primary
+        .save(0, &scene.archive.path("primary.db"))
+        .await?;
+    scene.standby.restart(0).await?;
+    let link = Link::to(&scene.standby.endpoints()).await?;
+    link.pause_after(100_000);
+    let id = format!(
+        "--primary-cluster-id={:x}",
+        scene.primary.cluster_id().await?
+    );
+    let args = [
+        "replay",
+        "--snapshot=primary.db",
+        &id,
+        "--standby-endpoints",
+        &link.url,
+    ];
+    tokio::select! {
+        output = Box::pin(scene.archive.run(&args)) => anyhow::bail!("not held: {output:?}"),
+        paused = link.wait_paused() => paused?,
+    }
+    drop(link);
+    let replayed = values(read_keys(&scene.standby.client().await?).await?.1).len();
+    ensure!((3..100).contains(&replayed), "{replayed}");
+    scene.standby.kill(0)?;
+    let report = scene.promote(&[]).await?;
+    let (_, found) = read_keys(&scene.standby.client().await?).await?;
+    ensure!(values(found) == values(expected), "{report}");
     Ok(())
 }

@@ -284,3 +284,28 @@ async fn a_standby_that_is_unusable_at_a_restart_does_not_end_the_archive() -> R
     })
     .await
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_change_is_undone_after_a_round_trip() -> Result<()> {
+    let archive = Archive::in_directory()?;
+    let both = clusters(Version::V3_6, Version::V3_6).await?;
+    let mut sites =
+        NamedSites::configure(both, Source::Raft, &format!("archive: {}", archive.url))?;
+    sites.protect_paris().await?;
+    let good = read_keys(&sites[Paris].client().await?).await?.1;
+    archive.wait_for(&sites[Paris]).await?;
+    sites.put(Paris, "first").await?;
+    let revision = archive.wait_for(&sites[Paris]).await?;
+    for site in [Berlin, Paris] {
+        sites.report(&format!("switch --to {site}")).await?;
+        archive.wait_for(&sites[site]).await?;
+        sites.report(&format!("rejoin {}", site.other())).await?;
+        sites.wait_protected(site).await?;
+    }
+    sites
+        .report(&format!("undo --prefix=first --changes={revision}"))
+        .await?;
+    let found = read_keys(&sites[Paris].client().await?).await?.1;
+    ensure!(found[&b"first"[..]].value == good[&b"first"[..]].value);
+    Ok(())
+}

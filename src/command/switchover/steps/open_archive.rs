@@ -1,0 +1,130 @@
+//! Opens the archive for a failover, and describes what the operator should know beforehand.
+
+use std::time::Duration;
+
+use super::recover_state::{accepts_state, candidates};
+use crate::archive::read::{LaterWrites, Successor, timeline_of};
+use crate::archive::{Store, Timeline};
+use crate::command::switchover::context::clusters::Clusters;
+use crate::exit::Fatal;
+use crate::ledger::checkpoint::Checkpoint;
+use crate::text::{Command, message, without_hints};
+
+/// Clients are waiting.
+pub(super) const RESPONSE_WITHIN: Duration = Duration::from_secs(3);
+const PREFLIGHT_RESPONSE_WITHIN: Duration = Duration::from_secs(2);
+
+pub(super) struct OpenArchive {
+    pub(super) writes: LaterWrites,
+    pub(super) successor: Option<Successor>,
+}
+
+fn store_of(clusters: &Clusters) -> Result<Option<Store>, Fatal> {
+    let url = clusters.recovery.archive.clone();
+    Ok(url.map(|url| url.open(&clusters.stream)).transpose()?)
+}
+
+/// `None` if no archive is configured.
+pub(super) async fn open(
+    clusters: &Clusters,
+    checkpoint: &Checkpoint,
+    response_within: Duration,
+) -> Result<Option<OpenArchive>, Fatal> {
+    let Some(store) = store_of(clusters)? else {
+        return Ok(None);
+    };
+    let writes = Box::pin(LaterWrites::open(store, checkpoint, response_within)).await?;
+    let successor = Box::pin(writes.restored_successor(checkpoint.revision)).await?;
+    Ok(Some(OpenArchive { writes, successor }))
+}
+
+/// Once the standby is open, nothing can be recovered any more.
+pub(crate) async fn archive_warning(
+    clusters: &Clusters,
+    checkpoint: &Checkpoint,
+) -> Option<String> {
+    match open(clusters, checkpoint, PREFLIGHT_RESPONSE_WITHIN).await {
+        Ok(opened) => Some(successor_warning(clusters, opened?.successor?)),
+        Err(error) => Some(format!(
+            "writes that only the archive has may be lost: {}; hint: if the standby was not in \
+             sync, repair the access to the archive first",
+            without_hints(&error.message)
+        )),
+    }
+}
+
+/// True if the archive has a state with which a half-installed snapshot can be completed.
+pub(crate) async fn archive_can_complete(clusters: &Clusters, checkpoint: &Checkpoint) -> bool {
+    if clusters.recovery.accepts_loss || !accepts_state(checkpoint) {
+        return false;
+    }
+    let finding = async {
+        match open(clusters, checkpoint, RESPONSE_WITHIN).await? {
+            Some(archive) if !archive.is_abandoned() => {
+                candidates(&archive.writes, checkpoint).await
+            }
+            Some(_) | None => Ok(Vec::new()),
+        }
+    };
+    match Box::pin(finding).await {
+        Ok(found) => found
+            .iter()
+            .any(|candidate| candidate.is_related && candidate.state.is_some()),
+        Err(error) => {
+            tracing::warn!("cannot complete the snapshot from the archive: {error}");
+            false
+        }
+    }
+}
+
+impl OpenArchive {
+    /// True if the later writes may include the accident that a restore has undone.
+    pub(super) fn is_abandoned(&self) -> bool {
+        self.successor
+            .is_some_and(|successor| successor.has_diverged)
+    }
+}
+
+pub(super) fn successor_warning(clusters: &Clusters, successor: Successor) -> String {
+    format!(
+        "THE STANDBY LACKS ALL WRITES of cluster {}, which was restored from the primary's data{}",
+        successor.timeline.cluster,
+        restore_hint(clusters, Some(successor.timeline))
+    )
+}
+
+pub(super) fn unchecked_warning(
+    clusters: &Clusters,
+    checkpoint: &Checkpoint,
+    error: &Fatal,
+) -> String {
+    let has_log = checkpoint.source.traits().has_raft_index;
+    format!(
+        "cannot tell whether the archive has writes that the standby lacks: {}{}",
+        without_hints(&error.message),
+        restore_hint(clusters, has_log.then(|| timeline_of(checkpoint)))
+    )
+}
+
+/// Empty if the archive's options are invalid, which the warning then says.
+pub(super) fn restore_hint(clusters: &Clusters, timeline: Option<Timeline>) -> String {
+    let Ok(Some(store)) = store_of(clusters) else {
+        return String::new();
+    };
+    let of_archive = |command: Command| {
+        command
+            .option("archive", &store.location)
+            .option("stream", &clusters.stream)
+    };
+    let hint = match timeline {
+        Some(timeline) => message![
+            "; hint: get the primary's last state with ",
+            of_archive(Command::syncer("restore").arg("archived.db")).option("timeline", timeline)
+        ],
+        None => message![
+            "; hint: find the primary's last timeline for a restore with ",
+            of_archive(Command::syncer("archive"))
+        ],
+    };
+    hint.to_string()
+}
