@@ -11,6 +11,7 @@ use super::reader::Reader;
 use super::replay::{Reached, Replay, Step, Until};
 use super::selection::Selection;
 use super::stretch::{Stretch, take_next};
+use super::watched_times::WatchedTimes;
 use crate::archive::note::Relation;
 use crate::archive::object::Timeline;
 use crate::archive::range::Range;
@@ -260,7 +261,9 @@ impl<'a> Walk<'a> {
     ) -> Result<(), Fatal> {
         let Stretch { range, next, .. } = stretch;
         let until = next.map_or(Until::End, |next| Until::Index(next.content.index));
-        let visit = |step: Step<'_>| {
+        let watched = Box::pin(WatchedTimes::beside(self.reader, &stretch)).await;
+        let visit = |mut step: Step<'_>| {
+            watched.correct(&mut step);
             for key in step
                 .entry
                 .iter()

@@ -16,6 +16,7 @@ mod selection;
 mod stretch;
 mod value_file;
 mod verify;
+mod watched_times;
 
 pub use deletion_mark::DeletionMark;
 pub use events::by_revision;

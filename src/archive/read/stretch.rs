@@ -33,7 +33,7 @@ impl<'r, 'a> Stretch<'r, 'a> {
         self.base.content.revision
     }
 
-    fn revision_bound(&self) -> Revision {
+    pub(super) fn revision_bound(&self) -> Revision {
         self.next
             .map_or(self.range.revision_bound(), |next| next.content.revision)
     }

@@ -120,6 +120,13 @@ async fn an_unknown_etcd_version_is_archived_through_a_watch() -> Result<()> {
     archive.wait_for(&primary).await.map(drop)
 }
 
+async fn time_of_change(archive: &Archive, revision: i64) -> Result<Value> {
+    let listed = archive.text(&["history", "--json"]).await?;
+    let mut changes = listed.lines().flat_map(serde_json::from_str::<Value>);
+    let change = changes.find(|change| change["revision"] == revision);
+    Ok(change.context("the change is not listed")?["time"].clone())
+}
+
 /// Half of the keys are deleted in the log's time, and half in the watch's.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn readers_see_one_history_across_an_outage_of_the_standby_and_a_switchover() -> Result<()> {
@@ -166,12 +173,14 @@ async fn readers_see_one_history_across_an_outage_of_the_standby_and_a_switchove
         .await?;
     assert_contains_all(&preview.to_string(), &["/lost/a", "/lost/c"])?;
 
+    let watched_at = time_of_change(&archive, deleted).await?;
     sites[Berlin].restart(0).await?;
     sites.wait_replicating(Paris).await?;
     sites.report("switch --to berlin").await?;
     sites.put(Berlin, "moved").await?;
     states.push(read_keys(&sites[Berlin].client().await?).await?);
     archive.wait_for(&sites[Berlin]).await?;
+    ensure!(time_of_change(&archive, deleted).await? == watched_at);
     let suggested = sites.run("history --prefix=/lost/").await?;
     ensure!(!suggested.contains("--timeline"), "{suggested}");
     sites
