@@ -69,8 +69,12 @@ impl MemberClients {
     pub fn clusters(&self, patience: Duration) -> BoxFuture<'_, Vec<(String, ClusterId)>> {
         Box::pin(async move {
             let asked = self.0.iter().map(|member| async move {
-                let asked = tokio::time::timeout(patience, member.read_status_twice());
-                let answer = asked.await.ok()?.ok()?;
+                let asked = tokio::time::timeout(patience, member.read_status_twice()).await;
+                // The timeout may have cancelled the only attempt to use the password.
+                if asked.is_err() && member.session().has_unused_password() {
+                    member.session().forget_login();
+                }
+                let answer = asked.ok()?.ok()?;
                 Some((member.endpoint().to_owned(), answer.0))
             });
             join_all(asked).await.into_iter().flatten().collect()
