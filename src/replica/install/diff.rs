@@ -1,6 +1,8 @@
 //! Computes the difference between a snapshot and the standby, in parts of bounded size and in key
-//! order. New locks come last, one by one in the order of their creation: with equal create
+//! order. New locks come first, one by one in the order of their creation: with equal create
 //! revisions, a waiter would take itself for the holder. Pure over a [`PageSource`]. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use itertools::EitherOrBoth::{Both, Left, Right};
@@ -50,84 +52,107 @@ pub(super) struct Diff<'a, S> {
     pub(super) bytes_max: usize,
 }
 
-struct NewLock {
-    created: Revision,
-    value: ValueAt,
-    /// Among the snapshot's keys.
-    place: usize,
-}
-
 /// Placeholder for a digest until the value is read.
 const UNREAD: [u8; 16] = [0; 16];
 
 impl<S: PageSource> Diff<'_, S> {
-    /// Sends the new leases, then the changed keys. A part may be empty. Returns the snapshot's
-    /// state, to be passed to [`remaining_change`].
+    /// Sends the new leases, the new locks, and the other changed keys, each part with its
+    /// revision. A part may be empty. Returns the snapshot's state, for [`remaining_change`].
     pub(super) fn walk(
         &self,
         settings: ResolverSettings,
         tally: &mut InstallCounts,
-        mut send: impl FnMut(Change, InstallCounts),
+        mut send: impl FnMut(Change, Revision, InstallCounts),
     ) -> Result<PrimaryState, bbolt::BboltError> {
+        let locks = self.new_locks();
+        // The standby is padded to a part's revision, and must not pass those of the locks.
+        let first_revision = if locks.is_empty() {
+            self.contents.revision
+        } else {
+            Revision(0)
+        };
         let leases = new_leases(self.contents, self.before);
         for part in leases.split_until(&|part| part.leases.len() <= LEASES_MAX) {
-            send(part, *tally);
+            send(part, first_revision, *tally);
         }
-        let mut digests = Vec::with_capacity(self.contents.keys.len());
+        let mut digests = vec![Digest::from_bytes(UNREAD); self.contents.keys.len()];
+        self.send_locks(&locks, &mut digests, tally, &mut send)?;
+        let mut place = 0;
         let live = self.contents.keys.iter();
         let pairs = live.merge_join_by(self.before.keys(), |live, (key, _)| live.key.cmp(key));
         let mut pairs = pairs.peekable();
-        let mut locks = Vec::new();
         while pairs.peek().is_some() {
             let (mut change, mut wanted, mut bytes) = (Change::default(), Vec::new(), 0);
             for pair in pairs.by_ref().take(COMPARED_MAX) {
+                let is_in_snapshot = pair.has_left();
                 match pair {
                     Right((key, _)) => {
                         bytes += ROW_BYTES + 2 * key.len();
                         tally.deletes += usize::from(self.scope.contains(key));
                         change.delete(KeyRange::single(&Bytes::copy_from_slice(key)));
                     }
-                    Both(live, (_, old)) if self.is_same(old, &live) => digests.push(old.digest),
-                    Both(live, _) | Left(live)
-                        if locks.len() < LOCKS_MAX && self.is_new_lock(&live) =>
-                    {
-                        if self.before.key(live.key).is_some() {
-                            change.delete(KeyRange::single(&Bytes::copy_from_slice(live.key)));
-                        }
-                        locks.push(NewLock {
-                            created: live.created,
-                            value: live.value,
-                            place: digests.len(),
-                        });
-                        digests.push(Digest::from_bytes(UNREAD));
-                    }
+                    Both(live, (_, old)) if self.is_same(old, &live) => digests[place] = old.digest,
+                    Both(..) | Left(_) if locks.contains(&place) => {}
                     Both(live, _) | Left(live) => {
                         let value_bytes =
                             usize::try_from(live.value.bytes).unwrap_or(self.bytes_max);
                         bytes += ROW_BYTES + 2 * live.key.len() + value_bytes;
-                        wanted.push((live.value, digests.len()));
-                        digests.push(Digest::from_bytes(UNREAD));
+                        wanted.push((live.value, place));
                     }
                 }
+                place += usize::from(is_in_snapshot);
                 if change.deletes.len() + wanted.len() >= OPS_MAX || bytes >= self.bytes_max {
                     break;
                 }
             }
-            tally.compared = digests.len();
+            tally.compared = place;
             self.read(wanted, &mut change, &mut digests, tally)?;
-            send(change, *tally);
-        }
-        locks.sort_by_key(|lock| lock.created);
-        for same_revision in locks.chunk_by(|one, next| one.created == next.created) {
-            let mut change = Change::default();
-            let wanted = same_revision.iter().map(|lock| (lock.value, lock.place));
-            self.read(wanted.collect(), &mut change, &mut digests, tally)?;
-            send(change, *tally);
+            send(change, self.contents.revision, *tally);
         }
         let unread = Digest::from_bytes(UNREAD);
         Ok(self.contents.primary_state(settings, |place, _| {
             digests.get(place).copied().unwrap_or(unread)
         }))
+    }
+
+    /// Their places among the snapshot's keys.
+    fn new_locks(&self) -> BTreeSet<usize> {
+        let places = self
+            .contents
+            .keys
+            .iter()
+            .positions(|live| self.is_new_lock(&live));
+        places.take(LOCKS_MAX).collect()
+    }
+
+    fn send_locks(
+        &self,
+        places: &BTreeSet<usize>,
+        digests: &mut [Digest],
+        tally: &mut InstallCounts,
+        send: &mut impl FnMut(Change, Revision, InstallCounts),
+    ) -> Result<(), bbolt::BboltError> {
+        let mut released = Change::default();
+        let mut by_revision = BTreeMap::<Revision, Vec<_>>::new();
+        for &place in places {
+            let Some(live) = self.contents.keys.get(place) else {
+                continue;
+            };
+            if self.before.key(live.key).is_some() {
+                released.delete(KeyRange::single(&Bytes::copy_from_slice(live.key)));
+            }
+            by_revision
+                .entry(live.created)
+                .or_default()
+                .push((live.value, place));
+        }
+        send(released, Revision(0), *tally);
+        for (created, wanted) in by_revision {
+            let mut change = Change::default();
+            self.read(wanted, &mut change, digests, tally)?;
+            send(change, created, *tally);
+        }
+        Ok(())
     }
 
     /// A session that takes a lock again creates the same key again.

@@ -140,7 +140,7 @@ fn read(
         scope: &known.scope,
         bytes_max,
     };
-    let state = diff.walk(settings, &mut tally, |change, tally| {
+    let state = diff.walk(settings, &mut tally, |change, revision, tally| {
         let update = Update::new(UpdateOrigin::Difference, at(revision), change);
         send(Message::Update(Box::new(update), tally));
     })?;
