@@ -10,7 +10,7 @@ use super::loader::Loader;
 use super::past_state::PastState;
 use super::replay::{Reached, Replay, Until};
 use crate::archive::catalog::Catalog;
-use crate::archive::note::{Course, Note, Origin, Relation};
+use crate::archive::note::{Course, Link, Note, Origin, Relation};
 use crate::archive::object::{Base, Feed, Object, Segment, Timeline};
 use crate::archive::read_error::ReadError;
 use crate::archive::segment;
@@ -216,18 +216,21 @@ impl LaterWrites {
 
     /// The latest successor that a standby at `revision` has never followed.
     pub async fn restored_successor(&self, revision: Revision) -> Result<Option<Successor>, Fatal> {
-        // Without a learner, only the cluster ID names the standby's primary.
-        let is_primary = |timeline: Timeline| match self.notes.origin(self.own) {
-            Some(_) => self.continues_history(timeline),
-            None => timeline.cluster == self.own.cluster,
+        let is_of_primary = |successor: Timeline, link: &Link| match self.notes.origin(self.own) {
+            Some(_) => self.continues_history(link.predecessor),
+            // Without a learner, only the cluster ID names the standby's primary.
+            None => {
+                link.predecessor.cluster == self.own.cluster
+                    && successor.cluster != self.own.cluster
+            }
         };
         let links = self
             .announced()
             .filter_map(|timeline| Some((timeline, self.notes.link(timeline)?)));
-        let restores = links.filter(|(_, link)| {
+        let restores = links.filter(|(timeline, link)| {
             link.relation == Relation::Restored
                 && link.course != Course::Forks
-                && is_primary(link.predecessor)
+                && is_of_primary(*timeline, link)
         });
         for (timeline, link) in restores.sorted_by_key(|(_, link)| link.time).rev() {
             let listed = self.store.list_bases(timeline).await?;
@@ -235,7 +238,7 @@ impl LaterWrites {
                 .bases
                 .first()
                 .is_some_and(|base| base.content.revision > revision);
-            if is_later && timeline.cluster != self.own.cluster {
+            if is_later {
                 let has_diverged = link.course == Course::Diverges;
                 return Ok(Some(Successor {
                     timeline,

@@ -54,6 +54,11 @@ const ELSEWHERE: &[(&str, &str, &[&str])] = &[
         &["restore --archive --stream --timeline"],
     ),
     (
+        "e2e/archive/failover_after_gap.rs",
+        "the_hint_for_an_unavailable_archive_works_once_it_returns",
+        &["archive --archive --stream"],
+    ),
+    (
         "e2e/archive/faults.rs",
         "takeovers_leave_no_gap_once_the_killed_instance_is_back",
         &["archive", "archive --verify"],

@@ -111,19 +111,20 @@ pub(super) fn restore_hint(clusters: &Clusters, timeline: Option<Timeline>) -> S
     let Ok(Some(store)) = store_of(clusters) else {
         return String::new();
     };
-    let of_archive = |command: Command| {
-        command
-            .option("archive", &store.location)
-            .option("stream", &clusters.stream)
-    };
     let hint = match timeline {
         Some(timeline) => message![
             "; hint: get the primary's last state with ",
-            of_archive(Command::syncer("restore").arg("archived.db")).option("timeline", timeline)
+            Command::syncer("restore")
+                .arg("archived.db")
+                .option("archive", &store.location)
+                .option("stream", &clusters.stream)
+                .option("timeline", timeline)
         ],
         None => message![
             "; hint: find the primary's last timeline for a restore with ",
-            of_archive(Command::syncer("archive"))
+            Command::syncer("archive")
+                .option("archive", &store.location)
+                .option("stream", &clusters.stream)
         ],
     };
     hint.to_string()

@@ -69,7 +69,12 @@ pub(super) async fn candidates(
     let mut candidates = Vec::new();
     for remainder in logs.into_iter().chain(watches) {
         let state = archive.last_state(&remainder).await?;
-        if state.is_none_or(|state| state.revision_bound > checkpoint.revision) {
+        let may_be_later = match state {
+            Some(state) => state.revision_bound > checkpoint.revision,
+            // A lower bound of the standby's index would count entries that it has.
+            None => checkpoint.source.traits().has_raft_index,
+        };
+        if may_be_later {
             candidates.push(Candidate {
                 is_related: was_interrupted || archive.continues_history(remainder.timeline),
                 remainder,

@@ -189,7 +189,7 @@ async fn a_promoted_prefix_does_not_stand_in_for_the_whole_primary() -> Result<(
     syncer
         .wait_status("a second history", PATIENCE, warns)
         .await?;
-    let output = archive.run(&["restore", "latest.db"]).await?;
+    let output = archive.run(&["restore", "plain.db"]).await?;
     ensure!(String::from_utf8(output.stderr)?.contains("timeline-ambiguous"));
     Ok(())
 }
