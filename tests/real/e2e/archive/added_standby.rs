@@ -150,3 +150,28 @@ async fn a_standby_that_took_over_the_learner_can_be_removed() -> Result<()> {
     drop(host.replicate("c").await?);
     host.only_archive("d").await.map(drop)
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_service_keeps_archiving_after_its_learner_is_removed() -> Result<()> {
+    let host = Host::new(Version::V3_6).await?;
+    let mut syncer = host.only_archive("a").await?;
+    let members = host.primary.member_list().await?;
+    let learner = members.iter().find(|member| member.is_learner());
+    let learner = learner.context("no learner")?.id();
+    host.primary.client().await?.member_remove(learner).await?;
+    let code = syncer.wait_exit(PATIENCE).await?.context("no exit code")?;
+
+    let final_codes = include_str!("../../../../deploy/etcd-syncer.service")
+        .lines()
+        .find_map(|line| line.strip_prefix("RestartPreventExitStatus="))
+        .context("the unit lists no codes")?;
+    ensure!(
+        code != 0
+            && !final_codes
+                .split(' ')
+                .any(|listed| listed.parse() == Ok(code))
+    );
+    let _syncer = host.start(None)?;
+    host.put("b").await?;
+    host.archive.wait_for(&host.primary).await.map(drop)
+}
