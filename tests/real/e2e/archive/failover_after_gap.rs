@@ -229,6 +229,7 @@ async fn an_accident_that_a_restore_has_undone_is_not_recovered() -> Result<()> 
 
 async fn run_hint(cluster: &Cluster, warning: &str) -> Result<String> {
     let command = warning.split('`').nth(1).context("no command")?;
+    assert_contains_all(command, &["--archive", "--stream"])?;
     Terminal::new(cluster.binaries()?)?.run(command, "").await
 }
 
