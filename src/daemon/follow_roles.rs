@@ -254,6 +254,10 @@ async fn note_divergence(survey: &Survey, end: End, config: &Config) {
     else {
         return;
     };
+    // Of two standbys, either may be the chosen site after a restore. A promotion marks the other.
+    if survey.contents(end.other()) == Some(Contents::Checkpoint) {
+        return;
+    }
     match record_divergence(survey, end, standby).await {
         Ok(true) => tracing::warn!("the primary has lost data, so the standby's writer is fenced"),
         Ok(false) => {}

@@ -10,11 +10,12 @@ use super::back::RejoinOptions;
 use super::context::clusters::Clusters;
 use super::report::promotion::HookReport;
 use super::report::step_timings::{FinishedStep, Steps};
+use super::steps::promote::mark_if_diverged;
 use super::steps::{hook, take_over};
 use crate::archive::Timestamp;
 use crate::client::log_if_slow;
 use crate::command::held_signals::HeldSignals;
-use crate::command::sites::{Choice, lock_choice, lower_guard, record_divergence, release_guard};
+use crate::command::sites::{Choice, lock_choice, lower_guard, release_guard};
 use crate::etcd::ids::Revision;
 use crate::etcd::plural::pluralize;
 use crate::exit::{Cause, Fatal};
@@ -202,15 +203,7 @@ impl AsIs {
             clusters, survey, ..
         } = self;
         let other = &survey.source.name;
-        // No instance may be running, and `rejoin` would later take the site for a valid standby.
-        if let Some(standby) = clusters.primary.as_ref().filter(|_| survey.has_names)
-            && let Err(error) = Box::pin(record_divergence(survey, End::Source, standby)).await
-        {
-            steps.warning(
-                "divergence-not-recorded",
-                format!("cannot write to {other}: {error}"),
-            );
-        }
+        Box::pin(mark_if_diverged(clusters, survey, steps)).await;
         // Otherwise an instance would freeze the chosen site again at once.
         if let Some(time) = self.rival_claim() {
             let lowering = async {

@@ -59,3 +59,8 @@ fn changing_roles() {
 fn a_lost_request_does_not_hide_a_restored_primary() {
     assert_eq!(run_randomly(4059), None);
 }
+
+#[test]
+fn no_instance_writes_to_either_of_two_standbys() {
+    assert_eq!(run_randomly(575), None);
+}

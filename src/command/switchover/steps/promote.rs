@@ -8,6 +8,7 @@ use super::refuse_live_primary::check_primary_is_lost;
 use super::take_over;
 use super::wait_for_instance;
 use crate::client::log_if_slow;
+use crate::command::sites::record_divergence;
 use crate::command::switchover::context::assessment::{
     Assessment, UNGUARDED_WARNING, require_free_space,
 };
@@ -16,6 +17,7 @@ use crate::command::switchover::report::step_timings::Steps;
 use crate::etcd::ids::Revision;
 use crate::exit::{Cause, Fatal};
 use crate::replica::{Promoting, Replica};
+use crate::roles::{End, Survey};
 use crate::source::watch;
 use crate::standby::EtcdStandby;
 use crate::status::Writability;
@@ -99,6 +101,10 @@ pub(crate) async fn secure_primary(
     steps: &mut Steps<'_>,
 ) -> Result<(), Fatal> {
     promoting.confirm_frozen(assessment.checkpoint.frozen);
+    if clusters.standby.site().is_some() && assessment.primary.accepts_writes() {
+        let survey = clusters.surveyor().read().await;
+        Box::pin(mark_if_diverged(clusters, &survey, steps)).await;
+    }
     if clusters.handover.fences_primary {
         if !promoting.fence_primary().await? {
             steps.warning("fence-primary-ignored", NOT_GUARDED);
@@ -132,6 +138,17 @@ pub(crate) async fn secure_primary(
         steps.detail("freeze-not-shared", what);
     }
     Ok(())
+}
+
+/// The replaced site may be a standby that is ahead of the chosen one. Unless that is recorded,
+/// `rejoin` would later take it for a valid standby.
+pub(crate) async fn mark_if_diverged(clusters: &Clusters, survey: &Survey, steps: &mut Steps<'_>) {
+    if let Some(replaced) = clusters.primary.as_ref().filter(|_| survey.has_names)
+        && let Err(error) = record_divergence(survey, End::Source, replaced).await
+    {
+        let text = format!("cannot write to {}: {error}", survey.source.name);
+        steps.warning("divergence-not-recorded", text);
+    }
 }
 
 /// Raises this command's alarms. A failover never waits for the primary, so the caller only reports
