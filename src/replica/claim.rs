@@ -198,7 +198,8 @@ impl<S: Standby + Leases> Claimable<S> {
             contact,
             mut checkpoint,
             stored,
-            ..
+            control,
+            may_defer_fence,
         } = self;
         let is_first = contact.guard == Guard::EmptyScope;
         let reading = Box::pin(async {
@@ -218,10 +219,9 @@ impl<S: Standby + Leases> Claimable<S> {
         // cost a revision, and relies on the lock until the first batch. Another process may have
         // written its last batch after `contact.revision` was read.
         let seen = contact.revision.max(writer.written_at().unwrap_or(0));
-        let must_write = is_first || changed.is_some() || !self.may_defer_fence;
         let record = first_record(&contact, &checkpoint);
         let claiming = Box::pin(async {
-            if !must_write && checkpoint.is_aligned() {
+            if may_defer_fence && !is_first && changed.is_none() && checkpoint.is_aligned() {
                 return writer.remember_record().await.map(|()| seen);
             }
             let writes = first_writes(&options, &status, verified, changed);
@@ -252,7 +252,7 @@ impl<S: Standby + Leases> Claimable<S> {
             auth,
             options,
             txn_ops_max: contact.txn_ops_max,
-            control: self.control,
+            control,
             status,
         };
         Ok(prepare(&mut replica, stop).await?.map(|()| replica))
