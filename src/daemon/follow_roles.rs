@@ -255,7 +255,10 @@ async fn note_divergence(survey: &Survey, end: End, config: &Config) {
         return;
     };
     // Of two standbys, either may be the chosen site after a restore. A promotion marks the other.
-    if survey.contents(end.other()) == Some(Contents::Checkpoint) {
+    if matches!(
+        survey.contents(end.other()),
+        Some(Contents::Checkpoint | Contents::Promoting)
+    ) {
         return;
     }
     match record_divergence(survey, end, standby).await {

@@ -63,4 +63,5 @@ fn a_lost_request_does_not_hide_a_restored_primary() {
 #[test]
 fn no_instance_writes_to_either_of_two_standbys() {
     assert_eq!(run_randomly(575), None);
+    assert_eq!(run_randomly(4888), None);
 }
