@@ -55,6 +55,8 @@ struct Recovery<'a> {
 #[derive(Clone, Copy)]
 struct Missing {
     timeline: Timeline,
+    /// The timeline from which the most can be restored, if one is known.
+    restorable: Option<Timeline>,
     count: u64,
     is_same_history: bool,
 }
@@ -150,6 +152,7 @@ impl Recovery<'_> {
         self.result.recovered += before.distance_to(self.checkpoint.index);
         Ok((self.checkpoint.index < log.last).then(|| Missing {
             timeline: log.timeline,
+            restorable: Some(log.timeline),
             count: self.checkpoint.index.distance_to(log.last),
             is_same_history: true,
         }))
@@ -185,6 +188,7 @@ impl Recovery<'_> {
         let Remainder { timeline, last, .. } = candidate.remainder;
         Ok((!timeline.is_watch() && index < last).then(|| Missing {
             timeline,
+            restorable: candidate.state.and(Some(timeline)),
             count: index.distance_to(last),
             is_same_history: candidate.is_related,
         }))
@@ -240,18 +244,24 @@ impl Recovery<'_> {
             if self.checkpoint.revision != before {
                 self.missing = None;
             } else if !has_learned {
-                self.missing = Some(self.missing_of(furthest));
+                let restorable = match Box::pin(self.archive.last_state(furthest)).await {
+                    Ok(None) => self.missing.and_then(|of_log| of_log.restorable),
+                    // The search for a later state reports a store that has failed.
+                    Ok(Some(_)) | Err(_) => Some(furthest.timeline),
+                };
+                self.missing = Some(self.missing_of(furthest, restorable));
                 return Ok(());
             }
         }
     }
 
-    fn missing_of(&mut self, watched: &Remainder) -> Missing {
+    fn missing_of(&mut self, watched: &Remainder, restorable: Option<Timeline>) -> Missing {
         let revision = Revision(watched.last.0.cast_signed());
         // Clients have seen this revision, whichever history it belongs to.
         self.result.revision = self.result.revision.max(revision);
         Missing {
             timeline: watched.timeline,
+            restorable,
             count: revision.0.abs_diff(self.checkpoint.revision.0),
             is_same_history: watched.is_same_history,
         }
@@ -324,7 +334,7 @@ impl Recovery<'_> {
         };
         let amount = pluralize(missing.count, unit);
         let obstacle = self.obstacle.as_deref().unwrap_or(GAP);
-        let hint = restore_hint(self.clusters, Some(missing.timeline));
+        let hint = restore_hint(self.clusters, missing.restorable);
         let text =
             format!("THE STANDBY LACKS {amount} that the archive has, because {obstacle}{hint}");
         steps.warning("archived-writes-missing", text);
