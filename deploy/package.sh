@@ -30,7 +30,7 @@ examples=(runbooks monitoring kubernetes helm haproxy etcd-syncer.yaml etcd-sync
 install -D -m 644 -t "$tree/$doc" "$deploy"/../{LICENSE,README.md}
 install -D -m 644 -t "$tree/$doc/deploy" "$deploy/Dockerfile"
 cp -r --no-preserve=mode "$deploy/../docs" "$tree/$doc/"
-rm "$tree/$doc/docs/architecture.md"
+rm "$tree/$doc/docs/development/architecture.md"
 for example in "${examples[@]}"; do
   cp -rL --no-preserve=mode "$deploy/$example" "$tree/$doc/deploy/"
 done

@@ -2,7 +2,7 @@
 # are in deploy/kubernetes/components/monitoring and in the Helm chart.
 #
 # Targets with the same `namespace`, `job` and `stream` labels are the instances of one stream; see
-# docs/monitoring.md. `stream` is a target label because passive and starting instances report no
+# docs/guides/monitoring.md. `stream` is a target label because passive and starting instances report no
 # cluster ids, and names such as "default" are unique only within one standby.
 # `runbook` is a file in deploy/runbooks.
 groups:

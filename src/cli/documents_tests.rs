@@ -41,7 +41,7 @@ fn files(paths: &[&str], extension: &str) -> Vec<(PathBuf, String)> {
 /// All words in the operator documentation that start with `prefix`.
 fn named(prefix: &str) -> BTreeSet<String> {
     let mut pages = files(&["README.md", "deploy", "docs"], "md");
-    pages.retain(|(path, _)| !path.ends_with("docs/architecture.md"));
+    pages.retain(|(path, _)| !path.ends_with("docs/development/architecture.md"));
     let is_gap = |c: char| !c.is_ascii_alphanumeric() && c != '_' && c != '-';
     let words = pages.iter().flat_map(|(_, text)| text.split(is_gap));
     let words = words.filter(|word| word.starts_with(prefix) && !word.ends_with(['-', '_']));
@@ -59,7 +59,7 @@ fn options(command: &Command) -> Vec<&Arg> {
 fn the_manual_and_the_help_list_every_exit_code() {
     let rows = EXIT_CODES.map(|(code, meaning)| format!("| {code} | {meaning} |\n"));
     let table = format!("| --- |\n{}\n", rows.concat());
-    assert!(read("docs/exit-codes.md").contains(&table), "{table}");
+    assert!(read("docs/guides/exit-codes.md").contains(&table), "{table}");
     let source = read("src/exit.rs");
     let arms = source.lines().filter_map(|line| line.split_once(" => "));
     let codes: BTreeSet<u8> = arms
@@ -163,7 +163,7 @@ fn options_and_variables_exist() {
 /// A test in `status::metrics` verifies the tables of the metrics page against the code.
 #[test]
 fn metrics_exist() {
-    let listed = read("docs/metrics.md");
+    let listed = read("docs/reference/metrics.md");
     for metric in named("etcd_syncer_") {
         let is_listed = ["`", "{"]
             .iter()

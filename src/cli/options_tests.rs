@@ -12,7 +12,7 @@ use crate::config::{
     StreamArgs, StreamName, TlsArgs,
 };
 
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/options.md");
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/reference/options.md");
 const HEAD: &str = "\
 # Options
 

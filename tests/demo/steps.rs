@@ -62,7 +62,7 @@ pub(crate) async fn run(args: &Args) -> Result<()> {
         "\nThese were switchovers, which need a healthy primary. If the primary is lost, you fail \
          over with\n`etcd-syncer promote`: the latest writes may be lost, and clients must \
          re-list and restart their\nwatches. To try a failover, follow \
-         docs/tutorial.md.\n\nSuccess: the worker kept its watch and its lock, and no \
+         docs/start/tutorial.md.\n\nSuccess: the worker kept its watch and its lock, and no \
          acknowledged write was lost.",
     );
     Ok(())

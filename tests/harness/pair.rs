@@ -182,7 +182,7 @@ impl Pair {
     }
 }
 
-/// Starts two clusters with the certificates, names and logins of `docs/production.md`, and an
+/// Starts two clusters with the certificates, names and logins of `docs/start/production.md`, and an
 /// instance that is in sync. The primary has the key `before`.
 pub async fn secured_pair(version: Version, source: Source, args: &[&str]) -> Result<Pair> {
     let secured = |login| Cluster::builder(version).secured(login);

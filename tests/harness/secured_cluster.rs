@@ -19,7 +19,7 @@ pub enum Login {
     Passwords,
     /// A certificate is needed to connect, and a password to log in.
     Both,
-    /// Cluster A of `docs/production.md`. etcd-syncer logs in with the certificate of [`HOST`],
+    /// Cluster A of `docs/start/production.md`. etcd-syncer logs in with the certificate of [`HOST`],
     /// which it also uses on the peer ports.
     ProductionPrimary,
     /// Cluster B of that guide. It starts without users or auth, and etcd-syncer has a certificate
@@ -31,7 +31,7 @@ pub enum Login {
 pub const PASSWORD: &str = "Vb7-of-the-harness";
 /// etcd-syncer's user, which has the root role.
 pub const SYNCER: &str = "etcd-syncer";
-/// The common name of etcd-syncer's certificates in `docs/production.md`.
+/// The common name of etcd-syncer's certificates in `docs/start/production.md`.
 pub const HOST: &str = "etcd-syncer-host";
 /// The base name of the certificate and key files that etcd-syncer uses on the primary's peer
 /// ports.

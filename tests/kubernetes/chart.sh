@@ -84,7 +84,7 @@ rejects() {
 }
 
 manual_block() {
-  sed -n "/^# $1\$/,/^\`\`\`/p" docs/kubernetes.md | sed '$d'
+  sed -n "/^# $1\$/,/^\`\`\`/p" docs/guides/kubernetes.md | sed '$d'
 }
 
 lint() {

@@ -25,10 +25,10 @@ eventually() {
   done
 }
 
-# Prints the code block of docs/kubernetes.md whose first line is the comment "# $1".
+# Prints the code block of docs/guides/kubernetes.md whose first line is the comment "# $1".
 manual_block() {
-  sed -n "/^# $1\$/,/^\`\`\`/p" "$ROOT/docs/kubernetes.md" | sed '$d' | grep . ||
-    fail "docs/kubernetes.md has no block '$1'"
+  sed -n "/^# $1\$/,/^\`\`\`/p" "$ROOT/docs/guides/kubernetes.md" | sed '$d' | grep . ||
+    fail "docs/guides/kubernetes.md has no block '$1'"
 }
 
 # Arguments: BLOCK [SED-SCRIPT]. Runs a block of the manual.

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 #
-# Tests the image, the chart and the commands of docs/kubernetes.md on a real cluster with three
+# Tests the image, the chart and the commands of docs/guides/kubernetes.md on a real cluster with three
 # nodes. cluster.sh lists the requirements. Each scenario gets a new cluster.
 #
 #   tests/kubernetes/soak.sh ARCHIVE [sites|failover|operations|archive|kustomize|fleet|thousand]...

@@ -105,7 +105,7 @@ fn prometheus_operator_rule_has_the_same_alerts() -> Result<()> {
 fn each_alert_has_a_test_a_runbook_and_documented_metrics() -> Result<()> {
     let read = |name: &str| std::fs::read_to_string(Path::new(DIRECTORY).join(name));
     let (alerts, tests) = (read("alerts.yaml")?, read("alerts_test.yaml")?);
-    let manual = read("../../docs/monitoring.md")?;
+    let manual = read("../../docs/guides/monitoring.md")?;
     for alert in values(&alerts, "alert") {
         let is_tested = values(&tests, "alertname").contains(&alert);
         ensure!(is_tested, "{alert} has no test");
@@ -117,7 +117,7 @@ fn each_alert_has_a_test_a_runbook_and_documented_metrics() -> Result<()> {
     for runbook in runbooks {
         read(&format!("../runbooks/{runbook}")).with_context(|| runbook.to_owned())?;
     }
-    let guide = read("../../docs/metrics.md")?;
+    let guide = read("../../docs/reference/metrics.md")?;
     for text in [&alerts, &read("dashboard.json")?] {
         for (at, _) in text.match_indices("etcd_syncer_") {
             let name = text[at..].split(|c: char| !c.is_ascii_alphanumeric() && c != '_');

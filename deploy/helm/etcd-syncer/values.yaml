@@ -1,13 +1,13 @@
 # The streams, by name. Each takes the same keys as `defaults` and is merged over them: maps are
 # merged, lists and other values are replaced, and null removes an inherited key. In any value,
-# {stream} is replaced with the stream's name. See docs/kubernetes.md.
+# {stream} is replaced with the stream's name. See docs/guides/kubernetes.md.
 streams: {}
 
 defaults:
   # The two clusters, by name. Their records decide which is the primary. Only `endpoints` is required.
   #
   #   paris:
-  #     # The options of a site (docs/configuration.md).
+  #     # The options of a site (docs/reference/configuration.md).
   #     config: {endpoints: "https://10.0.0.1:2379"}
   #     # Secrets as below, mounted at /etc/etcd-syncer-paris-client, -peer and -password.
   #     tls:
@@ -16,10 +16,10 @@ defaults:
   #     password: {secret: "", key: password}
   sites: {}
 
-  # The options of etcd-syncer, as in its configuration file (docs/options.md). `stream` defaults to
+  # The options of etcd-syncer, as in its configuration file (docs/reference/options.md). `stream` defaults to
   # the stream's name. The chart sets the listen and advertise addresses and the data directory.
   # Recommended without `sites`: `standby-peer-urls: auto` and `fence-primary: true`.
-  # For `archive` (docs/archive.md), pass the credentials in `env` or use `serviceAccount`. Without
+  # For `archive` (docs/guides/archive.md), pass the credentials in `env` or use `serviceAccount`. Without
   # `sites` or `standby-endpoints`, the stream only archives, and needs `instances: 1`.
   config: {}
 
@@ -71,7 +71,7 @@ defaults:
     peer: 2390
     status: 2391
 
-  # Enough for a small stream at rest. For a large database, see docs/sizing.md.
+  # Enough for a small stream at rest. For a large database, see docs/reference/sizing.md.
   resources:
     requests:
       cpu: 15m

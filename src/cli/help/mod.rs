@@ -8,7 +8,7 @@ use clap::{Arg, ArgAction, Command};
 use super::PROCESS;
 use summaries::Summary;
 
-/// `docs/exit-codes.md` has the same table.
+/// `docs/guides/exit-codes.md` has the same table.
 pub(super) const EXIT_CODES: [(u8, &str); 17] = [
     (0, "success, or stopped by SIGTERM or SIGINT"),
     (

@@ -121,7 +121,7 @@ mod tests {
     use super::*;
     use crate::status::metrics::row::Samples;
 
-    const GUIDE: &str = include_str!("../../../docs/metrics.md");
+    const GUIDE: &str = include_str!("../../../docs/reference/metrics.md");
 
     /// Generates the guide's tables from the metric definitions.
     fn tables(all: &[(&str, &[Family])]) -> String {
@@ -146,7 +146,7 @@ mod tests {
             let tables = tables(all);
             assert!(
                 GUIDE.contains(&tables),
-                "docs/metrics.md must have these tables:\n\n{tables}"
+                "docs/reference/metrics.md must have these tables:\n\n{tables}"
             );
         }
     }

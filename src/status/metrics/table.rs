@@ -1,5 +1,5 @@
 //! The table of Prometheus metrics: the name and help of each, and how its value is read from the
-//! status page. `docs/metrics.md` must list the same metrics. Pure.
+//! status page. `docs/reference/metrics.md` must list the same metrics. Pure.
 
 use super::row::Samples::{Computed, Path, Paths, Series};
 use super::row::{Family, metric};

@@ -210,7 +210,7 @@ async fn a_flat_file_fails_back_as_the_reference_says() -> Result<()> {
     write_client_data(&old.client().await?).await?;
     wait_same_keys_and_values(&old, &new, PATIENCE).await?;
     let mut operator = Operator::new(&new, &flat_file(&old, &new)?)?;
-    operator.open("docs/configuration.md")?;
+    operator.open("docs/reference/configuration.md")?;
     old.client().await?.user_delete(SYNCER).await?;
     let printed = operator
         .terminal

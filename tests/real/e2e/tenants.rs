@@ -102,7 +102,7 @@ async fn work_as_resident(cluster: &Cluster, name: &str) -> Result<()> {
     Ok(())
 }
 
-/// The procedure of docs/multiple-streams.md.
+/// The procedure of docs/guides/multiple-streams.md.
 async fn move_blue(source: &Cluster, target: &Cluster) -> Result<()> {
     let options = [
         "--include-prefix=/blue/",

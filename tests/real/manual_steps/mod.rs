@@ -24,15 +24,15 @@ struct Page {
 }
 
 const TUTORIAL: Page = Page {
-    path: "docs/tutorial.md",
-    text: include_str!("../../../docs/tutorial.md"),
+    path: "docs/start/tutorial.md",
+    text: include_str!("../../../docs/start/tutorial.md"),
     before: "",
     after: "",
 };
 
 const PRODUCTION: Page = Page {
-    path: "docs/production.md",
-    text: include_str!("../../../docs/production.md"),
+    path: "docs/start/production.md",
+    text: include_str!("../../../docs/start/production.md"),
     before: include_str!("production.sh"),
     after: "after_page",
 };

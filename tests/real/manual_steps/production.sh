@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Sets up what docs/production.md assumes, on one host: a CA for each cluster, and a primary with
+# Sets up what docs/start/production.md assumes, on one host: a CA for each cluster, and a primary with
 # TLS and auth. Shell functions stand in for systemd and for the package's user.
 
 # Every address of the page is local, and every connection comes from etcd-syncer's address.

@@ -1,4 +1,4 @@
-//! Runs the commands of `docs/kubeadm.md` verbatim, with kubeadm on two simulated
+//! Runs the commands of `docs/guides/kubeadm.md` verbatim, with kubeadm on two simulated
 //! machines. The test starts the pods in place of a kubelet, and the control plane consists only of
 //! etcd and the API server.
 
@@ -47,7 +47,7 @@ const KUBELET: &str = "kubeadm init phase kubelet-start --config kubeadm.yaml\n"
 
 /// The guide's shell blocks for one machine, in order.
 fn blocks(machine: &str) -> Vec<String> {
-    let guide = include_str!("../../../docs/kubeadm.md");
+    let guide = include_str!("../../../docs/guides/kubeadm.md");
     let begin = format!("```sh\n# on {machine}\n");
     let blocks = guide.split(&begin).skip(1);
     let blocks = blocks.filter_map(|rest| rest.split("```").next());

@@ -1,4 +1,4 @@
-# All options: docs/options.md
+# All options: docs/reference/options.md
 fence-primary: true
 primary-peer-urls: https://10.0.0.1:2380,https://10.0.0.2:2380,https://10.0.0.3:2380
 listen-peer-url: https://0.0.0.0:2390

@@ -1,5 +1,5 @@
 # Replicates the etcd of this kubeadm cluster. The instances run on the control plane nodes and use
-# kubeadm's certificates. See docs/kubeadm.md.
+# kubeadm's certificates. See docs/guides/kubeadm.md.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: kube-system

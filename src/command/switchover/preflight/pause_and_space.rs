@@ -19,7 +19,7 @@ pub(crate) const SAMPLE_KEYS: usize = 256;
 /// What etcd stores with a key and its value.
 const RECORD_BYTES: u64 = 64;
 
-/// The pause without leased keys, and what each key and each KiB add: see docs/performance.md.
+/// The pause without leased keys, and what each key and each KiB add: see docs/reference/performance.md.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const MICROS_PER_KEY: u64 = 20;
 const MICROS_PER_KIB: u64 = 7;

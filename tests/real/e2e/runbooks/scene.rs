@@ -50,7 +50,7 @@ fn site(name: &str, cluster: &Cluster) -> Result<String> {
 
 /// The manual's hook, with a kubectl that prints its arguments.
 fn hook() -> Result<String> {
-    let blocks = commands("docs/moving-clients.md")?;
+    let blocks = commands("docs/guides/moving-clients.md")?;
     let script = blocks.iter().find(|block| block.starts_with("#!"));
     let script = script.context("the manual has no hook")?;
     Ok(format!("kubectl() {{ echo \"$@\"; }}\n{script}\n"))
