@@ -30,15 +30,19 @@ examples=(runbooks monitoring kubernetes helm haproxy etcd-syncer.yaml etcd-sync
 install -D -m 644 -t "$tree/$doc" "$deploy"/../{LICENSE,README.md}
 install -D -m 644 -t "$tree/$doc/deploy" "$deploy/Dockerfile"
 cp -r --no-preserve=mode "$deploy/../docs" "$tree/$doc/"
-rm "$tree/$doc/docs/development/architecture.md"
 for example in "${examples[@]}"; do
   cp -rL --no-preserve=mode "$deploy/$example" "$tree/$doc/deploy/"
 done
+find "$tree/$doc" -name '*.sh' -exec chmod +x {} +
+# The source tree is not packaged, so links into it become plain text.
+source_link='\[([^]]+)\]\((\.\./)*(src|tests|proto|fixtures|CONTRIBUTING\.md)([/#][^)]*)?\)'
+find "$tree/$doc" -name '*.md' -exec sed -Ei "s,$source_link,\1,g" {} +
 # Earlier versions installed these paths, and configurations refer to them. They are copies, because
 # neither dpkg nor tar replaces a directory with a link.
 cp -r "$tree/$doc"/deploy/{monitoring,kubernetes,haproxy,etcd-syncer.yaml,etcd-syncer.service} "$tree/$doc/"
 cp -r "$tree/$doc/deploy/runbooks" "$tree/$doc/"
-sed -i 's|](\.\./\.\./|](../|g' "$tree/$doc"/runbooks/*.md
+sed -i -e 's|](\.\./\([^.]\)|](../deploy/\1|g' -e 's|](\.\./\.\./|](../|g' \
+  "$tree/$doc"/runbooks/*.md
 "$native" man-pages "$tree/share/man/man1"
 gzip -9n "$tree"/share/man/man1/*
 mkdir -p "$tree"/share/{bash-completion/completions,zsh/site-functions,fish/vendor_completions.d}
@@ -57,8 +61,10 @@ install -D -m 644 -t "$root/etc" "$deploy/etcd-syncer.yaml"
 echo /etc/etcd-syncer.yaml > "$root/DEBIAN/conffiles"
 mv "$tree" "$root/usr"
 mv "$root/usr/$doc"/{LICENSE,copyright}
+sed -i 's|](LICENSE)|](copyright)|' "$root/usr/$doc/README.md"
 mv "$root"/usr/share/zsh/{site-functions,vendor-completions}
-sed -i -e 's|/usr/local/bin/|/usr/bin/|' -e '/^# Needs a user/d' "$root/usr/$unit"
+# The comment above [Unit] explains how to create the user, which postinst does here.
+sed -i -e 's|/usr/local/bin/|/usr/bin/|' -e '/^\[Unit\]/,$!d' "$root/usr/$unit"
 sed -e "s/@VERSION@/$version/" -e "s/@ARCHITECTURE@/$architecture/" \
   -e "s/@SIZE@/$(du -sk "$root" | cut -f1)/" "$deploy/debian/control" > "$root/DEBIAN/control"
 dpkg-deb --root-owner-group -Zgzip -z6 --build "$root" "$out" > /dev/null
