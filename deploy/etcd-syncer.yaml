@@ -5,7 +5,7 @@
 # raft joins the primary as a learner; watch uses only its client API.
 source: raft
 
-# The two clusters. Their records say which is the primary, so this file stays the same after a
+# The two clusters. They record which one is the primary, so this file stays the same after a
 # move. Choose your own names before the first start: they are permanent.
 sites:
   paris:

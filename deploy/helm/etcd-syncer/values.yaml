@@ -71,7 +71,7 @@ defaults:
     peer: 2390
     status: 2391
 
-  # Enough for a small stream at rest. For a large database, see docs/reference/sizing.md.
+  # Enough for a small stream at rest. For a large database, see docs/reference/performance.md.
   resources:
     requests:
       cpu: 15m

@@ -88,7 +88,7 @@ spec:
               port: status
             periodSeconds: 5
             timeoutSeconds: 5
-          # Enough for a small stream at rest. For a large database, see docs/reference/sizing.md.
+          # Enough for a small stream at rest. For a large database, see docs/reference/performance.md.
           resources:
             requests:
               cpu: 15m
