@@ -69,6 +69,29 @@ fn packages_contain_all_files_of_an_installation() -> Result<()> {
             let content = run(directory, &format!("gzip -dcf {prefix}/{file}"))?;
             ensure!(content.contains(text), "{prefix}/{file} lacks {text:?}");
         }
+        check_manual(&directory.join(prefix).join("share/doc/etcd-syncer"))?;
+    }
+    let unit = fs::read_to_string(directory.join("usr/lib/systemd/system/etcd-syncer.service"))?;
+    ensure!(!unit.contains("useradd"), "the package creates the user");
+    Ok(())
+}
+
+/// Fails unless the packaged scripts are executable, and the pages' relative links lead to files.
+fn check_manual(manual: &Path) -> Result<()> {
+    for script in [
+        "deploy/helm/job.sh",
+        "deploy/haproxy/etcd-route.sh",
+        "haproxy/etcd-route.sh",
+    ] {
+        run(manual, &format!("test -x {script}"))?;
+    }
+    for page in run(manual, "find . -name '*.md'")?.lines() {
+        let path = manual.join(page);
+        for link in fs::read_to_string(&path)?.split("](").skip(1) {
+            let target = link.split([')', '#']).next().unwrap_or_default();
+            let exists = target.contains("://") || path.with_file_name(target).exists();
+            ensure!(exists, "{page} links to the missing {target}");
+        }
     }
     Ok(())
 }

@@ -154,10 +154,12 @@ fn in_message(text: &str) -> Vec<String> {
     parts.collect()
 }
 
-/// Finds commands in the code blocks and code spans of a Markdown page.
+/// Finds commands in the code blocks and code spans of a Markdown page. Skips shown output,
+/// whose commands are collected from the messages.
 fn on_page(page: &str) -> Vec<String> {
     let (mut code, mut prose) = (String::new(), String::new());
     let mut is_code = false;
+    let mut is_output = false;
     for line in page.lines() {
         let is_fence = line.trim_start().starts_with("```");
         is_code ^= is_fence;
@@ -165,7 +167,9 @@ fn on_page(page: &str) -> Vec<String> {
             true => &mut code,
             false => &mut prose,
         };
-        if !is_fence {
+        if is_fence {
+            is_output = matches!(line.trim(), "```text" | "```console");
+        } else if !is_output {
             *text += line;
             *text += "\n";
         }
@@ -179,7 +183,7 @@ fn on_page(page: &str) -> Vec<String> {
 
 /// Returns the lines that start with etcdctl, etcdutl or etcd-syncer, with continuation lines
 /// joined.
-fn on_lines(text: &str) -> Vec<String> {
+pub(crate) fn on_lines(text: &str) -> Vec<String> {
     let text = text.replace("\\\n", " ");
     let is_command = |line: &&str| {
         let program = line.split_whitespace().next().unwrap_or_default();
@@ -194,7 +198,7 @@ fn in_one_line(text: &str) -> String {
 
 /// Returns the path and text of the README, and of each Markdown or YAML file under `deploy` and
 /// `docs`.
-fn pages() -> Result<Vec<(String, String)>> {
+pub(crate) fn pages() -> Result<Vec<(String, String)>> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut left = ["README.md", "deploy", "docs"]
         .map(|name| root.join(name))

@@ -301,8 +301,11 @@ async fn administer(version: Version, documented: &[DocumentedCommand]) -> Resul
         } = &documented.shape;
         *program != SYNCER && scene.is_suggested(subcommand)
     });
-    let expected =
-        expected.filter(|documented| !manual_steps::runs(&documented.place, &documented.text));
+    // The scenarios use one etcd version, so they do not cover the commands in messages.
+    let in_scenarios = manual_steps::commands_run()?;
+    let expected = expected.filter(|documented| {
+        documented.place.starts_with("src/") || !in_scenarios.contains(&documented.text)
+    });
     scene.operator.assert_covered(expected)
 }
 

@@ -2,7 +2,7 @@
 //! command that no test runs. `collect` finds the commands and `shape` normalizes them; `etcdctl`
 //! runs those of etcdctl and etcdutl on each etcd version, and `syncer` those of etcd-syncer.
 
-mod collect;
+pub(super) mod collect;
 mod etcdctl;
 mod shape;
 mod syncer;

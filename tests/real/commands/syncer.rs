@@ -353,7 +353,7 @@ impl Scene<'_> {
             .terminal
             .run("etcd-syncer resync", "no\n")
             .await;
-        ensure!(declined.is_err_and(|it| it.to_string().contains("resync cancelled")));
+        ensure!(declined.is_err_and(|error| error.to_string().contains("resync cancelled")));
         self.run("etcd-syncer resync", &[]).await?;
         let exit = syncer.wait_exit(PATIENCE).await?;
         ensure!(exit.code() == Some(18), "{exit}");
@@ -410,7 +410,8 @@ async fn commands_of_etcd_syncer_are_executed() -> Result<()> {
     let expected = documented
         .iter()
         .filter(|documented| documented.shape.program == SYNCER);
-    let expected =
-        expected.filter(|documented| !manual_steps::runs(&documented.place, &documented.text));
+    let in_scenarios = manual_steps::commands_run()?;
+    let shapes = in_scenarios.iter().filter_map(|text| Shape::of(text));
+    scene.operator.covered.extend(shapes);
     scene.operator.assert_covered(expected)
 }

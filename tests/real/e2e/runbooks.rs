@@ -35,6 +35,10 @@ async fn the_failover_and_rebuild_runbooks_work() -> Result<()> {
     operator.run("etcd-syncer promote --abort").await?;
     let rehearsed = operator.run("etcd-syncer drill").await?;
     ensure!(rehearsed.contains("This was a rehearsal"), "{rehearsed}");
+    operator.wait_for_status("berlin *standby").await?;
+    operator
+        .run_etcdctl(&scene.paris, "endpoint health")
+        .await?;
     scene.paris.kill_all()?;
     let printed = operator.run("etcd-syncer promote --to berlin").await?;
     ensure!(printed.contains("now accepts writes."), "{printed}");
@@ -79,6 +83,7 @@ async fn the_switchover_and_rejoin_runbooks_work() -> Result<()> {
     ensure!(refused.is_err(), "the old primary accepts writes");
     let printed = scene.operator.run("etcd-syncer rejoin paris").await?;
     ensure!(printed.contains("Replication is running"), "{printed}");
+    scene.operator.wait_for_status("^in sync *yes").await?;
     scene.assert_replicates(&scene.berlin, &scene.paris).await?;
 
     let printed = scene
@@ -100,13 +105,13 @@ async fn the_runbook_for_undecided_roles_works() -> Result<()> {
     scene.berlin.rebuild().await?;
     scene.open("roles-undecided.md").await?;
     let operator = &mut scene.operator;
-    let status = "etcd-syncer status | grep 'berlin *undecided *empty'";
-    operator.repeat_until_success(status).await?;
+    operator.wait_for_status("berlin *undecided *empty").await?;
     let printed = operator
         .run("etcd-syncer promote --to paris --as-is")
         .await?;
     assert_hook_moved(&printed, "berlin", "paris")?;
     operator.run("etcd-syncer rejoin berlin").await?;
+    operator.wait_for_status("^in sync *yes").await?;
     scene.assert_replicates(&scene.paris, &scene.berlin).await?;
     ensure!(read(&scene.berlin, "held").await?.is_some());
     scene.operator.assert_all_run()
@@ -130,6 +135,9 @@ async fn the_restore_runbook_works() -> Result<()> {
         .run(&format!("{EXPORT}\netcd-syncer restore restored.db"))
         .await?;
     scene.paris.restore(&directory.join("restored.db")).await?;
+    operator
+        .run_etcdctl(&scene.paris, "endpoint health")
+        .await?;
     operator
         .run("etcd-syncer promote --to paris --as-is")
         .await?;
@@ -160,14 +168,8 @@ async fn the_removal_runbook_works() -> Result<()> {
     operator.run("etcd-syncer detach").await?;
     ensure!(scene.berlin.member_list().await?.len() == 1);
     operator.run("etcd-syncer promote --forget").await?;
-    let delete = "etcdctl --endpoints \"$PRIMARY\" del --prefix -- -etcd-syncer-meta-/STREAM/";
-    let login = scene.berlin.security().context("no TLS")?.etcdctl_args();
-    let delete = operator.take(delete)?.replace("STREAM", STREAM);
-    let delete = delete.replace(" del ", &format!(" {} del ", login.join(" ")));
-    operator
-        .terminal
-        .export("PRIMARY", scene.berlin.endpoints());
-    operator.terminal.run(&delete, "").await?;
+    let delete = "del --prefix -- -etcd-syncer-meta-/STREAM/";
+    operator.run_etcdctl(&scene.berlin, delete).await?;
     let mut client = scene.berlin.client().await?;
     let left = client
         .get("-etcd-syncer", Some(GetOptions::new().with_prefix()))
@@ -183,7 +185,8 @@ fn flat_file(primary: &Cluster, standby: &Cluster) -> Result<String> {
         .zip(standby.security())
         .context("no TLS")?;
     // `--reverse` adds 100 to both ports.
-    let (peer, status) = (free_port()? - 100, free_port()? - 100);
+    let peer = free_port()? - 100;
+    let status = free_port()? - 100;
     let mut text = format!(
         "stream: {STREAM}\ndata-dir: .\n\
          advertise-peer-url: https://127.0.0.1:{peer}\nlisten-status: 127.0.0.1:{status}\n\

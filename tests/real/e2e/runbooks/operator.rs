@@ -4,7 +4,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 
-use crate::harness::{Cluster, PASSWORD, PATIENCE, Terminal, eventually};
+use crate::harness::{Cluster, PASSWORD, PATIENCE, STREAM, Terminal, eventually};
 
 const CONFIG: &str = "etcd-syncer.yaml";
 
@@ -68,6 +68,27 @@ impl Operator {
     pub(super) async fn run(&mut self, command: &str) -> Result<String> {
         let command = self.take(command)?;
         self.enter(&command).await
+    }
+
+    /// Repeats the page's `etcd-syncer status` until a line of its output matches `pattern`.
+    pub(super) async fn wait_for_status(&mut self, pattern: &str) -> Result<()> {
+        let status = self.take("etcd-syncer status")?;
+        self.repeat_until_success(&format!("{status} | grep '{pattern}'"))
+            .await?;
+        Ok(())
+    }
+
+    /// Runs the page's `etcdctl` command with these `arguments`, and adds the login of `primary`.
+    pub(super) async fn run_etcdctl(&mut self, primary: &Cluster, arguments: &str) -> Result<()> {
+        let command = self.take(&format!("etcdctl --endpoints \"$PRIMARY\" {arguments}"))?;
+        let login = primary.security().context("no TLS")?.etcdctl_args();
+        let command =
+            command
+                .replace("STREAM", STREAM)
+                .replacen(' ', &format!(" {} ", login.join(" ")), 1);
+        self.terminal.export("PRIMARY", primary.endpoints());
+        self.terminal.run(&command, "").await?;
+        Ok(())
     }
 
     pub(super) fn take(&mut self, command: &str) -> Result<String> {

@@ -1,0 +1,69 @@
+# shellcheck shell=bash
+# Loses keys, the archive's store, both clusters, and a new primary. Then removes etcd-syncer.
+
+export ETCD_SYNCER_TEST_MARGIN=200 PRIMARY=http://10.0.0.1:2379
+start_site paris
+for key in a b c; do at_site paris put "/app/$key" good; done
+start_pair "archive: file://$PWD/var/lib/archive"
+
+wait_archived() {
+  eventually prints "at revision $1," etcd-syncer restore --force trial.db
+}
+
+page deploy/runbooks/undo.md
+wait_archived 4
+at_site paris del --prefix /app/
+wait_archived 5
+run_section "1. Find the deletion"
+run_section "2. Undo the deletion"
+at_site paris put /app/a wrong
+at_site paris put /app/a bad
+wait_archived 8
+run_block "--changes"
+wait_archived 9
+
+page deploy/runbooks/archive-stale.md
+# A running instance could create the directory again between two of these commands.
+signal_syncer STOP
+mv var/lib/archive moved-archive
+touch var/lib/archive
+signal_syncer CONT
+at_site paris put /app/b later
+run_block "status" until_prints "^WARNING +cannot write to the archive"
+signal_syncer STOP
+rm var/lib/archive
+mv moved-archive var/lib/archive
+signal_syncer CONT
+wait_archived 10
+run_block "etcd-syncer archive"
+
+page deploy/runbooks/restore.md
+stop_syncer
+kill_site paris
+kill_site berlin
+run_block "restore restored.db"
+restore_site paris restored.db
+run_page
+prints later at_site paris get /app/b
+start_syncer
+etcd-syncer seed --to berlin seed.db
+restore_site berlin seed.db
+etcd-syncer rejoin berlin 2>&1
+wait_in_sync
+
+page deploy/runbooks/roles-undecided.md
+etcd-syncer switch --to berlin 2>&1
+kill_site berlin
+rm -r berlin.etcd
+start_site berlin
+run_block "export"
+run_block "status" until_prints "^berlin +undecided +empty"
+run_block "--as-is"
+run_block "rejoin"
+run_block "status" until_prints "^in sync +yes"
+
+page deploy/runbooks/remove.md
+stop_syncer
+replace STREAM default
+run_page
+test -z "$(at_site paris get --prefix --keys-only -- -etcd-syncer)"
