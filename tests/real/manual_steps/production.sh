@@ -1,6 +1,6 @@
 # shellcheck shell=bash
-# Sets up what docs/start/production.md assumes, on one host: a CA for each cluster, and a primary with
-# TLS and auth. Shell functions stand in for systemd and for the package's user.
+# Sets up what docs/start/production.md assumes, on one host: a CA for each cluster, and a primary
+# with TLS and auth. Shell functions stand in for systemd and for the package's user.
 
 # Every address of the page is local, and every connection comes from etcd-syncer's address.
 ip address add 10.1.0.9/32 dev lo
@@ -113,3 +113,8 @@ admin paris 10.0.0 member remove "$probe"
 admin paris 10.0.0 user add "root:$ROOT_PASSWORD"
 admin paris 10.0.0 user grant-role root root
 admin paris 10.0.0 auth enable
+
+page docs/start/production.md
+run_page
+after_page
+test "$(stat -c %a etc/etcd-syncer/berlin-password)" = 600
