@@ -46,9 +46,10 @@ step() {
     *) return 1 ;;
   esac
   unfinished_output=
-  # Whether a log line appears depends on the machine's speed.
+  # Whether a log or progress line appears depends on the machine's speed.
   sed -E "s#$top/(etc|var)/#/\1/#g; s#$top#/root#g; s/Type yes: /&yes\n/" "$step_file.raw" |
-    sed -E '/^[0-9T:.-]+Z +(INFO|WARN) /d; /^\{"level":/d' > "$step_file.out"
+    sed -E '/^[0-9T:.-]+Z +(INFO|WARN) /d; /^\{"level":/d; /^still .* elapsed\)$/d' \
+      > "$step_file.out"
   { echo "=== $2"; cat "$step_file.sh" "$step_file.out"; } >> "${TRANSCRIPT:-/dev/null}"
 }
 
