@@ -6,19 +6,20 @@ use std::path::Path;
 
 use tempfile::NamedTempFile;
 
-use crate::exit::{Cause, Fatal, with_causes};
+use crate::exit::{Cause, Fatal};
 use crate::snapshot::bbolt::PageSource;
 use crate::snapshot::{self, DbFile};
+use crate::text::{ToMessage, message};
 
 const BUFFER_BYTES: usize = 1 << 20;
 
 /// Fails if `output` exists, unless `overwrite` is set.
 pub(super) fn check(output: &Path, overwrite: bool) -> Result<(), Fatal> {
     if !overwrite && output.symlink_metadata().is_ok() {
-        let message = format!(
-            "{} already exists; hint: specify another file, or overwrite it with --force",
-            output.display()
-        );
+        let message = message![
+            format!("{} already exists", output.display()),
+            hint = "specify another file, or overwrite it with --force"
+        ];
         return Err(Fatal::new(Cause::Usage, message));
     }
     Ok(())
@@ -31,7 +32,7 @@ pub(super) fn unnamed(output: &Path) -> Result<File, Fatal> {
 
 /// Writes a database, followed by the hash that `etcdutl snapshot restore` expects at
 /// the end of a saved snapshot. Returns the file's size in bytes.
-pub(super) fn write<E: std::error::Error + From<io::Error>>(
+pub(super) fn write<E: ToMessage + From<io::Error>>(
     output: &Path,
     overwrite: bool,
     database: impl FnOnce(BufWriter<&File>) -> Result<(), E>,
@@ -42,7 +43,10 @@ pub(super) fn write<E: std::error::Error + From<io::Error>>(
         let out = BufWriter::with_capacity(BUFFER_BYTES, file);
         database(out)?;
         let database = DbFile::of(file.try_clone()?)?;
-        file.write_all(&snapshot::hash(&database, database.size()).map_err(io::Error::other)?)?;
+        file.write_all(
+            &snapshot::hash(&database, database.size())
+                .map_err(|error| io::Error::other(error.to_message()))?,
+        )?;
         file.sync_all()?;
         let persisted = if overwrite {
             partial.persist(output)
@@ -56,8 +60,8 @@ pub(super) fn write<E: std::error::Error + From<io::Error>>(
     written().map_err(|error| failed(output, &error))
 }
 
-pub(super) fn failed(output: &Path, error: &dyn std::error::Error) -> Fatal {
-    let message = format!("cannot write {}: {}", output.display(), with_causes(error));
+pub(super) fn failed(output: &Path, error: &impl ToMessage) -> Fatal {
+    let message = message![format!("cannot write {}: ", output.display()), error];
     Fatal::new(Cause::Failed, message)
 }
 

@@ -16,6 +16,7 @@ use crate::pipeline::{HistoryPolicy, liveness_probe, reserved};
 use crate::replica::{self, RevisionMode, Signal};
 use crate::source;
 use crate::standby::{EtcdStandby, Leases as _, Standby as _, lock_lease_id};
+use crate::text::{Message, message};
 
 /// How long the checkpoint may stay unchanged before the standby has reached the goal.
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -58,21 +59,23 @@ pub(crate) async fn source_traits(
 pub(crate) async fn request_poll(
     standby: &mut EtcdStandby,
     stream: &str,
-) -> Result<Option<String>, Fatal> {
+) -> Result<Option<Message>, Fatal> {
     Signal::Poll.raise(standby, stream).await?;
     let what = "waiting for etcd-syncer to poll the primary's users";
     log_if_slow(what, wait_for_poll(standby, stream)).await
 }
 
-async fn wait_for_poll(standby: &mut EtcdStandby, stream: &str) -> Result<Option<String>, Fatal> {
+async fn wait_for_poll(standby: &mut EtcdStandby, stream: &str) -> Result<Option<Message>, Fatal> {
     let began = Instant::now();
     while Signal::Poll.renew(standby, stream).await?
         && source_traits(standby, stream).await?.polls_users_and_leases
     {
         if began.elapsed() > POLLED_WITHIN || !standby.is_granted(lock_lease_id(stream)).await? {
-            let why = "the standby is not replicating: no etcd-syncer instance is watching the \
-                       primary; hint: see `etcd-syncer status`";
-            return Ok(Some(why.to_owned()));
+            let why = message![
+                "the standby is not replicating: no etcd-syncer instance is watching the primary",
+                hint = "see `etcd-syncer status`"
+            ];
+            return Ok(Some(why));
         }
         tokio::time::sleep(SIGNAL_CHECK_EVERY).await;
     }
@@ -119,9 +122,10 @@ pub(crate) async fn wait_for_goal(
     standby: &mut EtcdStandby,
     stream: &str,
     goal: Goal,
-) -> Result<Option<String>, Fatal> {
+) -> Result<Option<Message>, Fatal> {
     let began = Instant::now();
-    let (mut written, mut request) = ((0, began), CheckpointRequest::new(stream));
+    let mut written = (0, began);
+    let mut request = CheckpointRequest::new(stream);
     loop {
         let (checkpoint, revision) = checkpoint(standby, stream).await?;
         let is_reached = match goal {
@@ -148,7 +152,7 @@ pub(crate) async fn wait_for_goal(
     }
 }
 
-fn lag_message(checkpoint: &Checkpoint, goal: Goal) -> String {
+fn lag_message(checkpoint: &Checkpoint, goal: Goal) -> Message {
     let positions = match goal {
         Goal::Entry(_, index) => format!("index {}, and the primary at {index}", checkpoint.index),
         Goal::Revision(revision) => format!(
@@ -157,13 +161,14 @@ fn lag_message(checkpoint: &Checkpoint, goal: Goal) -> String {
         ),
     };
     match checkpoint.phase {
-        Phase::Streaming => format!(
-            "the standby is not catching up: it is at {positions}; hint: check that etcd-syncer is \
-             running, with `etcd-syncer status`"
-        ),
-        Phase::Installing { .. } => "the standby is not ready: a snapshot of the primary is being \
-                                     installed; hint: see `etcd-syncer status`"
-            .to_owned(),
+        Phase::Streaming => message![
+            "the standby is not catching up: it is at {positions}",
+            hint = "check that etcd-syncer is running, with `etcd-syncer status`"
+        ],
+        Phase::Installing { .. } => message![
+            "the standby is not ready: a snapshot of the primary is being installed",
+            hint = "see `etcd-syncer status`"
+        ],
     }
 }
 

@@ -44,7 +44,7 @@ pub async fn restore(
     output_file::check(output, overwrite)?;
     // Reports an unusable directory before the download.
     output_file::unnamed(output)?;
-    let (past, at) = Box::pin(reader.state_at(target)).await?;
+    let (past, at) = reader.state_at(target).await?;
     let unarchived = Timestamp::now().since(reader.revision_bound_at).as_millis();
     let unarchived = i64::try_from(unarchived * REVISIONS_PER_MILLISECOND).unwrap_or_default();
     let bump_revision = reader

@@ -38,7 +38,8 @@ impl AttachOptions {
                 "cannot add a learner: no client connection to the primary",
             ));
         };
-        let (urls, since) = (self.learner_urls(), Instant::now());
+        let urls = self.learner_urls();
+        let since = Instant::now();
         let member = self.add_with(&open.cluster, urls).await?;
         let voters = primary.voters.iter().map(|voter| voter.member.id);
         let voters: Vec<MemberId> = voters.collect();
@@ -71,7 +72,7 @@ impl AttachOptions {
 
     /// The id of the learner that has this instance's advertised URL, if the primary lists one.
     async fn find_learner(&self) -> Option<MemberId> {
-        match Box::pin(find_own_learner(&self.peers)).await {
+        match find_own_learner(&self.peers).await {
             Ok(Lookup::Found(found)) => Some(found.identity.us),
             Ok(Lookup::NotListed { .. }) | Err(_) => None,
         }

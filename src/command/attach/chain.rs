@@ -7,7 +7,7 @@ use crate::text::Escape as _;
 
 /// A standby keeps its primary's leases only in its ledger, which is not replicated.
 pub(super) async fn check(primary: &Cluster, report: &mut Checklist<'_>) {
-    let streams = match Box::pin(stored_streams(primary)).await {
+    let streams = match stored_streams(primary).await {
         Ok(streams) => streams,
         // The user of a watch may have permissions for a prefix only.
         Err(failure) if failure.is_permission_denied() => return,

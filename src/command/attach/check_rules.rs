@@ -189,7 +189,8 @@ mod tests {
 
     #[test]
     fn alarm_remedy_distinguishes_freeze_corruption_and_no_space() {
-        let (full, damaged) = (AlarmType::Nospace, AlarmType::Corrupt);
+        let full = AlarmType::Nospace;
+        let damaged = AlarmType::Corrupt;
         for (is_frozen, kinds, words) in [
             (true, &[full, damaged][..], "do not clear these alarms"),
             (false, &[full, damaged], "replace it"),

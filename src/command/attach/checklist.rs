@@ -2,7 +2,7 @@
 //! command line to print. Pure.
 
 use crate::etcd::command_hints::Connections;
-use crate::text::{Message, ToMessage};
+use crate::text::{Message, ToMessage, message};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
 #[serde(rename_all = "snake_case")]
@@ -50,6 +50,15 @@ impl Check {
     pub fn is_error(&self) -> bool {
         self.outcome == CheckOutcome::Error
     }
+}
+
+/// Separates the messages by semicolons. Each is followed by its own hints.
+pub(super) fn joined(messages: &[Message]) -> Message {
+    messages
+        .iter()
+        .cloned()
+        .reduce(|earlier, next| message![earlier, "; ", next])
+        .unwrap_or_default()
 }
 
 pub(super) struct Checklist<'a> {

@@ -11,7 +11,7 @@ use crate::config::ClusterConfig;
 use crate::etcd::ids::{MemberId, as_text};
 use crate::etcd::member::Member;
 use crate::exit::{Cause, Fatal};
-use crate::text::Escape as _;
+use crate::text::{Escape as _, Message, message};
 use crate::tls::Target;
 
 const CONNECTS_WITHIN: Duration = Duration::from_secs(2);
@@ -39,7 +39,7 @@ pub struct FoundLearner {
 impl DetachOptions {
     /// Finds the learner, or returns `None` if the primary has none.
     pub async fn find(&self) -> Result<Option<FoundLearner>, Fatal> {
-        let cluster = Box::pin(self.primary.connect(Role::PRIMARY)).await?;
+        let cluster = self.primary.connect(Role::PRIMARY).await?;
         let members = cluster.member_list().await?;
         let chosen = choose(&members, self.member, self.url.as_deref());
         let chosen = chosen.map_err(|why| Fatal::new(Cause::Usage, why))?;
@@ -63,7 +63,7 @@ impl DetachOptions {
     /// # Errors
     /// If the learner has become a voter in the meantime, or the primary rejects the request.
     pub async fn remove(&self, found: &FoundLearner) -> Result<(), Fatal> {
-        let cluster = Box::pin(self.primary.connect(Role::PRIMARY)).await?;
+        let cluster = self.primary.connect(Role::PRIMARY).await?;
         let members = cluster.member_list().await?;
         // The learner may have been promoted since it was found.
         let still = choose(&members, Some(found.member), None);
@@ -77,25 +77,27 @@ fn choose<'a>(
     members: &'a [Member],
     id: Option<MemberId>,
     url: Option<&str>,
-) -> Result<Option<(&'a Member, bool)>, String> {
+) -> Result<Option<(&'a Member, bool)>, Message> {
     let has_url = |member: &&Member| url.is_some_and(|url| member.has_peer_url(url));
     let named = match id {
         Some(id) => {
             let named = members.iter().find(|member| member.id == id);
-            Some(named.ok_or_else(|| format!("the primary has no member {id}"))?)
+            Some(named.ok_or_else(|| message!["the primary has no member {id}"])?)
         }
         None => members.iter().find(has_url),
     };
     if let Some(member) = named {
         let id = member.id;
         if !member.is_learner {
-            return Err(format!(
-                "member {id} ({:?}) is a voter, and detach never removes voters, because that \
-                 changes how many failures the primary tolerates; hint: if this is \
-                 etcd-syncer's learner (it has no name) and was promoted by mistake, see the \
-                 runbook promoted-to-voter.md",
-                member.name.escaped()
-            ));
+            return Err(message![
+                format!(
+                    "member {id} ({:?}) is a voter, and detach never removes voters, because that \
+                     changes how many failures the primary tolerates",
+                    member.name.escaped()
+                ),
+                hint = "if this is etcd-syncer's learner (it has no name) and was promoted by \
+                        mistake, see the runbook promoted-to-voter.md"
+            ]);
         }
         return Ok(Some((member, true)));
     }
@@ -104,10 +106,13 @@ fn choose<'a>(
         .iter()
         .filter(|member| member.is_learner && member.name.is_empty());
     match (learners.next(), learners.next()) {
-        (Some(one), Some(other)) => Err(format!(
-            "the primary has several learners, such as {} and {}; hint: select one with --member",
-            one.id, other.id
-        )),
+        (Some(one), Some(other)) => Err(message![
+            format!(
+                "the primary has several learners, such as {} and {}",
+                one.id, other.id
+            ),
+            hint = "select one with --member"
+        ]),
         (one, _) => Ok(one.map(|one| (one, false))),
     }
 }
@@ -159,7 +164,7 @@ mod tests {
             let found = chosen.map(|found| found.map(|(member, certain)| (member.id.0, certain)));
             match (found, expected) {
                 (Err(why), Err(words)) => assert!(why.contains(words), "{why}"),
-                (found, expected) => assert_eq!(found, expected.map_err(str::to_owned)),
+                (found, expected) => assert_eq!(found, expected.map_err(Message::from)),
             }
         }
     }

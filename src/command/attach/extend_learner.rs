@@ -51,7 +51,7 @@ impl Extension {
             .count();
         let replacement = if learner_use::ran_without_standby(config, primary, learner.id).await {
             Some(Replacement::RanWithoutStandby)
-        } else if Box::pin(learner_use::is_ahead_of_site(config, primary, learner.id)).await {
+        } else if learner_use::is_ahead_of_site(config, primary, learner.id).await {
             Some(Replacement::AheadOfStandby)
         } else if urls.len() > learner.peer_urls.len() {
             (safe < voters).then_some(Replacement::UpdateMakesVoter)
@@ -93,13 +93,14 @@ impl AttachOptions {
     pub async fn extend(&self, known: &Preflight, extension: &Extension) -> Result<Added, Fatal> {
         let no_client = || Fatal::new(Cause::Failed, "no client connection to the primary");
         let cluster = &known.connection.as_ref().ok_or_else(no_client)?.cluster;
-        let (mut member, urls) = (extension.member, extension.urls.clone());
+        let mut member = extension.member;
+        let urls = extension.urls.clone();
         if extension.replacement.is_some() {
             cluster.remove_member(member).await?;
             let adding = self.add_with(cluster, &urls).await;
             member = adding.map_err(|error| {
-                error.followed_by(format!(
-                    "; hint: the old learner was removed: run this command again with \
+                error.with_hint(format!(
+                    "the old learner was removed: run this command again with \
                      --replica-peer-urls={}",
                     crate::text::shell_word(&urls.join(","))
                 ))

@@ -126,7 +126,8 @@ fn check_free_slot(primary: &PrimaryMembers, report: &mut Checklist<'_>) {
     let remedy = if other.name.is_empty() {
         message![
             "that learner is not known to belong to this stream. If it does, list its URL in \
-             --replica-peer-urls; hint: if its instance no longer exists, run ",
+             --replica-peer-urls",
+            hint = "if its instance no longer exists, run ",
             Command::syncer("detach").option("member", other.id),
             " to remove it"
         ]

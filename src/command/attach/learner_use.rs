@@ -76,7 +76,7 @@ pub(super) async fn ran_without_standby(
     if data_dir::is_in_use(&config.data_dir) {
         return false;
     }
-    let evidence = Box::pin(ArchiveEvidence::collect(config, primary, learner)).await;
+    let evidence = ArchiveEvidence::collect(config, primary, learner).await;
     evidence.is_some_and(|evidence| evidence.shows_other_use())
 }
 

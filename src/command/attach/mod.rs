@@ -64,20 +64,20 @@ pub struct Preflight {
 impl AttachOptions {
     /// Runs all preflight checks. `show` is called with each result.
     pub async fn preflight(&self, show: &mut dyn FnMut(&Check)) -> Preflight {
-        let (config, mut report) = (
-            &self.config,
-            Checklist::new(self.config.connections(), show),
-        );
+        let config = &self.config;
+        let mut report = Checklist::new(self.config.connections(), show);
         self.check_other_urls(&mut report);
-        let met = Box::pin(PrimaryMembers::query(config, &self.peers, &mut report)).await;
+        let met = PrimaryMembers::query(config, &self.peers, &mut report).await;
         let primary = report.passed(met);
-        let (mut open, mut door, mut extension) = (None, None, None);
+        let mut open = None;
+        let mut door = None;
+        let mut extension = None;
         if let Some(primary) = &primary {
             let urls = self.learner_urls();
-            let learner = Box::pin(extend_learner::find(config, primary, urls)).await;
+            let learner = extend_learner::find(config, primary, urls).await;
             if let Some(learner) = learner {
                 let planning = Extension::plan(config, primary, learner, urls);
-                extension = Box::pin(planning).await;
+                extension = planning.await;
             }
             let has_sites = config
                 .primary
@@ -85,7 +85,7 @@ impl AttachOptions {
                 .and_then(ClusterConfig::site)
                 .is_some();
             learner_checks::check(primary, learner, extension.as_ref(), has_sites, &mut report);
-            let opened = Box::pin(PrimaryConnection::connect(config, primary, &mut report)).await;
+            let opened = PrimaryConnection::connect(config, primary, &mut report).await;
             open = report.passed(opened);
             if let Some(open) = &open {
                 platform::check(&open.cluster, &primary.members, &mut report).await;
@@ -93,20 +93,15 @@ impl AttachOptions {
             }
             // Reachability is tested only if the learner has not been added yet.
             if primary.learner_id.is_none() {
-                let checked = Box::pin(reachability::check(
-                    &self.peers,
-                    has_sites,
-                    primary,
-                    &mut report,
-                ))
-                .await;
+                let checked =
+                    reachability::check(&self.peers, has_sites, primary, &mut report).await;
                 door = report.passed(checked).flatten();
             }
         }
         let used_bytes = open.as_ref().map(|open| open.used_bytes);
         data_dir::check(config, used_bytes, &mut report);
         let cluster = open.as_ref().map(|open| &open.cluster);
-        Box::pin(archive::check(config, cluster, &mut report)).await;
+        archive::check(config, cluster, &mut report).await;
         if let Some(primary) = &primary {
             if let Some(standby) = &config.standby {
                 let replacement = extension.as_ref().and_then(|change| change.replacement);
@@ -117,7 +112,7 @@ impl AttachOptions {
                 let learner = primary.learner_id.filter(|_| !is_replaced);
                 let checking =
                     standby::check(config, standby, primary, learner, used_bytes, &mut report);
-                Box::pin(checking).await;
+                checking.await;
             }
             // Measuring the write rate takes seconds, so skip it after an error.
             if let Some(open) = open.as_ref().filter(|_| !report.has_errors()) {

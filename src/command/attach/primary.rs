@@ -11,7 +11,7 @@ use itertools::Itertools as _;
 use tokio::time::Instant;
 
 use super::check_rules;
-use super::checklist::{Check, Checklist};
+use super::checklist::{Check, Checklist, joined};
 use crate::client::{Cluster, MemberClients, Role};
 use crate::config::{ClusterConfig, Config, RaftSettings};
 use crate::etcd::auth_session::AuthSession;
@@ -26,7 +26,7 @@ use crate::peer::member_queries;
 use crate::pipeline::plan::auth::StandbyLogin;
 use crate::pipeline::resolve::Rules;
 use crate::source::raft::find_own_learner;
-use crate::text::{Command, Escape as _, Side, message};
+use crate::text::{Command, Escape as _, Message, Side, message};
 
 /// The timeout for a member's response.
 pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -65,7 +65,7 @@ impl PrimaryMembers {
         report: &mut Checklist<'_>,
     ) -> Result<Self, Check> {
         let asking = find_own_learner(peers);
-        let (cluster, members, us) = match Box::pin(asking).await {
+        let (cluster, members, us) = match asking.await {
             Ok(Lookup::Found(found)) => {
                 let identity = found.identity;
                 (identity.cluster, found.members, Some(identity.us))
@@ -95,8 +95,9 @@ impl PrimaryMembers {
         self.voters.iter().map(|voter| voter.version).min()
     }
 
-    fn check_members(&self, silent: &[String], report: &mut Checklist<'_>) {
-        let (cluster, count) = (self.cluster, self.voters.len());
+    fn check_members(&self, silent: &[Message], report: &mut Checklist<'_>) {
+        let cluster = self.cluster;
+        let count = self.voters.len();
         if silent.is_empty() {
             let voters = pluralize(count, "voter");
             return report.ok(
@@ -104,10 +105,10 @@ impl PrimaryMembers {
                 format!("reached {voters} of cluster {cluster}; none is missing"),
             );
         }
-        let found = format!(
-            "some members of cluster {cluster} do not respond: {}",
-            silent.join("; ")
-        );
+        let found = message![
+            "some members of cluster {cluster} do not respond: ",
+            joined(silent)
+        ];
         let remedy =
             "restore these members first: changing the membership of a degraded cluster is unsafe";
         let needs_all = self
@@ -134,12 +135,12 @@ impl PrimaryMembers {
             report.error("release", unknown, None);
         } else if releases.len() > 1 {
             let remedy = "finish the upgrade first: replication halts at an entry that these \
-                 versions apply differently";
+                          versions apply differently";
             report.warning("release", names, Some(remedy.into()));
         } else if releases.iter().any(|release| release.is_beyond_known()) {
             let remedy = "check for an update of etcd-syncer: this etcd version is newer than \
-                 those it knows, and replication halts at an entry that the version may apply \
-                 differently";
+                          those it knows, and replication halts at an entry that the version may \
+                          apply differently";
             report.warning("release", names, Some(remedy.into()));
         } else {
             report.ok("release", names);
@@ -193,9 +194,9 @@ async fn query_voter(
     config: &Config,
     peers: &RaftSettings,
     member: &Member,
-) -> Result<Voter, String> {
+) -> Result<Voter, Message> {
     let tls = peers.tls.as_ref();
-    let mut why = "no peer URL".to_owned();
+    let mut why = Message::plain("no peer URL");
     for url in &member.peer_urls {
         let began = Instant::now();
         let clock = member_queries::fetch_clock(tls, url, RESPONSE_TIMEOUT).await;
@@ -226,7 +227,7 @@ async fn query_voter(
             Err(error) => why = crate::exit::with_causes(&error),
         }
     }
-    Err(format!("{} ({why})", member.name.escaped()))
+    Err(message![member.name.escaped(), " (", why, ")"])
 }
 
 /// A connection to the primary's client API.
@@ -249,16 +250,19 @@ impl PrimaryConnection {
         let members = MemberClients::new(client.endpoints.clone(), &client.session);
         for (endpoint, cluster) in members.clusters(RESPONSE_TIMEOUT).await {
             if cluster != primary.cluster {
-                let found = format!(
-                    "--primary-endpoints belong to cluster {cluster} ({endpoint}), but \
-                     --primary-peer-urls to {}; hint: specify the same cluster in both options",
-                    primary.cluster
-                );
+                let found = message![
+                    format!(
+                        "--primary-endpoints belong to cluster {cluster} ({endpoint}), but \
+                         --primary-peer-urls to {}",
+                        primary.cluster
+                    ),
+                    hint = "specify the same cluster in both options"
+                ];
                 return Err(Check::error("client URLs", found, None));
             }
         }
         let refused = |fatal, remedy| Check::error("client URLs", fatal, remedy);
-        let cluster = Box::pin(client.connect(Role::PRIMARY)).await;
+        let cluster = client.connect(Role::PRIMARY).await;
         let remedy = "check --primary-endpoints and the login";
         let cluster = cluster.map_err(|fatal| refused(fatal, Some(remedy.into())))?;
         if let Err(fatal) = cluster.require_root().await {
@@ -266,7 +270,7 @@ impl PrimaryConnection {
                 return Err(refused(fatal, None));
             }
             let remedy = "to add a member, grant --primary-user the root role, or set \
-                 --primary-cert to the certificate of a user with that role";
+                          --primary-cert to the certificate of a user with that role";
             return Err(refused(fatal, Some(remedy.into())));
         }
         let user = cluster.session().user();
@@ -317,7 +321,8 @@ impl PrimaryConnection {
         let Ok(index) = self.cluster.index().await else {
             return report.warning("log", "the primary stopped responding", None);
         };
-        let (written, within) = (index.0.saturating_sub(self.index), self.at.elapsed());
+        let written = index.0.saturating_sub(self.index);
+        let within = self.at.elapsed();
         let Some(release) = primary.lowest_version() else {
             return;
         };

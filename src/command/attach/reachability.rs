@@ -2,7 +2,6 @@
 //! and verifies that the primary's members can connect to it.
 
 use std::collections::BTreeMap;
-use std::fmt::Display;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,14 +11,15 @@ use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::check_rules;
-use super::checklist::{Check, Checklist};
+use super::checklist::{Check, Checklist, joined};
 use super::primary::{PrimaryMembers, RESPONSE_TIMEOUT, Voter};
 use crate::config::RaftSettings;
 use crate::etcd::ids::MemberId;
 use crate::etcd::plural::pluralize;
+use crate::exit::with_causes;
 use crate::peer::reachability::ReachabilityProbe;
 use crate::peer::{self, Transport};
-use crate::text::Escape as _;
+use crate::text::{Escape as _, Message, ToMessage, message};
 use crate::tls::{HttpServer, Target};
 
 /// How long to wait for a member's connection. A member abandons a connection attempt after two
@@ -47,7 +47,9 @@ impl TestListener {
             ..peer::TransportConfig::default()
         });
         let ended = CancellationToken::new();
-        let (serving, served, until) = (transport.clone(), Arc::clone(&port), ended.clone());
+        let serving = transport.clone();
+        let served = Arc::clone(&port);
+        let until = ended.clone();
         tokio::spawn(async move { serving.run(served, until).await });
         Self {
             transport,
@@ -75,12 +77,12 @@ impl TestListener {
     }
 
     /// The reasons why connections were refused.
-    fn refusals(&self) -> String {
+    fn refusals(&self) -> Message {
         let refusals = self.port.refusals();
         if refusals.is_empty() {
-            return "no connection arrived".to_owned();
+            return "no connection arrived".into();
         }
-        refusals.join("; ")
+        joined(&refusals)
     }
 }
 
@@ -143,10 +145,10 @@ pub(super) async fn check(
 /// Checks that the members can use the advertised URL: its syntax, its host and its scheme.
 async fn check_url(peers: &RaftSettings, primary: &PrimaryMembers) -> Result<(), Check> {
     let url = &peers.advertise;
-    let malformed = |why: &dyn Display| {
+    let malformed = |why: &dyn ToMessage| {
         Check::error(
             "our URL",
-            format!("--advertise-peer-url {url}: {why}"),
+            message!["--advertise-peer-url {url}: ", why],
             None,
         )
     };
@@ -204,7 +206,8 @@ async fn check_self_reachable(
     address: SocketAddr,
     report: &mut Checklist<'_>,
 ) -> Result<bool, Check> {
-    let (us, now) = (MemberId(fastrand::u64(1..)), Instant::now());
+    let us = MemberId(fastrand::u64(1..));
+    let now = Instant::now();
     let visited = knock.connect_to_self(us).await;
     if door
         .transport
@@ -225,13 +228,14 @@ async fn check_self_reachable(
             Err(Check::error("peer port", found, Some(remedy.into())))
         }
         Err(error) => {
-            let found = format!(
-                "cannot reach {} from this host: {}",
+            let found = message![
+                "cannot reach ",
                 knock.url,
-                crate::exit::with_causes(&error)
-            );
+                " from this host: ",
+                with_causes(&error)
+            ];
             let remedy = "unless the instance runs on another host, check the address, and that \
-                 its port is the port of --listen-peer-url or is forwarded to it";
+                          its port is the port of --listen-peer-url or is forwarded to it";
             report.warning("peer port", found, Some(remedy.into()));
             Ok(false)
         }
@@ -256,23 +260,25 @@ async fn probe_voters(
             version: release,
             ..
         } = voter;
-        let asked = Box::pin(knock.request_callback(member.id, url, *release)).await;
+        let asked = knock.request_callback(member.id, url, *release).await;
         let why = match asked {
-            Err(error) => format!(
-                "the request for a test connection failed: {}",
-                crate::exit::with_causes(&error)
-            ),
+            Err(error) => message![
+                "the request for a test connection failed: ",
+                with_causes(&error)
+            ],
             Ok(()) if door.wait_for(&[member.id], since).await.is_empty() => {
                 reached += 1;
                 continue;
             }
             Ok(()) => door.refusals(),
         };
-        let found = format!(
-            "{} cannot reach {}: {why}",
+        let found = message![
             member.name.escaped(),
-            knock.url
-        );
+            " cannot reach ",
+            knock.url,
+            ": ",
+            why
+        ];
         let remedy = "check firewalls, how the member resolves the host name, and the member's log";
         report.error("members reach us", found, Some(remedy.into()));
         if !is_us {

@@ -45,8 +45,8 @@ pub async fn mark_standby(config: &Config) -> Result<(), Fatal> {
         &never,
         |_| {},
     );
-    if let Some(claimable) = Box::pin(inspecting).await? {
-        Box::pin(claimable.take(ReplicaStatus::default(), &never)).await?;
+    if let Some(claimable) = inspecting.await? {
+        claimable.take(ReplicaStatus::default(), &never).await?;
     }
     Ok(())
 }

@@ -49,7 +49,7 @@ pub(super) async fn check(
         primary: primary.cluster,
         scope: &config.replica.scope,
     };
-    let contact = match Box::pin(first_contact(&mut standby, &claim)).await {
+    let contact = match first_contact(&mut standby, &claim).await {
         Ok(contact) => contact,
         Err(error) => {
             let exchanged = if let ContactError::NotEmpty { cluster, .. } = &error {
@@ -79,7 +79,7 @@ pub(super) async fn check(
         checkpoint.is_none(),
         report,
     );
-    if let Err(failure) = Box::pin(checking).await {
+    if let Err(failure) = checking.await {
         report.error(
             "standby",
             message!["cannot look for other clients: ", failure],
@@ -108,8 +108,8 @@ fn report_contents(config: &Config, contact: &Contact, report: &mut Checklist<'_
     report.ok("standby", format!("{} {found}", contact.cluster));
 }
 
-const SWAP_REMEDY: &str = "swap the URLs of --standby-endpoints and --primary-endpoints, and \
-     list the other cluster's members in --primary-peer-urls";
+const SWAP_REMEDY: &str = "swap the URLs of --standby-endpoints and --primary-endpoints, and list \
+                           the other cluster's members in --primary-peer-urls";
 
 /// Called when the configured standby is not empty. If the configured primary would be a valid
 /// standby for that cluster, the options are probably swapped, and this returns the explanation.
@@ -121,7 +121,7 @@ async fn swapped_reason(config: &Config, standby: ClusterId) -> Option<&'static 
         scope,
     };
     let mut primary = config.primary.as_ref()?.open();
-    let contact = Box::pin(first_contact(&mut primary, &claim)).await.ok()?;
+    let contact = first_contact(&mut primary, &claim).await.ok()?;
     Some(match contact.checkpoint {
         Some(_) => {
             "the primary and standby options are swapped: the cluster specified as the primary \
@@ -218,7 +218,7 @@ async fn check_limits(
     used_bytes: Option<u64>,
     report: &mut Checklist<'_>,
 ) -> Result<(), Fatal> {
-    let cluster = Box::pin(standby.connect(Role::STANDBY)).await?;
+    let cluster = standby.connect(Role::STANDBY).await?;
     let alarms = cluster.alarms().await?;
     if !alarms.is_empty() {
         let found = format!("the standby has alarms: {}", alarm_list(&alarms));
@@ -229,12 +229,9 @@ async fn check_limits(
         return Ok(());
     }
     let members = cluster.member_list().await?;
-    Box::pin(ordered_writes::check(
-        config, standby, contact, &members, report,
-    ))
-    .await?;
+    ordered_writes::check(config, standby, contact, &members, report).await?;
     let asking = limits::of(&members, &standby.endpoints, &standby.session);
-    let (ours, silent) = Box::pin(asking).await;
+    let (ours, silent) = asking.await;
     let noted = report.count();
     warn_unreachable("standby", &silent, report);
     check_quota(&ours, used_bytes, report);
@@ -303,7 +300,7 @@ async fn check_requests(
     let client = config.primary.as_ref();
     let endpoints = client.map_or(&[][..], |client| &client.endpoints);
     let session = client.map_or_else(|| AuthSession::new(None), |client| client.session.clone());
-    let (theirs, silent) = Box::pin(limits::of(&primary.members, endpoints, &session)).await;
+    let (theirs, silent) = limits::of(&primary.members, endpoints, &session).await;
     warn_unreachable("primary", &silent, report);
     let longest = theirs.iter().map(|member| member.request_bytes).max();
     let longest = longest.unwrap_or_else(|| primary.request_bytes_max());
@@ -315,7 +312,8 @@ async fn check_requests(
         None => check_rules::required_request_bytes(longest),
     };
     let remedy = format!("start the standby's members with --max-request-bytes={enough}");
-    let (longest_said, least_said) = (size(longest), size(least.request_bytes));
+    let longest_said = size(longest);
+    let least_said = size(least.request_bytes);
     match check_rules::fit(longest, least.request_bytes) {
         Fit::All => {}
         // Neither of two sites can have twice the limit of the other.

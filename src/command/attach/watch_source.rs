@@ -20,7 +20,7 @@ pub async fn preflight(
     show: &mut dyn FnMut(&Check),
 ) -> Vec<Check> {
     let mut report = Checklist::new(config.connections(), show);
-    if let Err(fatal) = Box::pin(check(config, client, &mut report)).await {
+    if let Err(fatal) = check(config, client, &mut report).await {
         report.error("primary", fatal, None);
     }
     report.into_checks()
@@ -33,7 +33,8 @@ async fn check(
 ) -> Result<(), Fatal> {
     let watched = watch::WatchedPrimary::discover(client, &config.replica.scope).await?;
     require_one_cluster(client, None).await?;
-    let (cluster, revision) = (&watched.cluster, watched.try_watch().await?);
+    let cluster = &watched.cluster;
+    let revision = watched.try_watch().await?;
     report.ok(
         "primary",
         format!(
@@ -46,7 +47,7 @@ async fn check(
         None => report.ok("keys", "all keys can be read"),
     }
     if let Some(standby) = &config.standby {
-        Box::pin(check_replication(config, standby, &watched, report)).await?;
+        check_replication(config, standby, &watched, report).await?;
     }
     // A managed service may hide the status and the member list, and a watch needs neither.
     let sizes = tokio::try_join!(cluster.status(), cluster.member_list());
@@ -59,7 +60,7 @@ async fn check(
     if config.archive.is_some() {
         check_snapshot_permission(cluster, report).await;
     }
-    Box::pin(archive::check(config, Some(cluster), report)).await;
+    archive::check(config, Some(cluster), report).await;
     if let Some(standby) = &config.standby {
         check_learners(&members, report);
         let primary = PrimaryMembers {
@@ -68,10 +69,7 @@ async fn check(
             learner_id: None,
             voters: Vec::new(),
         };
-        Box::pin(standby::check(
-            config, standby, &primary, None, used_bytes, report,
-        ))
-        .await;
+        standby::check(config, standby, &primary, None, used_bytes, report).await;
     }
     Ok(())
 }
@@ -93,10 +91,7 @@ async fn check_replication(
     if let Err(failure) = cluster.leases().await {
         report.warning(
             "leases",
-            format!(
-                "leases without keys are not replicated: {}",
-                failure.reason()
-            ),
+            message!["leases without keys are not replicated: ", failure.detail()],
             None,
         );
     }
@@ -118,10 +113,10 @@ async fn check_replication(
 /// An archive's bases are snapshots, which only role root may take.
 async fn check_snapshot_permission(primary: &Cluster, report: &mut Checklist<'_>) {
     if let Some(denial) = primary.root_denial().await {
-        let found = format!(
-            "the archive needs snapshots, but the primary's user lacks role root: {}",
-            denial.reason()
-        );
+        let found = message![
+            "the archive needs snapshots, but the primary's user lacks role root: ",
+            denial.detail()
+        ];
         let remedy = "grant --primary-user the root role, or set --primary-cert to the \
                       certificate of a user with that role";
         report.error("archive", found, Some(remedy.into()));

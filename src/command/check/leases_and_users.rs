@@ -23,7 +23,7 @@ use crate::pipeline::plan::auth::{Name, Permissions, ROOT, Store, UserSelection}
 use crate::pipeline::resolve::{AuthState, PrimaryState};
 use crate::replica::{LedgerParts, RecordedState, Tenancy, read_recorded_state};
 use crate::standby::{Auth, EtcdStandby, Failure, read_users};
-use crate::text::Escape as _;
+use crate::text::{Escape as _, message};
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct State {
@@ -77,13 +77,13 @@ impl CheckOptions {
         &self,
         quiet: Option<IdleRange>,
     ) -> Result<State, Fatal> {
-        let mut found = Box::pin(self.compare_round(quiet)).await?;
+        let mut found = self.compare_round(quiet).await?;
         for _ in 1..ROUNDS {
             if found.is_equal() || found.quiet.is_some() {
                 break;
             }
             tokio::time::sleep(BETWEEN).await;
-            let again = Box::pin(self.compare_round(None)).await?;
+            let again = self.compare_round(None).await?;
             found.standby.retain(|one| again.standby.contains(one));
             found.ledger.retain(|one| again.ledger.contains(one));
         }
@@ -91,22 +91,24 @@ impl CheckOptions {
     }
 
     async fn compare_round(&self, quiet: Option<IdleRange>) -> Result<State, Fatal> {
-        let primary = Box::pin(self.primary.connect(Role::PRIMARY)).await?;
+        let primary = self.primary.connect(Role::PRIMARY).await?;
         let first = primary.index().await?;
         let first = match quiet {
             Some(IdleRange(from, to)) if to == first => from,
             Some(_) | None => first,
         };
         let read = |ttl, keys: &[Vec<u8>]| LeaseSummary::of(ttl, keys.iter().map(Vec::as_slice));
-        let leases = Box::pin(primary.lease_table(read)).await;
+        let leases = primary.lease_table(read).await;
         let leases = leases.map_err(|fatal| Fatal::new(Cause::CannotTell, fatal))?;
         let asked = self.primary.cluster(Role::PRIMARY, RETRY_FOR);
         let mut asked = EtcdStandby::new(asked);
-        Box::pin(asked.cluster().find_reachable_endpoint())
+        asked
+            .cluster()
+            .find_reachable_endpoint()
             .await
             .map_err(unread("primary"))?;
         let before = primary.index().await?;
-        let users = Box::pin(read_users(&mut asked)).await;
+        let users = read_users(&mut asked).await;
         let users = users.map_err(unread("primary"))?;
         let last = primary.index().await?;
         // etcd sends each query about users and roles through raft, so each adds a log entry.
@@ -118,12 +120,7 @@ impl CheckOptions {
         // The liveness probe added a log entry too.
         let last =
             RaftIndex(last.0 + u64::from(reached == LedgerProgress::ButEntriesWithoutRevision));
-        let known = Box::pin(read_recorded_state(
-            &mut standby,
-            &self.stream,
-            LedgerParts::Leases,
-        ))
-        .await?;
+        let known = read_recorded_state(&mut standby, &self.stream, LedgerParts::Leases).await?;
         let mut state = State {
             leases: leases.len(),
             ledger: differing_leases(&leases, &known.state, reached),
@@ -133,7 +130,7 @@ impl CheckOptions {
         let has_users = !users.users.is_empty() || !users.roles.is_empty();
         if has_users && !known.checkpoint.scope.mode.is_shared() {
             let comparing = self.compare_users(users, &known, &mut standby, reached);
-            let (there, recorded) = Box::pin(comparing).await?;
+            let (there, recorded) = comparing.await?;
             state.standby.extend(there);
             state.ledger.extend(recorded);
         }
@@ -150,7 +147,8 @@ impl CheckOptions {
         standby: &mut EtcdStandby,
         reached: LedgerProgress,
     ) -> Result<(BTreeSet<Finding>, BTreeSet<Finding>), Fatal> {
-        let (ours, ledger) = (&self.standby.user, store_of(known.state.auth()));
+        let ours = &self.standby.user;
+        let ledger = store_of(known.state.auth());
         let mut recorded = differing_users(&users, &ledger, "", "the ledger");
         let tenancy =
             Tenancy::of_stream(standby.cluster(), &self.stream, &known.checkpoint).await?;
@@ -225,7 +223,7 @@ impl CheckOptions {
 
 fn unread(who: &'static str) -> impl Fn(Failure) -> Fatal {
     move |failure| {
-        let message = format!("cannot read the users of the {who}: {}", failure.reason());
+        let message = message!["cannot read the users of the {who}: ", failure.detail()];
         Fatal::new(Cause::CannotTell, message)
     }
 }
@@ -233,7 +231,7 @@ fn unread(who: &'static str) -> impl Fn(Failure) -> Fatal {
 /// Connects to the standby at the first endpoint that responds.
 pub(super) async fn open_standby(client: &ClusterConfig) -> Result<EtcdStandby, Fatal> {
     let etcd = client.open();
-    Box::pin(etcd.cluster().find_reachable_endpoint()).await?;
+    etcd.cluster().find_reachable_endpoint().await?;
     Ok(etcd)
 }
 

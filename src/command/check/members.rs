@@ -22,7 +22,7 @@ use crate::etcd::pb::etcdpb;
 use crate::etcd::range::KeyRange;
 use crate::exit::{Cause, Fatal};
 use crate::standby::{EtcdStandby, read_users};
-use crate::text::{Escape as _, message};
+use crate::text::{Escape as _, Message, message};
 
 #[derive(Clone, Debug, serde::Serialize)]
 pub struct Member {
@@ -46,7 +46,7 @@ pub struct MembersReport {
     pub revision: i64,
     pub members: Vec<Member>,
     /// The voters that do not respond, each with the reason.
-    pub unreachable: Vec<String>,
+    pub unreachable: Vec<Message>,
     pub verdict: Verdict,
 }
 
@@ -100,12 +100,12 @@ impl MemberConnection {
 
 /// Compares all voters of a cluster, including those that are not among the endpoints of `primary`.
 pub async fn compare(primary: &ClusterConfig) -> Result<MembersReport, Fatal> {
-    let (peers, unreachable) = Box::pin(peers(primary)).await?;
+    let (peers, unreachable) = peers(primary).await?;
     let voters = peers.len() + unreachable.len();
     let mut attempts = 0;
     loop {
         attempts += 1;
-        let (revision, members) = match Box::pin(read(&peers, unreachable.is_empty())).await {
+        let (revision, members) = match read(&peers, unreachable.is_empty()).await {
             Ok(read) => read,
             Err(error) if attempts == ATTEMPTS_MAX => return Err(error),
             Err(_) => {
@@ -128,30 +128,31 @@ pub async fn compare(primary: &ClusterConfig) -> Result<MembersReport, Fatal> {
 }
 
 /// Returns the reachable voters with the leader last, and a description of each unreachable voter.
-async fn peers(primary: &ClusterConfig) -> Result<(Vec<MemberConnection>, Vec<String>), Fatal> {
+async fn peers(primary: &ClusterConfig) -> Result<(Vec<MemberConnection>, Vec<Message>), Fatal> {
     let any = primary.connect(Role::PRIMARY).await?;
     let listed = any.member_list().await?;
     let mut found: Vec<MemberConnection> = Vec::new();
     for endpoint in &primary.endpoints {
         // An unreachable voter is reported in the next loop.
-        if let Ok(peer) = Box::pin(MemberConnection::connect(primary, endpoint)).await
+        if let Ok(peer) = MemberConnection::connect(primary, endpoint).await
             && found.iter().all(|known| known.id() != peer.id())
         {
             found.push(peer);
         }
     }
-    let (mut peers, mut unreachable) = (Vec::new(), Vec::new());
+    let mut peers = Vec::new();
+    let mut unreachable = Vec::new();
     for member in listed.into_iter().filter(|one| !one.is_learner) {
         let at = found.iter().position(|peer| peer.id() == member.id.0);
         let mut peer = at.map(|at| found.swap_remove(at));
-        let mut why = "no client URL".to_owned();
+        let mut why = Message::plain("no client URL");
         for url in &member.client_urls {
             if peer.is_some() {
                 break;
             }
-            match Box::pin(MemberConnection::connect(primary, url)).await {
+            match MemberConnection::connect(primary, url).await {
                 Ok(found) => peer = Some(found),
-                Err(error) => why = error.to_string(),
+                Err(error) => why = error.message,
             }
         }
         match peer {
@@ -159,11 +160,10 @@ async fn peers(primary: &ClusterConfig) -> Result<(Vec<MemberConnection>, Vec<St
                 name: member.name,
                 ..peer
             }),
-            None => unreachable.push(format!(
-                "member {} ({}): {why}",
-                member.id,
-                member.name.escaped()
-            )),
+            None => unreachable.push(message![
+                format!("member {} ({}): ", member.id, member.name.escaped()),
+                why
+            ]),
         }
     }
     peers.sort_by_key(MemberConnection::is_leader);
@@ -228,7 +228,7 @@ async fn auth_revision(cluster: &Cluster) -> Result<u64, Fatal> {
 
 async fn users_digest(member: &ClusterConfig) -> Result<u64, Fatal> {
     let mut member = EtcdStandby::new(member.cluster(Role::PRIMARY, Duration::ZERO));
-    let users = Box::pin(read_users(&mut member)).await.map_err(|failure| {
+    let users = read_users(&mut member).await.map_err(|failure| {
         let message = message!["cannot read the users of the primary: ", failure.detail()];
         Fatal::new(Cause::CannotTell, message)
     })?;
@@ -269,7 +269,9 @@ mod tests {
 
     #[test]
     fn members_that_differ_from_the_majority_are_reported() {
-        let (a, b, c) = (member("a", 1, 1), member("b", 1, 1), member("c", 2, 1));
+        let a = member("a", 1, 1);
+        let b = member("b", 1, 1);
+        let c = member("c", 2, 1);
         let d = member("d", 1, 2);
         let off = |ids: &[&str]| Verdict::Off(ids.iter().map(ToString::to_string).collect());
         for (members, voters, expected) in [

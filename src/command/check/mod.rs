@@ -75,7 +75,7 @@ pub struct CheckReport {
     /// repairs them.
     pub ledger: Vec<Message>,
     /// The reason why leases and users were not compared, if they were not.
-    pub not_compared: Option<String>,
+    pub not_compared: Option<Message>,
     /// The differences from before the repair, if a repair ran.
     pub repaired: Option<Repaired>,
     pub seconds: f64,
@@ -125,7 +125,7 @@ impl CheckOptions {
     /// Compares all keys in the stream's scope, then leases, users and roles. `show` is called with
     /// the progress after each page.
     pub async fn check(&self, show: impl FnMut(&CheckReport)) -> Result<CheckReport, Fatal> {
-        Box::pin(self.check_after(None, show)).await
+        self.check_after(None, show).await
     }
 
     async fn check_after(
@@ -135,24 +135,24 @@ impl CheckOptions {
     ) -> Result<CheckReport, Fatal> {
         let began = Instant::now();
         let mut report = CheckReport::default();
-        let mut both = Box::pin(Comparison::open(self, &mut report)).await?;
+        let mut both = Comparison::open(self, &mut report).await?;
         let parts: Vec<KeyRange> = both.scope.parts().map(|(_, part)| part.clone()).collect();
         report.expected = (both.standby.landmarks.keys().len() * Landmarks::SPACING) as u64;
         for part in parts {
             let mut pager = both.standby.pager(part, PAGE_SIZE);
             while pager.rest().is_some() {
                 if self.quick {
-                    Box::pin(both.compare_quick(&mut pager, &mut report)).await?;
+                    both.compare_quick(&mut pager, &mut report).await?;
                 } else {
-                    Box::pin(both.compare(&mut pager, &mut report)).await?;
+                    both.compare(&mut pager, &mut report).await?;
                 }
                 report.seconds = began.elapsed().as_secs_f64();
                 show(&report);
             }
         }
-        Box::pin(both.compare_copies(&mut report)).await?;
+        both.compare_copies(&mut report).await?;
         drop(both);
-        match Box::pin(self.compare_leases_and_users(quiet)).await {
+        match self.compare_leases_and_users(quiet).await {
             Ok(state) => {
                 report.quiet = state.quiet;
                 let texts = |found: BTreeSet<leases_and_users::Finding>| {
@@ -167,7 +167,7 @@ impl CheckOptions {
             // The damaged ledger is already in the report.
             Err(error) if error.cause == Cause::LedgerDamaged => {}
             Err(error) if error.cause == Cause::CannotTell => {
-                report.not_compared = Some(error.to_string());
+                report.not_compared = Some(error.message);
             }
             Err(error) => return Err(error),
         }
@@ -181,8 +181,8 @@ impl CheckOptions {
         found: CheckReport,
         show: impl FnMut(&CheckReport),
     ) -> Result<CheckReport, Fatal> {
-        let by = Box::pin(self.run_repair(found.bytes)).await?;
-        let report = Box::pin(self.check_after(found.quiet, show)).await?;
+        let by = self.run_repair(found.bytes).await?;
+        let report = self.check_after(found.quiet, show).await?;
         Ok(CheckReport {
             repaired: Some(Repaired {
                 by,
@@ -217,10 +217,13 @@ impl<'a> Comparison<'a> {
         let read = standby.page_with(&mut pager, &key).await?;
         let checkpoint = decode(read.and_then(|(_, record)| record))?;
         if let Some(foreign) = checkpoint.scope.mode.traits().foreign_primary {
-            let message = format!(
-                "this stream replicates {}; hint: pass --{} instead of --primary-endpoints",
-                foreign.name, foreign.servers_option
-            );
+            let message = message![
+                format!("this stream replicates {}", foreign.name),
+                hint = format!(
+                    "pass --{} instead of --primary-endpoints",
+                    foreign.servers_option
+                )
+            ];
             return Err(Fatal::new(Cause::Usage, message));
         }
         require_one_cluster(&options.primary, Some(checkpoint.primary)).await?;
@@ -257,12 +260,7 @@ impl<'a> Comparison<'a> {
         let mut standby = leases_and_users::open_standby(&self.options.standby).await?;
         let mut wait = RetryTimer::new(DELETED_WITHIN);
         let known = loop {
-            let known = Box::pin(read_recorded_state(
-                &mut standby,
-                &self.options.stream,
-                wanted,
-            ))
-            .await?;
+            let known = read_recorded_state(&mut standby, &self.options.stream, wanted).await?;
             if known.checkpoint.deletion.is_none()
                 || !wait.wait_for_retry(DELETION, &UNDER_WAY).await
             {
@@ -338,7 +336,10 @@ fn lease_of(scope: &Scope, state: &PrimaryState, name: &Bytes) -> LeaseId {
 
 fn decode(record: Option<Bytes>) -> Result<Checkpoint, Fatal> {
     let Some(record) = record else {
-        let message = "the standby has no such stream; hint: specify the stream with --stream";
+        let message = message![
+            "the standby has no such stream",
+            hint = "specify the stream with --stream"
+        ];
         return Err(Fatal::new(Cause::CannotTell, message));
     };
     decode_active_checkpoint(&record, Cause::CannotTell)
@@ -348,8 +349,10 @@ fn require_streaming(checkpoint: &Checkpoint) -> Result<(), Fatal> {
     if checkpoint.phase == Phase::Streaming {
         return Ok(());
     }
-    let message = "a snapshot is being installed, so the standby is not consistent yet; hint: \
-         run the check again when the installation has finished";
+    let message = message![
+        "a snapshot is being installed, so the standby is not consistent yet",
+        hint = "run the check again when the installation has finished"
+    ];
     Err(Fatal::new(Cause::CannotTell, message))
 }
 

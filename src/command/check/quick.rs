@@ -18,7 +18,8 @@ impl Comparison<'_> {
         pager: &mut Pager,
         report: &mut CheckReport,
     ) -> Result<(), Fatal> {
-        let (before, mut attempts) = (pager.clone(), 0);
+        let before = pager.clone();
+        let mut attempts = 0;
         loop {
             attempts += 1;
             match self.try_compare_quick(pager, report).await {
@@ -48,7 +49,8 @@ impl Comparison<'_> {
         let Some(page) = page else {
             return Ok(());
         };
-        let (scope, revision) = (&self.scope, known.checkpoint.revision);
+        let scope = &self.scope;
+        let revision = known.checkpoint.revision;
         let rows = self.primary.rows(scope, &page, revision, false).await?;
         report.keys += rows.len() as u64;
         report.bytes += bytes_of(&page.keys) as u64;

@@ -56,7 +56,10 @@ impl Reader {
     ) -> Result<Self, Fatal> {
         Ok(Self {
             // The client must not retry: `request_page` does, with a smaller limit each time.
-            cluster: Box::pin(client.cluster(role, Duration::ZERO).require_reachable()).await?,
+            cluster: client
+                .cluster(role, Duration::ZERO)
+                .require_reachable()
+                .await?,
             pace: RateLimiter {
                 bytes_per_second_max,
                 since: Instant::now(),
@@ -88,7 +91,7 @@ impl Reader {
             let range = self.stored(&request.range);
             let options = over(&range, GetOptions::new()).with_limit(request.api_limit());
             let asked = question(&self.cluster, range.start(), options);
-            let failure = match Box::pin(asked).await {
+            let failure = match asked.await {
                 Ok(answer) => return Ok(Some((request, answer))),
                 Err(failure) => failure,
             };
@@ -124,7 +127,7 @@ impl Reader {
             ]);
             match <[_; 2]>::try_from(cluster.txn(&txn).await?.op_responses()) {
                 Ok([TxnOpResponse::Get(other), TxnOpResponse::Get(page)]) => Ok((other, page)),
-                _ => Err(Failure::Unknown("a response without its keys".to_owned())),
+                _ => Err(Failure::Unknown("a response without its keys".into())),
             }
         });
         let Some((request, (mut other, answer))) = asked.await? else {
@@ -178,10 +181,14 @@ impl Reader {
             if let Some(header) = answer.header() {
                 self.latest = Revision(header.revision());
             }
-            let (mut last, mut bytes, keys) = (None, 0, answer.kvs().len());
+            let mut last = None;
+            let mut bytes = 0;
+            let keys = answer.kvs().len();
             for kv in answer.take_kvs() {
-                let (created, modified) = (kv.create_revision(), kv.mod_revision());
-                let (version, lease) = (kv.version(), LeaseId(kv.lease()));
+                let created = kv.create_revision();
+                let modified = kv.mod_revision();
+                let version = kv.version();
+                let lease = LeaseId(kv.lease());
                 let (key, value) = kv.into_key_value();
                 bytes += key.len() + value.len();
                 let key = Bytes::from(key);

@@ -25,6 +25,7 @@ use crate::replica::{
 use crate::standby::lock_lease_id;
 use crate::standby::shared::Copies;
 use crate::standby::{EtcdStandby, Leases, Standby};
+use crate::text::message;
 
 /// How long a running instance may take, in addition to the time for reading all keys.
 const REPAIR_TIMEOUT: Duration = Duration::from_secs(30);
@@ -39,10 +40,10 @@ impl CheckOptions {
         let mut standby = open_standby(&self.standby).await?;
         let is_running = standby.is_granted(lock_lease_id(&self.stream)).await;
         if is_running? {
-            Box::pin(self.request_repair(&mut standby, bytes)).await?;
+            self.request_repair(&mut standby, bytes).await?;
             return Ok("the running instance");
         }
-        Box::pin(self.repair_with_lock()).await?;
+        self.repair_with_lock().await?;
         Ok("this command, because no instance was running")
     }
 
@@ -63,11 +64,12 @@ impl CheckOptions {
         }
         let calling_off = Txn::new().and_then([TxnOp::delete(key.as_ref(), None)]);
         cluster.txn(&calling_off).await?;
-        let message = format!(
-            "the running instance did not repair the standby within {within:?}; hint: see \
-             `etcd-syncer status`; hint: an instance with --check-every=0s never repairs, so \
-             stop it and run this command again"
-        );
+        let message = message![
+            "the running instance did not repair the standby within {within:?}",
+            hint = "see `etcd-syncer status`",
+            hint = "an instance with --check-every=0s never repairs, so stop it and run this \
+                    command again"
+        ];
         Err(Fatal::new(Cause::Failed, message))
     }
 
@@ -85,7 +87,10 @@ impl CheckOptions {
         let taking = Lock::acquire(open_standby(&self.standby).await?, &wanted, &stop, |_| {});
         let taken = tokio::time::timeout(2 * LOCK_TTL, Box::pin(taking)).await;
         let taken = taken.map_err(|_| {
-            let message = "an instance has started in the meantime; hint: run this command again";
+            let message = message![
+                "an instance has started in the meantime",
+                hint = "run this command again"
+            ];
             Fatal::new(Cause::Failed, message)
         })?;
         let Some(mut lock) = taken? else {
@@ -113,7 +118,7 @@ impl CheckOptions {
         let shown = ReplicaStatus::default();
         if options.scope.is_shared() {
             let known = read_recorded_state(&mut standby, &self.stream, LedgerParts::Leases);
-            let landmarks = Box::pin(known).await?.landmarks;
+            let landmarks = known.await?.landmarks;
             let landmarks = landmarks.renamed(|key| options.scope.to_standby(key));
             let survey = Copies::of(&self.stream)
                 .survey(
@@ -131,24 +136,27 @@ impl CheckOptions {
         let primary = (checkpoint.primary, Rules::newest());
         let stopped = || Fatal::new(Cause::Failed, "stopped");
         let found = Claimable::inspect(standby, options, primary, stop, |_| {});
-        let found = Box::pin(found).await?.ok_or_else(stopped)?;
+        let found = found.await?.ok_or_else(stopped)?;
         if !found.checkpoint().is_consistent() {
-            let message = "the replication metadata (ledger) is corrupt, so the expected \
-                 contents of the standby are unknown; hint: start etcd-syncer, which compares a \
-                 snapshot of the primary with the standby";
+            let message = message![
+                "the replication metadata (ledger) is corrupt, so the expected contents of the \
+                 standby are unknown",
+                hint =
+                    "start etcd-syncer, which compares a snapshot of the primary with the standby"
+            ];
             return Err(Fatal::new(Cause::CannotResume, message));
         }
         let taking = found.held_by(holder).take(shown, stop);
-        let mut replica = Box::pin(taking).await?.ok_or_else(stopped)?;
+        let mut replica = taking.await?.ok_or_else(stopped)?;
         let primary = MemberClients::new(self.primary.endpoints.clone(), &self.primary.session);
-        let mended = Box::pin(replica.audit_and_repair(&primary)).await;
+        let mended = replica.audit_and_repair(&primary).await;
         mended.map_err(|error| Fatal::new(error.cause(), error))?;
         let strays = strays.borrow().clone();
         if let Some(error) = strays.save_error {
-            let message = format!(
-                "stray writes cannot be saved, so they are not repaired: {error}; hint: check \
-                 TMPDIR"
-            );
+            let message = message![
+                "stray writes cannot be saved, so they are not repaired: {error}",
+                hint = "check TMPDIR"
+            ];
             return Err(Fatal::new(Cause::Failed, message));
         }
         if strays.total > 0 {

@@ -15,10 +15,12 @@ impl Comparison<'_> {
         let (Some(copies), cluster) = (&self.standby.copies, self.standby.cluster()) else {
             return Ok(());
         };
-        let (ranges, landmarks) = (self.scope.standby_ranges(), &self.standby.landmarks);
+        let ranges = self.scope.standby_ranges();
+        let landmarks = &self.standby.landmarks;
         let survey = copies.survey(cluster, ranges, landmarks).await?;
         report.shadowed = survey.shadowed.len();
-        let (mut vacated, mut wait) = (survey.vacated, RetryTimer::new(PUT_BACK_WITHIN));
+        let mut vacated = survey.vacated;
+        let mut wait = RetryTimer::new(PUT_BACK_WITHIN);
         while !vacated.is_empty()
             && wait
                 .wait_for_retry("deleted keys", &"a running instance must restore them")

@@ -20,6 +20,7 @@ use crate::command::freeze_alarms::{nospace_lifts_corrupt, write_blocking_member
 use crate::config::ClusterConfig;
 use crate::etcd::ids::{ClusterId, MemberId, RaftIndex};
 use crate::exit::{Cause, Fatal};
+use crate::text::message;
 
 /// The timeout for a member's response. A linearizable read without a quorum blocks for longer.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -109,7 +110,7 @@ impl PrimaryMembers {
 
 impl Member {
     async fn query(&self, patience: Patience) -> QueriedMember {
-        let response = Box::pin(self.request_all(patience)).await;
+        let response = self.request_all(patience).await;
         self.has_responded
             .store(response.is_ok(), Ordering::Relaxed);
         if response.is_err() {
@@ -180,20 +181,20 @@ impl Member {
 
 impl From<Failure> for QueryError {
     fn from(failure: Failure) -> Self {
-        let reason = failure.reason();
+        let reason = failure.detail();
         match matches!(failure, Failure::NotApplied(_) | Failure::Unknown(_)) {
-            true => Self::Silent(format!("does not respond: {reason}")),
-            false => Self::Rejected(reason.to_owned()),
+            true => Self::Silent(message!["does not respond: ", reason]),
+            false => Self::Rejected(reason),
         }
     }
 }
 
 fn no_response() -> QueryError {
-    QueryError::Silent("no response".to_owned())
+    QueryError::Silent("no response".into())
 }
 
 fn parse_status(response: &StatusResponse) -> Result<Status, QueryError> {
-    let missing = || QueryError::Rejected("its response has no header".to_owned());
+    let missing = || QueryError::Rejected("its response has no header".into());
     let header = response.header().ok_or_else(missing)?;
     Ok(Status {
         cluster: ClusterId(header.cluster_id()),
@@ -241,14 +242,15 @@ pub async fn require_one_cluster(
         let other = *first.get_or_insert(cluster);
         if cluster != other {
             let message = match expected {
-                Some(_) => format!(
+                Some(_) => message![
                     "--primary-endpoints belong to cluster {cluster} ({endpoint}), but the \
                      stream's primary is {other}"
-                ),
-                None => format!(
+                ],
+                None => message![
                     "--primary-endpoints belong to different clusters: {endpoint} to {cluster}, \
-                     and another endpoint to {other}; hint: specify the members of one cluster only"
-                ),
+                     and another endpoint to {other}",
+                    hint = "specify the members of one cluster only"
+                ],
             };
             return Err(Fatal::new(Cause::ClusterMismatch, message));
         }

@@ -6,7 +6,7 @@ use crate::etcd::ids::{ClusterId, MemberId, RaftIndex, Revision};
 use crate::ledger::checkpoint::Checkpoint;
 use crate::pipeline::freeze;
 use crate::status::{Doubt, Proof, Writability};
-use crate::text::join_by_cause;
+use crate::text::{Message, ToMessage, join_by_cause};
 
 #[derive(Clone, Debug)]
 pub struct QueriedMember {
@@ -18,10 +18,18 @@ pub struct QueriedMember {
 pub enum QueryError {
     /// Nothing shows that a member of the primary is running at the endpoint.
     #[error("{0}")]
-    Silent(String),
+    Silent(Message),
     /// A running server has rejected the connection or the request.
     #[error("{0}")]
-    Rejected(String),
+    Rejected(Message),
+}
+
+impl ToMessage for QueryError {
+    fn to_message(&self) -> Message {
+        match self {
+            Self::Silent(reason) | Self::Rejected(reason) => reason.clone(),
+        }
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -139,11 +147,11 @@ impl PrimaryStatus {
 
     /// Why the members have no current status.
     #[must_use]
-    pub fn problems(&self) -> String {
+    pub fn problems(&self) -> Message {
         join_by_cause(self.members.iter().filter_map(|member| {
             let problem = match &member.response {
-                Ok(response) => response.problem()?.to_owned(),
-                Err(error) => error.to_string(),
+                Ok(response) => response.problem()?.into(),
+                Err(error) => error.to_message(),
             };
             Some((member.endpoint.as_str(), problem))
         }))
@@ -170,7 +178,7 @@ impl PrimaryStatus {
 
     /// A DNS name or a load balancer of the old primary may have been pointed at the new one.
     pub(crate) fn disregard_new_primary(&mut self, cluster: ClusterId) {
-        let why = QueryError::Silent("now leads to the new primary".to_owned());
+        let why = QueryError::Silent("now leads to the new primary".into());
         self.disregard(cluster, &why);
     }
 
@@ -275,8 +283,8 @@ mod tests {
                 frozen_by: Vec::from_iter("fa".contains(letter).then_some(FREEZE)),
             };
             let response = match letter {
-                's' => Err(QueryError::Silent(String::new())),
-                'r' => Err(QueryError::Rejected(String::new())),
+                's' => Err(QueryError::Silent(Message::default())),
+                'r' => Err(QueryError::Rejected(Message::default())),
                 _ => Ok(MemberResponse {
                     status: (letter != 'd').then_some(status),
                     has_quorum: "wfd".contains(letter),

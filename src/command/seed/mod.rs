@@ -18,7 +18,7 @@ use super::output_file;
 use crate::command::primary_status::require_one_cluster;
 use crate::config::{ClusterConfig, SourceKind};
 use crate::etcd::ids::{ClusterId, RaftIndex, Revision, Term, as_text};
-use crate::exit::{Cause, Fatal, with_causes};
+use crate::exit::{Cause, Fatal};
 use crate::ledger;
 use crate::ledger::checkpoint::{Checkpoint, Numbering};
 use crate::pipeline::reserved;
@@ -30,6 +30,7 @@ use crate::replica::unix_now;
 use crate::snapshot::{self, Contents, DbFile};
 use crate::source::raft::fetch_snapshot::DatabaseOrigin;
 use crate::source::seed;
+use crate::text::message;
 
 #[derive(Clone, Debug)]
 pub struct SeedOptions {
@@ -90,9 +91,8 @@ impl SeedOptions {
                 (source, origin)
             }
             From::Saved { file, cluster } => {
-                let source = DbFile::open(file);
-                let failed = |error| Fatal::new(Cause::Failed, with_causes(&error));
-                let source = source.map_err(failed)?;
+                let source =
+                    DbFile::open(file).map_err(|error| Fatal::new(Cause::Failed, error))?;
                 (source, DatabaseOrigin::of(*cluster))
             }
         };
@@ -113,8 +113,7 @@ impl SeedOptions {
 
     fn write(&self, source: &DbFile, origin: &DatabaseOrigin) -> Result<SeedReport, Fatal> {
         let unreadable = |error: snapshot::DatabaseError| {
-            let causes = with_causes(&error);
-            let message = format!("cannot read the primary's database: {causes}");
+            let message = message!["cannot read the primary's database: ", error];
             Fatal::new(Cause::Failed, message)
         };
         snapshot::check_hash(source).map_err(unreadable)?;
@@ -123,7 +122,8 @@ impl SeedOptions {
         let state = state(source, &contents).map_err(|error| unreadable(error.into()))?;
         let (mut own, place) = ledger::initial_ledger(&self.stream, &state);
         let (voters, learners) = origin.conf_state(&contents);
-        let (cluster, every_key) = (origin.cluster, Prefixes::default());
+        let cluster = origin.cluster;
+        let every_key = Prefixes::default();
         let beginning = Checkpoint::initial(cluster, place.digest_key, every_key);
         let checkpoint = Checkpoint {
             index: contents.raft.index,

@@ -11,6 +11,7 @@ use crate::ledger::checkpoint::Promotion;
 use crate::pipeline::freeze::GuardPolicy;
 use crate::pipeline::reserved;
 use crate::roles::{End, Survey};
+use crate::text::message;
 
 /// A choice of one site, valid while its records stay as the survey has found them.
 pub(crate) struct Choice<'a> {
@@ -29,8 +30,10 @@ impl Choice<'_> {
         if written.map_err(|failure| cluster.fatal("record the roles in", &failure))? {
             return Ok(());
         }
-        let text =
-            format!("another command has changed the records of {name}; hint: check the status");
+        let text = message![
+            "another command has changed the records of {name}",
+            hint = "check the status"
+        ];
         Err(Fatal::new(Cause::ConcurrentMove, text))
     }
 

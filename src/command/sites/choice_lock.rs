@@ -9,6 +9,7 @@ use crate::client::{Cluster, Failure};
 use crate::command::held_signals::HeldSignals;
 use crate::exit::{Cause, Fatal};
 use crate::replica::Signal;
+use crate::text::message;
 
 /// The lock of a killed command expires within this time.
 const WAIT_MAX: Duration = Duration::from_secs(10);
@@ -17,7 +18,10 @@ const WAIT_MAX: Duration = Duration::from_secs(10);
 pub(crate) async fn lock_choice(cluster: &Cluster, stream: &str) -> Result<HeldSignals, Fatal> {
     match HeldSignals::acquire(cluster, stream, Signal::Choosing, &[], WAIT_MAX).await {
         Err(Failure::AlreadyDone(_)) => {
-            let text = "another command is changing the roles; hint: wait for it, or stop it";
+            let text = message![
+                "another command is changing the roles",
+                hint = "wait for it, or stop it"
+            ];
             Err(Fatal::new(Cause::ConcurrentMove, text))
         }
         held => held.map_err(|failure| cluster.fatal("lock the roles in", &failure)),

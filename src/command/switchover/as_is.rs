@@ -23,6 +23,7 @@ use crate::ledger::checkpoint::{Checkpoint, Promotion, PromotionStep, StreamReco
 use crate::pipeline::freeze;
 use crate::pipeline::scope::Prefixes;
 use crate::roles::{Contents, End, Roles, SiteState, Survey};
+use crate::text::message;
 
 /// Clients are waiting.
 const LISTED_WITHIN: Duration = Duration::from_secs(4);
@@ -112,11 +113,15 @@ impl AsIs {
         let recording = Box::pin(self.record(&mut steps));
         let now = log_if_slow("recording the choice", recording).await?;
         let has_standby = now.has_standby();
-        if !has_standby && let Err(error) = Box::pin(now.replace_other(&mut steps)).await {
+        if !has_standby && let Err(error) = now.replace_other(&mut steps).await {
             let other = &now.survey.source.name;
             steps.warning(
                 "primary-not-frozen",
-                format!("{other} MAY STILL ACCEPT WRITES: {error}; hint: stop its members"),
+                message![
+                    "{other} MAY STILL ACCEPT WRITES: ",
+                    error,
+                    hint = "stop its members"
+                ],
             );
         }
         let [replaced, chosen] =
@@ -129,7 +134,7 @@ impl AsIs {
             primary: now.survey.target.name.clone(),
             revision: chosen.revision,
             has_standby,
-            on_open: Box::pin(hook::move_clients(&now.clusters, chosen.cluster, &last)).await,
+            on_open: hook::move_clients(&now.clusters, chosen.cluster, &last).await,
             steps: steps.take_done(),
         })
     }
@@ -137,16 +142,16 @@ impl AsIs {
     /// Records the choice unless it has no effect, and returns the state from which it was made.
     async fn record(self, steps: &mut Steps<'_>) -> Result<Self, Fatal> {
         if let Some(options) = &self.missing_login {
-            Box::pin(options.create_primary_login(steps)).await?;
+            options.create_primary_login(steps).await?;
         }
         let now = self.check_again().await?;
         if !now.may_meet_rejoin() {
-            return Box::pin(now.choose(steps)).await.map(|()| now);
+            return now.choose(steps).await.map(|()| now);
         }
-        let lock = Box::pin(now.lock(steps)).await?;
+        let lock = now.lock(steps).await?;
         let recording = async {
             let now = now.check_again().await?;
-            Box::pin(now.choose(steps)).await.map(|()| now)
+            now.choose(steps).await.map(|()| now)
         };
         let recorded = recording.await;
         // The other site is about to be frozen, and would then keep the lease.
@@ -163,7 +168,10 @@ impl AsIs {
             End::BOTH.map(|end| survey.state(end).and_then(|state| state.chosen_at))
         };
         if choices(&now.survey) != choices(&self.survey) {
-            let text = "the records have changed since the summary; hint: run this command again";
+            let text = message![
+                "the records have changed since the summary",
+                hint = "run this command again"
+            ];
             return Err(Fatal::new(Cause::ConcurrentMove, text));
         }
         Ok(now)
@@ -187,7 +195,7 @@ impl AsIs {
             Err(error) if error.cause != Cause::ConcurrentMove => {
                 steps.warning(
                     "roles-not-locked",
-                    format!("cannot rule out a running rejoin: {error}"),
+                    message!["cannot rule out a running rejoin: ", error],
                 );
                 Ok(None)
             }
@@ -203,7 +211,7 @@ impl AsIs {
             clusters, survey, ..
         } = self;
         let other = &survey.source.name;
-        Box::pin(mark_if_diverged(clusters, survey, steps)).await;
+        mark_if_diverged(clusters, survey, steps).await;
         // Otherwise an instance would freeze the chosen site again at once.
         if let Some(time) = self.rival_claim() {
             let lowering = async {
@@ -214,14 +222,14 @@ impl AsIs {
             if let Err(error) = lowering.await {
                 steps.warning(
                     "guard-not-lowered",
-                    format!("cannot write to {other}: {error}"),
+                    message!["cannot write to {other}: ", error],
                 );
             }
         }
         let (standby, _) = clusters.standby().await?;
         let chosen = standby.cluster();
         chosen.thaw(&chosen.half_frozen_by().await?).await?;
-        let survey = &Box::pin(self.restore_leases(steps)).await?;
+        let survey = &self.restore_leases(steps).await?;
         let choice = Choice {
             survey,
             chosen: End::Target,
@@ -233,7 +241,7 @@ impl AsIs {
         choice
             .write(chosen)
             .await
-            .map_err(|error| error.followed_by("; hint: run this command again"))?;
+            .map_err(|error| error.with_hint("run this command again"))?;
         steps.progress(
             "site-chosen",
             format!("recorded {} as the primary", survey.target.name),

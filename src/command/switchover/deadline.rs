@@ -13,6 +13,7 @@ use crate::client::{Failure, log_if_slow};
 use crate::exit::{Cause, Fatal};
 use crate::pipeline::freeze;
 use crate::standby::Leases as _;
+use crate::text::message;
 
 /// Long enough for a leader election.
 const SILENCE_MAX: Duration = Duration::from_secs(20);
@@ -25,7 +26,8 @@ pub(super) fn run_step<'a, T: 'a>(
     step: Step,
     work: impl Future<Output = Result<T, Fatal>> + 'a,
 ) -> LocalBoxFuture<'a, Result<T, Fatal>> {
-    let (rule, work) = (step.rule(), Box::pin(work));
+    let rule = step.rule();
+    let work = Box::pin(work);
     let hook = clusters.handover.on_open.as_ref();
     let hook = hook.filter(|_| step == Step::HandOver);
     let deadline = rule.deadline + hook.map_or(Duration::ZERO, |hook| hook.timeout);
@@ -69,10 +71,10 @@ fn until_stuck<'a>(
         };
         let stuck = timeout(deadline, watching).await;
         stuck.unwrap_or_else(|_| {
-            let message = format!(
-                "{doing} took longer than {deadline:?}; hint: check that both clusters have a \
-                 quorum"
-            );
+            let message = message![
+                "{doing} took longer than {deadline:?}",
+                hint = "check that both clusters have a quorum"
+            ];
             Fatal::new(Cause::Deadline, message).with_id("deadline-exceeded")
         })
     })
@@ -80,7 +82,8 @@ fn until_stuck<'a>(
 
 /// Lists the standby's alarms again and again. That request passes through its raft log.
 async fn until_unwritable(clusters: &Clusters) -> Fatal {
-    let (mut heard, mut connected) = (Instant::now(), None);
+    let mut heard = Instant::now();
+    let mut connected = None;
     let session = &clusters.standby.session;
     loop {
         let probing = async {
@@ -94,7 +97,7 @@ async fn until_unwritable(clusters: &Clusters) -> Fatal {
             connected = Some(standby);
             // A freeze raises the alarm of a full member too, and rejects writes as silence does.
             match alarms.iter().any(|(member, _)| freeze::is_member(*member)) {
-                true => Err(Failure::NotApplied("it is frozen".to_owned())),
+                true => Err(Failure::NotApplied("it is frozen".into())),
                 false => Ok(out_of_space(&alarms)),
             }
         };
@@ -107,10 +110,10 @@ async fn until_unwritable(clusters: &Clusters) -> Fatal {
                 heard = padded
             }
             Err(_) => {
-                let message = format!(
-                    "the standby did not respond within {SILENCE_MAX:?}; hint: check that it has a \
-                     quorum, and is not frozen"
-                );
+                let message = message![
+                    "the standby did not respond within {SILENCE_MAX:?}",
+                    hint = "check that it has a quorum, and is not frozen"
+                ];
                 return Fatal::new(Cause::Deadline, message).with_id("standby-silent");
             }
         }

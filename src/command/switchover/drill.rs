@@ -29,7 +29,7 @@ use crate::ledger::checkpoint::StreamRecord;
 use crate::pipeline::plan::CompactionPolicy;
 use crate::pipeline::plan::auth::StandbyLogin;
 use crate::replica::StoredOptions;
-use crate::text::without_hints;
+use crate::text::message;
 use crate::tls::{KeyPairPaths, Link, Tls, TlsSettings};
 
 /// The directories in which the drill finds etcd and stores the copy.
@@ -92,7 +92,7 @@ pub async fn drill(
         ..Clusters::of_standby(standby, clusters.stream.clone())
     };
     let assessment = loop {
-        match Box::pin(assess(&rehearsal, MoveKind::Failover)).await {
+        match assess(&rehearsal, MoveKind::Failover).await {
             Ok(assessment) => break assessment,
             Err(error) if started.elapsed() > START_MAX => return Err(copy.explain(&error)),
             Err(_) => tokio::time::sleep(POLL_EVERY).await,
@@ -100,18 +100,18 @@ pub async fn drill(
     };
     show(&FinishedStep {
         id: "standby-copied",
-        what: format!("copied the standby ({bytes} bytes)"),
+        what: message!["copied the standby ({bytes} bytes)"],
         seconds: began.elapsed().as_secs_f64(),
         kind: StepKind::Progress,
     });
     let mut show = |step: &FinishedStep| show(&of_copy(step));
-    Box::pin(run_move(
+    run_move(
         &rehearsal,
         &assessment,
         MoveKind::Failover,
         CatchUpMode::Exact,
         Steps::new(&mut show),
-    ))
+    )
     .await
 }
 
@@ -122,8 +122,10 @@ fn require_standby(record: StreamRecord) -> Result<(), Fatal> {
     {
         return Ok(());
     }
-    let text = "the standby was promoted, so there is none to fail over to; hint: set up a \
-                standby for that cluster";
+    let text = message![
+        "the standby was promoted, so there is none to fail over to",
+        hint = "set up a standby for that cluster"
+    ];
     Err(Fatal::new(Cause::Failed, text).with_id("no-standby"))
 }
 
@@ -159,7 +161,9 @@ fn certificate(directory: &Path, user: &str) -> Result<(KeyPairPaths, Tls), Fata
         pair: Some(pair.clone()),
         ..TlsSettings::new(Link::Standby)
     });
-    let tls = tls.map_err(|error| failed("use a certificate", &error))?;
+    let tls = tls.map_err(|error| {
+        Fatal::new(Cause::Failed, message!["cannot use a certificate: ", error])
+    })?;
     Ok((pair, tls))
 }
 
@@ -217,7 +221,7 @@ impl LocalEtcd {
     /// Appends the last lines of the copy's log to an error.
     fn explain(&self, error: &Fatal) -> Fatal {
         let log = std::fs::read_to_string(&self.log).unwrap_or_default();
-        let cause = without_hints(&error.message);
+        let cause = error.message.cause();
         let lines: Vec<&str> = log.lines().collect();
         let last = lines[lines.len().saturating_sub(5)..].join("\n");
         let message = format!("{cause}; the last lines of the copy's log:\n{last}");
@@ -250,8 +254,10 @@ fn restore(options: &DrillOptions, snapshot: &Path, data: &Path, peer: &str) -> 
     let missing = |error: &std::io::Error| error.kind() == std::io::ErrorKind::NotFound;
     let restored = restore.find(|output| !output.as_ref().is_err_and(missing));
     let restored = restored.ok_or_else(|| {
-        let message = "found neither etcdutl nor etcdctl; hint: specify their directory with \
-                       --etcd-dir";
+        let message = message![
+            "found neither etcdutl nor etcdctl",
+            hint = "specify their directory with --etcd-dir"
+        ];
         Fatal::new(Cause::Usage, message)
     })?;
     let restored = restored.map_err(|error| failed("restore the snapshot", &error))?;

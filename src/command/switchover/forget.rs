@@ -36,7 +36,7 @@ async fn selected(base: &Clusters, is_all: bool) -> Result<Vec<Clusters>, Fatal>
     {
         return Ok(vec![base.clone()]);
     }
-    Ok(Box::pin(Streams::select(base, Wanted::All)).await?.selected)
+    Ok(Streams::select(base, Wanted::All).await?.selected)
 }
 
 /// Removes the streams' records, and etcd-syncer's user once no stream is left. Without the
@@ -55,7 +55,8 @@ pub async fn forget(
     for clusters in selected(base, is_all).await? {
         let (record, guard) = finished_promotion(&clusters, &mut standby).await?.unzip();
         if let Some(record) = record {
-            let (primary, stream) = (record.checkpoint.primary, &clusters.stream);
+            let primary = record.checkpoint.primary;
+            let stream = &clusters.stream;
             update_owners(&cluster, |owners| owners.release(primary, stream)).await?;
             // The promotion has kept the stream's user if other streams still needed it.
             let is_ours = !record.checkpoint.scope.mode.is_shared();
@@ -75,9 +76,9 @@ pub async fn forget(
     let others = stream_names(&cluster).await?;
     if !others.is_empty() {
         let what = format!("kept etcd-syncer's user for {}", list_of_streams(&others));
-        base.user()
-            .iter()
-            .for_each(|_| steps.progress("user-kept", &what));
+        if base.user().is_some() {
+            steps.progress("user-kept", what);
+        }
         return Ok(());
     }
     update_owners(&cluster, |owners| *owners = Owners::default()).await?;
@@ -98,7 +99,8 @@ async fn finished_promotion(
         None => return Ok(None),
         Some((StreamRecord::Promoted(it), guard)) if it.is_open() => return Ok(Some((it, guard))),
         Some((StreamRecord::Promoted(_), _)) => message![
-            "the promotion is not finished; hint: run ",
+            "the promotion is not finished",
+            hint = "run ",
             Command::syncer("promote"),
             " again, or roll back with --abort"
         ],
@@ -122,14 +124,14 @@ pub async fn check_forget(base: &Clusters, is_all: bool) -> Result<(), Fatal> {
             Roles::Presumed(primary) => primary == End::Target && base.force,
             Roles::Rejoining(_) | Roles::Moving(_) | Roles::Undecided => false,
         };
-        let hint = "; hint: if a site is permanently lost, pass --force";
+        let hint = "if a site is permanently lost, pass --force";
         survey
             .require(is_primary, "remove the records")
-            .map_err(|error| error.followed_by(hint))?;
+            .map_err(|error| error.with_hint(hint))?;
     }
     for clusters in selected(base, is_all).await? {
-        Box::pin(check_root_login(&clusters)).await?;
-        Box::pin(check_no_clients_remain(&clusters)).await?;
+        check_root_login(&clusters).await?;
+        check_no_clients_remain(&clusters).await?;
     }
     Ok(())
 }
@@ -165,10 +167,11 @@ async fn check_no_clients_remain(clusters: &Clusters) -> Result<(), Fatal> {
     let Some(renewals) = find_renewals(&old, &leases).await? else {
         return Ok(());
     };
-    let message = format!(
-        "{renewals}; hint: move those clients, or stop the old primary's members; hint: with \
-         --force, their locks can get two owners"
-    );
+    let message = message![
+        "{renewals}",
+        hint = "move those clients, or stop the old primary's members",
+        hint = "with --force, their locks can get two owners"
+    ];
     Err(Fatal::new(Cause::Failed, message).with_id("clients-left-behind"))
 }
 
@@ -184,7 +187,7 @@ async fn check_root_login(clusters: &Clusters) -> Result<(), Fatal> {
     }
     // Resuming a finished promotion only reads.
     let resuming = Promoting::resume(standby, &clusters.stream, open, fastrand::u64(1..));
-    let promoted = Box::pin(resuming).await?;
+    let promoted = resuming.await?;
     let mut admins = promoted.state().auth().users().iter();
     let locked_out = promoted.not_carried();
     let can_log_in = |(name, user): (&String, &User)| {
@@ -198,7 +201,8 @@ async fn check_root_login(clusters: &Clusters) -> Result<(), Fatal> {
     let change = Command::etcdctl(Side::Standby, "user passwd root");
     let message = message![
         "the password of user root was not replicated, and --forget removes the only other user \
-         with role root; hint: first run ",
+         with role root",
+        hint = "first run ",
         clusters
             .standby
             .connection_flags

@@ -22,7 +22,7 @@ mod steps;
 
 pub use as_is::{AsIs, AsIsReport};
 pub(super) use context::assessment::diverged_history_message;
-pub use context::assessment::{Assessment, UNGUARDED_WARNING};
+pub use context::assessment::{Assessment, unguarded_warning};
 pub use context::clusters::{
     Clusters, Handover, Margins, RecoveryOptions, Surroundings, replay_unfinished,
 };

@@ -72,7 +72,7 @@ impl Move {
             .iter()
             .filter(|_| kind == MoveKind::Failover);
         let _preloading = lost.map(preload_ledger).collect();
-        let checks = Box::pin(preflight(&streams, kind)).await?;
+        let checks = preflight(&streams, kind).await?;
         for (clusters, check) in streams.selected.iter_mut().zip(&checks) {
             if let Some(primary) = &mut clusters.primary {
                 primary.endpoints = check.assessment.primary.sorted_endpoints();
@@ -103,7 +103,7 @@ impl Move {
             let mut show = |step: &FinishedStep| show(&clusters.stream, step);
             let steps = Steps::new(&mut show);
             let moving = run_move(clusters, &check.assessment, self.kind, check.mode, steps);
-            let moved = Box::pin(moving).await;
+            let moved = moving.await;
             moved.map_err(|error| naming(clusters, error))
         });
         // The first error cancels the other streams, which is no different from a crash for them.
@@ -115,7 +115,7 @@ impl Move {
                 let all: Vec<_> = self.checks.iter().map(|it| &it.assessment).collect();
                 let mut show = |step: &FinishedStep| show(&clusters.stream, step);
                 let failing = roll_back(clusters, &all, self.kind, error, Steps::new(&mut show));
-                return Err(Box::pin(failing).await);
+                return Err(failing.await);
             }
         };
         // Clients may have written since the preflight checks, whose result stands if the old
@@ -168,7 +168,7 @@ async fn select(mut options: Clusters, kind: MoveKind, is_all: bool) -> Result<S
         MoveKind::Failover => Wanted::All,
         MoveKind::Switchover => Wanted::AllOfPrimary,
     };
-    Box::pin(Streams::select(&options, wanted)).await
+    Streams::select(&options, wanted).await
 }
 
 async fn preflight(streams: &Streams, kind: MoveKind) -> Result<Vec<Preflight>, Fatal> {
@@ -190,7 +190,7 @@ async fn preflight(streams: &Streams, kind: MoveKind) -> Result<Vec<Preflight>, 
         forecast.caveats.extend(
             assessment
                 .repeats_blindly
-                .then(|| Caveat::new("roles", NEW_FAILOVER.to_owned())),
+                .then(|| Caveat::new("roles", NEW_FAILOVER)),
         );
         Ok(Preflight {
             assessment,
@@ -203,7 +203,8 @@ async fn preflight(streams: &Streams, kind: MoveKind) -> Result<Vec<Preflight>, 
     let mut checks = checking.await?;
     let (clusters, check) = streams.with_primary(&checks);
     let left = left_behind::warning(clusters, &check.assessment).await;
-    let unknown = |why| format!("the primary may have keys that no stream replicates: {why}");
+    let unknown =
+        |why: Fatal| message!["the primary may have keys that no stream replicates: ", why];
     if let Some(text) = left.unwrap_or_else(|why| Some(unknown(why))) {
         for check in &mut checks {
             let caveat = Caveat::loss(LEFT_BEHIND, text.clone());
@@ -232,7 +233,8 @@ async fn check_together(
     if let Some((clusters, check)) = pairs.find(|it| it.1.assessment.promotion.is_none()) {
         let finding = Box::pin(other_tenants::history(clusters, &check.assessment));
         let found = log_if_slow("looking for other clients of the standby", finding).await;
-        let unknown = |why| format!("the promotion may compact the history of others: {why}");
+        let unknown =
+            |why: Fatal| message!["the promotion may compact the history of others: ", why];
         caveats.extend(found.unwrap_or_else(|why| Some(Caveat::new("history", unknown(why)))));
     }
     for check in checks.iter_mut() {
@@ -258,10 +260,13 @@ async fn check_hook(
     match checking.await {
         None | Some(Ok(())) => Ok(None),
         Some(Err(error)) if is_new && kind == MoveKind::Switchover => {
-            Err(error.followed_by("; hint: correct the command, or disable it with --on-open="))
+            Err(error.with_hint("correct the command, or disable it with --on-open="))
         }
         Some(Err(error)) => {
-            let text = format!("{error}; hint: move the clients manually after the promotion");
+            let text = message![
+                error,
+                hint = "move the clients manually after the promotion"
+            ];
             Ok(Some(Caveat::new("hook", text)))
         }
     }
@@ -275,10 +280,7 @@ fn offer_abort(clusters: &Clusters, assessment: &Assessment, error: Fatal) -> Fa
         return error;
     }
     let abort = Command::syncer("switch --abort");
-    error.followed_by(message![
-        "; hint: the primary is frozen; unfreeze it with ",
-        abort
-    ])
+    error.with_hint(message!["the primary is frozen; unfreeze it with ", abort])
 }
 
 /// Forecasts the pause of a switchover, and refuses one that may fill the standby. A failover has
@@ -313,8 +315,8 @@ async fn check_leased_keys(
     };
     let warning = match (kind, checking.await) {
         (MoveKind::Switchover, fit) => fit?.map(|()| None)?,
-        (MoveKind::Failover, Ok(fit)) => fit.err().map(|why| why.to_string()),
-        (MoveKind::Failover, Err(why)) => Some(format!("could not check for free space: {why}")),
+        (MoveKind::Failover, Ok(fit)) => fit.err().map(|why| why.message),
+        (MoveKind::Failover, Err(why)) => Some(message!["could not check for free space: ", why]),
     };
     let pause = size.pause(checks.iter().map(|it| it.rewritten_keys as u64).sum());
     for Preflight { forecast, .. } in checks.iter_mut().filter(|it| is_new(it)) {
@@ -332,11 +334,11 @@ async fn forecast(
     assessment: &Assessment,
     mode: Option<CatchUpMode>,
 ) -> Result<(Forecast, replica::ClientImpact), Fatal> {
-    let mut caveats = Box::pin(caveats(clusters, assessment, mode.is_some())).await?;
-    let elevated = Box::pin(elevated_user(clusters, assessment)).await?;
+    let mut caveats = caveats(clusters, assessment, mode.is_some()).await?;
+    let elevated = elevated_user(clusters, assessment).await?;
     caveats.extend(elevated.map(|user| Caveat::new("users", user.warning())));
     if mode.is_none() && assessment.promotion.is_none() && assessment.checkpoint.frozen.is_none() {
-        let warning = Box::pin(archive_warning(clusters, &assessment.checkpoint)).await;
+        let warning = archive_warning(clusters, &assessment.checkpoint).await;
         caveats.extend(warning.map(|text| Caveat::new("archive", text)));
     }
     let (clients, found) = match mode {

@@ -14,9 +14,9 @@ use super::report::step_timings::Steps;
 use super::step::{MoveKind, Start, Step};
 use super::steps::hold_leases::{hand_over_leases, renew_in_background};
 use super::steps::lost_primary::{
-    LostPrimary, RETURNED_WARNING, returned_while_opening, unless_returned,
+    LostPrimary, returned_warning, returned_while_opening, unless_returned,
 };
-use super::steps::margins::{outgoing_primary, raise_index_beyond, report_raise};
+use super::steps::margins::{outgoing_primary, raise_index_beyond};
 use super::steps::open_standby::{self, Opening, OutgoingPrimary};
 use super::steps::prepare_switch::CatchUpMode;
 use super::steps::switch::Switchover;
@@ -171,7 +171,7 @@ impl Run<'_> {
             &self.keeper,
             &mut self.steps,
         );
-        self.switchover = Some(Box::pin(preparing).await?);
+        self.switchover = Some(preparing.await?);
         Ok(())
     }
 
@@ -279,7 +279,7 @@ impl Run<'_> {
         {
             let last = &promoting.record().checkpoint;
             let raised = raise_index_beyond(self.clusters, self.assessment, last).await;
-            report_raise(&mut self.steps, raised);
+            self.steps.record(raised);
             self.is_index_raised = true;
         }
         open_standby::attach(promoting, primary, &mut self.steps).await
@@ -369,13 +369,13 @@ impl Run<'_> {
         let (on_open, unguarded, raised) =
             future::join3(moving, guarding, OptionFuture::from(raising)).await;
         if let Some(raised) = raised {
-            report_raise(&mut self.steps, raised);
+            self.steps.record(raised);
         }
-        if let Some((id, warning)) = unguarded {
-            self.steps.warning(id, warning);
+        if let Some(warning) = unguarded {
+            self.steps.record(warning);
         }
         if self.lost_primary.iter().any(LostPrimary::has_returned) {
-            self.steps.warning("primary-returned", RETURNED_WARNING);
+            self.steps.warning("primary-returned", returned_warning());
         }
         from_earlier_step(self.report.as_mut())?.on_open = on_open;
         Ok(())
@@ -405,10 +405,10 @@ impl Run<'_> {
         }
         let accept = Command::syncer("promote --accept-loss");
         if !self.clusters.group.can_abort() {
-            return message!["; hint: open the standby as it is with ", accept];
+            return message![hint = "open the standby as it is with ", accept];
         }
         message![
-            "; hint: return to the primary with ",
+            hint = "return to the primary with ",
             Command::syncer("switch --abort"),
             ", or open the standby as it is with ",
             accept

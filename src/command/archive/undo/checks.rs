@@ -58,11 +58,11 @@ pub async fn check_is_primary(undo: &Undo, cluster: &Cluster, stream: &str) -> R
     } else {
         return Ok(is_known);
     };
-    let text = format!(
-        "the cluster at {} {what}; hint: set --primary-endpoints to the current primary, or \
-         with --config add or remove --reverse",
-        cluster.endpoint()
-    );
+    let text = message![
+        format!("the cluster at {} {what}", cluster.endpoint()),
+        hint = "set --primary-endpoints to the current primary, or with --config add or remove \
+                --reverse"
+    ];
     Err(Fatal::new(Cause::Failed, text).with_id("not-the-primary"))
 }
 
@@ -87,7 +87,7 @@ pub async fn check_is_not_replaced(
     let text = message![
         "the cluster was replaced by the promotion of its standby: ",
         survey.advice(),
-        "; hint: if the clients do use this cluster, pass --force"
+        hint = "if the clients do use this cluster, pass --force"
     ];
     Err(Fatal::new(Cause::Failed, text).with_id("not-the-primary"))
 }
@@ -122,12 +122,12 @@ pub async fn check_space(undo: &Undo, cluster: &Cluster) -> Result<bool, Fatal> 
     let free = HumanBytes(space.free());
     let text = message![
         "the keys need {needed}, including a reserve, but only {free} of the primary's quota is \
-         free; hint: deleted values take space until a compaction, which does not affect the \
-         archive: ",
+         free",
+        hint = "deleted values take space until a compaction, which does not affect the archive: ",
         Command::etcdctl(Side::Primary, "compaction --physical").arg(revision),
-        "; hint: an idle cluster may report the freed space only after ",
+        hint = "an idle cluster may report the freed space only after ",
         Command::etcdctl(Side::Primary, "defrag"),
-        "; hint: or select fewer keys, or raise --quota-backend-bytes"
+        hint = "or select fewer keys, or raise --quota-backend-bytes"
     ];
     Err(Fatal::new(Cause::Failed, text).with_id("primary-too-small"))
 }

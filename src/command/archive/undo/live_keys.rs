@@ -171,8 +171,8 @@ impl Undo {
                     self.note_restored(batch, response.header().map_or(0, |it| it.revision()));
                 }
                 Err(failure) if !may_concern_one_key(&failure) => {
-                    let hint = "; hint: fix the cause, and run the command again";
-                    return Err(cluster.fatal("write to", &failure).followed_by(hint));
+                    let hint = "fix the cause, and run the command again";
+                    return Err(cluster.fatal("write to", &failure).with_hint(hint));
                 }
                 _ if batch.len() > 1 => batches.extend(halves(batch)),
                 Ok(_) => self.settle(cluster, batch[0]).await?,

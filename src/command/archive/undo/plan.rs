@@ -11,7 +11,7 @@ use crate::archive::read::{PastState, Reached, Reader, Selection, aftermath};
 use crate::command::archive::key_path::{directory_name, name};
 use crate::etcd::revision_range::RevisionRange;
 use crate::exit::{Cause, Fatal};
-use crate::text::Message;
+use crate::text::{Message, message};
 
 #[derive(Clone, Copy, Debug)]
 pub enum Extent {
@@ -67,7 +67,10 @@ impl Undo {
                 format!("was deleted at revision {range}, other than with its lease")
             }
         };
-        let text = format!("no selected key {what}; hint: check the selection and the revision");
+        let text = message![
+            "no selected key {what}",
+            hint = "check the selection and the revision"
+        ];
         Err(Fatal::new(Cause::Failed, text).with_id("nothing-selected"))
     }
 

@@ -78,7 +78,7 @@ async fn connect_member(url: &str, session: &AuthSession) -> Option<(MemberId, R
     };
     let member = Cluster::new(options, session.clone());
     let asked = member.try_status();
-    let status = Box::pin(asked).await.ok()?;
+    let status = asked.await.ok()?;
     let space = Space::of(&member, &status).await;
     let greeted = ReachableMember {
         member,

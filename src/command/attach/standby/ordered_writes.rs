@@ -3,19 +3,20 @@
 
 use itertools::Itertools as _;
 
-use crate::command::attach::checklist::Checklist;
+use crate::command::attach::checklist::{Checklist, joined};
 use crate::config::{ClusterConfig, Config};
 use crate::etcd::member::Member;
 use crate::etcd::url::canonical;
 use crate::exit::Fatal;
 use crate::replica::{Contact, RevisionMode};
 use crate::standby::PeerPort;
-use crate::text::shell_word;
+use crate::text::{Message, message, shell_word};
 
 const WHAT: &str = "ordered writes";
 const REACH_PEER_PORT: &str = "open the standby's peer port to this host. With TLS, \
-    --standby-peer-cert-file must be signed by the standby's peer CA, contain this host's address, \
-    and have a common name that the members' --peer-cert-allowed-cn accepts";
+                               --standby-peer-cert-file must be signed by the standby's peer CA, \
+                               contain this host's address, and have a common name that the \
+                               members' --peer-cert-allowed-cn accepts";
 
 /// Reports at most a warning, because the client API is always enough.
 pub(super) async fn check(
@@ -50,10 +51,10 @@ pub(super) async fn check(
     };
     let failure = match unreachable.is_empty() {
         true => test(standby, port).await?,
-        false => Some(unreachable.join("; ")),
+        false => Some(joined(&unreachable)),
     };
     if let Some(failure) = failure {
-        let found = format!("writes would fall back to the client API: {failure}");
+        let found = message!["writes would fall back to the client API: ", failure];
         report.warning(WHAT, found, Some(remedy.into()));
     } else if urls.iter().unique().count() < advertised.len() {
         let found = "available only while a member in --standby-peer-urls is the leader";
@@ -68,8 +69,8 @@ pub(super) async fn check(
 }
 
 /// Sends test proposals, and returns the reason if they fail.
-async fn test(standby: &ClusterConfig, port: &PeerPort) -> Result<Option<String>, Fatal> {
-    Box::pin(standby.open().test_ordered_writes()).await?;
+async fn test(standby: &ClusterConfig, port: &PeerPort) -> Result<Option<Message>, Fatal> {
+    standby.open().test_ordered_writes().await?;
     Ok(port.status().fallback)
 }
 

@@ -8,10 +8,11 @@ use std::path::{Path, PathBuf};
 use crate::client::Cluster;
 use crate::command::temporary_database::TemporaryDatabase;
 use crate::etcd::ids::ClusterId;
-use crate::exit::{Cause, Fatal, with_causes};
+use crate::exit::{Cause, Fatal};
 use crate::pipeline::resolve::{Digest, PrimaryState, ResolverSettings};
 use crate::service_files::remove_if_present;
 use crate::snapshot::{self, DatabaseError, DbFile};
+use crate::text::{ToMessage, message};
 
 pub(super) fn create(directory: &Path) -> Result<TemporaryDatabase, Fatal> {
     TemporaryDatabase::create_in(directory).map_err(|error| unwritable(directory, &error))
@@ -34,8 +35,8 @@ pub(super) async fn read<T: Send + 'static>(
     database: &TemporaryDatabase,
     reader: impl FnOnce(&DbFile) -> Result<T, DatabaseError> + Send + 'static,
 ) -> Result<T, Fatal> {
-    let unreadable = |error: &dyn std::error::Error| {
-        let message = format!("cannot read a downloaded database: {}", with_causes(error));
+    let unreadable = |error: &dyn ToMessage| {
+        let message = message!["cannot read a downloaded database: ", error];
         Fatal::new(Cause::Failed, message)
     };
     let source = database.as_file().try_clone().and_then(DbFile::of);
@@ -96,7 +97,9 @@ fn copy(mut source: File, path: &Path) -> io::Result<()> {
 
 fn unwritable(directory: &Path, error: &io::Error) -> Fatal {
     let directory = directory.display();
-    let message =
-        format!("cannot write to {directory}: {error}; hint: specify another directory with --dir");
+    let message = message![
+        "cannot write to {directory}: {error}",
+        hint = "specify another directory with --dir"
+    ];
     Fatal::new(Cause::Failed, message)
 }

@@ -22,7 +22,8 @@ pub(super) async fn suspend(
     both: &ClusterPair,
     replaced: ClusterId,
 ) -> Result<HeldSignals, Failure> {
-    let (name, others) = (replaced.to_string(), [Signal::Rejoining]);
+    let name = replaced.to_string();
+    let others = [Signal::Rejoining];
     HeldSignals::acquire(&both.new, &name, Signal::Freezing, &others, Duration::MAX).await
 }
 

@@ -41,13 +41,13 @@ impl RejoinOptions {
         &self,
         steps: &mut Steps<'_>,
     ) -> Result<(), Fatal> {
-        let Err(error) = Box::pin(self.create_login(steps)).await else {
+        let Err(error) = self.create_login(steps).await else {
             return Ok(());
         };
         let mut promoted = self.clone();
         promoted.standby.user = promoted_user(&self.standby.user);
         promoted.standby.session = self.standby.session.as_user(&promoted.standby.user);
-        Box::pin(promoted.create_login(steps)).await.or(Err(error))
+        promoted.create_login(steps).await.or(Err(error))
     }
 
     /// Safe to repeat. Never changes the password of an existing user.
@@ -56,10 +56,8 @@ impl RejoinOptions {
             return Ok(());
         };
         let (admin, _, _) = self.as_standby(admin).connect_standby().await?;
-        let (old, user) = (
-            admin.connect(OLD_PRIMARY).await?,
-            self.standby.user.as_str(),
-        );
+        let old = admin.connect(OLD_PRIMARY).await?;
+        let user = self.standby.user.as_str();
         let password = self.standby.session.credentials();
         let password = password.map(|it| String::from_utf8_lossy(it.password.expose()));
         let password = password.as_deref();

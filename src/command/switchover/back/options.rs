@@ -10,6 +10,7 @@ use crate::exit::{Cause, Fatal};
 use crate::pipeline::scope::Prefixes;
 use crate::roles::Survey;
 use crate::status::{StoredState, stored_streams};
+use crate::text::message;
 
 /// The two clusters, named by their new roles.
 #[derive(Clone, Debug)]
@@ -54,17 +55,18 @@ impl RejoinOptions {
     pub(super) async fn of_all_streams(&self) -> Result<Vec<Self>, Fatal> {
         let (_, old) = self.old_primary().standby().await?;
         let (new, new_id) = self.as_standby(&self.primary).standby().await?;
-        let mut stored = Box::pin(stored_streams(new.cluster())).await?;
+        let mut stored = stored_streams(new.cluster()).await?;
         stored.retain(|it| {
             let primary = it.checkpoint.as_ref().map(|it| &it.primary_cluster_id);
             let is_moved = matches!(it.state, StoredState::Promoted | StoredState::Promoting);
             is_moved && primary == Some(&old.to_string())
         });
         if stored.is_empty() {
-            let message = format!(
-                "cluster {new_id} has no record of replacing {old}; hint: pass the old primary as \
-                 --standby-endpoints, and the cluster that clients use now as --primary-endpoints"
-            );
+            let message = message![
+                "cluster {new_id} has no record of replacing {old}",
+                hint = "pass the old primary as --standby-endpoints, and the cluster that clients \
+                        use now as --primary-endpoints"
+            ];
             return Err(Fatal::new(Cause::Failed, message));
         }
         let options = stored.into_iter().map(|it| Self {

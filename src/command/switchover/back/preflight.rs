@@ -19,6 +19,7 @@ use crate::command::temporary_database::TemporaryDatabase;
 use crate::etcd::ids::ClusterId;
 use crate::exit::{Cause, Fatal};
 use crate::standby::Space;
+use crate::text::message;
 
 pub(super) const NO_HISTORY: &str = "the new primary's history does not fit into the old primary's \
                                      quota, so only the current keys are copied: when clients are \
@@ -113,11 +114,11 @@ impl Failback {
             sort_endpoints(&mut options.primary),
         )
         .await;
-        Box::pin(options.find_login()).await;
+        options.find_login().await;
         if options.standby.site().is_some() {
             options.survey().await.permit_rejoin()?;
         }
-        let mut both = Box::pin(options.connect_both()).await?;
+        let mut both = options.connect_both().await?;
         let selected = match is_all {
             true => options.of_all_streams().await?,
             false => vec![options.clone()],
@@ -125,7 +126,7 @@ impl Failback {
         let mut streams = Vec::new();
         for options in selected {
             streams.push(StreamPlan {
-                records: Box::pin(options.read_records(&mut both)).await?,
+                records: options.read_records(&mut both).await?,
                 options,
                 comparison: None,
             });
@@ -146,7 +147,7 @@ impl Failback {
             let comparing = stream
                 .options
                 .compare(&stream.records, &mut self.both, &mut self.old);
-            stream.comparison = Box::pin(comparing).await?;
+            stream.comparison = comparing.await?;
         }
         Ok(())
     }
@@ -220,10 +221,11 @@ impl Failback {
                 .push(format!("{renewals}. THOSE CLIENTS LOSE THEIR LOCKS"));
             return Ok(());
         }
-        let message = format!(
-            "{renewals}; hint: move those clients to the new primary or stop them, and run this \
-             command again; hint: or pass --force, and they lose their locks"
-        );
+        let message = message![
+            "{renewals}",
+            hint = "move those clients to the new primary or stop them, and run this command again",
+            hint = "or pass --force, and they lose their locks"
+        ];
         Err(Fatal::new(Cause::Failed, message).with_id("clients-left-behind"))
     }
 }

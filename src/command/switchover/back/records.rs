@@ -15,6 +15,7 @@ use crate::pipeline::scope::Scope;
 use crate::replica::{Claim, ContactError, check_no_overlap};
 use crate::roles::{Contents, End, Survey};
 use crate::standby::{EtcdStandby, Space};
+use crate::text::{Message, message};
 
 pub(super) struct ClusterPair {
     pub(super) old: Cluster,
@@ -124,14 +125,15 @@ impl RejoinOptions {
         let (client, old_keys, old_id) = self.old_primary().connect_standby().await?;
         let old = client.connect(OLD_PRIMARY).await?;
         if old_id == new_id {
-            let message = format!(
-                "--standby-endpoints and --primary-endpoints are both cluster {old_id}; hint: \
-                 {ROLES_HINT}; hint: separate clusters from one template share their id, and need \
-                 different values of --initial-cluster-token"
-            );
+            let message = message![
+                "--standby-endpoints and --primary-endpoints are both cluster {old_id}",
+                hint = ROLES_HINT,
+                hint = "separate clusters from one template share their id, and need different \
+                        values of --initial-cluster-token"
+            ];
             return Err(Fatal::new(Cause::SameCluster, message));
         }
-        let full_members = Box::pin(clearable_alarms(&old)).await?;
+        let full_members = clearable_alarms(&old).await?;
         Ok(ClusterPair {
             full_members,
             old,
@@ -176,33 +178,39 @@ impl RejoinOptions {
     /// Reads and validates the record of the promotion in which the new primary replaced the old
     /// one.
     async fn promotion(&self, survey: &Survey, both: &mut ClusterPair) -> Result<Promotion, Fatal> {
-        let (old, new) = (both.old_id, both.new_id);
-        let failed =
-            |what: String| Fatal::new(Cause::Failed, format!("{what}; hint: {ROLES_HINT}"));
+        let old = both.old_id;
+        let new = both.new_id;
+        let failed = |what: Message| Fatal::new(Cause::Failed, what).with_hint(ROLES_HINT);
         let record = self
             .as_standby(&self.primary)
             .promotion(&mut both.new_keys)
             .await?;
         let Some((record, _)) = record else {
-            return Err(failed(format!(
-                "cluster {new} has no record of replacing {old} (stream {:?}); hint: if the record \
-                 was removed with --forget, use a new, empty cluster as the standby",
-                self.stream
-            )));
+            return Err(failed(message![
+                format!(
+                    "cluster {new} has no record of replacing {old} (stream {:?})",
+                    self.stream
+                ),
+                hint = "if the record was removed with --forget, use a new, empty cluster as the \
+                        standby"
+            ]));
         };
         // A cluster that was chosen as it is may not know the id of the other one.
         let is_replaced = [old, ClusterId::default()].contains(&record.checkpoint.primary);
         if !is_replaced && !self.is_restored_old_primary(both).await? {
             let primary = record.checkpoint.primary;
-            return Err(failed(format!(
-                "cluster {new} replaced {primary}, not {old}; hint: if {old} was restored from a \
-                 backup of {primary}, first repeat the failover with --fence-primary; hint: \
-                 otherwise empty {old}, and attach it as a new standby"
-            )));
+            return Err(failed(message![
+                "cluster {new} replaced {primary}, not {old}",
+                hint = "if {old} was restored from a backup of {primary}, first repeat the \
+                        failover with --fence-primary",
+                hint = "otherwise empty {old}, and attach it as a new standby"
+            ]));
         }
         if !record.is_open() {
-            let message = "the promotion of the new primary is not finished; hint: finish it first \
-                           by repeating the command that started it";
+            let message = message![
+                "the promotion of the new primary is not finished",
+                hint = "finish it first by repeating the command that started it"
+            ];
             return Err(Fatal::new(Cause::Failed, message));
         }
         // The clusters may have exchanged their roles several times.
@@ -226,7 +234,7 @@ impl RejoinOptions {
             chosen_at(End::Target, &rival) >= chosen_at(End::Source, &record)
         });
         if is_later || !both.new.frozen_by().await?.is_empty() {
-            return Err(failed(format!("cluster {old} has since replaced {new}")));
+            return Err(failed(message!["cluster {old} has since replaced {new}"]));
         }
         Ok(record)
     }
@@ -253,15 +261,17 @@ impl RejoinOptions {
             primary: both.new_id,
             scope: &scope,
         };
-        match Box::pin(check_no_overlap(&mut both.old_keys, &claim)).await {
+        match check_no_overlap(&mut both.old_keys, &claim).await {
             Ok(()) => Ok(scope),
             Err(ContactError::OtherStream { other, .. }) => {
-                let message = format!(
-                    "stream {other:?} writes to the same keys of the old primary {}, so that \
-                     cluster cannot become the standby; hint: start a new stream into an empty \
-                     cluster",
-                    both.old_id
-                );
+                let message = message![
+                    format!(
+                        "stream {other:?} writes to the same keys of the old primary {}, so that \
+                         cluster cannot become the standby",
+                        both.old_id
+                    ),
+                    hint = "start a new stream into an empty cluster"
+                ];
                 Err(Fatal::new(Cause::StandbyNotEmpty, message))
             }
             Err(error) => Err(Fatal::new(Cause::Failed, error)),
@@ -284,7 +294,8 @@ impl RejoinOptions {
             return Ok(is_usable.then_some(checkpoint));
         }
         if checkpoint.primary != both.new_id {
-            let (old, primary) = (both.old_id, checkpoint.primary);
+            let old = both.old_id;
+            let primary = checkpoint.primary;
             let message = format!("the old primary {old} is already the standby of {primary}");
             return Err(Fatal::new(Cause::ForeignCheckpoint, message));
         }
@@ -299,9 +310,11 @@ fn scope(promoted_at: &Checkpoint) -> Result<Scope, Fatal> {
         return Err(Fatal::new(Cause::ForeignCheckpoint, message));
     }
     if promoted_at.scope.mode.is_shared() {
-        let message = "failback is not possible for a shared stream (--shared), because it would \
-                       also replicate the keys of other clients; hint: start a new stream into an \
-                       empty cluster";
+        let message = message![
+            "failback is not possible for a shared stream (--shared), because it would also \
+             replicate the keys of other clients",
+            hint = "start a new stream into an empty cluster"
+        ];
         return Err(Fatal::new(Cause::ForeignCheckpoint, message));
     }
     promoted_at.checked_scope()
@@ -316,10 +329,10 @@ async fn clearable_alarms(old: &Cluster) -> Result<Vec<MemberId>, Fatal> {
         .iter()
         .find(|(_, alarm)| *alarm != AlarmType::Nospace)
     {
-        let message = format!(
-            "the old primary has an alarm ({alarm:?} on member {member}); hint: replace that \
-             member, then clear the alarm"
-        );
+        let message = message![
+            "the old primary has an alarm ({alarm:?} on member {member})",
+            hint = "replace that member, then clear the alarm"
+        ];
         return Err(Fatal::new(Cause::Failed, message));
     }
     if !alarms.is_empty() {

@@ -147,7 +147,9 @@ impl RejoinOptions {
     pub(super) async fn reverse_ownership(&self, ids: (ClusterId, ClusterId)) -> Result<(), Fatal> {
         let (new, _) = self.as_standby(&self.primary).standby().await?;
         let (old, _) = self.as_standby(&self.standby).standby().await?;
-        let (new, old, stream) = (new.cluster(), old.cluster(), &self.stream);
+        let new = new.cluster();
+        let old = old.cluster();
+        let stream = &self.stream;
         let moved = StoredOwners::read(new).await?.owners;
         update_owners(old, |owners| owners.reverse(&moved, ids, stream)).await?;
         let options = StoredOptions::read(new, stream).await?;
@@ -168,18 +170,20 @@ impl RejoinOptions {
         let old = self.as_standby(&self.standby);
         let (standby, _) = old.standby().await?;
         let status = ReplicaStatus::default();
-        let mut replica = Box::pin(old.take_over_stream(standby, status.clone())).await?;
+        let mut replica = old.take_over_stream(standby, status.clone()).await?;
         if copying == Copying::CurrentKeys {
             replica.skip_snapshot_history();
         }
-        let installed = Box::pin(replica.install(target, Rules::newest())).await;
+        let installed = replica.install(target, Rules::newest()).await;
         installed.map_err(|error| {
             let halt = error.halt();
             Fatal::new(halt.cause, halt.reason)
         })?;
         let tally = status.install.borrow().as_ref().map(|it| it.tally);
         let tally = tally.unwrap_or_default();
-        let (revisions, puts, deletes) = (tally.revisions, tally.puts, tally.deletes);
+        let revisions = tally.revisions;
+        let puts = tally.puts;
+        let deletes = tally.deletes;
         (report.revisions, report.keys_written) = (revisions, puts);
         report.keys_deleted = deletes;
         report.set_position(replica.checkpoint());

@@ -25,7 +25,7 @@ use crate::pipeline::{freeze, reserved};
 use crate::replica::install::SnapshotFile;
 use crate::roles::{Contents, End, Roles};
 use crate::source::raft::fetch_snapshot::fetch_target;
-use crate::text::{Command, Message, message, without_hints};
+use crate::text::{Command, Message, message};
 
 struct Run<'a> {
     plan: Failback,
@@ -204,10 +204,8 @@ impl Run<'_> {
         };
         let cluster = plan.both.old_id;
         let path = database::save(&file, &plan.options.dir, cluster, plan.old.revision).await?;
-        self.steps.progress(
-            "old-database-saved",
-            saved_message(&path, cluster).to_string(),
-        );
+        self.steps
+            .progress("old-database-saved", saved_message(&path, cluster));
         if lost != confirmed {
             let what = "the old primary has changed since the summary; the saved database has \
                         those writes too";
@@ -262,7 +260,7 @@ impl Run<'_> {
             }
             plan.both.old.thaw(&freezes).await?;
             if plan.both.old.frozen_by().await?.is_empty() {
-                let leases = Box::pin(options.leftover_leases(records, &mut plan.both)).await?;
+                let leases = options.leftover_leases(records, &mut plan.both).await?;
                 plan.both.old.revoke(&leases).await?;
             }
             return Ok(());
@@ -337,7 +335,7 @@ impl Run<'_> {
             && self.is_frozen()
             && let Err(why) = self.freeze_unless_standby().await
         {
-            let why = without_hints(&why.message);
+            let why = why.message.cause();
             state = message![
                 "THE OLD PRIMARY MAY ACCEPT WRITES, so keep clients away (",
                 why,
@@ -348,8 +346,8 @@ impl Run<'_> {
             suspension.release().await;
         }
         self.unlock().await;
-        let resume = "; hint: to continue, run this command again";
-        Fatal::new(error.cause, message![state, error, resume])
+        Fatal::new(error.cause, message![state, error])
+            .with_hint("to continue, run this command again")
     }
 
     async fn unlock(&mut self) {
@@ -380,7 +378,7 @@ impl Run<'_> {
     /// The clusters may even have exchanged their roles while the command waited at its prompt.
     async fn require_same_records(&mut self) -> Result<(), Fatal> {
         let stream = &mut self.plan.streams[self.current];
-        let now = Box::pin(stream.options.read_records(&mut self.plan.both)).await?;
+        let now = stream.options.read_records(&mut self.plan.both).await?;
         stream.records.require_same(&now)?;
         stream.records.survey = now.survey;
         Ok(())
@@ -416,8 +414,8 @@ fn saved_message(file: &Path, cluster: ClusterId) -> Message {
     let restore = restore.option("primary-cluster-id", cluster);
     let restore = restore.option("standby-endpoints", "URL");
     message![
-        "saved the old primary's database, which has unreplicated writes, in {file}; hint: inspect \
-         it with ",
+        "saved the old primary's database, which has unreplicated writes, in {file}",
+        hint = "inspect it with ",
         Command::syncer("dump snapshot").arg(&file),
         ", or restore it to an empty cluster with ",
         restore

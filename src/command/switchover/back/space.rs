@@ -9,6 +9,7 @@ use crate::pipeline::scope::Scope;
 use crate::snapshot::bbolt::PageSource;
 use crate::snapshot::{self, DatabaseError};
 use crate::standby::Space;
+use crate::text::message;
 
 /// What etcd stores with a key and its value.
 const RECORD_BYTES: u64 = 64;
@@ -132,13 +133,13 @@ pub(super) fn require_space_again(space: Space, file_bytes: u64) -> Result<(), F
 }
 
 fn too_small(space: Space, why: &str, needed: u64) -> Fatal {
-    let message = format!(
-        "the old primary may exceed its quota of {}: {why}; hint: restart the old primary's \
-         members with --quota-backend-bytes={}",
-        HumanBytes(space.quota),
-        // Leaves room for growth.
-        (space.used + 2 * needed).next_multiple_of(1 << 20)
-    );
+    let quota = HumanBytes(space.quota);
+    // The advised quota leaves room for growth.
+    let advised = (space.used + 2 * needed).next_multiple_of(1 << 20);
+    let message = message![
+        "the old primary may exceed its quota of {quota}: {why}",
+        hint = "restart the old primary's members with --quota-backend-bytes={advised}"
+    ];
     Fatal::new(Cause::StandbyRefuses, message).with_id("standby-too-small")
 }
 

@@ -86,15 +86,20 @@ pub(crate) fn backlog(checkpoint: &Checkpoint) -> Option<u64> {
 pub(crate) fn diverged_history_message() -> Message {
     message![
         "the primary has a different history than the standby, as after a restore from a backup, \
-         so the standby may have the only copy of later writes; hint: promote the standby, or \
-         discard those writes with ",
+         so the standby may have the only copy of later writes",
+        hint = "promote the standby, or discard those writes with ",
         Command::syncer("resync")
     ]
     .with_id("history-diverged")
 }
 
-pub const UNGUARDED_WARNING: &str = "no instance of this stream is active, so NOTHING WILL FREEZE \
-    a primary that returns; hint: start etcd-syncer with a working login";
+#[must_use]
+pub fn unguarded_warning() -> Message {
+    message![
+        "no instance of this stream is active, so NOTHING WILL FREEZE a primary that returns",
+        hint = "start etcd-syncer with a working login"
+    ]
+}
 
 /// The warning for a standby that is promoted with a half-installed snapshot.
 pub(crate) const HALF_INSTALLED_WARNING: &str =
@@ -103,17 +108,18 @@ pub(crate) const HALF_INSTALLED_WARNING: &str =
 /// Fails if the standby is out of space. Nothing can be written then, and a running instance may
 /// still have buffered entries that did not fit.
 pub(crate) async fn require_free_space<S: Leases>(standby: &mut S) -> Result<(), Fatal> {
-    let wait = "; hint: if etcd-syncer is running, wait until it has written its buffered entries \
+    let wait = "if etcd-syncer is running, wait until it has written its buffered entries \
                 (`etcd-syncer status`), then run this command again";
     let error = out_of_space(&standby.alarms().await?);
-    error.map_or(Ok(()), |error| Err(error.followed_by(wait.to_owned())))
+    error.map_or(Ok(()), |error| Err(error.with_hint(wait)))
 }
 
 pub(crate) fn out_of_space(alarms: &[(MemberId, AlarmType)]) -> Option<Fatal> {
     let (member, _) = alarms.iter().find(|it| it.1 == AlarmType::Nospace)?;
     let message = message![
-        "member {member} of the standby is out of space; hint: compact and defragment it or raise \
-         --quota-backend-bytes, then clear the alarm with ",
+        "member {member} of the standby is out of space",
+        hint =
+            "compact and defragment it or raise --quota-backend-bytes, then clear the alarm with ",
         Command::etcdctl(Side::Standby, "alarm disarm")
     ];
     Some(Fatal::new(Cause::StandbyRefuses, message))
@@ -126,24 +132,28 @@ pub(crate) fn not_promotable(checkpoint: &Checkpoint, clusters: &Clusters) -> Fa
     }
     let message = message![
         "the standby has not finished its rejoin, and may lack EVERY WRITE since it was last the \
-         primary; hint: if the primary can be started again, do that, and finish the rejoin; \
-         hint: if there is an archive, restore it instead (runbook restore.md); hint: to \
-         continue with the standby's outdated data, pass --accept-loss"
+         primary",
+        hint = "if the primary can be started again, do that, and finish the rejoin",
+        hint = "if there is an archive, restore it instead (runbook restore.md)",
+        hint = "to continue with the standby's outdated data, pass --accept-loss"
     ];
     Fatal::new(Cause::CannotResume, message).with_id("rejoin-unfinished")
 }
 
 fn half_installed(checkpoint: &Checkpoint, clusters: &Clusters) -> Fatal {
-    let (index, stream) = (checkpoint.index, clusters.stream.in_quotes());
+    let index = checkpoint.index;
+    let stream = clusters.stream.in_quotes();
     let message = message![
         "the standby is between two states of the primary: a snapshot is half installed (stream \
-         {stream}, index {index}); hint: let a running etcd-syncer finish it, or pass reachable \
-         members of the primary with --primary-endpoints, or data directories of stopped members \
-         with --data-dir; hint: if the --data-dir of etcd-syncer contains unfinished.db, change to \
-         that directory and run ",
+         {stream}, index {index})",
+        hint = "let a running etcd-syncer finish it, or pass reachable members of the primary with \
+                --primary-endpoints, or data directories of stopped members with --data-dir",
+        hint = "if the --data-dir of etcd-syncer contains unfinished.db, change to that directory \
+                and run ",
         replay_unfinished(checkpoint.primary),
-        " (etcd 3.5 or later); hint: if nothing is left of the primary, pass --accept-loss to \
-         promote the standby as it is"
+        " (etcd 3.5 or later)",
+        hint =
+            "if nothing is left of the primary, pass --accept-loss to promote the standby as it is"
     ];
     Fatal::new(Cause::CannotResume, message)
 }

@@ -183,7 +183,8 @@ impl Clusters {
     pub async fn connect_standby(
         &self,
     ) -> Result<(ClusterConfig, EtcdStandby, ClusterId), Failure> {
-        let (user, base) = (&self.standby.user, &self.standby.session);
+        let user = &self.standby.user;
+        let base = &self.standby.session;
         let log_in = |name: &str| {
             let session = self.group.session(base, name);
             Box::pin(self.connect_standby_as(session, OnRejection::Fail))
@@ -207,7 +208,8 @@ impl Clusters {
         if !session.has_unused_password() {
             return Err(as_own);
         }
-        Box::pin(self.connect_standby_as(session, OnRejection::UseCertificate)).await
+        self.connect_standby_as(session, OnRejection::UseCertificate)
+            .await
     }
 
     async fn connect_standby_as(
@@ -240,11 +242,11 @@ impl Clusters {
     }
 
     pub(crate) fn no_stream_error(&self, cluster: ClusterId) -> Fatal {
-        let message = format!(
-            "cluster {cluster} has no stream {:?}; hint: pass the stream's name with --stream, and \
-             the standby's client URLs with --standby-endpoints",
-            self.stream
-        );
+        let message = message![
+            format!("cluster {cluster} has no stream {:?}", self.stream),
+            hint = "pass the stream's name with --stream, and the standby's client URLs with \
+                    --standby-endpoints"
+        ];
         Fatal::new(Cause::Failed, message).with_id("no-such-stream")
     }
 
@@ -298,7 +300,7 @@ impl Clusters {
             ReplicaStatus::default(),
             Claimable::deferring_fence,
         );
-        Box::pin(claiming).await.map(Box::new)
+        claiming.await.map(Box::new)
     }
 
     async fn claim(
@@ -314,7 +316,7 @@ impl Clusters {
         let cache = self.ledger();
         let searching = Claimable::inspect_cached(standby, options, primary, &cache, &stop, |_| {});
         let stopped = || Fatal::new(Cause::Failed, "stopped");
-        let found = configure(Box::pin(searching).await?.ok_or_else(stopped)?);
+        let found = configure(searching.await?.ok_or_else(stopped)?);
         let taking = timeout(
             TAKEOVER_TIMEOUT,
             Box::pin(found.take(status.clone(), &stop)),
@@ -332,8 +334,10 @@ impl Clusters {
 
     pub(crate) async fn connect_primary(&self) -> Result<Cluster, Fatal> {
         let Some(primary) = &self.primary else {
-            let message = "--primary-endpoints is missing; hint: pass the primary's client URLs, \
-                           which are needed to freeze or unfreeze it";
+            let message = message![
+                "--primary-endpoints is missing",
+                hint = "pass the primary's client URLs, which are needed to freeze or unfreeze it"
+            ];
             return Err(Fatal::new(Cause::Usage, message));
         };
         primary.connect(Role::PRIMARY).await
@@ -411,8 +415,10 @@ impl Clusters {
     pub(crate) fn frozen_for_another() -> Fatal {
         let message = message![
             "the primary is frozen for another standby or stream, which clients may already be \
-             using; hint: continue with the --standby-endpoints and the --stream or \
-             --all-streams of that switchover; hint: ONLY IF NO STANDBY WAS EVER OPEN for writes, ",
+             using",
+            hint = "continue with the --standby-endpoints and the --stream or --all-streams of \
+                    that switchover",
+            hint = "ONLY IF NO STANDBY WAS EVER OPEN for writes, ",
             disarm_hint()
         ];
         Fatal::new(Cause::Failed, message)
@@ -435,12 +441,14 @@ impl Clusters {
                 if let StreamRecord::Following(checkpoint) = &record
                     && let Some(primary) = checkpoint.scope.mode.traits().foreign_primary
                 {
-                    let message = format!(
-                        "stream {:?} replicates {}, which has no leases, users or revisions to \
-                         move, and clients already use this cluster; hint: stop etcd-syncer when \
-                         the migration is complete",
-                        self.stream, primary.name
-                    );
+                    let message = message![
+                        format!(
+                            "stream {:?} replicates {}, which has no leases, users or revisions to \
+                             move, and clients already use this cluster",
+                            self.stream, primary.name
+                        ),
+                        hint = "stop etcd-syncer when the migration is complete"
+                    ];
                     return Err(Fatal::new(Cause::Usage, message));
                 }
                 Ok(Some((record, guard)))

@@ -23,7 +23,8 @@ impl PromotionSignal {
     /// Raises the signal for each stream, and renews it in the background.
     pub(crate) async fn begin(streams: &[Clusters]) -> Self {
         let beginning = streams.iter().map(async |clusters| {
-            let (mut standby, options) = (None, clusters.clone());
+            let mut standby = None;
+            let options = clusters.clone();
             renew(&options, &mut standby).await;
             let renewing = tokio::spawn(async move {
                 loop {
@@ -65,7 +66,7 @@ async fn renew(clusters: &Clusters, connected: &mut Option<EtcdStandby>) {
         Signal::Promoting.keep(&mut standby, stream).await?;
         Ok::<_, Failure>(standby)
     };
-    match Box::pin(renewing).await {
+    match renewing.await {
         Ok(standby) => *connected = Some(standby),
         Err(failure) => tracing::debug!(%failure, "cannot signal the promotion, retrying"),
     }

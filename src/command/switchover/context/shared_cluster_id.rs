@@ -20,9 +20,9 @@ pub(super) async fn explain(clusters: &Clusters, error: Fatal) -> Fatal {
         "its keys are not in the cluster at --primary-endpoints, so it probably replicates another \
          cluster with the same cluster ID: ",
         error,
-        "; hint: in that case, ignore the other hints, and switch each stream with --stream and \
-         its own primary; hint: clusters from one template need different values of \
-         --initial-cluster-token"
+        hint = "in that case, ignore the other hints, and switch each stream with --stream and its \
+                own primary",
+        hint = "clusters from one template need different values of --initial-cluster-token"
     ];
     Fatal::new(error.cause, message).with_id("shared-cluster-id")
 }

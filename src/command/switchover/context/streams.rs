@@ -16,7 +16,7 @@ use crate::exit::{Cause, Fatal};
 use crate::pipeline::plan::CompactionPolicy;
 use crate::replica::StoredOptions;
 use crate::status::{StoredState, StoredStream, stored_streams};
-use crate::text::{Escape as _, message};
+use crate::text::{Escape as _, Message, message};
 
 /// More names than this are counted instead of listed.
 const NAMES_MAX: usize = 50;
@@ -43,7 +43,7 @@ pub struct Streams {
 impl Streams {
     pub(crate) async fn select(base: &Clusters, wanted: Wanted) -> Result<Self, Fatal> {
         let (standby, cluster) = base.standby().await?;
-        let stored = Box::pin(stored_streams(standby.cluster())).await;
+        let stored = stored_streams(standby.cluster()).await;
         let (mut selected, stored) = match stored {
             Ok(stored) if wanted == Wanted::One => (vec![base.clone()], stored),
             // The list is only for a warning, which must not block a failover.
@@ -51,14 +51,14 @@ impl Streams {
                 tracing::warn!(%failure, "cannot list the standby's other streams");
                 (vec![base.clone()], Vec::new())
             }
-            Ok(stored) => (Box::pin(group(base, &stored, wanted)).await?, stored),
+            Ok(stored) => (group(base, &stored, wanted).await?, stored),
             Err(failure) => return Err(failure.into()),
         };
         if selected.is_empty() {
-            let message = format!(
-                "cluster {cluster} has no stream from etcd; hint: pass the standby's client URLs \
-                 with --standby-endpoints"
-            );
+            let message = message![
+                "cluster {cluster} has no stream from etcd",
+                hint = "pass the standby's client URLs with --standby-endpoints"
+            ];
             return Err(Fatal::new(Cause::Failed, message));
         }
         let others = stored.into_iter();
@@ -120,7 +120,7 @@ impl Streams {
             match result {
                 Ok(value) => passed.push(value),
                 Err(error) if has_any_passed && self.wanted == Wanted::AllOfPrimary => {
-                    let error = Box::pin(shared_cluster_id::explain(clusters, error)).await;
+                    let error = shared_cluster_id::explain(clusters, error).await;
                     return Err(naming(clusters, error));
                 }
                 Err(error) => return Err(naming(clusters, error)),
@@ -136,7 +136,7 @@ impl Streams {
             return Ok(());
         };
         let primary = first.connect_primary().await?;
-        let stored = Box::pin(stored_streams(&primary)).await;
+        let stored = stored_streams(&primary).await;
         let mut left = stored.map_err(|failure| primary.fatal("read the streams of", &failure))?;
         left.retain(|stream| {
             let source = stream.checkpoint.as_ref().map(|it| &it.primary_cluster_id);
@@ -148,29 +148,34 @@ impl Streams {
             return Ok(());
         }
         let names: Vec<_> = left.iter().map(|stream| &stream.name).collect();
-        let message = format!(
-            "the standby would open without the later writes of {}, which moved to the primary and \
-             do not replicate back: {}; hint: run `etcd-syncer switch --back` for each, and start \
-             its instance",
-            pluralize(names.len(), "stream"),
-            list_of_streams(&names)
-        );
+        let message = message![
+            format!(
+                "the standby would open without the later writes of {}, which moved to the primary \
+                 and do not replicate back: {}",
+                pluralize(names.len(), "stream"),
+                list_of_streams(&names)
+            ),
+            hint = "run `etcd-syncer switch --back` for each, and start its instance"
+        ];
         Err(Fatal::new(Cause::Failed, message))
     }
 
     /// The warning about the streams that still write to the standby, if there are any.
     #[must_use]
-    pub fn warning(&self) -> Option<String> {
+    pub fn warning(&self) -> Option<Message> {
         let alternative = match self.is_all_streams() {
             true => "",
             false => ", or move all streams with --all-streams",
         };
         (!self.others.is_empty()).then(|| {
-            format!(
-                "the standby has {} that will keep writing keys: {}; hint: keep clients away from those keys{alternative}",
-                pluralize(self.others.len(), "other stream"),
-                list_of_streams(&self.others)
-            )
+            message![
+                format!(
+                    "the standby has {} that will keep writing keys: {}",
+                    pluralize(self.others.len(), "other stream"),
+                    list_of_streams(&self.others)
+                ),
+                hint = "keep clients away from those keys{alternative}"
+            ]
         })
     }
 }
@@ -225,9 +230,11 @@ async fn group(
     if wanted == Wanted::AllOfPrimary {
         streams.retain(|it| !is_of_another(it));
     } else if primaries.len() > 1 && !base.recovery.data_dirs.is_empty() {
-        let message = "--data-dir cannot be combined with --all-streams, because the streams have \
-                       different primaries; hint: run `etcd-syncer replay` for the streams of that \
-                       primary first";
+        let message = message![
+            "--data-dir cannot be combined with --all-streams, because the streams have different \
+             primaries",
+            hint = "run `etcd-syncer replay` for the streams of that primary first"
+        ];
         return Err(Fatal::new(Cause::Usage, message));
     }
     let is_promoted = |it: &&&StoredStream| it.state == StoredState::Promoted;

@@ -44,13 +44,7 @@ pub(crate) async fn assess(clusters: &Clusters, kind: MoveKind) -> Result<Assess
     let mut expected = checkpoint.primary;
     if is_open {
         primary.disregard_new_primary(cluster);
-        expected = Box::pin(identify_old_primary(
-            clusters,
-            &survey,
-            &checkpoint,
-            &mut primary,
-        ))
-        .await?;
+        expected = identify_old_primary(clusters, &survey, &checkpoint, &mut primary).await?;
     }
     let may_ignore = kind == MoveKind::Failover && clusters.force;
     require_cluster(&mut primary, expected, may_ignore)?;
@@ -78,7 +72,7 @@ pub(crate) async fn assess(clusters: &Clusters, kind: MoveKind) -> Result<Assess
         promotion,
         primary,
     };
-    Box::pin(require_promotable(clusters, &assessment, &mut standby)).await?;
+    require_promotable(clusters, &assessment, &mut standby).await?;
     Ok(assessment)
 }
 
@@ -102,7 +96,7 @@ async fn require_promotable(
     if clusters.handover.fences_primary && assessment.primary.accepts_writes() {
         let primary = clusters.connect_primary().await?;
         primary.require_root().await.map_err(|error| {
-            error.followed_by("; hint: --fence-primary needs a --primary-user with role root")
+            error.with_hint("--fence-primary needs a --primary-user with role root")
         })?;
     }
     if assessment.promotion.is_none() {
@@ -152,9 +146,9 @@ async fn identify_old_primary(
     let identity = replaced.identify(&old, status).await;
     let why = match identity.map_err(|failure| old.fatal("read", &failure))? {
         Identity::OldPrimary => return Ok(found),
-        Identity::Rejoined => QueryError::Silent("has rejoined".to_owned()),
-        Identity::Empty => QueryError::Silent("has none of the old primary's data".to_owned()),
-        Identity::Unknown => QueryError::Rejected(UNKNOWN_CLUSTER.to_owned()),
+        Identity::Rejoined => QueryError::Silent("has rejoined".into()),
+        Identity::Empty => QueryError::Silent("has none of the old primary's data".into()),
+        Identity::Unknown => QueryError::Rejected(UNKNOWN_CLUSTER.into()),
     };
     primary.disregard(
         if survey.has_names {
@@ -176,16 +170,18 @@ fn require_cluster(
     let found = primary.statuses().map(|status| status.cluster);
     for other in Vec::from_iter(found.filter(|cluster| *cluster != expected)) {
         if !may_ignore {
-            let message = format!(
+            let message = message![
                 "--primary-endpoints belong to cluster {other}, but the stream's primary is \
-                 {expected}; hint: correct the URLs; hint: if the primary was lost and rebuilt \
-                 there, stop those members before a failover, or fail over with --force"
-            );
+                 {expected}",
+                hint = "correct the URLs",
+                hint = "if the primary was lost and rebuilt there, stop those members before a \
+                        failover, or fail over with --force"
+            ];
             return Err(Fatal::new(Cause::ClusterMismatch, message));
         }
         primary.disregard(
             other,
-            &QueryError::Rejected(format!("belongs to cluster {other}")),
+            &QueryError::Rejected(message!["belongs to cluster {other}"]),
         );
     }
     Ok(())
@@ -204,8 +200,8 @@ async fn check_still_frozen(
         return Ok(());
     }
     let message = message![
-        "SPLIT BRAIN: the promoted standby and the old primary both accept writes; hint: stop the \
-         old primary's members, or freeze it with ",
+        "SPLIT BRAIN: the promoted standby and the old primary both accept writes",
+        hint = "stop the old primary's members, or freeze it with ",
         Command::syncer("promote --fence-primary")
     ];
     Err(Fatal::new(Cause::Failed, message))
@@ -230,18 +226,17 @@ pub async fn check_may_compact(standby: &mut EtcdStandby) -> Result<(), Fatal> {
 /// Fails if the standby was emptied and has not caught up with its earlier index, and neither a
 /// member nor a data directory can supply the rest.
 fn check_emptied(clusters: &Clusters, assessment: &Assessment) -> Result<(), Fatal> {
-    let (index, before) = (
-        assessment.checkpoint.index,
-        assessment.checkpoint.index_before_reset,
-    );
+    let index = assessment.checkpoint.index;
+    let before = assessment.checkpoint.index_before_reset;
     let is_missing = index < before && assessment.primary.index().is_none_or(|last| last < before);
     if is_missing && clusters.recovery.data_dirs.is_empty() && !clusters.recovery.accepts_loss {
-        let message = format!(
+        let message = message![
             "the standby was emptied and is being refilled from the primary's first entry: it has \
-             reached index {index}, but was at {before} before; hint: pass reachable members of \
-             the primary with --primary-endpoints, or data directories of stopped members with \
-             --data-dir; hint: to promote without the remaining entries, pass --accept-loss"
-        );
+             reached index {index}, but was at {before} before",
+            hint = "pass reachable members of the primary with --primary-endpoints, or data \
+                    directories of stopped members with --data-dir",
+            hint = "to promote without the remaining entries, pass --accept-loss"
+        ];
         return Err(Fatal::new(Cause::CannotResume, message));
     }
     Ok(())
@@ -262,7 +257,7 @@ fn check(clusters: &Clusters, assessment: &Assessment, will_be_whole: bool) -> R
         .is_frozen_for_another(|by| clusters.owns_freeze(by, assessment.cluster));
     if is_for_another && !clusters.force {
         let error = Clusters::frozen_for_another();
-        return Err(error.followed_by("; hint: if that standby is also lost, pass --force"));
+        return Err(error.with_hint("if that standby is also lost, pass --force"));
     }
     Ok(())
 }

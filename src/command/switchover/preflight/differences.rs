@@ -14,7 +14,7 @@ use crate::pipeline::scope::Scope;
 use crate::replica::promoted_user;
 use crate::standby::shared::{Copies, KeySample};
 use crate::standby::{Auth as _, EtcdStandby};
-use crate::text::Escape as _;
+use crate::text::{Escape as _, Message, message};
 
 const RESTORED: &str = "the primary has a different history, as after a restore: nothing is \
                         recovered from its members";
@@ -26,30 +26,30 @@ pub(crate) async fn caveats(
     is_planned: bool,
 ) -> Result<Vec<Caveat>, Fatal> {
     let scope = assessment.checkpoint.checked_scope()?;
-    let mut lost = Vec::new();
+    let mut caveats = Vec::new();
     let is_open = matches!(&assessment.promotion, Some((record, _)) if record.is_open());
     if scope.is_shared() && !is_open {
         let (mut standby, _) = clusters.standby().await?;
-        let keys = Box::pin(shadowed(&mut standby, clusters, &scope)).await?;
-        lost.extend(keys.map(|text| Caveat::loss("keys", text)));
+        let keys = shadowed(&mut standby, clusters, &scope).await?;
+        caveats.extend(keys.map(|text| Caveat::loss("keys", text)));
     }
     if assessment.promotion.is_some() {
-        return Ok(lost);
+        return Ok(caveats);
     }
     let mut statuses = assessment.primary.statuses();
     let is_restored = statuses.any(|status| status.is_of_other_history(&assessment.checkpoint));
-    let mut caveats = vec![("primary", is_restored.then(|| RESTORED.to_owned()))];
+    if is_restored {
+        caveats.push(Caveat::new("primary", RESTORED));
+    }
     // A switchover has already waited for the repair of stray writes, unless the primary was
     // frozen.
     if !is_planned || assessment.checkpoint.frozen.is_some() {
-        caveats.push((
-            "keys",
-            Box::pin(refuse_stray_writes::caveat(clusters)).await?,
-        ));
+        let stray_writes = refuse_stray_writes::caveat(clusters).await?;
+        caveats.extend(stray_writes.map(|text| Caveat::new("keys", text)));
     }
     let mut as_guest = None;
     if !scope.is_shared() && !scope.is_whole() {
-        let found = Box::pin(other_tenants::users(clusters, assessment)).await;
+        let found = other_tenants::users(clusters, assessment).await;
         as_guest = unless_failover(found, is_planned)?;
     }
     if scope.is_shared() || assessment.checkpoint.source.traits().polls_users_and_leases {
@@ -59,16 +59,14 @@ pub(crate) async fn caveats(
         } else if is_planned && as_guest.is_some() {
             None
         } else if is_planned {
-            Box::pin(removed_users_caveat(clusters, &mut standby)).await?
+            removed_users_caveat(clusters, &mut standby).await?
         } else {
             Some(polled_users_caveat(standby.is_auth_enabled().await?))
         };
-        caveats.push(("users", users));
+        caveats.extend(users.map(|text| Caveat::new("users", text)));
     }
-    let caveats = caveats.into_iter();
-    let caveats = caveats.filter_map(|(subject, text)| Some(Caveat::new(subject, text?)));
-    let as_guest = as_guest.into_iter().flatten();
-    Ok(lost.into_iter().chain(caveats).chain(as_guest).collect())
+    caveats.extend(as_guest.into_iter().flatten());
+    Ok(caveats)
 }
 
 /// A failover does not stop because a caveat cannot be determined.
@@ -79,7 +77,7 @@ fn unless_failover(
     found.or_else(|error| match is_planned {
         true => Err(error),
         false => {
-            let text = format!("could not check the standby's users: {error}");
+            let text = message!["could not check the standby's users: ", error];
             Ok(Some(vec![Caveat::new("users", text)]))
         }
     })
@@ -91,10 +89,11 @@ async fn shadowed(
     standby: &mut EtcdStandby,
     clusters: &Clusters,
     scope: &Scope,
-) -> Result<Option<String>, Failure> {
+) -> Result<Option<Message>, Failure> {
     let landmarks = clusters.landmarks(standby).await;
     let landmarks = landmarks.renamed(|key| scope.to_standby(key));
-    let (copies, cluster) = (Copies::of(&clusters.stream), standby.cluster());
+    let copies = Copies::of(&clusters.stream);
+    let cluster = standby.cluster();
     let survey = copies
         .survey(cluster, scope.standby_ranges(), &landmarks)
         .await?;
@@ -102,11 +101,11 @@ async fn shadowed(
     owned.retain(|_, (_, owner)| !owner.is_stream());
     let keys = KeySample::of(owned.keys());
     Ok((keys.count > 0).then(|| {
-        format!(
+        message![
             "THE PRIMARY'S VALUE AND LEASE ARE LOST for {keys}, because another client owns the \
-             same key in the standby; hint: to keep the primary's value, first delete that key in \
-             the standby"
-        )
+             same key in the standby",
+            hint = "to keep the primary's value, first delete that key in the standby"
+        ]
     }))
 }
 

@@ -28,7 +28,7 @@ pub(crate) async fn check_direction(
         if let Err(unreadable) = &survey.target.reading
             && !unreadable.is_refused
             && retry
-                .wait_for_retry("the standby", &Failure::Unknown(unreadable.why.to_string()))
+                .wait_for_retry("the standby", &Failure::Unknown(unreadable.why.clone()))
                 .await
         {
             continue;

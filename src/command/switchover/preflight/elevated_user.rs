@@ -13,7 +13,8 @@ pub(crate) async fn elevated_user(
     clusters: &Clusters,
     assessment: &Assessment,
 ) -> Result<Option<ElevatedUser>, Fatal> {
-    let (config, checkpoint) = (&clusters.standby, &assessment.checkpoint);
+    let config = &clusters.standby;
+    let checkpoint = &assessment.checkpoint;
     let has_users = checkpoint.is_consistent() && !checkpoint.scope.mode.is_shared();
     if config.access != StandbyLogin::Certificate || assessment.promotion.is_some() || !has_users {
         return Ok(None);

@@ -15,19 +15,20 @@ use crate::exit::{Cause, Fatal};
 use crate::pipeline::reserved;
 use crate::replica::read_record;
 use crate::standby::shared::{KeySample, stream_names};
+use crate::text::{Message, message};
 
 /// The warning about such keys, if there are any.
 pub(crate) async fn warning(
     clusters: &Clusters,
     assessment: &Assessment,
-) -> Result<Option<String>, Fatal> {
+) -> Result<Option<Message>, Fatal> {
     let finding = Box::pin(find(clusters, assessment));
     let keys = log_if_slow("looking for keys outside the streams", finding).await?;
     Ok((keys.count > 0).then(|| {
-        format!(
-            "NO STREAM REPLICATES {keys}, which only the old primary has; hint: copy any that \
-             clients need, for example with another stream"
-        )
+        message![
+            "NO STREAM REPLICATES {keys}, which only the old primary has",
+            hint = "copy any that clients need, for example with another stream"
+        ]
     }))
 }
 
@@ -67,7 +68,8 @@ async fn find(clusters: &Clusters, assessment: &Assessment) -> Result<KeySample,
     // A member without a quorum serves serializable reads.
     let member = primary.cluster(Role::PRIMARY, Duration::ZERO);
     let member = member.member(endpoint);
-    let (mut count, mut first) = (0, Vec::new());
+    let mut count = 0;
+    let mut first = Vec::new();
     let landmarks = clusters.landmarks(&mut standby).await;
     for range in outside.iter().flat_map(|it| landmarks.split(it)) {
         let options = over(&range, GetOptions::new());

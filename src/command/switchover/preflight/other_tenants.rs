@@ -8,7 +8,7 @@ use crate::exit::Fatal;
 use crate::pipeline::plan::auth::UserSelection;
 use crate::replica::{Tenancy, is_replaceable, promoted_user};
 use crate::standby::{Auth as _, EtcdStandby, read_users};
-use crate::text::Escape as _;
+use crate::text::{Escape as _, message};
 
 /// The subject of the caveats that the final report repeats.
 pub(crate) const OWNERSHIP: &str = "ownership";
@@ -18,15 +18,14 @@ const NO_AUTH: &str = "THE STANDBY OPENS WITHOUT AUTH, because enabling auth cou
                        other clients";
 const RAISES: &str = "the promotion raises the revision of the whole standby, also for its other \
                       clients";
-const COMPACTS: &str = " and compacts their history: their reads and watches at older revisions \
-                        fail; hint: to keep that history, restart the stream with --compaction=none";
 
 async fn tenancy(
     clusters: &Clusters,
     assessment: &Assessment,
     standby: &EtcdStandby,
 ) -> Result<Option<Tenancy>, Fatal> {
-    let (cluster, checkpoint) = (standby.cluster(), &assessment.checkpoint);
+    let cluster = standby.cluster();
+    let checkpoint = &assessment.checkpoint;
     Tenancy::of_stream(cluster, &clusters.stream, checkpoint).await
 }
 
@@ -48,7 +47,7 @@ pub(crate) async fn users(
         .clone();
     let lacks_auth = auth.is_enabled() && !standby.is_auth_enabled().await?;
     let (mut texts, may_enable) = if tenancy.selection() == UserSelection::None {
-        (vec![NO_USERS.to_owned()], false)
+        (vec![NO_USERS.into()], false)
     } else if !auth.is_used() {
         let is_guest = !tenancy.neighbours().await?.is_empty();
         return Ok(is_guest.then(Vec::new));
@@ -61,7 +60,7 @@ pub(crate) async fn users(
         }
         (share.warnings(), share.wanted.is_enabled())
     };
-    texts.extend((lacks_auth && !may_enable).then(|| NO_AUTH.to_owned()));
+    texts.extend((lacks_auth && !may_enable).then(|| NO_AUTH.into()));
     let caveats = texts.into_iter().map(|text| Caveat::new(OWNERSHIP, text));
     let login = replaced_login(clusters, &mut standby).await?;
     Ok(Some(caveats.chain(login).collect()))
@@ -78,7 +77,8 @@ async fn replaced_login(
     else {
         return Ok(None);
     };
-    let (old, new) = (user.in_quotes(), promoted_user(user).in_quotes());
+    let old = user.in_quotes();
+    let new = promoted_user(user).in_quotes();
     let text = format!("the promotion replaces user {old} by {new}, with the same password");
     let is_replaced = is_replaceable(standby, user).await?;
     Ok(is_replaced.then(|| Caveat::new("login", text)))
@@ -98,8 +98,11 @@ pub(crate) async fn history(
         return Ok(None);
     }
     let text = match around.keeps_history {
-        true => format!("{RAISES}; their history is kept"),
-        false => format!("{RAISES},{COMPACTS}"),
+        true => message!["{RAISES}; their history is kept"],
+        false => message![
+            "{RAISES}, and compacts their history: their reads and watches at older revisions fail",
+            hint = "to keep that history, restart the stream with --compaction=none"
+        ],
     };
     Ok(Some(Caveat::new("history", text)))
 }

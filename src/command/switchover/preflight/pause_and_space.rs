@@ -13,13 +13,15 @@ use crate::exit::{Cause, Fatal};
 use crate::pipeline::resolve::PrimaryState;
 use crate::pipeline::scope::Scope;
 use crate::standby::Space;
+use crate::text::message;
 
 /// The ledger has no sizes, so values are read. This many are enough for a rough estimate.
 pub(crate) const SAMPLE_KEYS: usize = 256;
 /// What etcd stores with a key and its value.
 const RECORD_BYTES: u64 = 64;
 
-/// The pause without leased keys, and what each key and each KiB add: see docs/reference/performance.md.
+/// The pause without leased keys, and what each key and each KiB add: see
+/// docs/reference/performance.md.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const MICROS_PER_KEY: u64 = 20;
 const MICROS_PER_KIB: u64 = 7;
@@ -42,7 +44,8 @@ impl LeasedSize {
             let scope = recorded.checkpoint.checked_scope()?;
             sample(&recorded.state, &scope, reads_max)
         };
-        let (mut bytes, sampled) = (0, sample.len().max(1) as u64);
+        let mut bytes = 0;
+        let sampled = sample.len().max(1) as u64;
         let add = |kv: KeyValue| bytes += (kv.key().len() + kv.value().len()) as u64 + RECORD_BYTES;
         standby.cluster().read_each(sample, add).await?;
         self.keys += count;
@@ -64,17 +67,19 @@ impl LeasedSize {
             return Ok(());
         }
         let needed = Space::taken_by(bytes);
-        let message = format!(
-            "the standby may exceed its quota: attaching {} to leases may take {}, but only {} \
-             of {} is free; hint: restart the standby's members with \
-             --quota-backend-bytes={}",
-            pluralize(self.keys, "key"),
-            HumanBytes(needed),
-            HumanBytes(space.free()),
-            HumanBytes(space.quota),
-            // Leaves room for growth, and for an abort, which stores the keys once more.
-            (space.used + 2 * needed).next_multiple_of(1 << 20)
-        );
+        // The advised quota leaves room for growth, and for an abort, which stores the keys again.
+        let advised = (space.used + 2 * needed).next_multiple_of(1 << 20);
+        let message = message![
+            format!(
+                "the standby may exceed its quota: attaching {} to leases may take {}, but only {} \
+                 of {} is free",
+                pluralize(self.keys, "key"),
+                HumanBytes(needed),
+                HumanBytes(space.free()),
+                HumanBytes(space.quota)
+            ),
+            hint = "restart the standby's members with --quota-backend-bytes={advised}"
+        ];
         Err(Fatal::new(Cause::StandbyRefuses, message).with_id("standby-too-small"))
     }
 }
@@ -94,7 +99,9 @@ mod tests {
 
     #[test]
     fn the_advised_quota_is_enough() {
-        let (keys, bytes, used) = (20_000, 31_000_000, 42_000_000);
+        let keys = 20_000;
+        let bytes = 31_000_000;
+        let used = 42_000_000;
         let size = LeasedSize { keys, bytes };
         let quota = |quota| Space { used, quota };
         let error = size.require_fit(quota(66_000_000)).unwrap_err().to_string();

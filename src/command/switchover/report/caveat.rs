@@ -1,27 +1,29 @@
 //! One way in which the promoted standby would differ from the primary, or affect others.
 
+use crate::text::Message;
+
 #[derive(Clone, Debug, serde::Serialize)]
 pub struct Caveat {
     /// `archive`, `history`, `hook`, `keys`, `ownership`, `primary`, `scope`, `space`, `streams`
     /// or `users`.
     pub subject: &'static str,
-    pub text: String,
+    pub text: Message,
     /// True if keys of the primary will not be in the promoted standby.
     pub is_loss: bool,
 }
 
 impl Caveat {
     #[must_use]
-    pub fn new(subject: &'static str, text: String) -> Self {
+    pub fn new(subject: &'static str, text: impl Into<Message>) -> Self {
         Self {
             subject,
-            text,
+            text: text.into(),
             is_loss: false,
         }
     }
 
     #[must_use]
-    pub fn loss(subject: &'static str, text: String) -> Self {
+    pub fn loss(subject: &'static str, text: impl Into<Message>) -> Self {
         Self {
             is_loss: true,
             ..Self::new(subject, text)

@@ -4,6 +4,7 @@
 use bytes::Bytes;
 
 use crate::standby::shared::KeySample;
+use crate::text::{Message, message};
 
 const LOCKS_NAMED: usize = 10;
 
@@ -53,21 +54,24 @@ const RESTART: &str = "RESTART EVERY CLIENT before moving it: the new cluster's 
                        what clients have seen, so watches and informers would hang without an \
                        error";
 const NOT_CANCELLED: &str = "RESTART EVERY CLIENT before moving it: --compaction=none keeps the \
-                             standby's history, so watches and informers would miss changes without \
-                             an error";
+                             standby's history, so watches and informers would miss changes \
+                             without an error";
 const LEASED: &str = "keys with a lease get a new mod revision and version: a comparison with the \
                       old values fails once";
 const WITH_PASSWORD: &str = "write-only clients that log in with a password may hang: restart \
                              them if they do";
 
 /// The warning that names the leased keys whose create revision differs from the primary's.
-pub(crate) fn lost_locks(keys: &[Bytes]) -> Option<String> {
+pub(crate) fn lost_locks(keys: &[Bytes]) -> Option<Message> {
     (!keys.is_empty()).then(|| {
-        format!(
-            "locks and elections on {} are lost, because their create revision differs in the \
-             standby; hint: restart the clients that hold them",
-            KeySample::naming(LOCKS_NAMED, keys.iter())
-        )
+        message![
+            format!(
+                "locks and elections on {} are lost, because their create revision differs in the \
+                 standby",
+                KeySample::naming(LOCKS_NAMED, keys.iter())
+            ),
+            hint = "restart the clients that hold them"
+        ]
     })
 }
 

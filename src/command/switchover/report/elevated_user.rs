@@ -4,7 +4,7 @@ use itertools::Itertools as _;
 
 use crate::pipeline::plan::auth::{ROOT, StandbyLogin};
 use crate::pipeline::resolve::AuthState;
-use crate::text::Escape as _;
+use crate::text::{Escape as _, Message, message};
 
 /// A user of the primary whose name is also the common name of etcd-syncer's certificate. In the
 /// standby that user has role root, and a promotion cannot replace it, so an application with the
@@ -27,14 +27,16 @@ impl ElevatedUser {
     }
 
     #[must_use]
-    pub fn warning(&self) -> String {
+    pub fn warning(&self) -> Message {
         let roles = self.roles.iter().map(|role| role.in_quotes()).join(", ");
-        format!(
-            "user {} has roles [{roles}] on the primary, but has role root in the standby because \
-             --standby-cert has its name; hint: once etcd-syncer has exited, grant the user those \
-             roles and revoke root; hint: to avoid this, issue a separate certificate for \
-             etcd-syncer",
-            self.name.in_quotes()
-        )
+        message![
+            format!(
+                "user {} has roles [{roles}] on the primary, but has role root in the standby \
+                 because --standby-cert has its name",
+                self.name.in_quotes()
+            ),
+            hint = "once etcd-syncer has exited, grant the user those roles and revoke root",
+            hint = "to avoid this, issue a separate certificate for etcd-syncer"
+        ]
     }
 }

@@ -7,6 +7,7 @@ use super::elevated_user::ElevatedUser;
 use super::step_timings::FinishedStep;
 use crate::etcd::ids::ClusterId;
 use crate::replica::Attached;
+use crate::text::Message;
 
 /// The findings and steps of a promotion, suitable as an audit record.
 #[derive(Clone, Debug, serde::Serialize)]
@@ -28,14 +29,14 @@ pub struct PromotionReport {
     pub missing_about: Option<u64>,
     pub leases: Attached,
     /// The warnings about keys of the primary that were not replicated.
-    pub lost_keys: Vec<String>,
+    pub lost_keys: Vec<Message>,
     /// The warning that names the locks and elections that the move has lost.
-    pub lost_locks: Option<String>,
+    pub lost_locks: Option<Message>,
     /// False if an earlier command opened the standby, and only it could tell whether keys expired
     /// or were shadowed.
     pub are_keys_checked: bool,
     /// The warnings about users and roles that were not replicated into a standby that others use.
-    pub ownership_warnings: Vec<String>,
+    pub ownership_warnings: Vec<Message>,
     /// Users that need a new password.
     pub users_without_password: Vec<String>,
     pub alarms: Vec<String>,

@@ -3,6 +3,8 @@
 
 use tokio::time::Instant;
 
+use crate::text::Message;
+
 /// Decides whether a step is printed without `--verbose`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StepKind {
@@ -17,14 +19,36 @@ pub enum StepKind {
 pub struct FinishedStep {
     /// A stable name for the fact that `what` states.
     pub id: &'static str,
-    pub what: String,
+    pub what: Message,
     pub seconds: f64,
     #[serde(skip)]
     pub kind: StepKind,
 }
 
-/// The identifier and the text of a step that has several possible outcomes.
-pub(crate) type Outcome = (&'static str, String);
+/// The result of a step that has several possible outcomes.
+pub(crate) struct Outcome {
+    kind: StepKind,
+    id: &'static str,
+    what: Message,
+}
+
+impl Outcome {
+    pub(crate) fn detail(id: &'static str, what: impl Into<Message>) -> Self {
+        Self::new(StepKind::Detail, id, what)
+    }
+
+    pub(crate) fn warning(id: &'static str, what: impl Into<Message>) -> Self {
+        Self::new(StepKind::Warning, id, what)
+    }
+
+    fn new(kind: StepKind, id: &'static str, what: impl Into<Message>) -> Self {
+        Self {
+            kind,
+            id,
+            what: what.into(),
+        }
+    }
+}
 
 /// Collects finished steps and times each one from the end of the previous step.
 pub struct Steps<'a> {
@@ -44,19 +68,20 @@ impl<'a> Steps<'a> {
         }
     }
 
-    pub(crate) fn detail(&mut self, id: &'static str, what: impl Into<String>) {
-        self.record(StepKind::Detail, id, what.into());
+    pub(crate) fn detail(&mut self, id: &'static str, what: impl Into<Message>) {
+        self.record(Outcome::detail(id, what));
     }
 
-    pub(crate) fn progress(&mut self, id: &'static str, what: impl Into<String>) {
-        self.record(StepKind::Progress, id, what.into());
+    pub(crate) fn progress(&mut self, id: &'static str, what: impl Into<Message>) {
+        self.record(Outcome::new(StepKind::Progress, id, what));
     }
 
-    pub(crate) fn warning(&mut self, id: &'static str, what: impl Into<String>) {
-        self.record(StepKind::Warning, id, what.into());
+    pub(crate) fn warning(&mut self, id: &'static str, what: impl Into<Message>) {
+        self.record(Outcome::warning(id, what));
     }
 
-    fn record(&mut self, kind: StepKind, id: &'static str, what: String) {
+    pub(crate) fn record(&mut self, outcome: Outcome) {
+        let Outcome { kind, id, what } = outcome;
         let seconds = self.since.elapsed().as_secs_f64();
         self.since = Instant::now();
         let done = FinishedStep {

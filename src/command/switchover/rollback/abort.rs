@@ -33,7 +33,7 @@ pub(crate) async fn abort_promotion(
     // After any failure in the standby, the operator still needs a way to unfreeze the primary.
     let in_standby = |error: Fatal| with_unfreeze_hint(clusters, &error);
     loop {
-        let undone = Box::pin(undo_all(clusters, &mut steps)).await;
+        let undone = undo_all(clusters, &mut steps).await;
         let Some((cluster, was_frozen)) = undone.map_err(in_standby)? else {
             let message = "cannot abort: the standby already accepts writes, and clients may have \
                            written to it";
@@ -41,8 +41,10 @@ pub(crate) async fn abort_promotion(
         };
         if clusters.primary.is_none() {
             if was_frozen {
-                let message = "THE PRIMARY MAY STILL BE FROZEN; hint: run this command again with \
-                               --primary-endpoints";
+                let message = message![
+                    "THE PRIMARY MAY STILL BE FROZEN",
+                    hint = "run this command again with --primary-endpoints"
+                ];
                 return Err(Fatal::new(Cause::Failed, message)
                     .with_aftermath(Aftermath::PrimaryMayBeFrozen));
             }
@@ -54,15 +56,17 @@ pub(crate) async fn abort_promotion(
                 .await
                 .has_quorum()
         {
-            let what = "the primary is still unavailable; hint: if it rejects writes after its \
-                        return, run this command again";
+            let what = message![
+                "the primary is still unavailable",
+                hint = "if it rejects writes after its return, run this command again"
+            ];
             steps.warning("primary-not-checked", what);
             return Ok(());
         }
         let thaw = acquire_thaw_lock(clusters).await;
         let thaw = thaw.map_err(|failure| in_standby(failure.into()))?;
         let thawing = thaw.finish(thaw_unless_fenced(clusters, cluster, &mut steps));
-        if Box::pin(thawing).await? {
+        if thawing.await? {
             return Ok(());
         }
     }
@@ -73,7 +77,8 @@ fn still_frozen(error: Fatal) -> Fatal {
     let message = message![
         "the standby is not promoted, but THE PRIMARY MAY STILL BE FROZEN: ",
         error,
-        "; hint: run this command again; hint: if the primary is lost, fail over with ",
+        hint = "run this command again",
+        hint = "if the primary is lost, fail over with ",
         Command::syncer("promote")
     ];
     Fatal::new(error.cause, message).with_aftermath(Aftermath::PrimaryMayBeFrozen)
@@ -89,7 +94,7 @@ async fn undo_all(
     }
     let mut undone = None;
     for member in clusters.members() {
-        let Some((cluster, was_frozen)) = Box::pin(undo_in_standby(&member, steps)).await? else {
+        let Some((cluster, was_frozen)) = undo_in_standby(&member, steps).await? else {
             return Ok(None);
         };
         undone = Some((cluster, was_frozen || undone.is_some_and(|(_, was)| was)));
@@ -109,7 +114,7 @@ async fn undo_in_standby(
         (StreamRecord::Promoted(record), _) if record.is_open() => return Ok(None),
         (StreamRecord::Promoted(record), guard) => {
             let was_frozen = record.checkpoint.frozen.is_some();
-            Box::pin(restore_checkpoint(clusters, (record, guard), steps)).await?;
+            restore_checkpoint(clusters, (record, guard), steps).await?;
             was_frozen
         }
         (StreamRecord::Following(checkpoint), _) => checkpoint.frozen.is_some(),
@@ -131,7 +136,7 @@ async fn thaw_unless_fenced(
     {
         return Ok(false);
     }
-    Box::pin(require_own_primary(clusters)).await?;
+    require_own_primary(clusters).await?;
     thaw(clusters, cluster, steps).await?;
     Ok(true)
 }
@@ -172,8 +177,11 @@ pub(crate) async fn restore_checkpoint(
     if needs_snapshot {
         steps.warning(
             "keys-expired",
-            "some keys expired with their leases; hint: remove the learner from the primary, add \
-             it again and restart etcd-syncer, so that a snapshot restores them",
+            message![
+                "some keys expired with their leases",
+                hint = "remove the learner from the primary, add it again and restart etcd-syncer, \
+                        so that a snapshot restores them"
+            ],
         );
     }
     Ok(())
@@ -198,7 +206,10 @@ async fn thaw(clusters: &Clusters, standby: ClusterId, steps: &mut Steps<'_>) ->
     } else {
         steps.progress(
             "primary-unfrozen",
-            "the primary accepts writes again; hint: check that etcd-syncer is still running",
+            message![
+                "the primary accepts writes again",
+                hint = "check that etcd-syncer is still running"
+            ],
         );
     }
     Ok(())
@@ -212,7 +223,7 @@ fn with_unfreeze_hint(clusters: &Clusters, error: &Fatal) -> Fatal {
         Some(_) if error.cause.is_fenced() => error.to_message(),
         Some(_) => message![
             error,
-            "; hint: if the primary is frozen, and ONLY IF THE STANDBY WAS NEVER OPEN for writes, ",
+            hint = "if the primary is frozen, and ONLY IF THE STANDBY WAS NEVER OPEN for writes, ",
             disarm_hint()
         ],
         None => error.to_message(),

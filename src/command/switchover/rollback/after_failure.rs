@@ -20,7 +20,7 @@ use crate::command::switchover::steps::thaw_lock::acquire_thaw_lock;
 use crate::exit::{Aftermath, Cause, Fatal};
 use crate::ledger::checkpoint::Promotion;
 use crate::status::Writability;
-use crate::text::{Command, Message, message, without_hints};
+use crate::text::{Command, Message, message};
 
 /// How long a standby that may be lost can keep the primary frozen.
 const STANDBY_TIMEOUT: Duration = Duration::from_secs(3);
@@ -44,7 +44,7 @@ pub(crate) async fn roll_back(
         (Rollback::Impossible, _) => failure.explain(
             Aftermath::StandbyOpen,
             "the standby is open for clients, but the command did not finish".into(),
-            "; hint: run this command again".into(),
+            message![hint = "run this command again"],
         ),
         (Rollback::Unfreeze | Rollback::RestoreFirst, MoveKind::Switchover) if is_fresh => {
             let undoing = Box::pin(failure.undo(rollback, &mut steps));
@@ -71,10 +71,10 @@ impl FailedMove<'_> {
     /// The error to report instead, if another command has begun or resumed the promotion.
     async fn other_command(&self) -> Option<Fatal> {
         let reading = async {
-            match Box::pin(self.clusters.promotions()).await {
+            match self.clusters.promotions().await {
                 // The other command may have replaced the user since the login.
                 Err(error) if error.cause == Cause::StandbyRefuses => {
-                    Box::pin(self.clusters.promotions()).await
+                    self.clusters.promotions().await
                 }
                 read => read,
             }
@@ -90,8 +90,10 @@ impl FailedMove<'_> {
             true => "has just promoted this standby, which now accepts writes",
             false => "is promoting this standby, and any frozen primary remains so",
         };
-        let message =
-            format!("another command {what}; hint: run this command again to see the result");
+        let message = message![
+            "another command {what}",
+            hint = "run this command again to see the result"
+        ];
         Some(Fatal::new(Cause::ConcurrentMove, message).with_id("concurrent-promotion"))
     }
 
@@ -132,7 +134,7 @@ impl FailedMove<'_> {
         let lock = timeout(STANDBY_TIMEOUT, Box::pin(acquire_thaw_lock(self.clusters))).await;
         let unfrozen = match lock {
             Ok(Ok(lock)) => lock.finish(Box::pin(unfreezing)).await,
-            Ok(Err(_)) | Err(_) => Box::pin(unfreezing).await,
+            Ok(Err(_)) | Err(_) => unfreezing.await,
         };
         match unfrozen {
             Ok(None) => {}
@@ -152,12 +154,12 @@ impl FailedMove<'_> {
             Ok(false) if is_restored => self.explain(
                 Aftermath::RolledBack,
                 "aborted the switchover, and the primary accepts writes again".into(),
-                "; hint: check that etcd-syncer is still running".into(),
+                message![hint = "check that etcd-syncer is still running"],
             ),
             Ok(false) => self.explain(
                 Aftermath::UnfrozenOnly,
                 "the primary accepts writes again, but REPLICATION MAY BE STOPPED".into(),
-                message!["; hint: once the standby is healthy, run ", abort],
+                message![hint = "once the standby is healthy, run ", abort],
             ),
         }
     }
@@ -186,9 +188,9 @@ impl FailedMove<'_> {
             }
             Ok::<_, Fatal>(true)
         };
-        let restored = Box::pin(restoring).await;
+        let restored = restoring.await;
         let warn = |why: &Fatal| {
-            let why = without_hints(&why.message);
+            let why = why.message.cause();
             let what = format!("could not restore the checkpoint: {why}");
             steps.warning("checkpoint-not-restored", what);
         };
@@ -207,7 +209,7 @@ impl FailedMove<'_> {
     }
 
     fn may_be_frozen(&self, why: &Fatal) -> Fatal {
-        let why = without_hints(&why.message);
+        let why = why.message.cause();
         let state = message!["THE PRIMARY MAY STILL BE FROZEN (", why, ")"];
         self.explain(Aftermath::PrimaryMayBeFrozen, state, self.again_or_abort())
     }
@@ -217,10 +219,10 @@ impl FailedMove<'_> {
         if self.error.message.commands().any(Command::is_promotion) {
             return Message::default();
         }
-        let again = "; hint: run the same command again";
+        let again = message![hint = "run the same command again"];
         match self.clusters.group.can_abort() {
             true => message![again, ", or abort with ", Command::syncer("switch --abort")],
-            false => again.into(),
+            false => again,
         }
     }
 }

@@ -15,6 +15,7 @@ use crate::exit::{Cause, Fatal};
 use crate::replica::{LeaseKeeper, LedgerParts, Promoting, Signal, state_at};
 use crate::standby::EtcdStandby;
 use crate::standby::shared::KeySample;
+use crate::text::message;
 
 /// The delay between two attempts to reach the standby.
 const RETRY_EVERY: Duration = Duration::from_millis(100);
@@ -27,7 +28,8 @@ pub(crate) fn renew_in_background(
     clusters: &Clusters,
     keeper: &LeaseKeeper,
 ) -> AbortOnDropHandle<()> {
-    let (options, keeper) = (clusters.clone(), keeper.clone());
+    let options = clusters.clone();
+    let keeper = keeper.clone();
     AbortOnDropHandle::new(tokio::spawn(async move { renew(&options, &keeper).await }))
 }
 
@@ -57,7 +59,8 @@ pub(crate) async fn hand_over_leases(
     if !is_running || keys.is_empty() {
         return None;
     }
-    let (standby, stream) = (promoting.standby(), &clusters.stream);
+    let standby = promoting.standby();
+    let stream = &clusters.stream;
     let waiting = async {
         Signal::Guard.raise(standby, stream).await?;
         while Signal::Guard.is_raised(standby, stream).await? {
@@ -68,14 +71,16 @@ pub(crate) async fn hand_over_leases(
     if tokio::time::timeout(GUARDED_WITHIN, waiting).await == Ok(Ok(())) {
         return None;
     }
-    let what = format!(
-        "no etcd-syncer instance has confirmed that it guards the old primary, so a client that \
-         stays there can keep a lock that has expired in the new primary: {}; hint: move the \
-         clients at once, and see `etcd-syncer status`: the guard needs a running instance with \
-         --primary-endpoints",
-        KeySample::naming(NAMED_KEYS, keys.iter())
-    );
-    Some(("leases-not-guarded", what))
+    let what = message![
+        format!(
+            "no etcd-syncer instance has confirmed that it guards the old primary, so a client \
+             that stays there can keep a lock that has expired in the new primary: {}",
+            KeySample::naming(NAMED_KEYS, keys.iter())
+        ),
+        hint = "move the clients at once, and see `etcd-syncer status`: the guard needs a running \
+                instance with --primary-endpoints"
+    ];
+    Some(Outcome::warning("leases-not-guarded", what))
 }
 
 /// Renews the primary's leases in the promoted cluster for `time`, which also delays the expiry of
@@ -89,7 +94,8 @@ pub async fn hold_leases(clusters: &Clusters, time: Duration) -> Result<usize, F
             "the promotion record no longer exists",
         ));
     };
-    let (stream, checkpoint) = (&clusters.stream, &record.checkpoint);
+    let stream = &clusters.stream;
+    let checkpoint = &record.checkpoint;
     let state = state_at(&mut standby, stream, checkpoint, LedgerParts::Leases).await?;
     let keeper = LeaseKeeper::default();
     keeper.adopt(state.leases().map(|(id, lease)| (id, lease.ttl())));

@@ -51,7 +51,8 @@ pub async fn check(hook: &Hook) -> Result<(), Fatal> {
 
 /// Runs the command with these variables, and kills its process group at the time limit.
 async fn run(hook: &Hook, variables: &[(&str, String)]) -> HookReport {
-    let (started, mut output) = (Instant::now(), Vec::new());
+    let started = Instant::now();
+    let mut output = Vec::new();
     let ended = execute(hook, variables, &mut output).await;
     let error = match &ended {
         Ok(Some(status)) if status.success() => None,

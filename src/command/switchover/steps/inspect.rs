@@ -33,7 +33,8 @@ pub(crate) async fn report(
     let has_auth = promoting.standby().is_auth_enabled().await?;
     let is_primary_fenced = promoting.is_primary_fenced().await?;
     let wants_auth = promoting.state().auth().is_enabled();
-    let (auth, config) = (promoting.state().auth(), &clusters.standby);
+    let auth = promoting.state().auth();
+    let config = &clusters.standby;
     let has_users = !checkpoint.scope.mode.is_shared();
     if has_users && has_auth && !wants_auth && auth.is_used() {
         steps.warning("auth-kept", AUTH_KEPT);

@@ -14,14 +14,11 @@ use crate::etcd::ids::ClusterId;
 use crate::exit::{Cause, Fatal};
 use crate::ledger::checkpoint::Checkpoint;
 use crate::status::Writability;
-use crate::text::{Command, message};
+use crate::text::{Command, Message, message};
 
 const POLL_EVERY: Duration = Duration::from_millis(500);
 /// Clients wait for the last query. A member that is slower is found by the queries before it.
 const LAST_QUERY: Patience = Patience::Return(Duration::from_millis(500));
-
-pub(crate) const RETURNED_WARNING: &str = "SPLIT BRAIN: the primary began to accept writes while \
-                                           the standby was being opened; hint: stop its members";
 
 pub(crate) struct LostPrimary {
     members: Arc<PrimaryMembers>,
@@ -74,8 +71,11 @@ impl LostPrimary {
         if last.frozen.is_none_or(has_lasted) {
             return Ok(());
         }
-        let message = "the standby was not opened, because the primary is no longer proven to be \
-                       frozen at the last replicated write; hint: run this command again";
+        let message = message![
+            "the standby was not opened, because the primary is no longer proven to be frozen at \
+             the last replicated write",
+            hint = "run this command again"
+        ];
         Err(Fatal::new(Cause::Failed, message).with_id("primary-unfrozen"))
     }
 }
@@ -101,16 +101,26 @@ async fn until_writable(members: Arc<PrimaryMembers>, standby: ClusterId) {
     }
 }
 
+pub(crate) fn returned_warning() -> Message {
+    message![
+        "SPLIT BRAIN: the primary began to accept writes while the standby was being opened",
+        hint = "stop its members"
+    ]
+}
+
 pub(crate) fn returned_while_opening() -> Fatal {
-    let message = "the primary has begun to accept writes, and THE STANDBY MAY ALREADY BE OPEN \
-                   (split brain); hint: stop the primary's members and run this command again";
+    let message = message![
+        "the primary has begun to accept writes, and THE STANDBY MAY ALREADY BE OPEN (split brain)",
+        hint = "stop the primary's members and run this command again"
+    ];
     Fatal::new(Cause::Failed, message).with_id("primary-unfrozen")
 }
 
 pub(crate) fn returned() -> Fatal {
     let message = message![
         "the standby was not opened, because the primary has begun to accept writes: clients would \
-         write to both clusters (split brain); hint: roll back with ",
+         write to both clusters (split brain)",
+        hint = "roll back with ",
         Command::syncer("promote --abort"),
         ", or stop the primary's members and run this command again"
     ];

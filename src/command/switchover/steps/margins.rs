@@ -6,27 +6,18 @@ use super::pacer::Pacer;
 use crate::command::switchover::context::assessment::Assessment;
 use crate::command::switchover::context::clusters::Clusters;
 use crate::command::switchover::report::client_impact::ClientImpact;
-use crate::command::switchover::report::step_timings::{Outcome, Steps};
+use crate::command::switchover::report::step_timings::Outcome;
 use crate::etcd::ids::RaftIndex;
 use crate::exit::Fatal;
 use crate::ledger::checkpoint::Checkpoint;
 use crate::replica::PADDING_MAX;
 use crate::standby::Standby as _;
+use crate::text::message;
 
 /// The most entries that are written to raise the raft index in a failover: about five seconds.
 const FAILOVER_ENTRIES_MAX: u64 = 50_000;
 /// The same in a switchover, whose clients do not wait meanwhile.
 pub(crate) const SWITCHOVER_ENTRIES_MAX: u64 = 500_000;
-
-const RAISE_FAILED: &str = "raft-index-raise-failed";
-
-/// Reports the outcome of [`raise_index`]. A failure does not stop the move, so it is a warning.
-pub(crate) fn report_raise(steps: &mut Steps<'_>, (id, text): Outcome) {
-    match id {
-        RAISE_FAILED => steps.warning(id, text),
-        _ => steps.detail(id, text),
-    }
-}
 
 /// Raises the raft index beyond that of the primary, whose last replicated state is `last`. A
 /// switchover has done most of this before the freeze. The caller holds the group's turn.
@@ -70,18 +61,19 @@ pub(crate) async fn raise_index(
         }
         Ok::<_, Fatal>(now)
     };
-    match Box::pin(raising).await {
-        Ok(now) if now >= to => (
+    match raising.await {
+        Ok(now) if now >= to => Outcome::detail(
             "raft-index-raised",
             format!("the standby's raft index is {now}, beyond the primary's"),
         ),
-        Ok(now) => (
+        Ok(now) => Outcome::detail(
             "raft-index-not-raised",
             format!("left the standby's raft index at {now}, far below the primary's"),
         ),
-        Err(error) => (
-            RAISE_FAILED,
-            format!("could not raise the standby's raft index: {error}"),
+        // A failure does not stop the move.
+        Err(error) => Outcome::warning(
+            "raft-index-raise-failed",
+            message!["could not raise the standby's raft index: ", error],
         ),
     }
 }
@@ -116,7 +108,8 @@ pub(crate) fn outgoing_primary(
     assessment: &Assessment,
     checkpoint: &Checkpoint,
 ) -> OutgoingPrimary {
-    let (revision, is_frozen) = (checkpoint.revision.0, checkpoint.frozen.is_some());
+    let revision = checkpoint.revision.0;
+    let is_frozen = checkpoint.frozen.is_some();
     let received = revision + i64::from(u32::try_from(checkpoint.backlog).unwrap_or(u32::MAX));
     let seen = assessment
         .primary

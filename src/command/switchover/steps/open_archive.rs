@@ -8,7 +8,7 @@ use crate::archive::{Store, Timeline};
 use crate::command::switchover::context::clusters::Clusters;
 use crate::exit::Fatal;
 use crate::ledger::checkpoint::Checkpoint;
-use crate::text::{Command, message, without_hints};
+use crate::text::{Command, Message, message};
 
 /// Clients are waiting.
 pub(super) const RESPONSE_WITHIN: Duration = Duration::from_secs(3);
@@ -33,8 +33,8 @@ pub(super) async fn open(
     let Some(store) = store_of(clusters)? else {
         return Ok(None);
     };
-    let writes = Box::pin(LaterWrites::open(store, checkpoint, response_within)).await?;
-    let successor = Box::pin(writes.restored_successor(checkpoint.revision)).await?;
+    let writes = LaterWrites::open(store, checkpoint, response_within).await?;
+    let successor = writes.restored_successor(checkpoint.revision).await?;
     Ok(Some(OpenArchive { writes, successor }))
 }
 
@@ -42,14 +42,14 @@ pub(super) async fn open(
 pub(crate) async fn archive_warning(
     clusters: &Clusters,
     checkpoint: &Checkpoint,
-) -> Option<String> {
+) -> Option<Message> {
     match open(clusters, checkpoint, PREFLIGHT_RESPONSE_WITHIN).await {
         Ok(opened) => Some(successor_warning(clusters, opened?.successor?)),
-        Err(error) => Some(format!(
-            "writes that only the archive has may be lost: {}; hint: if the standby was not in \
-             sync, repair the access to the archive first",
-            without_hints(&error.message)
-        )),
+        Err(error) => Some(message![
+            "writes that only the archive has may be lost: ",
+            error.message.cause(),
+            hint = "if the standby was not in sync, repair the access to the archive first"
+        ]),
     }
 }
 
@@ -66,7 +66,7 @@ pub(crate) async fn archive_can_complete(clusters: &Clusters, checkpoint: &Check
             Some(_) | None => Ok(Vec::new()),
         }
     };
-    match Box::pin(finding).await {
+    match finding.await {
         Ok(found) => found
             .iter()
             .any(|candidate| candidate.is_related && candidate.state.is_some()),
@@ -85,35 +85,36 @@ impl OpenArchive {
     }
 }
 
-pub(super) fn successor_warning(clusters: &Clusters, successor: Successor) -> String {
-    format!(
-        "THE STANDBY LACKS ALL WRITES of cluster {}, which was restored from the primary's data{}",
-        successor.timeline.cluster,
+pub(super) fn successor_warning(clusters: &Clusters, successor: Successor) -> Message {
+    let cluster = successor.timeline.cluster;
+    message![
+        "THE STANDBY LACKS ALL WRITES of cluster {cluster}, which was restored from the primary's \
+         data",
         restore_hint(clusters, Some(successor.timeline))
-    )
+    ]
 }
 
 pub(super) fn unchecked_warning(
     clusters: &Clusters,
     checkpoint: &Checkpoint,
     error: &Fatal,
-) -> String {
+) -> Message {
     let has_log = checkpoint.source.traits().has_raft_index;
-    format!(
-        "cannot tell whether the archive has writes that the standby lacks: {}{}",
-        without_hints(&error.message),
+    message![
+        "cannot tell whether the archive has writes that the standby lacks: ",
+        error.message.cause(),
         restore_hint(clusters, has_log.then(|| timeline_of(checkpoint)))
-    )
+    ]
 }
 
 /// Empty if the archive's options are invalid, which the warning then says.
-pub(super) fn restore_hint(clusters: &Clusters, timeline: Option<Timeline>) -> String {
+pub(super) fn restore_hint(clusters: &Clusters, timeline: Option<Timeline>) -> Message {
     let Ok(Some(store)) = store_of(clusters) else {
-        return String::new();
+        return Message::default();
     };
-    let hint = match timeline {
+    match timeline {
         Some(timeline) => message![
-            "; hint: get the primary's last state with ",
+            hint = "get the primary's last state with ",
             Command::syncer("restore")
                 .arg("archived.db")
                 .option("archive", &store.location)
@@ -121,11 +122,10 @@ pub(super) fn restore_hint(clusters: &Clusters, timeline: Option<Timeline>) -> S
                 .option("timeline", timeline)
         ],
         None => message![
-            "; hint: find the primary's last timeline for a restore with ",
+            hint = "find the primary's last timeline for a restore with ",
             Command::syncer("archive")
                 .option("archive", &store.location)
                 .option("stream", &clusters.stream)
         ],
-    };
-    hint.to_string()
+    }
 }

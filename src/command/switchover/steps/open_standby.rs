@@ -50,8 +50,10 @@ pub async fn attach<S: Standby + Leases>(
     primary: OutgoingPrimary,
     steps: &mut Steps<'_>,
 ) -> Result<(), Fatal> {
-    let (seen, checkpoint) = (primary.seen_revision, &promoting.record().checkpoint);
-    let (is_aligned, is_whole) = (checkpoint.is_aligned(), checkpoint.revision.0 == seen);
+    let seen = primary.seen_revision;
+    let checkpoint = &promoting.record().checkpoint;
+    let is_aligned = checkpoint.is_aligned();
+    let is_whole = checkpoint.revision.0 == seen;
     // The slow steps come before the grants, because a lease's TTL runs from its grant.
     if is_aligned {
         pad_and_rewrite_merged(promoting, seen, steps).await?;
@@ -102,7 +104,8 @@ pub async fn open<S: Standby>(
     promoting: &mut Promoting<S>,
     steps: &mut Steps<'_>,
 ) -> Result<Opening, Fatal> {
-    let (is_own, mut until) = (!promoting.record().is_open(), None);
+    let is_own = !promoting.record().is_open();
+    let mut until = None;
     if is_own {
         until = promoting.stray_reading().await?;
         promoting.open().await?;
@@ -130,9 +133,9 @@ impl Opening {
             steps.warning("leases-expired", what);
         }
         if let Some(until) = self.until
-            && let Some((id, late)) = refuse_stray_writes::late_step(promoting, &until).await
+            && let Some(late) = refuse_stray_writes::late_step(promoting, &until).await
         {
-            steps.warning(id, late);
+            steps.record(late);
         }
         let record = promoting.record();
         let is_whole = record.checkpoint.revision.0 == primary.seen_revision;

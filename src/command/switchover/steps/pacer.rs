@@ -77,12 +77,12 @@ impl<'a> Pacer<'a> {
         requests: impl Future<Output = Result<T, E>>,
     ) -> Result<T, Fatal> {
         let began = Instant::now();
-        let result = Box::pin(requests).await.map_err(Into::into)?;
+        let result = requests.await.map_err(Into::into)?;
         let took = began.elapsed();
         if let Some(replication) = &mut self.replication {
             // The round trips to a distant standby delay the command, and not the instance.
             let limit = SLICE_TIME + ROUND_TRIPS * replication.round_trip;
-            Box::pin(replication.catch_up()).await?;
+            replication.catch_up().await?;
             let next = match took > limit {
                 true => self.slice / 2,
                 false => self.slice + self.slice / 2,

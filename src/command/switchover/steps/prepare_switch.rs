@@ -7,7 +7,7 @@ use std::time::Duration;
 use etcd_client::AlarmType;
 use tokio::time::Instant;
 
-use super::margins::{SWITCHOVER_ENTRIES_MAX, raise_index, report_raise};
+use super::margins::{SWITCHOVER_ENTRIES_MAX, raise_index};
 use super::pacer::Pacer;
 use super::refuse_stray_writes;
 use super::wait_for_instance;
@@ -72,23 +72,28 @@ pub(crate) async fn ready_to_switch(
     if !is_open && !assessment.primary.has_quorum() {
         // A lasting failure has a more precise message.
         require_root(clusters).await?;
-        let message = "the primary did not report its status in time; hint: run this command again";
+        let message = message![
+            "the primary did not report its status in time",
+            hint = "run this command again"
+        ];
         return Err(Fatal::new(Cause::Failed, message));
     }
     if let Some((promotion, _)) = &assessment.promotion {
         let is_stale = promotion.is_open() && assessment.primary.accepts_writes();
         if is_stale && clusters.group.is_all_streams() {
-            let message = "this stream was promoted earlier and no longer replicates, so the \
-                           standby would open without the primary's later writes; hint: make it \
-                           replicate again with `etcd-syncer switch --back`";
+            let message = message![
+                "this stream was promoted earlier and no longer replicates, so the standby would \
+                 open without the primary's later writes",
+                hint = "make it replicate again with `etcd-syncer switch --back`"
+            ];
             return Err(Fatal::new(Cause::Failed, message));
         }
         if is_stale {
             let message = message![
                 "the standby was promoted earlier, so nothing can be switched, and the cluster at \
-                 --primary-endpoints accepts writes; hint: if that cluster is a standby by now, \
-                 move clients to it with --reverse; hint: otherwise this is a split brain: freeze \
-                 it with ",
+                 --primary-endpoints accepts writes",
+                hint = "if that cluster is a standby by now, move clients to it with --reverse",
+                hint = "otherwise this is a split brain: freeze it with ",
                 Command::syncer("promote --fence-primary")
             ];
             return Err(Fatal::new(Cause::Failed, message).with_id("already-promoted"));
@@ -115,18 +120,14 @@ pub(crate) async fn ready_to_switch(
         return Err(Fatal::new(Cause::Failed, why));
     }
     let mode = wait_for_standby(clusters, &primary, CatchUpMode::Exact).await?;
-    Box::pin(refuse_stray_writes::wait_for_repair(clusters)).await?;
+    refuse_stray_writes::wait_for_repair(clusters).await?;
     Ok(mode)
 }
 
 async fn require_root(clusters: &Clusters) -> Result<Cluster, Fatal> {
     let primary = clusters.connect_primary().await?;
     primary.require_root().await.map_err(|error| {
-        let message = message![
-            error,
-            "; hint: --primary-user must have role root to freeze the primary"
-        ];
-        Fatal::new(error.cause, message)
+        error.with_hint("--primary-user must have role root to freeze the primary")
     })?;
     Ok(primary)
 }
@@ -151,8 +152,8 @@ async fn wait_for_standby(
         }
     };
     tokio::select! {
-        close = Box::pin(wait_for_low_lag(clusters, primary)) => close.map(|()| mode),
-        behind = Box::pin(steering) => behind.map(|()| CatchUpMode::Merging),
+        close = wait_for_low_lag(clusters, primary) => close.map(|()| mode),
+        behind = steering => behind.map(|()| CatchUpMode::Merging),
     }
 }
 
@@ -162,7 +163,8 @@ async fn falls_behind(
     primary: &Cluster,
     standby: &mut EtcdStandby,
 ) -> Result<(), Fatal> {
-    let (began, mut before) = (Instant::now(), None);
+    let began = Instant::now();
+    let mut before = None;
     loop {
         let replicated = clusters.checkpoint(standby).await?.0.revision.0;
         let gap = primary.revision().await? - replicated;
@@ -179,7 +181,8 @@ async fn falls_behind(
 
 async fn wait_for_low_lag(clusters: &Clusters, primary: &Cluster) -> Result<(), Fatal> {
     let (mut standby, _) = clusters.standby().await?;
-    let (began, mut owed_before) = (Instant::now(), i64::MAX);
+    let began = Instant::now();
+    let mut owed_before = i64::MAX;
     let mut behind_before = 2 * LAG_MAX;
     loop {
         let probed_at = Instant::now();
@@ -221,11 +224,13 @@ async fn wait_for_low_lag(clusters: &Clusters, primary: &Cluster) -> Result<(), 
         if is_late {
             let padding =
                 (owed > 0).then(|| format!(" and is missing {}", pluralize(owed, "revision")));
-            let message = format!(
-                "the standby is {behind:.0?} behind{}, and is not catching up; hint: switch over \
-                 when the primary is less busy",
-                padding.unwrap_or_default()
-            );
+            let message = message![
+                format!(
+                    "the standby is {behind:.0?} behind{}, and is not catching up",
+                    padding.unwrap_or_default()
+                ),
+                hint = "switch over when the primary is less busy"
+            ];
             return Err(Fatal::new(Cause::Failed, message));
         }
         owed_before = owed;
@@ -255,7 +260,8 @@ pub(crate) async fn switchover_impact(
     mode: CatchUpMode,
 ) -> Result<(ClientImpact, replica::ClientImpact), Fatal> {
     let (mut standby, _) = clusters.standby().await?;
-    let (ledger, stream) = (clusters.ledger(), &clusters.stream);
+    let ledger = clusters.ledger();
+    let stream = &clusters.stream;
     let recorded = ledger.read(&mut standby, stream).await?;
     let found = client_impact(&mut standby, stream, &recorded, &clusters.revision_scan()).await?;
     let gap = assessment.checkpoint.revision.0 - standby.about().await?.revision;
@@ -283,14 +289,11 @@ pub(crate) async fn prepare(
     let mut verified = None;
     for _ in 0..PREPARED_MAX {
         let pacer = match mode {
-            CatchUpMode::Exact => Box::pin(Pacer::beside_replication(clusters, primary)).await?,
+            CatchUpMode::Exact => Pacer::beside_replication(clusters, primary).await?,
             CatchUpMode::Merging => Pacer::unlimited(),
         };
         let began_at = primary.index().await?;
-        Box::pin(prepare_at(
-            clusters, began_at, primary, keeper, pacer, steps,
-        ))
-        .await?;
+        prepare_at(clusters, began_at, primary, keeper, pacer, steps).await?;
         // A merging instance does not repair stray writes; this command does so after the fence.
         if mode == CatchUpMode::Exact {
             let waiting = Box::pin(refuse_stray_writes::wait_for_repair(clusters));
@@ -309,7 +312,8 @@ pub(crate) async fn prepare(
 /// Reads now what the promotion would otherwise read while clients wait.
 async fn refresh(clusters: &Clusters) -> Result<(), Fatal> {
     let (mut standby, _) = clusters.standby().await?;
-    let (ledger, stream) = (clusters.ledger(), &clusters.stream);
+    let ledger = clusters.ledger();
+    let stream = &clusters.stream;
     let recorded = ledger.read(&mut standby, stream).await?;
     scan_revisions(&mut standby, stream, &recorded, &clusters.revision_scan()).await
 }
@@ -347,9 +351,9 @@ async fn prepare_at(
         futures_util::future::join(raising, revision),
     )
     .await;
-    report_raise(steps, raised);
-    if let Some((id, revision)) = revision? {
-        steps.detail(id, revision);
+    steps.record(raised);
+    if let Some(outcome) = revision? {
+        steps.record(outcome);
     }
     Ok(())
 }
@@ -383,7 +387,7 @@ async fn raise_revision(
     let now = standby.about().await?.revision;
     if revision - now > RAISED_MAX {
         let what = format!("left the standby's revision at {now}, far below {revision}");
-        return Ok(Some(("revision-not-raised-early", what)));
+        return Ok(Some(Outcome::detail("revision-not-raised-early", what)));
     }
     let to = revision + i64::from(clusters.margins.later_revisions);
     // The checkpoint keeps changing, so the guard is that the standby has not been opened.
@@ -392,7 +396,7 @@ async fn raise_revision(
         .raise_revision(&padding, Some(&unopened), to)
         .await?;
     let what = format!("raised the standby's revision to {raised}");
-    Ok(Some(("revision-raised-early", what)))
+    Ok(Some(Outcome::detail("revision-raised-early", what)))
 }
 
 /// Fails if the primary has an alarm, because it cannot be frozen then.
@@ -403,13 +407,15 @@ fn check_alarms(alarms: &[(MemberId, AlarmType)]) -> Result<(), Fatal> {
     if alarms.iter().any(|(member, _)| freeze::is_member(*member)) {
         let message = message![
             "another command is freezing the primary, or was interrupted while doing so: DO NOT \
-             CLEAR ITS ALARMS; hint: run this command again to see the result, or abort with ",
+             CLEAR ITS ALARMS",
+            hint = "run this command again to see the result, or abort with ",
             Command::syncer("switch --abort")
         ];
         return Err(Fatal::new(Cause::ConcurrentMove, message));
     }
     let message = message![
-        "the primary has an alarm ({alarm:?} on member {member}); hint: clear it first with ",
+        "the primary has an alarm ({alarm:?} on member {member})",
+        hint = "clear it first with ",
         Command::etcdctl(Side::Primary, "alarm disarm")
     ];
     Err(Fatal::new(Cause::Failed, message))

@@ -10,7 +10,7 @@ use super::wait_for_instance;
 use crate::client::log_if_slow;
 use crate::command::sites::record_divergence;
 use crate::command::switchover::context::assessment::{
-    Assessment, UNGUARDED_WARNING, require_free_space,
+    Assessment, require_free_space, unguarded_warning,
 };
 use crate::command::switchover::context::clusters::Clusters;
 use crate::command::switchover::report::step_timings::Steps;
@@ -21,6 +21,7 @@ use crate::roles::{End, Survey};
 use crate::source::watch;
 use crate::standby::EtcdStandby;
 use crate::status::Writability;
+use crate::text::message;
 
 const NOT_GUARDED: &str = "ignored --fence-primary: the old primary was made a standby, or an \
                            earlier version promoted this cluster";
@@ -44,7 +45,7 @@ pub(crate) async fn recover(
     let (mut standby, _) = clusters.standby().await?;
     require_free_space(&mut standby).await?;
     if assessment.is_unguarded {
-        steps.warning("no-active-instance", UNGUARDED_WARNING);
+        steps.warning("no-active-instance", unguarded_warning());
     }
     // The primary may have returned while the operator read the findings.
     let checking = check_primary_is_lost(clusters, &assessment.primary, &mut standby);
@@ -65,13 +66,13 @@ pub(crate) async fn recover(
         format!("replication has stopped at index {index}"),
     );
     let mut recovered = Recovered {
-        entries: Box::pin(recover_entries(clusters, assessment, steps)).await?,
+        entries: recover_entries(clusters, assessment, steps).await?,
         revision: Revision(assessment.primary.revision().unwrap_or_default()),
         missing: 0,
     };
     // A frozen primary has accepted no later write. One that accepts writes may have lost its data.
     if assessment.checkpoint.frozen.is_none() {
-        let archived = Box::pin(recover_from_archive(clusters, steps)).await?;
+        let archived = recover_from_archive(clusters, steps).await?;
         recovered.missing = archived.missing;
         recovered.entries += archived.recovered;
         recovered.revision = recovered.revision.max(archived.revision);
@@ -84,7 +85,7 @@ pub(crate) async fn take_stream(
     recovered: Recovered,
     steps: &mut Steps<'_>,
 ) -> Result<Replica<EtcdStandby>, Fatal> {
-    let mut replica = Box::pin(take_over::take_stream(clusters, steps)).await?;
+    let mut replica = take_over::take_stream(clusters, steps).await?;
     // Record how far the primary was: its members may be gone at a second attempt.
     replica.record_backlog_to(recovered.revision);
     if let Some(step) = watch::unknown_ttls(&replica) {
@@ -103,27 +104,35 @@ pub(crate) async fn secure_primary(
     promoting.confirm_frozen(assessment.checkpoint.frozen);
     if clusters.standby.site().is_some() && assessment.primary.accepts_writes() {
         let survey = clusters.surveyor().read().await;
-        Box::pin(mark_if_diverged(clusters, &survey, steps)).await;
+        mark_if_diverged(clusters, &survey, steps).await;
     }
     if clusters.handover.fences_primary {
         if !promoting.fence_primary().await? {
             steps.warning("fence-primary-ignored", NOT_GUARDED);
         } else if assessment.primary.accepts_writes() {
-            match Box::pin(freeze_primary(clusters, assessment)).await {
+            match freeze_primary(clusters, assessment).await {
                 Ok(()) => steps.progress(
                     "primary-frozen",
                     "froze the primary: it no longer accepts writes",
                 ),
                 Err(error) => steps.warning(
                     "primary-not-frozen",
-                    format!("COULD NOT FREEZE THE PRIMARY: {error}; hint: stop its members"),
+                    message![
+                        "COULD NOT FREEZE THE PRIMARY: ",
+                        error,
+                        hint = "stop its members"
+                    ],
                 ),
             }
         } else if assessment.primary.writability() == Writability::UNVERIFIABLE {
             let why = assessment.primary.problems();
             steps.warning(
                 "primary-not-frozen",
-                format!("DID NOT FREEZE THE PRIMARY: {why}; hint: stop its members"),
+                message![
+                    "DID NOT FREEZE THE PRIMARY: ",
+                    why,
+                    hint = "stop its members"
+                ],
             );
         }
     }
@@ -132,9 +141,9 @@ pub(crate) async fn secure_primary(
     }
     // The switchover that froze the primary may still be running, and may clear its own alarms.
     if assessment.primary.writability() == Writability::FROZEN
-        && let Err(error) = Box::pin(freeze_primary(clusters, assessment)).await
+        && let Err(error) = freeze_primary(clusters, assessment).await
     {
-        let what = format!("did not add this command's alarms to the primary: {error}");
+        let what = message!["did not add this command's alarms to the primary: ", error];
         steps.detail("freeze-not-shared", what);
     }
     Ok(())
@@ -146,7 +155,7 @@ pub(crate) async fn mark_if_diverged(clusters: &Clusters, survey: &Survey, steps
     if let Some(replaced) = clusters.primary.as_ref().filter(|_| survey.has_names)
         && let Err(error) = record_divergence(survey, End::Source, replaced).await
     {
-        let text = format!("cannot write to {}: {error}", survey.source.name);
+        let text = message!["cannot write to ", survey.source.name, ": ", error];
         steps.warning("divergence-not-recorded", text);
     }
 }

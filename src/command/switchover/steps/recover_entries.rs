@@ -29,7 +29,7 @@ use crate::exit::{Cause, Fatal};
 use crate::ledger::checkpoint::Checkpoint;
 use crate::replica::{self, ReplicaStatus};
 use crate::source::{files, watch};
-use crate::text::{Command, message, without_hints};
+use crate::text::{Command, Message, message};
 
 /// The remedy for entries that cannot be fetched.
 const REMEDY: &str = "stop that member and pass its data directory with --data-dir, or pass \
@@ -46,7 +46,7 @@ pub(crate) async fn recover_entries(
     let mut recovered = 0;
     if !clusters.recovery.data_dirs.is_empty() {
         let from = files::ReplayFrom::DataDirs(clusters.recovery.data_dirs.clone());
-        let report = Box::pin(replay(clusters, from, &checkpoint)).await?;
+        let report = replay(clusters, from, &checkpoint).await?;
         steps.progress(
             "recovered-from-data-dirs",
             describe("the data directories", &checkpoint, &report),
@@ -57,34 +57,39 @@ pub(crate) async fn recover_entries(
     let Some((endpoint, status)) = survivor(clusters, assessment, &checkpoint) else {
         return Ok(recovered);
     };
-    let (primary, missing) = (
-        clusters.primary.as_ref(),
-        status.ahead_of(&checkpoint).unwrap_or_default(),
-    );
+    let primary = clusters.primary.as_ref();
+    let missing = status.ahead_of(&checkpoint).unwrap_or_default();
     let Some(primary) = primary else {
         return Ok(recovered);
     };
-    let fetched = Box::pin(fetch(clusters, primary, endpoint, &checkpoint)).await;
+    let fetched = fetch(clusters, primary, endpoint, &checkpoint).await;
     if let Err(error) = &fetched
         && missing == 0
         && checkpoint.is_promotable()
     {
         steps.warning(
             "last-poll-failed",
-            format!("users and leases without keys are as of the last poll: {error}"),
+            message![
+                "users and leases without keys are as of the last poll: ",
+                error
+            ],
         );
         return Ok(recovered);
     }
     let fetched = fetched.map_err(|error| {
-        let (missing, cause) = (pluralize(missing, "entry"), without_hints(&error.message));
-        let message = format!("cannot recover {missing} from {endpoint} ({cause}); hint: {REMEDY}");
+        let missing = pluralize(missing, "entry");
+        let cause = error.message.cause();
+        let message = message![
+            "cannot recover {missing} from {endpoint} ({cause})",
+            hint = REMEDY
+        ];
         Fatal::new(error.cause, message)
     })?;
     // Without a raft index, there is no position from which to replay.
     if !checkpoint.source.traits().has_raft_index {
         let (standby, _) = clusters.standby().await?;
         let replica = Box::pin(clusters.take_over_stream(standby, ReplicaStatus::default()));
-        Box::pin(watch::install_saved(replica.await?, fetched.path())).await?;
+        watch::install_saved(replica.await?, fetched.path()).await?;
         steps.progress(
             "recovered-by-watch",
             format!(
@@ -98,7 +103,7 @@ pub(crate) async fn recover_entries(
         file: fetched.path().to_owned(),
         wal: None,
     };
-    let report = Box::pin(replay(clusters, from, &checkpoint)).await?;
+    let report = replay(clusters, from, &checkpoint).await?;
     steps.progress(
         "recovered-from-member",
         describe(endpoint, &checkpoint, &report),
@@ -120,7 +125,8 @@ fn survivor<'a>(
     if clusters.recovery.accepts_loss || (assessment.primary.accepts_writes() && !may_lack_polls) {
         return None;
     }
-    let (ahead, completes) = (status.ahead_of(checkpoint)?, !checkpoint.is_promotable());
+    let ahead = status.ahead_of(checkpoint)?;
+    let completes = !checkpoint.is_promotable();
     // After the freeze, the log contains only rejected writes.
     let has_more = !assessment.are_survivors_frozen && (ahead > 0 || may_lack_polls);
     (completes || has_more).then_some((endpoint, status))
@@ -142,10 +148,11 @@ pub(crate) fn check_survivor(clusters: &Clusters, assessment: &Assessment) -> Re
         {
             let missing = status.index.0.saturating_sub(assessment.checkpoint.index.0);
             let missing = pluralize(missing, "entry");
-            let message = format!(
+            let message = message![
                 "cannot recover {missing} from {endpoint}, because a snapshot of etcd 3.4 cannot \
-                 be replayed; hint: {REMEDY}"
-            );
+                 be replayed",
+                hint = REMEDY
+            ];
             Err(Fatal::new(Cause::Failed, message))
         }
         Some(_) | None => Ok(()),
@@ -169,13 +176,13 @@ pub(crate) fn check_data_dirs_are_usable(
         message!["an earlier command has ended replication without the entries in --data-dir"];
     if assessment.start() == Start::Fenced {
         message.push(&message![
-            "; hint: to recover them, run ",
+            hint = "to recover them, run ",
             Command::syncer("promote --abort"),
             ", and then this command again"
         ]);
     }
     let error = Fatal::new(Cause::Failed, message).with_id("data-dir-too-late");
-    Err(error.followed_by("; hint: to continue without them, omit --data-dir"))
+    Err(error.with_hint("to continue without them, omit --data-dir"))
 }
 
 async fn replay(
@@ -200,12 +207,7 @@ async fn replay(
         },
         dump_state: None,
     };
-    Box::pin(files::run(
-        clusters.standby.open(),
-        options,
-        CancellationToken::new(),
-    ))
-    .await
+    files::run(clusters.standby.open(), options, CancellationToken::new()).await
 }
 
 /// Saves a snapshot from a member that may have no quorum, once for all streams.
@@ -232,9 +234,9 @@ async fn fetch<'a>(
             .await?;
         Ok::<_, Fatal>(file)
     });
-    let file = Box::pin(saving).await?;
+    let file = saving.await?;
     if checkpoint.source.traits().may_have_namespace {
-        Box::pin(watch::verify_saved(&member, file.as_file())).await?;
+        watch::verify_saved(&member, file.as_file()).await?;
     }
     Ok(file)
 }
@@ -248,16 +250,20 @@ fn entries(checkpoint: &Checkpoint, report: &files::ReplayReport) -> u64 {
     }
 }
 
-fn describe(source: &str, checkpoint: &Checkpoint, report: &files::ReplayReport) -> String {
-    let (entries, revision) = (entries(checkpoint, report), report.revision);
+fn describe(source: &str, checkpoint: &Checkpoint, report: &files::ReplayReport) -> Message {
+    let entries = entries(checkpoint, report);
+    let revision = report.revision;
     let doubtful: u64 = report.undetermined.iter().map(|tail| tail.count).sum();
     let skipped = match doubtful {
-        0 => String::new(),
-        _ => format!(
-            "; skipped {doubtful} that may never have been committed; hint: inspect them with \
-             `etcd-syncer dump wal`"
-        ),
+        0 => Message::default(),
+        _ => message![
+            "; skipped {doubtful} that may never have been committed",
+            hint = "inspect them with `etcd-syncer dump wal`"
+        ],
     };
     let entries = pluralize(entries, "entry");
-    format!("recovered {entries} from {source}, up to revision {revision}{skipped}")
+    message![
+        "recovered {entries} from {source}, up to revision {revision}",
+        skipped
+    ]
 }

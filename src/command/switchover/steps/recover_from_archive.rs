@@ -19,7 +19,7 @@ use crate::etcd::ids::{RaftIndex, Revision};
 use crate::etcd::plural::pluralize;
 use crate::exit::{Cause, Fatal};
 use crate::ledger::checkpoint::{Checkpoint, Phase};
-use crate::text::without_hints;
+use crate::text::message;
 
 const GAP: &str = "the archive has a gap before them";
 
@@ -75,7 +75,7 @@ pub(crate) async fn recover_from_archive(
             unchecked_warning(clusters, &checkpoint, error),
         );
     };
-    let opened = Box::pin(open(clusters, &checkpoint, RESPONSE_WITHIN)).await;
+    let opened = open(clusters, &checkpoint, RESPONSE_WITHIN).await;
     let Ok(Some(opened)) = opened.inspect_err(|error| warn_unchecked(error, steps)) else {
         return Ok(FromArchive::default());
     };
@@ -100,9 +100,9 @@ pub(crate) async fn recover_from_archive(
         installed_users: None,
         compacted: None,
     });
-    let checked = Box::pin(recovery.run()).await;
+    let checked = recovery.run().await;
     recovery.report(steps);
-    let users = Box::pin(recovery.recover_users()).await;
+    let users = recovery.recover_users().await;
     recovery.report_users(users, steps);
     recovery.report_missing(steps);
     if let Err(error) = checked {
@@ -118,17 +118,17 @@ async fn read_checkpoint(clusters: &Clusters) -> Result<Checkpoint, Fatal> {
 
 impl Recovery<'_> {
     async fn run(&mut self) -> Result<(), Fatal> {
-        self.missing = Box::pin(self.replay_log()).await?;
-        Box::pin(self.replay_watches()).await?;
+        self.missing = self.replay_log().await?;
+        self.replay_watches().await?;
         for candidate in candidates(&self.archive, &self.checkpoint).await? {
             let before = self.checkpoint.revision;
-            let rest = Box::pin(self.install_later_state(&candidate)).await?;
+            let rest = self.install_later_state(&candidate).await?;
             if self.checkpoint.revision == before {
                 self.missing = self.missing.or(rest);
             } else {
                 self.missing = rest;
                 self.watches.clear();
-                Box::pin(self.replay_watches()).await?;
+                self.replay_watches().await?;
             }
         }
         Ok(())
@@ -146,7 +146,7 @@ impl Recovery<'_> {
             return Ok(None);
         };
         if self.may_write(&log) {
-            let written = Box::pin(write_entries(self.clusters, &self.archive, &log)).await;
+            let written = write_entries(self.clusters, &self.archive, &log).await;
             self.note(written).await?;
         }
         self.result.recovered += before.distance_to(self.checkpoint.index);
@@ -169,7 +169,7 @@ impl Recovery<'_> {
         match candidate.state {
             Some(state) if state.revision_bound <= before => return Ok(None),
             Some(state) if may_install && candidate.is_related => {
-                let installed = Box::pin(self.install(state)).await;
+                let installed = self.install(state).await;
                 self.obstacle.take_if(|_| installed.is_err());
                 index = *installed.as_ref().unwrap_or(&index);
                 self.note(installed.map(drop)).await?;
@@ -196,13 +196,13 @@ impl Recovery<'_> {
 
     /// Returns the index of the state in its timeline.
     async fn install(&mut self, state: LastState) -> Result<RaftIndex, Fatal> {
-        let (past, reached) = Box::pin(self.archive.restore(state)).await?;
+        let (past, reached) = self.archive.restore(state).await?;
         if reached.revision > self.checkpoint.revision {
             self.result.revision = self.result.revision.max(reached.revision);
             let users = recover_state::users_of(&past, &reached);
             let installing =
                 recover_state::install(self.clusters, &self.checkpoint, past, &mut self.compacted);
-            Box::pin(installing).await?;
+            installing.await?;
             self.archive.confirm(reached.timeline);
             self.installed_users = Some(users);
         }
@@ -232,7 +232,7 @@ impl Recovery<'_> {
             };
             for watched in watches.iter().filter(is_useful) {
                 if self.checkpoint.revision == before && self.may_write(watched) {
-                    let written = Box::pin(self.write_revisions(watched)).await;
+                    let written = self.write_revisions(watched).await;
                     if written.is_ok() && !watched.is_same_history {
                         self.archive.confirm(watched.timeline);
                         has_learned = true;
@@ -244,7 +244,7 @@ impl Recovery<'_> {
             if self.checkpoint.revision != before {
                 self.missing = None;
             } else if !has_learned {
-                let restorable = match Box::pin(self.archive.last_state(furthest)).await {
+                let restorable = match self.archive.last_state(furthest).await {
                     Ok(None) => self.missing.and_then(|of_log| of_log.restorable),
                     // The search for a later state reports a store that has failed.
                     Ok(Some(_)) | Err(_) => Some(furthest.timeline),
@@ -297,7 +297,7 @@ impl Recovery<'_> {
         self.checkpoint = reached;
         if let Err(error) = written {
             self.obstacle
-                .get_or_insert_with(|| without_hints(&error.message).to_string());
+                .get_or_insert_with(|| error.message.cause().to_string());
         }
         Ok(())
     }
@@ -335,8 +335,10 @@ impl Recovery<'_> {
         let amount = pluralize(missing.count, unit);
         let obstacle = self.obstacle.as_deref().unwrap_or(GAP);
         let hint = restore_hint(self.clusters, missing.restorable);
-        let text =
-            format!("THE STANDBY LACKS {amount} that the archive has, because {obstacle}{hint}");
+        let text = message![
+            "THE STANDBY LACKS {amount} that the archive has, because {obstacle}",
+            hint
+        ];
         steps.warning("archived-writes-missing", text);
     }
 
@@ -345,7 +347,7 @@ impl Recovery<'_> {
         let revision = self.checkpoint.revision.0.unsigned_abs();
         let mut changed = 0;
         if let Some(archived) = self.installed_users.take() {
-            changed += Box::pin(self.write_users(&archived, None)).await?;
+            changed += self.write_users(&archived, None).await?;
         }
         for mut watched in std::mem::take(&mut self.watches) {
             watched.is_same_history = self.archive.is_same_history(watched.timeline);
@@ -357,7 +359,7 @@ impl Recovery<'_> {
             }
             if let Some(archived) = self.archive.last_users(&watched).await? {
                 let unproven = (!watched.is_same_history).then_some(&watched);
-                changed += Box::pin(self.write_users(&archived, unproven)).await?;
+                changed += self.write_users(&archived, unproven).await?;
             }
         }
         Ok(changed)
@@ -370,7 +372,7 @@ impl Recovery<'_> {
         unproven: Option<&Remainder>,
     ) -> Result<usize, Fatal> {
         let finding = MissingUsers::find(self.clusters, archived, self.users_as_of);
-        let Some(missing) = Box::pin(finding).await? else {
+        let Some(missing) = finding.await? else {
             return Ok(0);
         };
         if missing.count() > 0 {
@@ -379,7 +381,7 @@ impl Recovery<'_> {
             }
             if let Some(watched) = unproven {
                 // No revision is left to write, so this only compares the histories.
-                Box::pin(self.write_revisions(watched)).await?;
+                self.write_revisions(watched).await?;
             }
             let mut replica = self.clusters.continue_stream().await?;
             missing.write(&mut replica).await?;
@@ -393,11 +395,12 @@ impl Recovery<'_> {
         let changed = match changed {
             Ok(changed) => changed,
             Err(error) => {
-                let text = format!(
+                let text = message![
                     "USERS, ROLES AND THE AUTH SETTING MAY BE OUTDATED, because those in the \
-                     archive were not recovered: {}; hint: repeat any change of them since {since}",
-                    without_hints(&error.message)
-                );
+                     archive were not recovered: ",
+                    error.message.cause(),
+                    hint = "repeat any change of them since {since}"
+                ];
                 steps.warning("archived-users-missing", text);
                 return;
             }
@@ -409,10 +412,10 @@ impl Recovery<'_> {
         }
         let is_from_watch = !self.checkpoint.source.traits().has_raft_index;
         if changed > 0 || self.result.recovered > 0 && is_from_watch {
-            let text = format!(
-                "users, roles and the auth setting are known only up to {since}; hint: repeat any \
-                 later change of them"
-            );
+            let text = message![
+                "users, roles and the auth setting are known only up to {since}",
+                hint = "repeat any later change of them"
+            ];
             steps.warning("archived-users-unknown", text);
         }
     }

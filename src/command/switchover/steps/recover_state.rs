@@ -108,7 +108,7 @@ pub(super) async fn install(
 ) -> Result<(), Fatal> {
     let scope = checkpoint.checked_scope()?;
     let (standby, _) = clusters.standby().await?;
-    let mut room = Box::pin(Room::measure(standby, &scope)).await?;
+    let mut room = Room::measure(standby, &scope).await?;
     let replicated = checkpoint.revision;
     let saving = tokio::task::spawn_blocking(move || SavedState::of(&past, &scope, replicated));
     let saved = saving.await.map_err(|_| Fatal::panicked())??;
@@ -123,12 +123,12 @@ pub(super) async fn install(
             vec![0; saved.largest_bytes + TRANSACTION_BYTES],
             None,
         )]);
-    Box::pin(room.make_for(&[saved.changed_bytes], compacted)).await?;
+    room.make_for(&[saved.changed_bytes], compacted).await?;
     standby.cluster().txn(&probe).await?;
 
     let mut replica = clusters.continue_stream().await?;
     adopt_checkpoint(&mut replica);
-    Box::pin(install_saved(*replica, saved.database.path())).await
+    install_saved(*replica, saved.database.path()).await
 }
 
 struct SavedState {

@@ -60,7 +60,7 @@ impl MissingUsers {
         for part in split_change(self.change.clone()) {
             let fingerprint = replica.checkpoint().fingerprint;
             let update = next_update(replica.state().position(), fingerprint, part);
-            let applied = Box::pin(replica.apply(update)).await;
+            let applied = replica.apply(update).await;
             applied.map_err(|error| Fatal::new(error.cause(), error))?;
         }
         Ok(())

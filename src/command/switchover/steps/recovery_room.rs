@@ -76,7 +76,7 @@ impl Room {
 async fn read_space(standby: &EtcdStandby) -> Result<Option<Space>, Fatal> {
     let cluster = standby.cluster();
     let status = cluster.status().await?;
-    let space = Box::pin(Space::of(cluster, &status)).await;
+    let space = Space::of(cluster, &status).await;
     Ok(space.map(|space| Space {
         used: space.used + space.quota / RESERVE_DIVISOR,
         ..space

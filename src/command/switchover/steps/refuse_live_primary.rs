@@ -18,10 +18,6 @@ const POLL_EVERY: Duration = Duration::from_millis(50);
 /// has lost its quorum keeps sending heartbeats for up to two election timeouts.
 const MARGIN: Duration = Duration::from_secs(2);
 
-const WRITABLE: &str = "the primary accepts writes, so clients would write to both clusters (split \
-                        brain); hint: stop its members, or pass --force and lose all later writes \
-                        to the primary";
-
 /// Fails if a member accepts writes or cannot be checked, or if a running instance stays in contact
 /// with a leader.
 pub(crate) async fn check_primary_is_lost(
@@ -33,7 +29,7 @@ pub(crate) async fn check_primary_is_lost(
         return Ok(());
     }
     match primary.writability() {
-        Writability::Writable => return Err(Fatal::new(Cause::Failed, WRITABLE)),
+        Writability::Writable => return Err(writable()),
         Writability::UNVERIFIABLE => return Err(unverifiable(primary)),
         // The leader of a frozen primary still sends heartbeats.
         Writability::FROZEN => return Ok(()),
@@ -51,23 +47,32 @@ pub(crate) async fn check_primary_is_lost(
     };
     let message = message![
         "the primary accepts writes: a running etcd-syncer is in contact with its \
-         leader{endpoints}. Clients would write to both clusters (split brain); hint: for a \
-         planned switchover, use ",
+         leader{endpoints}. Clients would write to both clusters (split brain)",
+        hint = "for a planned switchover, use ",
         Command::syncer("switch"),
-        "; hint: for a failover, stop the primary's members, or pass --force and lose all later \
-         writes to the primary"
+        hint = "for a failover, stop the primary's members, or pass --force and lose all later \
+                writes to the primary"
     ];
     Err(Fatal::new(Cause::Failed, message))
 }
 
+fn writable() -> Fatal {
+    let message = message![
+        "the primary accepts writes, so clients would write to both clusters (split brain)",
+        hint = "stop its members, or pass --force and lose all later writes to the primary"
+    ];
+    Fatal::new(Cause::Failed, message)
+}
+
 /// The error for a primary that is running, and whose state cannot be determined.
 pub(super) fn unverifiable(primary: &PrimaryStatus) -> Fatal {
-    let message = format!(
-        "the primary is running and may accept writes (split brain), but cannot be checked: {}; \
-         hint: correct the --primary-* options or stop the primary's members, and run this command \
-         again; hint: or pass --force and lose all later writes to the primary",
-        primary.problems()
-    );
+    let message = message![
+        "the primary is running and may accept writes (split brain), but cannot be checked: ",
+        primary.problems(),
+        hint = "correct the --primary-* options or stop the primary's members, and run this \
+                command again",
+        hint = "or pass --force and lose all later writes to the primary"
+    ];
     // Scripts know a rejected connection by the second identifier, whatever its cause.
     let id = match primary.has_response() {
         true => "primary-unverifiable",
@@ -78,7 +83,8 @@ pub(super) fn unverifiable(primary: &PrimaryStatus) -> Fatal {
 
 /// True if the leader-contact signal outlives its TTL, which means that an instance renewed it.
 async fn has_leader_contact(standby: &mut EtcdStandby, stream: &str) -> Result<bool, Fatal> {
-    let (started, lease) = (Instant::now(), Signal::LeaderContact.lease(stream));
+    let started = Instant::now();
+    let lease = Signal::LeaderContact.lease(stream);
     while let Some(Some(signal)) = standby.query_leases(&[lease]).await?.pop() {
         if started.elapsed() > Duration::from_secs(signal.ttl.unsigned_abs()) + MARGIN {
             return Ok(true);

@@ -21,7 +21,7 @@ use crate::replica::{
 };
 use crate::standby::shared::KeySample;
 use crate::standby::{EtcdStandby, Standby};
-use crate::text::Message;
+use crate::text::{Message, message};
 
 const REPAIRED_WITHIN: Duration = Duration::from_secs(10);
 const POLL_EVERY: Duration = Duration::from_millis(500);
@@ -35,7 +35,7 @@ async fn unverified(
 ) -> Result<(KeySample, Option<Watermark>), Fatal> {
     let (checkpoint, _) = clusters.checkpoint(standby).await?;
     let scope = checkpoint.checked_scope()?;
-    let (keys, until) = Box::pin(unverified_keys(standby, &clusters.stream, &scope)).await?;
+    let (keys, until) = unverified_keys(standby, &clusters.stream, &scope).await?;
     Ok((KeySample::of(keys.iter()), until))
 }
 
@@ -49,12 +49,12 @@ pub(crate) async fn wait_for_repair(clusters: &Clusters) -> Result<Option<Waterm
             return Ok(until);
         }
         if began.elapsed() > REPAIRED_WITHIN {
-            let message = format!(
+            let message = message![
                 "another client wrote to {keys} in the standby, and the repair did not finish \
-                 within {REPAIRED_WITHIN:?}, so the primary was not frozen; hint: stop that \
-                 client, check `etcd-syncer status` for what blocks the repair, and run this \
-                 command again"
-            );
+                 within {REPAIRED_WITHIN:?}, so the primary was not frozen",
+                hint = "stop that client, check `etcd-syncer status` for what blocks the repair, \
+                        and run this command again"
+            ];
             return Err(Fatal::new(Cause::Failed, message));
         }
         tokio::time::sleep(POLL_EVERY).await;
@@ -62,16 +62,16 @@ pub(crate) async fn wait_for_repair(clusters: &Clusters) -> Result<Option<Waterm
 }
 
 /// The caveat about stray writes that are not repaired yet. A failure does not block a failover.
-pub(crate) async fn caveat(clusters: &Clusters) -> Result<Option<String>, Fatal> {
+pub(crate) async fn caveat(clusters: &Clusters) -> Result<Option<Message>, Fatal> {
     let (mut standby, _) = clusters.standby().await?;
     Ok(match unverified(clusters, &mut standby).await {
         Ok((keys, _)) => (keys.count > 0).then(|| {
-            format!(
+            message![
                 "ANOTHER CLIENT WROTE TO THE STANDBY: {keys}. Its writes will be saved to a file \
                  and reverted where the primary's value is still available"
-            )
+            ]
         }),
-        Err(error) => Some(format!("could not check for stray writes: {error}")),
+        Err(error) => Some(message!["could not check for stray writes: ", error]),
     })
 }
 
@@ -93,9 +93,14 @@ pub(crate) async fn repair(
     let primary = primary.filter(|_| assessment.primary.has_quorum());
     let primary = primary.map(|it| MemberClients::new(it.endpoints.clone(), &it.session));
     let path = temporary_stray_file();
-    let report = Box::pin(promoting.repair_strays(since, primary.as_ref(), &path)).await?;
-    let (repaired, left) = (report.repaired.iter(), report.left.iter());
-    let (repaired, left, file) = (KeySample::of(repaired), KeySample::of(left), path.display());
+    let report = promoting
+        .repair_strays(since, primary.as_ref(), &path)
+        .await?;
+    let repaired = report.repaired.iter();
+    let left = report.left.iter();
+    let repaired = KeySample::of(repaired);
+    let left = KeySample::of(left);
+    let file = path.display();
     if repaired.count > 0 {
         steps.warning(
             "stray-writes-repaired",
@@ -132,16 +137,17 @@ pub(crate) async fn late_step<S: Standby>(
             return (keys.count > 0).then(|| {
                 let what =
                     format!("STRAY WRITES WERE KEPT: {keys} changed before the standby was open");
-                ("stray-writes-kept", what)
+                Outcome::warning("stray-writes-kept", what)
             });
         }
-        Ok(Ok(None)) => "its history is compacted".to_owned(),
-        Ok(Err(failure)) => failure.reason().to_owned(),
-        Err(_) => format!("no result within {LISTING_TIMEOUT:?}"),
+        Ok(Ok(None)) => "its history is compacted".into(),
+        Ok(Err(failure)) => failure.detail(),
+        Err(_) => message!["no result within {LISTING_TIMEOUT:?}"],
     };
-    let what = format!(
+    let what = message![
         "other clients or streams wrote to the standby during the promotion, and it is unknown \
-         whether they changed replicated keys: {why}"
-    );
-    Some(("stray-writes-unknown", what))
+         whether they changed replicated keys: ",
+        why
+    ];
+    Some(Outcome::warning("stray-writes-unknown", what))
 }

@@ -57,8 +57,10 @@ impl Switchover {
         let promotion = clusters.promotion(&mut standby).await?;
         let is_open = matches!(&promotion, Some((record, _)) if record.is_open());
         if is_open || promotion.is_some() != assessment.promotion.is_some() {
-            let message = "another command has just begun, finished or aborted a promotion of \
-                           this standby; hint: run this command again";
+            let message = message![
+                "another command has just begun, finished or aborted a promotion of this standby",
+                hint = "run this command again"
+            ];
             return Err(Fatal::new(Cause::ConcurrentMove, message));
         }
         let primary = clusters.connect_primary().await?;
@@ -66,19 +68,21 @@ impl Switchover {
             wait_for_thaw(clusters).await?;
         }
         let earlier = clusters.frozen_for(&primary, assessment.cluster).await?;
-        let (mut last_poll, mut verified) = (None, None);
+        let mut last_poll = None;
+        let mut verified = None;
         match promotion {
             Some((record, _)) if ends_with_freeze(&record.checkpoint, &earlier.whole) => {}
             Some(_) => {
                 let message = message![
                     "the standby is fenced, but the primary has accepted writes that will never be \
-                     replicated; hint: roll back with ",
+                     replicated",
+                    hint = "roll back with ",
                     Command::syncer("switch --abort"),
                     ", then repeat the switchover"
                 ];
                 return Err(Fatal::new(Cause::Failed, message));
             }
-            None => last_poll = Box::pin(prepare_last_poll(clusters, &mut standby)).await?,
+            None => last_poll = prepare_last_poll(clusters, &mut standby).await?,
         }
         if !earlier.has_any {
             // A full primary accepts no record, and is a reason for a switchover.
@@ -86,10 +90,13 @@ impl Switchover {
                 && let Err(failure) =
                     note_other_choice(&primary, &clusters.stream, assessment.chosen_at).await
             {
-                let text = format!("cannot record the switchover's time in the primary: {failure}");
+                let text = message![
+                    "cannot record the switchover's time in the primary: ",
+                    failure
+                ];
                 steps.warning("choice-not-noted", text);
             }
-            verified = Box::pin(prepare(clusters, &primary, mode, keeper, steps)).await?;
+            verified = prepare(clusters, &primary, mode, keeper, steps).await?;
         }
         Ok(Self {
             primary,
@@ -155,7 +162,7 @@ impl Switchover {
                 let index = checkpoint.index;
                 let message = message![
                     "the standby is at index {index} and did not receive all entries within \
-                 {FROZEN_MAX:?}",
+                     {FROZEN_MAX:?}",
                     why
                 ];
                 return Err(Fatal::new(Cause::Failed, message));
@@ -165,8 +172,8 @@ impl Switchover {
         };
         if revision != checkpoint.revision {
             let message = format!(
-                "the primary is at revision {revision}, but the standby has replicated up to revision \
-             {}",
+                "the primary is at revision {revision}, but the standby has replicated up to \
+                 revision {}",
                 checkpoint.revision
             );
             return Err(Fatal::new(Cause::Failed, message));
@@ -184,11 +191,11 @@ impl Switchover {
         clusters: &Clusters,
         steps: &mut Steps<'_>,
     ) -> Result<Replica<EtcdStandby>, Fatal> {
-        let replica = Box::pin(take_stream(clusters, steps)).await?;
+        let replica = take_stream(clusters, steps).await?;
         let Some(poll) = self.last_poll.take() else {
             return Ok(replica);
         };
-        let (replica, step) = Box::pin(poll.finish(replica, self.own)).await?;
+        let (replica, step) = poll.finish(replica, self.own).await?;
         steps.progress("last-poll-recorded", step);
         Ok(replica)
     }
@@ -237,16 +244,17 @@ async fn why_late(primary: &Cluster, standby: &mut EtcdStandby, own: MemberId) -
     if primary.frozen_by().await.is_ok_and(|by| !by.contains(&own)) {
         return message![
             ", because another client cleared the alarms that froze the primary, for example with \
-             `etcdctl alarm disarm`; hint: run this command again"
+             `etcdctl alarm disarm`",
+            hint = "run this command again"
         ];
     }
     match standby.alarms().await.as_deref() {
         Ok([(member, alarm), ..]) => message![
-            ", because it has an alarm ({alarm:?} on member {member}); hint: if the standby is \
-             full, compact and defragment it or raise --quota-backend-bytes, then clear the alarm \
-             with ",
+            ", because it has an alarm ({alarm:?} on member {member})",
+            hint = "if the standby is full, compact and defragment it or raise \
+                    --quota-backend-bytes, then clear the alarm with ",
             Command::etcdctl(Side::Standby, "alarm disarm")
         ],
-        Ok([]) | Err(_) => "; hint: see `etcd-syncer status`".into(),
+        Ok([]) | Err(_) => message![hint = "see `etcd-syncer status`"],
     }
 }

@@ -36,10 +36,12 @@ pub(crate) async fn take_stream(
 ) -> Result<Replica<EtcdStandby>, Fatal> {
     let (mut standby, _) = clusters.standby().await?;
     let read_at = clusters.checkpoint(&mut standby).await?.1;
-    let replica = match Box::pin(clusters.take_over_stream(standby, ReplicaStatus::default())).await
+    let replica = match clusters
+        .take_over_stream(standby, ReplicaStatus::default())
+        .await
     {
         Ok(replica) => replica,
-        Err(error) => Box::pin(take_from_active_writer(clusters, read_at, error)).await?,
+        Err(error) => take_from_active_writer(clusters, read_at, error).await?,
     };
     if !replica.checkpoint().is_promotable() && !clusters.recovery.accepts_loss {
         return Err(not_promotable(replica.checkpoint(), clusters));
@@ -74,7 +76,9 @@ async fn take_from_active_writer(
     let fencing = resync::fence_writer(&mut standby, &clusters.stream, None);
     // If that fails too, the first error is the more informative one.
     fencing.await.map_err(|_| error)?;
-    Box::pin(clusters.take_over_stream(standby, ReplicaStatus::default())).await
+    clusters
+        .take_over_stream(standby, ReplicaStatus::default())
+        .await
 }
 
 /// Takes over a promotion, which fences the command that began it.
@@ -85,7 +89,7 @@ pub(crate) async fn resume(
     let (standby, _) = clusters.standby().await?;
     let writer = fastrand::u64(1..);
     clusters.group.note_writer(writer);
-    Box::pin(Promoting::resume(standby, &clusters.stream, record, writer)).await
+    Promoting::resume(standby, &clusters.stream, record, writer).await
 }
 
 /// Replaces the command's user, once for all streams, unless other streams may still need it.

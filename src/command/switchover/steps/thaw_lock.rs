@@ -18,6 +18,7 @@ use crate::etcd::ids::LeaseId;
 use crate::exit::{Cause, Fatal};
 use crate::standby::thaw_lease_id;
 use crate::standby::{EtcdStandby, Failure, Leases as _, Standby as _};
+use crate::text::message;
 
 /// The lease's TTL in seconds, which is how long it outlives a command that crashed.
 const TTL: u32 = 10;
@@ -95,9 +96,10 @@ impl ThawLock {
                                                expire");
         }
         done.unwrap_or_else(|_| {
-            let message = format!(
-                "unfreezing the primary took longer than {TTL} s; hint: run this command again"
-            );
+            let message = message![
+                "unfreezing the primary took longer than {TTL} s",
+                hint = "run this command again"
+            ];
             Err(Fatal::new(Cause::Failed, message))
         })
     }

@@ -11,6 +11,7 @@ use crate::etcd::ids::RaftIndex;
 use crate::exit::{Cause, Fatal};
 use crate::replica::Signal;
 use crate::standby::{EtcdStandby, Leases as _, lock_lease_id};
+use crate::text::message;
 
 /// A checkpoint that has not changed for this long includes everything that the instance buffered.
 const IDLE_FOR: Duration = Duration::from_secs(1);
@@ -36,7 +37,9 @@ pub(crate) async fn wait_until_idle(
 ) -> Result<RaftIndex, Fatal> {
     let started = Instant::now();
     let is_lost = !primary.members.is_empty() && !primary.accepts_writes();
-    let (mut written, mut moved, mut busy) = (0, started, started);
+    let mut written = 0;
+    let mut moved = started;
+    let mut busy = started;
     let mut idle_polls = 0;
     loop {
         idle_polls += 1;
@@ -53,18 +56,21 @@ pub(crate) async fn wait_until_idle(
             return Ok(checkpoint.index);
         }
         if moved.elapsed() >= BUSY_MAX {
-            let message = format!(
+            let message = message![
                 "an instance has buffered entries of the primary, but has written none for \
-                 {BUSY_MAX:?}; hint: see `etcd-syncer status` and run this command again, or pass \
-                 --force and lose those entries"
-            );
+                 {BUSY_MAX:?}",
+                hint = "see `etcd-syncer status` and run this command again, or pass --force and \
+                        lose those entries"
+            ];
             return Err(Fatal::new(Cause::Failed, message));
         }
         if started.elapsed() >= BACKLOG_TIMEOUT || (!is_lost && moved > busy + PROGRESS_MAX) {
-            let message = "replication has not stopped: the primary accepts writes, or etcd-syncer \
-                           is still writing buffered entries; hint: pass the members of a lost \
-                           primary with --primary-endpoints to wait for those entries, or pass \
-                           --force and lose all later writes";
+            let message = message![
+                "replication has not stopped: the primary accepts writes, or etcd-syncer is still \
+                 writing buffered entries",
+                hint = "pass the members of a lost primary with --primary-endpoints to wait for \
+                        those entries, or pass --force and lose all later writes"
+            ];
             return Err(Fatal::new(Cause::Failed, message));
         }
         tokio::time::sleep(POLL_EVERY).await;
@@ -103,7 +109,7 @@ pub(crate) async fn request_merging(standby: &mut EtcdStandby, stream: &str) -> 
         Signal::Hurry.raise(standby, stream).await?;
         Signal::Busy.is_raised(standby, stream).await
     };
-    Box::pin(signalling).await.unwrap_or_else(|failure| {
+    signalling.await.unwrap_or_else(|failure| {
         tracing::warn!(%failure, "cannot signal etcd-syncer to merge its backlog");
         false
     })

@@ -47,7 +47,7 @@ pub(super) async fn write_entries(
             .map(|entry| with_members(&mut membership, Committed::from(entry)))
             .collect::<Result<Vec<_>, _>>()
             .map_err(|error| Fatal::new(Cause::Failed, error.to_string()))?;
-        Box::pin(write(&mut replica, committed, rules)).await?;
+        write(&mut replica, committed, rules).await?;
     }
     Ok(())
 }
@@ -62,10 +62,12 @@ pub(super) async fn write_revisions(
     let mut replica = clusters.continue_stream().await?;
     let scope = replica.checkpoint().checked_scope()?;
     let is_same_history = watched.is_same_history
-        || Box::pin(archive.starts_with(watched, replica.state(), &scope)).await?;
+        || archive
+            .starts_with(watched, replica.state(), &scope)
+            .await?;
     let mut archived = ArchivedUpdates::new(replica.state(), is_same_history);
     let (standby, _) = clusters.standby().await?;
-    let mut room = Box::pin(Room::measure(standby, &scope)).await?;
+    let mut room = Room::measure(standby, &scope).await?;
     for segments in watched.segments.chunks(SEGMENTS_AT_ONCE) {
         let records = archive.read(segments).await?;
         let sizes = Vec::from_iter(records.iter().map(bytes_of));
@@ -73,14 +75,14 @@ pub(super) async fn write_revisions(
         while done < records.len() {
             // Only writes that are known to belong here are worth a compaction.
             let count = match archived.is_same_history {
-                true => Box::pin(room.make_for(&sizes[done..], compacted)).await?,
+                true => room.make_for(&sizes[done..], compacted).await?,
                 false => 1,
             };
             let updates = archived.of(&records[done..done + count], &scope);
             done += count;
             if !updates.is_empty() {
                 adopt_checkpoint(&mut replica);
-                Box::pin(write(&mut replica, updates, Rules::newest())).await?;
+                write(&mut replica, updates, Rules::newest()).await?;
             }
         }
         if !archived.is_same_history {
@@ -92,7 +94,7 @@ pub(super) async fn write_revisions(
     }
     for update in archived.finish() {
         adopt_checkpoint(&mut replica);
-        let applied = Box::pin(replica.apply(update)).await;
+        let applied = replica.apply(update).await;
         applied.map_err(|error| Fatal::new(error.cause(), error))?;
     }
     Ok(())
@@ -132,7 +134,7 @@ async fn write(
         judge,
         hurry: None,
     };
-    let end: FollowEnd = Box::pin(replica.follow(input, &CancellationToken::new())).await;
+    let end: FollowEnd = replica.follow(input, &CancellationToken::new()).await;
     end.halt()
         .map_or(Ok(()), |halt| Err(Fatal::new(halt.cause, halt.reason)))
 }
