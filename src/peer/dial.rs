@@ -78,7 +78,7 @@ impl Dialer {
     async fn run(&mut self) {
         while let Some((identity, version)) = self.joined().await {
             let begun = Instant::now();
-            let pause = match Box::pin(self.dial(identity, version)).await {
+            let pause = match self.dial(identity, version).await {
                 DialOutcome::Streamed if begun.elapsed() >= STREAM_TIME_MIN => {
                     self.failures = 0;
                     jittered(DIAL_INTERVAL)
@@ -151,7 +151,7 @@ impl Dialer {
             }
             Err(error) => {
                 self.shared.stats.stream_errors.increment();
-                let error = with_causes(&error);
+                let error = with_causes(&error).to_string();
                 tracing::warn!(%member, kind, error, "raft stream closed");
             }
         }
@@ -238,7 +238,7 @@ impl Dialer {
         self.link.next_url();
         self.reported = None;
         let (member, kind) = (self.link.id, self.kind.name());
-        let error = with_causes(error);
+        let error = with_causes(error).to_string();
         if self.failures == 0 && self.kind == StreamKind::Message {
             tracing::warn!(%member, error, "cannot reach a member of the primary");
         } else {

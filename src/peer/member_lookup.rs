@@ -6,7 +6,6 @@
 //! # Source
 //! etcd 3.7.1 `server/etcdserver/api/membership/member.go` computeMemberID.
 
-use std::fmt;
 use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
@@ -17,7 +16,6 @@ use super::member_queries::{FetchError, MemberListing, fetch_members, fetch_vers
 use super::version::Versions;
 use crate::etcd::ids::{ClusterId, MemberId};
 use crate::etcd::member::Member;
-use crate::exit::with_causes;
 use crate::text::{Command, Escape as _, Message, Side, ToMessage, join_by_cause, message};
 use crate::tls::Tls;
 use crate::tls::http_client::HttpError;
@@ -42,32 +40,26 @@ pub struct Enrollment {
 }
 
 #[derive(Debug, thiserror::Error)]
+#[error("{}", self.to_message())]
 pub enum JoinError {
-    #[error("no peer URL of the primary is set")]
     NoUrls,
-    #[error("cannot discover the primary's peer URLs: {0}")]
     NotDiscovered(Message),
-    #[error("no member of the primary responds: {0}")]
     NoAnswer(Causes),
-    #[error(
-        "{one_url} belongs to cluster {one}, but {other_url} belongs to cluster {other}; hint: \
-         specify the peer URLs of one cluster only"
-    )]
     DifferentClusters {
         one_url: String,
         one: ClusterId,
         other_url: String,
         other: ClusterId,
     },
-    #[error(
-        "{url} is the URL of {name}, a running member of the primary; hint: use a separate peer \
-         URL for etcd-syncer"
-    )]
-    RunningMember { name: String, url: String },
+    RunningMember {
+        name: String,
+        url: String,
+    },
     /// The member with the learner's URL was added without `--learner`, or was promoted later.
-    #[error("{}", self.to_message())]
-    Voter { url: String, found: Box<Enrollment> },
-    #[error("members {one} and {other} both have the URL {url}; hint: remove the wrong member")]
+    Voter {
+        url: String,
+        found: Box<Enrollment>,
+    },
     Ambiguous {
         one: MemberId,
         other: MemberId,
@@ -77,22 +69,42 @@ pub enum JoinError {
 
 impl ToMessage for JoinError {
     fn to_message(&self) -> Message {
-        let Self::Voter { url, found } = self else {
-            let text = Message::plain(self);
-            return match self {
-                Self::NoAnswer(_) | Self::NotDiscovered(_) => text.with_id("primary-unreachable"),
-                Self::DifferentClusters { .. } => text.with_id("peer-urls-of-two-clusters"),
-                Self::RunningMember { .. } => text.with_id("peer-url-of-running-member"),
-                Self::NoUrls | Self::Voter { .. } | Self::Ambiguous { .. } => text,
-            };
-        };
-        let us = found.identity.us;
-        message![
-            "member {us} with URL {url} is a voter; hint: remove it with ",
-            Command::etcdctl(Side::Primary, "member remove").arg(us),
-            ", and add it again with --learner"
-        ]
-        .with_id("learner-is-voter")
+        match self {
+            Self::NoUrls => message!["no peer URL of the primary is set"],
+            Self::NotDiscovered(why) => message!["cannot discover the primary's peer URLs: ", why]
+                .with_id("primary-unreachable"),
+            Self::NoAnswer(causes) => message!["no member of the primary responds: ", causes]
+                .with_id("primary-unreachable"),
+            Self::DifferentClusters {
+                one_url,
+                one,
+                other_url,
+                other,
+            } => message![
+                "{one_url} belongs to cluster {one}, but {other_url} belongs to cluster {other}",
+                hint = "specify the peer URLs of one cluster only"
+            ]
+            .with_id("peer-urls-of-two-clusters"),
+            Self::RunningMember { name, url } => message![
+                "{url} is the URL of {name}, a running member of the primary",
+                hint = "use a separate peer URL for etcd-syncer"
+            ]
+            .with_id("peer-url-of-running-member"),
+            Self::Voter { url, found } => {
+                let us = found.identity.us;
+                message![
+                    "member {us} with URL {url} is a voter",
+                    hint = "remove it with ",
+                    Command::etcdctl(Side::Primary, "member remove").arg(us),
+                    ", and add it again with --learner"
+                ]
+                .with_id("learner-is-voter")
+            }
+            Self::Ambiguous { one, other, url } => message![
+                "members {one} and {other} both have the URL {url}",
+                hint = "remove the wrong member"
+            ],
+        }
     }
 }
 
@@ -111,11 +123,13 @@ impl Causes {
     }
 }
 
-impl fmt::Display for Causes {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let failures = self.0.iter();
-        let failures = failures.map(|(url, error)| (url.as_str(), with_causes(error)));
-        f.write_str(&join_by_cause(failures))
+impl ToMessage for Causes {
+    fn to_message(&self) -> Message {
+        join_by_cause(
+            self.0
+                .iter()
+                .map(|(url, error)| (url.as_str(), error.with_causes())),
+        )
     }
 }
 

@@ -46,7 +46,7 @@ pub(super) async fn run(shared: Arc<TransportState>) {
             listed: RemovalDetector::default(),
         };
         tokio::select! {
-            never = Box::pin(poll.run()) => match never {},
+            never = poll.run() => match never {},
             // Before joining, the learner can be removed and added again under a new id.
             changed = joined.changed() => if changed.is_err() {
                 return;
@@ -103,7 +103,7 @@ impl Poll {
                 _ = ticks.tick() => {}
                 () = self.shared.refresh.notified() => {}
             }
-            Box::pin(self.once()).await;
+            self.once().await;
         }
     }
 

@@ -13,6 +13,8 @@ use super::handshake;
 use super::version::{ClusterVersion, Version, Versions};
 use crate::etcd::ids::{ClusterId, MemberId};
 use crate::etcd::member::Member;
+use crate::exit::with_causes;
+use crate::text::{Message, ToMessage, message};
 use crate::tls::Tls;
 use crate::tls::http_client::{HttpCall, HttpError, Reply};
 
@@ -25,30 +27,65 @@ pub struct MemberListing {
 }
 
 #[derive(Debug, thiserror::Error)]
+#[error("{}", self.to_message())]
 pub enum FetchError {
     #[error(transparent)]
     Http(#[from] HttpError),
     /// Status 404, which a client port returns for these paths.
-    #[error("this looks like a client port; hint: use a peer URL, which usually ends in 2380")]
     NoPeerPort,
-    #[error("status {status}: {text}")]
     Status {
         status: StatusCode,
         /// The start of the response body.
         text: String,
     },
-    #[error("not an etcd member's response")]
     NotEtcd(#[source] serde_json::Error),
-    #[error("not an etcd member's response: it has no cluster id")]
     NoCluster,
-    #[error("not an etcd member's response: {text:?} is not a version")]
-    NoVersion { text: String },
-    #[error("not an etcd member's response: {text:?} is not a time")]
-    NoTime { text: String },
-    #[error("the response lists member {id} twice")]
-    Twice { id: MemberId },
-    #[error("the member has just started and has not caught up with its cluster yet")]
+    NoVersion {
+        text: String,
+    },
+    NoTime {
+        text: String,
+    },
+    Twice {
+        id: MemberId,
+    },
     Starting,
+}
+
+impl ToMessage for FetchError {
+    fn to_message(&self) -> Message {
+        match self {
+            Self::Http(error) => error.to_message(),
+            Self::NoPeerPort => message![
+                "this looks like a client port",
+                hint = "use a peer URL, which usually ends in 2380"
+            ],
+            Self::Status { status, text } => message!["status {status}: {text}"],
+            Self::NotEtcd(_) => message!["not an etcd member's response"],
+            Self::NoCluster => message!["not an etcd member's response: it has no cluster id"],
+            Self::NoVersion { text } => {
+                message!["not an etcd member's response: {text:?} is not a version"]
+            }
+            Self::NoTime { text } => {
+                message!["not an etcd member's response: {text:?} is not a time"]
+            }
+            Self::Twice { id } => message!["the response lists member {id} twice"],
+            Self::Starting => {
+                message!["the member has just started and has not caught up with its cluster yet"]
+            }
+        }
+    }
+}
+
+impl FetchError {
+    /// The message, followed by the errors of the libraries that caused it.
+    #[must_use]
+    pub fn with_causes(&self) -> Message {
+        match std::error::Error::source(self) {
+            Some(cause) => message![self, ": ", with_causes(cause)],
+            None => self.to_message(),
+        }
+    }
 }
 
 /// Generous: each member takes a few hundred bytes.

@@ -48,7 +48,7 @@ async fn post(shared: &TransportState, link: &MemberLink, message: Bytes) -> boo
         Err(error) => {
             tracing::debug!(
                 member = %link.id,
-                error = with_causes(&error),
+                error = &*with_causes(&error),
                 "cannot POST a message"
             );
             false

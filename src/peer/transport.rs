@@ -269,7 +269,7 @@ impl Transport {
     }
 
     /// Aborts the snapshot transfer that is being received from this leader, if any.
-    pub fn fail_snapshot(&self, from: MemberId, why: &dyn std::fmt::Display) {
+    pub fn fail_snapshot(&self, from: MemberId, why: crate::text::Message) {
         if let Some(transfer) = self.shared.transfers.latest()
             && transfer.offer.from == from
             && transfer.progress().phase == super::snapshot::TransferPhase::Receiving

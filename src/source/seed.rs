@@ -20,8 +20,8 @@ pub(crate) async fn fetch(
     temp_dir: &Path,
 ) -> Result<DatabaseOrigin, Fatal> {
     match kind {
-        SourceKind::Raft => Box::pin(fetch_snapshot::fetch(primary, file, None)).await,
-        SourceKind::Watch => Box::pin(copy(primary, file, temp_dir)).await,
+        SourceKind::Raft => fetch_snapshot::fetch(primary, file, None).await,
+        SourceKind::Watch => copy(primary, file, temp_dir).await,
     }
 }
 

@@ -11,6 +11,7 @@ use std::time::Duration;
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 
 use crate::etcd::secret::Credentials;
+use crate::text::{Message, ToMessage, message};
 
 const GET_DATA: i32 = 4;
 const GET_CHILDREN: i32 = 8;
@@ -38,20 +39,37 @@ pub const NO_AUTH: i32 = -102;
 
 /// A response that cannot be used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{}", self.to_message())]
 pub enum BadResponse {
-    #[error("not a ZooKeeper response; hint: specify the client port, usually 2181")]
     Malformed,
-    #[error(
-        "the server requires a login; hint: set --zookeeper-user and --zookeeper-password-file \
-         if it accepts the digest scheme (SASL is not supported)"
-    )]
     NeedsLogin,
-    #[error("the server denied access; hint: check --zookeeper-user and its password")]
     Denied,
-    #[error("a response of {0} bytes exceeds --receive-bytes-max")]
     TooLarge(usize),
-    #[error("the server responded with error {0}")]
     Code(i32),
+}
+
+impl ToMessage for BadResponse {
+    fn to_message(&self) -> Message {
+        match self {
+            Self::Malformed => message![
+                "not a ZooKeeper response",
+                hint = "specify the client port, usually 2181"
+            ],
+            Self::NeedsLogin => message![
+                "the server requires a login",
+                hint = "set --zookeeper-user and --zookeeper-password-file if it accepts the \
+                        digest scheme (SASL is not supported)"
+            ],
+            Self::Denied => message![
+                "the server denied access",
+                hint = "check --zookeeper-user and its password"
+            ],
+            Self::TooLarge(bytes) => {
+                message!["a response of {bytes} bytes exceeds --receive-bytes-max"]
+            }
+            Self::Code(code) => message!["the server responded with error {code}"],
+        }
+    }
 }
 
 impl BadResponse {

@@ -13,6 +13,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
 
 use super::codec::{self, BadResponse, HANDSHAKE_BYTES_MAX, Incoming, Read, Reply, Request};
+use crate::text::{Message, ToMessage, message};
 use crate::tls::{ConnectionError, Stream, Target, Tls};
 
 const SESSION_TIMEOUT: Duration = Duration::from_secs(30);
@@ -30,38 +31,49 @@ const EVENT_BYTES: usize = 64;
 
 /// Why a connection cannot be used.
 #[derive(Debug, thiserror::Error)]
+#[error("{}", self.to_message())]
 pub enum Disconnect {
-    #[error("{}", describe_error(.0))]
     Connect(#[from] ConnectionError),
-    #[error(
-        "{}",
-        .0.get_ref().and_then(|it| it.downcast_ref()).map_or(.0.to_string(), describe_error)
-    )]
     Io(#[from] io::Error),
     #[error(transparent)]
     Response(#[from] BadResponse),
-    #[error("no response within {0:?}")]
     Silent(Duration),
-    #[error("the server closed the connection")]
     Closed,
-    #[error("too many nodes changed while the standby was not accepting writes")]
     Overflow,
 }
 
+impl ToMessage for Disconnect {
+    fn to_message(&self) -> Message {
+        match self {
+            Self::Connect(error) => describe_error(error),
+            Self::Io(error) => error
+                .get_ref()
+                .and_then(|inner| inner.downcast_ref())
+                .map_or_else(|| error.to_message(), describe_error),
+            Self::Response(error) => error.to_message(),
+            Self::Silent(timeout) => message!["no response within {timeout:?}"],
+            Self::Closed => message!["the server closed the connection"],
+            Self::Overflow => {
+                message!["too many nodes changed while the standby was not accepting writes"]
+            }
+        }
+    }
+}
+
 /// Rewords the errors of the `tls` module, whose messages refer to URLs and etcd.
-fn describe_error(error: &ConnectionError) -> String {
+fn describe_error(error: &ConnectionError) -> Message {
     if let ConnectionError::TlsServer { .. } = error {
-        "the port uses TLS; hint: set --zookeeper-cacert".to_owned()
+        message!["the port uses TLS", hint = "set --zookeeper-cacert"]
     } else if let ConnectionError::HungUp { .. } | ConnectionError::HungUpAfterCertificate { .. } =
         error
     {
         "the server closed the connection: it is starting, has no quorum, is behind the last \
          zxid seen, or does not accept this client"
-            .to_owned()
+            .into()
     } else if let ConnectionError::Unreachable { why, .. } = error {
-        why.to_string()
+        why.to_message()
     } else {
-        error.to_string()
+        error.to_message()
     }
 }
 

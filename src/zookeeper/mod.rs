@@ -18,7 +18,7 @@ pub use connection::{Connection, Disconnect};
 
 use crate::etcd::ids::ClusterId;
 use crate::etcd::secret::Credentials;
-use crate::text::join_failures;
+use crate::text::{Message, join_failures, message};
 use crate::tls::{Target, Tls};
 use codec::{MARSHALLING_ERROR, Read, ReadOutcome, Request, UNIMPLEMENTED};
 
@@ -66,21 +66,21 @@ pub struct ZooKeeperSession {
 
 impl Ensemble {
     /// Tries each server once, in random order. The error lists every server's failure.
-    pub async fn connect(&self, roots: &[Bytes], zxid: i64) -> Result<ZooKeeperSession, String> {
+    pub async fn connect(&self, roots: &[Bytes], zxid: i64) -> Result<ZooKeeperSession, Message> {
         let mut servers: Vec<&Target> = self.servers.iter().collect();
         fastrand::shuffle(&mut servers);
         let mut reasons = Vec::new();
         for server in servers {
             match self.watch(server, roots, zxid).await {
                 Ok(session) => return Ok(session),
-                Err(reason) => reasons.push(format!("{}: {reason}", server.authority())),
+                Err(reason) => reasons.push(message![server.authority(), ": ", reason]),
             }
         }
-        reasons.sort();
-        Err(format!(
-            "cannot connect to ZooKeeper: {}",
+        reasons.sort_by_key(ToString::to_string);
+        Err(message![
+            "cannot connect to ZooKeeper: ",
             join_failures(reasons)
-        ))
+        ])
     }
 
     async fn log_in(&self, server: &Target, zxid: i64) -> Result<Connection, Disconnect> {

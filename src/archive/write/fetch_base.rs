@@ -13,7 +13,8 @@ use crate::archive::time::{Clock, Timestamp};
 use crate::etcd::ids::{RaftIndex, Revision};
 use crate::exit::{Cause, Fatal};
 use crate::pipeline::resolve::AuthState;
-use crate::snapshot::{self, DbFile, FileForm};
+use crate::snapshot::{self, DatabaseError, DbFile, FileForm};
+use crate::text::{ToMessage, message};
 
 /// The primary, as the source of bases.
 #[async_trait::async_trait]
@@ -110,17 +111,18 @@ impl Snapshot {
     }
 }
 
-fn unreadable(error: impl std::fmt::Display) -> Fatal {
-    Fatal::new(Cause::Failed, format!("cannot read the snapshot: {error}"))
+fn unreadable(error: impl ToMessage) -> Fatal {
+    Fatal::new(Cause::Failed, message!["cannot read the snapshot: ", error])
 }
 
 impl Description {
     fn of(&self, snapshot: &Snapshot) -> io::Result<(Base, Vec<StoredSegment>)> {
+        let invalid = |error: DatabaseError| io::Error::other(error.to_message());
         let database = DbFile::of(snapshot.file.try_clone()?)?;
-        if snapshot::check_hash(&database).map_err(io::Error::other)? != FileForm::Saved {
+        if snapshot::check_hash(&database).map_err(invalid)? != FileForm::Saved {
             return Err(io::Error::other("the snapshot is incomplete"));
         }
-        let contents = snapshot::read(&database).map_err(io::Error::other)?;
+        let contents = snapshot::read(&database).map_err(invalid)?;
         let index = if self.timeline.is_watch() {
             RaftIndex(contents.revision.0.unsigned_abs())
         } else if let Some(applied) = snapshot.applied

@@ -57,7 +57,7 @@ pub(in crate::peer) async fn route(
             .for_each(|url| shared.record_pre_join_sender(cluster, url));
     }
     let answer = match request.uri().path() {
-        "/raft" | "/raft/snapshot" => Box::pin(post(&shared, request)).await?,
+        "/raft" | "/raft/snapshot" => post(&shared, request).await?,
         "/raft/probing" => probing(),
         "/version" => get_only(&request).unwrap_or_else(|| version(&shared)),
         "/members" => get_only(&request).unwrap_or_else(|| members(&shared)),

@@ -48,6 +48,7 @@ use crate::peer::snapshot::transfer::{OfferRefused, Transfer, start_backoff};
 use crate::peer::snapshot::{RateMeter, ReceivedSnapshot};
 use crate::peer::state::TransportState;
 use crate::peer::stats::Channel;
+use crate::text::{Message, ToMessage, message};
 
 /// The minimum number of bytes that must arrive in each period of `snapshot_idle_timeout`.
 const PROGRESS_BYTES_MIN: u64 = 64 << 10;
@@ -181,23 +182,41 @@ async fn hold_until_muted(
 }
 
 #[derive(Debug, thiserror::Error)]
+#[error("{}", self.to_message())]
 enum TransferError {
-    #[error("the transfer was interrupted after {bytes} bytes")]
-    Truncated { bytes: u64 },
-    #[error(
-        "the transfer is too slow: less than {PROGRESS_BYTES_MIN} bytes arrived within \
-         {within:?} ({bytes} in total)"
-    )]
-    Slow { bytes: u64, within: Duration },
-    #[error(
-        "the database is larger than {limit_bytes} bytes; hint: if the primary's database is \
-         really that large, raise --snapshot-bytes-max"
-    )]
-    TooLarge { limit_bytes: u64 },
-    #[error("the snapshot contains no database")]
+    Truncated {
+        bytes: u64,
+    },
+    Slow {
+        bytes: u64,
+        within: Duration,
+    },
+    TooLarge {
+        limit_bytes: u64,
+    },
     Empty,
     #[error(transparent)]
     Spool(#[from] spool::SpoolError),
+}
+
+impl ToMessage for TransferError {
+    fn to_message(&self) -> Message {
+        match self {
+            Self::Truncated { bytes } => {
+                message!["the transfer was interrupted after {bytes} bytes"]
+            }
+            Self::Slow { bytes, within } => message![
+                "the transfer is too slow: less than {PROGRESS_BYTES_MIN} bytes arrived within \
+                 {within:?} ({bytes} in total)"
+            ],
+            Self::TooLarge { limit_bytes } => message![
+                "the database is larger than {limit_bytes} bytes",
+                hint = "if the primary's database is really that large, raise --snapshot-bytes-max"
+            ],
+            Self::Empty => message!["the snapshot contains no database"],
+            Self::Spool(error) => error.to_message(),
+        }
+    }
 }
 
 /// Detects a disconnect: hyper drops a request's future when its connection closes.
@@ -225,7 +244,7 @@ async fn run_transfer(
                 let received = ReceivedSnapshot::new(envelope.message, file, Arc::clone(&transfer));
                 shared.notify_learner(Inbound::Snapshot(received)).await;
             }
-            Err(failure) => transfer.fail(&failure),
+            Err(failure) => transfer.fail(failure.to_message()),
         }
     };
     tokio::select! {

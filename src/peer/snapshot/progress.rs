@@ -6,6 +6,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::etcd::ids::{MemberId, RaftIndex, Term};
+use crate::text::Message;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SnapshotOffer {
@@ -36,7 +37,7 @@ pub enum TransferPhase {
     Installed,
     Cancelled(Cancelled),
     Failed {
-        why: String,
+        why: Message,
     },
 }
 

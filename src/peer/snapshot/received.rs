@@ -65,7 +65,7 @@ impl ReceivedSnapshot {
 impl Drop for ReceivedSnapshot {
     fn drop(&mut self) {
         if !self.transfer.is_installed() {
-            self.transfer.fail(&"the snapshot was not installed");
+            self.transfer.fail("the snapshot was not installed".into());
         }
     }
 }

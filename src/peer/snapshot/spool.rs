@@ -22,6 +22,7 @@ use tokio::task::{JoinHandle, spawn_blocking};
 
 use super::progress::SnapshotOffer;
 use crate::service_files;
+use crate::text::{Message, ToMessage, message};
 
 pub(crate) const BLOCK_BYTES: usize = 1 << 20;
 
@@ -32,29 +33,46 @@ const PARTIAL: &str = "part";
 const WHOLE: &str = "db";
 
 #[derive(Debug, thiserror::Error)]
+#[error("{}", self.to_message())]
 pub(crate) enum SpoolError {
-    #[error("no snapshot directory is configured")]
     NoDirectory,
-    #[error(
-        "the disk of {} is full: {free_bytes} bytes are free after {written_bytes} were written, \
-         and {free_bytes_min} must remain free; hint: free enough space there for the primary's \
-         whole database",
-        folder.display()
-    )]
     NoSpace {
         folder: PathBuf,
         free_bytes: u64,
         free_bytes_min: u64,
         written_bytes: u64,
     },
-    #[error("cannot {what} {}: {source}", path.display())]
     Io {
         what: &'static str,
         path: PathBuf,
         source: io::Error,
     },
-    #[error("the transfer was abandoned")]
     Abandoned,
+}
+
+impl ToMessage for SpoolError {
+    fn to_message(&self) -> Message {
+        match self {
+            Self::NoDirectory => message!["no snapshot directory is configured"],
+            Self::NoSpace {
+                folder,
+                free_bytes,
+                free_bytes_min,
+                written_bytes,
+            } => message![
+                format!(
+                    "the disk of {} is full: {free_bytes} bytes are free after {written_bytes} \
+                     were written, and {free_bytes_min} must remain free",
+                    folder.display()
+                ),
+                hint = "free enough space there for the primary's whole database"
+            ],
+            Self::Io { what, path, source } => {
+                message![format!("cannot {what} {}: {source}", path.display())]
+            }
+            Self::Abandoned => message!["the transfer was abandoned"],
+        }
+    }
 }
 
 fn io_error(what: &'static str, path: &Path) -> impl FnOnce(io::Error) -> SpoolError {

@@ -5,7 +5,6 @@
 //! cancel the request of a leader that steps down, so concurrent requests from two members are
 //! normal.
 
-use std::fmt::Display;
 use std::sync::{Arc, Mutex};
 
 use tokio::sync::watch;
@@ -17,6 +16,7 @@ use crate::etcd::ids::{MemberId, Term};
 use crate::peer::config::TransportConfig;
 use crate::peer::member_link::{MemberLink, lock};
 use crate::peer::stats::Stats;
+use crate::text::Message;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum OfferRefused {
@@ -168,7 +168,7 @@ impl Transfer {
     pub(crate) fn disconnect(&self) {
         self.cancel(Cancelled::Disconnected);
         if self.progress().phase == TransferPhase::Cancelled(Cancelled::Disconnected) {
-            self.fail(&Cancelled::Disconnected);
+            self.fail(Message::plain(Cancelled::Disconnected));
         }
     }
 
@@ -198,7 +198,7 @@ impl Transfer {
 
     /// Marks the transfer as failed, and starts a backoff so that the leader does not resend
     /// immediately (rule H13). No-op if this instance cancelled or replaced the transfer.
-    pub(crate) fn fail(&self, why: &dyn Display) {
+    pub(crate) fn fail(&self, why: Message) {
         let SnapshotOffer { from, index, .. } = self.offer;
         let cancelled = self.cancelled();
         let is_latest = self.state.borrow().is_latest;
@@ -215,7 +215,6 @@ impl Transfer {
             retry_seconds,
             "snapshot transfer failed"
         );
-        let why = why.to_string();
         self.enter(TransferPhase::Failed { why });
         self.stats.snapshots_failed.increment();
     }

@@ -4,6 +4,7 @@ use super::input::ReplayFiles;
 use crate::etcd::version::Version;
 use crate::exit::{Cause, Fatal};
 use crate::pipeline::resolve::Rules;
+use crate::text::message;
 
 /// Returns the rules of `--primary-version`, or else of the version that the files indicate.
 pub(super) fn rules(source: &ReplayFiles) -> Result<Rules, Fatal> {
@@ -28,18 +29,23 @@ fn guess_version(cluster: Option<&str>) -> Result<Version, Fatal> {
         .and_then(Version::parse)
         .and_then(Version::last_known);
     let Some(version) = known else {
-        let message = format!(
-            "cannot determine the primary's etcd version from its files (recorded cluster \
-             version: {}); hint: set --primary-version, for example to 3.5.33",
-            cluster.unwrap_or("none")
-        );
+        let message = message![
+            format!(
+                "cannot determine the primary's etcd version from its files (recorded cluster \
+                 version: {})",
+                cluster.unwrap_or("none")
+            ),
+            hint = "set --primary-version, for example to 3.5.33"
+        ];
         return Err(Fatal::new(Cause::Usage, message).with_id("etcd-version-unknown"));
     };
     let (major, minor) = (version.major, version.minor);
-    tracing::warn!(
+    let message = message![
         "the primary ran etcd {major}.{minor}, but its files do not record the patch version: \
-         assuming {version}; hint: if the members ran another version, set --primary-version, \
-         because some patch versions change the effect of an entry"
-    );
+         assuming {version}",
+        hint = "if the members ran another version, set --primary-version, because some patch \
+                versions change the effect of an entry"
+    ];
+    tracing::warn!("{message}");
     Ok(version)
 }

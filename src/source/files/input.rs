@@ -7,11 +7,12 @@ use super::report::PendingTail;
 use super::{ReplayFrom, ReplayOptions};
 use crate::etcd::ids::{ClusterId, MemberId, RaftIndex};
 use crate::etcd::version::Version;
-use crate::exit::{Cause, Fatal, with_causes};
+use crate::exit::{Cause, Fatal};
 use crate::ledger::checkpoint::Checkpoint;
 use crate::pipeline::CommittedEntry;
 use crate::snapshot::{self, Contents, DbFile};
 use crate::source::files::offline::{MemberDir, Recovery, RecoveryError, Undetermined};
+use crate::text::message;
 
 /// The input files of a replay, all from one primary.
 #[derive(Debug)]
@@ -72,9 +73,12 @@ impl ReplayFiles {
             (Some(cluster), _) | (None, Some(cluster)) => Ok(cluster),
             (None, None) => Err(Fatal::new(
                 Cause::Usage,
-                "a saved snapshot does not record its cluster id; hint: pass a member's WAL with \
-                 --wal, or set --primary-cluster-id to the cluster_id in the header of `etcdctl \
-                 endpoint status -w json`, in hexadecimal",
+                message![
+                    "a saved snapshot does not record its cluster id",
+                    hint = "pass a member's WAL with --wal, or set --primary-cluster-id to the \
+                            cluster_id in the header of `etcdctl endpoint status -w json`, in \
+                            hexadecimal"
+                ],
             )
             .with_id("cluster-id-unknown")),
         }
@@ -150,11 +154,11 @@ impl ReplayFiles {
             return Ok(());
         }
         let path = saved.path.display();
-        let message = format!(
-            "{path}: the snapshot does not list member {member}, which wrote the --wal files: \
-             they belong to different clusters, or the member was added later; hint: use the WAL \
-             of another member"
-        );
+        let message = message![
+            "{path}: the snapshot does not list member {member}, which wrote the --wal files: they \
+             belong to different clusters, or the member was added later",
+            hint = "use the WAL of another member"
+        ];
         Err(Fatal::new(Cause::ClusterMismatch, message))
     }
 
@@ -230,7 +234,7 @@ pub fn have_entries_after(dirs: &[PathBuf], checkpoint: &Checkpoint) -> Result<b
 }
 
 pub(super) fn unreadable(path: &Path, error: &snapshot::DatabaseError) -> Fatal {
-    let text = format!("{}: {}", path.display(), with_causes(error));
+    let text = message![format!("{}: ", path.display()), error];
     Fatal::new(Cause::Failed, text)
 }
 

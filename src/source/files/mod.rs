@@ -33,6 +33,7 @@ use crate::pipeline::resolve::Rules;
 use crate::replica::{self, Claimable, Replica, ReplicaStatus, dump_state};
 use crate::source::blocking::block_in_place;
 use crate::standby::EtcdStandby;
+use crate::text::{ToMessage, message};
 use feed::FileFeed;
 use input::ReplayFiles;
 use plan::ReplayPlan;
@@ -67,9 +68,9 @@ pub struct ReplayOptions {
     pub dump_state: Option<PathBuf>,
 }
 
-const NAMESPACE: &str = "; hint: if the watch went through grpc-proxy --namespace, DO NOT \
-                         RESYNC: these files contain the keys of all tenants, so continue \
-                         without them";
+const NAMESPACE_HINT: &str = "if the watch went through grpc-proxy --namespace, DO NOT RESYNC: \
+                              these files contain the keys of all tenants, so continue without \
+                              them";
 
 /// Runs a replay. After an error the standby is at its checkpoint, and the same command resumes
 /// from there.
@@ -84,14 +85,14 @@ pub async fn run(
     let rules = etcd_version::rules(&source)?;
     let replica = options.replica.clone();
     let searching = Claimable::inspect(standby, replica, (primary, rules), &stop, |_| {});
-    let found = Box::pin(searching).await?.ok_or_else(stopped)?;
+    let found = searching.await?.ok_or_else(stopped)?;
     let planned = || ReplayPlan::of(&source, found.checkpoint(), found.is_first(), &options);
     let plan = block_in_place(planned)?;
     let tails = block_in_place(|| source.undetermined(&plan.checkpoint))?;
     let (primary, from) = (found.checkpoint().primary, found.checkpoint().index);
     let shown = ReplicaStatus::default();
     let taking = found.take(shown.clone(), &stop);
-    let mut replica = Box::pin(taking).await?.ok_or_else(stopped)?;
+    let mut replica = taking.await?.ok_or_else(stopped)?;
     let installed = plan.install.as_ref().map(|target| target.index);
     if let Some(target) = plan.install {
         tracing::info!(index = %target.index, "installing {}", target.path.display());
@@ -101,14 +102,14 @@ pub async fn run(
         done.ok_or_else(stopped)?.map_err(|error| {
             let fatal = Fatal::new(error.halt().cause, &error);
             match is_watched && error.is_new_history() {
-                true => fatal.followed_by(NAMESPACE),
+                true => fatal.with_hint(NAMESPACE_HINT),
                 false => fatal,
             }
         })?;
     }
     replica.stop_after_revision(options.until_revision);
     let applying = apply_entries(source, &mut replica, rules, options.until_index, &stop);
-    let stopped_by = Box::pin(applying).await?;
+    let stopped_by = applying.await?;
     if let Some(path) = &options.dump_state {
         dump_state::write(path, replica.state())?;
     }
@@ -132,7 +133,10 @@ pub async fn run(
 }
 
 fn stopped() -> Fatal {
-    let message = "replay was interrupted; hint: run the same command again to resume";
+    let message = message![
+        "replay was interrupted",
+        hint = "run the same command again to resume"
+    ];
     Fatal::new(Cause::Failed, message)
 }
 
@@ -158,15 +162,15 @@ async fn apply_entries(
         judge,
         hurry: None,
     };
-    let end = Box::pin(replica.follow(input, stop)).await;
+    let end = replica.follow(input, stop).await;
     let fed = feeding.await;
     let fed =
         fed.map_err(|_| Fatal::new(Cause::Failed, "the task that reads the files panicked"))?;
     let at = replica.checkpoint();
-    let failed = |exit, reason: &dyn std::fmt::Display| {
+    let failed = |exit, reason: &dyn ToMessage| {
         let (index, revision) = (at.index, at.revision);
         let place = format!("the standby is at index {index}, revision {revision}");
-        Fatal::new(exit, format!("replay stopped ({place}): {reason}"))
+        Fatal::new(exit, message!["replay stopped ({place}): ", reason])
     };
     match &end {
         replica::FollowEnd::Closed => match fed {

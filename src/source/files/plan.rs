@@ -122,8 +122,8 @@ fn check_history(database: &Installable<'_>, held: &Checkpoint) -> Result<(), Fa
     let path = database.path.display();
     let message = message![
         "the primary was restored from a backup, and {path} may come from the restored history; \
-         the standby may have the only copy of later writes; hint: continue without these files, \
-         or discard those writes with ",
+         the standby may have the only copy of later writes",
+        hint = "continue without these files, or discard those writes with ",
         Command::syncer("resync")
     ];
     Err(Fatal::new(Cause::CannotResume, message))
@@ -133,8 +133,9 @@ fn watch_checkpoint_error(held: &Checkpoint) -> Fatal {
     let revision = held.revision;
     let message = message![
         "the standby was written by --source watch, so it has no raft log position, and no \
-         database in these files is as new as its revision {revision}; hint: continue without \
-         these files; hint: if `etcd-syncer dump wal` shows later writes, run ",
+         database in these files is as new as its revision {revision}",
+        hint = "continue without these files",
+        hint = "if `etcd-syncer dump wal` shows later writes, run ",
         Command::syncer("resync"),
         " and ",
         Command::syncer("replay --data-dir DIR")
@@ -144,11 +145,11 @@ fn watch_checkpoint_error(held: &Checkpoint) -> Fatal {
 
 fn interrupted_install_error(held: &Checkpoint) -> Fatal {
     let index = held.index;
-    let message = format!(
-        "{}; hint: the database must be at entry {index} or later, and not beyond --until-index \
-         or --until-revision, if set",
-        RecoveryError::Installing
-    );
+    let message = message![
+        RecoveryError::Installing,
+        hint = "the database must be at entry {index} or later, and not beyond --until-index or \
+                --until-revision, if set"
+    ];
     Fatal::new(Cause::CannotResume, message).with_id("installation-unfinished")
 }
 
@@ -156,8 +157,8 @@ fn older_database_error(path: &Path, then: &Checkpoint, held: &Checkpoint) -> Fa
     let (path, found, held) = (path.display(), then.revision, held.revision);
     let message = message![
         "{path}: the database is at revision {found}, but the standby has already replicated \
-         revision {held} of this primary: the primary was restored from a backup, or lost \
-         entries; hint: run ",
+         revision {held} of this primary: the primary was restored from a backup, or lost entries",
+        hint = "run ",
         Command::syncer("resync"),
         " to allow the standby to be overwritten with this database"
     ];
@@ -177,11 +178,14 @@ fn check_until(held: &Checkpoint, options: &ReplayOptions) -> Result<(), Fatal> 
         (None, Some(revision)) => format!("--until-revision {revision}"),
         (None, None) => return Ok(()),
     };
-    let message = format!(
-        "{named}: the standby is already at index {}, revision {}, and replay cannot roll it \
-         back; hint: replay into an empty standby",
-        held.index, held.revision
-    );
+    let message = message![
+        format!(
+            "{named}: the standby is already at index {}, revision {}, and replay cannot roll it \
+             back",
+            held.index, held.revision
+        ),
+        hint = "replay into an empty standby"
+    ];
     Err(Fatal::new(Cause::CannotResume, message).with_id("cannot-roll-back"))
 }
 
@@ -195,13 +199,16 @@ impl ReplayFiles {
         };
         if let Some(saved) = &self.saved {
             if is_beyond(&saved.contents) {
-                let message = format!(
-                    "{}: the snapshot is already at index {}, revision {}, beyond the requested \
-                     stopping point; hint: use an earlier snapshot",
-                    saved.path.display(),
-                    saved.contents.raft.index,
-                    saved.contents.revision
-                );
+                let message = message![
+                    format!(
+                        "{}: the snapshot is already at index {}, revision {}, beyond the \
+                         requested stopping point",
+                        saved.path.display(),
+                        saved.contents.raft.index,
+                        saved.contents.revision
+                    ),
+                    hint = "use an earlier snapshot"
+                ];
                 return Err(Fatal::new(Cause::CannotResume, message));
             }
             return Ok(Some(Installable {
@@ -256,11 +263,13 @@ impl ReplayFiles {
         let term = contents.raft.term;
         let term = term.or_else(|| dirs.find_map(|dir| dir.wal().term_of(index)));
         let term = term.ok_or_else(|| {
-            let message = format!(
-                "{}: an etcd 3.4 database does not record the term of entry {index}; hint: use \
-                 --wal to pass the WAL of a member that has this entry",
-                path.display()
-            );
+            let message = message![
+                format!(
+                    "{}: an etcd 3.4 database does not record the term of entry {index}",
+                    path.display()
+                ),
+                hint = "use --wal to pass the WAL of a member that has this entry"
+            ];
             Fatal::new(Cause::CannotResume, message)
         })?;
         Ok(SnapshotFile {

@@ -53,7 +53,7 @@ impl ActiveLearner<'_> {
         let spooling = Box::pin(self.spool_deliveries(archiver, cluster, position, &mut channels));
         let spooled = tokio::select! {
             done = spooling => done,
-            never = Box::pin(self.abort_stalling_transfers()) => match never {},
+            never = self.abort_stalling_transfers() => match never {},
         };
         stop_learner.cancel();
         let end = learner.await.map_err(|_| Fatal::panicked())?;
@@ -69,7 +69,7 @@ impl ActiveLearner<'_> {
             | LearnerEnd::Unknown { .. }
             | LearnerEnd::ChannelsClosed => {
                 let halt = end.halt().ok_or(Stop::Cancelled)?;
-                return Ok(Stop::Halt(Box::pin(self.with_member_urls(halt)).await));
+                return Ok(Stop::Halt(self.with_member_urls(halt).await));
             }
         };
         // A new timeline overwrites nothing, so no operator has to decide.
@@ -91,7 +91,7 @@ impl ActiveLearner<'_> {
         loop {
             let asking =
                 async { Position::current(&primary.connect(Role::PRIMARY).await?, member).await };
-            match Box::pin(asking).await {
+            match asking.await {
                 Ok(position) => return position.save(&archiver.directory).await.map(|()| position),
                 Err(error) => self.cx.cannot_join(&error.message),
             }

@@ -15,6 +15,7 @@ use crate::client::Cluster;
 use crate::etcd::ids::{MemberId, RaftIndex, Term};
 use crate::exit::{Cause, Fatal};
 use crate::service_files;
+use crate::text::message;
 
 const FILE: &str = "position.json";
 
@@ -29,10 +30,10 @@ pub(super) struct Position {
 }
 
 fn unusable(directory: &Path, error: &io::Error) -> Fatal {
-    let text = format!(
-        "cannot use {}: {error}; hint: if the file is damaged, delete it to start a new timeline",
-        directory.join(FILE).display()
-    );
+    let text = message![
+        format!("cannot use {}: {error}", directory.join(FILE).display()),
+        hint = "if the file is damaged, delete it to start a new timeline"
+    ];
     Fatal::new(Cause::DataDir, text)
 }
 
@@ -88,12 +89,14 @@ impl Position {
     }
 
     pub(super) fn outdated(directory: &Path) -> Fatal {
-        let text = format!(
-            "this learner has acknowledged later entries than this instance; hint: without a \
-             standby, run only one instance; hint: if no other runs, delete {} to start a new \
-             timeline",
-            directory.join(FILE).display()
-        );
+        let text = message![
+            "this learner has acknowledged later entries than this instance",
+            hint = "without a standby, run only one instance",
+            hint = format!(
+                "if no other runs, delete {} to start a new timeline",
+                directory.join(FILE).display()
+            )
+        ];
         Fatal::new(Cause::DataDir, text).with_id("archive-position-outdated")
     }
 
@@ -116,8 +119,10 @@ impl Position {
             ));
         }
         if !members.iter().any(|it| it.id == learner) {
-            let text = "the cluster at --primary-endpoints does not have this learner; hint: specify \
-                        URLs of one cluster only";
+            let text = message![
+                "the cluster at --primary-endpoints does not have this learner",
+                hint = "specify URLs of one cluster only"
+            ];
             return Err(Fatal::new(Cause::ClusterMismatch, text));
         }
         let ids = |is_learner| {

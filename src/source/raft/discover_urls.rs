@@ -11,6 +11,7 @@ use crate::ledger::checkpoint::Checkpoint;
 use crate::peer::Transport;
 use crate::peer::member_lookup::{self, Enrollment, Lookup};
 use crate::pipeline::reserved;
+use crate::text::message;
 
 impl ActiveLearner<'_> {
     /// Queries the members that connect to this instance's peer port, which send their own peer
@@ -45,11 +46,14 @@ impl ActiveLearner<'_> {
         }
         let voters = found.members.iter().filter(|member| !member.is_learner);
         let urls = voters.flat_map(|member| member.peer_urls.first());
+        let message = message![
+            "--primary-peer-urls is outdated: no member responds there",
+            hint = "set it to the peer URLs of the current members"
+        ];
         tracing::warn!(
             event = "primary-peer-urls-outdated",
             members = itertools::join(urls, ","),
-            "--primary-peer-urls is outdated: no member responds there; hint: set it to the peer \
-             URLs of the current members"
+            "{message}"
         );
         Some(found)
     }

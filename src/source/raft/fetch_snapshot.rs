@@ -25,10 +25,10 @@ use crate::client::{Cluster, Role};
 use crate::config::ClusterConfig;
 use crate::etcd::ids::{ClusterId, MemberId, RaftIndex, Term};
 use crate::etcd::member::Member;
-use crate::exit::{Cause, Fatal, with_causes};
+use crate::exit::{Cause, Fatal};
 use crate::replica::install::SnapshotFile;
 use crate::snapshot::{self, Contents, DbFile, RaftPosition};
-use crate::text::join_failures;
+use crate::text::{ToMessage, join_failures, message};
 
 /// The metadata that a database file does not contain, as far as it is known.
 #[derive(Clone, Debug)]
@@ -80,16 +80,18 @@ pub(crate) async fn fetch(
             endpoints: vec![endpoint.clone()],
             ..primary.clone()
         };
-        match Box::pin(fetch_from(&member, file, ours)).await {
+        match fetch_from(&member, file, ours).await {
             Ok(origin) => return Ok(origin),
-            Err(fatal) => causes.push(fatal.to_string()),
+            Err(fatal) => causes.push(fatal.message),
         }
     }
     let mut message = join_failures(causes);
     if REFUSALS.iter().any(|text| message.contains(text)) {
-        message += "; hint: set --primary-user and --primary-password-file to a user with role \
-                    root, or --primary-cert to that user's certificate; hint: with --source \
-                    watch, `seed` and `run` need only permission to read all keys";
+        message.push(&message![
+            hint = "set --primary-user and --primary-password-file to a user with role root, or \
+                    --primary-cert to that user's certificate",
+            hint = "with --source watch, `seed` and `run` need only permission to read all keys"
+        ]);
     }
     Err(Fatal::new(Cause::Failed, message))
 }
@@ -102,9 +104,9 @@ pub async fn fetch_target(
     ours: Option<&Bytes>,
 ) -> Result<SnapshotFile, Fatal> {
     let fetching = fetch(primary, file, ours);
-    let origin = Box::pin(fetching).await?;
-    let unreadable = |error: &dyn std::error::Error| {
-        let message = format!("cannot read the primary's database: {}", with_causes(error));
+    let origin = fetching.await?;
+    let unreadable = |error: &dyn ToMessage| {
+        let message = message!["cannot read the primary's database: ", error];
         Fatal::new(Cause::Failed, message)
     };
     let source = DbFile::open(path).map_err(|error| unreadable(&error))?;
@@ -129,8 +131,10 @@ async fn fetch_from(
     let cluster = member.connect(Role::PRIMARY).await?;
     let after = MemberStatus::of(&cluster).await?;
     if (before.member, &before.members) != (after.member, &after.members) {
-        let message =
-            "the primary's membership changed during the snapshot; hint: run the command again";
+        let message = message![
+            "the primary's membership changed during the snapshot",
+            hint = "run the command again"
+        ];
         return Err(Fatal::new(Cause::Failed, message));
     }
     let [term, ..] = before.terms;
@@ -180,8 +184,10 @@ impl MemberStatus {
         let second = cluster.status().await?;
         let members = cluster.member_list().await?;
         let header = second.header().ok_or_else(|| {
-            let message = "the primary's status response has no header; hint: check whether \
-                 --primary-endpoints points to a proxy";
+            let message = message![
+                "the primary's status response has no header",
+                hint = "check whether --primary-endpoints points to a proxy"
+            ];
             Fatal::new(Cause::Failed, message)
         })?;
         Ok(Self {
@@ -223,10 +229,10 @@ impl DatabaseOrigin {
             }
             Some(_) => "run the command again, and write any key to the primary while it runs",
         };
-        let message = format!(
-            "an etcd 3.4 database does not record the term of its last entry (index {index}); \
-             hint: {remedy}"
-        );
+        let message = message![
+            "an etcd 3.4 database does not record the term of its last entry (index {index})",
+            hint = remedy
+        ];
         Err(Fatal::new(Cause::Failed, message).with_id("term-unknown"))
     }
 

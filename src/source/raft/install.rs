@@ -25,6 +25,7 @@ use crate::source::raft::learner::{Delivery, LogStart};
 use crate::source::watch::WatchedPrimary;
 use crate::source::{NewHistory, Stop, snapshot_file};
 use crate::standby::EtcdStandby;
+use crate::text::{Message, message};
 
 const PROBE_EVERY: Duration = Duration::from_millis(500);
 
@@ -58,7 +59,8 @@ impl ActiveLearner<'_> {
                 Ok(member) => seen.extend(member),
                 // A stalled member other than the leader must not abort every transfer.
                 Err(stalled) if seen.iter().eq([&leader]) => {
-                    self.transport.fail_snapshot(leader, &stalled);
+                    self.transport
+                        .fail_snapshot(leader, Message::plain(stalled));
                 }
                 Err(_) => {
                     tracing::debug!(endpoint = endpoint.endpoint(), "a member is not responding");
@@ -76,10 +78,12 @@ impl ActiveLearner<'_> {
     ) -> Result<(), Fatal> {
         let config = &self.cx.config;
         let Some(primary) = &config.primary else {
-            let message = "the standby was written by --source watch, so its checkpoint has no \
-                           raft log position; hint: continue with --source watch, or set \
-                           --primary-endpoints so that etcd-syncer can get the position from a \
-                           snapshot";
+            let message = message![
+                "the standby was written by --source watch, so its checkpoint has no raft log \
+                 position",
+                hint = "continue with --source watch, or set --primary-endpoints so that \
+                        etcd-syncer can get the position from a snapshot"
+            ];
             return Err(Fatal::new(Cause::CannotResume, message));
         };
         let what = "fetching a snapshot to resume from a checkpoint of --source watch (on etcd \
@@ -97,20 +101,23 @@ impl ActiveLearner<'_> {
         })?;
         let target = fetch_target(primary, file.as_file(), file.path(), None).await?;
         self.cx.control.report(Event::InstallsSnapshot);
-        let installed = Box::pin(replica.install(target, rules)).await;
+        let installed = replica.install(target, rules).await;
         installed.map_err(|error| Fatal::new(error.halt().cause, error))
     }
 
     /// Waits for a snapshot, because an installation was interrupted or `resync` has requested one.
     pub(super) async fn await_snapshot(&self, channels: &mut LearnerChannels) -> Option<Delivery> {
-        tracing::warn!(
+        let message = message![
             "waiting for a snapshot of the primary to compare with the standby: the leader sends \
-             one only after compacting its raft log past the checkpoint; hint: to get a snapshot \
-             now, remove this learner from the primary and add it again"
-        );
-        let what = "waiting for a snapshot of the primary; hint: if none arrives, remove the \
-                    learner, add it again, and restart etcd-syncer";
-        self.cx.control.report(Event::WaitsForSnapshot(what.into()));
+             one only after compacting its raft log past the checkpoint",
+            hint = "to get a snapshot now, remove this learner from the primary and add it again"
+        ];
+        tracing::warn!("{message}");
+        let what = message![
+            "waiting for a snapshot of the primary",
+            hint = "if none arrives, remove the learner, add it again, and restart etcd-syncer"
+        ];
+        self.cx.control.report(Event::WaitsForSnapshot(what));
         self.cx.unless_stopped(channels.deliveries.recv()).await?
     }
 
@@ -139,7 +146,7 @@ impl ActiveLearner<'_> {
         };
         unfinished_snapshot::keep(&self.cx.config.data_dir, database.path()).await;
         let installed = tokio::select! {
-            installed = Box::pin(replica.install(target, rules)) => installed,
+            installed = replica.install(target, rules) => installed,
             // The learner delivers nothing during an installation, so this means that it has
             // stopped.
             _ended = channels.deliveries.recv() => return Break(Stop::Cancelled),

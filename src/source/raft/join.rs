@@ -21,7 +21,7 @@ use crate::peer::{Transport, member_queries};
 use crate::replica::ContactError;
 use crate::source::raft::learner::LearnerEnd;
 use crate::status::{Board, Reach};
-use crate::text::{Message, ToMessage as _};
+use crate::text::{Message, ToMessage as _, message};
 
 /// How long a member may take to respond to a request for the member list.
 pub(super) const JOIN_TIMEOUT: Duration = Duration::from_secs(3);
@@ -63,7 +63,7 @@ pub(super) async fn connections(config: &Config, transport: &Transport) -> Conne
 
 /// The error for a process whose member was removed.
 pub(super) async fn removed(config: &Config, transport: &Transport, why: String) -> Fatal {
-    let connections = Box::pin(connections(config, transport)).await;
+    let connections = connections(config, transport).await;
     let message = connections.complete(&LearnerEnd::Removed(why));
     Fatal::new(Cause::Removed, message)
 }
@@ -96,7 +96,7 @@ impl ActiveLearner<'_> {
                 Ok(Lookup::NotListed { cluster, members }) => {
                     let advice = async {
                         match self.unfit_certificate().await {
-                            Some(why) => Message::plain(why).with_id("own-certificate-unfit"),
+                            Some(why) => why.with_id("own-certificate-unfit"),
                             None => {
                                 how_to_add(&self.cx.config, self.peers, cluster, &members, false)
                                     .await
@@ -127,13 +127,14 @@ impl ActiveLearner<'_> {
     }
 
     /// Why the members would reject this instance's server certificate.
-    async fn unfit_certificate(&self) -> Option<String> {
+    async fn unfit_certificate(&self) -> Option<Message> {
         let tls = self.peers.tls.as_ref()?;
         let why = tls.check_own_certificate(None).await?;
-        Some(format!(
-            "the primary's members would reject this learner: {why}; hint: fix the certificate \
-             before you add the learner to the primary"
-        ))
+        Some(message![
+            "the primary's members would reject this learner: ",
+            why,
+            hint = "fix the certificate before you add the learner to the primary"
+        ])
     }
 
     /// Compares the URLs, because the standby may refuse the login before it reports its cluster
@@ -176,7 +177,7 @@ async fn how_to_add(
 pub(super) async fn why_cannot_take_over(config: &Config, peers: &RaftSettings) -> Option<Message> {
     match look_up(peers).await {
         Ok(Lookup::NotListed { cluster, members }) => {
-            Some(Box::pin(how_to_add(config, peers, cluster, &members, true)).await)
+            Some(how_to_add(config, peers, cluster, &members, true).await)
         }
         Ok(Lookup::Found(_)) => None,
         Err(error) => join_cause(&error).map(|_| error.to_message()),
@@ -243,7 +244,7 @@ fn join_cause(error: &JoinError) -> Option<Cause> {
 pub(crate) async fn look_up(peers: &RaftSettings) -> Result<Lookup, JoinError> {
     let (tls, ours) = (peers.tls.as_ref(), &peers.advertise);
     let urls = peers.urls.get().await.map_err(JoinError::NotDiscovered)?;
-    let found = Box::pin(member_lookup::find_self(tls, &urls, ours, JOIN_TIMEOUT)).await;
+    let found = member_lookup::find_self(tls, &urls, ours, JOIN_TIMEOUT).await;
     // The members may have been replaced. The next attempt uses the new ones.
     if found.is_err()
         && let Err(error) = peers.urls.refresh().await
@@ -257,10 +258,10 @@ async fn look_up_and_publish(peers: &RaftSettings, board: &Board) -> Result<Look
     let found = look_up(peers).await;
     let reach = match &found {
         Err(JoinError::NoAnswer(causes)) if causes.has_rejection() => {
-            Reach::Rejecting(causes.to_string())
+            Reach::Rejecting(causes.to_message())
         }
-        Err(JoinError::NoAnswer(causes)) => Reach::Silent(causes.to_string()),
-        Err(JoinError::NotDiscovered(why)) => Reach::Silent(why.to_string()),
+        Err(JoinError::NoAnswer(causes)) => Reach::Silent(causes.to_message()),
+        Err(JoinError::NotDiscovered(why)) => Reach::Silent(why.clone()),
         Ok(_) | Err(_) => Reach::Serving,
     };
     board.checks.send_modify(|it| it.primary_peers = reach);

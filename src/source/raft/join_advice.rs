@@ -31,7 +31,7 @@ impl ToMessage for NotListed<'_> {
         let mut advice = message!["no member of the primary {cluster} has the peer URL {url}"];
         let Some(learner) = self.members.iter().find(|member| member.is_learner) else {
             let add = self.primary.add_learner(stream, self.learner_urls);
-            return message![advice, "; hint: add the learner with ", add]
+            return message![advice, hint = "add the learner with ", add]
                 .with_id("learner-not-added");
         };
         let (id, urls) = (learner.id, learner.peer_urls.join(",").escaped());
@@ -41,25 +41,25 @@ impl ToMessage for NotListed<'_> {
         let host = url.rsplit_once(':').map_or(url, |(host, _)| host);
         let listened = format!("{host}:{}", self.listen_port);
         if learner.peer_urls.contains(&listened) {
-            advice.push(&format!(
-                "; hint: this instance listens on the learner's port, so set \
-                 --advertise-peer-url={listened} and restart, unless the advertised port is \
-                 forwarded to it"
-            ));
+            advice.push(&message![
+                hint = "this instance listens on the learner's port, so set \
+                        --advertise-peer-url={listened} and restart, unless the advertised port is \
+                        forwarded to it"
+            ]);
         }
         if !self.is_waiting {
             let replace = self
                 .primary
                 .set_urls(self.version, id, stream, self.learner_urls);
             advice.push(&message![
-                "; hint: if that learner is this instance, run ",
+                hint = "if that learner is this instance, run ",
                 replace
             ]);
         }
         let add = self.primary.add_urls(self.version, learner, stream, url);
         message![
             advice,
-            "; hint: if that learner is another instance of this stream, ",
+            hint = "if that learner is another instance of this stream, ",
             add
         ]
         .with_id("learner-slot-occupied")

@@ -52,11 +52,11 @@ impl ActiveLearner<'_> {
         let cleanup = delete_when_superseded(data_dir, state.member, channels.durable.subscribe());
         let publishing = self.publish_other_instances(state.member);
         let stop = tokio::select! {
-            never = Box::pin(cleanup) => match never {},
-            never = Box::pin(publishing) => match never {},
-            stop = Box::pin(self.write_deliveries(state, replica, &mut channels)) => stop?,
-            never = Box::pin(self.publish_commit_index()) => match never {},
-            never = Box::pin(self.abort_stalling_transfers()) => match never {},
+            never = cleanup => match never {},
+            never = publishing => match never {},
+            stop = self.write_deliveries(state, replica, &mut channels) => stop?,
+            never = self.publish_commit_index() => match never {},
+            never = self.abort_stalling_transfers() => match never {},
         };
         if !matches!(stop, Stop::Cancelled) {
             self.transport.set_muted(true);
@@ -83,7 +83,7 @@ impl ActiveLearner<'_> {
                 needs_restart: true,
             }));
         }
-        Ok(Stop::Halt(Box::pin(self.with_member_urls(halt)).await))
+        Ok(Stop::Halt(self.with_member_urls(halt).await))
     }
 
     /// Without a start, the learner waits for a snapshot.
@@ -125,7 +125,7 @@ impl ActiveLearner<'_> {
     ) -> Result<Stop, Fatal> {
         loop {
             let delivery = if replica.checkpoint().phase == checkpoint::Phase::Streaming {
-                match Box::pin(self.follow(state, replica, channels)).await? {
+                match self.follow(state, replica, channels).await? {
                     Continue(delivery) => Some(delivery),
                     Break(stop) => return Ok(stop),
                 }
@@ -139,7 +139,7 @@ impl ActiveLearner<'_> {
                     installed,
                 }) => {
                     let installing = self.install(state, replica, (database, at), channels);
-                    (Box::pin(installing).await, installed)
+                    (installing.await, installed)
                 }
                 Some(Delivery::LogFromStart(installed)) => {
                     (self.clear_standby(replica).await, installed)

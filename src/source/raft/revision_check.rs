@@ -18,6 +18,7 @@ use crate::replica::RevisionVerifier;
 use crate::source::Control;
 use crate::source::control::MemberUrls;
 use crate::status::Board;
+use crate::text::message;
 
 const PERIOD: Duration = Duration::from_secs(1);
 /// A round takes longer only if this instance was suspended, and its readings are then stale.
@@ -119,9 +120,7 @@ async fn read_status(
     board: &Board,
 ) -> Result<Vec<StatusReading>, Failure> {
     let (result, rejection) = match members.read(primary).await {
-        Err(failure) if failure.is_login_rejected() => {
-            (Ok(Vec::new()), Some(failure.reason().to_owned()))
-        }
+        Err(failure) if failure.is_login_rejected() => (Ok(Vec::new()), Some(failure.detail())),
         Ok(readings) if !readings.is_empty() => (Ok(readings), members.rejected_password_warning()),
         result => (result, None),
     };
@@ -147,11 +146,14 @@ impl ActiveLearner<'_> {
 }
 
 fn warn_of_outdated_endpoints(urls: &[String]) {
+    let message = message![
+        "--primary-endpoints is outdated, or a proxy there is down: using the members' own URLs",
+        hint = "update the option or repair the proxy, because promote and switch use only the \
+                configured URLs"
+    ];
     tracing::warn!(
         event = "primary-endpoints-outdated",
         members = urls.join(","),
-        "--primary-endpoints is outdated, or a proxy there is down: using the \
-         members' own URLs; hint: update the option or repair the proxy, because \
-         promote and switch use only the configured URLs"
+        "{message}"
     );
 }

@@ -37,7 +37,7 @@ impl<'a> RaftSession<'a> {
         learner: ActiveLearner<'a>,
         inbox: mpsc::Receiver<Inbound>,
     ) -> Result<Self, Stop> {
-        let joined = Box::pin(learner.join()).await?.ok_or(Stop::Cancelled)?;
+        let joined = learner.join().await?.ok_or(Stop::Cancelled)?;
         let transport = &learner.transport;
         transport.set_identity(joined.identity, joined.members.clone(), joined.versions);
         // From now on, the contact with the leader shows whether the peer URLs respond.
@@ -106,7 +106,7 @@ impl<'a> RaftSession<'a> {
         // The member may have been promoted while the standby was being claimed.
         self.learner.stay_if_voter(&self.joined).await?;
         let mut state = self.start_tasks();
-        let stop = Box::pin(self.learner.replicate(&mut state, replica, inbox)).await;
+        let stop = self.learner.replicate(&mut state, replica, inbox).await;
         if let Some(capture) = state.capture {
             capture.finish().await;
         }
@@ -148,12 +148,12 @@ impl Session for RaftSession<'_> {
             .transport
             .join(*identity, members.clone(), *versions);
         let archiving = self.learner.archive((identity.cluster, identity.us), inbox);
-        let (Ok(stop) | Err(stop)) = Box::pin(archiving).await;
+        let (Ok(stop) | Err(stop)) = archiving.await;
         stop
     }
 
     async fn replicate(&mut self, replica: &mut Replica<EtcdStandby>) -> Stop {
-        let (Ok(stop) | Err(stop)) = Box::pin(self.run(replica)).await;
+        let (Ok(stop) | Err(stop)) = self.run(replica).await;
         stop
     }
 }

@@ -63,14 +63,7 @@ impl RaftSource {
         });
         let removing = tokio::spawn({
             let (env, transport) = (env.clone(), transport.clone());
-            async move {
-                Box::pin(voter_removal::remove_when_voter(
-                    &env.config,
-                    env.board(),
-                    &transport,
-                ))
-                .await
-            }
+            async move { voter_removal::remove_when_voter(&env.config, env.board(), &transport).await }
         });
         Ok(Self {
             env: env.clone(),
@@ -147,7 +140,7 @@ impl Source for RaftSource {
             peers: &self.peers,
             transport: self.transport.clone(),
         };
-        Ok(Box::new(Box::pin(RaftSession::join(learner, inbox)).await?))
+        Ok(Box::new(RaftSession::join(learner, inbox).await?))
     }
 
     fn identity(&self) -> Identity {
@@ -164,8 +157,8 @@ impl Source for RaftSource {
         let identifying =
             join::keep_identity_current(&self.peers, &self.transport, self.env.board());
         tokio::select! {
-            never = Box::pin(self.check_could_take_over()) => match never {},
-            never = Box::pin(identifying) => match never {},
+            never = self.check_could_take_over() => match never {},
+            never = identifying => match never {},
             () = self.open_without_lock() => {}
         }
     }
@@ -195,10 +188,10 @@ impl Source for RaftSource {
                     &self.transport,
                     shutdown,
                 );
-                Box::pin(staying).await.map(Outcome::Ended)
+                staying.await.map(Outcome::Ended)
             }
             Err(fatal) if !was_active => {
-                Err(Box::pin(join::explain_refusal(config, &self.peers, fatal)).await)
+                Err(join::explain_refusal(config, &self.peers, fatal).await)
             }
             outcome => outcome,
         };
@@ -208,7 +201,7 @@ impl Source for RaftSource {
             Err(fatal) => fatal.cause == Cause::Removed,
         };
         if is_removed {
-            Box::pin(voter_removal::make_removal_durable(config, &self.transport)).await;
+            voter_removal::make_removal_durable(config, &self.transport).await;
         }
         self.listener.close().await;
         outcome

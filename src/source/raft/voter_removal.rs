@@ -22,7 +22,7 @@ use crate::peer::Transport;
 use crate::peer::member_lookup::{self, Enrollment};
 use crate::source::{Control, Event, Stop};
 use crate::status::{Board, Joined};
-use crate::text::{Command, Side, ToMessage as _, join_failures, message};
+use crate::text::{Command, Message, Side, ToMessage as _, join_failures, message};
 
 /// Gives an operator who promoted the learner by mistake a moment to undo that. Kept short: until
 /// the member is removed, losing the leader may leave the primary without one.
@@ -51,26 +51,25 @@ pub(super) async fn remove_when_voter(
             ", then ",
             Command::add_learner()
         ]);
-        tracing::error!(
-            event = "counted-as-voter",
-            member = %us,
+        let message = message![
             "the primary counts this learner as a voter: an operator or a tool such as k3s \
              promoted it or changed its URLs; etcd-syncer never votes, so the member must be \
-             removed; hint: run {by_hand}"
-        );
+             removed",
+            hint = "run {by_hand}"
+        ];
+        tracing::error!(event = "counted-as-voter", member = %us, "{message}");
         sleep(GRACE).await;
-        let mut said = String::new();
+        let mut said = Message::default();
         while let Err(why) = remove(config, transport, us).await {
             if why != said {
-                tracing::error!(
-                    member = %us,
-                    reason = why,
-                    "cannot remove this voter from the primary, retrying; hint: before any \
-                     member of the primary is restarted, run {by_hand}; hint: if that also times \
-                     out, the primary has no leader and accepts no writes: start the members \
-                     that are down, or start its only member once with --force-new-cluster \
-                     (runbook promoted-to-voter)"
-                );
+                let message = message![
+                    "cannot remove this voter from the primary, retrying",
+                    hint = "before any member of the primary is restarted, run {by_hand}",
+                    hint = "if that also times out, the primary has no leader and accepts no \
+                            writes: start the members that are down, or start its only member once \
+                            with --force-new-cluster (runbook promoted-to-voter)"
+                ];
+                tracing::error!(member = %us, reason = &*why, "{message}");
                 said = why;
             }
             sleep(RETRY_EVERY).await;
@@ -97,27 +96,26 @@ pub(super) async fn make_removal_durable(config: &Config, transport: &Transport)
         && let Err(why) = remove(config, transport, us).await
     {
         tracing::warn!(
-            reason = why,
+            reason = &*why,
             "cannot confirm that the member removal is durable"
         );
     }
 }
 
 /// Tries each endpoint until one removes the member.
-async fn remove(config: &Config, transport: &Transport, us: MemberId) -> Result<(), String> {
+async fn remove(config: &Config, transport: &Transport, us: MemberId) -> Result<(), Message> {
     let Some(primary) = &config.primary else {
-        return Err("--primary-endpoints is not set".to_owned());
+        return Err("--primary-endpoints is not set".into());
     };
     if !transport.was_contacted() {
         return Err(
-            "no member of the primary has connected to this instance under that member id"
-                .to_owned(),
+            "no member of the primary has connected to this instance under that member id".into(),
         );
     }
     if !has_quorum_without(us, &transport.members(), &transport.reachable_members()) {
         return Err(
             "too many other members are down: the primary would have no quorum without this voter"
-                .to_owned(),
+                .into(),
         );
     }
     let primary = primary.cluster(Role::PRIMARY, Duration::ZERO);
@@ -128,10 +126,10 @@ async fn remove(config: &Config, transport: &Transport, us: MemberId) -> Result<
         let asked = Box::pin(member.remove_member(us));
         let error = match timeout(REMOVE_TIMEOUT, asked).await {
             Ok(Ok(())) => return Ok(()),
-            Ok(Err(error)) => error.to_string(),
-            Err(_) => format!("no response within {REMOVE_TIMEOUT:?}"),
+            Ok(Err(error)) => error.to_message(),
+            Err(_) => message!["no response within {REMOVE_TIMEOUT:?}"],
         };
-        errors.push(format!("{endpoint}: {error}"));
+        errors.push(message!["{endpoint}: ", error]);
     }
     Err(join_failures(errors))
 }
@@ -188,13 +186,8 @@ impl ActiveLearner<'_> {
         self.transport
             .join(found.identity, found.members.clone(), found.versions);
         let cx = self.cx;
-        let cause = Box::pin(acknowledge_until_removed(
-            &cx.config,
-            &cx.control,
-            &self.transport,
-            &cx.stop,
-        ))
-        .await?;
+        let cause =
+            acknowledge_until_removed(&cx.config, &cx.control, &self.transport, &cx.stop).await?;
         Err(Stop::Reported(cause))
     }
 }

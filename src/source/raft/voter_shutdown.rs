@@ -10,7 +10,7 @@ use tokio::time::sleep;
 
 use super::voter_quorum::is_needed_for_quorum;
 use crate::status::{Board, Joined};
-use crate::text::{Command, Side};
+use crate::text::{Command, Side, message};
 
 const CHECK_EVERY: Duration = Duration::from_millis(200);
 
@@ -24,12 +24,12 @@ pub async fn until_not_needed_for_quorum(board: &Board) {
         if !is_logged {
             let remove = Command::etcdctl(Side::Primary, "member remove").arg(joined.member);
             let remove = board.connections.complete(&remove);
-            tracing::error!(
-                event = "shutdown-delayed",
-                "delaying shutdown: the primary counts this instance as a voter and cannot \
-                 accept writes without it; a second signal exits immediately and stalls the \
-                 primary; hint: run {remove}, and etcd-syncer exits by itself"
-            );
+            let message = message![
+                "delaying shutdown: the primary counts this instance as a voter and cannot accept \
+                 writes without it; a second signal exits immediately and stalls the primary",
+                hint = "run {remove}, and etcd-syncer exits by itself"
+            ];
+            tracing::error!(event = "shutdown-delayed", "{message}");
             is_logged = true;
         }
         sleep(CHECK_EVERY).await;

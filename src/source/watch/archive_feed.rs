@@ -53,7 +53,7 @@ impl CurrentPrimary for ArchivedCluster {
         attempt: usize,
     ) -> Result<OpenWatch, Fatal> {
         let primary = discover(&self.config, attempt).await?;
-        let resumed = Box::pin(resumable(&primary, resume)).await?;
+        let resumed = resumable(&primary, resume).await?;
         let reader = Reader::open(&primary, resumed).await?;
         let index_lead = primary.progress.borrow().index_lead;
         Ok(OpenWatch {

@@ -17,6 +17,7 @@ use crate::client::Failure;
 use crate::etcd::ids::LeaseId;
 use crate::etcd::pb::archivepb::{LeaseList, LeaseTtl};
 use crate::etcd::pb::storagepb::KeyValue;
+use crate::text::message;
 
 const POLL_EVERY: Duration = Duration::from_secs(2);
 /// Limits what a long list costs the primary and the store.
@@ -165,7 +166,7 @@ fn to_records<'a>(ttls: impl Iterator<Item = (&'a LeaseId, &'a i64)>) -> Vec<Lea
 }
 
 async fn in_time<T>(query: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
-    let silent = |_| Failure::Unknown(format!("no response within {RESPONSE_WITHIN:?}"));
+    let silent = |_| Failure::Unknown(message!["no response within {RESPONSE_WITHIN:?}"]);
     timeout(RESPONSE_WITHIN, Box::pin(query))
         .await
         .map_err(silent)?

@@ -64,7 +64,7 @@ impl Polls {
         let polled_at = Instant::now();
         let before = self.last_index(&primary).await?;
         if self.current_at != Some(before) {
-            let read = Box::pin(self.poller.read(&primary, &self.auth)).await;
+            let read = self.poller.read(&primary, &self.auth).await;
             let auth = read.map_err(|failure| primary.cluster.fatal("poll", &failure))?;
             let after = self.last_index(&primary).await?;
             let is_only_entry = after <= before.next();

@@ -11,6 +11,7 @@ use crate::config::ClusterConfig;
 use crate::etcd::ids::ClusterId;
 use crate::etcd::url::is_as_secure;
 use crate::source::control::{Control, MemberUrls};
+use crate::text::message;
 
 const POLL_EVERY: Duration = Duration::from_secs(2);
 
@@ -39,12 +40,15 @@ pub(super) async fn follow_members(configured: ClusterConfig, control: Arc<Contr
                 let found = read(&connect(others)).await.ok().flatten();
                 if let Some(list) = found.filter(|list| list.cluster == earlier.cluster) {
                     if replaces(&list.urls, in_use.endpoints()) {
+                        let message = message![
+                            "--primary-endpoints is outdated: no member responds there",
+                            hint = "set it to the client URLs of the current members, because a \
+                                    restart and the other commands use only the configured URLs"
+                        ];
                         tracing::warn!(
                             event = "primary-endpoints-outdated",
                             members = list.urls.join(","),
-                            "--primary-endpoints is outdated: no member responds there; hint: \
-                             set it to the client URLs of the current members, because a restart \
-                             and the other commands use only the configured URLs"
+                            "{message}"
                         );
                         in_use = connect(list.urls.clone());
                         control.discovered_endpoints.send_replace(list.urls.clone());
@@ -70,7 +74,7 @@ async fn read(cluster: &Cluster) -> Result<Option<MemberUrls>, Failure> {
     for _ in cluster.endpoints() {
         let asked =
             cluster.call(|to| async move { to.client.cluster_client().member_list().await });
-        result = Box::pin(asked).await.map(|response| {
+        result = asked.await.map(|response| {
             let voters = response.members().iter().filter(|it| !it.is_learner());
             let urls = voters.flat_map(|member| member.client_urls());
             let urls = urls.filter(|url| is_as_secure(url, cluster.endpoints()));

@@ -17,43 +17,22 @@ const EVENT_BYTES: usize = 200;
 
 /// Why a watch cannot continue.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{}", self.to_message())]
 pub enum Interruption {
-    #[error("the primary does not respond at --primary-endpoints: {0}")]
-    Unreachable(String),
-    #[error(
-        "the primary serves reads, but a watch does not open ({0}); hint: restart any proxy in \
-         between, or set --primary-endpoints to the members' own URLs"
-    )]
-    NoWatch(String),
-    #[error("the primary rejected a request: {0}")]
-    Refused(String),
-    #[error("cannot copy the primary to a file: {0}")]
-    File(String),
-    #[error("cannot get a snapshot of the primary: {0}")]
-    Snapshot(String),
-    #[error(
-        "--primary-endpoints exposes only part of the cluster's keys, as grpc-proxy does with \
-         --namespace: {0}"
-    )]
-    Namespace(String),
-    #[error(
-        "the watch is closed until the standby catches up: the buffer has reached \
-         --receive-bytes-max"
-    )]
+    Unreachable(Message),
+    NoWatch(Message),
+    Refused(Message),
+    File(Message),
+    Snapshot(Message),
+    Namespace(Message),
     BufferFull,
-    #[error(
-        "the watch skipped from revision {last} to {next}, as etcd before 3.4.31 and 3.5.13 does \
-         after a compaction"
-    )]
-    Gap { last: Revision, next: Revision },
+    Gap {
+        last: Revision,
+        next: Revision,
+    },
     /// Only a full copy of the primary can bring the standby up to date.
-    #[error("{0}")]
-    NeedsCopy(String),
-    #[error("{}", self.to_message())]
+    NeedsCopy(Message),
     NewHistory(Message),
-    #[error(
-        "--primary-endpoints points to cluster {found}, but the stream's primary is {expected}"
-    )]
     OtherCluster {
         found: ClusterId,
         expected: ClusterId,
@@ -62,33 +41,61 @@ pub enum Interruption {
 
 impl ToMessage for Interruption {
     fn to_message(&self) -> Message {
-        if let Self::NoWatch(_) = self {
-            return Message::plain(self).with_id("watch-not-opened");
+        match self {
+            Self::Unreachable(why) => {
+                message!["the primary does not respond at --primary-endpoints: ", why]
+            }
+            Self::NoWatch(why) => message![
+                "the primary serves reads, but a watch does not open (",
+                why,
+                ")",
+                hint = "restart any proxy in between, or set --primary-endpoints to the members' \
+                        own URLs"
+            ]
+            .with_id("watch-not-opened"),
+            Self::Refused(why) => message!["the primary rejected a request: ", why],
+            Self::File(why) => message!["cannot copy the primary to a file: ", why],
+            Self::Snapshot(why) => message!["cannot get a snapshot of the primary: ", why],
+            Self::Namespace(why) => message![
+                "--primary-endpoints exposes only part of the cluster's keys, as grpc-proxy does \
+                 with --namespace: ",
+                why
+            ],
+            Self::BufferFull => message![
+                "the watch is closed until the standby catches up: the buffer has reached \
+                 --receive-bytes-max"
+            ],
+            Self::Gap { last, next } => message![
+                "the watch skipped from revision {last} to {next}, as etcd before 3.4.31 and \
+                 3.5.13 does after a compaction"
+            ],
+            Self::NeedsCopy(why) => why.clone(),
+            Self::NewHistory(evidence) => message![
+                "the primary has a different history than the standby, as after a restore from a \
+                 backup: ",
+                evidence,
+                "; the standby is left unchanged",
+                hint = "run ",
+                Command::syncer("resync"),
+                " to overwrite the standby with the primary's new history"
+            ],
+            Self::OtherCluster { found, expected } => message![
+                "--primary-endpoints points to cluster {found}, but the stream's primary is \
+                 {expected}"
+            ],
         }
-        let Self::NewHistory(evidence) = self else {
-            return Message::plain(self);
-        };
-        message![
-            "the primary has a different history than the standby, as after a restore from a \
-             backup: ",
-            evidence,
-            "; the standby is left unchanged; hint: run ",
-            Command::syncer("resync"),
-            " to overwrite the standby with the primary's new history"
-        ]
     }
 }
 
 impl From<Failure> for Interruption {
     fn from(failure: Failure) -> Self {
         if failure.is_permission_denied() {
-            return Self::Refused(
-                "--primary-user no longer has permission to read the watched keys; hint: grant \
-                 the permission again"
-                    .to_owned(),
-            );
+            return Self::Refused(message![
+                "--primary-user no longer has permission to read the watched keys",
+                hint = "grant the permission again"
+            ]);
         }
-        let reason = failure.reason().to_owned();
+        let reason = failure.detail();
         if matches!(failure, Failure::Refused(_)) {
             Self::Refused(reason)
         } else {
@@ -105,7 +112,7 @@ impl From<Interruption> for Fatal {
 
 impl From<std::io::Error> for Interruption {
     fn from(error: std::io::Error) -> Self {
-        Self::File(error.to_string())
+        Self::File(error.to_message())
     }
 }
 

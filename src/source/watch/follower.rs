@@ -61,8 +61,8 @@ impl<'a> Follower<'a> {
     pub async fn run(self, reader: Option<Reader>, users: &mut UserPoller) -> Interruption {
         self.flush();
         let end = tokio::select! {
-            end = Box::pin(self.watch(reader)) => end,
-            end = Box::pin(self.poll(users)) => end,
+            end = self.watch(reader) => end,
+            end = self.poll(users) => end,
             never = self.flush_when_due() => match never {},
         };
         self.flush();
@@ -130,7 +130,7 @@ impl<'a> Follower<'a> {
         );
         let mut last_gap = None;
         loop {
-            let Err(end) = Box::pin(self.session(reader.take())).await;
+            let Err(end) = self.session(reader.take()).await;
             let is_gap = matches!(end, Interruption::Gap { .. });
             if progress.borrow().verified.is_some() {
                 backoff.reset();
@@ -236,14 +236,14 @@ impl<'a> Follower<'a> {
     async fn resume(&self, held: Revision, head: Revision) -> Result<Reader, Interruption> {
         let (primary, behind) = (self.primary, head.0 - held.0);
         if behind.unsigned_abs() > self.options.catch_up_max as u64 {
-            return Err(Interruption::NeedsCopy(format!(
+            return Err(Interruption::NeedsCopy(message![
                 "the standby is {behind} revisions behind, more than --watch-catch-up-max"
-            )));
+            ]));
         }
         // No key is known yet, so a count or an audit would walk all keys in one request.
         if held.0 <= 1 && behind > 0 && primary.is_large().await? {
             let why = "the standby is empty, and the primary's database is not small";
-            return Err(Interruption::NeedsCopy(why.to_owned()));
+            return Err(Interruption::NeedsCopy(why.into()));
         }
         let landmarks = self.mirror().keys.landmarks();
         primary.landmarks.send_replace(landmarks);
@@ -255,16 +255,16 @@ impl<'a> Follower<'a> {
             let missing = keys.saturating_sub(self.mirror().keys.len());
             let allowed = CATCH_UP_KEYS_PER_REVISION.saturating_mul(self.options.catch_up_max);
             if missing > allowed.max(CATCH_UP_KEYS) {
-                return Err(Interruption::NeedsCopy(format!(
+                return Err(Interruption::NeedsCopy(message![
                     "the standby is missing {missing} keys, too many to catch up with a watch"
-                )));
+                ]));
             }
         }
         // A compaction at a revision drops that revision's deletions, and a watched prefix may have
         // no event there. Audit all keys instead.
         let previous = Revision(held.0 - 1);
         if !primary.sees_all_keys() || !primary.has_revision(previous).await? {
-            Box::pin(self.audit_all(primary)).await?;
+            self.audit_all(primary).await?;
             return Reader::open(primary, Some(held)).await;
         }
         let mut reader = Reader::open(primary, Some(held)).await?;
@@ -290,9 +290,9 @@ impl<'a> Follower<'a> {
                     message!["revision {held} has different events on the primary"]
                         .with_id("history-other-events"),
                 ),
-                false => Interruption::NeedsCopy(format!(
+                false => Interruption::NeedsCopy(message![
                     "the primary no longer has the events of revision {held}"
-                )),
+                ]),
             },
         )
     }

@@ -27,6 +27,7 @@ use crate::etcd::pb::storagepb::KeyValue;
 use crate::replica::install::SnapshotFile;
 use crate::snapshot::{self, DbFile};
 use crate::source::blocking::block_in_place;
+use crate::text::{Message, ToMessage as _};
 
 /// The lowest index of a copy: 0 and 1 denote a standby that has never replicated anything.
 pub const FIRST_INDEX: RaftIndex = RaftIndex(2);
@@ -40,7 +41,7 @@ pub struct CompletedCopy {
     /// Delivers all revisions after the file's revision, and possibly some earlier ones.
     pub reader: Reader,
     /// Why no snapshot was available, if the file was built from range reads.
-    pub no_snapshot: Option<String>,
+    pub no_snapshot: Option<Message>,
 }
 
 /// The parameters of one attempt to copy the primary.
@@ -64,7 +65,7 @@ impl WatchedPrimary {
         attempt: CopyAttempt<'_>,
     ) -> Result<CompletedCopy, Interruption> {
         let reader = self.watch_from_now().await?;
-        let why = match Box::pin(self.snapshot(file, attempt)).await? {
+        let why = match self.snapshot(file, attempt).await? {
             Ok(()) => {
                 let no_snapshot = None;
                 return Ok(CompletedCopy {
@@ -74,10 +75,10 @@ impl WatchedPrimary {
             }
             Err(SnapshotError::Refused(why)) => why,
             Err(why @ (SnapshotError::TooLarge(_) | SnapshotError::File(_))) => {
-                return Err(Interruption::File(why.to_string()));
+                return Err(Interruption::File(why.to_message()));
             }
-            Err(why) if attempt.is_last => why.to_string(),
-            Err(why) => return Err(Interruption::Snapshot(why.to_string())),
+            Err(why) if attempt.is_last => why.to_message(),
+            Err(why) => return Err(Interruption::Snapshot(why.to_message())),
         };
         // The cause of the failed snapshot may have broken the watch too.
         drop(reader);
@@ -87,7 +88,7 @@ impl WatchedPrimary {
             bytes: 0,
             bytes_max: self.snapshot_bytes_max,
         };
-        let (revision, slots) = Box::pin(self.read_pages(&mut reader, &mut spool)).await?;
+        let (revision, slots) = self.read_pages(&mut reader, &mut spool).await?;
         let ttls = self.ttls_of(&slots).await?;
         (attempt.on_received)();
         file.set_len(0)?;
@@ -113,7 +114,7 @@ impl WatchedPrimary {
         attempt: CopyAttempt<'_>,
     ) -> Result<Result<(), SnapshotError>, Interruption> {
         if !self.sees_all_keys() {
-            let why = "only some of the keys are readable".to_owned();
+            let why = "only some of the keys are readable".into();
             return Ok(Err(SnapshotError::Refused(why)));
         }
         let head = self.head().await?;
@@ -133,11 +134,11 @@ impl WatchedPrimary {
         // A load balancer can pick a lagging member. The installation would mistake its snapshot
         // for a restored primary.
         if contents.revision < attempt.standby_revision && attempt.standby_revision <= head {
-            return Ok(Err(SnapshotError::Failed(format!(
+            return Ok(Err(SnapshotError::Failed(Message::plain(format!(
                 "the member that sent the snapshot is lagging: it is at revision {}, and the \
                  standby is at {}",
                 contents.revision, attempt.standby_revision
-            ))));
+            )))));
         }
         match verify(&self.cluster, GetOptions::new(), &contents).await {
             Err(Interruption::Snapshot(why)) => Ok(Err(SnapshotError::Failed(why))),
@@ -211,8 +212,9 @@ impl WatchedPrimary {
 /// Describes a copy for installation. `index` is the stream's current update counter, which takes
 /// the place of a raft index in the watch source.
 pub fn target(path: &Path, index: RaftIndex) -> io::Result<SnapshotFile> {
-    let database = DbFile::open(path).map_err(io::Error::other)?;
-    let raft = snapshot::position(database).map_err(io::Error::other)?;
+    let database = DbFile::open(path).map_err(|error| io::Error::other(error.to_message()))?;
+    let raft =
+        snapshot::position(database).map_err(|error| io::Error::other(error.to_message()))?;
     // A database that records a term also records its exact index, and an installation requires
     // that index.
     let index = match raft.term {
@@ -258,7 +260,9 @@ impl Spool {
             };
             self.bytes += encoded.len() as u64;
             if self.bytes > self.bytes_max {
-                return Err(io::Error::other(SnapshotError::TooLarge(self.bytes_max)));
+                return Err(io::Error::other(
+                    SnapshotError::TooLarge(self.bytes_max).to_message(),
+                ));
             }
             self.file.write_all(&encoded)?;
             Ok((record.key, (record.version > 0).then_some(slot)))

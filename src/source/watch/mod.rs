@@ -59,4 +59,4 @@ pub use shared_state::{Poll, Progress};
 pub(super) use source::WatchSource;
 pub use stream_reader::Reader;
 pub(crate) use switchover::{LastPoll, install_saved, unknown_ttls};
-pub use users::{NOT_ROOT, NOT_SHARED, UserPoller, users_change};
+pub use users::{NOT_SHARED, UserPoller, not_root_warning, users_change};

@@ -15,6 +15,7 @@ use crate::client::{Cluster, Failure, over};
 use crate::etcd::ids::Revision;
 use crate::etcd::pager::{BoundedRange, Landmarks};
 use crate::snapshot::Contents;
+use crate::text::{ToMessage as _, message};
 
 const SAMPLE_KEYS: i64 = 16;
 
@@ -58,10 +59,10 @@ pub(super) async fn verify(
             if current.is_ok_and(|(_, first)| first.iter().any(is_contained)) {
                 return Ok(());
             }
-            let why = format!(
-                "cannot verify the snapshot against a range read: {}",
-                failure.reason()
-            );
+            let why = message![
+                "cannot verify the snapshot against a range read: ",
+                failure.detail()
+            ];
             return Err(Interruption::Snapshot(why));
         }
     };
@@ -69,12 +70,12 @@ pub(super) async fn verify(
         return Ok(());
     }
     Err(match first.iter().any(is_contained) {
-        true => Interruption::Snapshot(format!(
+        true => Interruption::Snapshot(message![
             "the snapshot's {keys} keys at revision {revision} differ from the {count} that a \
              range read returns"
-        )),
+        ]),
         false => {
-            Interruption::Namespace("a snapshot and a range read return different keys".to_owned())
+            Interruption::Namespace("a snapshot and a range read return different keys".into())
         }
     })
 }
@@ -82,7 +83,7 @@ pub(super) async fn verify(
 /// Verifies a saved snapshot with a serializable read, as its member may have no quorum.
 pub async fn verify_saved(member: &Cluster, file: &File) -> Result<(), Interruption> {
     let contents = contents_of(file).await;
-    let contents = contents.map_err(|why| Interruption::Snapshot(why.to_string()))?;
+    let contents = contents.map_err(|why| Interruption::Snapshot(why.to_message()))?;
     verify(member, GetOptions::new().with_serializable(), &contents).await
 }
 
@@ -105,8 +106,8 @@ impl WatchedPrimary {
         {
             return Ok(());
         }
-        Err(Interruption::Namespace(format!(
+        Err(Interruption::Namespace(message![
             "revision {revision} changed no visible key"
-        )))
+        ]))
     }
 }

@@ -9,13 +9,14 @@ use etcd_client::GetOptions;
 use tokio::time::{Instant, sleep};
 
 use super::{
-    Follower, Interruption, Mirror, NOT_ROOT, Poll, Progress, UserPoller, WatchedPrimary, leases,
-    split_change, users_change,
+    Follower, Interruption, Mirror, Poll, Progress, UserPoller, WatchedPrimary, leases,
+    not_root_warning, split_change, users_change,
 };
 use crate::client::Failure;
 use crate::etcd::pager::BoundedRange;
 use crate::etcd::range::KeyRange;
 use crate::pipeline::resolve::Change;
+use crate::text::{Message, ToMessage as _, message};
 
 const RETRY_EVERY: Duration = Duration::from_secs(1);
 const RECHECK_INTERVAL: Duration = Duration::from_millis(50);
@@ -27,16 +28,16 @@ const NOT_LISTED: &str =
     "leases without keys are not replicated: --primary-user has no permission to list leases";
 
 /// The result of a poll, with a warning if some data was unavailable.
-type PollResult = Result<Option<String>, Interruption>;
+type PollResult = Result<Option<Message>, Interruption>;
 
 impl Follower<'_> {
     /// Polls until the mirror is found to differ from the primary, or the primary has a new
     /// history.
     pub(super) async fn poll(&self, users: &mut UserPoller) -> Interruption {
         let Err(end) = tokio::select! {
-            end = Box::pin(self.lease_loop()) => end,
-            end = Box::pin(self.user_loop(users)) => end,
-            end = Box::pin(self.key_loop()) => end,
+            end = self.lease_loop() => end,
+            end = self.user_loop(users) => end,
+            end = self.key_loop() => end,
         };
         end
     }
@@ -54,7 +55,7 @@ impl Follower<'_> {
         let is_asked = || primary.progress.borrow().is_poll_requested;
         loop {
             let was_asked = is_asked();
-            let polled = Box::pin(self.poll_users(&primary, users)).await;
+            let polled = self.poll_users(&primary, users).await;
             if was_asked && polled.is_ok() {
                 primary
                     .progress
@@ -110,7 +111,7 @@ impl Follower<'_> {
             }
             Err(error) => {
                 primary.cluster.switch_endpoint();
-                (Poll::Failed(error.to_string()), RETRY_EVERY)
+                (Poll::Failed(error.to_message()), RETRY_EVERY)
             }
         };
         primary.progress.send_modify(|progress| {
@@ -147,7 +148,7 @@ impl Follower<'_> {
         self.wait_until_verified().await;
         primary.check_history().await?;
         let (listed, warning) = match primary.cluster.leases().await {
-            Err(Failure::Refused(_)) => (Vec::new(), Some(NOT_LISTED.to_owned())),
+            Err(Failure::Refused(_)) => (Vec::new(), Some(NOT_LISTED.into())),
             listed => (listed?, None),
         };
         let asked = leases::to_poll(&self.mirror().leases, &listed);
@@ -162,7 +163,7 @@ impl Follower<'_> {
         primary.check_history().await?;
         let known = self.mirror().keyless.auth().clone();
         let new = match users.read(primary, &known).await {
-            Err(failure) if failure.is_permission_denied() => return Ok(Some(NOT_ROOT.to_owned())),
+            Err(failure) if failure.is_permission_denied() => return Ok(Some(not_root_warning())),
             new => new?,
         };
         self.send_polled(|mirror| users_change(&mirror.keyless, &new))
@@ -194,10 +195,10 @@ impl Follower<'_> {
             (mirror.revision(), mirror.keys.len())
         };
         match primary.count_at(revision).await? {
-            Some(theirs) if theirs != ours => Err(Interruption::NeedsCopy(format!(
+            Some(theirs) if theirs != ours => Err(Interruption::NeedsCopy(message![
                 "the primary's key count at revision {revision} is {theirs}, but the replication \
                  metadata has {ours}"
-            ))),
+            ])),
             theirs => Ok(theirs.is_some()),
         }
     }
@@ -208,10 +209,10 @@ impl Follower<'_> {
         while let Some(range) = rest {
             rest = self.audit(primary, &range).await?;
             if rest.as_ref() == Some(&range) {
-                return Err(Interruption::NeedsCopy(format!(
-                    "the primary has compacted revision {}",
-                    self.mirror().revision()
-                )));
+                let revision = self.mirror().revision();
+                return Err(Interruption::NeedsCopy(message![
+                    "the primary has compacted revision {revision}"
+                ]));
             }
         }
         Ok(())
@@ -251,9 +252,9 @@ impl Follower<'_> {
         });
         match theirs.eq(ours.iter().map(|(key, fields)| (key.as_ref(), *fields))) {
             true => Ok(rest),
-            false => Err(Interruption::NeedsCopy(format!(
+            false => Err(Interruption::NeedsCopy(message![
                 "the primary's keys at revision {revision} differ from the replication metadata"
-            ))),
+            ])),
         }
     }
 }

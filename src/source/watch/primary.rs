@@ -18,6 +18,7 @@ use crate::etcd::pager::{BoundedRange, Landmarks};
 use crate::etcd::range::KeyRange;
 use crate::pipeline::freeze;
 use crate::pipeline::scope::Scope;
+use crate::text::{Message, message};
 
 const CONTACT_EVERY: Duration = Duration::from_millis(1_500);
 /// Such a database has about 10,000 keys at most.
@@ -55,14 +56,17 @@ impl WatchedPrimary {
             }
         }
         let range = found.map_err(|failure| match failure.is_permission_denied() {
-            true => Interruption::Refused(format!(
-                "user {:?} has no permission to read a single range that covers all keys in \
-                 scope ({}); hint: grant one of the user's roles permission to read all keys; \
-                 hint: or skip the seed and run one stream per readable prefix, each with its \
-                 own --include-prefix",
-                client.user,
-                scope.prefixes()
-            )),
+            true => Interruption::Refused(message![
+                format!(
+                    "user {:?} has no permission to read a single range that covers all keys in \
+                     scope ({})",
+                    client.user,
+                    scope.prefixes()
+                ),
+                hint = "grant one of the user's roles permission to read all keys",
+                hint = "or skip the seed and run one stream per readable prefix, each with its own \
+                        --include-prefix"
+            ]),
             false => failure.into(),
         })?;
         Ok(Self {
@@ -105,18 +109,21 @@ impl WatchedPrimary {
 
     /// Describes the guarantees that are lost if not all keys are visible.
     #[must_use]
-    pub fn limitations(&self) -> Option<&'static str> {
+    pub fn limitations(&self) -> Option<Message> {
         if self.is_namespace {
             return Some(
                 "--primary-endpoints exposes only a namespace, so the standby does not preserve \
-                 revisions, and a lost event is detected only by a later audit",
+                 revisions, and a lost event is detected only by a later audit"
+                    .into(),
             );
         }
-        (!self.sees_all_keys()).then_some(
-            "only the keys in scope are watched, so the standby does not preserve revisions, and \
-             a lost event is detected only by a later audit; hint: grant --primary-user \
-             permission to read all keys",
-        )
+        (!self.sees_all_keys()).then(|| {
+            message![
+                "only the keys in scope are watched, so the standby does not preserve revisions, \
+                 and a lost event is detected only by a later audit",
+                hint = "grant --primary-user permission to read all keys"
+            ]
+        })
     }
 
     /// Returns the primary's current revision, from a linearizable read.
@@ -130,9 +137,7 @@ impl WatchedPrimary {
         let counted = GetOptions::new().with_count_only();
         let response = self.cluster.get(self.range.start(), counted).await?;
         let Some(header) = response.header() else {
-            return Err(Interruption::Unreachable(
-                "a response has no header".to_owned(),
-            ));
+            return Err(Interruption::Unreachable("a response has no header".into()));
         };
         let (found, expected) = (ClusterId(header.cluster_id()), self.id);
         if found != expected {

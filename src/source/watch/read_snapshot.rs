@@ -5,9 +5,9 @@ use std::fs::File;
 use tokio::task::spawn_blocking;
 
 use crate::client::SnapshotError;
-use crate::exit::with_causes;
 use crate::pipeline::resolve::AuthState;
 use crate::snapshot::{self, Contents, DatabaseError, DbFile};
+use crate::text::{Message, ToMessage as _};
 
 /// Verifies the hash of a saved snapshot and reads its contents.
 pub(super) async fn contents_of(file: &File) -> Result<Contents, SnapshotError> {
@@ -28,10 +28,8 @@ async fn verify_and_read<T: Send + 'static>(
         snapshot::check_hash(&database)?;
         read(&database)
     });
-    let read = reading.await.map_err(|error| unreadable(&error))?;
-    read.map_err(|error| unreadable(&error))
-}
-
-fn unreadable(error: &dyn std::error::Error) -> SnapshotError {
-    SnapshotError::Failed(with_causes(error))
+    let read = reading
+        .await
+        .map_err(|error| SnapshotError::Failed(Message::plain(error)))?;
+    read.map_err(|error| SnapshotError::Failed(error.to_message()))
 }

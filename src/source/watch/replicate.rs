@@ -22,7 +22,7 @@ use crate::replica::{FollowEnd, Input, Replica};
 use crate::source::Event;
 use crate::source::{NewHistory, Stop, snapshot_file};
 use crate::standby::EtcdStandby;
-use crate::text::{ToMessage, message};
+use crate::text::{Message, ToMessage, message};
 
 const FIRST_WAIT: Duration = Duration::from_millis(100);
 /// The longest pause between comparisons that follow each other closely.
@@ -74,7 +74,7 @@ impl WatchSession<'_> {
         if let Some(Err(error)) = self.cx.unless_stopped(self.primary.check_history()).await {
             tracing::debug!(%error, "the primary's history is not confirmed yet");
         }
-        let Break(stop) = Box::pin(self.follow_and_compare(replica)).await;
+        let Break(stop) = self.follow_and_compare(replica).await;
         stop
     }
 
@@ -90,14 +90,14 @@ impl WatchSession<'_> {
                 self.primary.progress.borrow().index_lead,
             ));
             let why = match replica.checkpoint().phase == checkpoint::Phase::Streaming {
-                true => Box::pin(self.follow(replica, reader, &mut users)).await?,
-                false => "a comparison was requested, or an earlier one did not finish".to_owned(),
+                true => self.follow(replica, reader, &mut users).await?,
+                false => "a comparison was requested, or an earlier one did not finish".into(),
             };
             if began.elapsed() > COMPARE_WAIT_MAX {
                 backoff.reset();
             }
             tracing::warn!(
-                reason = why,
+                reason = &*why,
                 "comparing the standby with a copy of the primary"
             );
             self.primary.progress.send_modify(|progress| {
@@ -122,7 +122,7 @@ impl WatchSession<'_> {
         replica: &mut Replica<EtcdStandby>,
         reader: Option<Reader>,
         users: &mut UserPoller,
-    ) -> ControlFlow<Stop, String> {
+    ) -> ControlFlow<Stop, Message> {
         // No event ends a freeze, and a switchover records its own.
         replica.clear_freeze();
         let mirror = Mirror::new(replica.state(), replica.checkpoint().fingerprint);
@@ -142,7 +142,7 @@ impl WatchSession<'_> {
         let mut following = Box::pin(replica.follow(input, &self.cx.stop));
         let (end, interruption) = tokio::select! {
             end = &mut following => (end, None),
-            why = Box::pin(follower.run(reader, users)) => {
+            why = follower.run(reader, users) => {
                 let error = Some(why.to_message());
                 self.primary.progress.send_modify(|progress| progress.error = error);
                 (following.await, Some(why))
@@ -165,9 +165,9 @@ impl WatchSession<'_> {
             (FollowEnd::Closed, Some(why @ Interruption::OtherCluster { .. })) => {
                 Break(Stop::Halt(Halt::new(Cause::ClusterMismatch, &why)))
             }
-            (FollowEnd::Closed, Some(why)) => Continue(why.to_string()),
+            (FollowEnd::Closed, Some(why)) => Continue(why.to_message()),
             (FollowEnd::Pipeline(gap @ pipeline::PipelineError::Gap { .. }), _) => {
-                Continue(gap.to_string())
+                Continue(gap.to_message())
             }
             (end, _) => Break(end.halt().into()),
         }
@@ -177,7 +177,7 @@ impl WatchSession<'_> {
     async fn compare(
         &self,
         replica: &mut Replica<EtcdStandby>,
-        mut why: String,
+        mut why: Message,
         mut wait: Duration,
     ) -> ControlFlow<Stop, Reader> {
         let (control, data_dir) = (&self.cx.control, &self.cx.config.data_dir);
@@ -188,7 +188,8 @@ impl WatchSession<'_> {
         let (replicated, mut failed_snapshots) = (replica.checkpoint().revision, 0);
         let (_file, reader, target) = loop {
             control.report(Event::WaitsForSnapshot(message![
-                "copying the primary: {why}"
+                "copying the primary: ",
+                why
             ]));
             sleep(wait).await;
             let copying = async {
@@ -199,11 +200,11 @@ impl WatchSession<'_> {
                     is_last: failed_snapshots + 1 >= SNAPSHOT_ATTEMPTS,
                     on_received: &|| control.report(Event::InstallsSnapshot),
                 };
-                let copied = Box::pin(self.primary.copy(file.as_file(), attempt)).await?;
+                let copied = self.primary.copy(file.as_file(), attempt).await?;
                 if let Some(reason) = &copied.no_snapshot {
                     tracing::warn!(
                         event = "copied-with-range-reads",
-                        reason,
+                        reason = &**reason,
                         "no snapshot is available: the keys were copied with range reads, \
                          without history"
                     );
@@ -211,7 +212,7 @@ impl WatchSession<'_> {
                 let target = target(file.path(), index)?;
                 Ok::<_, Interruption>((file, copied.reader, target))
             };
-            match Box::pin(copying).await {
+            match copying.await {
                 Ok(copied) => break copied,
                 Err(error @ Interruption::NewHistory(_)) => {
                     return Break(new_history(&error));
@@ -221,7 +222,7 @@ impl WatchSession<'_> {
                 }
                 Err(error) => {
                     failed_snapshots += u32::from(matches!(error, Interruption::Snapshot(_)));
-                    why = error.to_string();
+                    why = error.to_message();
                 }
             }
             if self.has_new_url(&self.cx.control.discovered_endpoints.borrow()) {
@@ -229,13 +230,13 @@ impl WatchSession<'_> {
             }
             tracing::warn!(
                 event = "copy-failed",
-                reason = why,
+                reason = &*why,
                 "cannot copy the primary, retrying"
             );
             self.primary.cluster.switch_endpoint();
             wait = backoff.next_wait();
         };
-        match Box::pin(replica.install(target, Rules::newest())).await {
+        match replica.install(target, Rules::newest()).await {
             Ok(()) => Continue(reader),
             Err(error) if error.is_new_history() => Break(new_history(&error)),
             Err(error) => Break(Stop::Halt(error.halt())),

@@ -76,14 +76,14 @@ impl WatchedPrimary {
         Err(Interruption::Unreachable(
             "cannot verify the primary's history: reads and status requests reach different \
              members"
-                .to_owned(),
+                .into(),
         ))
     }
 
     /// Returns `None` if the request is denied, as a managed service may do.
     pub(super) async fn status(&self) -> Result<Option<StatusResponse>, Failure> {
         let asked = self.cluster.try_status();
-        match Box::pin(asked).await {
+        match asked.await {
             Err(Failure::Refused(_)) => Ok(None),
             status => status.map(Some),
         }

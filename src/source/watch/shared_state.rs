@@ -14,8 +14,8 @@ pub enum Poll {
     #[default]
     Pending,
     /// With a warning if some data was unavailable.
-    Done(Option<String>),
-    Failed(String),
+    Done(Option<Message>),
+    Failed(Message),
 }
 
 #[derive(Debug, Default)]

@@ -100,7 +100,7 @@ impl Session for WatchSession<'_> {
         self.cx.control.report(Event::Streams);
         tokio::select! {
             () = self.cx.stop.cancelled() => Stop::Cancelled,
-            () = Box::pin(self.publish_contact()) => Stop::Yield,
+            () = self.publish_contact() => Stop::Yield,
         }
     }
 
@@ -109,10 +109,10 @@ impl Session for WatchSession<'_> {
         let was_raft = checkpoint.source == RecordedSource::Raft && checkpoint.index.0 > 0;
         let standby = EtcdStandby::new(replica.standby().cluster().another_connection());
         tokio::select! {
-            stop = Box::pin(self.resume(replica)) => stop,
-            never = Box::pin(self.primary.poll_status()) => match never {},
-            never = Box::pin(self.publish_status()) => match never {},
-            never = Box::pin(self.respond_to_commands(standby, was_raft)) => match never {},
+            stop = self.resume(replica) => stop,
+            never = self.primary.poll_status() => match never {},
+            never = self.publish_status() => match never {},
+            never = self.respond_to_commands(standby, was_raft) => match never {},
         }
     }
 }

@@ -101,8 +101,7 @@ impl WatchSession<'_> {
             }),
             is_frozen: progress.is_frozen,
             evidence: format!(
-                "the primary is at revision {head}, and the standby has replicated \
-                {durable}"
+                "the primary is at revision {head}, and the standby has replicated {durable}"
             ),
             held_bytes: progress.held_bytes,
             received_bytes: progress.received_bytes,
@@ -118,18 +117,17 @@ impl WatchSession<'_> {
     /// The guarantees that differ from a learner's.
     fn rows(&self, progress: &Progress) -> Vec<SourceRow> {
         let every = humantime::format_duration(self.settings.poll_every);
-        let row = |label: &str, text: String, warning: Option<&str>| SourceRow {
+        let row = |label: &str, text: String, warning: Option<Message>| SourceRow {
             label: label.to_owned(),
             is_warning: warning.is_some(),
-            text: warning.map_or(text, str::to_owned),
+            text: warning.unwrap_or_else(|| text.into()),
         };
         let most = self.settings.catch_up_max;
         vec![
             row(
                 "keys",
                 format!(
-                    "watched; fully compared after a compaction or a lag of over {most} \
-                    revisions"
+                    "watched; fully compared after a compaction or a lag of over {most} revisions"
                 ),
                 self.primary.limitations(),
             ),
@@ -150,9 +148,9 @@ impl WatchSession<'_> {
     }
 }
 
-fn warning(poll: &Poll) -> Option<&str> {
+fn warning(poll: &Poll) -> Option<Message> {
     match poll {
-        Poll::Done(warning) => warning.as_deref(),
+        Poll::Done(warning) => warning.clone(),
         Poll::Pending | Poll::Failed(_) => None,
     }
 }
@@ -175,7 +173,7 @@ fn why_not_in_sync(progress: &Progress, durable: Revision) -> Option<Message> {
             message!["the primary's {name} have not been polled yet"].with_id("not-polled-yet"),
         ),
         Poll::Failed(why) => {
-            Some(message!["cannot poll the primary's {name}: {why}"].with_id("poll-failed"))
+            Some(message!["cannot poll the primary's {name}: ", why].with_id("poll-failed"))
         }
         Poll::Done(_) => None,
     })

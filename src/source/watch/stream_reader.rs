@@ -15,6 +15,7 @@ use super::events::{Interruption, RevisionEvents, RevisionSequence};
 use crate::client::{Failure, Watch, WatchMessage};
 use crate::etcd::ids::Revision;
 use crate::etcd::version::Version;
+use crate::text::{Message, message};
 
 const HEAD_READ_INTERVAL: Duration = Duration::from_secs(1);
 /// A watch that is behind and delivers nothing for this many reads is abandoned.
@@ -90,7 +91,7 @@ impl Reader {
         }
         match (&mut self.task).await {
             Ok(Err(interruption)) => Err(interruption),
-            Err(error) => Err(Interruption::Unreachable(error.to_string())),
+            Err(error) => Err(Interruption::Unreachable(Message::plain(error))),
         }
     }
 }
@@ -161,9 +162,9 @@ impl ReaderTask {
             }
             Ok(WatchMessage::Progress(_)) => Vec::new(),
             Ok(WatchMessage::Compacted(revision)) => {
-                return Err(Interruption::NeedsCopy(format!(
+                return Err(Interruption::NeedsCopy(message![
                     "the primary has compacted its history up to revision {revision}"
-                )));
+                ]));
             }
             Err(Failure::TooLarge(why)) => return Err(Interruption::NeedsCopy(why)),
             Err(failure) => return Err(failure.into()),
@@ -217,15 +218,15 @@ impl ReaderTask {
             self.primary.check_visible(next, keys_max).await?;
         }
         if silent_reads >= SILENT_READS_MAX {
-            return Err(Interruption::NeedsCopy(format!(
+            return Err(Interruption::NeedsCopy(message![
                 "the watch does not deliver revision {head}"
-            )));
+            ]));
         }
         if self.sequence.is_dense {
             return match behind > self.behind_max {
-                true => Err(Interruption::NeedsCopy(format!(
+                true => Err(Interruption::NeedsCopy(message![
                     "the watch has fallen {behind} revisions behind"
-                ))),
+                ])),
                 false => Ok(()),
             };
         }
@@ -244,7 +245,7 @@ impl ReaderTask {
     async fn is_unchanged(&mut self, head: Revision) -> Result<bool, Interruption> {
         let (primary, last) = (&self.primary, self.sequence.last);
         let compacted =
-            || Interruption::NeedsCopy(format!("the primary has compacted revision {last}"));
+            || Interruption::NeedsCopy(message!["the primary has compacted revision {last}"]);
         let count = match self.counted {
             Some((revision, count)) if revision == last => count,
             Some(_) | None => primary.count_at(last).await?.ok_or_else(compacted)?,

@@ -21,6 +21,7 @@ use crate::pipeline::resolve::{AuthState, Change, PrimaryState, Rules};
 use crate::pipeline::scope::Scope;
 use crate::replica::{RecordedState, Replica};
 use crate::standby::{EtcdStandby, Failure};
+use crate::text::{Message, message};
 
 /// The final poll of a watched primary. The keys are counted and the users are read before the
 /// freeze, so that clients do not have to wait for that.
@@ -54,21 +55,21 @@ impl LastPoll {
     }
 
     /// Records the leases, the users and the freeze in a stream that has reached the primary's last
-    /// revision. Also returns the description of this step.
+    /// revision. Returns the description of this step.
     pub(crate) async fn finish(
         mut self,
-        mut replica: Replica<EtcdStandby>,
+        replica: &mut Replica<EtcdStandby>,
         frozen: MemberId,
-    ) -> Result<(Replica<EtcdStandby>, String), Fatal> {
-        self.check_last_writes(&replica).await?;
-        let change = Box::pin(self.poll(&replica)).await;
+    ) -> Result<Message, Fatal> {
+        self.check_last_writes(replica).await?;
+        let change = self.poll(replica).await;
         let mut parts =
             split_change(change.map_err(|failure| self.primary.cluster.fatal("poll", &failure))?);
         let (last, index) = (
             parts.pop().unwrap_or_default(),
             self.primary.cluster.index().await?,
         );
-        adopt_checkpoint(&mut replica);
+        adopt_checkpoint(replica);
         for (change, frozen) in parts
             .into_iter()
             .map(|part| (part, None))
@@ -81,18 +82,14 @@ impl LastPoll {
             );
             // Record the primary's real index: the standby's raft index is raised beyond it later.
             (update.position.index, update.frozen) = (update.position.index.max(index), frozen);
-            let applied = Box::pin(replica.apply(update)).await;
+            let applied = replica.apply(update).await;
             applied.map_err(|error| Fatal::new(error.cause(), error))?;
         }
-        let warning = self
-            .users
-            .warning
-            .map(|warning| format!("; WARNING: {warning}"));
-        let step = format!(
-            "read leases and users of the frozen primary{}",
-            warning.unwrap_or_default()
-        );
-        Ok((replica, step))
+        let step = message!["read leases and users of the frozen primary"];
+        Ok(match self.users.warning {
+            Some(warning) => message![step, "; WARNING: ", warning],
+            None => step,
+        })
     }
 
     /// Counts the keys again, unless no event can have been lost since the first count. An aligned
@@ -167,9 +164,10 @@ pub(crate) async fn install_saved(
     mut replica: Replica<EtcdStandby>,
     snapshot: &Path,
 ) -> Result<(), Fatal> {
-    let target = target(snapshot, replica.checkpoint().index)
-        .map_err(|error| Fatal::new(Cause::Failed, format!("cannot read the snapshot: {error}")))?;
-    let installed = Box::pin(replica.install(target, Rules::newest())).await;
+    let target = target(snapshot, replica.checkpoint().index).map_err(|error| {
+        Fatal::new(Cause::Failed, message!["cannot read the snapshot: ", error])
+    })?;
+    let installed = replica.install(target, Rules::newest()).await;
     installed.map_err(|error| Fatal::new(error.halt().cause, error))
 }
 

@@ -18,10 +18,17 @@ use crate::pipeline::resolve::{
     AuthChange, AuthState, Change, Login, Password, PrimaryState, Role, User,
 };
 use crate::standby::{Auth as _, EtcdStandby, read_users};
+use crate::text::{Message, ToMessage as _, message};
 
-pub const NOT_ROOT: &str = "users, roles and passwords are not replicated, and this stream does \
-                            not enable auth on the standby; hint: grant role root to \
-                            --primary-user";
+#[must_use]
+pub fn not_root_warning() -> Message {
+    message![
+        "users, roles and passwords are not replicated, and this stream does not enable auth on \
+         the standby",
+        hint = "grant role root to --primary-user"
+    ]
+}
+
 pub const NOT_SHARED: &str = "not replicated by a stream with --shared";
 /// Matches no hash, so the standby's status lists the user as unable to log in.
 const UNKNOWN_PASSWORD: Password = Password::Digest([0xff; 16]);
@@ -33,11 +40,11 @@ pub struct UserPoller {
     /// When the last snapshot was attempted, and the pause that must follow.
     tried: Option<(Instant, Duration)>,
     /// Why the last snapshot failed.
-    pub(super) failed: Option<String>,
+    pub(super) failed: Option<Message>,
     /// The last poll has missed no change, not even of a password.
     pub(super) is_complete: bool,
     /// Why passwords may be outdated.
-    pub warning: Option<String>,
+    pub warning: Option<Message>,
     /// The minimum pause until the next poll: one second for each raft entry that the last poll
     /// cost.
     pub(super) pause: Duration,
@@ -126,12 +133,13 @@ impl UserPoller {
             }
         }
         self.is_complete = false;
-        let waits = has_changed.then_some("password hashes are replicated with the next snapshot");
+        let delay =
+            has_changed.then(|| message!["password hashes are replicated with the next snapshot"]);
         self.warning = self
             .failed
-            .as_deref()
-            .or(waits)
-            .map(|why| format!("passwords may be outdated: {why}"));
+            .clone()
+            .or(delay)
+            .map(|why| message!["passwords may be outdated: ", why]);
         Ok(listed)
     }
 
@@ -148,20 +156,25 @@ impl UserPoller {
         })
     }
 
-    async fn snapshot(&mut self, member: &Cluster, bytes_max: u64) -> Result<AuthState, String> {
-        let status = member.status().await.map_err(|error| error.to_string())?;
-        let unwritable = |error| format!("cannot write to {}: {error}", self.temp_dir.display());
+    async fn snapshot(&mut self, member: &Cluster, bytes_max: u64) -> Result<AuthState, Message> {
+        let status = member.status().await.map_err(|error| error.to_message())?;
+        let unwritable = |error: std::io::Error| {
+            message![
+                format!("cannot write to {}: ", self.temp_dir.display()),
+                error
+            ]
+        };
         let file = tempfile::tempfile_in(&self.temp_dir).map_err(unwritable)?;
         check_space(&file, status.db_size().unsigned_abs()).map_err(unwritable)?;
         let saved = member
             .download(file.try_clone().map_err(unwritable)?, bytes_max)
             .await;
-        let bytes = saved.map_err(|why| format!("cannot save a snapshot: {why}"))?;
+        let bytes = saved.map_err(|why| message!["cannot save a snapshot: ", why])?;
         // One second per megabyte.
         let pause = Duration::from_micros(bytes).min(60 * MINUTE);
         self.tried = Some((Instant::now(), pause));
         self.failed = None;
-        users_of(&file).await.map_err(|error| error.to_string())
+        users_of(&file).await.map_err(|error| error.to_message())
     }
 }
 

@@ -17,6 +17,7 @@ use crate::etcd::pager::Landmarks;
 use crate::exit::{Cause, Fatal};
 use crate::pipeline::scope::Scope;
 use crate::standby::shared::{Copies, Detail, KeyAndCopy, Ownership};
+use crate::text::message;
 use crate::zookeeper::codec::{NodePart, ReadOutcome};
 use crate::zookeeper::path;
 use crate::zookeeper::{Disconnect, Ensemble, ZooKeeperSession};
@@ -75,7 +76,7 @@ impl From<Disconnect> for Fatal {
     fn from(reason: Disconnect) -> Self {
         Self::new(
             Cause::CannotTell,
-            format!("cannot read ZooKeeper: {reason}"),
+            message!["cannot read ZooKeeper: ", reason],
         )
     }
 }

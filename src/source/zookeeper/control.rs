@@ -20,6 +20,7 @@ use crate::pipeline::reserved;
 use crate::pipeline::scope::{Mode, Scope};
 use crate::standby::lock_lease_id;
 use crate::standby::shared::stream_names;
+use crate::text::{Message, message};
 
 const TTL_SECONDS: i64 = 3;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -45,7 +46,7 @@ pub async fn scope_of(standby: &Cluster, stream: &str) -> Result<Option<Scope>, 
             Some(Ok(found)) if name == stream => {
                 return Scope::new(found.scope)
                     .map(Some)
-                    .map_err(|error| Fatal::new(Cause::ForeignCheckpoint, error.to_string()));
+                    .map_err(|error| Fatal::new(Cause::ForeignCheckpoint, error));
             }
             Some(Ok(_)) => others.push(name),
             Some(Err(error)) if name == stream => {
@@ -57,10 +58,10 @@ pub async fn scope_of(standby: &Cluster, stream: &str) -> Result<Option<Scope>, 
     if others.is_empty() {
         return Ok(None);
     }
-    let message = format!(
-        "the standby has no ZooKeeper stream {stream:?}; hint: pass --stream {}",
-        others.join(" or ")
-    );
+    let message = message![
+        "the standby has no ZooKeeper stream {stream:?}",
+        hint = format!("pass --stream {}", others.join(" or "))
+    ];
     Err(Fatal::new(Cause::Failed, message))
 }
 
@@ -86,13 +87,13 @@ impl Request {
         standby: &Cluster,
         stream: &str,
         stop: &CancellationToken,
-    ) -> Result<String, Fatal> {
+    ) -> Result<Message, Fatal> {
         let lock = standby.describe_leases(&[lock_lease_id(stream)]).await?;
         if lock.iter().all(Option::is_none) {
-            let message = format!(
-                "no instance is running for stream {stream:?}; hint: start etcd-syncer for this \
-                 stream first"
-            );
+            let message = message![
+                "no instance is running for stream {stream:?}",
+                hint = "start etcd-syncer for this stream first"
+            ];
             return Err(Fatal::new(Cause::Failed, message));
         }
         let (key, lease) = (self.key(stream), LeaseId(fastrand::i64(1..)));
@@ -118,10 +119,12 @@ impl Request {
             answer = standby.read(&key).await?.filter(|it| !it.value.is_empty());
         }
         standby.revoke(&[lease]).await?;
-        let silent = "the active instance did not respond, so the request was withdrawn; hint: \
-                      check `etcd-syncer status`";
+        let silent = message![
+            "the active instance did not respond, so the request was withdrawn",
+            hint = "check `etcd-syncer status`"
+        ];
         let answer = answer.ok_or_else(|| Fatal::new(Cause::Failed, silent))?;
-        Ok(String::from_utf8_lossy(&answer.value).into_owned())
+        Ok(Message::decode(&String::from_utf8_lossy(&answer.value)))
     }
 
     /// Returns a pending request, with the revision at which it was written.

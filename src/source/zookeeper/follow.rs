@@ -22,7 +22,7 @@ use crate::pipeline::resolve::Change;
 use crate::replica::{self, Replica, key_diff};
 use crate::standby::EtcdStandby;
 use crate::standby::shared::{Adoption, Copies, KeySample};
-use crate::text::Message;
+use crate::text::{Message, ToMessage as _, message};
 use crate::zookeeper::{Disconnect, ZooKeeperSession};
 
 /// The longest wait for an event: holds expire, and deleted keys are restored, without any event.
@@ -51,7 +51,7 @@ pub(super) async fn follow(
     replica: &mut Replica<EtcdStandby>,
     show: &(dyn Fn(&ZooKeeperView) + Sync),
 ) -> Result<Infallible, replica::CommitError> {
-    Box::pin(recover(replica)).await?;
+    recover(replica).await?;
     let (scope, mut mark) = (Arc::clone(&replica.options().scope), stored_mark(replica));
     if mark.began_at == 0 {
         mark.began_at = replica.standby_revision();
@@ -81,17 +81,19 @@ pub(super) async fn follow(
         Some(Message::plain("connecting to ZooKeeper").with_id("zookeeper-connecting"));
     follower.publish();
     loop {
-        let mut session = Box::pin(follower.connect()).await?;
-        match Box::pin(follower.run(&mut session)).await {
+        let mut session = follower.connect().await?;
+        match follower.run(&mut session).await {
             Ok(()) => {}
             Err(Interruption::Standby(error)) => return Err(error),
             Err(Interruption::ZooKeeper(reason)) => {
                 follower.failed(
                     "zookeeper-disconnected",
-                    format!(
-                        "lost the connection to ZooKeeper at {}: {reason}",
-                        session.server
-                    ),
+                    message![
+                        "lost the connection to ZooKeeper at ",
+                        session.server,
+                        ": ",
+                        reason
+                    ],
                 );
             }
         }
@@ -152,8 +154,8 @@ impl Follower<'_> {
         }
     }
 
-    fn failed(&mut self, id: &'static str, reason: String) {
-        let reason = Message::plain(reason).with_id(id);
+    fn failed(&mut self, id: &'static str, reason: Message) {
+        let reason = reason.with_id(id);
         if self.view.error.as_ref() != Some(&reason) {
             tracing::warn!("{reason}");
         }
@@ -188,7 +190,7 @@ impl Follower<'_> {
                 round = Instant::now();
                 self.mirror.begin_round(session.take_events());
             }
-            Box::pin(self.step(session)).await?;
+            self.step(session).await?;
             self.view.synced = Some(synced);
             if self.mirror.is_compared() && self.mirror.is_round_over() {
                 self.view.handled = Some(round);
@@ -240,7 +242,7 @@ impl Follower<'_> {
         });
         let mut skipped = Vec::new();
         for (key, failure) in write(self.replica, change, self.mirror.mark()).await? {
-            self.view.refusal = failure.to_string();
+            self.view.refusal = failure.to_message();
             skipped.push(key);
         }
         self.mirror.record_oversized(skipped, self.replica.state());
@@ -254,13 +256,15 @@ impl Follower<'_> {
     /// Periodic work on the standby that no event triggers: auditing keys, checking the fence, and
     /// serving operator requests.
     async fn maintain_standby(&mut self) -> Result<(), replica::CommitError> {
-        Box::pin(self.replica.audit_step(None, &CancellationToken::new())).await?;
+        self.replica
+            .audit_step(None, &CancellationToken::new())
+            .await?;
         self.mirror.rewrite(self.replica.take_damaged());
         if !is_due(&mut self.fenced, SYNC_EVERY) {
             return Ok(());
         }
         self.replica.check_fence().await?;
-        if let Err(failure) = Box::pin(self.serve_request()).await? {
+        if let Err(failure) = self.serve_request().await? {
             tracing::warn!(error = %failure, "cannot process operator requests, retrying");
         }
         Ok(())
@@ -367,7 +371,7 @@ fn log_status_changes(previous: &ZooKeeperView, view: &ZooKeeperView) {
     if view.too_large.count > previous.too_large.count {
         tracing::error!(
             keys = %view.too_large,
-            reason = view.refusal,
+            reason = &*view.refusal,
             "some ZooKeeper nodes are too large to replicate"
         );
     }

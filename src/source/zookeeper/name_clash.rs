@@ -5,6 +5,7 @@ use crate::exit::{Cause, Fatal};
 use crate::ledger::checkpoint::Checkpoint;
 use crate::pipeline::reserved;
 use crate::pipeline::scope::Mode;
+use crate::text::message;
 
 /// Two such streams, typically with the default name, would wait for each other's lock like
 /// instances of one stream. Returns `None` if the standby does not respond: the claim rejects the
@@ -27,9 +28,9 @@ pub async fn name_clash(config: &Config) -> Option<Fatal> {
         [false, true] => "an etcd primary",
         _ => return None,
     };
-    let message = format!(
-        "stream {stream:?} already replicates from {source}; hint: choose another name with \
-             --stream"
-    );
+    let message = message![
+        "stream {stream:?} already replicates from {source}",
+        hint = "choose another name with --stream"
+    ];
     Some(Fatal::new(Cause::ForeignCheckpoint, message))
 }

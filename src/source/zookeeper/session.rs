@@ -18,6 +18,7 @@ use crate::source::{Context, Primary, Session, Source, Stop};
 use crate::standby::EtcdStandby;
 use crate::standby::shared::KeySample;
 use crate::status::SourceView;
+use crate::text::message;
 use crate::zookeeper::CLUSTER;
 
 pub(in crate::source) struct ZooKeeperSource {
@@ -74,7 +75,7 @@ impl Session for ReplicationSession<'_> {
         cx.control.report(Event::Streams);
         let Err(error) = tokio::select! {
             () = cx.stop.cancelled() => return Stop::Cancelled,
-            failed = Box::pin(follow(self.settings, replica, &publish)) => failed,
+            failed = follow(self.settings, replica, &publish) => failed,
             never = logging, if !was_copied => match never {},
         };
         Stop::Halt(Halt::new(error.cause(), &error))
@@ -86,10 +87,16 @@ async fn log_leftovers(cx: &Context, standby: &Cluster, copied: &CancellationTok
     copied.cancelled().await;
     let options = &cx.config.replica;
     let remarks = [
-        "leftover keys that have no ZooKeeper node are kept until you delete them; hint: list \
-         them with `etcd-syncer check`, using the same servers, endpoints and stream",
-        "keys whose value differs from their ZooKeeper node were not adopted; hint: adopt them \
-         with `etcd-syncer check --repair --take`, using the same servers, endpoints and stream",
+        message![
+            "leftover keys that have no ZooKeeper node are kept until you delete them",
+            hint =
+                "list them with `etcd-syncer check`, using the same servers, endpoints and stream"
+        ],
+        message![
+            "keys whose value differs from their ZooKeeper node were not adopted",
+            hint = "adopt them with `etcd-syncer check --repair --take`, using the same servers, \
+                    endpoints and stream"
+        ],
     ];
     match check::leftovers(standby, &options.stream, &options.scope).await {
         Ok(lists) => {
@@ -102,10 +109,11 @@ async fn log_leftovers(cx: &Context, standby: &Cluster, copied: &CancellationTok
             }
         }
         Err(error) => {
-            tracing::warn!(
-                %error,
-                "cannot list leftover keys; hint: list them with `etcd-syncer check`"
-            );
+            let message = message![
+                "cannot list leftover keys",
+                hint = "list them with `etcd-syncer check`"
+            ];
+            tracing::warn!(%error, "{message}");
         }
     }
     std::future::pending().await

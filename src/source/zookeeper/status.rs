@@ -34,7 +34,7 @@ pub struct ZooKeeperView {
     pub unreadable: KeySample,
     pub too_large: KeySample,
     /// etcd's error for the last oversized node, with the flag to raise.
-    pub refusal: String,
+    pub refusal: Message,
     pub has_applications: bool,
     pub reads: u64,
     pub failures: u64,
@@ -62,7 +62,8 @@ impl ToMessage for HeldDeletions {
         message![
             "holding back the deletion of {keys}",
             left.unwrap_or_default(),
-            ": {reason}; hint: if the deletions are intended, run ",
+            ": {reason}",
+            hint = "if the deletions are intended, run ",
             Command::syncer("allow-deletions")
         ]
         .with_id(self.id)
@@ -88,41 +89,36 @@ impl ZooKeeperView {
         if let Some(held) = &self.held {
             return Some(held.to_message());
         }
-        let (id, why) = if !self.is_compared {
-            let why = format!(
-                "comparing the ZooKeeper tree with the standby, {} nodes so far",
-                self.nodes.nodes
-            );
-            ("zookeeper-comparing", why)
+        let why = if !self.is_compared {
+            let nodes = self.nodes.nodes;
+            message!["comparing the ZooKeeper tree with the standby, {nodes} nodes so far"]
+                .with_id("zookeeper-comparing")
         } else if self.unreadable.count > 0 {
-            let why = format!(
-                "ZooKeeper denies reading the nodes of {}; hint: set --zookeeper-user and \
-                 --zookeeper-password-file to a user with read permission (ZooKeeper does not \
-                 report a wrong \
-                 password)",
-                self.unreadable
-            );
-            ("zookeeper-nodes-unreadable", why)
+            message![
+                format!("ZooKeeper denies reading the nodes of {}", self.unreadable),
+                hint = "set --zookeeper-user and --zookeeper-password-file to a user with read \
+                        permission (ZooKeeper does not report a wrong password)"
+            ]
+            .with_id("zookeeper-nodes-unreadable")
         } else if self.too_large.count > 0 {
-            let why = format!("cannot write {}: {}", self.too_large, self.refusal);
-            ("zookeeper-nodes-too-large", why)
+            message![format!("cannot write {}: ", self.too_large), self.refusal]
+                .with_id("zookeeper-nodes-too-large")
         } else if self.nodes.nodes == 0 {
-            let why = format!(
-                "ZooKeeper at {} has no node for any prefix; hint: check --zookeeper-prefix and \
-                 the chroot",
-                self.server
-            );
-            ("zookeeper-no-nodes", why)
+            message![
+                format!("ZooKeeper at {} has no node for any prefix", self.server),
+                hint = "check --zookeeper-prefix and the chroot"
+            ]
+            .with_id("zookeeper-no-nodes")
         } else if self.missing > 0 && self.backlog == 0 {
             let keys = pluralize(self.missing, "key");
-            let why = format!(
+            message![
                 "many nodes are disappearing, so the deletion of {keys} is delayed for a few \
-                seconds"
-            );
-            ("deletions-delayed", why)
+                 seconds"
+            ]
+            .with_id("deletions-delayed")
         } else {
             return None;
         };
-        Some(Message::plain(why).with_id(id))
+        Some(why)
     }
 }

@@ -3,6 +3,7 @@
 use super::status::ZooKeeperView;
 use crate::etcd::plural::pluralize;
 use crate::status::{SourceRow, SourceView};
+use crate::text::message;
 use crate::zookeeper::Watches;
 
 fn rows(view: &ZooKeeperView) -> Vec<SourceRow> {
@@ -36,9 +37,11 @@ fn rows(view: &ZooKeeperView) -> Vec<SourceRow> {
         rows.push(SourceRow::new("prefix", text, true));
     }
     if view.has_applications {
-        let text = "Dubbo consumers on etcd cannot read the instances below /services; hint: \
-            configure providers to also register by interface";
-        rows.push(SourceRow::new("dubbo", text.to_owned(), true));
+        let text = message![
+            "Dubbo consumers on etcd cannot read the instances below /services",
+            hint = "configure providers to also register by interface"
+        ];
+        rows.push(SourceRow::new("dubbo", text, true));
     }
     rows
 }

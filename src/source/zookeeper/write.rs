@@ -88,7 +88,7 @@ pub(super) async fn write(
         };
         let origin = UpdateOrigin::Entry(Term(0), Fingerprint::of(&[]));
         let update = update(replica, origin, part.clone());
-        match Box::pin(replica.apply_with_source(update, source)).await {
+        match replica.apply_with_source(update, source).await {
             Err(replica::CommitError::TooLarge(failure)) => {
                 match (part.split_off(), part.puts.keys().next()) {
                     (Some(second), _) => parts.extend([second, part]),

@@ -21,6 +21,7 @@ use crate::etcd::wal::{
 };
 use crate::pipeline::CommittedEntry;
 use crate::service_files;
+use crate::text::{Message, ToMessage, message};
 
 #[derive(Debug)]
 pub(super) struct CaptureFiles<'a> {
@@ -45,32 +46,57 @@ struct OpenSegment {
 const FILE_BYTES: u64 = 64_000_000;
 
 #[derive(Debug, thiserror::Error)]
+#[error("{}", self.to_message())]
 pub(super) enum CaptureError {
     #[error(transparent)]
     Io(#[from] io::Error),
     #[error(transparent)]
     Wal(#[from] wal::WalError),
-    #[error(
-        "another process is writing to the directory; hint: set --capture to another directory"
-    )]
     Locked,
-    #[error(
-        "the directory contains the log of member {} of cluster {}, but this learner is member \
-         {} of cluster {}; hint: set --capture to another directory",
-        found.member, found.cluster, us.member, us.cluster
-    )]
-    OtherMember { found: Metadata, us: Metadata },
-    #[error("{0} is damaged; hint: set --capture to another directory")]
+    OtherMember {
+        found: Metadata,
+        us: Metadata,
+    },
     Damaged(SegmentName),
-    #[error(
-        "the captured log has term {theirs} at index {index}, but the stream has term {ours}: \
-         the primary was restored or rebuilt; hint: set --capture to another directory"
-    )]
     History {
         index: RaftIndex,
         theirs: Term,
         ours: Term,
     },
+}
+
+impl ToMessage for CaptureError {
+    fn to_message(&self) -> Message {
+        match self {
+            Self::Io(error) => error.to_message(),
+            Self::Wal(error) => error.to_message(),
+            Self::Locked => message![
+                "another process is writing to the directory",
+                hint = "set --capture to another directory"
+            ],
+            Self::OtherMember { found, us } => message![
+                format!(
+                    "the directory contains the log of member {} of cluster {}, but this learner \
+                     is member {} of cluster {}",
+                    found.member, found.cluster, us.member, us.cluster
+                ),
+                hint = "set --capture to another directory"
+            ],
+            Self::Damaged(name) => message![
+                "{name} is damaged",
+                hint = "set --capture to another directory"
+            ],
+            Self::History {
+                index,
+                theirs,
+                ours,
+            } => message![
+                "the captured log has term {theirs} at index {index}, but the stream has term \
+                 {ours}: the primary was restored or rebuilt",
+                hint = "set --capture to another directory"
+            ],
+        }
+    }
 }
 
 impl<'a> CaptureFiles<'a> {

@@ -52,33 +52,34 @@ impl ToMessage for LearnerError {
                 believed,
                 last,
             } => message![
-                "leader {leader} expects this learner to have index {believed}, but its last \
-                 index is {last}: the standby was emptied or restored from a backup, or the \
-                 learner was used without this standby or for another --stream; hint: remove this \
-                 member from the primary, add it again with ",
+                "leader {leader} expects this learner to have index {believed}, but its last index \
+                 is {last}: the standby was emptied or restored from a backup, or the learner was \
+                 used without this standby or for another --stream",
+                hint = "remove this member from the primary, add it again with ",
                 Command::add_learner(),
                 ", and restart etcd-syncer"
             ]
             .with_id("acked-entries-lost"),
             Self::RanWithoutStandby { believed, last } => message![
                 "this learner has fed the archive up to index {believed} without a standby, and a \
-                 leader never resends those entries, but the standby is at index {last}; hint: run \
-                 `etcd-syncer attach` with this instance's options to replace the learner, and \
-                 restart etcd-syncer"
+                 leader never resends those entries, but the standby is at index {last}",
+                hint = "run `etcd-syncer attach` with this instance's options to replace the \
+                        learner, and restart etcd-syncer"
             ]
             .with_id("acked-entries-lost"),
             Self::NewHistory(evidence) => message![
-                "the primary was restored from a backup or rebuilt, or a copy of it is \
-                 connecting to this learner: {evidence}; the standby is left unchanged because \
-                 it may have the only copy of the lost writes; hint: run ",
+                "the primary was restored from a backup or rebuilt, or a copy of it is connecting \
+                 to this learner: {evidence}; the standby is left unchanged because it may have \
+                 the only copy of the lost writes",
+                hint = "run ",
                 Command::syncer("resync"),
                 " to overwrite the standby with the primary's new history"
             ]
             .with_id(evidence.id()),
             Self::SnapshotWithoutLearner { leader, index } => message![
                 "leader {leader} sent a snapshot at index {index} whose member list does not \
-                 include this learner; hint: remove the learner from the primary, add it again \
-                 with ",
+                 include this learner",
+                hint = "remove the learner from the primary, add it again with ",
                 Command::add_learner(),
                 ", and restart etcd-syncer"
             ],

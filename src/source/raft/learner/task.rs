@@ -92,10 +92,7 @@ pub enum LearnerEnd {
     Removed(String),
     #[error(transparent)]
     Raft(#[from] LearnerError),
-    #[error(
-        "member {from} sent data that this version of etcd-syncer does not support: {what}; \
-         hint: upgrade etcd-syncer"
-    )]
+    #[error("{}", self.to_message())]
     Unknown { from: MemberId, what: String },
     /// The learner's channels were closed.
     #[error("the rest of etcd-syncer has stopped")]
@@ -106,13 +103,18 @@ impl ToMessage for LearnerEnd {
     fn to_message(&self) -> crate::text::Message {
         match self {
             Self::Removed(why) => message![
-                "this member was removed from the primary ({why}); hint: add it again with ",
+                "this member was removed from the primary ({why})",
+                hint = "add it again with ",
                 Command::add_learner(),
                 ", then restart etcd-syncer"
             ]
             .with_id("learner-removed"),
             Self::Raft(error) => error.to_message(),
-            Self::Stopped | Self::Unknown { .. } | Self::ChannelsClosed => self.to_string().into(),
+            Self::Unknown { from, what } => message![
+                "member {from} sent data that this version of etcd-syncer does not support: {what}",
+                hint = "upgrade etcd-syncer"
+            ],
+            Self::Stopped | Self::ChannelsClosed => self.to_string().into(),
         }
     }
 }
