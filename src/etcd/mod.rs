@@ -12,6 +12,7 @@ pub mod grpc_channel;
 mod grpc_codec;
 pub mod ids;
 pub mod lock_key;
+pub mod log_position;
 pub mod member;
 pub mod membership;
 pub mod pager;

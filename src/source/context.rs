@@ -11,33 +11,50 @@ use crate::config::{ClusterConfig, Config};
 use crate::status::{Board, Phase};
 use crate::text::Message;
 
-/// Available for the whole life of the process.
+/// A source is opened with the context of the process. Each session gets a context with its own
+/// `stop`.
 #[derive(Clone)]
-pub struct Environment {
-    pub config: Arc<Config>,
-    pub control: Arc<Control>,
-    /// Cancelled when the process must exit.
-    pub shutdown: CancellationToken,
-}
-
-/// Available while the instance holds the lock.
 pub struct Context {
     pub config: Arc<Config>,
     pub control: Arc<Control>,
-    /// Cancelled on shutdown, after a promotion, and when the lock is lost or yielded.
+    /// Is cancelled on shutdown. A session's token is also cancelled after a promotion, and when
+    /// the lock is lost or yielded.
     pub stop: CancellationToken,
 }
 
 impl Context {
     #[must_use]
+    pub fn new(config: Config, control: Arc<Control>, stop: CancellationToken) -> Self {
+        Self {
+            config: Arc::new(config),
+            control,
+            stop,
+        }
+    }
+
+    #[must_use]
+    pub fn with_stop(&self, stop: CancellationToken) -> Self {
+        Self {
+            stop,
+            ..self.clone()
+        }
+    }
+
+    #[must_use]
     pub fn board(&self) -> &Arc<Board> {
         self.control.board()
     }
 
+    /// The primary's client settings, if `--primary-endpoints` is set.
+    #[must_use]
+    pub fn primary_config(&self) -> Option<ClusterConfig> {
+        Some(self.control.with_discovered(self.config.primary.clone()?))
+    }
+
     /// Clients for the primary's members, if `--primary-endpoints` is set.
     #[must_use]
-    pub fn primary(&self) -> Option<MemberClients> {
-        let primary = self.control.with_discovered(self.config.primary.clone()?);
+    pub fn primary_members(&self) -> Option<MemberClients> {
+        let primary = self.primary_config()?;
         Some(MemberClients::new(primary.endpoints, &primary.session))
     }
 
@@ -60,27 +77,5 @@ impl Context {
             done = work => Some(done),
             () = self.stop.cancelled() => None,
         }
-    }
-}
-
-impl Environment {
-    #[must_use]
-    pub fn board(&self) -> &Arc<Board> {
-        self.control.board()
-    }
-
-    #[must_use]
-    pub fn new(config: Config, control: Arc<Control>, shutdown: CancellationToken) -> Self {
-        Self {
-            config: Arc::new(config),
-            control,
-            shutdown,
-        }
-    }
-
-    /// The primary's client settings, if `--primary-endpoints` is set.
-    #[must_use]
-    pub fn primary(&self) -> Option<ClusterConfig> {
-        Some(self.control.with_discovered(self.config.primary.clone()?))
     }
 }

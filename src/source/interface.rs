@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 
-use super::context::{Context, Environment};
+use super::context::Context;
 use crate::etcd::ids::{ClusterId, MemberId};
 use crate::exit::{Cause, Fatal, Halt};
 use crate::ledger::checkpoint::Checkpoint;
@@ -25,15 +25,15 @@ use crate::standby::EtcdStandby;
 pub trait OpenSource: Send + Sync {
     /// Opens a source for one attempt to acquire the lock and replicate. `is_first` is true for the
     /// first attempt of this process.
-    async fn open(&self, env: &Environment, is_first: bool) -> Result<Arc<dyn Source>, Fatal>;
+    async fn open(&self, context: &Context, is_first: bool) -> Result<Arc<dyn Source>, Fatal>;
 }
 
 /// A source, from before the lock is acquired until after it is released. Only the raft source
 /// overrides the provided methods, because its peer port opens and closes with the lock.
 #[async_trait]
 pub trait Source: Send + Sync {
-    /// Connects to the primary, and retries until it responds or `cx.stop` is cancelled.
-    async fn connect<'a>(&'a self, cx: &'a Context) -> Result<Box<dyn Session + 'a>, Stop>;
+    /// Connects to the primary, and retries until it responds or `context.stop` is cancelled.
+    async fn connect<'a>(&'a self, context: &'a Context) -> Result<Box<dyn Session + 'a>, Stop>;
 
     fn identity(&self) -> Identity {
         Identity::Client
@@ -105,7 +105,7 @@ pub struct Primary {
 /// Why a source stopped replicating.
 #[derive(Debug)]
 pub enum Stop {
-    /// `cx.stop` was cancelled.
+    /// `context.stop` was cancelled.
     Cancelled,
     /// Replication can resume in a new session.
     Reconnect,

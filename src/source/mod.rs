@@ -22,7 +22,8 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 
-pub use context::{Context, Environment};
+pub use context::Context;
+pub use context::Context as Environment;
 pub use control::Control;
 pub use interface::{Identity, NewHistory, OpenSource, Outcome, Primary, Session, Source, Stop};
 pub use phase::Event;
@@ -36,13 +37,13 @@ pub struct Configured;
 
 #[async_trait]
 impl OpenSource for Configured {
-    async fn open(&self, env: &Environment, is_first: bool) -> Result<Arc<dyn Source>, Fatal> {
-        Ok(match &env.config.source {
+    async fn open(&self, context: &Context, is_first: bool) -> Result<Arc<dyn Source>, Fatal> {
+        Ok(match &context.config.source {
             SourceConfig::Raft(peers) => {
-                Arc::new(raft::RaftSource::bind(env, peers, is_first).await?)
+                Arc::new(raft::RaftSource::bind(context, peers, is_first).await?)
             }
             SourceConfig::Watch(primary, it) => {
-                Arc::new(watch::WatchSource::new(env, primary, *it))
+                Arc::new(watch::WatchSource::new(context, primary, *it))
             }
             SourceConfig::ZooKeeper(it) => Arc::new(zookeeper::ZooKeeperSource::new(it)),
         })

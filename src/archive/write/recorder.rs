@@ -13,19 +13,12 @@ use crate::archive::object::{Timeline, are_known};
 use crate::archive::read::CONFIRMED_WITHIN;
 use crate::archive::time::Timestamp;
 use crate::etcd::fingerprint::Fingerprint;
-use crate::etcd::ids::{MemberId, RaftIndex, Term};
+use crate::etcd::ids::MemberId;
+use crate::etcd::log_position::LogPosition;
 use crate::etcd::pb::{archivepb, raftpb};
 use crate::pipeline::{CommittedEntry, VersionRange};
 
-/// The last recorded entry, and the primary's members at that entry.
-#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub struct LogEnd {
-    pub index: RaftIndex,
-    pub term: Term,
-    pub fingerprint: Option<u64>,
-    pub voters: Vec<MemberId>,
-    pub learners: Vec<MemberId>,
-}
+pub type LogEnd = LogPosition;
 
 /// Where a log comes from.
 pub struct LogSource {
@@ -39,7 +32,8 @@ pub struct LogSource {
 pub struct Recorder {
     archiver: Arc<Archiver>,
     timeline: Timeline,
-    pub end: LogEnd,
+    /// The last recorded entry.
+    pub end: LogPosition,
     /// The etcd versions that may have applied the next entry.
     pub versions: VersionRange,
     progress: watch::Sender<Progress>,
@@ -50,7 +44,7 @@ impl Recorder {
     pub fn new(
         archiver: Arc<Archiver>,
         source: LogSource,
-        end: LogEnd,
+        end: LogPosition,
         versions: VersionRange,
     ) -> Self {
         let progress = watch::Sender::default();
@@ -106,9 +100,9 @@ impl Recorder {
         let record = archivepb::Record {
             time: self.archiver.arrival_time().0,
             after: end.index.0,
-            after_fingerprint: end.fingerprint,
+            after_fingerprint: end.fingerprint.map(|fingerprint| fingerprint.0),
             entries: entries.collect(),
-            voters: end.voters.len() as u64,
+            voters: end.members.voters.len() as u64,
             complete_at: complete_at.0,
             is_backlog: self.progress.borrow().confirmed_at.is_none() && !run.is_empty(),
             ..archivepb::Record::default()
@@ -122,10 +116,9 @@ impl Recorder {
             return;
         };
         (end.index, end.term) = (entry.index, entry.term);
-        end.fingerprint = Some(Fingerprint::of(&entry.data).0);
+        end.fingerprint = Some(Fingerprint::of(&entry.data));
         if let Some(members) = members {
-            let ids = |ids: &[u64]| ids.iter().copied().map(MemberId).collect();
-            (end.voters, end.learners) = (ids(&members.voters), ids(&members.learners));
+            end.members = members.into();
         }
     }
 }

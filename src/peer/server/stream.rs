@@ -61,10 +61,10 @@ impl Body for ServedStream {
 
     fn poll_frame(
         self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
+        context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
         let this = self.get_mut();
-        match this.queue.poll_recv(cx) {
+        match this.queue.poll_recv(context) {
             Poll::Ready(Some(bytes)) if this.kind == StreamKind::Message => {
                 return Poll::Ready(Some(Ok(Frame::data(bytes))));
             }
@@ -72,10 +72,10 @@ impl Body for ServedStream {
             Poll::Pending => {}
         }
         // Flush the queue before ending; `Pending` does not imply that it is empty.
-        if this.queue.is_empty() && this.ended.as_mut().poll(cx).is_ready() {
+        if this.queue.is_empty() && this.ended.as_mut().poll(context).is_ready() {
             return Poll::Ready(None);
         }
-        if this.heartbeat.poll_tick(cx).is_ready() {
+        if this.heartbeat.poll_tick(context).is_ready() {
             let bytes = this.kind.link_heartbeat();
             return Poll::Ready(Some(Ok(Frame::data(bytes))));
         }

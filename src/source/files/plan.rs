@@ -5,7 +5,8 @@ use std::path::{Path, PathBuf};
 
 use super::ReplayOptions;
 use super::input::{ReplayFiles, unreadable};
-use crate::etcd::ids::{MemberId, RaftIndex};
+use crate::etcd::ids::RaftIndex;
+use crate::etcd::log_position::MemberIds;
 use crate::exit::{Cause, Fatal};
 use crate::ledger::checkpoint::{Checkpoint, Phase};
 use crate::replica::install::SnapshotFile;
@@ -256,7 +257,7 @@ impl ReplayFiles {
             dir,
         } = database;
         let index = contents.raft.index;
-        let (voters, learners) = self.members_at(database, index)?;
+        let MemberIds { voters, learners } = self.members_at(database, index)?;
         // The file may have been deleted or locked meanwhile.
         DbFile::open(path).map_err(RecoveryError::from)?;
         let mut dirs = dir.iter().copied().chain(self.dirs());
@@ -282,21 +283,16 @@ impl ReplayFiles {
     }
 
     /// Returns the voters and learners at a database's index.
-    fn members_at(
-        &self,
-        database: &Installable<'_>,
-        index: RaftIndex,
-    ) -> Result<(Vec<MemberId>, Vec<MemberId>), Fatal> {
+    fn members_at(&self, database: &Installable<'_>, index: RaftIndex) -> Result<MemberIds, Fatal> {
         for dir in database.dir.into_iter().chain(self.dirs()) {
             if dir.commit() < index {
                 continue;
             }
             if let Some(membership) = dir.membership_at(index)? {
-                let state = membership.conf_state();
-                let ids = |ids: &[u64]| ids.iter().copied().map(MemberId).collect();
-                return Ok((ids(state.get_voters()), ids(state.get_learners())));
+                return Ok(MemberIds::from(&membership.conf_state()));
             }
         }
-        Ok(database.contents.conf_state())
+        let (voters, learners) = database.contents.conf_state();
+        Ok(MemberIds { voters, learners })
     }
 }

@@ -3,19 +3,17 @@
 
 use std::time::Duration;
 
-use raft::eraftpb::ConfState;
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use super::archive_position::Position;
 use super::archive_tap::ArchiveTap;
-use super::learner::{Delivery, LearnerEnd, LearnerError, LogStart};
+use super::learner::{Delivery, LearnerEnd, LearnerError};
 use super::shared_state::{ActiveLearner, LearnerChannels};
 use crate::archive::Timeline;
-use crate::archive::write::{Archiver, LogEnd};
+use crate::archive::write::Archiver;
 use crate::client::Role;
-use crate::etcd::fingerprint::Fingerprint;
 use crate::etcd::ids::{ClusterId, MemberId};
 use crate::etcd::version::Version;
 use crate::exit::{Cause, Fatal};
@@ -40,16 +38,21 @@ impl ActiveLearner<'_> {
         (cluster, member): (ClusterId, MemberId),
         inbox: mpsc::Receiver<Inbound>,
     ) -> Result<Stop, Stop> {
-        let archiver = self.cx.control.archiver.get().ok_or_else(not_configured)?;
+        let archiver = self
+            .context
+            .control
+            .archiver
+            .get()
+            .ok_or_else(not_configured)?;
         let finding = self
-            .cx
+            .context
             .unless_stopped(Box::pin(self.find_position(archiver, member)));
         let position = finding.await.ok_or(Stop::Cancelled)??;
-        let start = (position.end.index, Some(log_start(&position.end)));
-        let (learner, mut channels) = self.new_learner(member, start, inbox)?;
+        let start = Some(position.end.clone());
+        let (learner, mut channels) = self.new_learner(member, position.end.index, start, inbox)?;
         let stop_learner = CancellationToken::new();
         let learner = tokio::spawn(learner.run(stop_learner.clone()));
-        self.cx.control.report(Event::Streams);
+        self.context.control.report(Event::Streams);
         let spooling = Box::pin(self.spool_deliveries(archiver, cluster, position, &mut channels));
         let spooled = tokio::select! {
             done = spooling => done,
@@ -87,13 +90,18 @@ impl ActiveLearner<'_> {
         {
             return Ok(saved);
         }
-        let primary = self.cx.config.primary.as_ref().ok_or_else(not_configured)?;
+        let primary = self
+            .context
+            .config
+            .primary
+            .as_ref()
+            .ok_or_else(not_configured)?;
         loop {
             let asking =
                 async { Position::current(&primary.connect(Role::PRIMARY).await?, member).await };
             match asking.await {
                 Ok(position) => return position.save(&archiver.directory).await.map(|()| position),
-                Err(error) => self.cx.cannot_join(&error.message),
+                Err(error) => self.context.cannot_join(&error.message),
             }
             sleep(RETRY_AFTER).await;
         }
@@ -108,14 +116,18 @@ impl ActiveLearner<'_> {
         channels: &mut LearnerChannels,
     ) -> Result<(), Fatal> {
         let (mut tap, mut synced) = (self.tap_at(cluster, &position)?, 0);
-        while let Some(Some(first)) = self.cx.unless_stopped(channels.deliveries.recv()).await {
+        while let Some(Some(first)) = self
+            .context
+            .unless_stopped(channels.deliveries.recv())
+            .await
+        {
             let (mut next, mut snapshot) = (Some(first), None);
             while let Some(delivery) = next {
                 match delivery {
                     Delivery::Entries(entries) => tap.recorder().append(&entries),
                     // The log continues after a gap, which makes the archive take a base.
                     Delivery::Snapshot { at, installed, .. } => {
-                        position.end = log_end(&at);
+                        position.end = at;
                         (tap, snapshot) = (self.tap_at(cluster, &position)?, Some(installed));
                     }
                     Delivery::LogFromStart(_) => {
@@ -147,28 +159,7 @@ impl ActiveLearner<'_> {
         let versions = versions
             .map(VersionRange::exactly)
             .reduce(VersionRange::union);
-        self.tap((timeline, at.learner), at.end.clone(), versions)
+        self.tap(timeline, at.learner, at.end.clone(), versions)
             .ok_or_else(not_configured)
-    }
-}
-
-fn log_end(at: &LogStart) -> LogEnd {
-    let ids = |ids: &[u64]| ids.iter().copied().map(MemberId).collect();
-    LogEnd {
-        index: at.index,
-        term: at.term,
-        fingerprint: at.fingerprint.map(|it| it.0),
-        voters: ids(&at.members.voters),
-        learners: ids(&at.members.learners),
-    }
-}
-
-fn log_start(end: &LogEnd) -> LogStart {
-    let ids = |members: &[MemberId]| members.iter().map(|id| id.0).collect::<Vec<_>>();
-    LogStart {
-        index: end.index,
-        term: end.term,
-        fingerprint: end.fingerprint.map(Fingerprint),
-        members: ConfState::from((ids(&end.voters), ids(&end.learners))),
     }
 }

@@ -10,9 +10,10 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-use crate::archive::write::{LogEnd, SPOOL_DIRECTORY};
+use crate::archive::write::SPOOL_DIRECTORY;
 use crate::client::Cluster;
 use crate::etcd::ids::{MemberId, RaftIndex, Term};
+use crate::etcd::log_position::{LogPosition, MemberIds};
 use crate::exit::{Cause, Fatal};
 use crate::service_files;
 use crate::text::message;
@@ -24,7 +25,7 @@ pub(super) struct Position {
     pub(super) learner: MemberId,
     /// Random; determines the timeline.
     pub(super) history: u64,
-    pub(super) end: LogEnd,
+    pub(super) end: LogPosition,
     /// The lowest and the highest etcd version of the members, once known.
     pub(super) versions: Vec<String>,
 }
@@ -125,23 +126,14 @@ impl Position {
             ];
             return Err(Fatal::new(Cause::ClusterMismatch, text));
         }
-        let ids = |is_learner| {
-            members
-                .iter()
-                .filter(|it| it.is_learner == is_learner)
-                .map(|it| it.id)
-                .collect()
-        };
-        let (voters, learners) = (ids(false), ids(true));
         Ok(Self {
             learner,
             history: fastrand::u64(..),
-            end: LogEnd {
+            end: LogPosition {
                 index,
                 term: Term(term),
                 fingerprint: None,
-                voters,
-                learners,
+                members: MemberIds::of(&members),
             },
             versions: Vec::new(),
         })

@@ -8,9 +8,10 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::shared_state::ActiveLearner;
 use crate::archive::Timeline;
-use crate::archive::write::{Identity, LivePrimary, LogEnd, LogSource, Recorder};
+use crate::archive::write::{Identity, LivePrimary, LogSource, Recorder};
 use crate::client::Role;
 use crate::etcd::ids::{MemberId, RaftIndex};
+use crate::etcd::log_position::LogPosition;
 use crate::ledger::checkpoint::Checkpoint;
 use crate::peer::Transport;
 use crate::pipeline::VersionRange;
@@ -44,31 +45,26 @@ impl ActiveLearner<'_> {
         learner: MemberId,
     ) -> Option<ArchiveTap> {
         let timeline = Timeline::new(checkpoint.primary, learner, &checkpoint.ledger.digest_key);
-        let end = LogEnd {
-            index: checkpoint.index,
-            term: checkpoint.term,
-            fingerprint: checkpoint.fingerprint.map(|it| it.0),
-            voters: checkpoint.voters.clone(),
-            learners: checkpoint.learners.clone(),
-        };
-        self.tap((timeline, learner), end, checkpoint.etcd_versions)
+        let end = checkpoint.log_position();
+        self.tap(timeline, learner, end, checkpoint.etcd_versions)
     }
 
     /// `None` without `--archive`. The members ran the versions `before` at `end`.
     pub(super) fn tap(
         &self,
-        (timeline, learner): (Timeline, MemberId),
-        end: LogEnd,
+        timeline: Timeline,
+        learner: MemberId,
+        end: LogPosition,
         before: Option<VersionRange>,
     ) -> Option<ArchiveTap> {
         let (control, primary) = (
-            Arc::clone(&self.cx.control),
-            self.cx.config.primary.clone()?,
+            Arc::clone(&self.context.control),
+            self.context.config.primary.clone()?,
         );
         let archiver = Arc::clone(control.archiver.get()?);
         let versions = before.into_iter().chain(running(&self.transport));
         let versions = versions.reduce(VersionRange::union)?;
-        let board = Arc::clone(self.cx.board());
+        let board = Arc::clone(self.context.board());
         let connect = Box::new(move || {
             control
                 .with_discovered(primary.clone())

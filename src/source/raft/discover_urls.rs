@@ -27,9 +27,9 @@ impl ActiveLearner<'_> {
         if callers.is_empty() {
             return None;
         }
-        let standby = self.cx.config.standby.as_ref()?.open_without_retries();
+        let standby = self.context.config.standby.as_ref()?.open_without_retries();
         standby.cluster().find_reachable_endpoint().await.ok()?;
-        let key = reserved::checkpoint_key(&self.cx.config.replica.stream);
+        let key = reserved::checkpoint_key(&self.context.config.replica.stream);
         // Errors are ignored, as the next attempt follows within seconds.
         let stored = standby.cluster().read(&key).await.ok()??;
         let primary = Checkpoint::decode(&stored.value).ok()?.primary;

@@ -24,6 +24,7 @@ use tokio::time::Instant;
 use crate::client::{Cluster, Role};
 use crate::config::ClusterConfig;
 use crate::etcd::ids::{ClusterId, MemberId, RaftIndex, Term};
+use crate::etcd::log_position::MemberIds;
 use crate::etcd::member::Member;
 use crate::exit::{Cause, Fatal};
 use crate::replica::install::SnapshotFile;
@@ -236,25 +237,21 @@ impl DatabaseOrigin {
         Err(Fatal::new(Cause::Failed, message).with_id("term-unknown"))
     }
 
-    pub(crate) fn conf_state(&self, contents: &Contents) -> (Vec<MemberId>, Vec<MemberId>) {
-        self.reported_conf_state()
-            .unwrap_or_else(|| contents.conf_state())
+    pub(crate) fn member_ids(&self, contents: &Contents) -> MemberIds {
+        self.reported_member_ids().unwrap_or_else(|| {
+            let (voters, learners) = contents.conf_state();
+            MemberIds { voters, learners }
+        })
     }
 
     /// The voters and the learners, as the running member reported them.
-    fn reported_conf_state(&self) -> Option<(Vec<MemberId>, Vec<MemberId>)> {
-        let members = &self.metadata.as_ref()?.members;
-        let of_kind = |is_learner| {
-            let members = members.iter();
-            let members = members.filter(|member| member.is_learner == is_learner);
-            members.map(|member| member.id).collect()
-        };
-        Some((of_kind(false), of_kind(true)))
+    fn reported_member_ids(&self) -> Option<MemberIds> {
+        Some(MemberIds::of(&self.metadata.as_ref()?.members))
     }
 
     /// Describes the database at `path` for installation.
     fn target(&self, path: &Path, raft: &RaftPosition) -> Result<SnapshotFile, Fatal> {
-        let (voters, learners) = self.reported_conf_state().unwrap_or_default();
+        let MemberIds { voters, learners } = self.reported_member_ids().unwrap_or_default();
         Ok(SnapshotFile {
             path: path.to_owned(),
             index: raft.index,

@@ -14,14 +14,14 @@ use super::shared_state::ActiveLearner;
 use super::shared_state::{LearnerChannels, ReplicationState};
 use super::unfinished_snapshot;
 use crate::client::Cluster;
-use crate::etcd::ids::MemberId;
+use crate::etcd::log_position::LogPosition;
 use crate::exit::{Cause, Fatal, Halt};
 use crate::peer::snapshot::{SpoolFile, TransferPhase};
 use crate::pipeline::resolve::Rules;
 use crate::replica::Replica;
 use crate::replica::install::SnapshotFile;
 use crate::source::Event;
-use crate::source::raft::learner::{Delivery, LogStart};
+use crate::source::raft::learner::Delivery;
 use crate::source::watch::WatchedPrimary;
 use crate::source::{NewHistory, Stop, snapshot_file};
 use crate::standby::EtcdStandby;
@@ -33,7 +33,7 @@ impl ActiveLearner<'_> {
     /// Aborts a snapshot transfer if the sending leader stalls, as it does when a defragmentation
     /// waits for the transfer. The stall is visible only at the leader's client URL.
     pub(super) async fn abort_stalling_transfers(&self) -> Infallible {
-        if let Some(members) = self.cx.primary() {
+        if let Some(members) = self.context.primary_members() {
             join_all(
                 members
                     .each()
@@ -76,7 +76,7 @@ impl ActiveLearner<'_> {
         replica: &mut Replica<EtcdStandby>,
         rules: Rules,
     ) -> Result<(), Fatal> {
-        let config = &self.cx.config;
+        let config = &self.context.config;
         let Some(primary) = &config.primary else {
             let message = message![
                 "the standby was written by --source watch, so its checkpoint has no raft log \
@@ -89,7 +89,7 @@ impl ActiveLearner<'_> {
         let what = "fetching a snapshot to resume from a checkpoint of --source watch (on etcd \
                     3.4, this waits for the next write to the primary)";
         tracing::info!("{what}");
-        self.cx.contacting(what);
+        self.context.contacting(what);
         let watched = WatchedPrimary::discover(primary, &config.replica.scope).await?;
         watched.expect_history_of(replica.checkpoint());
         watched.check_history().await?;
@@ -100,7 +100,7 @@ impl ActiveLearner<'_> {
             )
         })?;
         let target = fetch_target(primary, file.as_file(), file.path(), None).await?;
-        self.cx.control.report(Event::InstallsSnapshot);
+        self.context.control.report(Event::InstallsSnapshot);
         let installed = replica.install(target, rules).await;
         installed.map_err(|error| Fatal::new(error.halt().cause, error))
     }
@@ -117,8 +117,10 @@ impl ActiveLearner<'_> {
             "waiting for a snapshot of the primary",
             hint = "if none arrives, remove the learner, add it again, and restart etcd-syncer"
         ];
-        self.cx.control.report(Event::WaitsForSnapshot(what));
-        self.cx.unless_stopped(channels.deliveries.recv()).await?
+        self.context.control.report(Event::WaitsForSnapshot(what));
+        self.context
+            .unless_stopped(channels.deliveries.recv())
+            .await?
     }
 
     /// Installs a snapshot. Returns early if the learner stops.
@@ -126,17 +128,17 @@ impl ActiveLearner<'_> {
         &self,
         state: &ReplicationState,
         replica: &mut Replica<EtcdStandby>,
-        (database, at): (Arc<SpoolFile>, LogStart),
+        database: Arc<SpoolFile>,
+        at: LogPosition,
         channels: &mut LearnerChannels,
     ) -> ControlFlow<Stop> {
-        self.cx.control.report(Event::InstallsSnapshot);
-        let ids = |ids: &[u64]| ids.iter().copied().map(MemberId).collect::<Vec<_>>();
+        self.context.control.report(Event::InstallsSnapshot);
         let target = SnapshotFile {
             path: database.path().to_owned(),
             index: at.index,
             term: at.term,
-            voters: ids(&at.members.voters),
-            learners: ids(&at.members.learners),
+            voters: at.members.voters,
+            learners: at.members.learners,
         };
         let judge = state.judge.borrow().clone();
         let rules = judge.and_then(|judge| judge.rules());
@@ -144,19 +146,19 @@ impl ActiveLearner<'_> {
             Ok(rules) => rules,
             Err(error) => return Break(Stop::Halt(Halt::new(Cause::Halted, &error))),
         };
-        unfinished_snapshot::keep(&self.cx.config.data_dir, database.path()).await;
+        unfinished_snapshot::keep(&self.context.config.data_dir, database.path()).await;
         let installed = tokio::select! {
             installed = replica.install(target, rules) => installed,
             // The learner delivers nothing during an installation, so this means that it has
             // stopped.
             _ended = channels.deliveries.recv() => return Break(Stop::Cancelled),
-            () = self.cx.stop.cancelled() => {
+            () = self.context.stop.cancelled() => {
                 tracing::info!("stopped during a snapshot installation");
                 return Break(Stop::Cancelled);
             }
         };
         let Err(error) = installed else {
-            unfinished_snapshot::discard(&self.cx.config.data_dir).await;
+            unfinished_snapshot::discard(&self.context.config.data_dir).await;
             return Continue(());
         };
         Break(match error.is_new_history() {
@@ -176,7 +178,7 @@ impl ActiveLearner<'_> {
         replica: &mut Replica<EtcdStandby>,
     ) -> ControlFlow<Stop> {
         match self
-            .cx
+            .context
             .unless_stopped(Box::pin(replica.reset_to_log_start()))
             .await
         {

@@ -73,13 +73,13 @@ impl ActiveLearner<'_> {
     pub(super) async fn join(&self) -> Result<Option<Enrollment>, Fatal> {
         let mut backoff = Backoff::new(FIRST_WAIT, LONGEST_WAIT);
         loop {
-            let looking = Box::pin(look_up_and_publish(self.peers, self.cx.board()));
-            let Some(lookup) = self.cx.unless_stopped(looking).await else {
+            let looking = Box::pin(look_up_and_publish(self.peers, self.context.board()));
+            let Some(lookup) = self.context.unless_stopped(looking).await else {
                 return Ok(None);
             };
             if let Err(JoinError::NoAnswer(_) | JoinError::NotDiscovered(_)) = &lookup
                 && let Some(Some(found)) = self
-                    .cx
+                    .context
                     .unless_stopped(Box::pin(self.find_through_inbound_peers()))
                     .await
             {
@@ -91,19 +91,25 @@ impl ActiveLearner<'_> {
                 // The previously active instance has had the voter removed.
                 Ok(Lookup::NotListed { .. }) if *self.transport.is_voter().borrow() => {
                     let why = "it had been promoted to a voter".to_owned();
-                    return Err(removed(&self.cx.config, &self.transport, why).await);
+                    return Err(removed(&self.context.config, &self.transport, why).await);
                 }
                 Ok(Lookup::NotListed { cluster, members }) => {
                     let advice = async {
                         match self.unfit_certificate().await {
                             Some(why) => why.with_id("own-certificate-unfit"),
                             None => {
-                                how_to_add(&self.cx.config, self.peers, cluster, &members, false)
-                                    .await
+                                how_to_add(
+                                    &self.context.config,
+                                    self.peers,
+                                    cluster,
+                                    &members,
+                                    false,
+                                )
+                                .await
                             }
                         }
                     };
-                    match self.cx.unless_stopped(Box::pin(advice)).await {
+                    match self.context.unless_stopped(Box::pin(advice)).await {
                         Some(advice) => advice,
                         None => return Ok(None),
                     }
@@ -114,9 +120,9 @@ impl ActiveLearner<'_> {
                     None => error.to_message(),
                 },
             };
-            self.cx.cannot_join(&waiting_for);
+            self.context.cannot_join(&waiting_for);
             if self
-                .cx
+                .context
                 .unless_stopped(sleep(backoff.next_wait()))
                 .await
                 .is_none()
@@ -141,7 +147,7 @@ impl ActiveLearner<'_> {
     /// id.
     pub(super) fn check_standby_is_not_primary(&self, joined: &Enrollment) -> Result<(), Fatal> {
         let cluster = joined.identity.cluster;
-        same_cluster(&self.cx.config, cluster, &joined.members).map_or(Ok(()), Err)
+        same_cluster(&self.context.config, cluster, &joined.members).map_or(Ok(()), Err)
     }
 }
 

@@ -10,10 +10,11 @@ use tokio_util::sync::CancellationToken;
 
 use super::archive_position::{archive_only_learner, delete_when_superseded};
 use super::archive_tap::ArchiveTap;
-use super::learner::{self, Delivery, Learner, LearnerEnd, LearnerError, LogStart};
+use super::learner::{self, Delivery, Learner, LearnerEnd, LearnerError};
 use super::shared_state::{ActiveLearner, LearnerChannels, ReplicationState};
 use super::{join, unfinished_snapshot};
 use crate::etcd::ids::{MemberId, RaftIndex};
+use crate::etcd::log_position::LogPosition;
 use crate::exit::{Cause, Fatal, Halt};
 use crate::ledger::checkpoint;
 use crate::peer::Inbound;
@@ -35,20 +36,15 @@ impl ActiveLearner<'_> {
         replica: &mut Replica<EtcdStandby>,
         inbox: mpsc::Receiver<Inbound>,
     ) -> Result<Stop, Fatal> {
-        unfinished_snapshot::discard(&self.cx.config.data_dir).await;
-        let at = replica.checkpoint();
-        let start = (at.phase == checkpoint::Phase::Streaming).then(|| LogStart {
-            index: at.index,
-            term: at.term,
-            fingerprint: at.fingerprint,
-            members: at.conf_state(),
-        });
-        let (learner, mut channels) = self.new_learner(state.member, (at.index, start), inbox)?;
-        let current_from = &self.cx.control.replica.current_from;
+        unfinished_snapshot::discard(&self.context.config.data_dir).await;
+        let stored = replica.checkpoint();
+        let start = (stored.phase == checkpoint::Phase::Streaming).then(|| stored.log_position());
+        let (learner, mut channels) = self.new_learner(state.member, stored.index, start, inbox)?;
+        let current_from = &self.context.control.replica.current_from;
         current_from.send_replace(RaftIndex(u64::MAX));
         let stop_learner = CancellationToken::new();
         let learner = tokio::spawn(learner.run(stop_learner.clone()));
-        let data_dir = &self.cx.config.data_dir;
+        let data_dir = &self.context.config.data_dir;
         let cleanup = delete_when_superseded(data_dir, state.member, channels.durable.subscribe());
         let publishing = self.publish_other_instances(state.member);
         let stop = tokio::select! {
@@ -90,7 +86,8 @@ impl ActiveLearner<'_> {
     pub(super) fn new_learner(
         &self,
         member: MemberId,
-        (durable, start): (RaftIndex, Option<LogStart>),
+        durable: RaftIndex,
+        start: Option<LogPosition>,
         inbox: mpsc::Receiver<Inbound>,
     ) -> Result<(Learner, LearnerChannels), Fatal> {
         let (deliveries_in, deliveries) = mpsc::unbounded_channel();
@@ -99,11 +96,14 @@ impl ActiveLearner<'_> {
             inbox,
             deliveries: deliveries_in,
             durable: durable_out,
-            standby_error: self.cx.board().replica.write_error.subscribe(),
-            covered: self.cx.board().replica.covered.subscribe(),
-            view: self.cx.board().learner.clone(),
+            standby_error: self.context.board().replica.write_error.subscribe(),
+            covered: self.context.board().replica.covered.subscribe(),
+            view: self.context.board().learner.clone(),
         };
-        let (limit, transport) = (self.cx.config.receive_bytes_max, self.transport.clone());
+        let (limit, transport) = (
+            self.context.config.receive_bytes_max,
+            self.transport.clone(),
+        );
         let mut learner = Learner::new(member, limit, transport, channels);
         if let Some(start) = start {
             let following = learner.follow(start);
@@ -138,7 +138,7 @@ impl ActiveLearner<'_> {
                     at,
                     installed,
                 }) => {
-                    let installing = self.install(state, replica, (database, at), channels);
+                    let installing = self.install(state, replica, database, at, channels);
                     (installing.await, installed)
                 }
                 Some(Delivery::LogFromStart(installed)) => {
@@ -167,23 +167,23 @@ impl ActiveLearner<'_> {
         let input = replica::Input {
             entries,
             durable: channels.durable.clone(),
-            primary: self.cx.primary(),
+            primary: self.context.primary_members(),
             judge: state.judge.clone(),
             hurry: Some(Arc::clone(&flush)),
         };
-        self.cx.control.report(Event::Streams);
+        self.context.control.report(Event::Streams);
         let stop = CancellationToken::new();
         let mut following = Box::pin(replica.follow(input, &stop));
         let (mut delivery, mut end, mut diverged) = (None, None, None);
         tokio::select! {
-            () = self.cx.stop.cancelled() => {}
+            () = self.context.stop.cancelled() => {}
             halt = self.wait_for_divergence() => diverged = Some(halt),
             () = self.request_flushes(&flush) => {}
             ended = &mut following => end = Some(ended),
             next = self.forward_entries(state, tap, &mut channels.deliveries, entries_in) => {
                 delivery = next;
                 // The replica writes the earlier entries, and then finds its input closed.
-                end = self.cx.unless_stopped(&mut following).await;
+                end = self.context.unless_stopped(&mut following).await;
             }
         }
         // The replica finishes only the batch in flight. The next process receives the rest again.
@@ -203,7 +203,7 @@ impl ActiveLearner<'_> {
     async fn request_flushes(&self, flush: &Notify) {
         loop {
             tokio::time::sleep(CHECK_EVERY).await;
-            let learner = self.cx.board().learner.borrow();
+            let learner = self.context.board().learner.borrow();
             let silent = learner.last_heard.map(|last| last.elapsed());
             if learner.is_waited_for || silent.is_some_and(|silent| silent > SILENT_AFTER) {
                 flush.notify_waiters();
@@ -215,14 +215,21 @@ impl ActiveLearner<'_> {
     async fn publish_other_instances(&self, learner: MemberId) -> Infallible {
         loop {
             let urls = self.other_instances(&self.transport.members(), learner);
-            self.cx.control.replica.other_instances.send_replace(urls);
+            self.context
+                .control
+                .replica
+                .other_instances
+                .send_replace(urls);
             tokio::time::sleep(CHECK_EVERY).await;
         }
     }
 
     /// Publishes the primary's commit index to the replica, once that index is known.
     async fn publish_commit_index(&self) -> Infallible {
-        let (board, current_from) = (self.cx.board(), &self.cx.control.replica.current_from);
+        let (board, current_from) = (
+            self.context.board(),
+            &self.context.control.replica.current_from,
+        );
         loop {
             let is_polled =
                 (board.proof.borrow().as_ref()).is_some_and(|it| it.committed.is_some());
@@ -266,7 +273,7 @@ impl ActiveLearner<'_> {
     /// After a removal, the suggested `member add` must list the URLs of all instances.
     pub(super) async fn with_member_urls(&self, mut halt: Halt) -> Halt {
         if halt.cause == Cause::Removed {
-            let connections = join::connections(&self.cx.config, &self.transport).await;
+            let connections = join::connections(&self.context.config, &self.transport).await;
             halt.reason = connections.complete(&halt.reason);
         }
         halt

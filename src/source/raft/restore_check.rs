@@ -35,9 +35,9 @@ impl ActiveLearner<'_> {
             RecordedLearner::Member(before) if before == us => None,
             RecordedLearner::Member(before) => {
                 let querying = self.query_former_member(joined, before);
-                let history = self.cx.unless_stopped(querying).await;
+                let history = self.context.unless_stopped(querying).await;
                 let history = history.ok_or(Stop::Cancelled)?;
-                self.cx.contacting("contacting the standby");
+                self.context.contacting("contacting the standby");
                 learner::check_member_history(us, (before, index), history)
             }
             RecordedLearner::Diverged => Some(NewHistory::FoundBefore { index }),
@@ -60,7 +60,9 @@ impl ActiveLearner<'_> {
             }
             // Another instance may be able to reach members that know the former member id.
             let what = "checking whether the primary still has the standby's history";
-            self.cx.control.report(Event::WaitsForPrimary(what.into()));
+            self.context
+                .control
+                .report(Event::WaitsForPrimary(what.into()));
             tokio::time::sleep(backoff.next_wait()).await;
         }
     }

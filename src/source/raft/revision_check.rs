@@ -131,7 +131,7 @@ async fn read_status(
 impl ActiveLearner<'_> {
     /// Waits until the standby is known to have diverged from the primary.
     pub(super) async fn wait_for_divergence(&self) -> Halt {
-        let mut proof = self.cx.board().proof.subscribe();
+        let mut proof = self.context.board().proof.subscribe();
         let known = |proof: &Option<RevisionVerifier>| {
             let difference = proof.as_ref().and_then(RevisionVerifier::difference);
             difference.map(|difference| Halt::new(Cause::Halted, difference))

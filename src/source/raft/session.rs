@@ -41,12 +41,12 @@ impl<'a> RaftSession<'a> {
         let transport = &learner.transport;
         transport.set_identity(joined.identity, joined.members.clone(), joined.versions);
         // From now on, the contact with the leader shows whether the peer URLs respond.
-        let checks = &learner.cx.board().checks;
+        let checks = &learner.context.board().checks;
         checks.send_modify(|it| it.primary_peers = Reach::Unchecked);
         learner.stay_if_voter(&joined).await?;
         let (primary, member) = (joined.identity.cluster, joined.identity.us);
         tracing::info!(cluster = %primary, %member, "joined the primary");
-        learner.cx.board().joined.send_replace(Some(Joined {
+        learner.context.board().joined.send_replace(Some(Joined {
             primary,
             member,
             transport: transport.clone(),
@@ -54,7 +54,7 @@ impl<'a> RaftSession<'a> {
         let release = match PrimaryVersion::of(&joined) {
             Ok(release) => release,
             // The process must keep running, because the archive's watch needs no rules.
-            Err(unknown) if learner.cx.config.archive.is_some() => {
+            Err(unknown) if learner.context.config.archive.is_some() => {
                 return Err(Stop::Halt(Halt::new(Cause::Halted, &unknown)));
             }
             Err(unknown) => return Err(unknown.into()),
@@ -71,9 +71,10 @@ impl<'a> RaftSession<'a> {
 
     /// Connects the transport to the members, and starts checking their revisions and versions.
     fn start_tasks(&mut self) -> ReplicationState {
-        let (joined, cx, transport) = (&self.joined, self.learner.cx, &self.learner.transport);
-        if let Some(client) = cx.config.primary.clone() {
-            let (transport, control) = (transport.clone(), Arc::clone(&cx.control));
+        let (joined, context, transport) =
+            (&self.joined, self.learner.context, &self.learner.transport);
+        if let Some(client) = context.config.primary.clone() {
+            let (transport, control) = (transport.clone(), Arc::clone(&context.control));
             let primary = joined.identity.cluster;
             self.tasks
                 .spawn(revision_check::watch(client, primary, transport, control));
@@ -82,10 +83,10 @@ impl<'a> RaftSession<'a> {
             self.release.initial_versions(),
         )));
         transport.join(joined.identity, joined.members.clone(), joined.versions);
-        let unknown = cx.board().replica.unknown_versions.subscribe();
+        let unknown = context.board().replica.unknown_versions.subscribe();
         let asking = VersionQuery {
             transport: transport.clone(),
-            learner: cx.board().learner.subscribe(),
+            learner: context.board().learner.subscribe(),
         };
         self.tasks
             .spawn(self.release.follow(asking, unknown, judge_in));
@@ -100,7 +101,7 @@ impl<'a> RaftSession<'a> {
         let inbox = self.inbox.take().ok_or(Stop::Yield)?;
         if replica.checkpoint().is_from_watch() {
             let converting = Box::pin(self.learner.convert_from_watch(replica, self.release.rules));
-            let converted = self.learner.cx.unless_stopped(converting).await;
+            let converted = self.learner.context.unless_stopped(converting).await;
             converted.ok_or(Stop::Cancelled)??;
         }
         // The member may have been promoted while the standby was being claimed.

@@ -6,15 +6,17 @@ use super::capture::Capture;
 use super::learner::Delivery;
 use crate::config::RaftSettings;
 use crate::etcd::ids::{MemberId, RaftIndex};
+use crate::etcd::log_position::{LogPosition, MemberIds};
 use crate::etcd::member::Member;
 use crate::etcd::url::canonical;
+use crate::ledger::checkpoint::Checkpoint;
 use crate::peer::Transport;
 use crate::pipeline::ApplyRules;
 use crate::pipeline::resolve::UnknownVersion;
 use crate::source::Context;
 
 pub(super) struct ActiveLearner<'a> {
-    pub(super) cx: &'a Context,
+    pub(super) context: &'a Context,
     pub(super) peers: &'a RaftSettings,
     pub(super) transport: Transport,
 }
@@ -27,6 +29,21 @@ impl ActiveLearner<'_> {
             .map(|url| canonical(url))
             .filter(|url| *url != self.peers.advertise)
             .collect()
+    }
+}
+
+impl Checkpoint {
+    /// Only the checkpoint of a raft source is a position in the primary's log.
+    pub(super) fn log_position(&self) -> LogPosition {
+        LogPosition {
+            index: self.index,
+            term: self.term,
+            fingerprint: self.fingerprint,
+            members: MemberIds {
+                voters: self.voters.clone(),
+                learners: self.learners.clone(),
+            },
+        }
     }
 }
 

@@ -19,14 +19,15 @@ use crate::config::RaftSettings;
 use crate::exit::{Cause, Fatal};
 use crate::peer::{self, Inbound, Transport};
 use crate::replica::RevisionVerifier;
-use crate::source::{Context, Environment, Identity, Outcome, Session, Source, Stop};
+use crate::source::{Context, Identity, Outcome, Session, Source, Stop};
 use crate::status::{self, Phase};
 
 /// How often a passive instance checks that the primary lists its URL.
 const CHECK_URL_EVERY: Duration = Duration::from_secs(30);
 
 pub(in crate::source) struct RaftSource {
-    env: Environment,
+    /// The context of the process, not that of a session.
+    context: Context,
     peers: RaftSettings,
     is_first: bool,
     transport: Transport,
@@ -40,33 +41,39 @@ pub(in crate::source) struct RaftSource {
 impl RaftSource {
     /// Binds the peer port and leaves it closed, so members move on to the active instance's URL.
     pub(in crate::source) async fn bind(
-        env: &Environment,
+        context: &Context,
         peers: &RaftSettings,
         is_first: bool,
     ) -> Result<Self, Fatal> {
         // With sites, each change of direction starts again, while `rejoin` may test the port.
-        let is_first = is_first && env.config.standby_site().is_none();
+        let is_first = is_first && context.config.standby_site().is_none();
         let listener = PeerListener::bind(peers.listen, !is_first).await;
         let listener = listener.map_err(|error| cannot_listen(peers, &error))?;
         let (transport, inbox) = Transport::new(peer::TransportConfig {
             tls: peers.tls.clone(),
-            spool: Some(env.config.data_dir.join("spool")),
-            snapshot_bytes_max: env.config.snapshot_bytes_max,
+            spool: Some(context.config.data_dir.join("spool")),
+            snapshot_bytes_max: context.config.snapshot_bytes_max,
             ..peer::TransportConfig::default()
         });
-        let log_retention_poll = env.config.primary.as_ref().map(|primary| {
-            env.board()
+        let log_retention_poll = context.config.primary.as_ref().map(|primary| {
+            context
+                .board()
                 .proof
                 .send_replace(Some(RevisionVerifier::default()));
             let primary = primary.cluster(Role::PRIMARY, Duration::ZERO);
-            tokio::spawn(status::poll_log_retention(Arc::clone(env.board()), primary))
+            tokio::spawn(status::poll_log_retention(
+                Arc::clone(context.board()),
+                primary,
+            ))
         });
         let removing = tokio::spawn({
-            let (env, transport) = (env.clone(), transport.clone());
-            async move { voter_removal::remove_when_voter(&env.config, env.board(), &transport).await }
+            let (context, transport) = (context.clone(), transport.clone());
+            async move {
+                voter_removal::remove_when_voter(&context.config, context.board(), &transport).await
+            }
         });
         Ok(Self {
-            env: env.clone(),
+            context: context.clone(),
             peers: peers.clone(),
             is_first,
             transport,
@@ -84,7 +91,7 @@ impl RaftSource {
     /// Opens the port while the standby cannot report who holds the lock, or while the primary
     /// counts this member as a voter. Returns if another instance then turns out to hold the lock.
     async fn open_without_lock(&self) {
-        let (mut phase, mut is_voter) = (self.env.control.phase(), self.transport.is_voter());
+        let (mut phase, mut is_voter) = (self.context.control.phase(), self.transport.is_voter());
         let is_held = |phase: &Phase| matches!(phase, Phase::Waiting(_));
         let is_unknown = |phase: &Phase| matches!(phase, Phase::Contacting(_));
         // `self` keeps both senders alive, so every wait here ends with a value.
@@ -92,7 +99,7 @@ impl RaftSource {
             waits = phase.wait_for(is_unknown) => drop(waits),
             voter = is_voter.wait_for(|is_voter| *is_voter) => drop(voter),
         }
-        if is_held(&self.env.board().phase.borrow()) {
+        if is_held(&self.context.board().phase.borrow()) {
             return std::future::pending().await;
         }
         if let Err(error) = self.listener.open(&self.peers, &self.transport) {
@@ -105,13 +112,13 @@ impl RaftSource {
     /// While another instance is active, reports if this one could not take over, for example
     /// because the learner does not have its URL.
     async fn check_could_take_over(&self) -> Infallible {
-        let board = self.env.board();
-        let mut phase = self.env.control.phase();
+        let board = self.context.board();
+        let mut phase = self.context.control.phase();
         loop {
             let waits = phase.wait_for(|phase| matches!(phase, Phase::Waiting(_)));
             // `self` keeps the sender alive, so the wait ends with a phase.
             drop(waits.await);
-            let barred = join::why_cannot_take_over(&self.env.config, &self.peers).await;
+            let barred = join::why_cannot_take_over(&self.context.config, &self.peers).await;
             if let Some(why) = &barred
                 && board.takeover_blocker.borrow().is_none()
             {
@@ -125,7 +132,7 @@ impl RaftSource {
 
 #[async_trait]
 impl Source for RaftSource {
-    async fn connect<'a>(&'a self, cx: &'a Context) -> Result<Box<dyn Session + 'a>, Stop> {
+    async fn connect<'a>(&'a self, context: &'a Context) -> Result<Box<dyn Session + 'a>, Stop> {
         match self.listener.open(&self.peers, &self.transport) {
             Ok(()) => {}
             Err(error) if !self.is_first && error.kind() == ErrorKind::AddrInUse => {
@@ -136,7 +143,7 @@ impl Source for RaftSource {
         // A transport serves one session. For another one, the source is opened again.
         let inbox = self.inbox.lock().await.take().ok_or(Stop::Yield)?;
         let learner = ActiveLearner {
-            cx,
+            context,
             peers: &self.peers,
             transport: self.transport.clone(),
         };
@@ -144,7 +151,7 @@ impl Source for RaftSource {
     }
 
     fn identity(&self) -> Identity {
-        let joined = self.env.board().joined.borrow();
+        let joined = self.context.board().joined.borrow();
         let is_only_instance = joined.as_ref().is_some_and(|joined| {
             let members = self.transport.members();
             let own = members.iter().find(|member| member.id == joined.member);
@@ -155,7 +162,7 @@ impl Source for RaftSource {
 
     async fn stand_by(&self) {
         let identifying =
-            join::keep_identity_current(&self.peers, &self.transport, self.env.board());
+            join::keep_identity_current(&self.peers, &self.transport, self.context.board());
         tokio::select! {
             never = self.check_could_take_over() => match never {},
             never = identifying => match never {},
@@ -173,12 +180,11 @@ impl Source for RaftSource {
     }
 
     async fn close(&self, outcome: Result<Outcome, Fatal>) -> Result<Outcome, Fatal> {
-        let Environment {
+        let Context {
             config,
             control,
-            shutdown,
-            ..
-        } = &self.env;
+            stop,
+        } = &self.context;
         let was_active = self.inbox.lock().await.is_none();
         let outcome = match outcome {
             Ok(Outcome::LockLost | Outcome::Yielded) if was_active && self.is_voter() => {
@@ -186,7 +192,7 @@ impl Source for RaftSource {
                     config,
                     control,
                     &self.transport,
-                    shutdown,
+                    stop,
                 );
                 staying.await.map(Outcome::Ended)
             }

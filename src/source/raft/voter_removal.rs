@@ -177,7 +177,7 @@ impl ActiveLearner<'_> {
         if !*self.transport.is_voter().borrow() {
             return Ok(());
         }
-        self.cx.board().joined.send_replace(Some(Joined {
+        self.context.board().joined.send_replace(Some(Joined {
             primary: found.identity.cluster,
             member: found.identity.us,
             transport: self.transport.clone(),
@@ -185,9 +185,14 @@ impl ActiveLearner<'_> {
         self.transport.set_muted(true);
         self.transport
             .join(found.identity, found.members.clone(), found.versions);
-        let cx = self.cx;
-        let cause =
-            acknowledge_until_removed(&cx.config, &cx.control, &self.transport, &cx.stop).await?;
+        let context = self.context;
+        let cause = acknowledge_until_removed(
+            &context.config,
+            &context.control,
+            &self.transport,
+            &context.stop,
+        )
+        .await?;
         Err(Stop::Reported(cause))
     }
 }

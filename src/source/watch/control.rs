@@ -50,8 +50,8 @@ impl WatchSession<'_> {
 
     /// Signals the change of source. Returns false once the checkpoint records it.
     async fn announce(&self, standby: &mut EtcdStandby) -> Result<bool, Failure> {
-        let stream = &self.cx.config.replica.stream;
-        if self.cx.board().replica.follow.borrow().batches > 0 {
+        let stream = &self.context.config.replica.stream;
+        if self.context.board().replica.follow.borrow().batches > 0 {
             return Signal::Watching
                 .lower(standby, stream)
                 .await
@@ -66,7 +66,7 @@ impl WatchSession<'_> {
         standby: &mut EtcdStandby,
         is_polling: bool,
     ) -> Result<bool, Failure> {
-        let (stream, progress) = (&self.cx.config.replica.stream, &self.primary.progress);
+        let (stream, progress) = (&self.context.config.replica.stream, &self.primary.progress);
         if !is_polling {
             let is_requested = Signal::Poll.is_raised(standby, stream).await?;
             let awaited_until = is_requested.then(|| Instant::now() + AWAITED_FOR);

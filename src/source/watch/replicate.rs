@@ -56,7 +56,7 @@ impl WatchSession<'_> {
 
     /// Returns when members were found at other URLs than those of this session.
     async fn until_members_replaced(&self) {
-        let mut discovered = self.cx.control.discovered_endpoints.subscribe();
+        let mut discovered = self.context.control.discovered_endpoints.subscribe();
         // `self.cx` keeps the sender.
         drop(discovered.wait_for(|urls| self.has_new_url(urls)).await);
     }
@@ -71,7 +71,11 @@ impl WatchSession<'_> {
         adopt_checkpoint(replica);
         self.primary.expect_history_of(replica.checkpoint());
         // Each watch and each copy checks again, and reports a failure.
-        if let Some(Err(error)) = self.cx.unless_stopped(self.primary.check_history()).await {
+        if let Some(Err(error)) = self
+            .context
+            .unless_stopped(self.primary.check_history())
+            .await
+        {
             tracing::debug!(%error, "the primary's history is not confirmed yet");
         }
         let Break(stop) = self.follow_and_compare(replica).await;
@@ -82,7 +86,7 @@ impl WatchSession<'_> {
         &self,
         replica: &mut Replica<EtcdStandby>,
     ) -> ControlFlow<Stop, Infallible> {
-        let mut users = UserPoller::new(self.cx.config.data_dir.clone());
+        let mut users = UserPoller::new(self.context.config.data_dir.clone());
         let (mut reader, mut backoff) = (None, Backoff::new(FIRST_WAIT, COMPARE_WAIT_MAX));
         loop {
             let began = Instant::now();
@@ -108,7 +112,7 @@ impl WatchSession<'_> {
             });
             let comparing = Box::pin(self.compare(replica, why, backoff.next_wait()));
             reader = Some(
-                self.cx
+                self.context
                     .unless_stopped(comparing)
                     .await
                     .unwrap_or(Break(Stop::Cancelled))?,
@@ -127,19 +131,19 @@ impl WatchSession<'_> {
         replica.clear_freeze();
         let mirror = Mirror::new(replica.state(), replica.checkpoint().fingerprint);
         let (updates, entries) = mpsc::unbounded_channel();
-        let scope = Arc::clone(&self.cx.config.replica.scope);
+        let scope = Arc::clone(&self.context.config.replica.scope);
         let idle = IdleScope::new(scope, mirror.revision(), self.settings.catch_up_max);
         let follower = Follower::new(&self.primary, self.settings, mirror, idle, updates);
         let (_judging, judge) = watch::channel(Ok(ApplyRules::Fixed(Rules::newest())));
         let input = Input {
             entries,
             durable: watch::Sender::default(),
-            primary: self.cx.primary(),
+            primary: self.context.primary_members(),
             judge,
             hurry: Some(Arc::clone(&self.flush)),
         };
-        self.cx.control.report(Event::Streams);
-        let mut following = Box::pin(replica.follow(input, &self.cx.stop));
+        self.context.control.report(Event::Streams);
+        let mut following = Box::pin(replica.follow(input, &self.context.stop));
         let (end, interruption) = tokio::select! {
             end = &mut following => (end, None),
             why = follower.run(reader, users) => {
@@ -180,7 +184,7 @@ impl WatchSession<'_> {
         mut why: Message,
         mut wait: Duration,
     ) -> ControlFlow<Stop, Reader> {
-        let (control, data_dir) = (&self.cx.control, &self.cx.config.data_dir);
+        let (control, data_dir) = (&self.context.control, &self.context.config.data_dir);
         let (index, mut backoff) = (
             replica.checkpoint().index,
             Backoff::new(FIRST_WAIT, COMPARE_WAIT_MAX),
@@ -225,7 +229,7 @@ impl WatchSession<'_> {
                     why = error.to_message();
                 }
             }
-            if self.has_new_url(&self.cx.control.discovered_endpoints.borrow()) {
+            if self.has_new_url(&self.context.control.discovered_endpoints.borrow()) {
                 return Break(Stop::Reconnect);
             }
             tracing::warn!(

@@ -11,7 +11,7 @@ use crate::config::WatchSettings;
 use crate::source::Context;
 
 pub(super) struct WatchSession<'a> {
-    pub(super) cx: &'a Context,
+    pub(super) context: &'a Context,
     pub(super) primary: WatchedPrimary,
     pub(super) settings: WatchSettings,
     /// Has deferred updates written without waiting for the next revision.

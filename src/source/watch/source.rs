@@ -17,7 +17,7 @@ use crate::ledger::checkpoint::RecordedSource;
 use crate::pipeline::resolve::Rules;
 use crate::replica::Replica;
 use crate::source::Event;
-use crate::source::{Context, Environment, Primary, Session, Source, Stop};
+use crate::source::{Context, Primary, Session, Source, Stop};
 use crate::standby::EtcdStandby;
 use crate::text::ToMessage as _;
 
@@ -35,11 +35,14 @@ pub(in crate::source) struct WatchSource {
 
 impl WatchSource {
     pub(in crate::source) fn new(
-        env: &Environment,
+        context: &Context,
         primary: &ClusterConfig,
         settings: WatchSettings,
     ) -> Self {
-        let member_poll = tokio::spawn(follow_members(primary.clone(), Arc::clone(&env.control)));
+        let member_poll = tokio::spawn(follow_members(
+            primary.clone(),
+            Arc::clone(&context.control),
+        ));
         Self {
             primary: primary.clone(),
             settings,
@@ -49,15 +52,15 @@ impl WatchSource {
     }
 
     /// Retries until the primary responds and permits reading.
-    async fn connect_with_retry(&self, cx: &Context) -> WatchedPrimary {
+    async fn connect_with_retry(&self, context: &Context) -> WatchedPrimary {
         let mut backoff = Backoff::new(FIRST_WAIT, LONGEST_WAIT);
         let what = "contacting the primary";
-        cx.control.report(Event::WaitsForPrimary(what.into()));
+        context.control.report(Event::WaitsForPrimary(what.into()));
         loop {
-            let client = cx.control.with_discovered(self.primary.clone());
-            match WatchedPrimary::discover(&client, &cx.config.replica.scope).await {
+            let client = context.control.with_discovered(self.primary.clone());
+            match WatchedPrimary::discover(&client, &context.config.replica.scope).await {
                 Ok(primary) => return primary,
-                Err(error) => cx.cannot_join(&error.to_message()),
+                Err(error) => context.cannot_join(&error.to_message()),
             }
             sleep(backoff.next_wait()).await;
         }
@@ -66,14 +69,17 @@ impl WatchSource {
 
 #[async_trait]
 impl Source for WatchSource {
-    async fn connect<'a>(&'a self, cx: &'a Context) -> Result<Box<dyn Session + 'a>, Stop> {
-        let connecting = Box::pin(self.connect_with_retry(cx));
-        let mut primary = cx.unless_stopped(connecting).await.ok_or(Stop::Cancelled)?;
-        primary.held_bytes_max = cx.config.receive_bytes_max;
-        primary.snapshot_bytes_max = cx.config.snapshot_bytes_max;
+    async fn connect<'a>(&'a self, context: &'a Context) -> Result<Box<dyn Session + 'a>, Stop> {
+        let connecting = Box::pin(self.connect_with_retry(context));
+        let mut primary = context
+            .unless_stopped(connecting)
+            .await
+            .ok_or(Stop::Cancelled)?;
+        primary.held_bytes_max = context.config.receive_bytes_max;
+        primary.snapshot_bytes_max = context.config.snapshot_bytes_max;
         primary.is_namespace = self.is_namespace.load(Ordering::Relaxed);
         Ok(Box::new(WatchSession {
-            cx,
+            context,
             primary,
             settings: self.settings,
             flush: Arc::default(),
@@ -97,9 +103,9 @@ impl Session for WatchSession<'_> {
 
     /// The archiver has its own watch, so the session only shows whether the primary responds.
     async fn archive(&mut self) -> Stop {
-        self.cx.control.report(Event::Streams);
+        self.context.control.report(Event::Streams);
         tokio::select! {
-            () = self.cx.stop.cancelled() => Stop::Cancelled,
+            () = self.context.stop.cancelled() => Stop::Cancelled,
             () = self.publish_contact() => Stop::Yield,
         }
     }

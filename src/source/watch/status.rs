@@ -20,7 +20,7 @@ const FLUSH_AFTER: Duration = Duration::from_secs(4);
 impl WatchSession<'_> {
     /// Also frees the buffer of the revisions that the standby contains.
     pub(super) async fn publish_status(&self) -> Infallible {
-        let (board, progress) = (self.cx.board(), &self.primary.progress);
+        let (board, progress) = (self.context.board(), &self.primary.progress);
         loop {
             let (durable, may_defer) = {
                 let replica = board.replica.follow.borrow();
@@ -48,7 +48,11 @@ impl WatchSession<'_> {
             }
             board.source.send_replace(view);
             let head = progress.borrow().head;
-            self.cx.control.replica.primary_revision.send_replace(head);
+            self.context
+                .control
+                .replica
+                .primary_revision
+                .send_replace(head);
             tokio::time::sleep(PUBLISH_EVERY).await;
         }
     }
@@ -58,14 +62,14 @@ impl WatchSession<'_> {
         loop {
             let asked = Instant::now();
             match self.primary.head().await {
-                Ok(head) => drop(self.cx.board().source.send_replace(SourceView {
+                Ok(head) => drop(self.context.board().source.send_replace(SourceView {
                     primary: Some(self.primary.id),
                     last_heard: Some(asked),
                     evidence: format!("the primary is at revision {head}"),
                     ..SourceView::default()
                 })),
                 Err(Interruption::OtherCluster { .. }) => return,
-                Err(_) if self.has_new_url(&self.cx.control.discovered_endpoints.borrow()) => {
+                Err(_) if self.has_new_url(&self.context.control.discovered_endpoints.borrow()) => {
                     return;
                 }
                 // The status shows how long the primary has been silent.
@@ -111,7 +115,7 @@ impl WatchSession<'_> {
     }
 
     pub(super) fn lacks_users(&self, progress: &Progress) -> bool {
-        self.cx.board().replica.follow.borrow().durable < progress.users_changed
+        self.context.board().replica.follow.borrow().durable < progress.users_changed
     }
 
     /// The guarantees that differ from a learner's.
@@ -136,7 +140,7 @@ impl WatchSession<'_> {
                 format!("watched if they have keys, otherwise polled every {every}"),
                 warning(&progress.leases),
             ),
-            match self.cx.config.replica.scope.is_shared() {
+            match self.context.config.replica.scope.is_shared() {
                 true => row("users", NOT_SHARED.to_owned(), None),
                 false => row(
                     "users",

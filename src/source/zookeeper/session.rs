@@ -26,7 +26,7 @@ pub(in crate::source) struct ZooKeeperSource {
 }
 
 struct ReplicationSession<'a> {
-    cx: &'a Context,
+    context: &'a Context,
     settings: &'a ZooKeeperSettings,
 }
 
@@ -41,9 +41,9 @@ impl ZooKeeperSource {
 #[async_trait]
 impl Source for ZooKeeperSource {
     /// Does not contact ZooKeeper yet: a connection needs the zxid in the checkpoint.
-    async fn connect<'a>(&'a self, cx: &'a Context) -> Result<Box<dyn Session + 'a>, Stop> {
+    async fn connect<'a>(&'a self, context: &'a Context) -> Result<Box<dyn Session + 'a>, Stop> {
         let settings = &self.settings;
-        Ok(Box::new(ReplicationSession { cx, settings }))
+        Ok(Box::new(ReplicationSession { context, settings }))
     }
 }
 
@@ -63,18 +63,18 @@ impl Session for ReplicationSession<'_> {
     async fn replicate(&mut self, replica: &mut Replica<EtcdStandby>) -> Stop {
         let was_copied =
             matches!(&replica.checkpoint().source, RecordedSource::ZooKeeper(it) if it.is_copied);
-        let (cx, copied) = (self.cx, CancellationToken::new());
+        let (context, copied) = (self.context, CancellationToken::new());
         let publish = |view: &ZooKeeperView| {
-            cx.board().source.send_replace(SourceView::from(view));
+            context.board().source.send_replace(SourceView::from(view));
             if view.is_copied {
                 copied.cancel();
             }
         };
         let standby = replica.standby().cluster().another_connection();
-        let logging = Box::pin(log_leftovers(cx, &standby, &copied));
-        cx.control.report(Event::Streams);
+        let logging = Box::pin(log_leftovers(context, &standby, &copied));
+        context.control.report(Event::Streams);
         let Err(error) = tokio::select! {
-            () = cx.stop.cancelled() => return Stop::Cancelled,
+            () = context.stop.cancelled() => return Stop::Cancelled,
             failed = follow(self.settings, replica, &publish) => failed,
             never = logging, if !was_copied => match never {},
         };
@@ -83,9 +83,13 @@ impl Session for ReplicationSession<'_> {
 }
 
 /// Logs the keys that an earlier tool may have left, once the first copy is complete.
-async fn log_leftovers(cx: &Context, standby: &Cluster, copied: &CancellationToken) -> Infallible {
+async fn log_leftovers(
+    context: &Context,
+    standby: &Cluster,
+    copied: &CancellationToken,
+) -> Infallible {
     copied.cancelled().await;
-    let options = &cx.config.replica;
+    let options = &context.config.replica;
     let remarks = [
         message![
             "leftover keys that have no ZooKeeper node are kept until you delete them",

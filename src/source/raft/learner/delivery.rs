@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tokio::sync::oneshot;
 
-use super::memory_log::LogStart;
+use crate::etcd::log_position::LogPosition;
 use crate::peer::snapshot::SpoolFile;
 use crate::pipeline::CommittedEntry;
 
@@ -17,7 +17,7 @@ pub enum Delivery {
     /// this database; entries then continue after its index.
     Snapshot {
         database: Arc<SpoolFile>,
-        at: LogStart,
+        at: LogPosition,
         installed: Installed,
     },
     /// The standby is not at a consistent index, and the leader is sending its log from the first

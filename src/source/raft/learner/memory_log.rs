@@ -4,25 +4,11 @@
 
 use std::collections::VecDeque;
 
-use raft::eraftpb::{ConfState, Entry, HardState, Snapshot};
+use raft::eraftpb::{Entry, HardState, Snapshot};
 use raft::{GetEntriesContext, RaftState, Storage, StorageError};
 
-use crate::etcd::fingerprint::Fingerprint;
 use crate::etcd::ids::{RaftIndex, Term};
-
-/// The position after which a log starts: that of a checkpoint or a snapshot.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct LogStart {
-    /// 0 for a log that starts with the cluster's first entry.
-    pub index: RaftIndex,
-    /// The term of the entry at `index`.
-    pub term: Term,
-    /// The fingerprint of the entry at `index`; unknown after a snapshot.
-    pub fingerprint: Option<Fingerprint>,
-    /// The primary's voters and learners at `index`. Empty at index 0, where the bootstrap conf
-    /// changes fill it.
-    pub members: ConfState,
-}
+use crate::etcd::log_position::LogPosition;
 
 /// Entries are dropped once delivered, as raft-rs never reads them again on a follower. Their terms
 /// are kept, so that a leader's history can be compared at any index.
@@ -35,16 +21,16 @@ pub(crate) struct MemoryLog {
 }
 
 impl MemoryLog {
-    pub(crate) fn new(cut: LogStart) -> Self {
+    pub(crate) fn new(start: LogPosition) -> Self {
         let hard_state = HardState {
-            term: cut.term.0,
-            commit: cut.index.0,
+            term: start.term.0,
+            commit: start.index.0,
             ..HardState::default()
         };
         Self {
-            initial: RaftState::new(hard_state, cut.members),
-            start: cut.index,
-            terms: TermRuns::new(cut.index, cut.term),
+            initial: RaftState::new(hard_state, start.members.conf_state()),
+            start: start.index,
+            terms: TermRuns::new(start.index, start.term),
             entries: VecDeque::new(),
         }
     }

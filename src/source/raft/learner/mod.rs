@@ -57,7 +57,6 @@ pub use ack_gate::{Ack, AckGate};
 pub use convert::{ConvertError, conf_state_to_raft};
 pub use delivery::{Delivery, Installed};
 pub use error::LearnerError;
-pub use memory_log::LogStart;
 pub use node::{Event, RaftNode, SnapshotOutcome};
 pub use receive::ReceiveBuffer;
 pub use restore_check::{NewHistory, check_member_history};

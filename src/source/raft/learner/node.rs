@@ -14,9 +14,10 @@ use super::ack_gate::{Ack, AckGate};
 use super::convert;
 use super::error::LearnerError;
 use super::log_match::LogMatch;
-use super::memory_log::{LogStart, MemoryLog};
+use super::memory_log::MemoryLog;
 use super::restore_check::NewHistory;
 use crate::etcd::ids::{MemberId, RaftIndex, Term};
+use crate::etcd::log_position::LogPosition;
 use crate::etcd::member::Member;
 use crate::etcd::membership::{self, MemberChange, Membership};
 use crate::etcd::pb::raftpb;
@@ -68,7 +69,7 @@ impl std::fmt::Debug for RaftNode {
 }
 
 impl RaftNode {
-    /// Creates a node whose log starts after `cut`. All entries up to there must be durable in the
+    /// Creates a node whose log starts after `start`. All entries up to there must be durable in the
     /// standby.
     ///
     /// `members` are the primary's members at that index, as far as they are known, or empty when
@@ -76,28 +77,29 @@ impl RaftNode {
     /// matters only for conf changes that etcd refused because a URL was in use.
     pub fn new(
         us: MemberId,
-        cut: LogStart,
+        start: LogPosition,
         members: impl IntoIterator<Item = Member>,
     ) -> Result<Self, LearnerError> {
         let config = Config {
             id: us.0,
             election_tick: 10,
             heartbeat_tick: 1,
-            applied: cut.index.0,
+            applied: start.index.0,
             check_quorum: true,
             pre_vote: true,
             ..Config::default()
         };
-        let durable = cut.index;
-        if cut.members != ConfState::default()
-            && let Err(why) = membership::check(&cut.members)
+        let durable = start.index;
+        let conf_state = start.members.conf_state();
+        if conf_state != ConfState::default()
+            && let Err(why) = membership::check(&conf_state)
         {
-            let index = cut.index;
+            let index = start.index;
             return Err(LearnerError::LogStartMembers { index, why });
         }
-        let membership = Membership::new(members, &cut.members);
-        let overlap = LogMatch::new(cut.index, cut.fingerprint);
-        let raw = RawNode::new(&config, MemoryLog::new(cut), &super::logger::logger())
+        let membership = Membership::new(members, &conf_state);
+        let overlap = LogMatch::new(start.index, start.fingerprint);
+        let raw = RawNode::new(&config, MemoryLog::new(start), &super::logger::logger())
             .map_err(|error| raft_error("its configuration", &error))?;
         Ok(Self {
             us,
@@ -200,7 +202,7 @@ impl RaftNode {
         if message.term < self.raw.raft.term {
             return Ok(SnapshotOutcome::Stale);
         }
-        let LogStart { index, term, .. } = log_start_of(&message);
+        let LogPosition { index, term, .. } = log_start_of(&message);
         self.check_snapshot(MemberId(message.from), index, term)?;
         if index > self.committed() {
             check_snapshot(self.us, &message)?;
@@ -420,7 +422,10 @@ impl RaftNode {
 /// Checks that a node can start at this snapshot. [`RaftNode::handle_snapshot`] does so itself;
 /// without a node, call this before installing the snapshot.
 pub(super) fn check_snapshot(us: MemberId, message: &raftpb::Message) -> Result<(), LearnerError> {
-    let LogStart { index, members, .. } = log_start_of(message);
+    let metadata = message.snapshot_metadata().cloned().unwrap_or_default();
+    let index = RaftIndex(metadata.index);
+    // A `LogPosition` would hide the fields of joint consensus, which must be refused.
+    let members = convert::conf_state_to_raft(&metadata.conf_state.unwrap_or_default());
     let leader = MemberId(message.from);
     if let Err(why) = membership::check(&members) {
         return Err(LearnerError::SnapshotMembers { leader, index, why });
@@ -432,9 +437,9 @@ pub(super) fn check_snapshot(us: MemberId, message: &raftpb::Message) -> Result<
 }
 
 /// Where the log starts once the snapshot in this message is installed.
-pub(super) fn log_start_of(message: &raftpb::Message) -> LogStart {
+pub(super) fn log_start_of(message: &raftpb::Message) -> LogPosition {
     let metadata = message.snapshot_metadata().cloned().unwrap_or_default();
-    LogStart {
+    LogPosition {
         index: RaftIndex(metadata.index),
         term: Term(metadata.term),
         fingerprint: None,

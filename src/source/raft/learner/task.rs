@@ -11,11 +11,11 @@ use super::ack_loss::AckLossDetector;
 use super::delivery::{Delivery, Installed};
 use super::error::LearnerError;
 use super::lag::LagClock;
-use super::memory_log::LogStart;
 use super::node::{Event, RaftNode, SnapshotOutcome, check_snapshot, log_start_of};
 use super::receive::ReceiveBuffer;
 use super::snapshot_wait::{Reaction, SnapshotWait};
 use crate::etcd::ids::{MemberId, RaftIndex};
+use crate::etcd::log_position::LogPosition;
 use crate::etcd::membership::MemberChange;
 use crate::etcd::pb::raftpb::Message;
 use crate::exit::{Cause, Halt};
@@ -76,7 +76,7 @@ pub(super) enum LearnerState {
 #[derive(Debug)]
 pub(super) struct Installing {
     done: oneshot::Receiver<()>,
-    at: LogStart,
+    at: LogPosition,
     /// `None` if the standby is being emptied to replay the log from its first entry.
     pub(super) snapshot: Option<ReceivedSnapshot>,
     /// A snapshot that arrived during the installation.
@@ -166,15 +166,11 @@ impl Learner {
 
     /// Resumes from the standby's position. The members' URLs are needed because etcd refuses to
     /// add a member whose URL is in use. The current URLs are good enough, as they seldom change.
-    pub fn follow(&mut self, from: LogStart) -> Result<(), LearnerError> {
+    pub fn follow(&mut self, from: LogPosition) -> Result<(), LearnerError> {
         let index = from.index;
         let mut members = self.transport.members();
-        let group = &from.members;
-        members.retain(|member| {
-            let mut ids = group.voters.iter().chain(&group.learners);
-            ids.any(|id| *id == member.id.0)
-        });
-        if group.voters.contains(&self.us.0) {
+        members.retain(|member| from.members.contains(member.id));
+        if from.members.voters.contains(&self.us) {
             self.transport.set_voter();
         }
         let node = RaftNode::new(self.us, from, members)?;
@@ -295,7 +291,7 @@ impl Learner {
                             "the leader is sending its log from the first entry: emptying the \
                              standby to apply it"
                         );
-                        self.deliver(LogStart::default(), None, Delivery::LogFromStart)?;
+                        self.deliver(LogPosition::default(), None, Delivery::LogFromStart)?;
                     }
                 }
             }
@@ -338,7 +334,7 @@ impl Learner {
 
     fn deliver(
         &mut self,
-        at: LogStart,
+        at: LogPosition,
         snapshot: Option<ReceivedSnapshot>,
         delivery: impl FnOnce(Installed) -> Delivery,
     ) -> Result<(), LearnerEnd> {

@@ -6,6 +6,7 @@ use prost::Message as _;
 use super::*;
 use crate::etcd::fingerprint::Fingerprint;
 use crate::etcd::ids::{MemberId, RaftIndex, Term};
+use crate::etcd::log_position::{LogPosition, MemberIds};
 use crate::etcd::pb::raftpb;
 use crate::peer::message_kind::MessageKind;
 
@@ -14,7 +15,7 @@ const LEADER: u64 = 1;
 const OTHER: u64 = 2;
 
 fn node() -> RaftNode {
-    RaftNode::new(US, LogStart::default(), []).unwrap()
+    RaftNode::new(US, LogPosition::default(), []).unwrap()
 }
 
 fn data(term: u64, index: u64) -> raftpb::Entry {
@@ -316,13 +317,13 @@ fn node_resumes_from_a_checkpoint() {
         learners: vec![US.0],
         ..raft::eraftpb::ConfState::default()
     };
-    let cut = LogStart {
+    let start = LogPosition {
         index: RaftIndex(100),
         term: Term(4),
-        members,
-        ..LogStart::default()
+        members: MemberIds::from(&members),
+        ..LogPosition::default()
     };
-    let mut node = RaftNode::new(US, cut, []).unwrap();
+    let mut node = RaftNode::new(US, start, []).unwrap();
     let probe = append(LEADER, 5, (120, 5), vec![data(5, 121)], 121);
     assert_eq!(step(&mut node, probe), [reject(LEADER, 5, 120, (100, 4))]);
     let rest = append(LEADER, 5, (100, 4), vec![data(5, 101)], 101);
@@ -379,13 +380,13 @@ fn snapshot(
 }
 
 fn node_at(index: u64, term: u64) -> RaftNode {
-    let cut = LogStart {
+    let start = LogPosition {
         index: RaftIndex(index),
         term: Term(term),
-        members: conf_state_to_raft(&group(&[LEADER, OTHER], &[US.0])),
-        ..LogStart::default()
+        members: MemberIds::from(&conf_state_to_raft(&group(&[LEADER, OTHER], &[US.0]))),
+        ..LogPosition::default()
     };
-    RaftNode::new(US, cut, []).unwrap()
+    RaftNode::new(US, start, []).unwrap()
 }
 
 #[test]
@@ -514,13 +515,13 @@ fn snapshot_without_the_learner_or_with_invalid_members_fails() {
         );
     }
     // A node also refuses to start with such members, on which raft-rs would abort the process.
-    let cut = LogStart {
-        members: conf_state_to_raft(&group(&[LEADER, LEADER], &[US.0])),
+    let start = LogPosition {
+        members: MemberIds::from(&conf_state_to_raft(&group(&[LEADER, LEADER], &[US.0]))),
         index,
         term: Term(4),
-        ..LogStart::default()
+        ..LogPosition::default()
     };
-    let error = RaftNode::new(US, cut, []).unwrap_err();
+    let error = RaftNode::new(US, start, []).unwrap_err();
     assert!(
         matches!(error, LearnerError::LogStartMembers { .. }),
         "{error}"
@@ -628,17 +629,17 @@ fn new_leader_is_asked_to_resend_the_last_committed_entry() {
 /// After a restart, the fingerprint of the last entry comes from the checkpoint.
 #[test]
 fn leader_that_repeats_its_first_append_is_accepted() {
-    let cut = LogStart {
+    let start = LogPosition {
         fingerprint: Some(Fingerprint::of(b"e6")),
         index: RaftIndex(6),
         term: Term(2),
-        members: conf_state_to_raft(&group(&[LEADER], &[US.0])),
+        members: MemberIds::from(&conf_state_to_raft(&group(&[LEADER], &[US.0]))),
     };
-    let mut node = RaftNode::new(US, cut.clone(), []).unwrap();
+    let mut node = RaftNode::new(US, start.clone(), []).unwrap();
     let next = || append(LEADER, 2, (6, 2), vec![data(2, 7)], 7);
     assert_eq!(step(&mut node, next()), [reject(LEADER, 2, 6, (5, 0))]);
     assert_eq!(step(&mut node, next()), [ack(LEADER, 2, 6)]);
-    let mut node = RaftNode::new(US, cut, []).unwrap();
+    let mut node = RaftNode::new(US, start, []).unwrap();
     let theirs = append(LEADER, 2, (5, 2), vec![other(2, 6), data(2, 7)], 7);
     assert!(node.handle_message(theirs).is_err());
 }

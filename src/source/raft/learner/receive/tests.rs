@@ -6,8 +6,8 @@ use bytes::Bytes;
 
 use super::*;
 use crate::etcd::ids::MemberId;
+use crate::etcd::log_position::LogPosition;
 use crate::etcd::pb::raftpb::Entry;
-use crate::source::raft::learner::LogStart;
 use crate::source::raft::learner::reorder::ENTRY_OVERHEAD_BYTES;
 
 const US: MemberId = MemberId(9);
@@ -34,7 +34,7 @@ fn undurable_bytes_are_tracked_per_index() {
 
 #[test]
 fn malformed_messages_are_counted_and_ignored() {
-    let node = RaftNode::new(US, LogStart::default(), []).unwrap();
+    let node = RaftNode::new(US, LogPosition::default(), []).unwrap();
     let mut buffer = ReceiveBuffer::new(node, 1 << 20);
     let entry = |(index, term)| Entry {
         index,
@@ -181,7 +181,7 @@ struct World {
 
 impl World {
     fn new(last: u64, limit_bytes: usize) -> Self {
-        let node = RaftNode::new(US, LogStart::default(), []).unwrap();
+        let node = RaftNode::new(US, LogPosition::default(), []).unwrap();
         Self {
             leader: Leader::new(last),
             buffer: ReceiveBuffer::new(node, limit_bytes),
@@ -286,7 +286,7 @@ fn a_message_larger_than_the_limit_still_passes_alone() {
 /// That entry is never acknowledged, so the gap must be reported without waiting for it.
 #[test]
 fn gap_after_an_uncommitted_entry_is_reported() {
-    let node = RaftNode::new(US, LogStart::default(), []).unwrap();
+    let node = RaftNode::new(US, LogPosition::default(), []).unwrap();
     let mut buffer = ReceiveBuffer::new(node, 1 << 20);
     let now = Instant::now();
     let mut leader = Leader::new(6);
