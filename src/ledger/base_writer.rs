@@ -119,7 +119,8 @@ fn leases(state: &PrimaryState, after: Option<LeaseId>) -> (Change, Cursor) {
 }
 
 fn keys(state: &PrimaryState, from: &Bytes, bytes_max: usize) -> (Change, Cursor) {
-    let (mut change, mut bytes) = (Change::default(), 0);
+    let mut change = Change::default();
+    let mut bytes = 0;
     for (key, meta) in state.keys_in(&KeyRange::from(from.clone())) {
         bytes += key.len() + ROW_BYTES;
         if bytes > bytes_max && !change.puts.is_empty() {

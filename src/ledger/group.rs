@@ -36,7 +36,8 @@ impl Group {
         changes: impl Iterator<Item = &'a Change>,
         digest_key: &DigestKey,
     ) -> Option<Self> {
-        let (mut body, mut count) = (Vec::new(), 0);
+        let mut body = Vec::new();
+        let mut count = 0;
         // A stored auth change has digests in place of passwords, so it must not be merged again.
         for change in changes.take_while(|it| it.auth.is_none() && it.alarms.is_none()) {
             let encoded = change_codec::encode(change, None, digest_key);
@@ -62,7 +63,8 @@ impl Group {
 
 /// Decodes the first `count` changes of a group and merges them into one.
 pub(super) fn merged(body: &[u8], count: u32) -> Result<Change, RecordError> {
-    let (mut fields, mut merged) = (WireFields::of(body), Change::default());
+    let mut fields = WireFields::of(body);
+    let mut merged = Change::default();
     for _ in 0..count {
         let Ok(Some((1, Wire::Delimited(encoded)))) = fields.next() else {
             return Err(RecordError::Malformed("too few changes"));

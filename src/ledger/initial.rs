@@ -18,7 +18,8 @@ pub fn initial_ledger(stream: &str, state: &PrimaryState) -> (Vec<(Bytes, Bytes)
     let mut place = LedgerExtent::empty(*state.digest_key().random());
     let mut base = BaseWriter::new(place.generation, place.first_journal, 0);
     let mut records = Vec::new();
-    let (not_carried, chunk_bytes) = (BTreeSet::new(), LedgerSizes::default().chunk_bytes);
+    let not_carried = BTreeSet::new();
+    let chunk_bytes = LedgerSizes::default().chunk_bytes;
     while let Some((number, record)) = base.next_chunk(state, &not_carried, chunk_bytes) {
         let key = reserved::ledger_chunk(stream, place.generation, number);
         records.push((key, record));

@@ -27,7 +27,8 @@ pub(super) fn encode<'a>(rows: impl Iterator<Item = (&'a [u8], &'a KeyMeta)>) ->
         keys.rest
             .push(u32::try_from(rest.len()).unwrap_or(u32::MAX));
         rests.extend_from_slice(rest);
-        let (created, modified) = (meta.created.0, meta.modified.0);
+        let created = meta.created.0;
+        let modified = meta.modified.0;
         keys.modified.push(modified.wrapping_sub(last_modified));
         keys.created.push(modified.wrapping_sub(created));
         keys.version.push(meta.version);
@@ -62,7 +63,8 @@ pub(super) fn decode(keys: &ledgerpb::Keys) -> Result<Vec<(Bytes, KeyMeta)>, Rec
     let mut rows = Vec::with_capacity(count);
     let mut rests = keys.rests.clone();
     let mut last = Bytes::new();
-    let (mut last_modified, mut total) = (0_i64, 0_usize);
+    let mut last_modified = 0_i64;
+    let mut total = 0_usize;
     let digests = keys.digests.chunks_exact(DIGEST_BYTES);
     let columns = izip!(
         &keys.shared,

@@ -99,11 +99,13 @@ impl Loader {
     /// because a record has the resulting state.
     #[must_use]
     pub fn resuming(mut self, mut earlier: Loaded) -> Self {
-        let (then, now) = (earlier.ledger.extent(), self.ledger.extent());
+        let then = earlier.ledger.extent();
+        let now = self.ledger.extent();
         let is_same_base = (then.generation, then.base_chunks) == (now.generation, now.base_chunks);
         // A ledger that starts anew has no base.
         let is_folded = then.generation + 1 == now.generation && now.base_chunks > 0;
-        let (settings, position) = (self.state.settings(), self.state.position());
+        let settings = self.state.settings();
+        let position = self.state.position();
         let can_resume = then.digest_key == now.digest_key
             && (is_same_base || is_folded)
             && now.first_journal <= then.next_journal
@@ -139,7 +141,8 @@ impl Loader {
     /// The key of the next record to read; None when all have been read.
     #[must_use]
     pub fn next_key(&self) -> Option<Bytes> {
-        let (stream, place) = (&self.ledger.stream, self.ledger.extent());
+        let stream = &self.ledger.stream;
+        let place = self.ledger.extent();
         if self.chunks < place.base_chunks {
             return Some(reserved::ledger_chunk(
                 stream,
@@ -182,9 +185,11 @@ impl Loader {
     }
 
     fn decode(&mut self, record: &[u8]) -> Result<Change, RecordError> {
-        let (place, bytes) = (self.ledger.extent().clone(), record.len() as u64);
+        let place = self.ledger.extent().clone();
+        let bytes = record.len() as u64;
         let kind = if self.chunks < place.base_chunks {
-            let (generation, number) = (place.generation, u64::from(self.chunks));
+            let generation = place.generation;
+            let number = u64::from(self.chunks);
             self.chunks += 1;
             self.ledger.base_bytes += bytes;
             Kind::Chunk { generation, number }

@@ -368,7 +368,8 @@ impl Ledger {
     }
 
     fn discard_journals(&mut self, first: u64, end: u64) {
-        let (stream, at_once) = (&self.stream, self.sizes.journals_deleted);
+        let stream = &self.stream;
+        let at_once = self.sizes.journals_deleted;
         let journals = slices(first, end, at_once).filter_map(|(from, to)| {
             let [from, to] = [from, to].map(|number| reserved::ledger_journal(stream, number));
             KeyRange::between(from, to)

@@ -7,39 +7,27 @@ use crate::etcd::ids::{RaftIndex, Revision};
 use crate::text::{Message, ToMessage, message};
 
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
+#[error("{}", self.to_message())]
 pub enum PipelineError {
-    #[error("{}", self.to_message())]
     Decode(#[from] entry::EntryError),
-    #[error("{}", self.to_message())]
     Resolve(#[from] resolve::ResolveError),
-    #[error("cannot build a batch: {0}")]
     Plan(#[from] TooLarge),
-    #[error(transparent)]
     Version(#[from] UnknownVersion),
-    #[error(
-        "cannot evaluate entry {index} ({kind}): it has a less-than or greater-than comparison on \
-         the value of {key}, which is outside the stream's scope and therefore unknown; hint: \
-         install a snapshot taken after the entry, or start a new --stream whose scope includes \
-         the key"
-    )]
     OutOfScope {
         index: RaftIndex,
         kind: &'static str,
         key: DisplayKey,
     },
-    #[error("entry {index} creates revision {revision}, which is past the last requested revision")]
     BeyondLastRevision {
         index: RaftIndex,
         revision: Revision,
     },
-    #[error("{}", self.to_message())]
-    Ambiguous(resolve::ResolveError, String),
+    Ambiguous(resolve::ResolveError, Box<Message>),
     /// A source of updates, such as a watch, has lost an earlier update.
-    #[error(
-        "revision {revision} changes {key} in a way that is inconsistent with the key's last \
-         known state"
-    )]
-    Gap { revision: Revision, key: DisplayKey },
+    Gap {
+        revision: Revision,
+        key: DisplayKey,
+    },
 }
 
 impl ToMessage for PipelineError {
@@ -47,15 +35,32 @@ impl ToMessage for PipelineError {
         match self {
             Self::Decode(error) => error.to_message(),
             Self::Resolve(error) => error.to_message(),
+            Self::Plan(error) => {
+                message!["cannot build a batch: ", error].with_id("revision-too-large")
+            }
+            Self::Version(error) => error.to_message(),
+            Self::OutOfScope { index, kind, key } => message![
+                "cannot evaluate entry {index} ({kind}): it has a less-than or greater-than \
+                 comparison on the value of {key}, which is outside the stream's scope and \
+                 therefore unknown",
+                hint = "install a snapshot taken after the entry, or start a new --stream whose \
+                        scope includes the key"
+            ]
+            .with_id("value-out-of-scope"),
+            Self::BeyondLastRevision { index, revision } => message![
+                "entry {index} creates revision {revision}, which is past the last requested \
+                 revision"
+            ],
             Self::Ambiguous(error, why) => message![
-                "querying the primary did not determine the outcome ({why}): ",
+                "querying the primary did not determine the outcome (",
+                why.to_message().without_id(),
+                "): ",
                 error
             ],
-            Self::Plan(_) => Message::plain(self).with_id("revision-too-large"),
-            Self::OutOfScope { .. } => Message::plain(self).with_id("value-out-of-scope"),
-            Self::Version(_) | Self::BeyondLastRevision { .. } | Self::Gap { .. } => {
-                Message::plain(self)
-            }
+            Self::Gap { revision, key } => message![
+                "revision {revision} changes {key} in a way that is inconsistent with the key's \
+                 last known state"
+            ],
         }
     }
 }

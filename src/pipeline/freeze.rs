@@ -80,7 +80,8 @@ mod tests {
 
     #[test]
     fn a_freeze_belongs_to_one_standby() {
-        let (one, other) = (ClusterId(1), ClusterId(2));
+        let one = ClusterId(1);
+        let other = ClusterId(2);
         let id = member(one, "s", 7);
         assert!(is_for(id, one, "s"));
         assert!(!is_for(id, other, "s"));

@@ -39,7 +39,8 @@ pub(super) fn apply_update(
     state: &mut PrimaryState,
     mut update: Update,
 ) -> Result<Update, PipelineError> {
-    let (change, revision) = (&mut update.change, update.position.revision);
+    let change = &mut update.change;
+    let revision = update.position.revision;
     if let Some(key) = state.first_discontinuous_put(change) {
         let key = DisplayKey(key.clone());
         return Err(PipelineError::Gap { revision, key });

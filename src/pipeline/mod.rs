@@ -30,6 +30,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::etcd::ids::{MemberId, RaftIndex, Revision};
+use crate::text::Message;
 use plan::{Batch, BatchLimits, HistoryMode, Planner, Update};
 use resolve::{Change, Disagreement, Evidence, PrimaryState};
 use resolver::Resolver;
@@ -216,7 +217,7 @@ impl Pipeline {
     }
 
     /// Provides the result of [`Polled::LookUp`]. After an error, the entry halts the stream.
-    pub fn provide_evidence(&mut self, evidence: Result<Evidence, String>) {
+    pub fn provide_evidence(&mut self, evidence: Result<Evidence, Message>) {
         self.resolver.lookup.provide_evidence(evidence);
     }
 
@@ -301,7 +302,8 @@ impl Pipeline {
         };
         self.planner.align(end, merges_leased);
         while let Some(update) = self.next_update()? {
-            let (index, revision) = (update.position.index, update.position.revision);
+            let index = update.position.index;
+            let revision = update.position.revision;
             if self.until.is_some_and(|until| until < revision) {
                 return Err(self.refuse(PipelineError::BeyondLastRevision { index, revision }));
             }

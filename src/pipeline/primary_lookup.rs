@@ -7,11 +7,12 @@ use super::entry::{self, Entry};
 use super::resolve::{self, Change, Evidence, LookupVerdict, PrimaryState, Resolution, Values};
 use super::version_tracking::LOOK_AHEAD_BYTES_MAX;
 use super::{CommittedEntry, PipelineError};
+use crate::text::Message;
 
 #[derive(Debug, Default)]
 pub(super) struct PrimaryLookup {
     /// Why the primary cannot be queried.
-    failure: Option<String>,
+    failure: Option<Message>,
     /// The write to look up at the primary's next revision.
     pub(super) pending_write: Option<Box<Change>>,
     /// The results of the lookups for the next entry.
@@ -19,7 +20,7 @@ pub(super) struct PrimaryLookup {
 }
 
 impl PrimaryLookup {
-    pub(super) fn provide_evidence(&mut self, evidence: Result<Evidence, String>) {
+    pub(super) fn provide_evidence(&mut self, evidence: Result<Evidence, Message>) {
         self.pending_write = None;
         match evidence {
             Ok(evidence) => self.evidence.push(evidence),
@@ -37,9 +38,9 @@ impl PrimaryLookup {
         values: &Values,
         halt: resolve::ResolveError,
     ) -> Result<Option<Resolution>, PipelineError> {
-        let halt = |why: &str| Err(PipelineError::Ambiguous(halt, why.to_owned()));
+        let halt = |why: Message| Err(PipelineError::Ambiguous(halt, Box::new(why)));
         if let Some(why) = &self.failure {
-            return halt(why);
+            return halt(why.clone());
         }
         let mut bytes = 0;
         let later = queue.iter().skip(1).map(|next| {
@@ -58,7 +59,7 @@ impl PrimaryLookup {
                 }
                 LookupVerdict::NeedsEntries => None,
                 LookupVerdict::Inconclusive => {
-                    return halt("its history does not distinguish this entry from others");
+                    return halt("its history does not distinguish this entry from others".into());
                 }
             },
         )

@@ -126,7 +126,8 @@ impl Resolver {
                     return Ok(Some(resolution?));
                 }
             };
-            let (queue, values) = (&self.queue, &self.values);
+            let queue = &self.queue;
+            let values = &self.values;
             match self.versions.as_mut().map(|it| it.look_ahead(queue)) {
                 Some(LookAhead::Settled) => {}
                 Some(LookAhead::Later) => return Ok(None),

@@ -68,7 +68,8 @@ fn committed(index: u64, request: InternalRaftRequest) -> CommittedEntry {
 }
 
 fn put(key: &str, value: &str) -> InternalRaftRequest {
-    let (key, value) = (key.to_owned().into(), value.to_owned().into());
+    let key = key.to_owned().into();
+    let value = value.to_owned().into();
     let put = etcdpb::PutRequest {
         key,
         value,
@@ -614,7 +615,8 @@ const CLEAR: i32 = 2;
 /// A switchover needs a stable checkpoint, but the leader needs an acknowledgement eventually.
 #[test]
 fn writes_rejected_during_a_freeze_rarely_move_the_checkpoint() {
-    let (ours, other) = (freeze::member(ClusterId(1), "s", 7), MemberId(7));
+    let ours = freeze::member(ClusterId(1), "s", 7);
+    let other = MemberId(7);
     let mut pipeline = pipeline(HistoryPolicy::Keep);
     let mut log = (1..).zip([
         put("a", "1"),
@@ -665,10 +667,8 @@ fn writes_rejected_during_a_freeze_rarely_move_the_checkpoint() {
 /// Two switchovers may start at once, and the second must not move the checkpoint under the first.
 #[test]
 fn second_freeze_does_not_replace_the_first() {
-    let (first, second) = (
-        freeze::member(ClusterId(1), "s", 7),
-        freeze::member(ClusterId(1), "s", 6),
-    );
+    let first = freeze::member(ClusterId(1), "s", 7);
+    let second = freeze::member(ClusterId(1), "s", 6);
     let mut pipeline = pipeline(HistoryPolicy::Keep);
     pipeline.push([
         committed(1, alarm(RAISE, first, 1)),
@@ -761,7 +761,8 @@ fn entry_is_resolved_by_the_version_that_applied_it() {
     let no_type = || alarm(1, MemberId(7), 0);
     let upgraded = |log: [InternalRaftRequest; 4]| {
         let mut pipeline = pipeline(HistoryPolicy::Keep);
-        let (before, now) = (Version::new(3, 4, 23), Version::new(3, 5, 33));
+        let before = Version::new(3, 4, 23);
+        let now = Version::new(3, 5, 33);
         let answer = VersionResponse {
             member: MemberId(0),
             runs: Some(now),
@@ -856,7 +857,8 @@ fn unknown_field_is_ignored_only_for_known_versions() {
 /// Any client can get such a request into the log, and up to 3.6 etcd does not validate UTF-8.
 #[test]
 fn non_utf8_name_halts_only_when_the_user_is_created() {
-    let (add, delete) = (b"\xe2\x44\x03\x0a\x01\xff", b"\xea\x44\x03\x0a\x01\xff");
+    let add = b"\xe2\x44\x03\x0a\x01\xff";
+    let delete = b"\xea\x44\x03\x0a\x01\xff";
     let log = || [raw(1, delete), raw(2, add), committed(3, put("a", "1"))];
     let with_auth = |is_enabled| {
         let mut state = PrimaryState::new(settings(), Position::START);

@@ -373,7 +373,8 @@ impl VersionTracker {
 
     /// The versions that may have applied the entry at `index`. Must be called in log order.
     fn candidates_at(&mut self, index: RaftIndex) -> CandidateVersions {
-        let (mut span, mut is_query_pending) = (None, false);
+        let mut span = None;
+        let mut is_query_pending = false;
         for (id, member) in &mut self.members {
             let mut runs = member.runs;
             if let Some(response) = member.response(*id, &self.responses) {
@@ -472,7 +473,8 @@ mod tests {
     /// All members run the newest version, and one is downgraded while the instance shuts down.
     #[test]
     fn next_instance_queries_members_after_an_unresolved_restart() {
-        let (before, after) = (NEWEST, Version::new(3, 6, 14));
+        let before = NEWEST;
+        let after = Version::new(3, 6, 14);
         let mut last = VersionTracker::new(VersionRange::exactly(before), &[A, B], RaftIndex(10));
         last.note_start(A, RaftIndex(12));
         let mut next = VersionTracker::new(last.span(), &[A, B], RaftIndex(12));

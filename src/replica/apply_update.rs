@@ -29,12 +29,15 @@ impl<S: Standby + Auth + Leases> Replica<S> {
     /// Writes an update, auth changes first, and applies it to [`Self::state`]. An entry that is
     /// [too large](CommitError::TooLarge) leaves the replica unchanged. Not cancel safe.
     pub async fn apply(&mut self, update: Update) -> Result<(), CommitError> {
-        let (origin, position, change) = (update.origin, update.position, update.change.clone());
+        let origin = update.origin;
+        let position = update.position;
+        let change = update.change.clone();
         if change.has_auth_changes() {
             self.pipeline.state_mut().apply(&change);
             self.reconcile_auth().await?;
         }
-        let (batch, started) = (self.batch([update]), Instant::now());
+        let batch = self.batch([update]);
+        let started = Instant::now();
         let size = batch.size();
         let written = self.commit(vec![batch]).await?;
         let state = self.pipeline.state_mut();

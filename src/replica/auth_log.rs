@@ -1,12 +1,12 @@
 //! Logs the changes to the standby's users and roles, and what cannot be replicated.
 
 use crate::pipeline::plan::auth::{AuthCall, AuthNotReplicated, KnownPasswords};
-use crate::text::Escape as _;
+use crate::text::{Escape as _, message};
 
-pub(super) fn sending(call: &AuthCall, given: &KnownPasswords) {
+pub(super) fn sending(call: &AuthCall, passwords: &KnownPasswords) {
     tracing::debug!(call = call.kind(), "changing the standby's users and roles");
     if let AuthCall::DeleteUser { name } = call
-        && !given.knows(name)
+        && !passwords.knows(name)
     {
         tracing::info!(
             event = "standby-user-replaced",
@@ -34,7 +34,7 @@ pub(super) fn shortfall(old: &AuthNotReplicated, new: &AuthNotReplicated, own_us
     for (user, why) in new
         .passwords
         .iter()
-        .filter(|it| !old.passwords.contains(it))
+        .filter(|password| !old.passwords.contains(password))
     {
         tracing::warn!(
             user = %user.escaped(),
@@ -43,7 +43,7 @@ pub(super) fn shortfall(old: &AuthNotReplicated, new: &AuthNotReplicated, own_us
         );
     }
     let refused = new.permissions.iter();
-    for (role, permission) in refused.filter(|it| !old.permissions.contains(it)) {
+    for (role, permission) in refused.filter(|permission| !old.permissions.contains(permission)) {
         tracing::warn!(
             role = %role.escaped(),
             key = %permission.key.escaped(),
@@ -54,19 +54,21 @@ pub(super) fn shortfall(old: &AuthNotReplicated, new: &AuthNotReplicated, own_us
     for warning in new
         .ownership
         .iter()
-        .filter(|it| !old.ownership.contains(it))
+        .filter(|warning| !old.ownership.contains(warning))
     {
         tracing::warn!(event = "users-not-replicated", "{warning}");
     }
     if new.is_own_user_taken && !old.is_own_user_taken {
-        tracing::warn!(
-            user = own_user,
-            "a user of the primary is not replicated because it has the same name as \
-             etcd-syncer's user on the standby; hint: to replicate it, set a different \
-             --standby-user"
-        );
+        let warning = message![
+            "a user of the primary is not replicated because it has the same name as etcd-syncer's \
+             user on the standby",
+            hint = "to replicate it, set a different --standby-user"
+        ];
+        tracing::warn!(user = own_user, "{warning}");
     }
-    if let Some(why) = new.enable.filter(|why| Some(*why) != old.enable) {
+    if let Some(why) = &new.enable
+        && new.enable != old.enable
+    {
         tracing::warn!(
             reason = %why,
             "auth is enabled on the primary but not yet on the standby"

@@ -32,7 +32,7 @@ use crate::pipeline::plan::auth::{
 };
 use crate::pipeline::resolve::{AuthState, DigestKey};
 use crate::standby::{Auth, Failure, read_store};
-use crate::text::{Message, ToMessage as _};
+use crate::text::{Message, ToMessage as _, message};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AuthSyncStatus {
@@ -54,7 +54,7 @@ pub struct AuthReconciler {
     /// `None` if the stream owns the whole standby.
     tenancy: Option<Box<Tenancy>>,
     recheck_at: Option<Instant>,
-    not_carried: BTreeSet<String>,
+    unreplicated_passwords: BTreeSet<String>,
     /// The response to a change was lost, and its endpoint has not responded since.
     is_lost: bool,
     /// Until this time, a lost change that was sent to a previous endpoint may still be applied.
@@ -66,7 +66,7 @@ pub struct AuthReconciler {
     deferred: Option<RaftIndex>,
     backoff: Backoff,
     view: watch::Sender<Option<AuthSyncStatus>>,
-    trouble: watch::Sender<Option<Message>>,
+    write_error: watch::Sender<Option<Message>>,
 }
 
 const FIRST_WAIT: Duration = Duration::from_millis(20);
@@ -87,10 +87,6 @@ const CATCH_UP_PERIOD: Duration = Duration::from_millis(500);
 
 /// The same while all changes are postponed, when the check sends no auth request.
 const POSTPONED_PERIOD: Duration = Duration::from_millis(100);
-
-const NOT_ENABLED_FOR_OTHERS: &str = "this stream does not own the whole standby, and could lock \
-                                      out its other clients; hint: give them users, then run \
-                                      `etcdctl auth enable` there";
 
 /// Whether an earlier instance has applied changes that follow the checkpoint. They must not be
 /// undone while their entries are on their way again.
@@ -123,7 +119,7 @@ impl AuthReconciler {
         access: StandbyLogin,
         given: KnownPasswords,
         view: watch::Sender<Option<AuthSyncStatus>>,
-        trouble: watch::Sender<Option<Message>>,
+        write_error: watch::Sender<Option<Message>>,
     ) -> Self {
         Self {
             own_user: ours.to_owned(),
@@ -133,7 +129,7 @@ impl AuthReconciler {
             store: None,
             tenancy: None,
             recheck_at: None,
-            not_carried: BTreeSet::new(),
+            unreplicated_passwords: BTreeSet::new(),
             is_lost: false,
             late_until: None,
             is_outdated: false,
@@ -141,7 +137,7 @@ impl AuthReconciler {
             deferred: None,
             backoff: Backoff::new(FIRST_WAIT, LONGEST_WAIT),
             view,
-            trouble,
+            write_error,
         }
     }
 
@@ -181,7 +177,7 @@ impl AuthReconciler {
         }
         self.late_until = self.late_until.filter(|until| *until > now);
         loop {
-            let failed = match Box::pin(self.attempt(standby, wanted, digest_key)).await {
+            let failed = match self.attempt(standby, wanted, digest_key).await {
                 Ok(Outcome::Done) => break,
                 Ok(Outcome::Overtaken) => {
                     tokio::time::sleep(self.backoff.next_wait()).await;
@@ -206,7 +202,7 @@ impl AuthReconciler {
             }
         }
         self.backoff.reset();
-        if self.trouble.send_replace(None).is_some() {
+        if self.write_error.send_replace(None).is_some() {
             tracing::info!("the standby accepts changes to users and roles again");
         }
         Ok(())
@@ -247,8 +243,8 @@ impl AuthReconciler {
 
     /// Users whose passwords the last reconciliation could not replicate.
     #[must_use]
-    pub fn not_carried(&self) -> &BTreeSet<String> {
-        &self.not_carried
+    pub fn unreplicated_passwords(&self) -> &BTreeSet<String> {
+        &self.unreplicated_passwords
     }
 
     async fn attempt<S: Auth>(
@@ -275,7 +271,10 @@ impl AuthReconciler {
             return Ok(Outcome::Done);
         }
         if auth.is_enabled() && !wanted.is_enabled() {
-            plan.shortfall.enable = Some(NOT_ENABLED_FOR_OTHERS);
+            plan.shortfall.enable = Some(message![
+                "this stream does not own the whole standby, and could lock out its other clients",
+                hint = "give them users, then run `etcdctl auth enable` there"
+            ]);
         }
         if let Some((share, stored)) = share.as_mut().filter(|_| !plan.calls.is_empty())
             && !self.record(stored, share.claimed.clone()).await?
@@ -298,7 +297,7 @@ impl AuthReconciler {
         let period = recheck_period(&plan, &store);
         self.recheck_at = self.late_until.or(Some(Instant::now() + period));
         let short = plan.shortfall.passwords.iter();
-        self.not_carried = short.map(|(user, _)| user.clone()).collect();
+        self.unreplicated_passwords = short.map(|(user, _)| user.clone()).collect();
         self.publish(&store, plan.shortfall);
         // Others change a shared store too.
         self.store = share
@@ -419,13 +418,13 @@ impl AuthReconciler {
     async fn wait<S: Auth>(&mut self, standby: &mut S, failed: &Failed) {
         let wait = self.backoff.next_wait();
         let failure = &failed.failure;
-        if self.trouble.borrow().is_none() {
+        if self.write_error.borrow().is_none() {
             tracing::warn!(
                 error = %failure,
                 "cannot write users and roles to the standby, retrying"
             );
         }
-        self.trouble.send_replace(Some(failure.to_message()));
+        self.write_error.send_replace(Some(failure.to_message()));
         // A change whose response was lost may still be pending at this endpoint, where the next
         // request is ordered after it. So switch endpoints only if a read fails too.
         if failed.is_read && failure.is_retryable() {

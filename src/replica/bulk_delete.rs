@@ -99,7 +99,8 @@ impl<S: Standby + Leases> BulkDelete<'_, S> {
                 }
             }
         }
-        let (deletes, scope) = (deletes.iter(), &self.options.scope);
+        let deletes = deletes.iter();
+        let scope = &self.options.scope;
         let ranges = deletes
             .flat_map(|range| scope.ranges_to_standby(range))
             .collect();
@@ -148,7 +149,7 @@ impl<S: Standby + Leases> BulkDelete<'_, S> {
         self.checkpoint
             .note_merged(self.checkpoint.revision, reached);
         let Some(writes) = nest(writes, list_max(self.txn_ops_max)) else {
-            let why = "too many keys to delete".to_owned();
+            let why = "too many keys to delete".into();
             return Err(WriteError::Refused(Failure::TooManyOps(why)));
         };
         self.writer.write(writes, self.checkpoint.encode()).await
@@ -163,7 +164,8 @@ impl<S: Standby + Leases> Replica<S> {
         batch: &Batch,
         refused: Failure,
     ) -> Result<Written, CommitError> {
-        let (change, scope) = (batch.change(), &self.options.scope);
+        let change = batch.change();
+        let scope = &self.options.scope;
         let only_deletes = change.has_writes(scope) && !change.has_puts(scope);
         let entry = batch.updates().last().filter(|_| only_deletes);
         let Some((UpdateOrigin::Entry(term, fingerprint), position)) =

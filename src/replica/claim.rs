@@ -32,6 +32,14 @@ use crate::pipeline::resolve::{PrimaryState, Rules};
 use crate::standby::{Guard, Leases, Standby};
 use crate::text::Message;
 
+/// The primary for which a standby is claimed.
+#[derive(Clone, Copy, Debug)]
+pub struct ClaimedPrimary {
+    pub cluster: ClusterId,
+    /// The apply rules to start with, unless the checkpoint records the primary's version.
+    pub rules: Rules,
+}
+
 /// A standby that this stream may write, with its loaded state. Nothing has been written yet.
 #[derive(Debug)]
 pub struct Claimable<S> {
@@ -51,7 +59,7 @@ impl<S: Standby> Claimable<S> {
     pub async fn inspect(
         standby: S,
         options: ReplicaOptions,
-        primary: (ClusterId, Rules),
+        primary: ClaimedPrimary,
         stop: &CancellationToken,
         show: impl FnMut(Message),
     ) -> Result<Option<Self>, Fatal> {
@@ -63,19 +71,20 @@ impl<S: Standby> Claimable<S> {
     pub async fn inspect_cached(
         mut standby: S,
         options: ReplicaOptions,
-        (primary, rules): (ClusterId, Rules),
+        primary: ClaimedPrimary,
         cache: &LedgerCache,
         stop: &CancellationToken,
         mut show: impl FnMut(Message),
     ) -> Result<Option<Self>, Fatal> {
+        let rules = primary.rules;
         let claim = Claim {
             stream: &options.stream,
-            primary,
+            primary: primary.cluster,
             scope: &options.scope,
         };
         let earlier = cache.take().await;
         let contact = contact(&mut standby, &claim, stop, &mut show);
-        let Some(mut contact) = Box::pin(contact).await? else {
+        let Some(mut contact) = contact.await? else {
             return Ok(None);
         };
         if let (Some(checkpoint), Guard::WrittenAt(at)) = (&mut contact.checkpoint, contact.guard) {
@@ -86,17 +95,7 @@ impl<S: Standby> Claimable<S> {
         let resyncing = stored.filter(|stored| stored.resync && options.obeys_resync);
         let loaded = match resyncing {
             Some(stored) => Some(load_ledger::without_ledger(&options.stream, stored, rules)),
-            None => {
-                Box::pin(load_ledger::load(
-                    &mut standby,
-                    &claim,
-                    &contact,
-                    rules,
-                    earlier,
-                    stop,
-                ))
-                .await?
-            }
+            None => load_ledger::load(&mut standby, &claim, &contact, rules, earlier, stop).await?,
         };
         let keeps_revisions = options.revisions == RevisionMode::Same && !options.scope.is_shared();
         Ok(loaded.map(|(checkpoint, stored)| Self {
@@ -230,12 +229,14 @@ impl<S: Standby + Leases> Claimable<S> {
         let Some(at) = stop.run_until_cancelled(claiming).await.transpose()? else {
             return Ok(None);
         };
-        let (ops_max, found) = (contact.txn_ops_max, (at, checkpoint, stored));
+        let ops_max = contact.txn_ops_max;
+        let found = (at, checkpoint, stored);
         let finishing = finish(&mut writer, &options, ops_max, (record, found), stop);
-        let Some((at, checkpoint, stored)) = Box::pin(finishing).await? else {
+        let Some((at, checkpoint, stored)) = finishing.await? else {
             return Ok(None);
         };
-        let (client, strays) = (writer.standby().client(), status.strays.clone());
+        let client = writer.standby().client();
+        let strays = status.strays.clone();
         let auth = auth_reconciler(&options, (&stored.state, &stored.ledger), &status, tenancy);
         let mut replica = Replica {
             stray_repair: Box::new(StrayRepair::new(client, &options, verified, strays)),
@@ -339,7 +340,8 @@ fn auth_reconciler(
     let mut tenancy = tenancy.map(|it| *it);
     tenancy.iter_mut().for_each(|it| it.inherit(state.auth()));
     let passwords = KnownPasswords::restored(state.auth(), ledger.unreplicated_passwords());
-    let (view, write_error) = (status.auth.clone(), status.write_error.clone());
+    let view = status.auth.clone();
+    let write_error = status.write_error.clone();
     AuthReconciler::new(&options.user, options.access, passwords, view, write_error)
         .within(tenancy)
         .expecting_own_user(options.site.is_some())
@@ -385,7 +387,8 @@ async fn finish<S: Standby + Leases>(
         return Ok(None);
     };
     let at = finished?.revision;
-    let (standby, stream) = (deleting.writer.standby(), &deleting.options.stream);
+    let standby = deleting.writer.standby();
+    let stream = &deleting.options.stream;
     if waits_for_snapshot {
         let rules = stored.state.settings().rules;
         let (checkpoint, stored) = load_ledger::without_ledger(stream, &deleting.checkpoint, rules);

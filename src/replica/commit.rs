@@ -11,6 +11,7 @@ use crate::pipeline::plan::{
     Batch, Nested, Update, Write, capacity, enough_txn_ops, list_max, nest,
 };
 use crate::standby::{Failure, Leases, Link, Standby};
+use crate::text::message;
 
 impl<S: Standby + Leases> Replica<S> {
     /// Writes batches in order, applying each write exactly once, and retries transient failures
@@ -28,7 +29,8 @@ impl<S: Standby + Leases> Replica<S> {
             let Some(mut batch) = batches.pop() else {
                 return Ok(all);
             };
-            let (writer, stream) = (&mut self.writer, &self.options.stream);
+            let writer = &mut self.writer;
+            let stream = &self.options.stream;
             self.aligner
                 .pad_before(writer, stream, &self.checkpoint, &batch)
                 .await?;
@@ -48,7 +50,7 @@ impl<S: Standby + Leases> Replica<S> {
                     None if self.ledger.is_in_group() && !batch.updates().is_empty() => {
                         batches.extend([batch, self.batch(None)]);
                     }
-                    None => all.add(Box::pin(self.delete_by_lease(&batch, failure)).await?),
+                    None => all.add(self.delete_by_lease(&batch, failure).await?),
                 },
             }
         }
@@ -151,8 +153,10 @@ impl<S: Standby + Leases> Replica<S> {
         }
         let Some(mut writes) = nest(writes, list_max(self.txn_ops_max)) else {
             let enough = enough_txn_ops(ops);
-            let why =
-                format!("{ops} in one revision; hint: set --max-txn-ops={enough} on the standby");
+            let why = message![
+                "{ops} in one revision",
+                hint = "set --max-txn-ops={enough} on the standby"
+            ];
             return Err(Failure::TooManyOps(why));
         };
         let state = self.pipeline.state();
@@ -197,11 +201,12 @@ impl<S: Standby + Leases> Replica<S> {
         let Some(compaction) = self.compactor.plan(&self.checkpoint, written_at) else {
             return;
         };
-        let (standby, revision) = (self.writer.standby(), compaction.standby);
+        let standby = self.writer.standby();
+        let revision = compaction.standby;
         let checking = self
             .stray_repair
             .may_compact(standby.client(), &self.options, revision);
-        if Box::pin(checking).await && self.compactor.compact(standby, compaction).await {
+        if checking.await && self.compactor.compact(standby, compaction).await {
             self.status
                 .follow
                 .send_modify(|view| view.compacted = revision);

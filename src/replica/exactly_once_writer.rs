@@ -31,7 +31,7 @@ use crate::standby::{
     Failure, Guard, KeyRevisions, KeyValue, Leases, Link, Pages, Standby, StoredValue, Transaction,
     TxnOutcome, request,
 };
-use crate::text::{Message, ToMessage};
+use crate::text::{Message, ToMessage, message};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Written {
@@ -73,13 +73,13 @@ const LONGEST_WAIT: Duration = Duration::from_millis(500);
 
 impl<S: Standby> StreamWriter<S> {
     /// Creates a writer for the checkpoint at `key`, with `guard` for its first transaction. While
-    /// the writer retries, it publishes the error on `trouble`.
+    /// the writer retries, it publishes the error on `write_error`.
     #[must_use]
     pub fn new(
         standby: S,
         key: Bytes,
         guard: Guard,
-        trouble: watch::Sender<Option<Message>>,
+        write_error: watch::Sender<Option<Message>>,
     ) -> Self {
         let backoff = Backoff::new(FIRST_WAIT, LONGEST_WAIT);
         Self {
@@ -88,12 +88,17 @@ impl<S: Standby> StreamWriter<S> {
             guard,
             record: None,
             backoff,
-            write_error: trouble,
+            write_error,
         }
     }
 
     pub fn standby(&mut self) -> &mut S {
         &mut self.standby
+    }
+
+    /// The error that the writer is currently retrying after, if any.
+    pub(super) fn blocking_error(&self) -> Option<Message> {
+        self.write_error.borrow().clone()
     }
 
     /// The mod revision of the checkpoint, as this writer knows it. `None` if there is none yet.
@@ -143,7 +148,8 @@ impl<S: Standby> StreamWriter<S> {
             writes: first.writes,
             links,
         };
-        let (mut written, mut applied) = (Written::default(), 0);
+        let mut written = Written::default();
+        let mut applied = 0;
         loop {
             let progress = match self.attempt(&chain).await {
                 Err(WriteError::Refused(Failure::TooLarge(_) | Failure::TooManyOps(_)))
@@ -204,7 +210,10 @@ impl<S: Standby> StreamWriter<S> {
             }
             Err(Failure::TooLarge(what)) => {
                 let enough = self.standby.required_request_bytes(chain);
-                let what = format!("{what}; hint: set --max-request-bytes={enough} on the standby");
+                let what = message![
+                    what,
+                    hint = "set --max-request-bytes={enough} on the standby"
+                ];
                 Err(WriteError::Refused(Failure::TooLarge(what)))
             }
             Err(
@@ -331,7 +340,8 @@ impl<S: Standby> StreamWriter<S> {
         if let Some((chain, stored)) = chain.zip(stored.as_ref())
             && let Some(position) = chain.records().position(|record| *record == stored.value)
         {
-            let (count, revision) = (position + 1, stored.mod_revision);
+            let count = position + 1;
+            let revision = stored.mod_revision;
             return Ok(Some(Progress { count, revision }));
         }
         match (stored, self.guard) {
@@ -357,11 +367,10 @@ impl<S: Standby> StreamWriter<S> {
             Guard::SeparatePromotion(_) | Guard::NoRecord => {
                 self.fenced("missing, replaced by the record of a promotion")
             }
-            Guard::EmptyScope => WriteError::Refused(Failure::Refused(
-                "keys were written to the standby after it was found empty; hint: stop other \
-                 clients of the standby, which must be empty at the first start"
-                    .into(),
-            )),
+            Guard::EmptyScope => WriteError::Refused(Failure::Refused(message![
+                "keys were written to the standby after it was found empty",
+                hint = "stop other clients of the standby, which must be empty at the first start"
+            ])),
         }
     }
 

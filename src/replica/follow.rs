@@ -35,7 +35,7 @@ pub struct Input<T = CommittedEntry> {
     pub durable: watch::Sender<RaftIndex>,
     /// The primary's client endpoints, if known. Used for lookups, and for the values to repair.
     pub primary: Option<MemberClients>,
-    pub judge: watch::Receiver<Result<ApplyRules, UnknownVersion>>,
+    pub apply_rules: watch::Receiver<Result<ApplyRules, UnknownVersion>>,
     /// Notified while a leader or a command waits for the standby to have all entries. If `None`, a
     /// deferred entry waits at most one second for the next revision.
     pub hurry: Option<Arc<Notify>>,
@@ -78,9 +78,10 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         mut input: Input<impl Feed>,
         stop: &CancellationToken,
     ) -> FollowEnd {
-        input.judge.mark_changed();
+        input.apply_rules.mark_changed();
         self.publish_progress();
-        let (index, revision) = (self.checkpoint.index, self.checkpoint.revision);
+        let index = self.checkpoint.index;
+        let revision = self.checkpoint.revision;
         let history = RevisionHistory::beginning(index, revision);
         self.status.history.send_replace(history);
         if let Err(end) = self.begin_auth(stop).await {
@@ -89,7 +90,8 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         let leases = self.pipeline.state().leases();
         self.ttl_checks
             .add(leases.map(|(id, lease)| (id, lease.ttl())));
-        let (standby, scope) = (self.writer.standby(), &self.options.scope);
+        let standby = self.writer.standby();
+        let scope = &self.options.scope;
         let finding = self
             .legacy_leases
             .find(standby, scope, self.pipeline.state());
@@ -99,7 +101,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
             if let Err(end) = self.follow_once(&mut input, &mut due, stop).await {
                 self.is_halted = end.is_unapplied_entry();
                 if self.is_halted {
-                    Box::pin(self.try_record_unapplied()).await;
+                    self.try_record_unapplied().await;
                 }
                 return end;
             }
@@ -200,7 +202,8 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         &mut self,
         stop: &CancellationToken,
     ) -> Result<(), FollowEnd> {
-        let (writer, state) = (&mut self.writer, self.pipeline.state());
+        let writer = &mut self.writer;
+        let state = self.pipeline.state();
         tokio::select! {
             revoked = self.legacy_leases.revoke_next(writer, state) => Ok(revoked?),
             () = shutdown_timeout(stop) => Err(FollowEnd::StoppedInFlight),
@@ -209,9 +212,10 @@ impl<S: Standby + Auth + Leases> Replica<S> {
 
     /// Passes changes of the primary's apply rules to the pipeline.
     fn update_apply_rules(&mut self, input: &mut Input<impl Feed>) -> Result<(), UnknownVersion> {
-        if input.judge.has_changed().unwrap_or(false) {
-            let rules = input.judge.borrow_and_update().clone()?;
-            let (before, voters) = (self.checkpoint.etcd_versions, &self.checkpoint.voters);
+        if input.apply_rules.has_changed().unwrap_or(false) {
+            let rules = input.apply_rules.borrow_and_update().clone()?;
+            let before = self.checkpoint.etcd_versions;
+            let voters = &self.checkpoint.voters;
             self.pipeline.set_apply_rules(rules, before, voters);
         }
         Ok(())
@@ -239,7 +243,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
             () = at(self.auditor.due()) => {}
             () = self.stray_repair.ready() => {}
             () = at(self.ttl_checks.due()), if checks_ttls => {}
-            Ok(()) = input.judge.changed() => input.judge.mark_changed(),
+            Ok(()) = input.apply_rules.changed() => input.apply_rules.mark_changed(),
             () = tokio::time::sleep_until(due.fence) => {}
             // A promotion needs every lease and user in the ledger.
             () = tokio::time::sleep(UNAPPLIED_CHECK_EVERY), if self.has_deferred_changes() => {
@@ -252,7 +256,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
             () = tokio::time::sleep(UNAPPLIED_CHECK_EVERY), if self.pipeline.queued() > 0 => {
                 if self.is_hurried().await {
                     tokio::select! {
-                        recorded = Box::pin(self.record_unapplied()) => recorded?,
+                        recorded = self.record_unapplied() => recorded?,
                         () = shutdown_timeout(stop) => return Err(FollowEnd::StoppedInFlight),
                     }
                 }
@@ -343,7 +347,8 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         if batch.change().has_auth_changes() {
             self.reconcile_auth_or_stop(stop).await?;
         }
-        let (started, made) = (Instant::now(), batch.revision());
+        let started = Instant::now();
+        let made = batch.revision();
         let exact = made.filter(|made| alignment == Some(Alignment::Next(*made)));
         let mut chain = Chain::default();
         chain.push(batch);
@@ -373,7 +378,8 @@ impl<S: Standby + Auth + Leases> Replica<S> {
 
     /// Writes one round of padding. Safe to cancel: each write is guarded by the checkpoint.
     async fn pad_or_stop(&mut self, stop: &CancellationToken) -> Result<(), FollowEnd> {
-        let (writer, stream) = (&mut self.writer, &self.options.stream);
+        let writer = &mut self.writer;
+        let stream = &self.options.stream;
         let padding = self.aligner.pad_owed(writer, stream, &self.checkpoint);
         let padded = stop.run_until_cancelled(padding).await;
         self.publish_progress();

@@ -6,33 +6,47 @@ use crate::exit::{Cause, Halt};
 use crate::pipeline;
 use crate::pipeline::resolve::UnknownVersion;
 use crate::standby::Failure;
-use crate::text::{Message, ToMessage};
+use crate::text::{Message, ToMessage, message};
 
 #[derive(Debug, thiserror::Error)]
+#[error("{}", self.to_message())]
 pub enum FollowEnd {
     /// Cancelled, with no write in flight.
-    #[error("stopped")]
     Stopped,
     /// Cancelled, and the standby did not respond to the batch in flight in time. The next instance
     /// learns the outcome from the checkpoint.
-    #[error("stopped while waiting for a response from the standby")]
     StoppedInFlight,
     /// The input channel was closed, and all entries are written.
-    #[error("the input was closed")]
     Closed,
-    #[error(transparent)]
     Pipeline(#[from] pipeline::PipelineError),
     /// A member of the primary runs an etcd version whose apply rules are unknown.
-    #[error(transparent)]
     Version(#[from] UnknownVersion),
-    #[error(transparent)]
     Write(#[from] CommitError),
-    #[error("entry {index} is too large for one request to the standby: {failure}")]
     TooLarge {
         index: RaftIndex,
         /// The standby's error, with a limit that would be sufficient.
         failure: Failure,
     },
+}
+
+impl ToMessage for FollowEnd {
+    fn to_message(&self) -> Message {
+        match self {
+            Self::Stopped => message!["stopped"],
+            Self::StoppedInFlight => {
+                message!["stopped while waiting for a response from the standby"]
+            }
+            Self::Closed => message!["the input was closed"],
+            Self::Pipeline(error) => error.to_message(),
+            Self::Version(error) => error.to_message(),
+            Self::Write(error) => error.to_message(),
+            Self::TooLarge { index, failure } => message![
+                "entry {index} is too large for one request to the standby: ",
+                failure
+            ]
+            .with_id("entry-too-large"),
+        }
+    }
 }
 
 impl FollowEnd {
@@ -67,18 +81,5 @@ impl FollowEnd {
 impl From<WriteError> for FollowEnd {
     fn from(error: WriteError) -> Self {
         Self::Write(error.into())
-    }
-}
-
-impl ToMessage for FollowEnd {
-    fn to_message(&self) -> Message {
-        match self {
-            Self::Pipeline(error) => error.to_message(),
-            Self::Write(error) => error.to_message(),
-            Self::TooLarge { .. } => Message::plain(self).with_id("entry-too-large"),
-            Self::Stopped | Self::StoppedInFlight | Self::Closed | Self::Version(_) => {
-                Message::plain(self)
-            }
-        }
     }
 }

@@ -12,18 +12,28 @@ use crate::pipeline::resolve::{KeyMeta, PrimaryState};
 use crate::pipeline::scope::Scope;
 use crate::standby::KeyValue;
 
+/// A key that the standby should have, according to the ledger.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ExpectedKey {
+    /// The key's name in the standby.
+    pub name: Bytes,
+    /// The key's name on the primary.
+    pub key: Bytes,
+    pub meta: KeyMeta,
+}
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Difference {
     /// The key's name in the standby.
     pub name: Bytes,
-    /// The key's name on the primary and its metadata in the ledger. `None` if it should not exist.
-    pub expected: Option<(Bytes, KeyMeta)>,
+    /// `None` if the key should not exist.
+    pub expected: Option<ExpectedKey>,
     pub found: KeyMismatch,
 }
 
 impl Difference {
-    /// The key's name on the primary and its metadata, if a repair must fetch its value.
-    pub(in crate::replica) fn needs_value(&self) -> Option<&(Bytes, KeyMeta)> {
+    /// The expected key, if a repair must fetch its value.
+    pub(in crate::replica) fn needs_value(&self) -> Option<&ExpectedKey> {
         let has_value = matches!(self.found, KeyMismatch::Leased(_));
         self.expected.as_ref().filter(|_| !has_value)
     }
@@ -51,38 +61,39 @@ pub fn differences(
     seen: &KeyRange,
     page: Vec<KeyValue>,
 ) -> Vec<Difference> {
-    let pairs = expected_keys(scope, state, seen)
-        .merge_join_by(page, |(name, ..), there| name.cmp(&there.key));
-    let differences = pairs.filter_map(|pair| {
-        let (name, expected, found) = match pair {
-            Left((name, key, meta)) => (name, Some((key, meta)), KeyMismatch::Nothing),
-            Right(there) => (there.key, None, KeyMismatch::OtherValue),
-            Both((name, key, meta), there)
-                if state.digest_key().digest(&there.value) != meta.digest =>
+    let mismatch = |expected: ExpectedKey, found| Difference {
+        name: expected.name.clone(),
+        expected: Some(expected),
+        found,
+    };
+    expected_keys(scope, state, seen)
+        .merge_join_by(page, |expected, stored| expected.name.cmp(&stored.key))
+        .filter_map(|pair| match pair {
+            Left(expected) => Some(mismatch(expected, KeyMismatch::Nothing)),
+            Right(stored) => Some(Difference {
+                name: stored.key,
+                expected: None,
+                found: KeyMismatch::OtherValue,
+            }),
+            Both(expected, stored)
+                if state.digest_key().digest(&stored.value) != expected.meta.digest =>
             {
-                (name, Some((key, meta)), KeyMismatch::OtherValue)
+                Some(mismatch(expected, KeyMismatch::OtherValue))
             }
-            Both((name, key, meta), there) if there.lease != LeaseId(0) => {
-                (name, Some((key, meta)), KeyMismatch::Leased(there.value))
+            Both(expected, stored) if stored.lease != LeaseId(0) => {
+                Some(mismatch(expected, KeyMismatch::Leased(stored.value)))
             }
-            Both(..) => return None,
-        };
-        Some(Difference {
-            name,
-            expected,
-            found,
+            Both(..) => None,
         })
-    });
-    differences.collect()
+        .collect()
 }
 
-/// The keys that the standby should have in a range, in ascending order: the name in the standby,
-/// the name on the primary, and the metadata.
+/// The keys that the standby should have in a range, in ascending order.
 pub fn expected_keys<'a>(
     scope: &'a Scope,
     state: &'a PrimaryState,
     range: &KeyRange,
-) -> impl Iterator<Item = (Bytes, Bytes, KeyMeta)> + 'a {
+) -> impl Iterator<Item = ExpectedKey> + 'a {
     let range = scope.range_to_primary(range);
     let rows = range.map(|range| {
         let keys = state.keys_in(&range);
@@ -90,5 +101,8 @@ pub fn expected_keys<'a>(
             .collect::<Vec<_>>()
     });
     let rows = rows.into_iter().flatten();
-    rows.filter_map(|(key, meta)| Some((scope.to_standby(&key)?, key, meta)))
+    rows.filter_map(|(key, meta)| {
+        let name = scope.to_standby(&key)?;
+        Some(ExpectedKey { name, key, meta })
+    })
 }

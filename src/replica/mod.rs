@@ -71,7 +71,7 @@ pub use align::merge_policy::ReplayLimit;
 pub use align::record_backlog::FILES_REPLAY_LIMIT;
 pub use audit::AuditResult;
 pub use auth_reconciler::{AuthReconciler, AuthSyncStatus};
-pub use claim::Claimable;
+pub use claim::{Claimable, ClaimedPrimary};
 pub use commit_error::CommitError;
 use compactor::Compactor;
 pub use control::ReplicaControl;
@@ -79,7 +79,10 @@ pub use exactly_once_writer::{StreamWriter, Written};
 pub use follow::Input;
 pub use follow_end::FollowEnd;
 pub use inspect::ledger_cache::LedgerCache;
-pub use inspect::read_checkpoint::{decode_active_checkpoint, read_guard_policy, read_record};
+pub use inspect::read_checkpoint::{
+    StoredRecord, decode_active_checkpoint, find_checkpoint, read_guard_policy, read_record,
+    read_valid_record,
+};
 pub use inspect::read_ledger_unclaimed::{RecordedState, read_recorded_state, state_at};
 pub use inspect::{
     Claim, Contact, ContactError, LedgerParts, check_no_overlap, check_not_promoted, first_contact,
@@ -276,7 +279,8 @@ impl<S: Standby> Replica<S> {
         self.auth
             .set_guard(self.writer.written_at().unwrap_or_default());
         let state = self.pipeline.state();
-        let (auth, digest_key) = (state.auth(), state.digest_key());
+        let auth = state.auth();
+        let digest_key = state.digest_key();
         let current_from = *self.control.current_from.borrow();
         self.auth
             .set_outdated(state.position().index < current_from);
@@ -288,8 +292,8 @@ impl<S: Standby> Replica<S> {
         }
         // The next journal record lists the users whose passwords could not be replicated.
         if !self.auth.is_postponed() {
-            let not_carried = self.auth.not_carried().clone();
-            self.ledger.set_unreplicated_passwords(not_carried);
+            let users = self.auth.unreplicated_passwords().clone();
+            self.ledger.set_unreplicated_passwords(users);
         }
         Ok(())
     }
@@ -308,8 +312,8 @@ impl<S: Standby> Replica<S> {
         self.count_keys_in_scope();
     }
 
-    /// Counts for the status page, which only an instance has: a command would spend the time while
-    /// clients wait.
+    /// Starts counting the keys in scope for an instance's status page. A command skips the count,
+    /// because clients would wait for it.
     fn count_keys_in_scope(&mut self) {
         if self.checkpoint.holder.is_some() {
             let parts = self.options.scope.parts().map(|(part, _)| part.clone());

@@ -11,43 +11,46 @@ use crate::standby::{EtcdStandby, Failure, Guard, Standby, Transaction, TxnOutco
 use crate::text::{Message, ToMessage, message};
 
 #[derive(Debug, thiserror::Error)]
+#[error("{}", self.to_message())]
 pub enum ResyncError {
-    #[error("{}", self.to_message())]
     Standby(#[from] Failure),
-    #[error(
-        "the standby has no checkpoint for stream {0:?}, so there is nothing to resync; hint: \
-         specify the stream with --stream"
-    )]
     NoStream(String),
-    #[error("this cluster was promoted, so stream {0:?} has ended and there is nothing to resync")]
     Promoted(String),
-    #[error(
-        "cannot read the checkpoint of stream {stream:?}: {why}; {}",
-        unreadable_checkpoint_hint(.stream)
-    )]
     Unreadable {
         stream: String,
         why: checkpoint::CheckpointError,
     },
     /// A running process advances the checkpoint faster than it can be read and replaced.
-    #[error(
-        "the checkpoint changed {0} times during the resync; hint: stop this stream's instances, \
-         then run the command again"
-    )]
     Busy(u32),
-    #[error(
-        "stream {0:?} replicates ZooKeeper, which has no snapshots; hint: use `etcd-syncer check \
-         --repair`"
-    )]
     NoSnapshots(String),
 }
 
 impl ToMessage for ResyncError {
     fn to_message(&self) -> Message {
-        if let Self::Standby(failure) = self {
-            return message!["cannot query the standby: ", failure];
+        match self {
+            Self::Standby(failure) => message!["cannot query the standby: ", failure],
+            Self::NoStream(stream) => message![
+                "the standby has no checkpoint for stream {stream:?}, so there is nothing to \
+                 resync",
+                hint = "specify the stream with --stream"
+            ],
+            Self::Promoted(stream) => message![
+                "this cluster was promoted, so stream {stream:?} has ended and there is nothing to \
+                 resync"
+            ],
+            Self::Unreadable { stream, why } => message![
+                "cannot read the checkpoint of stream {stream:?}: {why}",
+                hint = unreadable_checkpoint_hint(stream)
+            ],
+            Self::Busy(attempts) => message![
+                "the checkpoint changed {attempts} times during the resync",
+                hint = "stop this stream's instances, then run the command again"
+            ],
+            Self::NoSnapshots(stream) => message![
+                "stream {stream:?} replicates ZooKeeper, which has no snapshots",
+                hint = "use `etcd-syncer check --repair`"
+            ],
         }
-        Message::plain(self)
     }
 }
 

@@ -64,7 +64,8 @@ impl RevisionHistory {
     fn compare(&self, reading: &StatusReading) -> Option<CheckResult> {
         let StatusReading { first, second, .. } = reading;
         let committed = second.committed.max(second.applied);
-        let (lowest, highest) = (self.at(first.applied)?, self.at(committed)?);
+        let lowest = self.at(first.applied)?;
+        let highest = self.at(committed)?;
         if second.revision < lowest || highest < first.revision {
             return Some(CheckResult::Different(RevisionMismatch {
                 member: reading.member,
@@ -99,12 +100,16 @@ pub struct RevisionMismatch {
 
 impl ToMessage for RevisionMismatch {
     fn to_message(&self) -> Message {
-        let (member, index, theirs, ours) = (self.member, self.index, self.theirs, self.ours);
+        let member = self.member;
+        let index = self.index;
+        let theirs = self.theirs;
+        let ours = self.ours;
         message![
             "the standby differs from the primary: at index {index} member {member} has revision \
-             {theirs}, but the replicated entries produce revision {ours}; hint: if the primary \
-             was restored from a backup, the standby may have the only copy of later writes: \
-             promote it to keep them; hint: to overwrite the standby instead, run ",
+             {theirs}, but the replicated entries produce revision {ours}",
+            hint = "if the primary was restored from a backup, the standby may have the only copy \
+                    of later writes: promote it to keep them",
+            hint = "to overwrite the standby instead, run ",
             Command::syncer("resync"),
             ", then restart etcd-syncer"
         ]
@@ -187,7 +192,7 @@ impl RevisionVerifier {
     /// Explains why the stream is not verified although it continues: a member reported a
     /// difference, but not persistently, or contrary to the other members.
     #[must_use]
-    pub fn unverified_reason(&self) -> Option<String> {
+    pub fn unverified_reason(&self) -> Option<Message> {
         let RevisionMismatch {
             member,
             index,
@@ -195,15 +200,18 @@ impl RevisionVerifier {
             ours,
         } = self.differences(1).next()?;
         let advice = if self.differences(PERSISTENT).next().is_some() {
-            "most members agree with the standby; hint: remove this member from the primary and \
-             add it again"
+            message![
+                "most members agree with the standby",
+                hint = "remove this member from the primary and add it again"
+            ]
         } else {
-            "replication will halt if the difference persists"
+            message!["replication will halt if the difference persists"]
         };
-        Some(format!(
+        Some(message![
             "at index {index} member {member} has revision {theirs}, but the replicated entries \
-             produce revision {ours}: {advice}"
-        ))
+             produce revision {ours}: ",
+            advice
+        ])
     }
 
     /// A persistent difference, unless most members agree with the standby. In that case the
@@ -312,9 +320,11 @@ mod tests {
 
     #[test]
     fn persistent_difference_is_reported_unless_most_members_agree() {
-        let (good, bad) = ((17, 17, 10), (17, 17, 11));
+        let good = (17, 17, 10);
+        let bad = (17, 17, 11);
         let differing = |members: &[(u64, (u64, u64, i64))], rounds| {
-            let (mut proof, now) = (RevisionVerifier::default(), Instant::now());
+            let mut proof = RevisionVerifier::default();
+            let now = Instant::now();
             let say = |(member, figures)| reading(member, figures, figures);
             let readings: Vec<_> = members.iter().copied().map(say).collect();
             for _ in 0..rounds {
@@ -345,7 +355,8 @@ mod tests {
 
     #[test]
     fn old_results_expire_and_one_match_resets_the_count() {
-        let (mut proof, now) = (RevisionVerifier::default(), Instant::now());
+        let mut proof = RevisionVerifier::default();
+        let now = Instant::now();
         let bad = [reading(1, (17, 17, 11), (17, 17, 11))];
         let good = [reading(1, (17, 17, 10), (17, 17, 10))];
         for readings in [&bad, &bad, &good, &bad, &bad] {

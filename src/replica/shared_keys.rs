@@ -46,7 +46,7 @@ impl<S: Standby + Leases> Replica<S> {
             let mut puts =
                 LeaseAttacher::new(some.iter().map(|key| (key.clone(), LeaseId(0))).collect());
             while let Some(writes) = puts.next_puts() {
-                puts.handle_result(match Box::pin(self.repair(writes)).await {
+                puts.handle_result(match self.repair(writes).await {
                     Err(CommitError::Standby(refused @ WriteError::Refused(_))) => Err(refused),
                     written => Ok(written?),
                 })?;
@@ -80,7 +80,7 @@ impl<S: Standby + Leases> Replica<S> {
                     .iter()
                     .map(|(key, _)| Write::Delete(KeyRange::single(key)))
                     .collect();
-                Box::pin(self.repair(deletes)).await?;
+                self.repair(deletes).await?;
             }
         }
         Ok(())

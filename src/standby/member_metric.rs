@@ -10,7 +10,8 @@ const BYTES_MAX: usize = 16 << 20;
 
 /// A metric of the current member of `cluster`. `None` unless it is a positive whole number.
 pub(super) async fn member_metric(cluster: &Cluster, name: &str) -> Option<u64> {
-    let (call, tls) = (HttpCall::get("/metrics"), cluster.session().tls());
+    let call = HttpCall::get("/metrics");
+    let tls = cluster.session().tls();
     let sending = Box::pin(call.send(tls, cluster.endpoint(), TIMEOUT, BYTES_MAX));
     let log = |error: &_| tracing::debug!(%error, "cannot read the member's metrics");
     let reply = sending.await.inspect_err(log).ok()?;

@@ -43,7 +43,8 @@ pub(super) fn txn(transaction: &Transaction, scope: &[KeyRange]) -> TxnRequest {
 
 /// The requests for the links of a chain.
 pub(super) fn links(transaction: &Transaction) -> impl ExactSizeIterator<Item = TxnRequest> {
-    let (key, mut before) = (&transaction.checkpoint_key, &transaction.checkpoint);
+    let key = &transaction.checkpoint_key;
+    let mut before = &transaction.checkpoint;
     transaction.links.iter().map(move |link| {
         let before = std::mem::replace(&mut before, &link.checkpoint);
         TxnRequest {

@@ -207,7 +207,8 @@ fn decode_numbering(record: &checkpointpb::Checkpoint) -> Numbering {
     if record.aligned == 0 {
         return Numbering::Own;
     }
-    let (first, last) = (Revision(1), Revision(record.revision));
+    let first = Revision(1);
+    let last = Revision(record.revision);
     Numbering::Aligned {
         merged: match record.format {
             ..=FORMAT_WITHOUT_MERGED => Some(Merged { first, last }),
@@ -222,7 +223,8 @@ fn decode_etcd_versions(releases: &[String]) -> Result<Option<VersionRange>, Che
     match releases {
         [] => Ok(None),
         [lowest, highest] => {
-            let (lowest, highest) = (release(lowest)?, release(highest)?);
+            let lowest = release(lowest)?;
+            let highest = release(highest)?;
             Ok(Some(VersionRange { lowest, highest }))
         }
         _ => Err(CheckpointError::Unknown),
@@ -242,7 +244,8 @@ fn encode_scope(scope: &Prefixes) -> Option<checkpointpb::Scope> {
         mode,
     } = scope;
     let rewrite = rewrite.iter().map(|Rewrite { from, to }| {
-        let (from, to) = (from.clone(), to.clone());
+        let from = from.clone();
+        let to = to.clone();
         checkpointpb::Rewrite { from, to }
     });
     (*scope != Prefixes::default()).then(|| checkpointpb::Scope {

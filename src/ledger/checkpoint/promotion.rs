@@ -108,7 +108,8 @@ impl Promotion {
         let mut record =
             checkpointpb::Promotion::decode(bytes).map_err(|_| CheckpointError::Bytes)?;
         if record.format != SEPARATE_FORMAT {
-            let (format, version) = (record.format, String::new());
+            let format = record.format;
+            let version = String::new();
             return Err(CheckpointError::Format { format, version });
         }
         let crc = std::mem::take(&mut record.crc);

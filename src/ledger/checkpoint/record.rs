@@ -140,7 +140,7 @@ impl Checkpoint {
     /// If the stored prefixes are not a valid scope for this release.
     pub fn checked_scope(&self) -> Result<Scope, Fatal> {
         let scope = Scope::new(self.scope.clone());
-        scope.map_err(|error| Fatal::new(Cause::ForeignCheckpoint, error.to_string()))
+        scope.map_err(|error| Fatal::new(Cause::ForeignCheckpoint, error))
     }
 
     /// The checkpoint of a standby to which nothing has been replicated yet. The ledger is empty,

@@ -80,7 +80,9 @@ impl Batch {
 
     /// True if the batch puts a key in scope that `later` deletes, or the other way round.
     pub(super) fn puts_and_deletes_a_key(&self, later: &Change) -> bool {
-        let (ours, puts, deletes) = (&self.change, later.puts.keys(), later.deletes.iter());
+        let ours = &self.change;
+        let puts = later.puts.keys();
+        let deletes = later.deletes.iter();
         let recreated = puts.filter(|key| ours.deletes.contains(key));
         let deleted = deletes.flat_map(|range| ours.puts_in(range).map(|(key, _)| key));
         recreated.chain(deleted).any(|key| self.scope.contains(key))
@@ -109,7 +111,8 @@ impl Batch {
     /// If `update` is an entry that does not directly follow the previous one.
     pub fn add(&mut self, update: Update) {
         if let (Some(last), UpdateOrigin::Entry(..)) = (self.updates.last(), update.origin) {
-            let (last, next) = (last.position, update.position);
+            let last = last.position;
+            let next = update.position;
             let follows = next.index == last.index.next() && next.revision >= last.revision;
             assert!(follows, "{next:?} follows {last:?}");
         }

@@ -29,6 +29,7 @@ use std::sync::Arc;
 
 use crate::etcd::ids::{RaftIndex, Revision};
 use crate::pipeline::scope::Scope;
+use crate::text::{Message, ToMessage, message};
 
 /// The limits for one transaction on the standby.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,17 +55,29 @@ pub enum HistoryMode {
 
 /// A revision that does not fit in any transaction on the standby.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "entry {index} changes {ops} keys or ranges in one revision, but one transaction on the \
-     standby can contain at most {capacity}; hint: raise `--max-txn-ops` on the standby to {} \
-     (currently {txn_ops_max})",
-    enough_txn_ops(*ops)
-)]
+#[error("{}", self.to_message())]
 pub struct TooLarge {
     pub index: RaftIndex,
     pub ops: usize,
     pub capacity: usize,
     pub txn_ops_max: usize,
+}
+
+impl ToMessage for TooLarge {
+    fn to_message(&self) -> Message {
+        let Self {
+            index,
+            ops,
+            capacity,
+            txn_ops_max,
+        } = self;
+        let enough = enough_txn_ops(*ops);
+        message![
+            "entry {index} changes {ops} keys or ranges in one revision, but one transaction on \
+             the standby can contain at most {capacity}",
+            hint = "raise `--max-txn-ops` on the standby to {enough} (currently {txn_ops_max})"
+        ]
+    }
 }
 
 #[derive(Debug)]
@@ -130,7 +143,9 @@ impl Planner {
 
     /// True if the open batch must be written before `update` is added.
     fn must_flush_before(&self, update: &Update, history: HistoryMode) -> bool {
-        let (open, change, revision) = (&self.open, &update.change, update.position.revision);
+        let open = &self.open;
+        let change = &update.change;
+        let revision = update.position.revision;
         let Some(last) = open.revision() else {
             return false;
         };

@@ -462,7 +462,8 @@ proptest! {
     ) {
         let history = if keep { HistoryMode::Keep } else { HistoryMode::Last };
         let strangers = strangers(&scope);
-        let (mut expected, mut standby) = (Model::new(), strangers.clone());
+let mut expected = Model::new();
+let mut standby = strangers.clone();
         let mut planner = Planner::new(LIMITS, Arc::new(scope.clone()));
         let mut flush = |planner: &mut Planner| {
             let Some(mut batch) = planner.take() else { return };
@@ -478,7 +479,8 @@ proptest! {
                 flush(&mut planner);
                 prop_assert!(planner.push(back, history).unwrap().is_none());
             }
-            let (bound, exact) = (planner.open.size(), planner.open.change().size(&scope));
+let bound = planner.open.size();
+let exact = planner.open.change().size(&scope);
             prop_assert!(bound.bytes >= exact.bytes && bound.ops >= exact.ops);
         }
         flush(&mut planner);

@@ -44,7 +44,8 @@ pub fn enough_txn_ops(ops: usize) -> usize {
 fn capacity_at(list_max: usize, depth: usize) -> usize {
     let levels = 1..=(depth + 1).min(list_max);
     let products = levels.map(|levels| {
-        let (length, longer) = (list_max / levels, list_max % levels);
+        let length = list_max / levels;
+        let longer = list_max % levels;
         let lengths = (0..levels).map(|level| length + usize::from(level < longer));
         lengths.product()
     });

@@ -35,7 +35,8 @@ impl Write {
     /// A put without a lease.
     #[must_use]
     pub fn put(key: Bytes, value: Bytes) -> Self {
-        let (value, lease) = (Value::Given(value), LeaseId(0));
+        let value = Value::Given(value);
+        let lease = LeaseId(0);
         Self::Put(Put { key, value, lease })
     }
 
@@ -130,7 +131,8 @@ impl Change {
 
     #[must_use]
     pub fn size(&self, scope: &Scope) -> Size {
-        let (puts, deletes) = (self.puts.iter(), self.deletes.iter());
+        let puts = self.puts.iter();
+        let deletes = self.deletes.iter();
         let puts = puts.map(|(key, row)| Size::of_row(key, row, scope));
         let deletes = deletes.map(|range| Size::of_range(range, scope));
         let reputs = self.reputs.iter().map(|(_, key)| key.len());

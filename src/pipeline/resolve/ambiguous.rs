@@ -187,7 +187,8 @@ impl Inference<'_> {
 
 /// True for the same request with the same credentials, which the same state rejects again.
 fn is_repeat(one: &Entry, other: &Entry) -> bool {
-    let (ours, theirs) = (&one.header, &other.header);
+    let ours = &one.header;
+    let theirs = &other.header;
     one.op == other.op
         && ours.username == theirs.username
         && ours.auth_revision == theirs.auth_revision

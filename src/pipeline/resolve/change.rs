@@ -283,7 +283,8 @@ impl PrimaryState {
     /// keeps the request small when many adjacent keys are deleted.
     pub fn ranges_of<'a>(&'a self, keys: impl Iterator<Item = &'a [u8]>) -> RangeSet {
         let single = |key| KeyRange::single(&Bytes::copy_from_slice(key));
-        let (mut keys, mut ranges) = (keys.peekable(), RangeSet::default());
+        let mut keys = keys.peekable();
+        let mut ranges = RangeSet::default();
         while let Some(first) = keys.next() {
             let from = KeyRange::from(Bytes::copy_from_slice(first));
             let later = self.keys_in(&from).filter(|(live, _)| *live != first);

@@ -51,7 +51,8 @@ pub(super) fn decide(
             (Ok(ours), Ok(theirs)) if ours.decision.agrees_with(&theirs.decision) => Ok(ours),
             (Err(ours), Err(theirs)) if ours == theirs => Err(ours),
             _ => {
-                let (one, other) = (*one, *other);
+                let one = *one;
+                let other = *other;
                 return Err(ResolveProblem::VersionsDiffer { one, other });
             }
         };
@@ -170,7 +171,7 @@ fn decide_one(
     let request = RequestClass::of(&entry.op);
     let effect = way.check(request, &entry.header).and_then(|()| {
         if entry.left_out.text && sets_text(request) {
-            return Err(NoEffect::Problem(NO_TEXT));
+            return Err(NoEffect::Problem(INVALID_UTF8));
         }
         dispatch::decide(way.state, way.rules, values, request, way.view)
     });
@@ -252,16 +253,21 @@ fn needs(one: Decision, other: Decision) -> Decided {
     }
 }
 
-const FIELD_UNKNOWN: ResolveProblem = ResolveProblem::Undecided(
-    "the entry has a field that this version of etcd-syncer does not know, but the primary may; \
-     hint: upgrade etcd-syncer",
-);
-const NO_TEXT: ResolveProblem = ResolveProblem::Undecided(
-    "the entry sets a name or password that is not valid UTF-8, which only some etcd versions \
-     accept; hint: delete that user or role on the primary",
-);
-const NO_LAYERS: ResolveProblem =
-    ResolveProblem::Undecided("the alarm checks that the primary's members apply are unknown");
+const FIELD_UNKNOWN: ResolveProblem = ResolveProblem::Undecided {
+    reason: "the entry has a field that this version of etcd-syncer does not know, but the primary \
+             may",
+    hint: Some("upgrade etcd-syncer"),
+};
+const INVALID_UTF8: ResolveProblem = ResolveProblem::Undecided {
+    reason: "the entry sets a name or password that is not valid UTF-8, which only some etcd \
+             versions accept",
+    hint: Some("delete that user or role on the primary"),
+};
+const NO_LAYERS: ResolveProblem = ResolveProblem::Undecided {
+    reason: "the alarm checks that the primary's members apply are unknown",
+    hint: None,
+};
+
 const LAYERS_UNKNOWN: ResolveProblem = ResolveProblem::MembersDisagree(
     "alarms are active (disarm them first) and members may have restarted",
 );

@@ -93,7 +93,8 @@ impl Effect {
         if self.write().is_some() {
             state.position.revision.0 += 1;
         }
-        let (mut outcome, mut change) = (EntryOutcome::Effect, Change::default());
+        let mut outcome = EntryOutcome::Effect;
+        let mut change = Change::default();
         match self {
             Self::Write(write) => change = write,
             Self::Compact(revision) => state.compact(revision),

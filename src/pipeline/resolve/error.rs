@@ -33,8 +33,12 @@ impl ResolveError {
 
 impl ToMessage for ResolveError {
     fn to_message(&self) -> Message {
-        let (index, kind, problem) = (self.index, self.kind, &self.problem);
-        let cause = message!["cannot evaluate entry {index} ({kind}): {problem}"];
+        let Self {
+            index,
+            kind,
+            problem,
+        } = self;
+        let cause = message!["cannot evaluate entry {index} ({kind}): ", problem];
         let ResolveProblem::VersionsDiffer { one, .. } = problem else {
             return cause;
         };
@@ -44,10 +48,11 @@ impl ToMessage for ResolveError {
         };
         message![
             cause,
-            "; hint: run ",
+            hint = "run ",
             Command::syncer("resync"),
-            " to start again from a snapshot of the primary; hint: if the leader still has the \
-             entry in its log and sends it again, install a snapshot with ",
+            " to start again from a snapshot of the primary",
+            hint = "if the leader still has the entry in its log and sends it again, install a \
+                    snapshot with ",
             Command::syncer("replay --snapshot FILE --primary-cluster-id ID")
         ]
         .with_id(id)
@@ -55,47 +60,85 @@ impl ToMessage for ResolveError {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{}", self.to_message())]
 pub enum ResolveProblem {
-    #[error("expected entry {expected}; hint: restart etcd-syncer to resume from the checkpoint")]
-    OutOfOrder { expected: RaftIndex },
+    OutOfOrder {
+        expected: RaftIndex,
+    },
     /// The primary's own members crash when they apply the entry.
-    #[error(
-        "{0}: the primary's members crash on this entry; hint: repair the primary first, then \
-         install a snapshot of it"
-    )]
     Poison(&'static str),
     /// Members apply the entry differently, and the majority's result is unknown.
-    #[error(
-        "{0}, so members of the primary apply this entry differently, and the majority's result \
-         is unknown; hint: compare the members, then install a snapshot of a correct member"
-    )]
     MembersDisagree(&'static str),
     /// Two candidate versions apply the entry differently.
-    #[error("{}", versions_differ(*.one, *.other))]
-    VersionsDiffer { one: Version, other: Version },
+    VersionsDiffer {
+        one: Version,
+        other: Version,
+    },
     /// The effect depends on something that is not in the log.
-    #[error("{0}; hint: install a snapshot taken after the entry")]
-    Undecided(&'static str),
+    Undecided {
+        reason: &'static str,
+        /// A remedy for this reason, in addition to installing a snapshot.
+        hint: Option<&'static str>,
+    },
     /// The compaction destroys live keys on the primary's disks.
-    #[error(
-        "the compaction at revision {revision} loses live keys in the primary, because that \
-         revision deleted and recreated them ({keys} keys, the first is {first}; etcd issue \
-         22376); hint: restart the primary's members one at a time, check these keys, then \
-         install a snapshot"
-    )]
     CompactionLosesKeys {
         revision: Revision,
         keys: usize,
         first: DisplayKey,
     },
     /// A value fetched from the standby does not match the digest of the primary's value.
-    #[error(
-        "the standby's value of {key} differs from the primary's: another client writes to the \
-         standby; hint: stop that client, run a check, then install a snapshot"
-    )]
-    StandbyDiffers { key: DisplayKey },
-    #[error("{0} would overflow; hint: install a snapshot of the primary")]
+    StandbyDiffers {
+        key: DisplayKey,
+    },
     Overflow(&'static str),
+}
+
+impl ToMessage for ResolveProblem {
+    fn to_message(&self) -> Message {
+        match self {
+            Self::OutOfOrder { expected } => message![
+                "expected entry {expected}",
+                hint = "restart etcd-syncer to resume from the checkpoint"
+            ],
+            Self::Poison(reason) => message![
+                "{reason}: the primary's members crash on this entry",
+                hint = "repair the primary first, then install a snapshot of it"
+            ],
+            Self::MembersDisagree(reason) => message![
+                "{reason}, so members of the primary apply this entry differently, and the \
+                 majority's result is unknown",
+                hint = "compare the members, then install a snapshot of a correct member"
+            ],
+            Self::VersionsDiffer { one, other } => versions_differ(*one, *other),
+            Self::Undecided { reason, hint } => {
+                let cause = match hint {
+                    Some(remedy) => message![reason, hint = remedy],
+                    None => message![reason],
+                };
+                cause.with_hint("install a snapshot taken after the entry")
+            }
+            Self::CompactionLosesKeys {
+                revision,
+                keys,
+                first,
+            } => message![
+                "the compaction at revision {revision} loses live keys in the primary, because \
+                 that revision deleted and recreated them ({keys} keys, the first is {first}; etcd \
+                 issue 22376)",
+                hint = "restart the primary's members one at a time, check these keys, then \
+                        install a snapshot"
+            ],
+            Self::StandbyDiffers { key } => message![
+                "the standby's value of {key} differs from the primary's: another client writes to \
+                 the standby",
+                hint = "stop that client, run a check, then install a snapshot"
+            ],
+            Self::Overflow(counter) => message![
+                "{counter} would overflow",
+                hint = "install a snapshot of the primary"
+            ],
+        }
+    }
 }
 
 /// Why the evaluation of a request ended without an effect.
@@ -116,17 +159,18 @@ impl From<ResolveProblem> for NoEffect {
     }
 }
 
-fn versions_differ(one: Version, other: Version) -> String {
+fn versions_differ(one: Version, other: Version) -> Message {
     if one.is_beyond_known() {
-        return format!(
+        return message![
             "etcd {one} is newer than this version of etcd-syncer, which cannot determine how it \
-             applied the entry; hint: upgrade etcd-syncer"
-        );
+             applied the entry",
+            hint = "upgrade etcd-syncer"
+        ];
     }
-    format!(
+    message![
         "etcd {one} and {other} apply it differently, and the version that the primary's members \
          ran at this entry is unknown"
-    )
+    ]
 }
 
 /// Formats a key for a message: escaped, and truncated if long.

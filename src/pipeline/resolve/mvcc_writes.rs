@@ -116,7 +116,8 @@ impl<'a> EntryWriter<'a> {
             if written.reput {
                 change.reputs.push((revision, key.clone()));
             }
-            let (meta, value) = (written.meta, Some(written.value));
+            let meta = written.meta;
+            let value = Some(written.value);
             change.puts.insert(key, Row { meta, value });
         }
         Some(change)

@@ -2,7 +2,7 @@
 //! in patch versions. To support a new etcd version, update `LAST_KNOWN` and `Rules::table`.
 
 use crate::etcd::version::Version;
-use crate::text::{Message, ToMessage};
+use crate::text::{Message, ToMessage, message};
 
 impl Version {
     /// The latest patch of this minor version whose rules are known; `None` for a pre-release.
@@ -40,18 +40,26 @@ pub(in crate::pipeline) fn known_versions() -> impl Iterator<Item = Version> {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{}", self.to_message())]
 pub enum UnknownVersion {
     /// Older or newer than the supported minor versions.
-    #[error(
-        "etcd {0} is not supported, only 3.4 to 3.7 are; hint: use a version of etcd-syncer that \
-         supports it"
-    )]
     Unsupported(Version),
-    #[error(
-        "a member runs a pre-release of etcd {0}, which is not supported; hint: run a stable \
-         version on that member"
-    )]
     PreRelease(Version),
+}
+
+impl ToMessage for UnknownVersion {
+    fn to_message(&self) -> Message {
+        match self {
+            Self::Unsupported(version) => message![
+                "etcd {version} is not supported, only 3.4 to 3.7 are",
+                hint = "use a version of etcd-syncer that supports it"
+            ],
+            Self::PreRelease(version) => message![
+                "a member runs a pre-release of etcd {version}, which is not supported",
+                hint = "run a stable version on that member"
+            ],
+        }
+    }
 }
 
 /// The apply behaviour of one etcd version, limited to the points on which versions differ.
@@ -166,12 +174,6 @@ impl Rules {
             permission_ties_by_end: since(None, None, None, all),
             unknown_fields_ignored: !version.is_beyond_known(),
         }
-    }
-}
-
-impl ToMessage for UnknownVersion {
-    fn to_message(&self) -> Message {
-        Message::plain(self)
     }
 }
 

@@ -4,6 +4,7 @@ use bytes::Bytes;
 
 use super::prefix_syntax::show;
 use super::prefixes::Rewrite;
+use crate::text::{Message, ToMessage, message};
 
 /// A set of prefixes that does not form a valid scope.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -17,6 +18,12 @@ impl ScopeError {
     }
 }
 
+impl ToMessage for ScopeError {
+    fn to_message(&self) -> Message {
+        self.0.to_message()
+    }
+}
+
 impl From<ScopeProblem> for ScopeError {
     fn from(problem: ScopeProblem) -> Self {
         Self(Box::new(problem))
@@ -25,56 +32,28 @@ impl From<ScopeProblem> for ScopeError {
 
 /// What is wrong with the prefixes. Every message names the option.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{}", self.to_message())]
 pub enum ScopeProblem {
-    #[error(
-        "--{option}: an empty prefix matches every key; hint: omit the option, or unset its \
-         environment variable"
-    )]
-    Empty { option: &'static str },
+    Empty {
+        option: &'static str,
+    },
     /// The prefixes are too long to be stored in every checkpoint.
-    #[error(
-        "--include-prefix, --exclude-prefix and --rewrite-prefix total {bytes} bytes, but the \
-         limit is {most}; hint: use fewer or shorter prefixes"
-    )]
     TooLong {
         /// The total length of all prefixes.
         bytes: usize,
         most: usize,
     },
-    #[error(
-        "--include-prefix {}: these keys are reserved for etcd-syncer and are never replicated; \
-         hint: omit this prefix", show(.0)
-    )]
     IncludesReserved(Bytes),
-    #[error(
-        "--exclude-prefix {}: no included key has this prefix; hint: correct or omit it",
-        show(.0)
-    )]
     NothingToExclude(Bytes),
-    #[error(
-        "--include-prefix {}: --exclude-prefix excludes all of these keys and takes precedence; \
-         hint: omit one of the two", show(.0)
-    )]
     Excluded(Bytes),
-    #[error("--exclude-prefix: every key is excluded, so there is nothing to replicate")]
     Nothing,
-    #[error(
-        "--rewrite-prefix {rewrite}: no key in scope starts with {:?}, or longer rewrites match \
-         all such keys; hint: correct or omit it", show(&.rewrite.from)
-    )]
-    NothingToRewrite { rewrite: Rewrite },
-    #[error(
-        "--rewrite-prefix {rewrite}: the key {:?} itself would have an empty name on the standby; \
-         hint: specify a prefix of at least one byte after the =", show(&.rewrite.from)
-    )]
-    NoName { rewrite: Rewrite },
-    #[error("--rewrite-prefix {0} and {1} conflict; hint: omit one of the two")]
+    NothingToRewrite {
+        rewrite: Rewrite,
+    },
+    NoName {
+        rewrite: Rewrite,
+    },
     Ambiguous(Rewrite, Rewrite),
-    #[error(
-        "--rewrite-prefix {rewrite}: the primary's key {} would be {} on the standby, which is \
-         reserved for etcd-syncer; hint: specify a different prefix after the =",
-        show(.key), show(.name)
-    )]
     Reserved {
         rewrite: Rewrite,
         /// A key on the primary.
@@ -82,11 +61,6 @@ pub enum ScopeProblem {
         /// Its name on the standby.
         name: Bytes,
     },
-    #[error(
-        "--rewrite-prefix: the primary's keys {} and {} would both be {} on the standby; hint: \
-         exclude one of them with --exclude-prefix, or rewrite to an unused prefix",
-        show(.one), show(.other), show(.name)
-    )]
     Collision {
         /// A key on the primary.
         one: Bytes,
@@ -94,4 +68,85 @@ pub enum ScopeProblem {
         /// The standby name of both keys.
         name: Bytes,
     },
+}
+
+impl ToMessage for ScopeProblem {
+    fn to_message(&self) -> Message {
+        match self {
+            Self::Empty { option } => message![
+                "--{option}: an empty prefix matches every key",
+                hint = "omit the option, or unset its environment variable"
+            ],
+            Self::TooLong { bytes, most } => message![
+                "--include-prefix, --exclude-prefix and --rewrite-prefix total {bytes} bytes, but \
+                 the limit is {most}",
+                hint = "use fewer or shorter prefixes"
+            ],
+            Self::IncludesReserved(prefix) => message![
+                format!(
+                    "--include-prefix {}: these keys are reserved for etcd-syncer and are never \
+                     replicated",
+                    show(prefix)
+                ),
+                hint = "omit this prefix"
+            ],
+            Self::NothingToExclude(prefix) => message![
+                format!(
+                    "--exclude-prefix {}: no included key has this prefix",
+                    show(prefix)
+                ),
+                hint = "correct or omit it"
+            ],
+            Self::Excluded(prefix) => message![
+                format!(
+                    "--include-prefix {}: --exclude-prefix excludes all of these keys and takes \
+                     precedence",
+                    show(prefix)
+                ),
+                hint = "omit one of the two"
+            ],
+            Self::Nothing => message![
+                "--exclude-prefix: every key is excluded, so there is nothing to replicate"
+            ],
+            Self::NothingToRewrite { rewrite } => message![
+                format!(
+                    "--rewrite-prefix {rewrite}: no key in scope starts with {:?}, or longer \
+                     rewrites match all such keys",
+                    show(&rewrite.from)
+                ),
+                hint = "correct or omit it"
+            ],
+            Self::NoName { rewrite } => message![
+                format!(
+                    "--rewrite-prefix {rewrite}: the key {:?} itself would have an empty name on \
+                     the standby",
+                    show(&rewrite.from)
+                ),
+                hint = "specify a prefix of at least one byte after the ="
+            ],
+            Self::Ambiguous(first, second) => message![
+                "--rewrite-prefix {first} and {second} conflict",
+                hint = "omit one of the two"
+            ],
+            Self::Reserved { rewrite, key, name } => message![
+                format!(
+                    "--rewrite-prefix {rewrite}: the primary's key {} would be {} on the standby, \
+                     which is reserved for etcd-syncer",
+                    show(key),
+                    show(name)
+                ),
+                hint = "specify a different prefix after the ="
+            ],
+            Self::Collision { one, other, name } => message![
+                format!(
+                    "--rewrite-prefix: the primary's keys {} and {} would both be {} on the \
+                     standby",
+                    show(one),
+                    show(other),
+                    show(name)
+                ),
+                hint = "exclude one of them with --exclude-prefix, or rewrite to an unused prefix"
+            ],
+        }
+    }
 }

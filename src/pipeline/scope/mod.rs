@@ -284,7 +284,8 @@ fn check_targets(by_standby: &[Part]) -> Result<(), ScopeError> {
         if let Some(shared) = one.standby.intersection(&other.standby) {
             let name = shared.start().clone();
             let origin = |part: &Part| renamed(&name, &part.rewrite.to, &part.rewrite.from);
-            let (one, other) = (origin(one), origin(other));
+            let one = origin(one);
+            let other = origin(other);
             return Err(ScopeProblem::Collision {
                 one: (&one).min(&other).clone(),
                 other: one.max(other),

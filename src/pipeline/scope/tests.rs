@@ -131,7 +131,8 @@ fn every_key_can_be_put_under_a_prefix() {
 
 #[test]
 fn prefix_of_0xff_bytes_is_an_unbounded_range() {
-    let (top, low) = ("\\xff\\xff", "a");
+    let top = "\\xff\\xff";
+    let low = "a";
     let up = scope(&[low], &[], &["a=\\xff\\xff"]);
     let end = KeyRange::from(Bytes::from_static(&[0xff, 0xff]));
     assert_eq!(up.standby_ranges(), std::slice::from_ref(&end));
@@ -252,7 +253,8 @@ fn rewrites_may_swap_two_prefixes() {
 fn equivalent_prefixes_have_one_canonical_form() {
     let one = prefixes(&["b/", "a/", "a/x"], &["a/1/2", "a/1"], &["b/=d/", "a/=c/"]);
     let other = prefixes(&["a/", "b/", "b/"], &["a/1"], &["a/=c/", "b/=d/"]);
-    let (one, other) = (Scope::new(one).unwrap(), Scope::new(other).unwrap());
+    let one = Scope::new(one).unwrap();
+    let other = Scope::new(other).unwrap();
     assert_eq!(one.prefixes(), other.prefixes());
     assert_eq!(
         one.prefixes().to_string(),
@@ -483,7 +485,8 @@ fn enough_random_scopes_are_valid_and_have_rewrites() {
     use proptest::test_runner::TestRunner;
 
     let mut runner = TestRunner::deterministic();
-    let (mut good, mut rewriting) = (0, 0);
+    let mut good = 0;
+    let mut rewriting = 0;
     for _ in 0..500 {
         let prefixes = any_prefixes().new_tree(&mut runner).unwrap().current();
         if let Ok(scope) = Scope::new(prefixes) {

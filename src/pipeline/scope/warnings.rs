@@ -3,12 +3,13 @@
 
 use super::prefix_syntax::show;
 use super::prefixes::{EXCLUDE, INCLUDE, Prefixes, REWRITE};
+use crate::text::{Message, message};
 
 impl Prefixes {
     /// One warning for each prefix that ends with `*` or a quote. Shells and other tools interpret
     /// those characters, but here they are part of the key.
     #[must_use]
-    pub fn warnings(&self) -> Vec<String> {
+    pub fn warnings(&self) -> Vec<Message> {
         if self.mode.traits().has_node_paths {
             // The status already reports a prefix that matches no node.
             return Vec::new();
@@ -16,18 +17,21 @@ impl Prefixes {
         let include = self.include.iter().map(|prefix| (INCLUDE, prefix));
         let exclude = self.exclude.iter().map(|prefix| (EXCLUDE, prefix));
         let rewrites = self.rewrite.iter();
-        let rewrites = rewrites.flat_map(|one| [(REWRITE, &one.from), (REWRITE, &one.to)]);
+        let rewrites =
+            rewrites.flat_map(|rewrite| [(REWRITE, &rewrite.from), (REWRITE, &rewrite.to)]);
         let all = include.chain(exclude).chain(rewrites);
         all.filter_map(|(option, prefix)| {
-            let meant = match suggested_prefix(prefix)? {
+            let suggestion = match suggested_prefix(prefix)? {
                 b"" => "omit the option to match every key".to_owned(),
                 likely => format!("did you mean {}?", show(likely)),
             };
-            Some(format!(
-                "--{option} {}: a trailing * or quote is matched literally, as part of the key; \
-                 hint: {meant}",
-                show(prefix)
-            ))
+            Some(message![
+                format!(
+                    "--{option} {}: a trailing * or quote is matched literally, as part of the key",
+                    show(prefix)
+                ),
+                hint = suggestion
+            ])
         })
         .collect()
     }
@@ -57,7 +61,7 @@ mod tests {
 
     #[test]
     fn trailing_wildcards_and_quotes_get_a_warning_and_a_suggestion() {
-        for (prefix, meant) in [
+        for (prefix, suggestion) in [
             ("/registry/*", Some("/registry/")),
             ("/registry/**", Some("/registry/")),
             ("\"/registry/\"", Some("/registry/")),
@@ -70,7 +74,7 @@ mod tests {
             ("", None),
         ] {
             let found = suggested_prefix(prefix.as_bytes());
-            assert_eq!(found, meant.map(str::as_bytes), "{prefix}");
+            assert_eq!(found, suggestion.map(str::as_bytes), "{prefix}");
         }
         let prefixes = Prefixes {
             include: vec![

@@ -127,7 +127,8 @@ impl Aligner {
             .map_or(0, |owed| -owed)
             .max(0);
         if ahead > 0 {
-            let (index, primary) = (checkpoint.index, checkpoint.revision);
+            let index = checkpoint.index;
+            let primary = checkpoint.revision;
             tracing::debug!(%index, %primary, standby = at, ahead, "the standby is ahead");
         }
         // A snapshot installation can also put the standby ahead. In both cases, merging revisions
@@ -226,13 +227,15 @@ impl Aligner {
 
     /// Records the rate of exact replay, from `entries` that were written since `started`.
     pub(in crate::replica) fn note_exact_write(&mut self, entries: usize, started: Instant) {
-        let (now, took) = (Instant::now(), started.elapsed());
+        let now = Instant::now();
+        let took = started.elapsed();
         self.merge_policy.note_exact(now, entries, took);
     }
 
     /// Like [`Self::note_exact_write`], for merged revisions.
     pub(in crate::replica) fn note_merged_write(&mut self, entries: usize, started: Instant) {
-        let (now, took) = (Instant::now(), started.elapsed());
+        let now = Instant::now();
+        let took = started.elapsed();
         self.merge_policy.note_merged(now, entries, took);
     }
 
@@ -284,9 +287,11 @@ impl Aligner {
         if self.standby_revision >= to {
             return Ok(());
         }
-        let (began, before) = (Instant::now(), self.standby_revision);
+        let began = Instant::now();
+        let before = self.standby_revision;
         self.standby_revision = writer.raise_revision(stream, to).await?;
-        let (now, took) = (self.standby_revision, began.elapsed());
+        let now = self.standby_revision;
+        let took = began.elapsed();
         tracing::debug!(before, now, ?took, "padded the revision");
         Ok(())
     }

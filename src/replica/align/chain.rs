@@ -59,8 +59,10 @@ impl<S: Standby + Leases> Replica<S> {
         let is_deferred = batches.len() > len_max / 4 && self.ledger.can_defer();
         let folds = self.is_streaming() && !is_deferred;
         let step_every = i64::try_from(len_max.div_ceil(STEPS_PER_CHAIN)).unwrap_or(1);
-        let (mut ledger, mut at) = (self.ledger.clone(), self.aligner.standby_revision());
-        let (mut links, mut prepared) = (Vec::new(), Vec::new());
+        let mut ledger = self.ledger.clone();
+        let mut at = self.aligner.standby_revision();
+        let mut links = Vec::new();
+        let mut prepared = Vec::new();
         let chained: Vec<&Batch> = batches.iter().rev().take(len_max).collect();
         let mut group = None;
         for (number, batch) in chained.iter().enumerate() {

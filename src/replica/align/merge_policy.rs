@@ -231,7 +231,8 @@ mod tests {
     /// Runs the steps against a standby that writes 1,000 entries per second exactly, or 5,000
     /// merged. The outage deadline is `earned` milliseconds after the start.
     fn play(limit: ReplayLimit, earned: u64, steps: impl IntoIterator<Item = Step>) {
-        let (mut merging, zero) = (MergePolicy::default(), Instant::now());
+        let mut merging = MergePolicy::default();
+        let zero = Instant::now();
         let mut is_measured = true;
         for (at, waiting, is_owing, expected) in steps {
             let now = zero + millis(at);

@@ -62,7 +62,9 @@ mod tests {
     /// Simulates a standby that pads 10 revisions per millisecond while the primary creates `rate`
     /// per millisecond. Returns the duration of each round in milliseconds.
     fn rounds(rate: i64) -> Vec<i64> {
-        let (mut padding, mut revision, mut at) = (Padding::default(), 100_000, 0);
+        let mut padding = Padding::default();
+        let mut revision = 100_000;
+        let mut at = 0;
         let mut all = Vec::new();
         while at < revision && all.len() < 10_000 {
             revision += rate * all.last().unwrap_or(&0);

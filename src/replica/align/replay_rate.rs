@@ -91,7 +91,8 @@ mod tests {
 
     #[test]
     fn estimate_caps_a_pause_but_tracks_a_slower_standby() {
-        let (mut pace, mut now) = (ReplayRate::default(), Instant::now());
+        let mut pace = ReplayRate::default();
+        let mut now = Instant::now();
         write(&mut pace, &mut now, 1, 60_000);
         assert_eq!(pace.time_for(now, 10_000), None);
         for (millis, writes, seconds) in [(4, 34, 6), (40, 52, 50)] {
@@ -103,7 +104,8 @@ mod tests {
 
     #[test]
     fn few_slow_writes_give_an_estimate_that_expires() {
-        let (mut pace, mut now) = (ReplayRate::default(), Instant::now());
+        let mut pace = ReplayRate::default();
+        let mut now = Instant::now();
         write(&mut pace, &mut now, 3, 80);
         assert_eq!(pace.time_for(now, 100), Some(Duration::from_secs(1)));
         now += 2 * VALID_FOR;

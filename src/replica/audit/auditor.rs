@@ -231,7 +231,8 @@ impl Auditor {
     pub(super) fn finish_pass(&mut self, previous: AuditResult) -> FinishedPass {
         let now = Instant::now();
         self.found.finished = Some(now);
-        let (found, every) = (self.found, self.every.unwrap_or_default());
+        let found = self.found;
+        let every = self.every.unwrap_or_default();
         self.next = now
             + if found.has_repaired() {
                 every.min(SOON)

@@ -128,13 +128,15 @@ impl<S: Standby + Leases> Replica<S> {
     }
 
     fn read_page(&mut self) -> bool {
-        let (scope, state) = (&self.options.scope, self.pipeline.state());
+        let scope = &self.options.scope;
+        let state = self.pipeline.state();
         self.auditor
             .read_page(self.writer.standby(), &self.checkpoint, scope, state)
     }
 
     async fn compare_page(&mut self) -> Result<Option<Vec<Difference>>, WriteError> {
-        let (scope, state) = (&self.options.scope, self.pipeline.state());
+        let scope = &self.options.scope;
+        let state = self.pipeline.state();
         self.auditor
             .compare_page(&mut self.writer, &self.checkpoint, scope, state)
             .await
@@ -180,7 +182,7 @@ impl<S: Standby + Leases> Replica<S> {
         self.auditor.note_differing(count);
         if self.stray_repair.is_tracking() {
             let names: Vec<_> = differences.into_iter().map(|it| it.name).collect();
-            let left = Box::pin(self.repair_strays(&names, primary)).await?;
+            let left = self.repair_strays(&names, primary).await?;
             self.auditor.note_unrepaired(left);
             return Ok(());
         }

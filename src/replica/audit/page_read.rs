@@ -19,7 +19,8 @@ pub(super) struct PageRead {
 
 impl PageRead {
     pub(super) fn start(standby: &impl Standby, request: PageRequest, revision: Revision) -> Self {
-        let (reading, began) = (standby.read_in_background(request.clone()), Instant::now());
+        let reading = standby.read_in_background(request.clone());
+        let began = Instant::now();
         let task = tokio::spawn(async move { Ok((reading.await?, began.elapsed())) });
         Self {
             request,
@@ -35,6 +36,6 @@ impl PageRead {
     /// The page, and how long the read took. Must be called only once.
     pub(super) async fn page(&mut self) -> Result<(Vec<KeyValue>, Duration), Failure> {
         let finished = (&mut self.task).await;
-        finished.map_err(|error| Failure::Unknown(error.to_string()))?
+        finished.map_err(|error| Failure::Unknown(error.to_string().into()))?
     }
 }

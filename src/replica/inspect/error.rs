@@ -25,25 +25,12 @@ pub struct Claim<'a> {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{}", self.to_message())]
 pub enum ContactError {
     /// The standby is unreachable or has no quorum. Retrying may help.
-    #[error("{}", self.to_message())]
     Unreachable(Failure),
-    #[error("{}", self.to_message())]
     Refused(Failure),
-    #[error(
-        "primary and standby are the same cluster {0}; hint: set --standby-endpoints to a \
-         different cluster; hint: separate clusters from one template share their id, so create \
-         the standby with its own --initial-cluster-token"
-    )]
     SameCluster(ClusterId),
-    #[error(
-        "standby {cluster} is not empty (found {}) and has no checkpoint for stream {stream:?}; \
-         hint: use a cluster that has no keys in the stream's scope, or one restored from a \
-         seed; hint: if this cluster is your primary, swap the URLs of --standby-endpoints and \
-         --primary-endpoints, and set --primary-peer-urls to the other cluster's members",
-        display_keys(.keys)
-    )]
     NotEmpty {
         /// The standby's cluster id.
         cluster: ClusterId,
@@ -51,10 +38,6 @@ pub enum ContactError {
         /// A sample of the keys.
         keys: Vec<Bytes>,
     },
-    #[error(
-        "standby {cluster} was promoted at index {index} of {primary} and is now a primary, so \
-         stream {stream:?} has ended; hint: give that cluster a standby (runbook rejoin.md)"
-    )]
     Promoted {
         cluster: ClusterId,
         stream: String,
@@ -62,35 +45,19 @@ pub enum ContactError {
         index: RaftIndex,
     },
     /// A command took over the stream while this instance was waiting for the lock.
-    #[error(
-        "a replay, resync or promotion has taken over stream {0:?} from the active instance, so \
-         this passive instance exits too; hint: after a replay or resync, start this instance \
-         again"
-    )]
     TakenByCommand(String),
     /// The checkpoint belongs to a different primary.
-    #[error(
-        "the checkpoint of stream {stream:?} belongs to primary {found}, but the configured \
-         primary is {expected}; hint: specify the correct primary, or use another --stream and \
-         an empty standby"
-    )]
     OtherPrimary {
         stream: String,
         found: ClusterId,
         expected: ClusterId,
     },
     /// The checkpoint was created with different prefixes.
-    #[error(
-        "the checkpoint of stream {stream:?} has a different scope: it was created with {found}, \
-         but this instance is configured for {expected}; hint: restore the prefix options, or \
-         use another --stream whose scope has no keys in the standby yet"
-    )]
     OtherScope {
         stream: String,
         found: String,
         expected: String,
     },
-    #[error("{}", self.to_message())]
     OtherStream {
         stream: String,
         other: String,
@@ -100,30 +67,139 @@ pub enum ContactError {
         time: u64,
     },
     /// The first transaction cannot verify that the whole scope is empty.
-    #[error(
-        "the scope has {ranges} key ranges on the standby, but one transaction can check at most \
-         {most}; hint: raise --max-txn-ops on the standby, or use fewer prefixes"
-    )]
     TooManyRanges {
         /// The number of ranges in the scope.
         ranges: usize,
         /// The number of ranges that one transaction can compare.
         most: usize,
     },
-    #[error(
-        "cannot read the checkpoint of stream {stream:?}: {why}; {}",
-        unreadable_checkpoint_hint(.stream)
-    )]
     Unreadable {
         stream: String,
         why: checkpoint::CheckpointError,
     },
     /// Another stream's checkpoint has an invalid scope.
-    #[error("{}", self.to_message())]
     UnreadableScope {
         stream: String,
         why: scope::ScopeError,
     },
+}
+
+impl ToMessage for ContactError {
+    fn to_message(&self) -> Message {
+        match self {
+            Self::Unreachable(failure) => {
+                message!["cannot query the standby: ", failure].with_id("standby-unreachable")
+            }
+            Self::Refused(failure) => message!["cannot query the standby: ", failure],
+            Self::SameCluster(cluster) => message![
+                "primary and standby are the same cluster {cluster}",
+                hint = "set --standby-endpoints to a different cluster",
+                hint = "separate clusters from one template share their id, so create the standby \
+                        with its own --initial-cluster-token"
+            ]
+            .with_id("same-cluster"),
+            Self::NotEmpty {
+                cluster,
+                stream,
+                keys,
+            } => message![
+                format!(
+                    "standby {cluster} is not empty (found {}) and has no checkpoint for stream \
+                     {stream:?}",
+                    display_keys(keys)
+                ),
+                hint = "use a cluster that has no keys in the stream's scope, or one restored from \
+                        a seed",
+                hint = "if this cluster is your primary, swap the URLs of --standby-endpoints and \
+                        --primary-endpoints, and set --primary-peer-urls to the other cluster's \
+                        members"
+            ]
+            .with_id("standby-not-empty"),
+            Self::Promoted {
+                cluster,
+                stream,
+                primary,
+                index,
+            } => message![
+                "standby {cluster} was promoted at index {index} of {primary} and is now a \
+                 primary, so stream {stream:?} has ended",
+                hint = "give that cluster a standby (runbook rejoin.md)"
+            ]
+            .with_id("standby-promoted"),
+            Self::TakenByCommand(stream) => message![
+                "a replay, resync or promotion has taken over stream {stream:?} from the active \
+                 instance, so this passive instance exits too",
+                hint = "after a replay or resync, start this instance again"
+            ]
+            .with_id("taken-over-by-command"),
+            Self::OtherPrimary {
+                stream,
+                found,
+                expected,
+            } => message![
+                "the checkpoint of stream {stream:?} belongs to primary {found}, but the \
+                 configured primary is {expected}",
+                hint = "specify the correct primary, or use another --stream and an empty standby"
+            ]
+            .with_id("checkpoint-of-another-primary"),
+            Self::OtherScope {
+                stream,
+                found,
+                expected,
+            } => message![
+                "the checkpoint of stream {stream:?} has a different scope: it was created with \
+                 {found}, but this instance is configured for {expected}",
+                hint = "restore the prefix options, or use another --stream whose scope has no \
+                        keys in the standby yet"
+            ]
+            .with_id("scope-changed"),
+            Self::OtherStream {
+                stream,
+                other,
+                shared,
+                time,
+            } => {
+                let keys = display_range(shared);
+                let time = last_wrote(*time);
+                let delete = delete_records(other);
+                let name = other.escaped();
+                message![
+                    "stream {stream:?} overlaps stream \"{name}\" in the standby ({keys})",
+                    hint = "to resume the existing stream, pass `--stream {name}`",
+                    hint = "to run both, give them scopes that do not overlap (--include-prefix, \
+                            --exclude-prefix, --rewrite-prefix), or start each stream from etcd \
+                            with --shared",
+                    hint = "only if no instance runs with `--stream {name}` any more{time}, delete \
+                            its records: ",
+                    delete
+                ]
+                .with_id("stream-overlaps")
+            }
+            Self::TooManyRanges { ranges, most } => message![
+                "the scope has {ranges} key ranges on the standby, but one transaction can check \
+                 at most {most}",
+                hint = "raise --max-txn-ops on the standby, or use fewer prefixes"
+            ]
+            .with_id("too-many-ranges"),
+            Self::Unreadable { stream, why } => message![
+                "cannot read the checkpoint of stream {stream:?}: {why}",
+                hint = unreadable_checkpoint_hint(stream)
+            ]
+            .with_id("checkpoint-unreadable"),
+            Self::UnreadableScope { stream, why } => {
+                let name = stream.escaped();
+                message![
+                    "the checkpoint of stream \"{name}\" has an invalid scope (",
+                    why,
+                    "), so that \
+                     stream may write to any key",
+                    hint = "only if no instance runs with `--stream {name}` any more, delete its \
+                            records: ",
+                    delete_records(stream)
+                ]
+            }
+        }
+    }
 }
 
 impl ContactError {
@@ -144,55 +220,6 @@ impl ContactError {
     }
 }
 
-impl ToMessage for ContactError {
-    fn to_message(&self) -> Message {
-        match self {
-            Self::Unreachable(failure) => {
-                message!["cannot query the standby: ", failure].with_id("standby-unreachable")
-            }
-            Self::Refused(failure) => message!["cannot query the standby: ", failure],
-            Self::OtherStream {
-                stream,
-                other,
-                shared,
-                time,
-            } => {
-                let (keys, time) = (display_range(shared), last_wrote(*time));
-                let (delete, name) = (delete_records(other), other.escaped());
-                message![
-                    "stream {stream:?} overlaps stream \"{name}\" in the standby ({keys}); hint: \
-                     to resume the existing stream, pass `--stream {name}`; hint: to run both, \
-                     give them scopes that do not overlap (--include-prefix, --exclude-prefix, \
-                     --rewrite-prefix), or start each stream from etcd with --shared; hint: only \
-                     if no instance runs with `--stream {name}` any more{time}, delete its \
-                     records: ",
-                    delete
-                ]
-                .with_id("stream-overlaps")
-            }
-            Self::UnreadableScope { stream, why } => {
-                let name = stream.escaped();
-                message![
-                    "the checkpoint of stream \"{name}\" has an invalid scope ({why}), so that \
-                     stream may write to any key; hint: only if no instance runs with `--stream \
-                     {name}` any more, delete its records: ",
-                    delete_records(stream)
-                ]
-            }
-            Self::SameCluster(_) => Message::plain(self).with_id("same-cluster"),
-            Self::NotEmpty { .. } => Message::plain(self).with_id("standby-not-empty"),
-            Self::Promoted { .. } => Message::plain(self).with_id("standby-promoted"),
-            Self::TakenByCommand(_) => Message::plain(self).with_id("taken-over-by-command"),
-            Self::OtherPrimary { .. } => {
-                Message::plain(self).with_id("checkpoint-of-another-primary")
-            }
-            Self::OtherScope { .. } => Message::plain(self).with_id("scope-changed"),
-            Self::TooManyRanges { .. } => Message::plain(self).with_id("too-many-ranges"),
-            Self::Unreadable { .. } => Message::plain(self).with_id("checkpoint-unreadable"),
-        }
-    }
-}
-
 fn delete_records(stream: &str) -> Command {
     Command::etcdctl(Side::Standby, "del --prefix --").arg(reserved::stream_prefix(stream))
 }
@@ -202,7 +229,7 @@ fn delete_records(stream: &str) -> Command {
 #[must_use]
 pub fn unreadable_checkpoint_hint(stream: &str) -> String {
     format!(
-        "hint: use the etcd-syncer version that wrote the checkpoint, or start stream {stream:?} \
+        "use the etcd-syncer version that wrote the checkpoint, or start stream {stream:?} \
          again with an empty cluster as the standby"
     )
 }

@@ -3,9 +3,9 @@
 
 use super::error::{Claim, ContactError, contact_error};
 use super::overlap;
+use super::read_checkpoint::{StoredRecord, read_record};
 use crate::etcd::ids::ClusterId;
 use crate::ledger::checkpoint::{Checkpoint, StreamRecord};
-use crate::replica::read_record;
 use crate::standby::{ClusterHeader, Guard, Standby};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,11 +36,13 @@ pub async fn first_contact<S: Standby>(
         return Err(ContactError::SameCluster(cluster));
     }
     let (guard, checkpoint) = match read_active_checkpoint(standby, claim.stream).await? {
-        Some((record, guard)) if is_allowed_rescope(&record, claim) => {
+        Some(StoredRecord { record, guard }) if is_allowed_rescope(&record, claim) => {
             check_no_overlap(standby, claim).await?;
             (guard, Some(rescoped(record, claim)))
         }
-        Some((record, guard)) => (guard, Some(check_primary_and_scope(record, claim)?)),
+        Some(StoredRecord { record, guard }) => {
+            (guard, Some(check_primary_and_scope(record, claim)?))
+        }
         None => {
             check_scope_empty(standby, cluster, claim).await?;
             (Guard::EmptyScope, None)
@@ -74,13 +76,15 @@ pub async fn check_not_promoted<S: Standby>(
 pub(in crate::replica) async fn read_active_checkpoint<S: Standby>(
     standby: &mut S,
     stream: &str,
-) -> Result<Option<(Checkpoint, Guard)>, ContactError> {
-    let Some((record, guard)) = read_record(standby, stream).await.map_err(contact_error)? else {
+) -> Result<Option<StoredRecord<Checkpoint>>, ContactError> {
+    let Some(StoredRecord { record, guard }) =
+        read_record(standby, stream).await.map_err(contact_error)?
+    else {
         return Ok(None);
     };
     let stream = stream.to_owned();
     match record {
-        Ok(StreamRecord::Following(checkpoint)) => Ok(Some((checkpoint, guard))),
+        Ok(StreamRecord::Following(record)) => Ok(Some(StoredRecord { record, guard })),
         Ok(StreamRecord::Promoted(promotion)) => Err(ContactError::Promoted {
             cluster: standby.about().await.map_err(contact_error)?.cluster,
             stream,

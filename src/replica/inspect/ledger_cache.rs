@@ -25,7 +25,7 @@ impl LedgerCache {
         let mut cached = self.0.lock().await;
         let earlier = cached.take().map(RecordedState::into_loaded);
         let reading = read_since(standby, stream, LedgerParts::Everything, earlier);
-        let current = Box::pin(reading).await?;
+        let current = reading.await?;
         Ok(MutexGuard::map(cached, |cached| cached.insert(current)))
     }
 

@@ -1,21 +1,53 @@
 //! Reads a stream's checkpoint or promotion record, and its guard policy, from the standby.
 
+use crate::client::Cluster;
 use crate::etcd::pager::BoundedRange;
 use crate::exit::{Cause, Fatal};
-use crate::ledger::checkpoint::{self, Checkpoint, Promotion, StreamRecord};
+use crate::ledger::checkpoint::{Checkpoint, CheckpointError, Promotion, StreamRecord};
 use crate::pipeline::freeze::GuardPolicy;
 use crate::pipeline::reserved;
 use crate::standby::{Failure, Guard, Standby};
+use crate::text::Message;
 
-/// Returns the record or its decoding error, and the guard for a transaction that replaces it.
-/// `None` if the standby has no such stream.
+/// A stream's record, or one kind of it, as it was read from a cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StoredRecord<T = StreamRecord> {
+    pub record: T,
+    /// The guard for a transaction that replaces this record.
+    pub guard: Guard,
+}
+
+impl StoredRecord {
+    /// Returns `None` while the stream is replicating.
+    #[must_use]
+    pub fn promotion(self) -> Option<StoredRecord<Promotion>> {
+        Some(StoredRecord {
+            record: self.record.promotion()?,
+            guard: self.guard,
+        })
+    }
+}
+
+impl StoredRecord<Result<StreamRecord, CheckpointError>> {
+    pub fn decoded(self) -> Result<StoredRecord, CheckpointError> {
+        Ok(StoredRecord {
+            record: self.record?,
+            guard: self.guard,
+        })
+    }
+}
+
+/// Reads a stream's record in any released format. An unreadable record is returned as its decoding
+/// error, so that it can still be replaced. `None` if the standby has no such stream.
 pub async fn read_record(
     standby: &mut impl Standby,
     stream: &str,
-) -> Result<Option<(Result<StreamRecord, checkpoint::CheckpointError>, Guard)>, Failure> {
+) -> Result<Option<StoredRecord<Result<StreamRecord, CheckpointError>>>, Failure> {
     if let Some(stored) = standby.read(&reserved::checkpoint_key(stream)).await? {
-        let guard = Guard::WrittenAt(stored.mod_revision);
-        return Ok(Some((StreamRecord::decode(&stored.value), guard)));
+        return Ok(Some(StoredRecord {
+            record: StreamRecord::decode(&stored.value),
+            guard: Guard::WrittenAt(stored.mod_revision),
+        }));
     }
     let key = reserved::promotion_key(stream);
     let Some(stored) = standby.read(&key).await? else {
@@ -24,10 +56,36 @@ pub async fn read_record(
     let found = standby
         .read_revisions(&BoundedRange::single(&key), 1)
         .await?;
-    let created = found.first().map_or(0, |(_, it)| it.created.0);
+    let created = found
+        .first()
+        .map_or(0, |(_, revisions)| revisions.created.0);
     let promotion = Promotion::decode_separate(&stored.value, created);
-    let guard = Guard::SeparatePromotion(stored.mod_revision);
-    Ok(Some((promotion.map(StreamRecord::Promoted), guard)))
+    Ok(Some(StoredRecord {
+        record: promotion.map(StreamRecord::Promoted),
+        guard: Guard::SeparatePromotion(stored.mod_revision),
+    }))
+}
+
+/// Like [`read_record`], but an unreadable record is a permanent failure.
+pub async fn read_valid_record(
+    standby: &mut impl Standby,
+    stream: &str,
+) -> Result<Option<StoredRecord>, Failure> {
+    read_record(standby, stream)
+        .await?
+        .map(StoredRecord::decoded)
+        .transpose()
+        .map_err(|error| Failure::Refused(Message::plain(error)))
+}
+
+/// Reads the checkpoint of a replicating stream with one request. `None` if the stream does not
+/// exist, was promoted, or has an unreadable record.
+pub async fn find_checkpoint(
+    cluster: &Cluster,
+    stream: &str,
+) -> Result<Option<Checkpoint>, Failure> {
+    let stored = cluster.read(&reserved::checkpoint_key(stream)).await?;
+    Ok(stored.and_then(|stored| Checkpoint::decode(&stored.value).ok()))
 }
 
 /// The policy for guarding the old primary. `None` before the standby is opened for clients, and
@@ -43,8 +101,12 @@ pub async fn read_guard_policy(
 /// Decodes the checkpoint of an active stream. Fails with the cause `promoted` if the record is
 /// a promotion.
 pub fn decode_active_checkpoint(record: &[u8], promoted: Cause) -> Result<Checkpoint, Fatal> {
-    Checkpoint::decode(record).map_err(|why| match why == checkpoint::CheckpointError::Promoted {
-        true => Fatal::new(promoted, why.to_string()),
-        false => Fatal::new(Cause::ForeignCheckpoint, why.to_string()),
+    Checkpoint::decode(record).map_err(|error| {
+        let cause = if error == CheckpointError::Promoted {
+            promoted
+        } else {
+            Cause::ForeignCheckpoint
+        };
+        Fatal::new(cause, error.to_string())
     })
 }

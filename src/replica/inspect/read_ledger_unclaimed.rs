@@ -14,6 +14,7 @@ use crate::pipeline::reserved;
 use crate::pipeline::resolve::PrimaryState;
 use crate::replica::decode_active_checkpoint;
 use crate::standby::Standby;
+use crate::text::message;
 
 /// The primary state at a checkpoint.
 #[derive(Debug)]
@@ -32,7 +33,7 @@ pub struct RecordedState {
 impl RecordedState {
     /// Users whose passwords could not be replicated.
     #[must_use]
-    pub fn not_carried(&self) -> &BTreeSet<String> {
+    pub fn unreplicated_passwords(&self) -> &BTreeSet<String> {
         self.ledger.unreplicated_passwords()
     }
 
@@ -83,9 +84,10 @@ pub(super) async fn read_since<S: Standby>(
         attempts += 1;
         let stored = standby.read(&reserved::checkpoint_key(stream)).await;
         let stored = stored?.ok_or_else(|| {
-            let message = format!(
-                "the standby has no stream {stream:?}; hint: specify the stream with --stream"
-            );
+            let message = message![
+                "the standby has no stream {stream:?}",
+                hint = "specify the stream with --stream"
+            ];
             Fatal::new(Cause::CannotTell, message)
         })?;
         let mut checkpoint = decode_active_checkpoint(&stored.value, Cause::CannotTell)?;

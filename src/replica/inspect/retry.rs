@@ -40,7 +40,7 @@ impl StandbyRetry {
         }
         let what = message![
             error,
-            "; hint: check that the standby is running and reachable at --standby-endpoints"
+            hint = "check that the standby is running and reachable at --standby-endpoints"
         ];
         if self.is_new_message(&what) {
             tracing::warn!("{what}");

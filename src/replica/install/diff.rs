@@ -82,7 +82,9 @@ impl<S: PageSource> Diff<'_, S> {
         let pairs = live.merge_join_by(self.before.keys(), |live, (key, _)| live.key.cmp(key));
         let mut pairs = pairs.peekable();
         while pairs.peek().is_some() {
-            let (mut change, mut wanted, mut bytes) = (Change::default(), Vec::new(), 0);
+            let mut change = Change::default();
+            let mut wanted = Vec::new();
+            let mut bytes = 0;
             for pair in pairs.by_ref().take(COMPARED_MAX) {
                 let is_in_snapshot = pair.has_left();
                 match pair {

@@ -11,17 +11,11 @@ use crate::text::{Command, Message, ToMessage, message};
 /// Why a snapshot was not installed. The ledger includes whatever was already written, so the next
 /// installation resumes from there.
 #[derive(Debug, thiserror::Error)]
+#[error("{}", self.to_message())]
 pub enum InstallError {
-    #[error("cannot open the snapshot: {0}")]
     Open(#[from] snapshot::FileError),
-    #[error("cannot read the snapshot: {0}")]
     Read(#[from] snapshot::DatabaseError),
-    #[error("cannot read a value from the snapshot: {0}")]
     Value(#[from] snapshot::bbolt::BboltError),
-    #[error(
-        "the snapshot should be at index {said}, but its database is at {found}: it is damaged or \
-         belongs to another cluster"
-    )]
     Index {
         /// The index in the leader's message.
         said: RaftIndex,
@@ -29,7 +23,6 @@ pub enum InstallError {
         found: RaftIndex,
     },
     /// The primary was rolled back to before the checkpoint.
-    #[error("{}", self.to_message())]
     Older {
         /// The snapshot's revision.
         found: Revision,
@@ -37,24 +30,64 @@ pub enum InstallError {
         held: Revision,
     },
     /// The primary has rewritten a revision that the standby has already replicated.
-    #[error("{}", self.to_message())]
     Rewritten {
         key: DisplayKey,
         revision: Revision,
         /// The checkpoint's revision.
         held: Revision,
     },
-    #[error(
-        "the database has older users and roles than the standby, so its member was lagging; \
-         hint: use another member's database, or continue without one"
-    )]
     OlderUsers,
-    #[error(transparent)]
     Write(CommitError),
-    #[error("a key in the snapshot is too large for one request to the standby: {0}")]
     TooLarge(Failure),
-    #[error("the snapshot reader panicked; hint: see the log for details")]
     Panicked,
+}
+
+impl ToMessage for InstallError {
+    fn to_message(&self) -> Message {
+        match self {
+            Self::Open(error) => message!["cannot open the snapshot: ", error],
+            Self::Read(error) => message!["cannot read the snapshot: ", error],
+            Self::Value(error) => message!["cannot read a value from the snapshot: ", error],
+            Self::Index { said, found } => message![
+                "the snapshot should be at index {said}, but its database is at {found}: it is \
+                 damaged or belongs to another cluster"
+            ],
+            Self::Older { found, held } => message![
+                "the snapshot is at revision {found}, but the standby has already replicated \
+                 revision {held}: the primary was restored from a backup, or lost entries",
+                hint = "to overwrite the standby with the primary's current state, run ",
+                Command::syncer("resync")
+            ]
+            .with_id("history-lower-revision"),
+            Self::Rewritten {
+                key,
+                revision,
+                held,
+            } => message![
+                "the snapshot differs from the standby in {key}, written at revision {revision} \
+                 (the standby has replicated up to revision {held}): the primary was restored from \
+                 a backup or from old files. The standby is not modified, because it may have the \
+                 only copy of the lost writes",
+                hint = "to overwrite the standby with the primary's new history, run ",
+                Command::syncer("resync")
+            ]
+            .with_id("history-snapshot-differs"),
+            Self::OlderUsers => message![
+                "the database has older users and roles than the standby, so its member was \
+                 lagging",
+                hint = "use another member's database, or continue without one"
+            ],
+            Self::Write(error) => error.to_message(),
+            Self::TooLarge(failure) => message![
+                "a key in the snapshot is too large for one request to the standby: ",
+                failure.to_message().without_id()
+            ],
+            Self::Panicked => message![
+                "the snapshot reader panicked",
+                hint = "see the log for details"
+            ],
+        }
+    }
 }
 
 impl InstallError {
@@ -79,41 +112,6 @@ impl InstallError {
             | Self::Panicked => Cause::Halted,
         };
         Halt::new(cause, self)
-    }
-}
-
-impl ToMessage for InstallError {
-    fn to_message(&self) -> Message {
-        match self {
-            Self::Older { found, held } => message![
-                "the snapshot is at revision {found}, but the standby has already replicated \
-                 revision {held}: the primary was restored from a backup, or lost entries; hint: \
-                 to overwrite the standby with the primary's current state, run ",
-                Command::syncer("resync")
-            ]
-            .with_id("history-lower-revision"),
-            Self::Rewritten {
-                key,
-                revision,
-                held,
-            } => message![
-                "the snapshot differs from the standby in {key}, written at revision {revision} \
-                 (the standby has replicated up to revision {held}): the primary was restored \
-                 from a backup or from old files. The standby is not modified, because it may \
-                 have the only copy of the lost writes; hint: to overwrite the standby with the \
-                 primary's new history, run ",
-                Command::syncer("resync")
-            ]
-            .with_id("history-snapshot-differs"),
-            Self::Write(error) => error.to_message(),
-            Self::Open(_)
-            | Self::Read(_)
-            | Self::Value(_)
-            | Self::Index { .. }
-            | Self::OlderUsers
-            | Self::TooLarge(_)
-            | Self::Panicked => Message::plain(self),
-        }
     }
 }
 

@@ -219,7 +219,8 @@ fn check(
         return Ok(());
     }
     let digests = snapshot::digests(source, &contents.keys, known.before.digest_key())?;
-    let (before, scope) = (&known.before, &known.ledger_scope);
+    let before = &known.before;
+    let scope = &known.ledger_scope;
     let mut found = contradiction(&contents.keys, &digests, before, held, scope);
     if found.is_none() {
         found = never_written(source, contents, before, scope)?;

@@ -41,7 +41,8 @@ pub(super) fn replay<S: PageSource + ?Sized>(
 ) -> Result<(), snapshot::DatabaseError> {
     last.change = new_leases(contents, before);
     before.apply(&last.change);
-    let (held, compacted) = (last.position.revision, contents.compaction.revision());
+    let held = last.position.revision;
+    let compacted = contents.compaction.revision();
     last.is_merged = held < compacted;
     let gap = last.is_merged.then(|| gap(source, before, held, compacted));
     let mut goes_on = true;

@@ -247,7 +247,8 @@ impl<S: Standby + Auth + Leases> Replica<S> {
 
     /// Writes the collected revisions, and stops the replay if the rest would take too long.
     async fn replay_chain(&mut self, pending: &mut Pending) -> Result<(), InstallError> {
-        let (count, started) = (pending.chain.batches.len(), Instant::now());
+        let count = pending.chain.batches.len();
+        let started = Instant::now();
         if count == 0 {
             return Ok(());
         }

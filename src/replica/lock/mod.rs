@@ -212,7 +212,9 @@ impl Lock<EtcdStandby> {
     /// Makes one attempt to reacquire a lost lock when other instances may exist. All instances use
     /// the same lease id, so an existing lease is renewed only if no other instance is renewing it.
     pub async fn try_reacquire(&mut self) -> bool {
-        let (ttl, sent, lease) = (self.held.ttl(), Instant::now(), self.lease);
+        let ttl = self.held.ttl();
+        let sent = Instant::now();
+        let lease = self.lease;
         let seconds = i64::try_from(ttl.as_secs()).unwrap_or(i64::MAX);
         let standby = self.standby.cluster();
         let taking = async {
@@ -229,7 +231,7 @@ impl Lock<EtcdStandby> {
             }
         };
         let taken = timeout_at(sent + ttl, Box::pin(taking)).await;
-        match taken.unwrap_or_else(|late| Err(Failure::Unknown(late.to_string()))) {
+        match taken.unwrap_or_else(|late| Err(Failure::Unknown(late.to_string().into()))) {
             Ok(true) => {
                 self.held = HeldLock::new(sent, ttl);
                 return true;
@@ -251,9 +253,11 @@ async fn try_acquire<S: Standby + Leases>(
     line: &mut LockWaiter,
     others: &mut PortProbe,
 ) -> Result<Result<HeldLock, String>, ContactError> {
-    let (stream, lease) = (&wanted.stream, lock_lease_id(&wanted.stream));
+    let stream = &wanted.stream;
+    let lease = lock_lease_id(&wanted.stream);
     let is_free = !standby.is_granted(lease).await.map_err(contact_error)?;
-    let (checkpoint, _) = read_active_checkpoint(standby, stream).await?.unzip();
+    let stored = read_active_checkpoint(standby, stream).await?;
+    let checkpoint = stored.map(|stored| stored.record);
     let next = line.next(is_free, checkpoint.as_ref());
     let last = checkpoint.and_then(|found| found.holder);
     let held_by = || match last.as_ref().filter(|last| last.replica != wanted.replica) {

@@ -208,8 +208,10 @@ mod tests {
 
     #[test]
     fn waiter_waits_takes_over_or_gives_up() {
-        let (us, other) = (1, 2);
-        let (old, theirs) = (written(10, None), written(11, Some(other)));
+        let us = 1;
+        let other = 2;
+        let old = written(10, None);
+        let theirs = written(11, Some(other));
         let replay = written(13, None);
         type Look<'a> = (bool, Option<&'a Checkpoint>, WaiterAction);
         let cases: &[(&str, &[Look<'_>])] = &[
@@ -254,7 +256,8 @@ mod tests {
             let holder = written(1, Some(replica)).holder;
             holder.map(|holder| Holder { others, ..holder })
         };
-        let (us, other) = (1, 2);
+        let us = 1;
+        let other = 2;
         type Case<'a> = (&'a str, Option<Holder>, &'a [PortState], Option<usize>);
         let cases: &[Case<'_>] = &[
             (

@@ -61,10 +61,8 @@ impl<S: Standby> Promoting<S> {
     #[must_use]
     pub fn attached(&self) -> Attached {
         let leases = self.state.leases().flat_map(|(_, lease)| lease.keys());
-        let (count, missing) = (
-            leases.filter(|key| self.scope.contains(key)).count(),
-            self.expired_keys().len(),
-        );
+        let count = leases.filter(|key| self.scope.contains(key)).count();
+        let missing = self.expired_keys().len();
         Attached {
             leases: self.state.leases().len(),
             keys: count - missing,
@@ -112,7 +110,7 @@ impl<S: Standby + Leases> Promoting<S> {
             }
             self.put_leases(keys.into_iter().map(|key| (key, LeaseId(0))).collect())
                 .await?;
-            let why = Failure::NotApplied("other clients keep changing these keys".to_owned());
+            let why = Failure::NotApplied("other clients keep changing these keys".into());
             if !wait.wait_for_retry("the shared keys", &why).await {
                 return Err(WriteError::Refused(why));
             }
@@ -125,7 +123,8 @@ impl<S: Standby + Leases> Promoting<S> {
         let wanted: BTreeMap<LeaseId, i64> = wanted.map(|(id, lease)| (id, lease.ttl())).collect();
         // Grants have no guard, so first verify that no other process has taken over the promotion.
         self.writer.check_fence().await?;
-        let (kept, is_first) = (self.kept.clone(), self.record.step < PromotionStep::Granted);
+        let kept = self.kept.clone();
+        let is_first = self.record.step < PromotionStep::Granted;
         self.retry(async |this| {
             let others = kept.grant(this.standby(), &wanted).await?;
             match is_first {
@@ -167,13 +166,13 @@ impl<S: Standby + Leases> Promoting<S> {
 
     /// Attaches keys to their leases, keeping their values. An expired lease is granted again.
     pub async fn attach_keys(&mut self) -> Result<(), WriteError> {
-        Box::pin(self.reclaim_keys()).await?;
+        self.reclaim_keys().await?;
         // No key is attached yet, so none was lost.
         self.kept.take_renewed_late();
         let keys = self.keys_of_leases();
         let step = self.record.step;
         let mut wait = RetryTimer::new(RETRY_FOR);
-        let mut attaching = LeaseAttacher::new(Box::pin(self.unattached(&keys)).await?);
+        let mut attaching = LeaseAttacher::new(self.unattached(&keys).await?);
         while let Some(puts) = attaching.next_puts() {
             let written = self.write_step(step, puts).await;
             if let Err(WriteError::Refused(gone @ Failure::LeaseNotFound(_))) = &written
@@ -231,7 +230,7 @@ impl<S: Standby + Leases> Promoting<S> {
         // Once the standby is open, a client may have deleted a key.
         match self.record.is_open() {
             true => Ok(()),
-            false => Box::pin(self.find_lost_keys()).await,
+            false => self.find_lost_keys().await,
         }
     }
 

@@ -13,6 +13,7 @@ use tokio::time::Instant;
 
 use crate::etcd::ids::LeaseId;
 use crate::standby::{Failure, Leases};
+use crate::text::message;
 
 /// Grants between two rounds of renewals; they take about 0.4 s.
 const GRANTS_AT_ONCE: usize = 4_096;
@@ -174,9 +175,10 @@ impl LeaseKeeper {
                 return Ok(others);
             }
         }
-        let why = "another instance grants the same leases; hint: stop older etcd-syncer \
-                   instances of this stream";
-        Err(Failure::NotApplied(why.to_owned()))
+        Err(Failure::NotApplied(message![
+            "another instance grants the same leases",
+            hint = "stop older etcd-syncer instances of this stream"
+        ]))
     }
 
     /// One pass of [`Self::grant`]. `None` if another process granted one of the leases first.

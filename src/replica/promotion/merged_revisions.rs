@@ -60,7 +60,9 @@ impl<S: Standby> Promoting<S> {
                 checkpoint: &this.record.checkpoint,
                 state: &this.state,
             };
-            Box::pin(this.scan.update(this.writer.standby(), expected, last)).await
+            this.scan
+                .update(this.writer.standby(), expected, last)
+                .await
         });
         let RevisionDiff {
             keys,
@@ -89,7 +91,8 @@ impl<S: Standby> Promoting<S> {
         keys: Vec<(Bytes, LeaseId)>,
         at: i64,
     ) -> Result<(), WriteError> {
-        let (step, last) = (self.record.step, self.record.checkpoint.revision);
+        let step = self.record.step;
+        let last = self.record.checkpoint.revision;
         let mut attaching = LeaseAttacher::new(keys);
         while let Some(puts) = attaching.next_puts() {
             let next = at.max(self.writer.written_at().unwrap_or_default()) + 1;

@@ -32,22 +32,22 @@ use tokio::time::timeout;
 
 use super::align::aligner::AHEAD_MAX;
 use super::exactly_once_writer::StreamWriter;
-use super::inspect::read_checkpoint::read_guard_policy;
+use super::inspect::read_checkpoint::{StoredRecord, read_guard_policy};
 use super::inspect::{LedgerParts, load_ledger};
 use super::{Replica, unix_now};
 use crate::client::RetryTimer;
 use crate::etcd::ids::MemberId;
 use crate::exit::Fatal;
-use crate::ledger::HistorySample;
 use crate::ledger::checkpoint::{Checkpoint, Holder, Promotion, PromotionStep};
+use crate::ledger::{HistorySample, Ledger};
 use crate::pipeline::freeze::GuardPolicy;
 use crate::pipeline::plan::{Write, list_max, nest};
 use crate::pipeline::reserved;
 use crate::pipeline::resolve::PrimaryState;
 use crate::pipeline::scope::Scope;
 use crate::replica::WriteError;
-use crate::standby::{Auth, Failure, Guard, Standby};
-use crate::text::Message;
+use crate::standby::{Auth, Failure, Standby};
+use crate::text::message;
 
 /// A promotion in progress: the stream is fenced, and the standby is not yet open for clients.
 #[derive(Debug)]
@@ -56,7 +56,7 @@ pub struct Promoting<S> {
     stream: String,
     record: Promotion,
     state: PrimaryState,
-    not_carried: BTreeSet<String>,
+    unreplicated_passwords: BTreeSet<String>,
     scope: Arc<Scope>,
     txn_ops_max: usize,
     kept: LeaseKeeper,
@@ -77,8 +77,6 @@ pub struct Promoting<S> {
     keeps_history: bool,
     /// Stray writes up to this point have been repaired or reported.
     verified: Option<super::Watermark>,
-    /// The error that currently blocks a write, if any.
-    trouble: watch::Receiver<Option<Message>>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize)]
@@ -116,15 +114,40 @@ impl<S: Standby> Replica<S> {
             strayed_keys: 0,
             rewritten_keys: 0,
         };
-        let stream = &self.options.stream;
-        let mut promoting = Promoting {
-            writer: self.writer,
-            stream: stream.clone(),
+        let mut promoting = Promoting::new(
+            self.writer,
+            self.options.stream,
             record,
-            state: self.pipeline.into_state(),
-            not_carried: self.ledger.unreplicated_passwords().clone(),
-            scope: self.options.scope,
-            txn_ops_max: self.txn_ops_max,
+            self.pipeline.into_state(),
+            &self.ledger,
+            self.options.scope,
+            self.txn_ops_max,
+        );
+        promoting
+            .write_step(PromotionStep::Fenced, Vec::new())
+            .await?;
+        Ok(promoting)
+    }
+}
+
+impl<S: Standby> Promoting<S> {
+    fn new(
+        writer: StreamWriter<S>,
+        stream: String,
+        record: Promotion,
+        state: PrimaryState,
+        ledger: &Ledger,
+        scope: Arc<Scope>,
+        txn_ops_max: usize,
+    ) -> Self {
+        Self {
+            writer,
+            stream,
+            record,
+            state,
+            unreplicated_passwords: ledger.unreplicated_passwords().clone(),
+            scope,
+            txn_ops_max,
             kept: LeaseKeeper::default(),
             scan: RevisionScan::default(),
             missing: BTreeSet::new(),
@@ -136,53 +159,41 @@ impl<S: Standby> Replica<S> {
             keeps_history: false,
             is_resumed: false,
             verified: None,
-            trouble: self.status.write_error.subscribe(),
-        };
-        promoting
-            .write_step(PromotionStep::Fenced, Vec::new())
-            .await?;
-        Ok(promoting)
+        }
     }
-}
 
-impl<S: Standby> Promoting<S> {
-    /// Resumes an interrupted promotion under `writer`, a new random id.
+    /// Resumes an interrupted promotion under `writer_id`, a new random id.
     pub async fn resume(
         mut standby: S,
         stream: &str,
-        (mut record, guard): (Promotion, Guard),
-        writer: u64,
+        stored: StoredRecord<Promotion>,
+        writer_id: u64,
     ) -> Result<Self, Fatal> {
+        let StoredRecord { mut record, guard } = stored;
         let scope = record.checkpoint.checked_scope()?;
         standby.set_scope(stream, &scope);
         let txn_ops_max = standby.txn_ops_max().await?;
-        let (held, wanted) = (&record.checkpoint, LedgerParts::Everything);
-        let loaded = load_ledger(&mut standby, stream, held, wanted, None).await?;
-        record.checkpoint.writer = writer;
+        let loaded = load_ledger(
+            &mut standby,
+            stream,
+            &record.checkpoint,
+            LedgerParts::Everything,
+            None,
+        )
+        .await?;
+        record.checkpoint.writer = writer_id;
         let key = reserved::checkpoint_key(stream);
-        let trouble = watch::Sender::default();
-        let receiver = trouble.subscribe();
-        let mut promoting = Self {
-            writer: StreamWriter::new(standby, key, guard, trouble),
-            stream: stream.to_owned(),
+        let writer = StreamWriter::new(standby, key, guard, watch::Sender::default());
+        let mut promoting = Self::new(
+            writer,
+            stream.to_owned(),
             record,
-            state: loaded.state,
-            not_carried: loaded.ledger.unreplicated_passwords().clone(),
-            scope: Arc::new(scope),
+            loaded.state,
+            &loaded.ledger,
+            Arc::new(scope),
             txn_ops_max,
-            kept: LeaseKeeper::default(),
-            scan: RevisionScan::default(),
-            missing: BTreeSet::new(),
-            lost_locks: Vec::new(),
-            fences_primary: false,
-            chosen_at: 0,
-            site: None,
-            has_siblings: false,
-            keeps_history: false,
-            is_resumed: true,
-            verified: None,
-            trouble: receiver,
-        };
+        );
+        promoting.is_resumed = true;
         let step = promoting.record.step;
         // Do not rewrite a finished promotion, so that the release that wrote it can still read it.
         if step != PromotionStep::Open {
@@ -204,8 +215,8 @@ impl<S: Standby> Promoting<S> {
 
     /// Users whose passwords could not be replicated.
     #[must_use]
-    pub fn not_carried(&self) -> &BTreeSet<String> {
-        &self.not_carried
+    pub fn unreplicated_passwords(&self) -> &BTreeSet<String> {
+        &self.unreplicated_passwords
     }
 
     pub fn standby(&mut self) -> &mut S {
@@ -230,7 +241,7 @@ impl<S: Standby> Promoting<S> {
         self.record.step = step;
         self.record.checkpoint.batch += 1;
         let Some(writes) = nest(writes, list_max(self.txn_ops_max)) else {
-            let why = "too many keys to attach to leases".to_owned();
+            let why = "too many keys to attach to leases".into();
             return Err(WriteError::Refused(Failure::TooManyOps(why)));
         };
         let writing = self.writer.write(writes, self.record.encode());
@@ -241,9 +252,14 @@ impl<S: Standby> Promoting<S> {
 
     /// The error for a write that timed out.
     fn timeout_error(&self) -> WriteError {
-        let why = self.trouble.borrow().clone();
-        let why = why.unwrap_or_else(|| "the standby does not respond".into());
-        let message = format!("nothing was written within {WRITE_TIMEOUT:?}: {why}");
+        let why = self
+            .writer
+            .blocking_error()
+            .unwrap_or_else(|| "the standby does not respond".into());
+        let message = message![
+            "nothing was written within {WRITE_TIMEOUT:?}: ",
+            why.without_id()
+        ];
         WriteError::Refused(Failure::Unknown(message))
     }
 
@@ -304,7 +320,7 @@ impl<S: Standby> Promoting<S> {
         let raised = standby.raise_revision(&padding, guard.as_ref(), to).await?;
         if raised < to {
             return Err(Failure::NotApplied(
-                "the promotion's record has changed".to_owned(),
+                "the promotion's record has changed".into(),
             ));
         }
         if !self.keeps_history {

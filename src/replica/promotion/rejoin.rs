@@ -52,7 +52,7 @@ impl<S: Standby> Rejoining<S> {
         let txn_ops_max = standby.txn_ops_max().await?;
         let key = reserved::checkpoint_key(stream);
         let record = read_record(&mut standby, stream).await?;
-        let guard = record.map_or(Guard::NoRecord, |(_, guard)| guard);
+        let guard = record.map_or(Guard::NoRecord, |stored| stored.guard);
         let writer = StreamWriter::new(standby, key, guard, watch::Sender::default());
         Ok(Self {
             writer,
@@ -96,7 +96,8 @@ impl<S: Standby> Rejoining<S> {
     /// standby.
     pub async fn finish(mut self, state: &PrimaryState) -> Result<(), WriteError> {
         let (records, place) = ledger::initial_ledger(&self.stream, state);
-        let (mut puts, mut bytes) = (Vec::new(), 0);
+        let mut puts = Vec::new();
+        let mut bytes = 0;
         for (key, record) in records {
             if bytes + record.len() > LEDGER_BYTES_MAX && !puts.is_empty() {
                 self.write_provisional(std::mem::take(&mut puts)).await?;
@@ -147,7 +148,7 @@ impl<S: Standby> Rejoining<S> {
         self.batch += 1;
         let has_events = writes.iter().any(is_visible_to_clients);
         let Some(writes) = nest(writes, list_max(self.txn_ops_max)) else {
-            let why = "too many changes to the old primary".to_owned();
+            let why = "too many changes to the old primary".into();
             return Err(WriteError::Refused(Failure::TooManyOps(why)));
         };
         let checkpoint = Checkpoint {

@@ -49,7 +49,7 @@ impl<S: Standby> Promoting<S> {
         let since = since.unwrap_or(reading.verified());
         let view = watch::Sender::<StrayStatus>::default();
         let mut strays = Strays::new(Some(file.to_owned()), view.clone());
-        let keys = Box::pin(self.find_strays(&mut strays, since, &reading)).await?;
+        let keys = self.find_strays(&mut strays, since, &reading).await?;
         let mut report = StrayReport::default();
         for some in Vec::from_iter(keys).chunks(KEYS_PER_REPAIR) {
             let planning = self.retry(async |this| {
@@ -59,7 +59,7 @@ impl<S: Standby> Promoting<S> {
                     None => Ok(Vec::new()),
                 }
             });
-            let writes = Box::pin(planning).await?;
+            let writes = planning.await?;
             let written: Vec<Bytes> = writes.iter().map(|it| it.first_key().clone()).collect();
             self.write_repairs(writes).await?;
             strays.note_repaired(&written);
@@ -98,7 +98,7 @@ impl<S: Standby> Promoting<S> {
             let mut keys = BTreeSet::new();
             if found.is_partial {
                 let note = |difference: Difference| keys.extend([difference.name]);
-                Box::pin(history.compare(&this.state, 0, note)).await?;
+                history.compare(&this.state, 0, note).await?;
             }
             found
                 .writes
@@ -154,7 +154,8 @@ impl<S: Standby> Promoting<S> {
         &mut self,
         until: &WatermarkReading,
     ) -> Result<Option<BTreeSet<Bytes>>, Failure> {
-        let (scope, state) = (&self.scope, &self.state);
+        let scope = &self.scope;
+        let state = &self.state;
         let mut keys = BTreeSet::new();
         let Some(history) = History::of(self.writer.standby().client(), &self.stream, scope) else {
             return Ok(Some(keys));
@@ -180,7 +181,7 @@ impl<S: Standby> Promoting<S> {
                     keys.insert(difference.name);
                 }
             };
-            Box::pin(history.compare(state, until.now.revision, note)).await?;
+            history.compare(state, until.now.revision, note).await?;
         }
         Ok(Some(keys))
     }

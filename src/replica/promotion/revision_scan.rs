@@ -97,7 +97,8 @@ impl Scanned {
 
     /// The keys that may have changed since this scan. `None` if reading all keys is faster.
     fn keys_to_read(&self, expected: Expected<'_>) -> Option<Vec<Bytes>> {
-        let (state, has_merged) = (expected.state, self.merged != expected.checkpoint.merged());
+        let state = expected.state;
+        let has_merged = self.merged != expected.checkpoint.merged();
         let is_changed = |meta: &KeyMeta| meta.modified > self.revision;
         // A repair counts as a merge, and can restore a missing key.
         let known = self.differing.iter().filter(|(key, copy)| {
@@ -144,7 +145,8 @@ impl Scanned {
         standby: &mut S,
         Expected { scope, state, .. }: Expected<'_>,
     ) -> Result<(), Failure> {
-        let (landmarks, differing) = (key_diff::landmarks(scope, state), &mut self.differing);
+        let landmarks = key_diff::landmarks(scope, state);
+        let differing = &mut self.differing;
         let missing = |(key, _)| (Bytes::copy_from_slice(key), None);
         for (part, stored) in scope.parts() {
             let mut wanted = state.keys_in(part).peekable();

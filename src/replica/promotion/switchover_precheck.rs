@@ -39,8 +39,8 @@ pub async fn client_impact(
     scan: &RevisionScan,
 ) -> Result<ClientImpact, Fatal> {
     let scope = recorded.checkpoint.checked_scope()?;
-    Box::pin(check_count(standby, stream, recorded, &scope)).await?;
-    let locked_out = recorded.not_carried().clone();
+    check_count(standby, stream, recorded, &scope).await?;
+    let locked_out = recorded.unreplicated_passwords().clone();
     if !recorded.checkpoint.is_aligned() {
         return Ok(ClientImpact {
             misaligned_leased_keys: None,
@@ -89,7 +89,9 @@ async fn revision_diff(
         checkpoint,
         state: &recorded.state,
     };
-    Ok(Box::pin(scan.update(standby, expected, Revision(recorded.written_at))).await?)
+    Ok(scan
+        .update(standby, expected, Revision(recorded.written_at))
+        .await?)
 }
 
 /// Fails if keys have vanished from the standby since the last audit.
@@ -132,7 +134,8 @@ async fn check_count(
     if missing > 0 {
         let missing = pluralize(missing, "key");
         let message = message![
-            "the standby is missing {missing} that expired or were deleted there; hint: first run ",
+            "the standby is missing {missing} that expired or were deleted there",
+            hint = "first run ",
             Command::syncer("check --repair")
         ]
         .with_id("standby-keys-deleted");

@@ -45,7 +45,8 @@ impl<S: Standby + Auth> Promoting<S> {
         if !self.state.auth().is_enabled() {
             return Ok(false);
         }
-        let can_root_log_in = !self.not_carried.contains(ROOT) && !self.scope.is_shared();
+        let can_root_log_in =
+            !self.unreplicated_passwords.contains(ROOT) && !self.scope.is_shared();
         self.retry(async |this| {
             let standby = this.writer.standby();
             if standby.is_auth_enabled().await? {

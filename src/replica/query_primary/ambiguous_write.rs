@@ -11,6 +11,7 @@ use crate::client::{Cluster, Failure, MemberClients, RetryTimer, over};
 use crate::etcd::ids::{ClusterId, LeaseId, RaftIndex, Revision};
 use crate::etcd::pager::{BoundedRange, Landmarks};
 use crate::pipeline::resolve::{Change, Evidence, KeyMeta, PrimaryState};
+use crate::text::{Message, message};
 
 /// Long enough for a leader election.
 const RETRY_FOR: Duration = Duration::from_secs(10);
@@ -21,9 +22,10 @@ pub(in crate::replica) async fn look_up_write(
     primary: ClusterId,
     state: &PrimaryState,
     write: Change,
-) -> Result<Evidence, String> {
+) -> Result<Evidence, Message> {
     let members = members.ok_or("--primary-endpoints is not set")?;
-    let (index, mut wait) = (state.position().index.next(), RetryTimer::new(RETRY_FOR));
+    let index = state.position().index.next();
+    let mut wait = RetryTimer::new(RETRY_FOR);
     loop {
         let queries = members
             .each()
@@ -33,7 +35,7 @@ pub(in crate::replica) async fn look_up_write(
         if !responses.iter().map(|(is_there, _)| is_there).all_equal() {
             let why = "ITS MEMBERS HAVE DIVERGED at this entry, so replace the incorrect \
                        members before a resync";
-            return Err(why.to_owned());
+            return Err(why.into());
         }
         if let Some((is_there, committed)) = responses.into_iter().min() {
             tracing::info!(%index, is_there, "queried the primary for the outcome of an entry");
@@ -47,7 +49,7 @@ pub(in crate::replica) async fn look_up_write(
         if matches!(failure, Failure::Refused(_))
             || !wait.wait_for_retry("the primary", failure).await
         {
-            return Err(format!("cannot read the keys at that revision: {failure}"));
+            return Err(message!["cannot read the keys at that revision: ", failure]);
         }
         members.each().for_each(Cluster::switch_endpoint);
     }
@@ -60,7 +62,8 @@ async fn query_member(
     write: &Change,
 ) -> Result<(bool, RaftIndex), Failure> {
     // The read is linearizable, so the member has applied the entry.
-    let (header, revision) = (member.read_header().await?, state.position().revision.0);
+    let header = member.read_header().await?;
+    let revision = state.position().revision.0;
     if header.cluster != primary || header.revision < revision {
         let why = format!("{} has a different history", member.endpoint());
         return Err(Failure::Refused(why.into()));

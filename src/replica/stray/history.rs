@@ -25,6 +25,7 @@ use crate::pipeline::scope::Scope;
 use crate::replica::key_diff::{Difference, differences};
 use crate::replica::{LedgerParts, read_recorded_state};
 use crate::standby::{EtcdStandby, KeyValue};
+use crate::text::message;
 
 /// The longest history that is read. etcd loads all of it into memory, and again for each 1,000
 /// revisions that it sends.
@@ -100,7 +101,7 @@ impl<'a> History<'a> {
         ];
         let gets = keys.each_ref().map(|key| TxnOp::get(key.as_ref(), None));
         let response = self.cluster.txn(&Txn::new().and_then(gets)).await?;
-        let no_header = || Failure::Unknown("a response without a header".to_owned());
+        let no_header = || Failure::Unknown("a response without a header".into());
         let revision = response.header().ok_or_else(no_header)?.revision();
         let mut found = response.op_responses().into_iter().map(|op| match op {
             TxnOpResponse::Get(mut get) => get.take_kvs().pop(),
@@ -132,7 +133,7 @@ impl<'a> History<'a> {
             // detect that.
             let mut from = after.max(1);
             while after < until.now.revision {
-                match Box::pin(self.watch(from, after, until)).await {
+                match self.watch(from, after, until).await {
                     Ok(mut found) => {
                         found.is_partial |= after > since.revision;
                         return Ok(found);
@@ -145,9 +146,9 @@ impl<'a> History<'a> {
             Ok(FoundWrites::unknown())
         };
         let late = || {
-            Failure::Unknown(format!(
+            Failure::Unknown(message![
                 "reading the history did not finish within {READ_WITHIN:?}"
-            ))
+            ])
         };
         let found = timeout(READ_WITHIN, reading).await;
         found.unwrap_or_else(|_| Err(late()))
@@ -160,7 +161,7 @@ impl<'a> History<'a> {
         since: Watermark,
         until: &WatermarkReading,
     ) -> FoundWrites {
-        let found = Box::pin(self.writes(since, until)).await;
+        let found = self.writes(since, until).await;
         found.unwrap_or_else(|failure| {
             tracing::warn!(%failure, "cannot read the standby's history");
             FoundWrites::unknown()
@@ -179,14 +180,16 @@ impl<'a> History<'a> {
         let ranges = self.scope.standby_ranges().iter().chain([&checkpoint]);
         let opening = ranges.map(|range| self.cluster.watch(range, Some(Revision(from))));
         let mut watches = try_join_all(opening).await?;
-        let (opened, is_ordered) = (Instant::now(), self.orders_progress().await);
+        let opened = Instant::now();
+        let is_ordered = self.orders_progress().await;
         let own = match watches.pop() {
             Some((watch, _)) if until.checkpoint_at >= from => {
                 own_revisions(watch, until.checkpoint_at).await?
             }
             Some(_) | None => OwnRevisions::default(),
         };
-        let (mut found, mut bytes) = (FoundWrites::default(), 0);
+        let mut found = FoundWrites::default();
+        let mut bytes = 0;
         let revisions = after + 1..=until.now.revision;
         for (watch, _) in watches {
             let collect = |write: StrayWrite| {
@@ -284,7 +287,8 @@ impl From<storagepb::KeyValue> for StrayWrite {
 
 /// Collects the stream's own revisions from a watch on the checkpoint, up to revision `last`.
 async fn own_revisions(mut watch: Watch, last: i64) -> Result<OwnRevisions, Interrupted> {
-    let (mut own, mut reached) = (OwnRevisions::default(), 0);
+    let mut own = OwnRevisions::default();
+    let mut reached = 0;
     while reached < last {
         match watch.receive().await? {
             WatchMessage::Compacted(at) => return Err(Interrupted::Compacted(at.0)),
@@ -312,7 +316,8 @@ async fn read_up_to(
     mut quiet_since: Option<Instant>,
     mut each: impl FnMut(StrayWrite),
 ) -> Result<(), Interrupted> {
-    let (mut reached, mut is_due) = (0, true);
+    let mut reached = 0;
+    let mut is_due = true;
     while reached < last {
         if is_due && quiet_since.is_none_or(|since| since.elapsed() >= QUIET) {
             watch.request_progress().await?;
@@ -352,19 +357,14 @@ pub async fn unverified_keys(
     let found = found.await;
     let mut keys: BTreeSet<Bytes> = found.writes.into_iter().map(|write| write.key).collect();
     if found.is_partial {
-        let known = Box::pin(read_recorded_state(
-            standby,
-            stream,
-            LedgerParts::Everything,
-        ))
-        .await?;
+        let known = read_recorded_state(standby, stream, LedgerParts::Everything).await?;
         if !known.checkpoint.is_consistent() || known.checkpoint.deletion.is_some() {
             return Ok((keys, None));
         }
         // The ledger is valid from its checkpoint until the next one, which is after the reading.
         let at = known.written_at.max(reading.now.revision);
         let note = |difference: Difference| keys.extend([difference.name]);
-        Box::pin(history.compare(&known.state, at, note)).await?;
+        history.compare(&known.state, at, note).await?;
     }
     Ok((keys, Some(reading.now)))
 }

@@ -34,10 +34,11 @@ pub(super) struct Monitor {
 impl Monitor {
     pub(super) fn start(cluster: Cluster, options: &ReplicaOptions, since: Watermark) -> Self {
         let (sender, findings) = mpsc::channel(1);
-        let (stream, scope) = (options.stream.clone(), Arc::clone(&options.scope));
+        let stream = options.stream.clone();
+        let scope = Arc::clone(&options.scope);
         let task = tokio::spawn(async move {
             if let Some(history) = History::of(Some(&cluster), &stream, &scope) {
-                Box::pin(run(history, since, sender)).await;
+                run(history, since, sender).await;
             }
         });
         Self {
@@ -48,7 +49,8 @@ impl Monitor {
 }
 
 async fn run(history: History<'_>, mut since: Watermark, findings: mpsc::Sender<Finding>) {
-    let (mut reported, mut failures) = (since, 0);
+    let mut reported = since;
+    let mut failures = 0;
     loop {
         if let Some(finding) = poll(history, since, &mut failures).await {
             since = finding.until;
@@ -77,7 +79,7 @@ async fn poll(history: History<'_>, since: Watermark, failures: &mut u32) -> Opt
             return None;
         }
     };
-    let found = match Box::pin(history.writes(since, &reading)).await {
+    let found = match history.writes(since, &reading).await {
         Ok(found) => found,
         Err(failure) => {
             tracing::warn!(%failure, "cannot read the standby's history to find stray writes");

@@ -101,9 +101,11 @@ impl Strays {
         let Some(path) = self.file.as_ref().filter(|_| self.is_blocked()) else {
             return self.unsaved.clear();
         };
-        let (target, writes) = (path.clone(), self.unsaved.clone());
+        let target = path.clone();
+        let writes = self.unsaved.clone();
         let saved = tokio::task::spawn_blocking(move || save_file::append(&target, &writes)).await;
-        let (saved, file) = (saved.unwrap_or_else(|it| Err(it.into())), path.display());
+        let saved = saved.unwrap_or_else(|it| Err(it.into()));
+        let file = path.display();
         let error = saved.err().map(|error| format!("{file}: {error}"));
         match &error {
             None => {
@@ -130,7 +132,8 @@ impl Strays {
         if self.is_blocked() {
             return Ok(Vec::new());
         }
-        let (mut differences, mut states) = (Vec::new(), Vec::new());
+        let mut differences = Vec::new();
+        let mut states = Vec::new();
         for current in history.current(keys).await? {
             match current.clone().difference(history.scope, state) {
                 Some(difference) => {
@@ -147,7 +150,8 @@ impl Strays {
         }
         let seeking = differences.iter();
         let earlier = join_all(seeking.map(|it| self.earlier_value(history, state, it))).await;
-        let (mut writes, mut rest) = (Vec::new(), Vec::new());
+        let mut writes = Vec::new();
+        let mut rest = Vec::new();
         for (difference, value) in differences.into_iter().zip(earlier) {
             match value {
                 Some(value) => writes.push(Write::put(difference.name, value)),

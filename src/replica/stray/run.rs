@@ -25,16 +25,17 @@ impl<S: Standby + Leases> Replica<S> {
                 let checking = Box::pin(self.writer.check_fence());
                 stop.run_until_cancelled(checking).await.transpose()?;
             }
-            let (scope, state) = (&self.options.scope, self.pipeline.state());
-            Box::pin(self.stray_repair.add_finding(finding, scope, state)).await;
+            let scope = &self.options.scope;
+            let state = self.pipeline.state();
+            self.stray_repair.add_finding(finding, scope, state).await;
         }
         let is_due = self.stray_repair.is_due();
         if is_due && !stop.is_cancelled() {
-            Box::pin(self.stray_step(primary)).await?;
+            self.stray_step(primary).await?;
             self.publish_progress();
         }
         if (has_finding || is_due) && self.stray_repair.take_deferred_compaction() {
-            Box::pin(self.compact()).await;
+            self.compact().await;
         }
         Ok(())
     }
@@ -85,7 +86,8 @@ impl<S: Standby + Leases> Replica<S> {
         keys: &[Bytes],
         primary: Option<&MemberClients>,
     ) -> Result<usize, CommitError> {
-        let (standby, state) = (self.writer.standby().client(), self.pipeline.state());
+        let standby = self.writer.standby().client();
+        let state = self.pipeline.state();
         let Some(history) = History::of(standby, &self.options.stream, &self.options.scope) else {
             return Ok(keys.len());
         };

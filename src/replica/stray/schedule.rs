@@ -132,7 +132,8 @@ impl StrayRepair {
 
     /// Waits until `Replica::handle_strays` has work. Cancel safe.
     pub(in crate::replica) async fn ready(&mut self) {
-        let (due, can_receive) = (self.due(), self.can_receive());
+        let due = self.due();
+        let can_receive = self.can_receive();
         let receiving = async {
             let monitor = self.monitor.as_mut().filter(|_| can_receive)?;
             monitor.findings.recv().await
@@ -279,7 +280,9 @@ impl StrayRepair {
     ) -> Option<Vec<Write>> {
         let planned = match self.strays.is_blocked() {
             true => None,
-            false => Box::pin(self.strays.plan_repair(history, state, primary, keys))
+            false => self
+                .strays
+                .plan_repair(history, state, primary, keys)
                 .await
                 .inspect_err(|failure| tracing::warn!(%failure, "cannot read keys to repair them"))
                 .ok(),

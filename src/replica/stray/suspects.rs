@@ -27,7 +27,8 @@ pub(in crate::replica) struct StrayWrite {
 
 impl std::fmt::Debug for StrayWrite {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let (operation, key) = (self.operation(), self.key.escaped());
+        let operation = self.operation();
+        let key = self.key.escaped();
         write!(f, "{operation} \"{key}\" at {}", self.revision)
     }
 }
@@ -119,7 +120,8 @@ impl Suspects {
     }
 
     fn add(&mut self, write: &StrayWrite) {
-        let (first, last) = (write.revision, write.revision);
+        let first = write.revision;
+        let last = write.revision;
         let span = self.keys.entry(write.key.clone());
         let span = span.or_insert(Span { first, last });
         (span.first, span.last) = (span.first.min(first), span.last.max(last));

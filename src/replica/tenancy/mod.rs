@@ -50,7 +50,8 @@ impl Tenancy {
     /// `None` if the stream owns the whole standby.
     #[must_use]
     pub fn new(cluster: &Cluster, options: &ReplicaOptions, primary: ClusterId) -> Option<Self> {
-        let (stream, scope) = (&options.stream, Arc::clone(&options.scope));
+        let stream = &options.stream;
+        let scope = Arc::clone(&options.scope);
         let selection = options.users.unwrap_or_default();
         Self::with(cluster, stream, (primary, scope, selection))
     }
@@ -179,10 +180,8 @@ impl Tenancy {
                 found.has_residents = true;
                 return;
             };
-            let (checkpoint, is_promoted) = (
-                record.checkpoint(),
-                matches!(record, StreamRecord::Promoted(_)),
-            );
+            let checkpoint = record.checkpoint();
+            let is_promoted = matches!(record, StreamRecord::Promoted(_));
             let scope = checkpoint.checked_scope().ok();
             match scope
                 .filter(|it| !it.is_shared() && !is_promoted && checkpoint.primary == self.primary)

@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 use crate::client::{Cluster, Failure, RetryTimer};
 use crate::pipeline::plan::auth::Owners;
 use crate::pipeline::reserved;
-use crate::text::Escape as _;
+use crate::text::{Escape as _, message};
 
 const RETRY_FOR: Duration = Duration::from_secs(30);
 
@@ -69,7 +69,7 @@ pub async fn update_owners(cluster: &Cluster, change: impl Fn(&mut Owners)) -> R
         if stored.replace(cluster, new, None).await? {
             return Ok(());
         }
-        let why = Failure::NotApplied("other streams keep changing it".to_owned());
+        let why = Failure::NotApplied("other streams keep changing it".into());
         if !wait.wait_for_retry("the record of users", &why).await {
             return Err(why);
         }
@@ -78,11 +78,13 @@ pub async fn update_owners(cluster: &Cluster, change: impl Fn(&mut Owners)) -> R
 
 pub(super) fn decode<T: DeserializeOwned>(key: &Bytes, value: &[u8]) -> Result<T, Failure> {
     serde_json::from_slice(value).map_err(|error| {
-        let (key, line) = (key.in_quotes(), error.column());
-        let why = format!(
-            "key {key} of the standby is invalid at byte {line}; hint: upgrade etcd-syncer if a \
-             newer version wrote the key, or else delete the key and restart the streams"
-        );
-        Failure::Refused(why.into())
+        let key = key.in_quotes();
+        let column = error.column();
+        let why = message![
+            "key {key} of the standby is invalid at byte {column}",
+            hint = "upgrade etcd-syncer if a newer version wrote the key, or else delete the key \
+                    and restart the streams"
+        ];
+        Failure::Refused(why)
     })
 }

@@ -45,7 +45,8 @@ async fn keys_left(cluster: &Cluster, last: i64) -> Result<BTreeSet<Bytes>, Fail
     let all = KeyRange::from(Bytes::from_static(b"\0"));
     let first = Revision((last - REVISIONS).max(1));
     let (mut watch, _) = cluster.watch(&all, Some(first)).await?;
-    let (mut keys, mut seen) = (BTreeSet::new(), 0);
+    let mut keys = BTreeSet::new();
+    let mut seen = 0;
     let mut may_stay_silent = last <= 1;
     while seen < last {
         let message = tokio::select! {

@@ -195,7 +195,7 @@ fn interpret_response(call: &AuthCall, answer: Result<(), Failure>) -> Result<()
         | AuthCall::RevokePermission { .. } => false,
     };
     if presumes || STALE_STORE_ERRORS.iter().any(says) {
-        return Err(Failure::NotApplied(text.to_owned()));
+        return Err(Failure::NotApplied(failure.detail()));
     }
     if ALREADY_APPLIED_ERRORS.iter().any(says) {
         return Ok(());
@@ -277,12 +277,14 @@ impl EtcdStandby {
                     self.send_on(to, USER_CHANGE_PASSWORD, request).await
                 }
                 AuthCall::GrantRole { user, role } => {
-                    let (user, role) = (user.clone(), role.clone());
+                    let user = user.clone();
+                    let role = role.clone();
                     let request = etcdpb::AuthUserGrantRoleRequest { user, role };
                     self.send_on(to, USER_GRANT_ROLE, request).await
                 }
                 AuthCall::RevokeRole { user, role } => {
-                    let (name, role) = (user.clone(), role.clone());
+                    let name = user.clone();
+                    let role = role.clone();
                     let request = etcdpb::AuthUserRevokeRoleRequest { name, role };
                     self.send_on(to, USER_REVOKE_ROLE, request).await
                 }
@@ -385,7 +387,7 @@ impl EtcdStandby {
                 "auth was enabled on the standby to match the primary, and etcd-syncer's login \
                  now fails: ",
                 what,
-                "; hint: log in as root with the primary's password and correct the user, or run ",
+                hint = "log in as root with the primary's password and correct the user, or run ",
                 Command::etcdctl(Side::Standby, "auth disable")
             ])),
             other => other,
@@ -413,7 +415,7 @@ fn text(password: &Bytes) -> Result<String, Failure> {
 fn random_password() -> Result<String, Failure> {
     let mut random = [0; 32];
     getrandom::fill(&mut random).map_err(|error| {
-        Failure::NotApplied(format!("cannot generate a random password: {error}"))
+        Failure::NotApplied(message!["cannot generate a random password: {error}"])
     })?;
     Ok(base64::encode(&random))
 }

@@ -31,7 +31,7 @@ pub(super) async fn send_in_waves<'a, C, F: Future<Output = Result<(), Failure>>
             .any(|result| matches!(result, Err(Failure::Unknown(_))));
         results.extend(wave);
         if is_unanswered {
-            let unsent = Failure::NotApplied("an earlier change got no response".to_owned());
+            let unsent = Failure::NotApplied("an earlier change got no response".into());
             results.resize(calls.len(), Err(unsent));
         }
         concurrent = match started.elapsed() < FAST_WAVE {
@@ -60,7 +60,7 @@ mod tests {
                 let takes = Duration::from_millis(hash_millis * hashing.get().div_ceil(cpus));
                 let result = timeout(Duration::from_secs(5), sleep(takes)).await;
                 hashing.set(hashing.get() - 1);
-                result.map_err(|_| Failure::Unknown("timeout".to_owned()))
+                result.map_err(|_| Failure::Unknown("timeout".into()))
             }
         });
         (

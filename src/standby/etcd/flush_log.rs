@@ -19,7 +19,8 @@ const FLAGS_TIMEOUT: Duration = Duration::from_secs(3);
 impl EtcdStandby {
     /// Writes as many entries without an effect as a member keeps in memory.
     pub async fn flush_log(&mut self) -> Result<(), Fatal> {
-        let (cluster, status) = (&self.cluster, self.cluster.status().await?);
+        let cluster = &self.cluster;
+        let status = self.cluster.status().await?;
         let flags = Flags::fetch(cluster.session().tls(), cluster.endpoint(), FLAGS_TIMEOUT).await;
         let flags = flags.unwrap_or_default();
         let is_old = Version::parse(status.version()).is_some_and(|it| it.major_minor() < (3, 6));

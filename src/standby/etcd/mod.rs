@@ -26,6 +26,7 @@ use crate::etcd::pager::{BoundedRange, Landmarks, PageRequest};
 use crate::etcd::pb::etcdpb::TxnRequest;
 use crate::pipeline::plan::{enough_txn_ops, list_max, nest};
 use crate::pipeline::scope::Scope;
+use crate::text::message;
 use read::{KeyReader, up_to};
 
 #[derive(Debug)]
@@ -90,7 +91,7 @@ impl EtcdStandby {
         };
         if !transaction.links.is_empty() {
             return Err(Failure::TooManyOps(
-                "chained transactions are not supported on shared keys".to_owned(),
+                "chained transactions are not supported on shared keys".into(),
             ));
         }
         let limit = match self.txn_ops_max {
@@ -106,9 +107,10 @@ impl EtcdStandby {
         // the per-key conditions.
         let ops = nest(ops, list_max(limit)).ok_or_else(|| {
             let enough = enough_txn_ops(count);
-            Failure::TooManyOps(format!(
-                "{count}; hint: set --max-txn-ops={enough} on the standby"
-            ))
+            Failure::TooManyOps(message![
+                "{count}",
+                hint = "set --max-txn-ops={enough} on the standby"
+            ])
         })?;
         Ok(request::conditional_txn(transaction, &ops))
     }
@@ -170,8 +172,9 @@ impl Standby for EtcdStandby {
         let first = self.request(transaction).await?;
         self.enough_bytes = request::enough_bytes(&first);
         let links = request::links(transaction);
-        let sent = Box::pin(self.ordered.send(&self.cluster, first, links)).await?;
-        let (count, revision) = (sent.proposed + 1, sent.revision()?);
+        let sent = self.ordered.send(&self.cluster, first, links).await?;
+        let count = sent.proposed + 1;
+        let revision = sent.revision()?;
         self.ordered.confirm(&sent, sent.response.succeeded);
         Ok(match sent.response.succeeded {
             true if count > transaction.links.len() => TxnOutcome::Applied(revision),
@@ -197,7 +200,8 @@ impl Standby for EtcdStandby {
         &self,
         request: PageRequest,
     ) -> BoxFuture<'static, Result<Vec<KeyValue>, Failure>> {
-        let (cluster, copies) = (Arc::clone(&self.background), self.copies.clone());
+        let cluster = Arc::clone(&self.background);
+        let copies = self.copies.clone();
         Box::pin(async move {
             let keys = KeyReader(&cluster, copies.as_ref());
             let page = keys.values(&request.range, request.limit).await;
@@ -264,7 +268,8 @@ impl Standby for EtcdStandby {
 
     async fn txn_ops_max(&mut self) -> Result<usize, Failure> {
         // Binary search: the limit is in `lowest..highest`. etcd's default of 128 is tried first.
-        let (mut lowest, mut highest) = (1, TXN_OPS_PROBED_MAX);
+        let mut lowest = 1;
+        let mut highest = TXN_OPS_PROBED_MAX;
         if self.accepts_txn_ops(128).await? {
             lowest = 128;
             if !self.accepts_txn_ops(129).await? {

@@ -95,7 +95,8 @@ impl EtcdStandby {
                 let later = std::iter::repeat_n(txn.clone(), count.saturating_sub(1));
                 return self.ordered.send(&self.cluster, txn.clone(), later).await;
             }
-            let (cluster, connection) = (&self.cluster, &self.cluster.connection().await?);
+            let cluster = &self.cluster;
+            let connection = &self.cluster.connection().await?;
             let copies = (0..count).map(|_| {
                 cluster.attempt(Box::pin(async {
                     let response = connection.call(request::TXN, txn.clone()).await;

@@ -22,7 +22,8 @@ impl KeyReader<'_> {
         limit: usize,
     ) -> Result<Vec<KeyValue>, Failure> {
         let stored = self.stored(range);
-        let (key, options) = (stored.start(), up_to(&stored, limit));
+        let key = stored.start();
+        let options = up_to(&stored, limit);
         let mut response = match limit {
             1 => self.0.get_large(key, options).await?,
             _ => self.0.get(key, options).await?,
@@ -98,7 +99,8 @@ fn revisions_of(kv: &etcd_client::KeyValue) -> KeyRevisions {
 
 impl From<etcd_client::KeyValue> for KeyValue {
     fn from(kv: etcd_client::KeyValue) -> Self {
-        let (lease, created) = (LeaseId(kv.lease()), Revision(kv.create_revision()));
+        let lease = LeaseId(kv.lease());
+        let created = Revision(kv.create_revision());
         let (key, value) = kv.into_key_value();
         Self {
             key: key.into(),

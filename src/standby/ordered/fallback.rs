@@ -14,6 +14,7 @@ use super::leader::{Leader, LeaderError, LeaderStatus, Member, read_login};
 use crate::client::{Cluster, PeerUrls};
 use crate::etcd::backoff::Backoff;
 use crate::etcd::ids::ClusterId;
+use crate::text::{Message, ToMessage as _};
 use crate::tls::Tls;
 
 const FIRST_RETRY: Duration = Duration::from_millis(100);
@@ -42,7 +43,7 @@ struct State {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct OrderedStatus {
     /// Why the client API is used instead. `None` while ordered writes work.
-    pub fallback: Option<String>,
+    pub fallback: Option<Message>,
     /// The number of times that writes fell back to the client API.
     pub fallbacks: u64,
     /// Transactions that were applied as proposals.
@@ -86,17 +87,17 @@ impl PeerPort {
     }
 
     /// One error for each URL that does not reach a member of `cluster`.
-    pub async fn unreachable(&self, cluster: ClusterId) -> Vec<String> {
+    pub async fn unreachable(&self, cluster: ClusterId) -> Vec<Message> {
         let urls = match self.urls().get().await {
             Ok(urls) => urls,
-            Err(error) => return vec![error.to_string()],
+            Err(error) => return vec![error.without_id()],
         };
         let members = urls
             .iter()
             .map(|url| Member::connect(url, self.tls(), cluster));
         let members = futures_util::future::join_all(members).await;
         let errors = members.into_iter().filter_map(Result::err);
-        errors.map(|error| error.to_string()).collect()
+        errors.map(|error| error.to_message()).collect()
     }
 
     pub(super) fn is_available(&self) -> bool {
@@ -119,7 +120,7 @@ impl PeerPort {
 
     pub(super) fn fall_back(&self, error: &LeaderError) {
         let mut state = self.state();
-        if state.status.fallback.replace(error.to_string()).is_none() {
+        if state.status.fallback.replace(error.to_message()).is_none() {
             state.status.fallbacks += 1;
             tracing::warn!(
                 event = "ordered-writes-fallback",
@@ -142,7 +143,7 @@ impl PeerPort {
             .get()
             .await
             .map_err(LeaderError::NotDiscovered)?;
-        Box::pin(Member::find_leader(&urls, self.tls(), cluster)).await
+        Member::find_leader(&urls, self.tls(), cluster).await
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -173,7 +174,7 @@ async fn retry(shared: Weak<Shared>, mut was_unreachable: bool) {
         if let Some(cluster) = cluster
             && let Err(error) = port.find_leader(cluster).await
         {
-            port.state().status.fallback = Some(error.to_string());
+            port.state().status.fallback = Some(error.to_message());
             was_unreachable = true;
             continue;
         }

@@ -26,7 +26,7 @@ use crate::etcd::version::Version;
 use crate::exit::with_causes;
 use crate::peer::handshake;
 use crate::standby::member_metric::member_metric;
-use crate::text::Message;
+use crate::text::{Message, ToMessage, message};
 use crate::tls::Tls;
 use crate::tls::http_client::{HttpCall, HttpConnection, HttpError, Reply};
 
@@ -41,34 +41,78 @@ const AUTH_REVISION_METRIC: &str = "etcd_debugging_auth_revision";
 const RESPONSE_BYTES_MAX: usize = 256 << 10;
 
 #[derive(Debug, thiserror::Error)]
+#[error("{}", self.to_message())]
 pub(super) enum LeaderError {
-    #[error("cannot query the standby's status: {}", .0.reason())]
     Status(#[from] Failure),
-    #[error("{url}: {}", with_causes(.error))]
-    Http { url: String, error: Box<HttpError> },
-    #[error("{url} is not a peer URL of etcd (HTTP {status})")]
-    NotPeerPort { url: String, status: StatusCode },
-    #[error("{url} belongs to cluster {found}, and the standby is cluster {expected}")]
+    Http {
+        url: String,
+        error: Box<HttpError>,
+    },
+    NotPeerPort {
+        url: String,
+        status: StatusCode,
+    },
     OtherCluster {
         url: String,
         found: ClusterId,
         expected: ClusterId,
     },
-    #[error("cannot discover the standby's peer URLs: {0}")]
     NotDiscovered(Message),
-    #[error("{url} is not the leader")]
-    Follower { url: String },
-    #[error(
-        "no URL in --standby-peer-urls reaches the standby's leader ({})",
-        itertools::join(.0, "; ")
-    )]
+    Follower {
+        url: String,
+    },
     NotFound(Vec<LeaderError>),
-    #[error("{url} rejected a proposal (HTTP {status})")]
-    Refused { url: String, status: StatusCode },
-    #[error("the standby's leader accepted proposals but did not apply them")]
+    Refused {
+        url: String,
+        status: StatusCode,
+    },
     NotApplied,
-    #[error("the standby's auth revision cannot be read, neither by a request nor from /metrics")]
     NoAuthRevision,
+}
+
+impl ToMessage for LeaderError {
+    fn to_message(&self) -> Message {
+        match self {
+            Self::Status(failure) => message![
+                "cannot query the standby's status: ",
+                failure.detail().without_id()
+            ],
+            Self::Http { url, error } => message!["{url}: ", with_causes(&**error).without_id()],
+            Self::NotPeerPort { url, status } => {
+                message!["{url} is not a peer URL of etcd (HTTP {status})"]
+            }
+            Self::OtherCluster {
+                url,
+                found,
+                expected,
+            } => {
+                message!["{url} belongs to cluster {found}, and the standby is cluster {expected}"]
+            }
+            Self::NotDiscovered(error) => {
+                message!["cannot discover the standby's peer URLs: ", error].without_id()
+            }
+            Self::Follower { url } => message!["{url} is not the leader"],
+            Self::NotFound(errors) => {
+                let errors = errors
+                    .iter()
+                    .map(Self::to_message)
+                    .reduce(|earlier, error| message![earlier, "; ", error])
+                    .unwrap_or_default();
+                message![
+                    "no URL in --standby-peer-urls reaches the standby's leader (",
+                    errors,
+                    ")"
+                ]
+            }
+            Self::Refused { url, status } => message!["{url} rejected a proposal (HTTP {status})"],
+            Self::NotApplied => {
+                message!["the standby's leader accepted proposals but did not apply them"]
+            }
+            Self::NoAuthRevision => message![
+                "the standby's auth revision cannot be read, neither by a request nor from /metrics"
+            ],
+        }
+    }
 }
 
 impl LeaderError {
@@ -96,7 +140,8 @@ impl Member {
     ) -> Result<Self, LeaderError> {
         let asked = HttpCall::get("/members").send_first(tls, url, TIMEOUT, RESPONSE_BYTES_MAX);
         let (reply, connection) = asked.await.map_err(|error| http_error(url, error))?;
-        let (url, status) = (url.to_owned(), reply.status);
+        let url = url.to_owned();
+        let status = reply.status;
         match handshake::cluster(&reply.headers) {
             Some(found) if found == expected => Ok(Self {
                 url,
@@ -158,7 +203,8 @@ impl Member {
 }
 
 fn http_error(url: &str, error: HttpError) -> LeaderError {
-    let (url, error) = (url.to_owned(), Box::new(error));
+    let url = url.to_owned();
+    let error = Box::new(error);
     LeaderError::Http { url, error }
 }
 
@@ -194,7 +240,7 @@ impl LeaderStatus {
                 term: status.raft_term(),
                 version,
             }),
-            _ => Err(Failure::NotApplied("no leader is reported".to_owned())),
+            _ => Err(Failure::NotApplied("no leader is reported".into())),
         }
     }
 }

@@ -61,7 +61,7 @@ pub(super) struct Sent {
 impl Sent {
     pub(super) fn revision(&self) -> Result<i64, Failure> {
         let header = self.response.header.as_ref();
-        let missing = || Failure::Unknown("a response without a header".to_owned());
+        let missing = || Failure::Unknown("a response without a header".into());
         header.map(|header| header.revision).ok_or_else(missing)
     }
 }
@@ -109,7 +109,7 @@ impl OrderedWriter {
                     Failure::Unknown(_) | Failure::ConnectionRejected(_) | Failure::NoSpace(_)
                 );
                 return Err(match is_refusal && proposed > 0 {
-                    true => Failure::NotApplied(failure.reason().to_owned()),
+                    true => Failure::NotApplied(failure.detail()),
                     false => failure,
                 });
             }
@@ -150,7 +150,9 @@ impl OrderedWriter {
             return (0, first);
         };
         let mut proposal = Proposal::new(leader.id, &leader.login, fastrand::u64(..REQUEST_IDS));
-        let (mut last, mut count, mut bytes) = (first.clone(), 0, 0);
+        let mut last = first.clone();
+        let mut count = 0;
+        let mut bytes = 0;
         let mut later = later.take(GROUP_LEN_MAX - 1);
         loop {
             // A transaction that fails validation becomes the last of the group.

@@ -96,7 +96,8 @@ mod tests {
 
     #[test]
     fn entries_are_normal_ones_with_distinct_nonzero_ids() {
-        let (user, auth_revision) = ("app".to_owned(), 12);
+        let user = "app".to_owned();
+        let auth_revision = 12;
         let login = Login {
             user,
             auth_revision,

@@ -23,7 +23,7 @@ use futures_util::future::BoxFuture;
 
 pub use other_writers::{KeySample, OtherWriters, Survey, SurveyCounts};
 pub use ownership::{Adoption, Copies, KeyAndCopy, KeyState, Owner, Ownership};
-pub use read::{Detail, Pairs, first_key, more_stream_names, stream_names};
+pub use read::{Detail, OwnedKey, Pairs, first_key, more_stream_names, stream_names};
 
 use super::request::Conditional;
 use crate::client::{Cluster, Failure};
@@ -42,7 +42,10 @@ impl Copies {
         adoption: Adoption,
     ) -> BoxFuture<'a, Result<Vec<Conditional>, Failure>> {
         Box::pin(async move {
-            let (mut ops, mut puts, mut deletes, mut ranges) = (vec![], vec![], vec![], vec![]);
+            let mut ops = vec![];
+            let mut puts = vec![];
+            let mut deletes = vec![];
+            let mut ranges = vec![];
             for write in flattened(writes) {
                 ops.push(self.write(write));
                 match write {
@@ -69,20 +72,20 @@ impl Copies {
             self.scan(cluster, &ranges, &landmarks, Detail::Revisions, delete)
                 .await?;
 
-            let restored = select(&puts, &pairs, |put, standing| {
-                put.value == Value::Kept && standing == Ownership::Deleted
+            let restored = select(&puts, &pairs, |put, ownership| {
+                put.value == Value::Kept && ownership == Ownership::Deleted
             });
-            let contested = select(&puts, &pairs, |_, standing| {
+            let contested = select(&puts, &pairs, |_, ownership| {
                 adoption != Adoption::Never
-                    && matches!(standing, Ownership::Foreign | Ownership::Shadowed)
+                    && matches!(ownership, Ownership::Foreign | Ownership::Shadowed)
             });
             pairs.extend(self.pairs(cluster, &restored, Detail::Values).await?);
             let owned = self.owned(cluster, &contested).await?;
             for put in puts {
                 let adopted = owned
                     .get(&put.key)
-                    .filter(|(pair, owner)| adoption.allows(put, pair, owner));
-                let adopted = adopted.map(|(pair, _)| pair);
+                    .filter(|key| adoption.allows(put, &key.pair, &key.owner))
+                    .map(|key| &key.pair);
                 let pair = adopted.or(pairs.get(&put.key)).cloned().unwrap_or_default();
                 ops.extend(pair.put(put, adopted.is_some()));
             }

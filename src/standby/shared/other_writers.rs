@@ -62,7 +62,8 @@ impl KeySample {
 
 impl fmt::Display for KeySample {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (keys, names) = (pluralize(self.count, "key"), self.names.join(", "));
+        let keys = pluralize(self.count, "key");
+        let names = self.names.join(", ");
         match self.count {
             0 => f.write_str(&keys),
             count if count > self.names.len() as u64 => write!(f, "{keys} ({names}, ..)"),
@@ -89,7 +90,8 @@ impl Copies {
         landmarks: &'a Landmarks,
     ) -> BoxFuture<'a, Result<Survey, Failure>> {
         Box::pin(async move {
-            let (mut survey, mut count) = (Survey::default(), 0_usize);
+            let mut survey = Survey::default();
+            let mut count = 0_usize;
             let scan = self.scan(cluster, scope, landmarks, Detail::Revisions, |key, pair| {
                 count += 1;
                 if count.is_multiple_of(Landmarks::SPACING) {
@@ -135,10 +137,11 @@ impl OtherWriters {
         copies: &Copies,
         scope: &[KeyRange],
     ) -> Infallible {
-        let (mut is_first, mut landmarks) = (true, Landmarks::unavailable());
+        let mut is_first = true;
+        let mut landmarks = Landmarks::unavailable();
         loop {
             let observing = self.try_observe(cluster, copies, scope, &mut landmarks);
-            let Err(failure) = Box::pin(observing).await;
+            let Err(failure) = observing.await;
             if self.counted.send_replace(None).is_some() || std::mem::take(&mut is_first) {
                 tracing::warn!(error = %failure, "cannot watch the shared keys, retrying");
             }
@@ -200,16 +203,16 @@ impl OtherWriters {
             sample,
         } = copies.survey(cluster, scope, landmarks).await?;
         self.deleted.send_modify(|keys| keys.extend(vacated));
-        let asked: Vec<Bytes> = shadowed
+        let lookups: Vec<Bytes> = shadowed
             .iter()
             .step_by(shadowed.len() / OWNER_LOOKUPS_MAX + 1)
             .cloned()
             .collect();
-        let mut owners = copies.owned(cluster, &asked).await?.into_values();
+        let mut owners = copies.owned(cluster, &lookups).await?.into_values();
         self.counted.send_replace(Some(SurveyCounts {
             foreign: KeySample::of(foreign.iter()),
             shadowed: KeySample::of(shadowed.iter()),
-            stopped_owner: owners.find_map(|(_, owner)| match owner {
+            stopped_owner: owners.find_map(|key| match key.owner {
                 Owner::StoppedStream(name) => Some(name),
                 Owner::Unknown | Owner::Lease | Owner::RunningStream => None,
             }),
@@ -220,10 +223,10 @@ impl OtherWriters {
     async fn collect(&self, mut watch: WatchStream) -> Result<Infallible, Failure> {
         loop {
             let response = watch.message().await.map_err(|error| Failure::of(&error))?;
-            let response = response.ok_or_else(|| Failure::Unknown("watch closed".to_owned()))?;
+            let response = response.ok_or_else(|| Failure::Unknown("watch closed".into()))?;
             if response.canceled() {
                 let reason = format!("watch cancelled: {}", response.cancel_reason());
-                return Err(Failure::Unknown(reason));
+                return Err(Failure::Unknown(reason.into()));
             }
             let keys = response.events().iter().filter_map(|event| event.kv());
             self.deleted.send_modify(|deleted| {

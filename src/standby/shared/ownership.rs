@@ -213,7 +213,8 @@ mod tests {
 
     #[test]
     fn initial_copy_adopts_no_key_written_after_it_started() {
-        let (value, lease) = (Bytes::from("v"), LeaseId(0));
+        let value = Bytes::from("v");
+        let lease = LeaseId(0);
         let put = Put {
             key: "k".into(),
             value: Value::Given(value.clone()),
@@ -233,7 +234,8 @@ mod tests {
 
     #[test]
     fn unbounded_range_maps_to_the_copies_only() {
-        let (copies, open) = (Copies::of("a"), KeyRange::from(Bytes::from("k")));
+        let copies = Copies::of("a");
+        let open = KeyRange::from(Bytes::from("k"));
         let range = copies.range(&open);
         assert!(range.contains(&copies.key(b"\xff")) && !range.contains(&copies.key(b"j")));
         assert!(!range.overlaps(&reserved::ledger("a")));

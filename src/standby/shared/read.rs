@@ -38,7 +38,20 @@ impl Detail {
     }
 }
 
-type OwnedKeys = BTreeMap<Bytes, (KeyAndCopy, Owner)>;
+/// An existing key, the stream's copy of it, and its owner.
+pub struct OwnedKey {
+    pub pair: KeyAndCopy,
+    pub owner: Owner,
+}
+
+type OwnedKeys = BTreeMap<Bytes, OwnedKey>;
+
+/// The keys and copies that one transaction has read.
+struct PairPage {
+    pairs: Pairs,
+    /// If the keys or the copies were truncated, the last key up to which both are complete.
+    complete_until: Option<Bytes>,
+}
 
 impl Copies {
     /// Reads each key and its copy. Keys for which neither exists are omitted.
@@ -50,16 +63,18 @@ impl Copies {
     ) -> BoxFuture<'a, Result<Pairs, Failure>> {
         Box::pin(async move {
             let ranges: Vec<_> = keys.iter().map(BoundedRange::single).collect();
-            let (mut pairs, mut rest, mut size) = (Pairs::new(), ranges.as_slice(), KEYS_AT_ONCE);
+            let mut pairs = Pairs::new();
+            let mut rest = ranges.as_slice();
+            let mut size = KEYS_AT_ONCE;
             while !rest.is_empty() {
                 let (now, later) = rest.split_at(rest.len().min(size * REQUESTS_AT_ONCE));
                 let reads: Vec<_> = now
                     .chunks(size)
-                    .map(|some| self.read(cluster, some, detail))
+                    .map(|chunk| self.read(cluster, chunk, detail))
                     .collect();
                 match try_join_all(reads).await {
                     Ok(found) => {
-                        pairs.extend(found.into_iter().flat_map(|(pairs, _)| pairs));
+                        pairs.extend(found.into_iter().flat_map(|page| page.pairs));
                         rest = later;
                     }
                     Err(Failure::TooManyOps(_) | Failure::TooLarge(_)) if size > 1 => size /= 2,
@@ -83,14 +98,17 @@ impl Copies {
             let size = PageSize::Keys(detail.page_keys().into());
             let mut pager = Pager::new(range.clone(), size, landmarks.clone());
             while let Some(request) = pager.request() {
-                let (mut pairs, last) = self
+                let PairPage {
+                    mut pairs,
+                    complete_until,
+                } = self
                     .read(cluster, std::slice::from_ref(&request.range), detail)
                     .await?;
-                pairs.retain(|key, _| last.as_ref().is_none_or(|last| key <= last));
+                pairs.retain(|key, _| complete_until.as_ref().is_none_or(|last| key <= last));
                 let summary = PageSummary {
                     keys: pairs.len(),
                     bytes: 0,
-                    continues_after: last.as_deref(),
+                    continues_after: complete_until.as_deref(),
                 };
                 pager.advance(&request, summary);
                 for (key, pair) in pairs {
@@ -101,14 +119,13 @@ impl Copies {
         Ok(())
     }
 
-    /// Reads keys and copies in one transaction. If either was truncated, also returns the last key
-    /// up to which both are complete.
+    /// Reads keys and copies in one transaction.
     async fn read(
         &self,
         cluster: &Cluster,
         ranges: &[BoundedRange],
         detail: Detail,
-    ) -> Result<(Pairs, Option<Bytes>), Failure> {
+    ) -> Result<PairPage, Failure> {
         let get = |range: &BoundedRange| {
             let options = over(range, GetOptions::new()).with_limit(detail.page_keys().into());
             let options = match detail {
@@ -119,17 +136,18 @@ impl Copies {
         };
         let gets = ranges
             .iter()
-            .flat_map(|range| [get(range), get(&range.renamed(|it| self.range(it)))]);
+            .flat_map(|range| [get(range), get(&range.renamed(|public| self.range(public)))]);
         let txn = Txn::new().and_then(gets.collect::<Vec<_>>());
         let mut responses = cluster.txn(&txn).await?.0.responses.into_iter();
-        let (mut pairs, mut ends) = (Pairs::new(), Vec::new());
+        let mut pairs = Pairs::new();
+        let mut ends = Vec::new();
         for (range, is_copy) in ranges
             .iter()
             .flat_map(|range| [(range, false), (range, true)])
         {
             let response = responses.next().and_then(|op| op.response);
             let Some(PbTxnOpResponse::ResponseRange(page)) = response else {
-                return Err(Failure::Unknown("a response without its keys".to_owned()));
+                return Err(Failure::Unknown("a response without its keys".into()));
             };
             let mut last = None;
             for kv in page.kvs {
@@ -148,7 +166,10 @@ impl Copies {
             }
             ends.extend(last.filter(|_| page.more));
         }
-        Ok((pairs, ends.into_iter().min()))
+        Ok(PairPage {
+            pairs,
+            complete_until: ends.into_iter().min(),
+        })
     }
 
     /// Reads the value, copy and owner of each of `keys` that exists.
@@ -164,7 +185,7 @@ impl Copies {
                     LeaseId(0) => Owner::Unknown,
                     _ => Owner::Lease,
                 };
-                Some((key, (pair, owner)))
+                Some((key, OwnedKey { pair, owner }))
             });
             let mut owned: BTreeMap<_, _> = owned.collect();
             if owned.is_empty() {
@@ -177,7 +198,7 @@ impl Copies {
                     .await?
                 {
                     if theirs.ownership() == Ownership::Owned
-                        && let Some((_, owner)) = owned.get_mut(&key)
+                        && let Some(OwnedKey { owner, .. }) = owned.get_mut(&key)
                     {
                         *owner = match lock.iter().any(Option::is_some) {
                             true => Owner::RunningStream,
@@ -197,7 +218,7 @@ impl Copies {
         keys: &[Bytes],
     ) -> Result<Vec<Bytes>, Failure> {
         let mut owned = self.owned(cluster, keys).await?;
-        owned.retain(|_, (_, owner)| *owner == Owner::Unknown);
+        owned.retain(|_, OwnedKey { owner, .. }| *owner == Owner::Unknown);
         Ok(owned.into_keys().collect())
     }
 }
@@ -213,7 +234,8 @@ pub async fn more_stream_names(
     known: &BTreeSet<String>,
 ) -> Result<Vec<String>, Failure> {
     let records = |name: &str| KeyRange::prefix(&reserved::stream_prefix(name).into());
-    let (mut names, mut rest) = (Vec::new(), RangeSet::from_iter([reserved::range()]));
+    let mut names = Vec::new();
+    let mut rest = RangeSet::from_iter([reserved::range()]);
     known.iter().for_each(|name| rest.remove(&records(name)));
     while let Some(found) = first_key(standby, &mut rest).await? {
         let name = reserved::stream_of(&found);

@@ -9,6 +9,7 @@ use super::{
     AuthCall, FirstPassword, KnownPasswords, Name, Names, NewPassword, Permissions, ROOT, Store,
 };
 use crate::pipeline::resolve::{AuthState, DigestKey, Password, Permission, User};
+use crate::text::{Message, ToMessage, message};
 
 /// How etcd-syncer authenticates to the standby.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,15 +49,15 @@ pub struct Plan {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AuthNotReplicated {
     /// Users that cannot log in to the standby with their primary password, each with the reason.
-    pub passwords: Vec<(String, &'static str)>,
+    pub passwords: Vec<(String, Message)>,
     /// Permissions that the standby would reject, each with its role.
     pub permissions: Vec<(String, Permission)>,
     /// Why auth is not yet enabled on the standby although it is on the primary.
-    pub enable: Option<&'static str>,
+    pub enable: Option<Message>,
     /// True if the primary has a user with the same name as etcd-syncer's own.
     pub is_own_user_taken: bool,
     /// See [`Share::warnings`](super::Share::warnings).
-    pub ownership: Vec<String>,
+    pub ownership: Vec<Message>,
 }
 
 /// Plans the calls that bring `store` to `wanted`. If they are interrupted at any point, a new plan
@@ -66,18 +67,18 @@ pub fn reconcile(
     wanted: &AuthState,
     given: &KnownPasswords,
     store: &Store,
-    terms: &ReconcileOptions<'_>,
+    options: &ReconcileOptions<'_>,
 ) -> Plan {
     let mut draft = Draft {
         wanted,
         given,
-        terms,
+        options,
         store: store.clone(),
         plan: Plan::default(),
         is_own_password_set: false,
     };
-    draft.plan.shortfall.is_own_user_taken = wanted.users().contains_key(terms.own_user);
-    draft.plan.keeps_auth = terms.is_outdated && store.enabled && !wanted.is_enabled();
+    draft.plan.shortfall.is_own_user_taken = wanted.users().contains_key(options.own_user);
+    draft.plan.keeps_auth = options.is_outdated && store.enabled && !wanted.is_enabled();
     draft.ensure_own_user();
     draft.disable();
     draft.remove_users();
@@ -87,7 +88,7 @@ pub fn reconcile(
     }
     // Run each step for all users before the next step, as independent calls may run concurrently.
     let users = wanted.users().iter();
-    let users = users.filter(|(name, _)| *name != terms.own_user);
+    let users = users.filter(|(name, _)| *name != options.own_user);
     let added = users.clone().map(|(name, user)| draft.add_user(name, user));
     let added: Vec<bool> = added.collect();
     for ((name, user), is_new) in users.clone().zip(added) {
@@ -108,7 +109,7 @@ pub fn reconcile(
 struct Draft<'a> {
     wanted: &'a AuthState,
     given: &'a KnownPasswords,
-    terms: &'a ReconcileOptions<'a>,
+    options: &'a ReconcileOptions<'a>,
     store: Store,
     plan: Plan,
     is_own_password_set: bool,
@@ -124,7 +125,7 @@ impl Draft<'_> {
     /// that this stream created to match the primary's.
     fn keeps_user(&self, name: &str) -> bool {
         let wanted = self.wanted.users().get(name);
-        name == self.terms.own_user
+        name == self.options.own_user
             || self.is_foreign(&Name::User(name.to_owned()))
             || self.is_kept_root(name)
             || wanted.is_some_and(|user| self.given.was_created_for(name, user))
@@ -136,21 +137,23 @@ impl Draft<'_> {
     }
 
     fn keeps_auth(&self) -> bool {
-        self.plan.keeps_auth || (self.terms.managed.is_some() && self.store.enabled)
+        self.plan.keeps_auth || (self.options.managed.is_some() && self.store.enabled)
     }
 
     fn is_foreign(&self, name: &Name) -> bool {
-        self.terms.managed.is_some_and(|it| !it.contains(name))
+        self.options
+            .managed
+            .is_some_and(|managed| !managed.contains(name))
     }
 
     /// Ensures that etcd-syncer's own user exists and has the root role.
     fn ensure_own_user(&mut self) {
-        let first = match self.terms.access {
+        let first = match self.options.access {
             StandbyLogin::NoPassword => return,
             StandbyLogin::Certificate => FirstPassword::NoPassword,
             StandbyLogin::Password => FirstPassword::OwnUser,
         };
-        let name = self.terms.own_user.to_owned();
+        let name = self.options.own_user.to_owned();
         if !self.store.users.contains_key(&name) {
             self.is_own_password_set = true;
             self.push(AuthCall::AddUser { name, first });
@@ -159,7 +162,7 @@ impl Draft<'_> {
     }
 
     fn grant_root_to_own_user(&mut self) {
-        let ours = self.terms.own_user;
+        let ours = self.options.own_user;
         if self.store.users.contains_key(ours) && !self.store.is_root(ours) {
             self.push(AuthCall::GrantRole {
                 user: ours.to_owned(),
@@ -193,12 +196,12 @@ impl Draft<'_> {
         let names: Vec<String> = self.store.roles.keys().cloned().collect();
         for name in names {
             // Deleting role root would take it away from the users of others.
-            let is_shared_root = self.terms.managed.is_some() && name == ROOT;
+            let is_shared_root = self.options.managed.is_some() && name == ROOT;
             let is_foreign = is_shared_root || self.is_foreign(&Name::Role(name.clone()));
             if self.wanted.roles().contains_key(&name) || self.is_kept_root(&name) || is_foreign {
                 continue;
             }
-            let had_root = self.store.is_root(self.terms.own_user);
+            let had_root = self.store.is_root(self.options.own_user);
             self.push(AuthCall::DeleteRole { name });
             if had_root {
                 self.grant_root_to_own_user();
@@ -217,7 +220,8 @@ impl Draft<'_> {
             return;
         }
         let stored = self.store.roles.get(name).map_or(&[][..], Vec::as_slice);
-        let (goal, have) = (Permissions::of(wanted), Permissions::of(stored));
+        let goal = Permissions::of(wanted);
+        let have = Permissions::of(stored);
         let superfluous: BTreeSet<(Bytes, Bytes)> = stored
             .iter()
             .filter(|old| goal.kind(&old.key, &old.range_end).is_none())
@@ -258,7 +262,8 @@ impl Draft<'_> {
         // A grant only replaces the first permission of its key, and the order of several depends
         // on the standby's build. Revoke first unless there is just one.
         if copies > 0 && of_key.count() > 1 {
-            let (key, range_end) = (permission.key.clone(), permission.range_end.clone());
+            let key = permission.key.clone();
+            let range_end = permission.range_end.clone();
             self.revoke(role, key, range_end);
         }
         self.push(AuthCall::GrantPermission {
@@ -321,31 +326,31 @@ impl Draft<'_> {
             self.given.password_of(name)
         };
         let takes_hashes = self.store.accepts_hashes;
-        let is_current = held.is(&wanted.password, self.terms.digest_key);
+        let is_current = held.is(&wanted.password, self.options.digest_key);
         if is_current {
             return;
         }
         let goal = match &wanted.password {
             Password::None => Goal::Unusable,
             Password::Hash(hash) if hash.expose().is_empty() => Goal::Unusable,
-            Password::Hash(_) if !takes_hashes => Goal::NotReplicable(ONLY_THE_HASH),
+            Password::Hash(_) if !takes_hashes => Goal::NotReplicable(Obstacle::HashUnsupported),
             Password::Digest(_) if !takes_hashes && !wanted.password.was_plaintext() => {
-                Goal::NotReplicable(HASH_FORGOTTEN)
+                Goal::NotReplicable(Obstacle::HashUnsupportedAndUnknown)
             }
             Password::Hash(hash) => Goal::Set(NewPassword::Hash(hash.clone())),
             Password::Clear(_) | Password::Digest(_) if wanted.password.is_empty_plaintext() => {
-                Goal::NotReplicable(EMPTY)
+                Goal::NotReplicable(Obstacle::EmptyPassword)
             }
             Password::Clear(clear) => Goal::Set(NewPassword::Clear(clear.clone())),
-            Password::Digest(_) => Goal::NotReplicable(LOST),
+            Password::Digest(_) => Goal::NotReplicable(Obstacle::HashUnknown),
         };
-        let is_unusable = held.is_unusable(&wanted.password, self.terms.digest_key);
+        let is_unusable = held.is_unusable(&wanted.password, self.options.digest_key);
         let new = match goal {
             Goal::Set(password) => Some(password),
             Goal::Unusable => (!is_unusable).then_some(NewPassword::Random),
             Goal::NotReplicable(why) => {
                 let shortfall = &mut self.plan.shortfall.passwords;
-                shortfall.push((name.to_owned(), why));
+                shortfall.push((name.to_owned(), why.to_message()));
                 // The previous password must stop working. If an earlier instance could not
                 // replicate this password either, it has already replaced the previous one.
                 (!is_unusable).then_some(NewPassword::Random)
@@ -360,16 +365,16 @@ impl Draft<'_> {
     fn enable(&mut self, was_enabled: bool) {
         let shortfall = &mut self.plan.shortfall;
         if !self.store.is_root(ROOT) {
-            shortfall.enable = Some("user root of the primary does not have role root");
-        } else if self.terms.access == StandbyLogin::NoPassword && !was_enabled {
-            shortfall.enable = Some(
-                "no credentials for the standby are configured; hint: set \
-                 --standby-password-file or --standby-cert, then restart etcd-syncer",
-            );
+            shortfall.enable = Some("user root of the primary does not have role root".into());
+        } else if self.options.access == StandbyLogin::NoPassword && !was_enabled {
+            shortfall.enable = Some(message![
+                "no credentials for the standby are configured",
+                hint = "set --standby-password-file or --standby-cert, then restart etcd-syncer"
+            ]);
         } else {
-            if self.terms.access == StandbyLogin::Password && !self.is_own_password_set {
+            if self.options.access == StandbyLogin::Password && !self.is_own_password_set {
                 self.push(AuthCall::SetPassword {
-                    name: self.terms.own_user.to_owned(),
+                    name: self.options.own_user.to_owned(),
                     password: NewPassword::OwnUser,
                 });
             }
@@ -382,16 +387,38 @@ impl Draft<'_> {
 enum Goal {
     Set(NewPassword),
     Unusable,
-    NotReplicable(&'static str),
+    NotReplicable(Obstacle),
 }
 
-const ONLY_THE_HASH: &str = "the primary's log contains only the password's hash, and etcd 3.4 \
-                             does not accept hashes; hint: upgrade the standby, or set the \
-                             password there with `etcdctl user passwd` after clients have moved";
-const HASH_FORGOTTEN: &str = "etcd 3.4 does not accept password hashes, and this instance no \
-                              longer has the hash; hint: upgrade the standby, then change the \
-                              password on the primary or resync";
-const EMPTY: &str = "the password is empty on the primary";
-const LOST: &str = "the standby does not have the password, and this instance does not have its \
-                    hash because it started after the password was set; hint: change the \
-                    password on the primary, or resync";
+/// Why the standby cannot get a user's password.
+#[derive(Clone, Copy)]
+enum Obstacle {
+    HashUnsupported,
+    HashUnsupportedAndUnknown,
+    EmptyPassword,
+    HashUnknown,
+}
+
+impl ToMessage for Obstacle {
+    fn to_message(&self) -> Message {
+        match self {
+            Self::HashUnsupported => message![
+                "the primary's log contains only the password's hash, and etcd 3.4 does not accept \
+                 hashes",
+                hint = "upgrade the standby, or set the password there with `etcdctl user passwd` \
+                        after clients have moved"
+            ],
+            Self::HashUnsupportedAndUnknown => message![
+                "etcd 3.4 does not accept password hashes, and this instance no longer has the \
+                 hash",
+                hint = "upgrade the standby, then change the password on the primary or resync"
+            ],
+            Self::EmptyPassword => message!["the password is empty on the primary"],
+            Self::HashUnknown => message![
+                "the standby does not have the password, and this instance does not have its hash \
+                 because it started after the password was set",
+                hint = "change the password on the primary, or resync"
+            ],
+        }
+    }
+}

@@ -15,6 +15,7 @@ use super::{KnownPasswords, ROOT, Store};
 use crate::etcd::ids::ClusterId;
 use crate::pipeline::resolve::{AuthState, User};
 use crate::pipeline::scope::Scope;
+use crate::text::{Message, message};
 
 /// Whether each user may log in with a password, if that is known.
 type Logins = BTreeMap<String, Option<bool>>;
@@ -77,7 +78,8 @@ impl Tenant<'_> {
     /// Divides the names, given the primary's users and roles.
     #[must_use]
     pub fn share(&self, auth: &AuthState) -> Share {
-        let (key, version) = (self.primary.to_string(), Version::of(auth));
+        let key = self.primary.to_string();
+        let version = Version::of(auth);
         let (mut claimed, mut owner) = self.current_record();
         let earlier = owner.streams.remove(self.stream);
         let (selected, mixed) = self.selection.select(auth, self.scope);
@@ -93,7 +95,9 @@ impl Tenant<'_> {
             owner.names.remove(&Name::User(self.own_user.to_owned()));
         }
         let is_alone = self.neighbours.is_empty() && self.selection == UserSelection::All;
-        let (mut managed, mut kept, mut is_behind) = (Names::new(), Names::new(), false);
+        let mut managed = Names::new();
+        let mut kept = Names::new();
+        let mut is_behind = false;
         let unwanted = self.unwanted(&owner, earlier.as_ref(), &names, auth);
         for name in names.iter().chain(&unwanted) {
             let is_taken = !owner.names.contains(name) && self.store.has(name);
@@ -140,7 +144,8 @@ impl Tenant<'_> {
 
     /// The other primaries and this stream's, according to the streams that exist now.
     fn current_record(&self) -> (Owners, Owner) {
-        let (mut others, streams) = (self.owners.clone(), &self.neighbours.streams);
+        let mut others = self.owners.clone();
+        let streams = &self.neighbours.streams;
         let owner = others.primaries.remove(&self.primary.to_string());
         let mut owner = owner.unwrap_or_default();
         let has_stream = |id: &String| streams.values().any(|it| it.0.to_string() == *id);
@@ -333,7 +338,8 @@ impl Share {
     #[must_use]
     pub fn settled(&self, stored: &Owners, has_passwords: bool) -> Option<Owners> {
         let ((primary, stream), mut settled) = (&self.place, self.claimed.clone());
-        let (owner, wanted) = (settled.primaries.get_mut(primary)?, names_of(&self.wanted));
+        let owner = settled.primaries.get_mut(primary)?;
+        let wanted = names_of(&self.wanted);
         let is_left = |name: &Name| wanted.contains(name) || !self.manages(name);
         owner.names.retain(is_left);
         owner.without_password.retain(|it| is_left(&user(it)));
@@ -369,20 +375,26 @@ impl Share {
 
     /// What an operator must know about the names that are not replicated.
     #[must_use]
-    pub fn warnings(&self) -> Vec<String> {
+    pub fn warnings(&self) -> Vec<Message> {
         let kept = (!self.kept.is_empty()).then(|| {
-            format!(
-                "the standby has its own {}: that definition is kept, and replicated users do not \
-                 get a role of that name; hint: rename it on one side before clients move",
-                list_of_names(&self.kept)
-            )
+            message![
+                format!(
+                    "the standby has its own {}: that definition is kept, and replicated users do \
+                     not get a role of that name",
+                    list_of_names(&self.kept)
+                ),
+                hint = "rename it on one side before clients move"
+            ]
         });
         let mixed = (!self.mixed.is_empty()).then(|| {
-            format!(
-                "--users=scope leaves out {}, with permissions both inside and outside the scope; \
-                 hint: move the permissions for the scope into a separate role",
-                list_of_names(&self.mixed)
-            )
+            message![
+                format!(
+                    "--users=scope leaves out {}, with permissions both inside and outside the \
+                     scope",
+                    list_of_names(&self.mixed)
+                ),
+                hint = "move the permissions for the scope into a separate role"
+            ]
         });
         kept.into_iter().chain(mixed).collect()
     }

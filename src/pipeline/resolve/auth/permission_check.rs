@@ -113,9 +113,10 @@ impl PermissionCheck<'_> {
             return Ok(interval::cover(&intervals, &wanted));
         }
         if roles().any(|role| !role.unordered.is_empty()) {
-            return Err(ResolveProblem::Undecided(
-                "an inverted range is checked against permissions in an unknown order",
-            ));
+            return Err(ResolveProblem::Undecided {
+                reason: "an inverted range is checked against permissions in an unknown order",
+                hint: None,
+            });
         }
         let ties = if self.rules.permission_ties_by_end {
             Ties::ByEnd

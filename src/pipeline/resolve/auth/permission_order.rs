@@ -25,9 +25,10 @@ pub(super) fn grant(role: &mut Role, new: Permission) -> Result<(), ResolveProbl
     let after = role.permissions.partition_point(|old| old.key <= new.key);
     let of_key = role.permissions.get(first..after).unwrap_or_default();
     if role.unordered.contains(&new.key) && of_key.iter().any(same_range) {
-        return Err(ResolveProblem::Undecided(
-            "the role has several permissions for this key in an unknown order",
-        ));
+        return Err(ResolveProblem::Undecided {
+            reason: "the role has several permissions for this key in an unknown order",
+            hint: None,
+        });
     }
     if of_key.first().is_some_and(same_range) {
         role.permissions[first].kind = new.kind;

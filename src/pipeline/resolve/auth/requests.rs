@@ -173,9 +173,10 @@ fn password(rules: &Rules, clear: &str, hashed: &str) -> Result<Password, NoEffe
         return Ok(Password::Hash(Secret::new(hash)));
     }
     if clear.len() > HASHED_BYTES_MAX {
-        return Err(Problem(ResolveProblem::Undecided(
-            "whether etcd rejects a password of more than 72 bytes depends on its build",
-        )));
+        return Err(Problem(ResolveProblem::Undecided {
+            reason: "whether etcd rejects a password of more than 72 bytes depends on its build",
+            hint: None,
+        }));
     }
     let clear = Bytes::copy_from_slice(clear.as_bytes());
     Ok(Password::Clear(Secret::new(clear)))

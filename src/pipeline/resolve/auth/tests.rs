@@ -183,7 +183,7 @@ fn order_of_seven_permissions_depends_on_the_go_version() {
     let mut role = granted(&all);
     let problem = grant(&mut role, permission(1, "k", "z"));
     assert!(
-        matches!(problem, Err(ResolveProblem::Undecided(_))),
+        matches!(problem, Err(ResolveProblem::Undecided { .. })),
         "{problem:?}"
     );
     // This range matches neither of the two, so their order is irrelevant.

@@ -76,7 +76,8 @@ fn put_op() -> Op {
 #[test]
 fn the_set_of_alarms_follows_the_requests() {
     let mut f = new("3.6.14");
-    let (member, kind) = (MemberId(1), NO_SPACE);
+    let member = MemberId(1);
+    let kind = NO_SPACE;
     let resolved = f.done(raise(1, NO_SPACE));
     assert!(
         resolved

@@ -33,7 +33,8 @@ fn follows(release: &str, ops: &[Op]) -> bool {
         .zip(ops)
         .map(|(index, op)| entry(index, op.clone()))
         .collect();
-    let (mut primary, mut ours) = (Fixture::new().state, Fixture::new().state);
+    let mut primary = Fixture::new().state;
+    let mut ours = Fixture::new().state;
     primary.set_rules(rules_of(release));
     let both = [Version::new(3, 6, 14), Version::new(3, 7, 1)];
     ours.set_candidate_versions(&both).unwrap();

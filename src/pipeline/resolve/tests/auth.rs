@@ -731,7 +731,10 @@ fn passwords_come_in_three_forms() {
     f.state.set_rules(rules_of("3.4.23"));
     f.auth_changes(add(&"p".repeat(72), "", None));
     let problem = f.halts(change_password("u", &"p".repeat(73), ""));
-    assert!(matches!(problem, ResolveProblem::Undecided(_)), "{problem}");
+    assert!(
+        matches!(problem, ResolveProblem::Undecided { .. }),
+        "{problem}"
+    );
 }
 
 #[test]

@@ -50,7 +50,8 @@ impl Harness {
         let before = self.model.clone();
         // The majority has the proposer's view only if there is a single voter.
         let modelled = self.model.apply(op, self.voters == 1);
-        let (mut other, mut otherwise) = (self.model.clone(), Ok(()));
+        let mut other = self.model.clone();
+        let mut otherwise = Ok(());
         if matches!(op, Op::Txn(_)) {
             other = before.clone();
             otherwise = other.apply(op, self.voters != 1);
