@@ -1,7 +1,9 @@
 //! Signals that commands and running instances exchange through the standby.
 //!
 //! A signal is a lease with a fixed id and no keys. It creates no revision, and expires if its
-//! sender dies. The standby's contents never depend on a signal.
+//! sender dies. Writing each change exactly once never depends on a signal, only on the guard of
+//! each transaction. The safety of a move does: for example, `LeaderContact` makes `promote` refuse
+//! a split brain, and `Freezing` and `Choosing` are locks.
 
 use crate::etcd::ids::LeaseId;
 use crate::standby::{Failure, Leases, lock_lease_id};

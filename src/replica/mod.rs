@@ -42,6 +42,7 @@ mod exactly_once_writer;
 mod follow;
 mod follow_auth;
 mod follow_end;
+mod follow_write;
 mod inspect;
 pub mod install;
 pub mod key_diff;

@@ -1,5 +1,5 @@
 //! `Batch`: consecutive updates, merged so that the replica can commit them in one transaction.
-//! Pure.
+//! `batch_limits` decides when a batch is full. Pure.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use crate::pipeline::scope::Scope;
 
 #[derive(Clone, Debug)]
 pub struct Batch {
-    scope: Arc<Scope>,
+    pub(super) scope: Arc<Scope>,
     updates: Vec<Update>,
     change: Change,
     size: Size,

@@ -1,7 +1,7 @@
 //! The last stage of the pipeline: groups updates into batches that fit one transaction on the
-//! standby. `update`, `batch` and `write` contain the data types, `txn_nesting` fits writes into
-//! `--max-txn-ops`, `compaction` maps compactions to the standby, and `auth` plans auth calls.
-//! Pure.
+//! standby. `update`, `batch` and `write` contain the data types, `batch_limits` decides when a
+//! batch is full, `txn_nesting` fits writes into `--max-txn-ops`, `compaction` maps compactions to
+//! the standby, and `auth` plans auth calls. Pure.
 //!
 //! Users and roles cannot be changed in a transaction, so consecutive auth changes form a batch of
 //! their own. They are applied after all earlier batches, and before their own batch is written. On
@@ -14,12 +14,14 @@
 
 pub mod auth;
 mod batch;
+mod batch_limits;
 mod compaction;
 mod txn_nesting;
 mod update;
 mod write;
 
 pub use batch::Batch;
+pub use batch_limits::{BatchLimits, HistoryMode};
 pub use compaction::{CompactionPolicy, RevisionMap};
 pub use txn_nesting::{Nested, capacity, enough_txn_ops, list_max, nest};
 pub use update::{Update, UpdateOrigin};
@@ -30,28 +32,6 @@ use std::sync::Arc;
 use crate::etcd::ids::{RaftIndex, Revision};
 use crate::pipeline::scope::Scope;
 use crate::text::{Message, ToMessage, message};
-
-/// The limits for one transaction on the standby.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct BatchLimits {
-    /// The maximum operations per batch, excluding the checkpoint. A larger revision is written
-    /// alone.
-    pub batch_ops_max: usize,
-    /// The maximum size of a batch's operations and journal record. A larger revision is written
-    /// alone.
-    pub batch_bytes_max: usize,
-    /// The standby's `--max-txn-ops`, which limits the length of each list in a transaction.
-    pub txn_ops_max: usize,
-}
-
-/// What to do when an update touches a key that the open batch already writes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum HistoryMode {
-    /// End the batch, so that the standby's history has every state of the key.
-    Keep,
-    /// Write only the last state.
-    Last,
-}
 
 /// A revision that does not fit in any transaction on the standby.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -126,7 +106,10 @@ impl Planner {
         let ops = update.change.writes(&self.scope).count();
         // A revision with only deletes does not have to fit in one transaction.
         let fits = ops <= self.capacity || !update.change.has_puts(&self.scope);
-        if self.must_flush_before(&update, history) || !fits && !self.open().is_empty() {
+        let must_end = self
+            .open
+            .must_end_before(&update, &self.limits, self.end, history);
+        if must_end || !fits && !self.open().is_empty() {
             return Ok(Some(update));
         }
         if !fits {
@@ -139,38 +122,6 @@ impl Planner {
         }
         self.open.add(update);
         Ok(None)
-    }
-
-    /// True if the open batch must be written before `update` is added.
-    fn must_flush_before(&self, update: &Update, history: HistoryMode) -> bool {
-        let open = &self.open;
-        let change = &update.change;
-        let revision = update.position.revision;
-        let Some(last) = open.revision() else {
-            return false;
-        };
-        // This also applies to a revision without a net effect.
-        if let Some(end) = self.end.filter(|_| revision > last) {
-            // A standby that is ahead has already passed the needed revision, and only realigns by
-            // merging.
-            let is_needed = end == Revision(i64::MAX) && open.needs_revision().is_some();
-            if last >= end || is_needed || open.puts_and_deletes_a_key(change) {
-                return true;
-            }
-            // Written alone, entries without a revision would add one to an aligned standby.
-            if end == revision && open.size().ops == 0 {
-                return false;
-            }
-        }
-        let Size { ops, bytes } = open.size_with(change);
-        let is_full = ops > self.limits.batch_ops_max || bytes > self.limits.batch_bytes_max;
-        let hides = history == HistoryMode::Keep && open.drops_a_state(change);
-        let is_apart = if change.has_auth_changes() {
-            open.size().ops > 0
-        } else {
-            open.change().has_auth_changes() && change.has_writes(&self.scope) && self.end.is_none()
-        };
-        is_apart || !change.is_empty() && (is_full || hides)
     }
 
     #[must_use]
