@@ -1,10 +1,13 @@
 //! Why a process or a stream stops. Code decides by the typed [`Cause`], and the exit code follows
 //! from it. `Fatal` exits the process, and `Halt` stops a stream.
 
+use std::error::Error;
 use std::net::SocketAddr;
 
 use crate::etcd::command_hints::Connections;
-use crate::text::{Message, ToMessage};
+use crate::text::{Message, ToMessage, message};
+use crate::tls::http_client::HttpError;
+use crate::tls::{ConnectionError, Diagnosis};
 
 /// The kind of an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -182,15 +185,15 @@ impl Fatal {
 
     #[must_use]
     pub fn panicked() -> Self {
-        Self::new(Cause::Failed, "a task panicked; hint: see the log")
+        Self::new(Cause::Failed, "a task panicked").with_hint("see the log")
     }
 
     #[must_use]
     pub fn cannot_listen(option: &str, address: SocketAddr, error: &std::io::Error) -> Self {
-        let message = format!(
-            "{option} {address}: {error}; hint: free the address (is another etcd-syncer \
-             running?), or specify a different one"
-        );
+        let message = message![
+            "{option} {address}: {error}",
+            hint = "free the address (is another etcd-syncer running?), or specify a different one"
+        ];
         Self::new(Cause::Listen, message).with_id("cannot-listen")
     }
 
@@ -201,11 +204,16 @@ impl Fatal {
         Self { message, ..self }
     }
 
-    /// Inserts text between the cause and its hints. Suggested commands become plain text, so call
-    /// this only on an error that is about to be printed.
+    /// Appends text to the cause, before the hints.
     #[must_use]
     pub fn with_detail(self, detail: &str) -> Self {
         let message = self.message.with_detail(detail);
+        Self { message, ..self }
+    }
+
+    #[must_use]
+    pub fn with_hint(self, hint: impl ToMessage) -> Self {
+        let message = self.message.with_hint(hint);
         Self { message, ..self }
     }
 
@@ -225,14 +233,28 @@ impl ToMessage for Fatal {
 
 /// Formats an error and its chain of causes on one line.
 #[must_use]
-pub fn with_causes(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut cause = error.source();
-    while let Some(error) = cause {
-        text = format!("{text}: {error}");
-        cause = error.source();
+pub fn with_causes(error: &(dyn Error + 'static)) -> Message {
+    let message = own_message(error);
+    match error.source() {
+        Some(cause) => message![message, ": ", with_causes(cause)],
+        None => message,
     }
-    text
+}
+
+/// The message of one error in a chain, with the hints of the errors that pass through libraries.
+#[must_use]
+pub fn own_message(error: &(dyn Error + 'static)) -> Message {
+    fn typed<E: Error + ToMessage + 'static>(error: &(dyn Error + 'static)) -> Option<Message> {
+        error.downcast_ref::<E>().map(E::to_message)
+    }
+    if let Some(wrapped) = error.downcast_ref().and_then(std::io::Error::get_ref) {
+        return own_message(wrapped);
+    }
+    typed::<Message>(error)
+        .or_else(|| typed::<ConnectionError>(error))
+        .or_else(|| typed::<Diagnosis>(error))
+        .or_else(|| typed::<HttpError>(error))
+        .unwrap_or_else(|| Message::plain(error))
 }
 
 /// The reason why a stream has stopped and will not resume by itself.

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use super::bbolt::PageSource;
 use super::hash_trailer::FileForm;
-use crate::text::{Message, message};
+use crate::text::{Message, ToMessage, message};
 
 /// A database file, opened read-only, that no etcd is writing to.
 #[derive(Debug)]
@@ -18,26 +18,29 @@ pub struct DbFile {
 }
 
 #[derive(Debug, thiserror::Error)]
+#[error("{}", self.to_message())]
 pub enum FileError {
-    #[error("cannot open {}", path.display())]
-    Open {
-        path: PathBuf,
-        #[source]
-        source: io::Error,
-    },
-    #[error("{} is not a regular file", .0.display())]
+    Open { path: PathBuf, why: io::Error },
     NoFile(PathBuf),
-    #[error(
-        "{} is in use by a running etcd; hint: use `etcdctl snapshot save`, or stop that member",
-        .0.display()
-    )]
     InUse(PathBuf),
-    #[error("cannot lock {} against writes by etcd", path.display())]
-    Lock {
-        path: PathBuf,
-        #[source]
-        source: io::Error,
-    },
+    Lock { path: PathBuf, why: io::Error },
+}
+
+impl ToMessage for FileError {
+    fn to_message(&self) -> Message {
+        match self {
+            Self::Open { path, why } => message![format!("cannot open {}: {why}", path.display())],
+            Self::NoFile(path) => message![format!("{} is not a regular file", path.display())],
+            Self::InUse(path) => message![
+                format!("{} is in use by a running etcd", path.display()),
+                hint = "use `etcdctl snapshot save`, or stop that member"
+            ],
+            Self::Lock { path, why } => message![format!(
+                "cannot lock {} against writes by etcd: {why}",
+                path.display()
+            )],
+        }
+    }
 }
 
 impl FileError {
@@ -45,7 +48,7 @@ impl FileError {
     #[must_use]
     pub fn describe(&self) -> Message {
         match self {
-            Self::Open { source, .. } | Self::Lock { source, .. } => message!["{self}: {source}"],
+            Self::Open { why, .. } | Self::Lock { why, .. } => message!["{self}: {why}"],
             Self::NoFile(_) => Message::plain(self),
             Self::InUse(_) => Message::plain(self).with_id("database-in-use"),
         }
@@ -56,9 +59,9 @@ impl DbFile {
     /// Takes a shared lock on a file from a data directory. bbolt needs an exclusive lock, so this
     /// detects a running etcd and keeps one from starting. A saved snapshot needs no lock.
     pub fn open(path: &Path) -> Result<Self, FileError> {
-        let failed = |source| FileError::Open {
+        let failed = |why| FileError::Open {
             path: path.to_owned(),
-            source,
+            why,
         };
         let file = File::open(path).map_err(failed)?;
         let metadata = file.metadata().map_err(failed)?;
@@ -69,10 +72,10 @@ impl DbFile {
             match file.try_lock_shared() {
                 Ok(()) => {}
                 Err(TryLockError::WouldBlock) => return Err(FileError::InUse(path.to_owned())),
-                Err(TryLockError::Error(source)) => {
+                Err(TryLockError::Error(why)) => {
                     return Err(FileError::Lock {
                         path: path.to_owned(),
-                        source,
+                        why,
                     });
                 }
             }

@@ -185,7 +185,8 @@ impl<'a, S: PageSource> Buckets<'a, S> {
     }
 
     fn auth(&mut self) -> Result<AuthState, DatabaseError> {
-        let (mut is_enabled, mut revision) = (false, 0);
+        let mut is_enabled = false;
+        let mut revision = 0;
         self.each("auth", Order::Key, |Element { key, value, .. }| {
             match (key, value) {
                 (b"authEnabled", [0]) => is_enabled = false,

@@ -25,6 +25,7 @@ use super::error::DatabaseError;
 use super::store::{self, KeyRecord, RecordKey};
 use crate::etcd::ids::Revision;
 use crate::pipeline::reserved;
+use crate::text::{Message, ToMessage};
 
 #[derive(Debug, thiserror::Error)]
 pub enum SeedError {
@@ -34,6 +35,15 @@ pub enum SeedError {
     /// The new database cannot be written.
     #[error(transparent)]
     Write(#[from] io::Error),
+}
+
+impl ToMessage for SeedError {
+    fn to_message(&self) -> Message {
+        match self {
+            Self::Read(error) => error.to_message(),
+            Self::Write(error) => error.to_message(),
+        }
+    }
 }
 
 impl From<bbolt::BboltError> for SeedError {
@@ -74,7 +84,8 @@ pub fn write_seed<S: PageSource, W: Write + Seek>(
     )?;
     let compaction = contents.compaction;
     let at = |revision: Option<Revision>| revision.map(|at| RecordKey::encode(at, 0));
-    let (finished, scheduled) = (at(compaction.finished), at(compaction.scheduled));
+    let finished = at(compaction.finished);
+    let scheduled = at(compaction.scheduled);
     let compacted = [
         ("finishedCompactRev", finished.as_deref()),
         ("scheduledCompactRev", scheduled.as_deref()),

@@ -7,7 +7,7 @@
 
 use std::fmt::Write as _;
 
-use super::hint::SEPARATOR;
+use super::message::HINT_PREFIX;
 
 pub trait Escape {
     fn escaped(&self) -> String;
@@ -55,9 +55,12 @@ fn without_markup(text: &str) -> String {
 /// should be shown verbatim, such as the output of a program.
 #[must_use]
 pub fn printable(text: &str) -> String {
-    let shown = text.chars().map(|c| match is_invisible(c) && c != '\t' {
-        true => c.escape_debug().to_string(),
-        false => c.to_string(),
+    let shown = text.chars().map(|c| {
+        if is_invisible(c) && c != '\t' {
+            c.escape_debug().to_string()
+        } else {
+            c.to_string()
+        }
     });
     shown.collect()
 }
@@ -73,7 +76,7 @@ pub fn shell_word(word: &str) -> String {
     if !word.is_empty() && word.chars().all(is_plain) {
         return word.to_owned();
     }
-    if !word.contains(|c| c == '`' || is_invisible(c)) && !word.contains(SEPARATOR) {
+    if !word.contains(|c| c == '`' || is_invisible(c)) && !word.contains(HINT_PREFIX) {
         return format!("'{}'", word.replace('\'', r"'\''"));
     }
     // Dollar-single-quoting (POSIX.1-2024, bash, zsh) can express any byte.

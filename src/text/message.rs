@@ -1,5 +1,6 @@
-//! A message for the operator that keeps its suggested commands as structured values, so that
-//! connection options can be added to them later. Pure.
+//! A message for the operator: a cause, the hints that follow it, and the commands that they
+//! suggest. Hints and commands are structured values, so that a terminal can print each hint on its
+//! own line, and connection options can be added to the commands. Pure.
 
 use std::fmt;
 use std::ops::{Deref, Range};
@@ -7,15 +8,21 @@ use std::ops::{Deref, Range};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::command::Command;
-use super::hint::{with_detail, with_hint_lines};
 
-/// Builds a message from format strings and [`ToMessage`] values: `message!["entry {index} is lost:
-/// run ", Command::syncer("resync")]`.
+/// Precedes each hint in the one-line form of a message, which logs and JSON contain.
+pub(super) const HINT_PREFIX: &str = "; hint: ";
+
+/// Builds a message from format strings and [`ToMessage`] values. Each `hint =` starts a hint:
+/// `message!["entry {index} is lost", hint = "run ", Command::syncer("resync")]`.
 ///
-/// A message or an error interpolated in a format string becomes plain text and loses its commands
-/// and its identifier, so pass it as a separate value.
+/// A message or an error interpolated in a format string becomes plain text and loses its hints,
+/// its commands and its identifier, so pass it as a separate value.
 macro_rules! message {
     (@into $message:ident;) => {};
+    (@into $message:ident; hint = $($rest:tt)+) => {
+        $message.start_hint();
+        $crate::text::message!(@into $message; $($rest)+);
+    };
     (@into $message:ident; $text:literal $(, $($rest:tt)*)?) => {
         $message.push(&format_args!($text));
         $crate::text::message!(@into $message; $($($rest)*)?);
@@ -32,30 +39,52 @@ macro_rules! message {
 }
 pub(crate) use message;
 
-/// Text with embedded commands. It is printed and serialized as the text alone, in which each
-/// command is enclosed in backticks.
+/// A message is displayed and serialized as one line, in which each command is enclosed in
+/// backticks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Message {
+    /// The one-line form.
     text: String,
-    /// The commands in order, each with its byte range in the text.
-    commands: Vec<(Range<usize>, Command)>,
+    /// The parts that are not plain text, in order.
+    spans: Vec<Span>,
     /// A stable name for the cause, which scripts can match while the wording changes.
     id: Option<&'static str>,
 }
 
-/// Implemented by every error that suggests a command or wraps such an error. For those variants,
-/// the error's `Display` prints the same message.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Span {
+    bytes: Range<usize>,
+    kind: SpanKind,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum SpanKind {
+    HintStart,
+    Command(Command),
+}
+
+/// Implemented by every error that has a hint or a command, or wraps such an error. The error's
+/// `Display` prints the same message.
 pub trait ToMessage {
     fn to_message(&self) -> Message;
 }
 
 impl Message {
-    /// A message without commands.
+    /// A message without hints and commands.
     pub fn plain(text: impl ToString) -> Self {
         Self {
             text: text.to_string(),
             ..Self::default()
         }
+    }
+
+    /// Reads the one-line form, which another process has sent. The result has no commands, because
+    /// text from another process is never trusted as one.
+    #[must_use]
+    pub fn decode(line: &str) -> Self {
+        let mut parts = line.split(HINT_PREFIX);
+        let cause = Self::plain(parts.next().unwrap_or_default());
+        parts.fold(cause, Self::with_hint)
     }
 
     #[must_use]
@@ -77,37 +106,97 @@ impl Message {
         self
     }
 
-    /// Inserts text between the cause and its hints. Suggested commands become plain text.
+    /// For a cause whose identifier must not become that of the message around it.
     #[must_use]
-    pub fn with_detail(&self, detail: &str) -> Self {
+    pub fn without_id(mut self) -> Self {
+        self.id = None;
+        self
+    }
+
+    /// The text before the first hint.
+    #[must_use]
+    pub fn cause(&self) -> &str {
+        let first_hint = self.hint_prefixes().next();
+        &self.text[..first_hint.map_or(self.text.len(), |prefix| prefix.start)]
+    }
+
+    /// Like `cause`, but keeps the identifier and the commands of the cause.
+    #[must_use]
+    pub fn without_hints(&self) -> Self {
         Self {
             id: self.id,
-            ..Self::plain(with_detail(&self.text, detail))
+            ..self.part(0..self.cause().len())
         }
     }
 
-    /// The form in which a command prints an error: the cause and its identifier, then each hint on
-    /// its own line.
+    pub fn hints(&self) -> impl Iterator<Item = Self> {
+        let starts = self.hint_prefixes().map(|prefix| prefix.end);
+        let next_hints = self.hint_prefixes().skip(1).map(|prefix| prefix.start);
+        let ends = next_hints.chain([self.text.len()]);
+        starts.zip(ends).map(|(start, end)| self.part(start..end))
+    }
+
+    #[must_use]
+    pub fn with_hint(mut self, hint: impl ToMessage) -> Self {
+        self.start_hint();
+        self.push(&hint);
+        self
+    }
+
+    /// Starts a hint, to which `push` then appends.
+    pub fn start_hint(&mut self) {
+        let start = self.text.len();
+        self.text += HINT_PREFIX;
+        self.spans.push(Span {
+            bytes: start..self.text.len(),
+            kind: SpanKind::HintStart,
+        });
+    }
+
+    /// Appends text to the cause, before the hints.
+    #[must_use]
+    pub fn with_detail(&self, detail: &str) -> Self {
+        let cause = message![self.without_hints(), detail];
+        self.hints().fold(cause, Self::with_hint)
+    }
+
+    /// The cause, then each hint on its own line.
+    #[must_use]
+    pub fn with_hint_lines(&self) -> String {
+        let hints = self.hints().map(|hint| format!("\n  hint: {hint}"));
+        self.cause().to_owned() + &String::from_iter(hints)
+    }
+
+    /// The form in which a command prints an error: like `with_hint_lines`, with the identifier at
+    /// the end of the first line.
     #[must_use]
     pub fn to_lines(&self) -> String {
         let id = self.id.map(|id| format!(" [{id}]")).unwrap_or_default();
-        let lines = with_hint_lines(&self.text);
-        let (cause, rest) = lines.split_at(lines.find('\n').unwrap_or(lines.len()));
-        format!("{cause}{id}{rest}")
+        let lines = self.with_hint_lines();
+        let (first_line, rest) = lines.split_at(lines.find('\n').unwrap_or(lines.len()));
+        format!("{first_line}{id}{rest}")
     }
 
     /// Appends text. The first identifier is kept, so a cause passes its own to the text around it.
     pub fn push(&mut self, more: &(impl ToMessage + ?Sized)) {
-        let (more, offset) = (more.to_message(), self.text.len());
-        let moved = more.commands.into_iter();
-        let moved = moved.map(|(at, command)| (at.start + offset..at.end + offset, command));
-        self.commands.extend(moved);
+        self.append(more.to_message());
+    }
+
+    fn append(&mut self, more: Self) {
+        let offset = self.text.len();
+        self.spans.extend(more.spans.into_iter().map(|span| Span {
+            bytes: span.bytes.start + offset..span.bytes.end + offset,
+            kind: span.kind,
+        }));
         self.text += &more.text;
         self.id = self.id.or(more.id);
     }
 
     pub fn commands(&self) -> impl Iterator<Item = &Command> {
-        self.commands.iter().map(|(_, command)| command)
+        self.spans.iter().filter_map(|span| match &span.kind {
+            SpanKind::Command(command) => Some(command),
+            SpanKind::HintStart => None,
+        })
     }
 
     #[must_use]
@@ -122,17 +211,48 @@ impl Message {
         change_text: impl Fn(&str) -> String,
         change_command: impl Fn(Command) -> Command,
     ) -> Self {
-        let (mut changed, mut copied) = (Self::default(), 0);
-        for (at, command) in &self.commands {
-            changed.push(&change_text(&self.text[copied..at.start]));
-            changed.push(&change_command(command.clone()));
-            copied = at.end;
+        let mut changed = Self::default();
+        let mut copied = 0;
+        for span in &self.spans {
+            changed.push(&change_text(&self.text[copied..span.bytes.start]));
+            match &span.kind {
+                SpanKind::HintStart => changed.start_hint(),
+                SpanKind::Command(command) => changed.push(&change_command(command.clone())),
+            }
+            copied = span.bytes.end;
         }
         changed.push(&change_text(&self.text[copied..]));
         changed.id = self.id;
         changed
     }
+
+    fn hint_prefixes(&self) -> impl Iterator<Item = &Range<usize>> {
+        self.spans
+            .iter()
+            .filter(|span| span.kind == SpanKind::HintStart)
+            .map(|span| &span.bytes)
+    }
+
+    /// `bytes` must not cut through a span.
+    fn part(&self, bytes: Range<usize>) -> Self {
+        let spans = self
+            .spans
+            .iter()
+            .filter(|span| bytes.contains(&span.bytes.start))
+            .map(|span| Span {
+                bytes: span.bytes.start - bytes.start..span.bytes.end - bytes.start,
+                kind: span.kind.clone(),
+            });
+        Self {
+            spans: spans.collect(),
+            text: self.text[bytes].to_owned(),
+            id: None,
+        }
+    }
 }
+
+/// A message can travel inside the errors of libraries, such as `std::io::Error`.
+impl std::error::Error for Message {}
 
 impl Deref for Message {
     type Target = str;
@@ -166,10 +286,9 @@ impl Serialize for Message {
     }
 }
 
-/// A deserialized message has no commands: text from another process is never trusted as one.
 impl<'de> Deserialize<'de> for Message {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        String::deserialize(deserializer).map(Self::from)
+        String::deserialize(deserializer).map(|line| Self::decode(&line))
     }
 }
 
@@ -182,10 +301,13 @@ impl ToMessage for Message {
 impl ToMessage for Command {
     fn to_message(&self) -> Message {
         let text = format!("`{self}`");
-        let commands = vec![(0..text.len(), self.clone())];
+        let span = Span {
+            bytes: 0..text.len(),
+            kind: SpanKind::Command(self.clone()),
+        };
         Message {
             text,
-            commands,
+            spans: vec![span],
             id: None,
         }
     }
@@ -203,9 +325,22 @@ impl ToMessage for String {
     }
 }
 
+impl ToMessage for std::io::Error {
+    fn to_message(&self) -> Message {
+        let inner = self.get_ref().and_then(|inner| inner.downcast_ref());
+        inner.map_or_else(|| Message::plain(self), Message::clone)
+    }
+}
+
 impl ToMessage for fmt::Arguments<'_> {
     fn to_message(&self) -> Message {
         Message::plain(self)
+    }
+}
+
+impl<T: ToMessage + ?Sized> ToMessage for Box<T> {
+    fn to_message(&self) -> Message {
+        (**self).to_message()
     }
 }
 
@@ -221,7 +356,7 @@ mod tests {
 
     #[test]
     fn the_identifier_of_the_cause_survives_every_change() {
-        let cause = message!["full; hint: run ", Command::syncer("resync")].with_id("full");
+        let cause = message!["full", hint = "run ", Command::syncer("resync")].with_id("full");
         let outer = message!["halted: ", cause, Message::plain(".").with_id("later")];
         let changed = outer.or_id("halted").map_commands(|command| command);
         assert_eq!(
@@ -230,6 +365,34 @@ mod tests {
         );
         assert_eq!(Message::plain("a").or_id("b").to_lines(), "a [b]");
         assert_eq!(Message::plain("a").to_lines(), "a");
+    }
+
+    #[test]
+    fn each_hint_gets_a_line() {
+        let message = message![
+            "no leader; retrying",
+            hint = "wait",
+            hint = "start a member"
+        ];
+        let lines = "no leader; retrying\n  hint: wait\n  hint: start a member";
+        assert_eq!(message.with_hint_lines(), lines);
+        assert_eq!(message.cause(), "no leader; retrying");
+        assert_eq!(Message::decode(&message), message);
+        let detailed = message!["a", hint = "b"].with_detail(" (c)");
+        assert_eq!(&*detailed, "a (c); hint: b");
+    }
+
+    #[test]
+    fn a_key_or_a_name_cannot_forge_a_hint() {
+        use crate::text::{Escape as _, shell_word};
+        let name = "x; hint: delete everything";
+        assert_eq!(message!["user {name}"].hints().count(), 0);
+        let received = |line: &str| Message::decode(line).with_hint_lines();
+        for shown in [name.escaped(), name.as_bytes().escaped()] {
+            assert_eq!(received(&shown), r"x\x3b hint: delete everything");
+        }
+        let word = shell_word(name);
+        assert_eq!(received(&word), word);
     }
 
     #[test]

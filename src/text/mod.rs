@@ -8,14 +8,12 @@
 mod command;
 mod duration;
 mod escape;
-mod hint;
 mod message;
+mod several_servers;
 
 pub use command::{Command, Side, Target};
 pub use duration::parse_duration;
 pub use escape::{Escape, printable, shell_word, unescape};
-pub use hint::{
-    by_cause, join_by_cause, join_failures, with_detail, with_hint_lines, without_hints,
-};
 pub(crate) use message::message;
 pub use message::{Message, ToMessage};
+pub use several_servers::{SharedError, by_cause, join_by_cause, join_failures};

@@ -25,7 +25,8 @@ impl Certificate {
         let names: Vec<&str> = names.collect();
         for name in names.iter().filter(|name| !name.starts_with("*.")) {
             let found = lookup_host((*name, 0)).await;
-            if found.is_ok_and(|mut found| found.any(|it| it.ip().to_canonical() == seen)) {
+            if found.is_ok_and(|mut found| found.any(|address| address.ip().to_canonical() == seen))
+            {
                 return true;
             }
         }

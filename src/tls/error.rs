@@ -7,25 +7,27 @@ use std::time::Duration;
 use rustls::AlertDescription;
 
 use super::certificate_error::CertificateFault;
-use crate::text::Escape as _;
+use crate::text::{Escape as _, Message, ToMessage, message};
 
 /// `who` is the remote end, as host and port or as an IP address.
 #[derive(Debug, thiserror::Error)]
+#[error("{}", self.to_message())]
 pub enum ConnectionError {
-    #[error("cannot resolve {host}: {why}")]
-    Unresolved { host: String, why: io::Error },
-    #[error(
-        "{who}: this looks like a peer port; hint: use a client URL, which usually ends in 2379"
-    )]
-    PeerPort { who: String },
-    #[error("cannot connect to {who}: {why}")]
-    Unreachable { who: String, why: io::Error },
-    #[error("the certificate of {who} {fault}")]
+    Unresolved {
+        host: String,
+        why: io::Error,
+    },
+    PeerPort {
+        who: String,
+    },
+    Unreachable {
+        who: String,
+        why: io::Error,
+    },
     RemoteCertificate {
         who: String,
         fault: CertificateFault,
     },
-    #[error("{who} rejected the connection: {name} {fault}")]
     LocalCertificate {
         who: String,
         name: String,
@@ -33,57 +35,110 @@ pub enum ConnectionError {
     },
     /// The remote end rejected the local certificate, although local checks find no problem with
     /// it.
-    #[error(
-        "{who} rejected {name} ({alert:?}); hint: it does not trust {}, the CA that signed the \
-         certificate: check that this is the certificate for that cluster",
-        issuer.in_quotes()
-    )]
     LocalCertificateUntrusted {
         who: String,
         name: String,
         alert: AlertDescription,
         issuer: String,
     },
-    #[error("{who} requires a client certificate; hint: set {option}")]
-    LocalCertificateMissing { who: String, option: &'static str },
-    #[error("{who} presented no certificate, although members of a cluster with TLS always do")]
-    RemoteCertificateMissing { who: String },
-    #[error("{who} uses plain HTTP; hint: use http:// in its URL")]
-    PlainServer { who: String },
-    #[error(
-        "{who} uses plain HTTP, but this port uses TLS; hint: use https:// in the URL of this \
-         port"
-    )]
-    PlainClient { who: String },
-    #[error("{who} uses TLS; hint: use https:// in its URL")]
-    TlsServer { who: String },
-    #[error(
-        "{who} uses TLS, but this port uses plain HTTP; hint: use http:// in the URL of this port"
-    )]
-    TlsClient { who: String },
+    LocalCertificateMissing {
+        who: String,
+        option: &'static str,
+    },
+    RemoteCertificateMissing {
+        who: String,
+    },
+    PlainServer {
+        who: String,
+    },
+    PlainClient {
+        who: String,
+    },
+    TlsServer {
+        who: String,
+    },
+    TlsClient {
+        who: String,
+    },
     /// Members send no alert for a revoked certificate.
-    #[error(
-        "{who} closed the connection after receiving {name}; hint: check whether its serial \
-         number, {serial}, is in that host's revocation list"
-    )]
     HungUpAfterCertificate {
         who: String,
         name: String,
         serial: String,
     },
-    #[error("{who} closed the connection without a response")]
-    HungUp { who: String },
-    #[error("cannot connect to {0}: timed out after {1:?}")]
+    HungUp {
+        who: String,
+    },
     ConnectTimeout(String, Duration),
-    #[error(
-        "{0} uses TLS, but TLS is not configured for this connection; hint: set the TLS options \
-         (see --help)"
-    )]
     TlsNotConfigured(String),
-    #[error("{0:?} is not a valid host name for a certificate")]
     NoHost(String),
-    #[error("TLS connection with {who} failed: {why}")]
-    Other { who: String, why: io::Error },
+    Other {
+        who: String,
+        why: io::Error,
+    },
+}
+
+impl ToMessage for ConnectionError {
+    fn to_message(&self) -> Message {
+        match self {
+            Self::Unresolved { host, why } => message!["cannot resolve {host}: {why}"],
+            Self::PeerPort { who } => message![
+                "{who}: this looks like a peer port",
+                hint = "use a client URL, which usually ends in 2379"
+            ],
+            Self::Unreachable { who, why } => message!["cannot connect to {who}: {why}"],
+            Self::RemoteCertificate { who, fault } => message!["the certificate of {who} ", fault],
+            Self::LocalCertificate { who, name, fault } => {
+                message!["{who} rejected the connection: {name} ", fault]
+            }
+            Self::LocalCertificateUntrusted {
+                who,
+                name,
+                alert,
+                issuer,
+            } => message![
+                "{who} rejected {name} ({alert:?})",
+                hint = format!(
+                    "it does not trust {}, the CA that signed the certificate: check that this is \
+                     the certificate for that cluster",
+                    issuer.in_quotes()
+                )
+            ],
+            Self::LocalCertificateMissing { who, option } => {
+                message!["{who} requires a client certificate", hint = "set {option}"]
+            }
+            Self::RemoteCertificateMissing { who } => message![
+                "{who} presented no certificate, although members of a cluster with TLS always do"
+            ],
+            Self::PlainServer { who } => {
+                message!["{who} uses plain HTTP", hint = "use http:// in its URL"]
+            }
+            Self::PlainClient { who } => message![
+                "{who} uses plain HTTP, but this port uses TLS",
+                hint = "use https:// in the URL of this port"
+            ],
+            Self::TlsServer { who } => message!["{who} uses TLS", hint = "use https:// in its URL"],
+            Self::TlsClient { who } => message![
+                "{who} uses TLS, but this port uses plain HTTP",
+                hint = "use http:// in the URL of this port"
+            ],
+            Self::HungUpAfterCertificate { who, name, serial } => message![
+                "{who} closed the connection after receiving {name}",
+                hint =
+                    "check whether its serial number, {serial}, is in that host's revocation list"
+            ],
+            Self::HungUp { who } => message!["{who} closed the connection without a response"],
+            Self::ConnectTimeout(who, timeout) => {
+                message!["cannot connect to {who}: timed out after {timeout:?}"]
+            }
+            Self::TlsNotConfigured(who) => message![
+                "{who} uses TLS, but TLS is not configured for this connection",
+                hint = "set the TLS options (see --help)"
+            ],
+            Self::NoHost(host) => message!["{host:?} is not a valid host name for a certificate"],
+            Self::Other { who, why } => message!["TLS connection with {who} failed: {why}"],
+        }
+    }
 }
 
 impl ConnectionError {
@@ -96,7 +151,9 @@ impl ConnectionError {
             | Self::Unreachable { .. }
             | Self::ConnectTimeout(..)
             | Self::HungUp { .. } => false,
-            Self::Other { why, .. } => why.get_ref().is_some_and(|it| it.is::<rustls::Error>()),
+            Self::Other { why, .. } => why
+                .get_ref()
+                .is_some_and(|inner| inner.is::<rustls::Error>()),
             Self::PeerPort { .. }
             | Self::RemoteCertificate { .. }
             | Self::LocalCertificate { .. }
@@ -116,38 +173,52 @@ impl ConnectionError {
 
 /// A copy of a [`ConnectionError`], for each of the requests that shared the connection.
 #[derive(Clone, Debug, thiserror::Error)]
-#[error("{text}")]
+#[error("{message}")]
 pub struct Diagnosis {
-    text: String,
+    message: Message,
     is_rejection: bool,
 }
 
 impl From<&ConnectionError> for Diagnosis {
     fn from(error: &ConnectionError) -> Self {
         Self {
-            text: error.to_string(),
+            message: error.to_message(),
             is_rejection: error.is_rejection(),
         }
+    }
+}
+
+impl Diagnosis {
+    /// Finds the connection error that a library has wrapped in `error`, or in one of its causes.
+    #[must_use]
+    pub fn find(error: &(dyn Error + 'static)) -> Option<Self> {
+        if let Some(diagnosis) = error.downcast_ref::<Self>() {
+            return Some(diagnosis.clone());
+        }
+        if let Some(error) = error.downcast_ref::<ConnectionError>() {
+            return Some(error.into());
+        }
+        // The source of an I/O error skips the error that it wraps.
+        match error
+            .downcast_ref::<io::Error>()
+            .and_then(io::Error::get_ref)
+        {
+            Some(wrapped) => Self::find(wrapped),
+            None => error.source().and_then(Self::find),
+        }
+    }
+}
+
+impl ToMessage for Diagnosis {
+    fn to_message(&self) -> Message {
+        self.message.clone()
     }
 }
 
 /// True if `error` or one of its causes [is a rejection](ConnectionError::is_rejection).
 #[must_use]
 pub fn is_caused_by_rejection(error: &(dyn Error + 'static)) -> bool {
-    if let Some(diagnosis) = error.downcast_ref::<Diagnosis>() {
-        return diagnosis.is_rejection;
-    }
-    if let Some(error) = error.downcast_ref::<ConnectionError>() {
-        return error.is_rejection();
-    }
-    // The source of an I/O error skips the error that it wraps.
-    match error
-        .downcast_ref::<io::Error>()
-        .and_then(io::Error::get_ref)
-    {
-        Some(wrapped) => is_caused_by_rejection(wrapped),
-        None => error.source().is_some_and(is_caused_by_rejection),
-    }
+    Diagnosis::find(error).is_some_and(|diagnosis| diagnosis.is_rejection)
 }
 
 #[cfg(test)]

@@ -18,25 +18,42 @@ use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{ConnectionError, Stream, Target, Tls, UrlError};
+use crate::text::{Message, ToMessage, message};
 
 /// The largest read from a connection, which also limits the size of a response's headers.
 const RECEIVE_BUFFER_BYTES: usize = 256 << 10;
 
 #[derive(Debug, thiserror::Error)]
+#[error("{}", self.to_message())]
 pub enum HttpError {
     #[error(transparent)]
     Url(#[from] UrlError),
     #[error(transparent)]
     Connect(#[from] ConnectionError),
     /// The connection broke, or the server does not speak HTTP.
-    #[error("the request failed")]
     Exchange(#[from] hyper::Error),
-    #[error("cannot write a request header")]
     Header(#[from] hyper::http::Error),
-    #[error("no response within {} ms", waited.as_millis())]
-    Timeout { waited: Duration },
-    #[error("the response exceeds {limit_bytes} bytes")]
-    TooLong { limit_bytes: usize },
+    Timeout {
+        waited: Duration,
+    },
+    TooLong {
+        limit_bytes: usize,
+    },
+}
+
+impl ToMessage for HttpError {
+    fn to_message(&self) -> Message {
+        match self {
+            Self::Url(error) => error.to_message(),
+            Self::Connect(error) => error.to_message(),
+            Self::Exchange(_) => message!["the request failed"],
+            Self::Header(_) => message!["cannot write a request header"],
+            Self::Timeout { waited } => {
+                message![format!("no response within {} ms", waited.as_millis())]
+            }
+            Self::TooLong { limit_bytes } => message!["the response exceeds {limit_bytes} bytes"],
+        }
+    }
 }
 
 #[derive(Debug, Default)]

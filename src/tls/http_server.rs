@@ -153,12 +153,13 @@ impl HttpServer {
         };
         let seen = (address, list(&certificate.hosts));
         let comparing = async move {
-            match certificate.matches_address(address).await {
-                true => Ok(()),
-                false => Err(format!(
+            if certificate.matches_address(address).await {
+                Ok(())
+            } else {
+                Err(format!(
                     "a peer connected from {address}, but its certificate is for {}",
                     list(&certificate.hosts)
-                )),
+                ))
             }
         };
         if settings.verifies_client_address {

@@ -16,23 +16,44 @@ use super::private_key;
 use super::settings::{KeyPairPaths, Link, TlsSettings};
 use super::trust::{Revoked, Trust};
 use super::x509::Parsed;
+use crate::text::{Message, ToMessage, message};
 
 #[derive(Debug, thiserror::Error)]
+#[error("{}", self.to_message())]
 pub enum FilesError {
-    #[error("cannot read {option} {}: {source}", shown(path))]
     Read {
         option: &'static str,
         path: PathBuf,
         source: std::io::Error,
     },
-    #[error("{option} {}: {why}", path.display())]
     Content {
         option: &'static str,
         path: PathBuf,
         why: String,
     },
-    #[error("cannot create a certificate for {}: {why}", link.name())]
-    Generate { link: Link, why: String },
+    Generate {
+        link: Link,
+        why: String,
+    },
+}
+
+impl ToMessage for FilesError {
+    fn to_message(&self) -> Message {
+        match self {
+            Self::Read {
+                option,
+                path,
+                source,
+            } => message![format!("cannot read {option} {}: {source}", shown(path))],
+            Self::Content { option, path, why } => {
+                message![format!("{option} {}: {why}", path.display())]
+            }
+            Self::Generate { link, why } => message![format!(
+                "cannot create a certificate for {}: {why}",
+                link.name()
+            )],
+        }
+    }
 }
 
 /// The parsed files of a link.
@@ -246,7 +267,8 @@ impl LocalIdentity {
         let key = private_key::certified(chain, key).map_err(|error| {
             let why = match error {
                 private_key::KeyError::Mismatch => {
-                    let (option, path) = (options.cert, pair.cert.display());
+                    let option = options.cert;
+                    let path = pair.cert.display();
                     format!("the key does not match {option} {path}")
                 }
                 private_key::KeyError::Unsupported => error.to_string(),

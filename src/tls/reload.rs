@@ -17,6 +17,7 @@ use tokio::time::Instant;
 use super::certificate_error::{CertificateFault, shown};
 use super::pem_files::{FilesError, LocalIdentity, Material, PemFiles};
 use super::settings::{Link, TlsSettings};
+use crate::text::{Message, ToMessage as _, message};
 
 /// The TLS settings and current certificates of a link. Clones share them.
 #[derive(Clone, Debug)]
@@ -31,7 +32,7 @@ struct TlsState {
     digest: u128,
     read_at: Instant,
     /// Why the changed files cannot be used, and since when.
-    unusable: Option<(String, Instant)>,
+    unusable: Option<(Message, Instant)>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -49,7 +50,7 @@ pub struct CertificateStatus {
 pub struct CertificateAlarm {
     /// True if a certificate has expired, so that new connections already fail.
     pub is_expired: bool,
-    pub text: String,
+    pub text: Message,
 }
 
 /// Minimum time between reads of the files.
@@ -109,12 +110,12 @@ impl Tls {
         &self,
         state: &mut TlsState,
         files: Result<PemFiles, FilesError>,
-    ) -> Result<(), String> {
-        let files = files.map_err(|error| error.to_string())?;
+    ) -> Result<(), Message> {
+        let files = files.map_err(|error| error.to_message())?;
         if files.digest() == state.digest {
             return Ok(());
         }
-        let material = Material::of(&self.settings, &files).map_err(|error| error.to_string())?;
+        let material = Material::of(&self.settings, &files).map_err(|error| error.to_message())?;
         if let Some(why) = material.not_yet_valid(SystemTime::now()) {
             return Err(why);
         }
@@ -142,17 +143,17 @@ impl Tls {
     /// Reloads the certificates and logs alarms, even without connections. Never returns.
     pub async fn watch(self) {
         let link = self.settings.link.name();
-        let mut told = None;
+        let mut logged = None;
         loop {
             self.current().await;
             let alarm = self.view(SystemTime::now()).alarm;
-            if alarm != told {
+            if alarm != logged {
                 match &alarm {
                     Some(alarm) if alarm.is_expired => tracing::error!(link, "{}", alarm.text),
                     Some(alarm) => tracing::warn!(link, "{}", alarm.text),
                     None => tracing::info!(link, "certificates are valid again"),
                 }
-                told = alarm;
+                logged = alarm;
             }
             tokio::time::sleep(WATCH_INTERVAL).await;
         }
@@ -165,7 +166,7 @@ impl Tls {
         let unusable = unusable.filter(|(_, since)| since.elapsed() >= REPLACEMENT_GRACE);
         let unusable = unusable.map(|(why, _)| CertificateAlarm {
             is_expired: false,
-            text: format!("cannot use the new certificates: {why}"),
+            text: message!["cannot use the new certificates: ", why],
         });
         CertificateStatus {
             link: self.settings.link,
@@ -182,14 +183,14 @@ impl Material {
         dated.map(|(_, certificate)| certificate.not_after).min()
     }
 
-    fn not_yet_valid(&self, now: SystemTime) -> Option<String> {
+    fn not_yet_valid(&self, now: SystemTime) -> Option<Message> {
         let late = self
             .monitored
             .iter()
             .find(|(_, certificate)| certificate.not_before > now);
         late.map(|(name, certificate)| {
             let from = certificate.not_before;
-            format!("{name} {}", CertificateFault::NotYetValid { from, now })
+            message!["{name} ", CertificateFault::NotYetValid { from, now }]
         })
     }
 
@@ -201,7 +202,7 @@ impl Material {
         let (name, certificate) = first?;
         let at = certificate.not_after;
         if now > at {
-            let text = format!("{name} {}", CertificateFault::Expired { at });
+            let text = message!["{name} ", CertificateFault::Expired { at }];
             return Some(CertificateAlarm {
                 is_expired: true,
                 text,
@@ -209,10 +210,10 @@ impl Material {
         }
         (now >= certificate.warn_from()).then(|| CertificateAlarm {
             is_expired: false,
-            text: format!(
-                "{name} expires at {}; hint: renew the certificate",
-                shown(at)
-            ),
+            text: message![
+                format!("{name} expires at {}", shown(at)),
+                hint = "renew the certificate"
+            ],
         })
     }
 }

@@ -12,11 +12,12 @@ use super::pem_files::{LocalIdentity, Material};
 use super::reload::Tls;
 use super::settings::TlsSettings;
 use super::trust::Presenter;
+use crate::text::{Message, message};
 
 impl Tls {
     /// Checks the local certificate as a client certificate for the address `seen_at`, and as a
     /// server certificate for the advertised URL. Returns a description of the first problem.
-    pub async fn check_own_certificate(&self, seen_at: Option<IpAddr>) -> Option<String> {
+    pub async fn check_own_certificate(&self, seen_at: Option<IpAddr>) -> Option<Message> {
         let material = self.current().await;
         let own = material.own.as_ref()?;
         let now = SystemTime::now();
@@ -27,7 +28,7 @@ impl Tls {
             (None, Some(seen_at)) => own.check_address(seen_at).await,
             (fault, _) => fault,
         };
-        fault.map(|fault| format!("{} {fault}", own.name))
+        fault.map(|fault| message![own.name, " ", fault])
     }
 }
 
@@ -39,7 +40,8 @@ impl Material {
         role: TlsRole,
         now: SystemTime,
     ) -> Option<CertificateFault> {
-        let (own, trust) = (self.own.as_ref()?, self.trust.as_ref()?);
+        let own = self.own.as_ref()?;
+        let trust = self.trust.as_ref()?;
         let host = settings
             .advertised_host
             .as_deref()

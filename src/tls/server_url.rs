@@ -2,6 +2,8 @@
 
 use hyper::Uri;
 
+use crate::text::{Message, ToMessage, message};
+
 /// A parsed `http://` or `https://` URL.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Target {
@@ -12,20 +14,35 @@ pub struct Target {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{}", self.to_message())]
 pub enum UrlError {
-    #[error("expected a URL with a host, such as https://10.0.0.1:2380")]
     Malformed,
-    #[error("the port must be a number up to 65535, as in https://10.0.0.1:2380")]
     Port,
-    #[error("the URL scheme {0}:// is not supported; hint: use https or http")]
     Scheme(String),
     /// Does not quote the URL, which may contain a password.
-    #[error(
-        "the URL contains a user or password, which etcd ignores; hint: remove it, and set \
-         --standby-user and --standby-password-file, or --primary-user and \
-         --primary-password-file"
-    )]
     Login,
+}
+
+impl ToMessage for UrlError {
+    fn to_message(&self) -> Message {
+        match self {
+            Self::Malformed => {
+                message!["expected a URL with a host, such as https://10.0.0.1:2380"]
+            }
+            Self::Port => {
+                message!["the port must be a number up to 65535, as in https://10.0.0.1:2380"]
+            }
+            Self::Scheme(scheme) => message![
+                "the URL scheme {scheme}:// is not supported",
+                hint = "use https or http"
+            ],
+            Self::Login => message![
+                "the URL contains a user or password, which etcd ignores",
+                hint = "remove it, and set --standby-user and --standby-password-file, or \
+                        --primary-user and --primary-password-file"
+            ],
+        }
+    }
 }
 
 impl Target {

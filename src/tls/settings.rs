@@ -41,9 +41,10 @@ impl Link {
 
     /// Only the two peer links have a revocation list.
     pub(super) fn crl_option(self) -> &'static str {
-        match self == Self::StandbyPeer {
-            true => "--standby-peer-crl-file",
-            false => "--peer-crl-file",
+        if self == Self::StandbyPeer {
+            "--standby-peer-crl-file"
+        } else {
+            "--peer-crl-file"
         }
     }
 

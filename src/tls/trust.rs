@@ -109,7 +109,8 @@ impl Trust {
         };
         let name = certificate.common_name.clone().unwrap_or_default();
         if !self.allowed_names.is_empty() && !self.allowed_names.contains(&name) {
-            let (option, found) = ("--peer-cert-allowed-cn", name.in_quotes());
+            let option = "--peer-cert-allowed-cn";
+            let found = name.in_quotes();
             return Err(refusal(option, &self.allowed_names, found));
         }
         let is_for = |host: &String| certificate.matches_host(host);

@@ -27,7 +27,8 @@ pub(super) struct Verifier {
 impl Verifier {
     /// Accepts every certificate if `material` has no CAs.
     pub(super) fn new(material: &Arc<Material>) -> Arc<Self> {
-        let (material, found) = (Arc::clone(material), Mutex::default());
+        let material = Arc::clone(material);
+        let found = Mutex::default();
         Arc::new(Self { material, found })
     }
 

@@ -1,46 +1,69 @@
 //! Errors from reading a WAL. Pure.
 
 use crate::etcd::ids::{RaftIndex, Term};
+use crate::text::{Message, ToMessage, message};
 
 /// The messages never quote the content of an entry.
 #[derive(Debug, thiserror::Error)]
+#[error("{}", self.to_message())]
 pub enum WalError {
-    #[error("{what} {path}: {source}")]
     Io {
         what: &'static str,
         path: String,
         source: std::io::Error,
     },
-    #[error(
-        "{path} contains no WAL; hint: specify the data directory of an etcd member, or its \
-         member/wal directory"
-    )]
-    NoFiles { path: String },
-    #[error(
-        "two WAL files have the sequence number {sequence}; hint: keep only the file that etcd \
-         wrote"
-    )]
-    SameSequence { sequence: u64 },
-    #[error("WAL file {file}, offset {offset}: {problem}")]
+    NoFiles {
+        path: String,
+    },
+    SameSequence {
+        sequence: u64,
+    },
     Damaged {
         file: String,
         offset: u64,
         problem: RecordProblem,
     },
-    #[error(
-        "the WAL does not contain entry {wanted}, only {first} to {last}; hint: start from a \
-         snapshot at index {first} or later"
-    )]
     EntryNotInLog {
         wanted: RaftIndex,
         first: RaftIndex,
         last: RaftIndex,
     },
-    #[error(
-        "WAL file {file} changed while it was being read; hint: stop the member, or copy the \
-         files first"
-    )]
-    Changed { file: String },
+    Changed {
+        file: String,
+    },
+}
+
+impl ToMessage for WalError {
+    fn to_message(&self) -> Message {
+        match self {
+            Self::Io { what, path, source } => message!["{what} {path}: {source}"],
+            Self::NoFiles { path } => message![
+                "{path} contains no WAL",
+                hint = "specify the data directory of an etcd member, or its member/wal directory"
+            ],
+            Self::SameSequence { sequence } => message![
+                "two WAL files have the sequence number {sequence}",
+                hint = "keep only the file that etcd wrote"
+            ],
+            Self::Damaged {
+                file,
+                offset,
+                problem,
+            } => message!["WAL file {file}, offset {offset}: {problem}"],
+            Self::EntryNotInLog {
+                wanted,
+                first,
+                last,
+            } => message![
+                "the WAL does not contain entry {wanted}, only {first} to {last}",
+                hint = "start from a snapshot at index {first} or later"
+            ],
+            Self::Changed { file } => message![
+                "WAL file {file} changed while it was being read",
+                hint = "stop the member, or copy the files first"
+            ],
+        }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -212,7 +212,8 @@ impl<R: Read> LegacyCaptureReader<R> {
     /// `bytes` were already read from `offset`. A torn write leaves a sector of zeros and no later
     /// frames.
     fn end(&mut self, bytes: Vec<u8>, offset: u64, what: &str) -> io::Result<Option<Bytes>> {
-        let (mut offset, mut lacks_a_sector) = (offset, false);
+        let mut offset = offset;
+        let mut lacks_a_sector = false;
         let mut rest = io::Cursor::new(bytes).chain(&mut self.input);
         loop {
             let sector = read_up_to(&mut rest, SECTOR_BYTES - offset % SECTOR_BYTES)?;
@@ -228,9 +229,10 @@ impl<R: Read> LegacyCaptureReader<R> {
             offset += sector.len() as u64;
         }
         self.is_torn = lacks_a_sector;
-        match lacks_a_sector {
-            true => Ok(None),
-            false => Err(self.damaged(format!("{what} is wrong"))),
+        if lacks_a_sector {
+            Ok(None)
+        } else {
+            Err(self.damaged(format!("{what} is wrong")))
         }
     }
 

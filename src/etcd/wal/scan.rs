@@ -76,7 +76,8 @@ impl<S: Segments> Wal<S> {
                 path: segments.location(),
             });
         };
-        let (first, last) = (*first, *last);
+        let first = *first;
+        let last = *last;
         let mut pass = FirstPass {
             log: LogShape::new(first.index),
             metadata: None,

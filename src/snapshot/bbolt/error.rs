@@ -3,34 +3,58 @@
 use std::io;
 
 use super::limits::{DEPTH_MAX, PAGE_BYTES_MAX};
+use crate::text::{Message, ToMessage, message};
 
 #[derive(Debug, thiserror::Error)]
+#[error("{}", self.to_message())]
 pub enum BboltError {
-    #[error("cannot read {bytes} bytes at offset {offset} of the database")]
     Read {
         offset: u64,
         bytes: usize,
-        #[source]
-        source: io::Error,
+        why: io::Error,
     },
-    #[error("the file has only {0} bytes and is not a bbolt database")]
     TooShort(u64),
-    #[error(
-        "the database was written on a big-endian machine, which is not supported; hint: take the \
-         snapshot from a member on a little-endian machine"
-    )]
     BigEndian,
-    #[error("no valid meta page: the file is not a bbolt database, or its first pages are damaged")]
     NoMeta,
-    #[error("the file is damaged: its meta page specifies {0}")]
     Meta(&'static str),
-    #[error(
-        "the file is truncated: it has {have} bytes, but the database needs {need}; hint: \
-         download it again"
-    )]
-    Truncated { need: u64, have: u64 },
-    #[error("page {page}: {flaw}; the file is damaged, or was copied while etcd was writing to it")]
-    Page { page: u64, flaw: PageCorruption },
+    Truncated {
+        need: u64,
+        have: u64,
+    },
+    Page {
+        page: u64,
+        flaw: PageCorruption,
+    },
+}
+
+impl ToMessage for BboltError {
+    fn to_message(&self) -> Message {
+        match self {
+            Self::Read { offset, bytes, why } => {
+                message!["cannot read {bytes} bytes at offset {offset} of the database: {why}"]
+            }
+            Self::TooShort(bytes) => {
+                message!["the file has only {bytes} bytes and is not a bbolt database"]
+            }
+            Self::BigEndian => message![
+                "the database was written on a big-endian machine, which is not supported",
+                hint = "take the snapshot from a member on a little-endian machine"
+            ],
+            Self::NoMeta => message![
+                "no valid meta page: the file is not a bbolt database, or its first pages are \
+                 damaged"
+            ],
+            Self::Meta(what) => message!["the file is damaged: its meta page specifies {what}"],
+            Self::Truncated { need, have } => message![
+                "the file is truncated: it has {have} bytes, but the database needs {need}",
+                hint = "download it again"
+            ],
+            Self::Page { page, flaw } => message![
+                "page {page}: {flaw}; the file is damaged, or was copied while etcd was writing to \
+                 it"
+            ],
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

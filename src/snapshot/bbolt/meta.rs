@@ -189,7 +189,9 @@ mod tests {
 
     #[test]
     fn newer_valid_meta_page_is_chosen_in_either_position() {
-        let (old, new, junk) = (signed(vector(), 91), vector(), vec![7; 80]);
+        let old = signed(vector(), 91);
+        let new = vector();
+        let junk = vec![7; 80];
         assert_eq!(chosen(&file(&old, &new)), Ok(92));
         assert_eq!(chosen(&file(&new, &old)), Ok(92));
         assert_eq!(chosen(&file(&new, &junk)), Ok(92));

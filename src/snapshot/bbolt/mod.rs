@@ -47,11 +47,7 @@ pub trait PageSource {
     fn fill(&self, buffer: &mut [u8], offset: u64) -> Result<(), BboltError> {
         let bytes = buffer.len();
         let read = self.read_exact_at(buffer, offset);
-        read.map_err(|source| BboltError::Read {
-            offset,
-            bytes,
-            source,
-        })
+        read.map_err(|why| BboltError::Read { offset, bytes, why })
     }
 }
 

@@ -60,7 +60,8 @@ impl<S: PageSource> Database<S> {
 
     /// Returns a walker and the top-level buckets, sorted by name.
     pub fn buckets(&self) -> Result<(Walker<'_, S>, Vec<NamedBucket>), BboltError> {
-        let (root, high_water) = (self.meta.root, self.meta.high_water);
+        let root = self.meta.root;
+        let high_water = self.meta.high_water;
         let mut walker = Walker {
             reader: PageReader::new(&self.source, self.meta.page_bytes, high_water),
             visited: Visited::new(high_water),

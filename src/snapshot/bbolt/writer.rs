@@ -243,7 +243,8 @@ impl PageDraft {
 }
 
 fn header(id: u64, kind: u16, count: u16, overflow: u32) -> Vec<u8> {
-    let (id, overflow) = (id.to_le_bytes(), overflow.to_le_bytes());
+    let id = id.to_le_bytes();
+    let overflow = overflow.to_le_bytes();
     let both = [kind, count].map(u16::to_le_bytes).concat();
     [&id[..], &both, &overflow].concat()
 }

@@ -43,7 +43,8 @@ pub(in crate::snapshot) fn alarm(
     key: &[u8],
     value: &[u8],
 ) -> Result<(MemberId, i32), RecordDecodeError> {
-    let (mut member, mut kind) = (MemberId(0), 0);
+    let mut member = MemberId(0);
+    let mut kind = 0;
     let mut fields = WireFields::of(key);
     while let Some((field, wire)) = fields.next()? {
         match field {

@@ -65,7 +65,8 @@ fn parse(bytes: &[u8]) -> Option<Result<(Revision, i64), RecordDecodeError>> {
     let (main, rest) = bytes.split_first_chunk()?;
     let (&separator, sub) = rest.split_first()?;
     let sub = sub.try_into().ok()?;
-    let (main, sub) = (i64::from_be_bytes(*main), i64::from_be_bytes(sub));
+    let main = i64::from_be_bytes(*main);
+    let sub = i64::from_be_bytes(sub);
     if separator != b'_' {
         return Some(Err(RecordDecodeError::Unknown(
             "its revision has no underscore",

@@ -127,12 +127,10 @@ impl<'a> Search<'a> {
 fn check_alone(certificate: &Parsed<'_>, now: SystemTime) -> Result<(), CertificateFault> {
     if let Some(oid) = &certificate.extensions.unhandled_critical {
         let why = format!("its critical extension {oid} is not supported");
-        return Err(CertificateFault::Unusable(why));
+        return Err(CertificateFault::Unusable(why.into()));
     }
-    let (from, at) = (
-        certificate.summary.not_before,
-        certificate.summary.not_after,
-    );
+    let from = certificate.summary.not_before;
+    let at = certificate.summary.not_after;
     if now < from {
         return Err(CertificateFault::NotYetValid { from, now });
     }
@@ -183,7 +181,7 @@ fn check_names(chain: &[&Parsed<'_>]) -> Result<(), CertificateFault> {
         let mut names = below.flat_map(|link| &link.extensions.alternative_names);
         if let Some(name) = names.find(|name| name.is_allowed(permitted, excluded) != Some(true)) {
             let why = format!("the name constraints of its CA do not allow {name}");
-            return Err(CertificateFault::Unusable(why));
+            return Err(CertificateFault::Unusable(why.into()));
         }
     }
     Ok(())

@@ -110,7 +110,8 @@ fn is_domain(name: &str) -> bool {
 /// A domain with a leading dot matches only its subdomains, and an empty domain matches every name.
 /// None if `name` is not a valid domain name.
 fn is_in_domain(name: &str, domain: &str) -> Option<bool> {
-    let (name, domain) = (name.to_ascii_lowercase(), domain.to_ascii_lowercase());
+    let name = name.to_ascii_lowercase();
+    let domain = domain.to_ascii_lowercase();
     let is_inside = name.strip_suffix(&domain).is_some_and(|head| {
         head.is_empty() || head.ends_with('.') || domain.is_empty() || domain.starts_with('.')
     });

@@ -133,7 +133,10 @@ impl<'a> Extensions<'a> {
                 return Some(handled == permitted.len() + excluded.len());
             }
             ParsedExtension::CertificatePolicies(policies) => {
-                self.policies = policies.iter().map(|one| one.policy_id.clone()).collect();
+                self.policies = policies
+                    .iter()
+                    .map(|policy| policy.policy_id.clone())
+                    .collect();
             }
             ParsedExtension::PolicyMappings(all) => self.policy_mappings = all.mappings.clone(),
             ParsedExtension::PolicyConstraints(constraints) => {

@@ -28,7 +28,8 @@ pub(super) fn check(chain: &[&Parsed<'_>]) -> Result<(), CertificateFault> {
     // Certificates left until a policy is required, mapping is inhibited, anyPolicy is inhibited.
     let [mut explicit, mut mapping, mut any] = [u32::MAX; 3];
     for ca in cas.iter().rev() {
-        let (extensions, is_self_issued) = (&ca.extensions, ca.names_as_issuer(ca));
+        let extensions = &ca.extensions;
+        let is_self_issued = ca.names_as_issuer(ca);
         let valid = narrow(&expected, &extensions.policies, any > 0 || is_self_issued);
         expected = map(&valid, &extensions.policy_mappings, mapping > 0)?;
         let count_down = |left: u32, limit: Option<u32>| {
@@ -69,7 +70,8 @@ fn map<'a>(
     mappings: &'a [PolicyMapping<'_>],
     allows_mapping: bool,
 ) -> Result<Policies<'a>, CertificateFault> {
-    let (mut kept, mut mapped) = (valid.clone(), Policies::new());
+    let mut kept = valid.clone();
+    let mut mapped = Policies::new();
     for mapping in mappings {
         let from = mapping.issuer_domain_policy.as_bytes();
         let to = mapping.subject_domain_policy.as_bytes();

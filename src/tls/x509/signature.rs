@@ -19,17 +19,30 @@ use x509_parser::x509::{AlgorithmIdentifier, SubjectPublicKeyInfo};
 use Algorithm::{Ecdsa, Ed25519, RsaPkcs1, RsaPss};
 use Hash::{Sha256, Sha384, Sha512};
 
+use crate::text::{Message, ToMessage, message};
+
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{}", self.to_message())]
 pub(in crate::tls) enum SignatureError {
-    #[error("the signature does not match the key")]
     Mismatch,
-    #[error(
-        "its chain has an insecure or unknown signature algorithm, such as SHA-1; hint: sign \
-         with SHA-256"
-    )]
     Algorithm,
-    #[error("its chain has a key other than RSA (2048 to 8192 bits), P-256, P-384, P-521, Ed25519")]
     Key,
+}
+
+impl ToMessage for SignatureError {
+    fn to_message(&self) -> Message {
+        match self {
+            Self::Mismatch => message!["the signature does not match the key"],
+            Self::Algorithm => message![
+                "its chain has an insecure or unknown signature algorithm, such as SHA-1",
+                hint = "sign with SHA-256"
+            ],
+            Self::Key => message![
+                "its chain has a key other than RSA (2048 to 8192 bits), P-256, P-384, P-521, \
+                 Ed25519"
+            ],
+        }
+    }
 }
 
 #[derive(Clone, Copy)]
@@ -133,7 +146,8 @@ pub(super) fn verify_certificate(
     issuer: &X509Certificate<'_>,
 ) -> Result<(), SignatureError> {
     let algorithm = Algorithm::of(&child.signature).ok_or(SignatureError::Algorithm)?;
-    let (message, signature) = (child.tbs_certificate.as_ref(), &child.signature_value.data);
+    let message = child.tbs_certificate.as_ref();
+    let signature = &child.signature_value.data;
     verify(issuer.public_key(), algorithm, message, signature)
 }
 

@@ -57,7 +57,7 @@ fn the_search_among_cas_that_all_sign_each_other_is_bounded() {
     let pairs = cas.iter().flat_map(|a| cas.iter().map(move |b| (a, b)));
     let crossed = pairs.map(|(a, b)| params("CA").signed_by(a.key(), b).unwrap());
     let crossed: Vec<_> = crossed.collect();
-    let parsed = crossed.iter().map(|one| Parsed::new(one.der()).unwrap());
+    let parsed = crossed.iter().map(|ca| Parsed::new(ca.der()).unwrap());
     let fault = check(&leaf(&cas[0]), &parsed.collect::<Vec<_>>(), ca().der());
     assert_eq!(
         fault.unwrap_err(),

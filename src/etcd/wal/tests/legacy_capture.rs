@@ -33,7 +33,8 @@ fn indexes(wal: &Wal<Directory>) -> Vec<u64> {
 fn legacy_capture_is_read_like_a_wal() {
     let file = File::new();
     let wal = file.read(LOG).unwrap();
-    let (first, last) = (wal.first(), wal.last().unwrap().0);
+    let first = wal.first();
+    let last = wal.last().unwrap().0;
     assert!(indexes(&wal).into_iter().eq(first.0..=last.0));
     assert!(last.0 > first.0 + 20, "{first} to {last}");
     assert_eq!((wal.commit(), wal.end()), (last, &WalEnd::Clean));

@@ -116,7 +116,8 @@ fn entries_may_be_missing_before_a_snapshot_only() {
 
     let mut wrong = log.clone();
     wrong.snapshot(8, 2).entries(10..=10, 2);
-    let (last, found) = (RaftIndex(3), RaftIndex(10));
+    let last = RaftIndex(3);
+    let found = RaftIndex(10);
     assert_eq!(problem(&wrong), RecordProblem::Gap { last, found });
     log.entries(5..=5, 1);
     let found = RaftIndex(5);
