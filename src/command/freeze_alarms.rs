@@ -96,8 +96,11 @@ pub(super) fn frozen_by(alarms: &[(MemberId, AlarmType)]) -> Vec<MemberId> {
 
 /// The member ids of freezes with at least one alarm.
 pub(super) fn half_frozen_by(alarms: &[(MemberId, AlarmType)]) -> Vec<MemberId> {
-    let members = alarms.iter().map(|(member, _)| *member);
-    let members: BTreeSet<_> = members.filter(|id| freeze::is_member(*id)).collect();
+    let members: BTreeSet<_> = alarms
+        .iter()
+        .map(|(member, _)| *member)
+        .filter(|id| freeze::is_member(*id))
+        .collect();
     members.into_iter().collect()
 }
 
@@ -108,16 +111,20 @@ mod tests {
 
     #[test]
     fn a_primary_is_frozen_by_both_alarms_of_one_member() {
-        let [one, other] = [1, 2].map(|random| freeze::member(ClusterId(1), "s", random));
+        let [first, second] = [1, 2].map(|random| freeze::member(ClusterId(1), "s", random));
         let [no_space, corrupt] = FREEZE;
         for (alarms, whole, half) in [
-            (vec![(one, no_space), (one, corrupt)], vec![one], vec![one]),
-            (vec![(one, no_space)], vec![], vec![one]),
-            (vec![(one, corrupt)], vec![], vec![one]),
             (
-                vec![(one, no_space), (other, corrupt)],
+                vec![(first, no_space), (first, corrupt)],
+                vec![first],
+                vec![first],
+            ),
+            (vec![(first, no_space)], vec![], vec![first]),
+            (vec![(first, corrupt)], vec![], vec![first]),
+            (
+                vec![(first, no_space), (second, corrupt)],
                 vec![],
-                vec![one, other],
+                vec![first, second],
             ),
             (
                 vec![(MemberId(7), no_space), (MemberId(7), corrupt)],
@@ -129,9 +136,9 @@ mod tests {
             assert_eq!(half_frozen_by(&alarms), half, "{alarms:?}");
         }
         for (alarms, up_to_3_5, from_3_6) in [
-            (vec![(one, no_space), (one, corrupt)], true, true),
-            (vec![(one, corrupt)], false, true),
-            (vec![(one, no_space)], false, false),
+            (vec![(first, no_space), (first, corrupt)], true, true),
+            (vec![(first, corrupt)], false, true),
+            (vec![(first, no_space)], false, false),
             (vec![(MemberId(7), corrupt)], true, true),
         ] {
             let found =

@@ -108,7 +108,9 @@ pub(crate) async fn read_sample(
     stream: &str,
 ) -> Result<HistorySample, Failure> {
     let stored = new_primary.read(&reserved::sample_key(stream)).await?;
-    Ok(stored.map_or_else(HistorySample::default, |it| HistorySample::decode(it.value)))
+    Ok(stored.map_or_else(HistorySample::default, |stored| {
+        HistorySample::decode(stored.value)
+    }))
 }
 
 impl Cluster {
@@ -159,7 +161,7 @@ impl Cluster {
                     Err(failure) => return Err(failure),
                 };
                 let found = found.kvs().first();
-                let Some(key) = found.filter(|it| it.create_revision() == known.create_revision)
+                let Some(key) = found.filter(|key| key.create_revision() == known.create_revision)
                 else {
                     continue;
                 };

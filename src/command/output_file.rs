@@ -27,7 +27,7 @@ pub(super) fn check(output: &Path, overwrite: bool) -> Result<(), Fatal> {
 
 /// Creates an anonymous temporary file in the directory of `output`.
 pub(super) fn unnamed(output: &Path) -> Result<File, Fatal> {
-    tempfile::tempfile_in(folder(output)).map_err(|error| failed(output, &error))
+    tempfile::tempfile_in(directory(output)).map_err(|error| failed(output, &error))
 }
 
 /// Writes a database, followed by the hash that `etcdutl snapshot restore` expects at
@@ -38,7 +38,7 @@ pub(super) fn write<E: ToMessage + From<io::Error>>(
     database: impl FnOnce(BufWriter<&File>) -> Result<(), E>,
 ) -> Result<u64, Fatal> {
     let written = || {
-        let partial = NamedTempFile::with_prefix_in(".etcd-syncer-", folder(output))?;
+        let partial = NamedTempFile::with_prefix_in(".etcd-syncer-", directory(output))?;
         let mut file = partial.as_file();
         let out = BufWriter::with_capacity(BUFFER_BYTES, file);
         database(out)?;
@@ -54,7 +54,7 @@ pub(super) fn write<E: ToMessage + From<io::Error>>(
             partial.persist_noclobber(output)
         };
         let file = persisted.map_err(|error| error.error)?;
-        File::open(folder(output))?.sync_all()?;
+        File::open(directory(output))?.sync_all()?;
         Ok::<_, E>(file.metadata()?.len())
     };
     written().map_err(|error| failed(output, &error))
@@ -65,9 +65,9 @@ pub(super) fn failed(output: &Path, error: &impl ToMessage) -> Fatal {
     Fatal::new(Cause::Failed, message)
 }
 
-pub(super) fn folder(output: &Path) -> &Path {
-    let folder = output
+pub(super) fn directory(output: &Path) -> &Path {
+    let directory = output
         .parent()
-        .filter(|folder| !folder.as_os_str().is_empty());
-    folder.unwrap_or(Path::new("."))
+        .filter(|directory| !directory.as_os_str().is_empty());
+    directory.unwrap_or(Path::new("."))
 }

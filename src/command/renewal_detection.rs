@@ -88,7 +88,11 @@ impl RenewalDetector {
     /// there or may renew, with the former first.
     pub(crate) fn suspend(&mut self, now: Instant) -> Vec<LeaseId> {
         let is_in_doubt = |lease: &&LeaseId| {
-            self.is_suspended || self.watched.get(lease).is_some_and(|it| it.is_early(now))
+            self.is_suspended
+                || self
+                    .watched
+                    .get(lease)
+                    .is_some_and(|observed| observed.is_early(now))
         };
         let others = self
             .all
@@ -107,8 +111,11 @@ impl RenewalDetector {
     /// The leases that a client renews on the old primary, and then those that one may renew.
     pub(crate) fn possibly_renewed(&self, now: Instant) -> impl Iterator<Item = LeaseId> {
         let undecided = self.all.iter().filter(move |(lease, doubts)| {
-            let is_early =
-                self.is_suspended || self.watched.get(lease).is_some_and(|it| it.is_early(now));
+            let is_early = self.is_suspended
+                || self
+                    .watched
+                    .get(lease)
+                    .is_some_and(|observed| observed.is_early(now));
             is_early && **doubts <= DOUBTS_MAX && !self.left_behind.contains(lease)
         });
         self.left_behind
@@ -149,12 +156,12 @@ impl RenewalDetector {
     }
 
     /// The leases to observe now, the most overdue first.
-    pub(crate) fn due(&mut self, now: Instant, most: usize) -> Vec<LeaseId> {
+    pub(crate) fn due(&mut self, now: Instant, limit: usize) -> Vec<LeaseId> {
         if self.is_suspended {
             self.restart(now);
         }
         let due = self.schedule.iter().take_while(|(due, _)| *due <= now);
-        due.take(most).map(|(_, lease)| *lease).collect()
+        due.take(limit).map(|(_, lease)| *lease).collect()
     }
 
     /// `seen` is `None` if the lease does not exist on the old primary.
@@ -163,7 +170,7 @@ impl RenewalDetector {
             && self
                 .term
                 .replace(seen.term)
-                .is_some_and(|it| it != seen.term)
+                .is_some_and(|term| term != seen.term)
         {
             self.restart(seen.received);
         }
@@ -199,9 +206,10 @@ impl RenewalDetector {
             self.owed.insert(lease);
         }
         let interval = (seconds(seen.granted) / OBSERVATIONS).clamp(INTERVAL_MIN, INTERVAL_MAX);
-        let awaited = match seen.granted <= AWAITED_TTL_MAX {
-            true => seconds(seen.granted) / 2 + interval + 2 * SECOND,
-            false => LONG_TTL_OBSERVED,
+        let awaited = if seen.granted <= AWAITED_TTL_MAX {
+            seconds(seen.granted) / 2 + interval + 2 * SECOND
+        } else {
+            LONG_TTL_OBSERVED
         };
         let watched = ObservedLease {
             due: seen.sent + interval,
@@ -305,22 +313,30 @@ mod tests {
         for ttl in (2..=20).chain([30, 60, 300]) {
             for period in [100, ttl * 1_000 / 3, ttl * 1_000 / 2] {
                 for age in (0..8).map(|eighth| period * eighth / 8) {
-                    let mut it = Simulation::new(ttl, age);
+                    let mut simulation = Simulation::new(ttl, age);
                     let mut next = period - age;
-                    while it.now < ttl * 5_000 {
-                        while next <= it.now {
-                            it.old_expiry = next + ttl * 1_000;
+                    while simulation.now < ttl * 5_000 {
+                        while next <= simulation.now {
+                            simulation.old_expiry = next + ttl * 1_000;
                             next += period;
                         }
-                        it.step();
-                        assert!(it.renewals.needs_guard(it.at(it.now)) || ttl > AWAITED_TTL_MAX);
-                        let margin = it.new_expiry - it.now;
+                        simulation.step();
+                        assert!(
+                            simulation
+                                .renewals
+                                .needs_guard(simulation.at(simulation.now))
+                                || ttl > AWAITED_TTL_MAX
+                        );
+                        let margin = simulation.new_expiry - simulation.now;
                         assert!(
                             margin >= 1_000,
                             "{ttl} s, every {period} ms, {age}: {margin}"
                         );
                     }
-                    assert!(it.renewals.is_left_behind(LEASE), "{ttl} {period} {age}");
+                    assert!(
+                        simulation.renewals.is_left_behind(LEASE),
+                        "{ttl} {period} {age}"
+                    );
                 }
             }
         }
@@ -330,57 +346,68 @@ mod tests {
     fn a_lease_that_nobody_renews_expires_and_is_not_reported() {
         for ttl in (2..=20).chain([60]) {
             for age in (0..10).map(|tenth| ttl * 100 * tenth) {
-                let mut it = Simulation::new(ttl, age);
-                while it.now < ttl * 2_000 + 2_000 {
-                    it.step();
-                    assert_eq!(it.renewals.left_behind(), 0, "{ttl} {age}");
+                let mut simulation = Simulation::new(ttl, age);
+                while simulation.now < ttl * 2_000 + 2_000 {
+                    simulation.step();
+                    assert_eq!(simulation.renewals.left_behind(), 0, "{ttl} {age}");
                 }
                 let limit = if ttl <= SHORT_TTL { 2 * ttl } else { ttl + 1 };
-                assert!(it.new_expiry <= limit * 1_000, "{ttl} {age}");
-                assert!(!it.renewals.needs_guard(it.at(it.now)));
+                assert!(simulation.new_expiry <= limit * 1_000, "{ttl} {age}");
+                assert!(
+                    !simulation
+                        .renewals
+                        .needs_guard(simulation.at(simulation.now))
+                );
             }
         }
     }
 
     #[test]
     fn a_leader_change_is_not_mistaken_for_a_renewal() {
-        let mut it = Simulation::new(60, 0);
-        while it.now < 20_000 {
-            it.step();
+        let mut simulation = Simulation::new(60, 0);
+        while simulation.now < 20_000 {
+            simulation.step();
         }
-        (it.term, it.old_expiry) = (Term(3), it.now + 61_000);
-        while it.now < 70_000 {
-            it.step();
-            assert_eq!(it.renewals.left_behind(), 0);
+        simulation.term = Term(3);
+        simulation.old_expiry = simulation.now + 61_000;
+        while simulation.now < 70_000 {
+            simulation.step();
+            assert_eq!(simulation.renewals.left_behind(), 0);
         }
-        assert!(it.new_expiry + 1_000 >= it.old_expiry);
-        assert!(!it.renewals.needs_guard(it.at(it.now)), "it is abandoned");
+        assert!(simulation.new_expiry + 1_000 >= simulation.old_expiry);
+        assert!(
+            !simulation
+                .renewals
+                .needs_guard(simulation.at(simulation.now)),
+            "it is abandoned"
+        );
     }
 
     #[test]
     fn repeated_leader_changes_do_not_keep_a_dead_lease_alive() {
         for ttl in [4, 12] {
-            let mut it = Simulation::new(ttl, 0);
-            while it.now < 60_000 {
-                if it.now % 3_000 == 0 {
-                    (it.term, it.old_expiry) = (Term(it.term.0 + 1), it.now + ttl * 1_000 + 1_000);
+            let mut simulation = Simulation::new(ttl, 0);
+            while simulation.now < 60_000 {
+                if simulation.now % 3_000 == 0 {
+                    simulation.term = Term(simulation.term.0 + 1);
+                    simulation.old_expiry = simulation.now + ttl * 1_000 + 1_000;
                 }
-                it.step();
+                simulation.step();
             }
-            assert!(it.new_expiry <= 6_000 + ttl * 1_000, "{ttl}");
+            assert!(simulation.new_expiry <= 6_000 + ttl * 1_000, "{ttl}");
         }
     }
 
     #[test]
     fn an_outage_does_not_hide_a_known_client() {
-        let mut it = Simulation::new(10, 0);
-        while !it.renewals.is_left_behind(LEASE) {
-            it.old_expiry = it.now + 10_000;
-            it.step();
+        let mut simulation = Simulation::new(10, 0);
+        while !simulation.renewals.is_left_behind(LEASE) {
+            simulation.old_expiry = simulation.now + 10_000;
+            simulation.step();
         }
-        assert_eq!(it.renewals.suspend(it.at(60_000)), [LEASE]);
-        assert_eq!(it.renewals.left_behind(), 1);
-        it.renewals.forget_client(LEASE);
-        assert_eq!(it.renewals.left_behind(), 0);
+        assert_eq!(simulation.renewals.suspend(simulation.at(60_000)), [LEASE]);
+        assert_eq!(simulation.renewals.left_behind(), 1);
+        simulation.renewals.forget_client(LEASE);
+        assert_eq!(simulation.renewals.left_behind(), 0);
     }
 }

@@ -27,11 +27,24 @@ const POLL_EVERY: Duration = Duration::from_millis(10);
 const POLLED_WITHIN: Duration = Duration::from_secs(60);
 const SIGNAL_CHECK_EVERY: Duration = Duration::from_millis(100);
 
-/// Reads the checkpoint of an existing stream, and the mod revision of its key.
+pub(crate) struct StoredCheckpoint {
+    pub(crate) checkpoint: Checkpoint,
+    /// The mod revision of the checkpoint's key.
+    pub(crate) written_at: i64,
+}
+
 pub(crate) async fn checkpoint(
     standby: &mut EtcdStandby,
     stream: &str,
-) -> Result<(Checkpoint, i64), Fatal> {
+) -> Result<Checkpoint, Fatal> {
+    Ok(stored_checkpoint(standby, stream).await?.checkpoint)
+}
+
+/// Reads the checkpoint of an existing stream. Fails if the standby has been promoted.
+pub(crate) async fn stored_checkpoint(
+    standby: &mut EtcdStandby,
+    stream: &str,
+) -> Result<StoredCheckpoint, Fatal> {
     let stored = standby.read(&reserved::checkpoint_key(stream)).await;
     let gone = || {
         let message = "another command has just promoted this standby";
@@ -39,7 +52,10 @@ pub(crate) async fn checkpoint(
     };
     let stored = stored?.ok_or_else(gone)?;
     let checkpoint = replica::decode_active_checkpoint(&stored.value, Cause::Promoted)?;
-    Ok((checkpoint, stored.mod_revision))
+    Ok(StoredCheckpoint {
+        checkpoint,
+        written_at: stored.mod_revision,
+    })
 }
 
 /// The traits of the stream's current source, which the checkpoint may not record yet.
@@ -50,7 +66,7 @@ pub(crate) async fn source_traits(
     // The order matters: the instance lowers the signal only after it has changed the checkpoint.
     match source::announced_traits(standby, stream).await? {
         Some(traits) => Ok(traits),
-        None => Ok(checkpoint(standby, stream).await?.0.source.traits()),
+        None => Ok(checkpoint(standby, stream).await?.source.traits()),
     }
 }
 
@@ -124,10 +140,14 @@ pub(crate) async fn wait_for_goal(
     goal: Goal,
 ) -> Result<Option<Message>, Fatal> {
     let began = Instant::now();
-    let mut written = (0, began);
+    let mut last_written_at = 0;
+    let mut last_change = began;
     let mut request = CheckpointRequest::new(stream);
     loop {
-        let (checkpoint, revision) = checkpoint(standby, stream).await?;
+        let StoredCheckpoint {
+            checkpoint,
+            written_at,
+        } = stored_checkpoint(standby, stream).await?;
         let is_reached = match goal {
             Goal::Entry(probe, index) => {
                 checkpoint.index >= index
@@ -141,10 +161,11 @@ pub(crate) async fn wait_for_goal(
             return Ok(None);
         }
         // During a snapshot installation the index is constant, but the checkpoint is rewritten.
-        if revision > written.0 {
-            written = (revision, Instant::now());
+        if written_at > last_written_at {
+            last_written_at = written_at;
+            last_change = Instant::now();
         }
-        if written.1.elapsed() > STALL_TIMEOUT || began.elapsed() > BEHIND_MAX {
+        if last_change.elapsed() > STALL_TIMEOUT || began.elapsed() > BEHIND_MAX {
             return Ok(Some(lag_message(&checkpoint, goal)));
         }
         request.repeat(standby, &checkpoint).await;

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-/// Up to and including the last slash.
+/// The key up to and including the last slash.
 #[must_use]
 pub fn directory(key: &[u8]) -> &[u8] {
     &key[..key.len() - name(key).len()]
@@ -31,7 +31,7 @@ pub(super) fn shorten_to_common(prefix: &mut Bytes, key: &[u8]) {
     let shared = prefix
         .iter()
         .zip(key)
-        .take_while(|(one, other)| one == other)
+        .take_while(|(left, right)| left == right)
         .count();
     prefix.truncate(shared);
 }

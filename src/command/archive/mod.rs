@@ -7,7 +7,7 @@ mod restore;
 pub mod undo;
 
 pub use key_path::directory;
-pub use restore::{Restored, restore};
+pub use restore::{InitialMember, Restored, restore};
 
 #[cfg(test)]
 mod tests;

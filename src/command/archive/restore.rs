@@ -29,10 +29,17 @@ pub struct Restored {
     pub bump_revision: i64,
     /// Each voter's name, once with each of its peer URLs.
     #[serde(skip)]
-    pub members: Vec<(String, String)>,
+    pub members: Vec<InitialMember>,
     /// False for etcd 3.4, whose etcdctl restores snapshots.
     #[serde(skip)]
     pub has_etcdutl: bool,
+}
+
+/// An entry of etcd's `--initial-cluster`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct InitialMember {
+    pub name: String,
+    pub peer_url: String,
 }
 
 pub async fn restore(
@@ -67,7 +74,7 @@ pub async fn restore(
 }
 
 /// A member that never started would cost the new cluster its quorum too.
-fn started_voters(membership: &Membership) -> Vec<(String, String)> {
+fn started_voters(membership: &Membership) -> Vec<InitialMember> {
     let voters = || membership.members().filter(|member| !member.is_learner);
     // etcd 3.5.1 to 3.5.19 do not store the name of an added member.
     let has_names = voters().any(|voter| !voter.name.is_empty());
@@ -86,12 +93,10 @@ fn started_voters(membership: &Membership) -> Vec<(String, String)> {
             );
             continue;
         }
-        members.extend(
-            voter
-                .peer_urls
-                .iter()
-                .map(|url| (name.clone(), url.clone())),
-        );
+        members.extend(voter.peer_urls.iter().map(|url| InitialMember {
+            name: name.clone(),
+            peer_url: url.clone(),
+        }));
     }
     members
 }

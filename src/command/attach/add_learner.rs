@@ -31,8 +31,8 @@ impl AttachOptions {
     ///
     /// # Errors
     /// If the primary rejects the request, or its outcome cannot be determined.
-    pub async fn add(&self, known: &Preflight) -> Result<Added, Fatal> {
-        let (Some(primary), Some(open)) = (&known.primary, &known.connection) else {
+    pub async fn add(&self, preflight: &Preflight) -> Result<Added, Fatal> {
+        let (Some(primary), Some(connection)) = (&preflight.primary, &preflight.connection) else {
             return Err(Fatal::new(
                 Cause::Failed,
                 "cannot add a learner: no client connection to the primary",
@@ -40,15 +40,17 @@ impl AttachOptions {
         };
         let urls = self.learner_urls();
         let since = Instant::now();
-        let member = self.add_with(&open.cluster, urls).await?;
-        let voters = primary.voters.iter().map(|voter| voter.member.id);
-        let voters: Vec<MemberId> = voters.collect();
-        let missing = match &known.listener {
-            Some(door) => door.wait_for(&voters, since).await,
+        let member = self.add_with(&connection.cluster, urls).await?;
+        let voters: Vec<MemberId> = primary.voters.iter().map(|voter| voter.member.id).collect();
+        let missing = match &preflight.listener {
+            Some(listener) => listener.wait_for(&voters, since).await,
             None => Vec::new(),
         };
-        let unreached = primary.voters.iter().map(|voter| &voter.member);
-        let unreached = unreached.filter(|member| missing.contains(&member.id));
+        let unreached = primary
+            .voters
+            .iter()
+            .map(|voter| &voter.member)
+            .filter(|member| missing.contains(&member.id));
         Ok(Added {
             member,
             urls: urls.to_vec(),
@@ -79,10 +81,10 @@ impl AttachOptions {
     }
 
     /// Removes the learner that `add` has added.
-    pub async fn remove_added(&self, known: &Preflight, added: &Added) -> Result<(), Fatal> {
-        let Some(open) = &known.connection else {
+    pub async fn remove_added(&self, preflight: &Preflight, added: &Added) -> Result<(), Fatal> {
+        let Some(connection) = &preflight.connection else {
             return Ok(());
         };
-        open.cluster.remove_member(added.member).await
+        connection.cluster.remove_member(added.member).await
     }
 }

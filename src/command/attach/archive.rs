@@ -22,7 +22,8 @@ pub(super) async fn check(config: &Config, primary: Option<&Cluster>, report: &m
     }
 }
 
-/// Uses only the listing. The instance later compares the keys.
+/// Warns of a timeline that the primary may not continue. This check uses only the archive's
+/// listing; the instance later compares the keys.
 async fn check_history(catalog: &Catalog, primary: &Cluster, report: &mut Checklist<'_>) {
     let ranges = catalog.ranges();
     for end in catalog.ends(&ranges) {
@@ -33,9 +34,10 @@ async fn check_history(catalog: &Catalog, primary: &Cluster, report: &mut Checkl
         let timeline = end.timeline();
         // A restore raises the revision above the archive's, and above the number of entries.
         let is_restored = head.revision.0 > end.revision_bound().0.max(head.index.0.cast_signed());
-        let is_as_far = match timeline.is_watch() {
-            true => head.revision >= end.revision_bound(),
-            false => head.index >= end.last,
+        let is_as_far = if timeline.is_watch() {
+            head.revision >= end.revision_bound()
+        } else {
+            head.index >= end.last
         };
         let continues = is_restored || head.cluster == timeline.cluster && is_as_far;
         if !continues {

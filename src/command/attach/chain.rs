@@ -21,7 +21,8 @@ pub(super) async fn check(primary: &Cluster, report: &mut Checklist<'_>) {
     };
     let incoming = streams.iter().find(|stream| {
         let checkpoint = stream.checkpoint.as_ref();
-        let is_from_etcd = checkpoint.is_some_and(|it| it.foreign_primary.is_none());
+        let is_from_etcd =
+            checkpoint.is_some_and(|checkpoint| checkpoint.foreign_primary.is_none());
         is_from_etcd && stream.state != StoredState::Promoted
     });
     let Some(stream) = incoming else {

@@ -30,28 +30,28 @@ pub(super) struct LogRetention {
 /// `kept` is the number of entries that the primary retains. `written` is the number of entries
 /// that it wrote during `within`.
 pub(super) fn log_retention(
-    release: Version,
+    version: Version,
     kept: u64,
     written: u64,
     within: Duration,
 ) -> LogRetention {
-    let lasts = within.checked_mul(u32::try_from(kept).unwrap_or(u32::MAX));
-    let lasts = lasts.zip(u32::try_from(written).ok());
-    let lasts = lasts.and_then(|(all, written)| all.checked_div(written));
+    let lasts = within
+        .checked_mul(u32::try_from(kept).unwrap_or(u32::MAX))
+        .and_then(|total| total.checked_div(u32::try_from(written).ok()?));
     let is_short = lasts.is_some_and(|lasts| lasts < RESTART_TIME);
     let remedy = is_short.then(|| {
         let advised = u128::from(written) * ADVISED.as_millis() / within.as_millis().max(1);
         let advised = advised.next_multiple_of(10_000);
-        let flag = match release.major_minor() {
+        let flag = match version.major_minor() {
             (3, ..=4) => None,
-            (3, 5) if release.patch < 14 => None,
+            (3, 5) if version.patch < 14 => None,
             (3, 5) => Some("--experimental-snapshot-catchup-entries"),
             _ => Some("--snapshot-catchup-entries"),
         };
         match flag {
             Some(flag) => format!("start the primary's members with {flag}={advised}"),
             None => format!(
-                "etcd {release} has no flag for the log retention, so run two instances: one can \
+                "etcd {version} has no flag for the log retention, so run two instances: one can \
                  then take over while the other is down"
             ),
         }
@@ -63,10 +63,10 @@ pub(super) fn log_retention(
 ///
 /// # Source
 /// etcd `server/etcdserver/server.go` mayAddMember.
-pub(super) fn needs_all_voters(release: Version) -> bool {
-    match release.major_minor() {
-        (3, 5) => release.patch < 30,
-        (3, 6) => release.patch < 11,
+pub(super) fn needs_all_voters(version: Version) -> bool {
+    match version.major_minor() {
+        (3, 5) => version.patch < 30,
+        (3, 6) => version.patch < 11,
         line => line < (3, 5),
     }
 }
@@ -79,8 +79,8 @@ pub(super) fn voters_needed_to_add(voters: usize) -> usize {
 
 /// Returns why etcd would reject a peer URL, if it would: nothing may follow the port.
 pub(super) fn malformed(url: &str) -> Option<&'static str> {
-    let (_, place) = url.split_once("://")?;
-    place
+    let (_, authority) = url.split_once("://")?;
+    authority
         .contains(['/', '?', '#'])
         .then_some("a peer URL must not have a path")
 }
@@ -167,8 +167,8 @@ mod tests {
     #[test]
     fn short_log_retention_suggests_the_flag_for_the_etcd_version() {
         let second = Duration::from_secs(1);
-        let of = |release: &str, written| {
-            log_retention(Version::parse(release).unwrap(), 5_000, written, second)
+        let of = |version: &str, written| {
+            log_retention(Version::parse(version).unwrap(), 5_000, written, second)
         };
         assert_eq!(of("3.6.14", 0).lasts, None);
         assert_eq!(of("3.6.14", 0).remedy, None);
@@ -176,14 +176,14 @@ mod tests {
         assert_eq!(of("3.6.14", 50).remedy, None);
         let busy = of("3.6.14", 1_000);
         assert_eq!(busy.lasts, Some(Duration::from_secs(5)));
-        for (release, words) in [
+        for (version, words) in [
             ("3.7.1", " --snapshot-catchup-entries=600000"),
             ("3.5.14", "--experimental-snapshot-catchup-entries=600000"),
             ("3.5.13", "has no flag"),
             ("3.4.45", "has no flag"),
         ] {
-            let remedy = of(release, 1_000).remedy.unwrap();
-            assert!(remedy.contains(words), "{release}: {remedy}");
+            let remedy = of(version, 1_000).remedy.unwrap();
+            assert!(remedy.contains(words), "{version}: {remedy}");
         }
     }
 
@@ -218,7 +218,7 @@ mod tests {
 
     #[test]
     fn newer_etcd_versions_add_a_member_while_a_voter_is_down() {
-        for (release, needs) in [
+        for (version, needs) in [
             ("3.4.45", true),
             ("3.5.29", true),
             ("3.5.30", false),
@@ -226,8 +226,8 @@ mod tests {
             ("3.6.11", false),
             ("3.7.0", false),
         ] {
-            let release = Version::parse(release).unwrap();
-            assert_eq!(needs_all_voters(release), needs, "{release}");
+            let version = Version::parse(version).unwrap();
+            assert_eq!(needs_all_voters(version), needs, "{version}");
         }
     }
 }

@@ -53,10 +53,10 @@ impl Check {
 }
 
 /// Separates the messages by semicolons. Each is followed by its own hints.
-pub(super) fn joined(messages: &[Message]) -> Message {
+pub(super) fn joined(messages: &[impl ToMessage]) -> Message {
     messages
         .iter()
-        .cloned()
+        .map(ToMessage::to_message)
         .reduce(|earlier, next| message![earlier, "; ", next])
         .unwrap_or_default()
 }
@@ -108,7 +108,9 @@ impl<'a> Checklist<'a> {
 
     fn note(&mut self, mut check: Check) {
         check.found = self.connections.complete(&check.found);
-        check.remedy = check.remedy.map(|it| self.connections.complete(&it));
+        check.remedy = check
+            .remedy
+            .map(|remedy| self.connections.complete(&remedy));
         (self.show)(&check);
         self.checks.push(check);
     }

@@ -13,10 +13,10 @@ const FREE_BYTES_MIN: u64 = 256 << 20;
 
 /// `used_bytes` is the used size of the primary's database, if known.
 pub(super) fn check(config: &Config, used_bytes: Option<u64>, report: &mut Checklist<'_>) {
-    let folder = &config.data_dir;
-    let shown = folder.display();
+    let directory = &config.data_dir;
+    let shown = directory.display();
     // Do not create the directory: `run` may run as a different user than this command.
-    let mut existing = folder.as_path();
+    let mut existing = directory.as_path();
     while !existing.is_dir() {
         if existing.exists() {
             let found = format!(
@@ -36,10 +36,10 @@ pub(super) fn check(config: &Config, used_bytes: Option<u64>, report: &mut Check
             existing.display()
         );
         let remedy = "make the directory writable for the user that runs etcd-syncer, or specify \
-             another directory";
+                      another directory";
         return report.error("data directory", found, Some(remedy.into()));
     }
-    if is_in_use(folder) {
+    if is_in_use(directory) {
         report.ok(
             "data directory",
             format!("{shown} is in use by a running instance"),

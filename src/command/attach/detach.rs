@@ -41,9 +41,9 @@ impl DetachOptions {
     pub async fn find(&self) -> Result<Option<FoundLearner>, Fatal> {
         let cluster = self.primary.connect(Role::PRIMARY).await?;
         let members = cluster.member_list().await?;
-        let chosen = choose(&members, self.member, self.url.as_deref());
-        let chosen = chosen.map_err(|why| Fatal::new(Cause::Usage, why))?;
-        let Some((member, is_certain)) = chosen else {
+        let chosen = choose(&members, self.member, self.url.as_deref())
+            .map_err(|why| Fatal::new(Cause::Usage, why))?;
+        let Some(Selected { member, is_certain }) = chosen else {
             return Ok(None);
         };
         let mut is_alive = false;
@@ -66,18 +66,23 @@ impl DetachOptions {
         let cluster = self.primary.connect(Role::PRIMARY).await?;
         let members = cluster.member_list().await?;
         // The learner may have been promoted since it was found.
-        let still = choose(&members, Some(found.member), None);
-        still.map_err(|why| Fatal::new(Cause::Usage, why))?;
+        choose(&members, Some(found.member), None).map_err(|why| Fatal::new(Cause::Usage, why))?;
         cluster.remove_member(found.member).await
     }
 }
 
-/// Selects the learner to remove. The flag is true if it matched by id or URL.
+struct Selected<'a> {
+    member: &'a Member,
+    /// True if the member matched by id or URL.
+    is_certain: bool,
+}
+
+/// Selects the learner to remove.
 fn choose<'a>(
     members: &'a [Member],
     id: Option<MemberId>,
     url: Option<&str>,
-) -> Result<Option<(&'a Member, bool)>, Message> {
+) -> Result<Option<Selected<'a>>, Message> {
     let has_url = |member: &&Member| url.is_some_and(|url| member.has_peer_url(url));
     let named = match id {
         Some(id) => {
@@ -99,21 +104,27 @@ fn choose<'a>(
                         mistake, see the runbook promoted-to-voter.md"
             ]);
         }
-        return Ok(Some((member, true)));
+        return Ok(Some(Selected {
+            member,
+            is_certain: true,
+        }));
     }
     // etcd-syncer's learner never has a name. Nor does a new etcd member before its first start.
     let mut learners = members
         .iter()
         .filter(|member| member.is_learner && member.name.is_empty());
     match (learners.next(), learners.next()) {
-        (Some(one), Some(other)) => Err(message![
+        (Some(first), Some(second)) => Err(message![
             format!(
                 "the primary has several learners, such as {} and {}",
-                one.id, other.id
+                first.id, second.id
             ),
             hint = "select one with --member"
         ]),
-        (one, _) => Ok(one.map(|one| (one, false))),
+        (only, _) => Ok(only.map(|member| Selected {
+            member,
+            is_certain: false,
+        })),
     }
 }
 
@@ -161,7 +172,8 @@ mod tests {
             (&two, None, url(4), Ok(Some((4, true)))),
         ] {
             let chosen = choose(members, id.map(MemberId), url.as_deref());
-            let found = chosen.map(|found| found.map(|(member, certain)| (member.id.0, certain)));
+            let found = chosen
+                .map(|found| found.map(|selected| (selected.member.id.0, selected.is_certain)));
             match (found, expected) {
                 (Err(why), Err(words)) => assert!(why.contains(words), "{why}"),
                 (found, expected) => assert_eq!(found, expected.map_err(Message::from)),

@@ -27,8 +27,8 @@ pub enum Replacement {
     UpdateMakesVoter,
     /// It has acknowledged entries that only the archive has, and that a leader never resends.
     RanWithoutStandby,
-    /// The same for a named site that was restored or seeded again. With a flat file, the learner
-    /// may belong to another stream.
+    /// It has acknowledged entries that a named site lost when it was restored or seeded again.
+    /// With a flat file, such a learner may belong to another stream, and is not replaced.
     AheadOfStandby,
 }
 
@@ -43,11 +43,15 @@ impl Extension {
         let missing = urls.iter().filter(|url| !learner.has_peer_url(url));
         let urls: Vec<String> = learner.peer_urls.iter().chain(missing).cloned().collect();
         // Every member applies the update, so every member's version must be known.
-        let voters = primary.members.iter().filter(|it| !it.is_learner).count();
+        let voters = primary
+            .members
+            .iter()
+            .filter(|member| !member.is_learner)
+            .count();
         let safe = primary
             .voters
             .iter()
-            .filter(|it| update_keeps_learner(it.version))
+            .filter(|voter| update_keeps_learner(voter.version))
             .count();
         let replacement = if learner_use::ran_without_standby(config, primary, learner.id).await {
             Some(Replacement::RanWithoutStandby)
@@ -73,10 +77,13 @@ pub(super) async fn find<'a>(
     urls: &[String],
 ) -> Option<&'a Member> {
     // A learner with a name is an etcd member that is being added.
-    let learners = primary.members.iter().filter(|it| it.is_learner);
-    let learners: Vec<&Member> = learners.filter(|it| it.name.is_empty()).collect();
-    let with = |url: &String| learners.iter().find(|it| it.has_peer_url(url));
-    if let Some(learner) = urls.iter().find_map(with) {
+    let learners: Vec<&Member> = primary
+        .members
+        .iter()
+        .filter(|member| member.is_learner && member.name.is_empty())
+        .collect();
+    let with_url = |url: &String| learners.iter().find(|learner| learner.has_peer_url(url));
+    if let Some(learner) = urls.iter().find_map(with_url) {
         return Some(learner);
     }
     learners.first()?;
@@ -85,20 +92,23 @@ pub(super) async fn find<'a>(
     match learners[..] {
         // An idle, aligned standby has not recorded the learner yet.
         [only] if stream.is_connected => Some(only),
-        _ => learners.into_iter().find(|it| it.id == recorded),
+        _ => learners.into_iter().find(|learner| learner.id == recorded),
     }
 }
 
 impl AttachOptions {
-    pub async fn extend(&self, known: &Preflight, extension: &Extension) -> Result<Added, Fatal> {
+    pub async fn extend(
+        &self,
+        preflight: &Preflight,
+        extension: &Extension,
+    ) -> Result<Added, Fatal> {
         let no_client = || Fatal::new(Cause::Failed, "no client connection to the primary");
-        let cluster = &known.connection.as_ref().ok_or_else(no_client)?.cluster;
+        let cluster = &preflight.connection.as_ref().ok_or_else(no_client)?.cluster;
         let mut member = extension.member;
         let urls = extension.urls.clone();
         if extension.replacement.is_some() {
             cluster.remove_member(member).await?;
-            let adding = self.add_with(cluster, &urls).await;
-            member = adding.map_err(|error| {
+            member = self.add_with(cluster, &urls).await.map_err(|error| {
                 error.with_hint(format!(
                     "the old learner was removed: run this command again with \
                      --replica-peer-urls={}",

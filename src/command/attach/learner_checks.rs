@@ -62,13 +62,13 @@ pub(super) fn check(
 }
 
 /// Checks that the learner has acknowledged nothing beyond the checkpoint, because a leader never
-/// resends acknowledged entries. `held` is the checkpoint's index. It must be read after the
-/// members were queried, so that a running instance cannot appear to be behind.
+/// resends acknowledged entries. `replicated` is the checkpoint's index. It must be read after
+/// the members were queried, so that a running instance cannot appear to be behind.
 pub(super) fn check_acknowledged(
     config: &Config,
     primary: &PrimaryMembers,
     id: MemberId,
-    held: RaftIndex,
+    replicated: RaftIndex,
     report: &mut Checklist<'_>,
 ) {
     let Some(learner) = primary.members.iter().find(|member| member.id == id) else {
@@ -77,15 +77,15 @@ pub(super) fn check_acknowledged(
     let urls = learner.peer_urls.join(",");
     let again = etcdctl_flags(config, primary).add_again(id, &config.replica.stream, &urls);
     match primary.acknowledged_by(id) {
-        Some(acknowledged) if acknowledged > held => {
+        Some(acknowledged) if acknowledged > replicated => {
             let found = format!(
                 "`run` would halt: {id} has acknowledged index {acknowledged}, but this stream's \
-                 checkpoint is at {held}. The standby was emptied or restored, or the learner \
-                 was used without this standby or for another --stream"
+                 checkpoint is at {replicated}. The standby was emptied or restored, or the \
+                 learner was used without this standby or for another --stream"
             );
             report.error("learner", found, Some(again));
         }
-        None if held == RaftIndex(0) => {
+        None if replicated == RaftIndex(0) => {
             let found = format!(
                 "the leader does not report whether {id} was used before. If it was, `run` will \
                  halt, because this stream has replicated nothing yet"
@@ -112,14 +112,18 @@ fn etcdctl_flags(config: &Config, primary: &PrimaryMembers) -> ConnectionFlags {
 }
 
 fn check_free_slot(primary: &PrimaryMembers, report: &mut Checklist<'_>) {
-    let learners: Vec<&Member> = primary.members.iter().filter(|m| m.is_learner).collect();
-    let places = usize::try_from(primary.lowest_flag("max-learners", 1)).unwrap_or(usize::MAX);
-    let Some(other) = learners.last().filter(|_| learners.len() >= places) else {
+    let learners: Vec<&Member> = primary
+        .members
+        .iter()
+        .filter(|member| member.is_learner)
+        .collect();
+    let slots = usize::try_from(primary.lowest_flag("max-learners", 1)).unwrap_or(usize::MAX);
+    let Some(other) = learners.last().filter(|_| learners.len() >= slots) else {
         return report.ok("learner", "a learner slot is free");
     };
     let found = format!(
         "no learner slot is free: learner {} with {} is attached, and the primary allows \
-         {places} unless all its members run with a higher --max-learners",
+         {slots} unless all its members run with a higher --max-learners",
         other.id,
         other.peer_urls.join(",")
     );

@@ -24,13 +24,13 @@ impl StandbyStream {
         let mut standby = config.standby.as_ref()?.open_without_retries();
         let stream = &config.replica.stream;
         standby.cluster().find_reachable_endpoint().await.ok()?;
-        let Some((record, _)) = read_record(&mut standby, stream).await.ok()? else {
+        let Some(stored) = read_record(&mut standby, stream).await.ok()? else {
             return Some(Self {
                 checkpoint: None,
                 is_connected: false,
             });
         };
-        let Ok(StreamRecord::Following(checkpoint)) = record else {
+        let Ok(StreamRecord::Following(checkpoint)) = stored.record else {
             return None;
         };
         let is_connected = checkpoint.source.traits().has_raft_index
@@ -91,8 +91,8 @@ pub(super) async fn is_ahead_of_site(
         return false;
     }
     let stream = StandbyStream::read(config, primary.cluster).await;
-    let held = stream.and_then(|stream| resume_index(stream.checkpoint.as_ref()));
-    held.is_some() && primary.acknowledged_by(learner) > held
+    let replicated = stream.and_then(|stream| resume_index(stream.checkpoint.as_ref()));
+    replicated.is_some() && primary.acknowledged_by(learner) > replicated
 }
 
 /// What the archive tells a command that does not see the instance's data directory.
@@ -102,7 +102,7 @@ struct ArchiveEvidence {
     /// The timeline that the learner records beside this standby, if that has a checkpoint.
     of_standby: Option<Timeline>,
     /// The standby's index.
-    held: RaftIndex,
+    replicated: RaftIndex,
     /// The learner's index, if the leader reports it.
     acknowledged: Option<RaftIndex>,
 }
@@ -121,7 +121,7 @@ impl ArchiveEvidence {
         let stream = StandbyStream::read(config, primary.cluster).await;
         let checkpoint = stream.filter(|stream| !stream.is_connected)?.checkpoint;
         Some(Self {
-            held: resume_index(checkpoint.as_ref())?,
+            replicated: resume_index(checkpoint.as_ref())?,
             newest: newest_log(&store.list().await.ok()?, primary.cluster)?,
             of_standby: checkpoint.map(|checkpoint| {
                 Timeline::new(checkpoint.primary, learner, &checkpoint.ledger.digest_key)
@@ -134,7 +134,7 @@ impl ArchiveEvidence {
         let is_unused = self.acknowledged == Some(RaftIndex(0));
         // A timeline that ended before the standby's index is from an earlier use of the cluster.
         let reached = self.newest.last.max(self.acknowledged.unwrap_or_default());
-        Some(self.newest.timeline) != self.of_standby && !is_unused && reached >= self.held
+        Some(self.newest.timeline) != self.of_standby && !is_unused && reached >= self.replicated
     }
 }
 
@@ -157,7 +157,7 @@ mod tests {
     fn only_a_used_learner_with_another_current_timeline_is_replaced() {
         let [archived, other] =
             [b"a", b"b"].map(|history| Timeline::new(ClusterId(1), MemberId(2), history));
-        for (case, of_standby, held, acknowledged, expected) in [
+        for (case, of_standby, replicated, acknowledged, expected) in [
             ("an empty standby", None, 0, Some(50), true),
             ("a silent leader", None, 0, None, true),
             ("an outdated standby", Some(other), 20, None, true),
@@ -173,7 +173,7 @@ mod tests {
                     last: RaftIndex(50),
                 },
                 of_standby,
-                held: RaftIndex(held),
+                replicated: RaftIndex(replicated),
                 acknowledged: acknowledged.map(RaftIndex),
             };
             assert_eq!(evidence.shows_other_use(), expected, "{case}");

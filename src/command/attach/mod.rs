@@ -40,7 +40,7 @@ pub use extend_learner::{Extension, Replacement};
 use primary::{PrimaryConnection, PrimaryMembers};
 use reachability::TestListener;
 pub use sites::{check_roles, mark_standby};
-pub use watch_source::preflight as look_for_watch;
+pub use watch_source::preflight as watch_preflight;
 
 use crate::config::{ClusterConfig, Config, RaftSettings};
 use crate::etcd::ids::{ClusterId, MemberId};
@@ -67,17 +67,16 @@ impl AttachOptions {
         let config = &self.config;
         let mut report = Checklist::new(self.config.connections(), show);
         self.check_other_urls(&mut report);
-        let met = PrimaryMembers::query(config, &self.peers, &mut report).await;
-        let primary = report.passed(met);
-        let mut open = None;
-        let mut door = None;
+        let members = PrimaryMembers::query(config, &self.peers, &mut report).await;
+        let primary = report.passed(members);
+        let mut connection = None;
+        let mut listener = None;
         let mut extension = None;
         if let Some(primary) = &primary {
             let urls = self.learner_urls();
             let learner = extend_learner::find(config, primary, urls).await;
             if let Some(learner) = learner {
-                let planning = Extension::plan(config, primary, learner, urls);
-                extension = planning.await;
+                extension = Extension::plan(config, primary, learner, urls).await;
             }
             let has_sites = config
                 .primary
@@ -85,22 +84,22 @@ impl AttachOptions {
                 .and_then(ClusterConfig::site)
                 .is_some();
             learner_checks::check(primary, learner, extension.as_ref(), has_sites, &mut report);
-            let opened = PrimaryConnection::connect(config, primary, &mut report).await;
-            open = report.passed(opened);
-            if let Some(open) = &open {
-                platform::check(&open.cluster, &primary.members, &mut report).await;
-                chain::check(&open.cluster, &mut report).await;
+            let connected = PrimaryConnection::connect(config, primary, &mut report).await;
+            connection = report.passed(connected);
+            if let Some(connection) = &connection {
+                platform::check(&connection.cluster, &primary.members, &mut report).await;
+                chain::check(&connection.cluster, &mut report).await;
             }
             // Reachability is tested only if the learner has not been added yet.
             if primary.learner_id.is_none() {
                 let checked =
                     reachability::check(&self.peers, has_sites, primary, &mut report).await;
-                door = report.passed(checked).flatten();
+                listener = report.passed(checked).flatten();
             }
         }
-        let used_bytes = open.as_ref().map(|open| open.used_bytes);
+        let used_bytes = connection.as_ref().map(|connection| connection.used_bytes);
         data_dir::check(config, used_bytes, &mut report);
-        let cluster = open.as_ref().map(|open| &open.cluster);
+        let cluster = connection.as_ref().map(|connection| &connection.cluster);
         archive::check(config, cluster, &mut report).await;
         if let Some(primary) = &primary {
             if let Some(standby) = &config.standby {
@@ -110,21 +109,19 @@ impl AttachOptions {
                     Some(Replacement::RanWithoutStandby | Replacement::AheadOfStandby)
                 );
                 let learner = primary.learner_id.filter(|_| !is_replaced);
-                let checking =
-                    standby::check(config, standby, primary, learner, used_bytes, &mut report);
-                checking.await;
+                standby::check(config, standby, primary, learner, used_bytes, &mut report).await;
             }
             // Measuring the write rate takes seconds, so skip it after an error.
-            if let Some(open) = open.as_ref().filter(|_| !report.has_errors()) {
-                open.check_log(primary, &mut report).await;
+            if let Some(connection) = connection.as_ref().filter(|_| !report.has_errors()) {
+                connection.check_log(primary, &mut report).await;
             }
         }
         Preflight {
             checks: report.into_checks(),
             extension,
             primary,
-            connection: open,
-            listener: door,
+            connection,
+            listener,
         }
     }
 

@@ -156,7 +156,8 @@ mod tests {
 
     #[test]
     fn only_a_members_node_that_a_kubeadm_control_plane_owns_shows_cluster_api() {
-        let (url, node) = ("https://10.0.0.1:2380", "/registry/minions/cp-1");
+        let url = "https://10.0.0.1:2380";
+        let node = "/registry/minions/cp-1";
         let owned = b"k8s\0\xff\x1bcluster.x-k8s.io/owner-kind\x12\x13KubeadmControlPlane";
         assert_eq!(recognised(url, node, owned), ["Cluster API"]);
         assert!(recognised(url, "/registry/minions/other", owned).is_empty());

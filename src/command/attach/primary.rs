@@ -31,9 +31,9 @@ use crate::text::{Command, Escape as _, Message, Side, message};
 /// The timeout for a member's response.
 pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The tolerated clock difference. etcd warns at the same threshold.
-const CLOCKS_DIFFER: Duration = Duration::from_secs(1);
+const CLOCK_SKEW_MAX: Duration = Duration::from_secs(1);
 /// The minimum time over which the write rate is measured.
-const MEASURED: Duration = Duration::from_secs(2);
+const RATE_WINDOW_MIN: Duration = Duration::from_secs(2);
 
 /// The primary, as its members report it at their peer URLs.
 #[derive(Debug)]
@@ -64,27 +64,32 @@ impl PrimaryMembers {
         peers: &RaftSettings,
         report: &mut Checklist<'_>,
     ) -> Result<Self, Check> {
-        let asking = find_own_learner(peers);
-        let (cluster, members, us) = match asking.await {
-            Ok(Lookup::Found(found)) => {
-                let identity = found.identity;
-                (identity.cluster, found.members, Some(identity.us))
-            }
-            Ok(Lookup::NotListed { cluster, members }) => (cluster, members, None),
-            Err(error) => {
-                return Err(Check::error("primary", error, None));
-            }
+        let lookup = find_own_learner(peers)
+            .await
+            .map_err(|error| Check::error("primary", error, None))?;
+        let mut primary = match lookup {
+            Lookup::Found(found) => Self {
+                cluster: found.identity.cluster,
+                members: found.members,
+                learner_id: Some(found.identity.us),
+                voters: Vec::new(),
+            },
+            Lookup::NotListed { cluster, members } => Self {
+                cluster,
+                members,
+                learner_id: None,
+                voters: Vec::new(),
+            },
         };
-        let voters = members.iter().filter(|member| !member.is_learner);
-        let asked = join_all(voters.map(|member| query_voter(config, peers, member))).await;
-        let (voters, silent): (_, Vec<_>) = asked.into_iter().partition_result();
-        let primary = Self {
-            cluster,
-            members,
-            learner_id: us,
-            voters,
-        };
-        primary.check_members(&silent, report);
+        let queries = primary
+            .members
+            .iter()
+            .filter(|member| !member.is_learner)
+            .map(|member| query_voter(config, peers, member));
+        let (voters, unreachable): (_, Vec<_>) =
+            join_all(queries).await.into_iter().partition_result();
+        primary.voters = voters;
+        primary.check_members(&unreachable, report);
         primary.check_versions(report);
         primary.check_clocks(report);
         Ok(primary)
@@ -95,10 +100,10 @@ impl PrimaryMembers {
         self.voters.iter().map(|voter| voter.version).min()
     }
 
-    fn check_members(&self, silent: &[Message], report: &mut Checklist<'_>) {
+    fn check_members(&self, unreachable: &[Message], report: &mut Checklist<'_>) {
         let cluster = self.cluster;
         let count = self.voters.len();
-        if silent.is_empty() {
+        if unreachable.is_empty() {
             let voters = pluralize(count, "voter");
             return report.ok(
                 "members",
@@ -107,7 +112,7 @@ impl PrimaryMembers {
         }
         let found = message![
             "some members of cluster {cluster} do not respond: ",
-            joined(silent)
+            joined(unreachable)
         ];
         let remedy =
             "restore these members first: changing the membership of a degraded cluster is unsafe";
@@ -117,8 +122,8 @@ impl PrimaryMembers {
         let is_strict = |voter: &Voter| voter.flags.value("strict-reconfig-check") != Some("false");
         let refuses_learner = self.learner_id.is_none()
             && self.voters.iter().any(is_strict)
-            && count < check_rules::voters_needed_to_add(count + silent.len());
-        if needs_all || refuses_learner || count <= silent.len() {
+            && count < check_rules::voters_needed_to_add(count + unreachable.len());
+        if needs_all || refuses_learner || count <= unreachable.len() {
             report.error("members", found, Some(remedy.into()));
         } else {
             report.warning("members", found, Some(remedy.into()));
@@ -126,18 +131,18 @@ impl PrimaryMembers {
     }
 
     fn check_versions(&self, report: &mut Checklist<'_>) {
-        let releases: BTreeSet<Version> = self.voters.iter().map(|voter| voter.version).collect();
-        let names = format!("etcd {}", releases.iter().join(", "));
-        let unknown = releases
+        let versions: BTreeSet<Version> = self.voters.iter().map(|voter| voter.version).collect();
+        let names = format!("etcd {}", versions.iter().join(", "));
+        let unknown = versions
             .iter()
-            .find_map(|release| Rules::of(*release).err());
+            .find_map(|version| Rules::of(*version).err());
         if let Some(unknown) = unknown {
             report.error("release", unknown, None);
-        } else if releases.len() > 1 {
+        } else if versions.len() > 1 {
             let remedy = "finish the upgrade first: replication halts at an entry that these \
                           versions apply differently";
             report.warning("release", names, Some(remedy.into()));
-        } else if releases.iter().any(|release| release.is_beyond_known()) {
+        } else if versions.iter().any(|version| version.is_beyond_known()) {
             let remedy = "check for an update of etcd-syncer: this etcd version is newer than \
                           those it knows, and replication halts at an entry that the version may \
                           apply differently";
@@ -149,16 +154,16 @@ impl PrimaryMembers {
 
     fn check_clocks(&self, report: &mut Checklist<'_>) {
         let worst = self.voters.iter().max_by_key(|voter| voter.clock_skew);
-        let Some((worst, off)) = worst.and_then(|voter| Some((voter, voter.clock_skew?))) else {
+        let Some((worst, skew)) = worst.and_then(|voter| Some((voter, voter.clock_skew?))) else {
             return;
         };
-        if off <= CLOCKS_DIFFER {
+        if skew <= CLOCK_SKEW_MAX {
             return report.ok("clocks", "synchronized with the members' clocks");
         }
         let found = format!(
             "the clocks of {} and this host differ by {}",
             worst.member.name.escaped(),
-            HumanDuration(off)
+            HumanDuration(skew)
         );
         let remedy =
             "synchronize the clocks: certificate validation and reported ages depend on them";
@@ -176,16 +181,18 @@ impl PrimaryMembers {
 
     /// The last index that a member has acknowledged, if the leader reports it.
     pub(super) fn acknowledged_by(&self, member: MemberId) -> Option<RaftIndex> {
-        let voters = self.voters.iter();
-        voters
+        self.voters
+            .iter()
             .filter_map(|voter| voter.flags.acknowledged_by(member))
             .max()
     }
 
     /// The largest request that any voter accepts.
     pub(super) fn request_bytes_max(&self) -> u64 {
-        let values = self.voters.iter();
-        let values = values.filter_map(|voter| voter.flags.number("max-request-bytes"));
+        let values = self
+            .voters
+            .iter()
+            .filter_map(|voter| voter.flags.number("max-request-bytes"));
         values.max().unwrap_or(check_rules::REQUEST_BYTES)
     }
 }
@@ -201,7 +208,7 @@ async fn query_voter(
         let began = Instant::now();
         let clock = member_queries::fetch_clock(tls, url, RESPONSE_TIMEOUT).await;
         // The member read its clock at about the midpoint of the request.
-        let ours = SystemTime::now() - began.elapsed() / 2;
+        let local_time = SystemTime::now() - began.elapsed() / 2;
         match member_queries::fetch_version(tls, url, RESPONSE_TIMEOUT).await {
             Ok(versions) => {
                 let client = config.primary.as_ref();
@@ -212,15 +219,18 @@ async fn query_voter(
                         .unwrap_or_default(),
                     None => Flags::default(),
                 };
-                let off = clock.ok().map(|theirs| match theirs.duration_since(ours) {
-                    Ok(ahead) => ahead,
-                    Err(behind) => behind.duration(),
-                });
+                let skew =
+                    clock
+                        .ok()
+                        .map(|member_time| match member_time.duration_since(local_time) {
+                            Ok(ahead) => ahead,
+                            Err(behind) => behind.duration(),
+                        });
                 return Ok(Voter {
                     member: member.clone(),
                     url: url.clone(),
                     version: versions.server,
-                    clock_skew: off,
+                    clock_skew: skew,
                     flags,
                 });
             }
@@ -279,16 +289,18 @@ impl PrimaryConnection {
             "client URLs",
             format!("connected{}", login.unwrap_or_default()),
         );
-        let status = cluster.status().await;
-        let status = status.map_err(|fatal| refused(fatal, None))?;
-        let open = Self {
+        let status = cluster
+            .status()
+            .await
+            .map_err(|fatal| refused(fatal, None))?;
+        let connection = Self {
             cluster,
             used_bytes: u64::try_from(status.raft_used_db_size()).unwrap_or(0),
             at: Instant::now(),
             index: status.raft_index(),
         };
-        open.check_alarms(report).await;
-        Ok(open)
+        connection.check_alarms(report).await;
+        Ok(connection)
     }
 
     async fn check_alarms(&self, report: &mut Checklist<'_>) {
@@ -317,21 +329,22 @@ impl PrimaryConnection {
 
     /// Reports how long an instance may be down before it needs a snapshot.
     pub(super) async fn check_log(&self, primary: &PrimaryMembers, report: &mut Checklist<'_>) {
-        tokio::time::sleep(MEASURED.saturating_sub(self.at.elapsed())).await;
+        tokio::time::sleep(RATE_WINDOW_MIN.saturating_sub(self.at.elapsed())).await;
         let Ok(index) = self.cluster.index().await else {
             return report.warning("log", "the primary stopped responding", None);
         };
         let written = index.0.saturating_sub(self.index);
         let within = self.at.elapsed();
-        let Some(release) = primary.lowest_version() else {
+        let Some(version) = primary.lowest_version() else {
             return;
         };
         let kept = primary
             .voters
             .iter()
-            .map(|voter| voter.flags.catch_up_entries());
-        let kept = kept.min().unwrap_or_default();
-        let window = check_rules::log_retention(release, kept, written, within);
+            .map(|voter| voter.flags.catch_up_entries())
+            .min()
+            .unwrap_or_default();
+        let window = check_rules::log_retention(version, kept, written, within);
         let kept = HumanCount(kept);
         let Some(lasts) = window.lasts else {
             return report.ok(
@@ -366,23 +379,23 @@ fn client(
         .iter()
         .flat_map(|voter| &voter.member.client_urls);
     let endpoints: Vec<String> = urls.cloned().collect();
-    let given = format!("--primary-endpoints={}", endpoints.join(","));
+    let option = format!("--primary-endpoints={}", endpoints.join(","));
     if endpoints.is_empty() || endpoints.iter().any(|url| !url.starts_with("http:")) {
         let found = "the primary's client URLs are not known, but are needed to add a member";
-        let remedy = format!("set {given}, with --primary-cacert");
+        let remedy = format!("set {option}, with --primary-cacert");
         return Err(Check::error("client URLs", found, Some(remedy.into())).into());
     }
     let found =
         "--primary-endpoints is missing, so the standby cannot be verified against the primary";
-    let remedy = format!("set {given}, for this command and for `run`");
+    let remedy = format!("set {option}, for this command and for `run`");
     report.warning("proof", found, Some(remedy.into()));
-    let reached = ConnectionFlags {
+    let flags = ConnectionFlags {
         endpoints: endpoints.clone(),
         ..ConnectionFlags::default()
     };
     Ok(ClusterConfig {
         endpoints,
-        connection_flags: reached,
+        connection_flags: flags,
         user: "nobody".to_owned(),
         access: StandbyLogin::NoPassword,
         session: AuthSession::new(None),

@@ -33,7 +33,7 @@ const CONNECTIONS_MAX: usize = 64;
 pub(super) struct TestListener {
     transport: Transport,
     port: Arc<HttpServer>,
-    _ends: DropGuard,
+    _stop_on_drop: DropGuard,
 }
 
 impl TestListener {
@@ -46,25 +46,29 @@ impl TestListener {
             tls: peers.tls.clone(),
             ..peer::TransportConfig::default()
         });
-        let ended = CancellationToken::new();
-        let serving = transport.clone();
-        let served = Arc::clone(&port);
-        let until = ended.clone();
-        tokio::spawn(async move { serving.run(served, until).await });
+        let stop = CancellationToken::new();
+        tokio::spawn({
+            let transport = transport.clone();
+            let port = Arc::clone(&port);
+            let stop = stop.clone();
+            async move { transport.run(port, stop).await }
+        });
         Self {
             transport,
             port,
-            _ends: ended.drop_guard(),
+            _stop_on_drop: stop.drop_guard(),
         }
     }
 
     /// Waits until each member in `wanted` has connected after `since`. Returns those that have
     /// not.
     pub(super) async fn wait_for(&self, wanted: &[MemberId], since: Instant) -> Vec<MemberId> {
-        let missing = |came: &BTreeMap<MemberId, Instant>| {
-            let missing = wanted.iter().copied();
-            let missing = missing.filter(|id| came.get(id).is_none_or(|at| *at < since));
-            missing.collect::<Vec<_>>()
+        let missing = |request_times: &BTreeMap<MemberId, Instant>| {
+            wanted
+                .iter()
+                .copied()
+                .filter(|id| request_times.get(id).is_none_or(|at| *at < since))
+                .collect::<Vec<_>>()
         };
         let until = Instant::now() + CONNECT_TIMEOUT;
         loop {
@@ -102,7 +106,7 @@ pub(super) async fn check(
     {
         return Err(Check::error("certificate", fault, None));
     }
-    let knock = ReachabilityProbe {
+    let probe = ReachabilityProbe {
         tls: peers.tls.as_ref(),
         cluster: primary.cluster,
         url: &peers.advertise,
@@ -111,7 +115,7 @@ pub(super) async fn check(
     let waiting = |url| format!("`etcd-syncer run` is listening at {url}, waiting to be added");
     // The members will connect to the active instance, which need not be the one on this host.
     for url in &peers.learner_urls {
-        if (ReachabilityProbe { url, ..knock }).is_waiting().await {
+        if (ReachabilityProbe { url, ..probe }).is_waiting().await {
             report.ok("peer port", waiting(url));
             return Ok(None);
         }
@@ -133,13 +137,13 @@ pub(super) async fn check(
             return Err(Check::error("peer port", found, Some(remedy.into())));
         }
     };
-    let door = TestListener::open(peers, listener);
-    let is_us = check_self_reachable(&door, &knock, address, report).await?;
-    if may_be_remote && !is_us {
+    let listener = TestListener::open(peers, listener);
+    let is_own_url = check_self_reachable(&listener, &probe, address, report).await?;
+    if may_be_remote && !is_own_url {
         return Ok(None);
     }
-    probe_voters(&door, &knock, primary, is_us, report).await;
-    Ok(Some(door))
+    probe_voters(&listener, &probe, primary, is_own_url, report).await;
+    Ok(Some(listener))
 }
 
 /// Checks that the members can use the advertised URL: its syntax, its host and its scheme.
@@ -201,28 +205,28 @@ async fn check_url(peers: &RaftSettings, primary: &PrimaryMembers) -> Result<(),
 /// another process: the members must not be sent there, because an unexpected response can crash a
 /// member.
 async fn check_self_reachable(
-    door: &TestListener,
-    knock: &ReachabilityProbe<'_>,
+    listener: &TestListener,
+    probe: &ReachabilityProbe<'_>,
     address: SocketAddr,
     report: &mut Checklist<'_>,
 ) -> Result<bool, Check> {
-    let us = MemberId(fastrand::u64(1..));
+    let probe_id = MemberId(fastrand::u64(1..));
     let now = Instant::now();
-    let visited = knock.connect_to_self(us).await;
-    if door
+    let connected = probe.connect_to_self(probe_id).await;
+    if listener
         .transport
         .last_request_times()
-        .get(&us)
+        .get(&probe_id)
         .is_some_and(|at| *at >= now)
     {
-        report.ok("peer port", format!("{} reaches this host", knock.url));
+        report.ok("peer port", format!("{} reaches this host", probe.url));
         return Ok(true);
     }
-    match visited {
+    match connected {
         Ok(()) => {
             let found = format!(
                 "another server responds at {}, while etcd-syncer listens at {address}",
-                knock.url
+                probe.url
             );
             let remedy = "set --advertise-peer-url to this host's address";
             Err(Check::error("peer port", found, Some(remedy.into())))
@@ -230,7 +234,7 @@ async fn check_self_reachable(
         Err(error) => {
             let found = message![
                 "cannot reach ",
-                knock.url,
+                probe.url,
                 " from this host: ",
                 with_causes(&error)
             ];
@@ -242,13 +246,13 @@ async fn check_self_reachable(
     }
 }
 
-/// Makes each voter connect to the advertised URL. Unless `is_us` confirms that the URL leads to
-/// this listener, stops at the first failure, so that at most one member is put at risk.
+/// Makes each voter connect to the advertised URL. Unless `is_own_url` confirms that the URL leads
+/// to this listener, stops at the first failure, so that at most one member is put at risk.
 async fn probe_voters(
-    door: &TestListener,
-    knock: &ReachabilityProbe<'_>,
+    listener: &TestListener,
+    probe: &ReachabilityProbe<'_>,
     primary: &PrimaryMembers,
-    is_us: bool,
+    is_own_url: bool,
     report: &mut Checklist<'_>,
 ) {
     let mut reached = 0;
@@ -257,36 +261,36 @@ async fn probe_voters(
         let Voter {
             member,
             url,
-            version: release,
+            version,
             ..
         } = voter;
-        let asked = knock.request_callback(member.id, url, *release).await;
-        let why = match asked {
+        let callback = probe.request_callback(member.id, url, *version).await;
+        let why = match callback {
             Err(error) => message![
                 "the request for a test connection failed: ",
                 with_causes(&error)
             ],
-            Ok(()) if door.wait_for(&[member.id], since).await.is_empty() => {
+            Ok(()) if listener.wait_for(&[member.id], since).await.is_empty() => {
                 reached += 1;
                 continue;
             }
-            Ok(()) => door.refusals(),
+            Ok(()) => listener.refusals(),
         };
         let found = message![
             member.name.escaped(),
             " cannot reach ",
-            knock.url,
+            probe.url,
             ": ",
             why
         ];
         let remedy = "check firewalls, how the member resolves the host name, and the member's log";
         report.error("members reach us", found, Some(remedy.into()));
-        if !is_us {
+        if !is_own_url {
             return;
         }
     }
     if reached == primary.voters.len() {
-        let found = format!("{} connected to {}", pluralize(reached, "voter"), knock.url);
+        let found = format!("{} connected to {}", pluralize(reached, "voter"), probe.url);
         report.ok("members reach us", found);
     }
 }

@@ -6,7 +6,7 @@ use crate::command::sites::Surveyor;
 use crate::config::Config;
 use crate::exit::Fatal;
 use crate::pipeline::resolve::Rules;
-use crate::replica::{Claimable, ReplicaStatus};
+use crate::replica::{Claimable, ClaimedPrimary, ReplicaStatus};
 use crate::roles::{Contents, End, Survey};
 
 /// `None` if the configuration fixes the direction.
@@ -37,7 +37,10 @@ pub async fn mark_standby(config: &Config) -> Result<(), Fatal> {
         return Ok(());
     }
     let never = CancellationToken::new();
-    let expected = (primary.cluster, Rules::newest());
+    let expected = ClaimedPrimary {
+        cluster: primary.cluster,
+        rules: Rules::newest(),
+    };
     let inspecting = Claimable::inspect(
         standby.open(),
         config.replica.clone(),

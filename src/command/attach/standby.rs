@@ -1,9 +1,9 @@
 //! The checks of `attach` on the standby: whether the stream may write to it, whether it keeps the
 //! primary's revisions, and whether its limits allow everything that the primary accepts.
 
-mod beyond_scope;
 mod limits;
 mod ordered_writes;
+mod users_and_history;
 
 use etcd_client::AlarmType;
 use itertools::Itertools as _;
@@ -32,8 +32,8 @@ pub(super) async fn check(
     used_bytes: Option<u64>,
     report: &mut Checklist<'_>,
 ) {
-    for doubt in config.replica.scope.prefixes().warnings() {
-        report.warning("scope", doubt, None);
+    for warning in config.replica.scope.prefixes().warnings() {
+        report.warning("scope", warning, None);
     }
     let mut standby = client.open_without_retries();
     // `first_contact` explains a refusal.
@@ -52,12 +52,12 @@ pub(super) async fn check(
     let contact = match first_contact(&mut standby, &claim).await {
         Ok(contact) => contact,
         Err(error) => {
-            let exchanged = if let ContactError::NotEmpty { cluster, .. } = &error {
+            let swapped = if let ContactError::NotEmpty { cluster, .. } = &error {
                 swapped_reason(config, *cluster).await
             } else {
                 None
             };
-            return match exchanged {
+            return match swapped {
                 Some(why) => report.error("standby", why, Some(SWAP_REMEDY.into())),
                 None => report.error("standby", error, None),
             };
@@ -68,11 +68,11 @@ pub(super) async fn check(
     }
     report_contents(config, &contact, report);
     let checkpoint = contact.checkpoint.as_ref();
-    if let (Some(learner), Some(held)) = (learner, resume_index(checkpoint)) {
-        check_acknowledged(config, primary, learner, held, report);
+    if let (Some(learner), Some(index)) = (learner, resume_index(checkpoint)) {
+        check_acknowledged(config, primary, learner, index, report);
     }
     check_seed(config, &contact, report);
-    let checking = beyond_scope::check(
+    let checking = users_and_history::check(
         config,
         client,
         primary.cluster,
@@ -165,9 +165,9 @@ async fn check_endpoints(
         );
         return false;
     }
-    let silent = client.endpoints.len() - clusters.len();
-    if silent > 0 {
-        let found = format!("no response from {silent} of --standby-endpoints");
+    let unreachable = client.endpoints.len() - clusters.len();
+    if unreachable > 0 {
+        let found = format!("no response from {unreachable} of --standby-endpoints");
         report.warning("standby", found, Some("restore these members".into()));
     }
     true
@@ -182,9 +182,11 @@ fn check_seed(config: &Config, contact: &Contact, report: &mut Checklist<'_>) {
         );
     }
     // A standby that has replicated nothing yet has no revision in common with the primary.
-    let held = contact.checkpoint.as_ref();
-    if let Some(held) = held.filter(|held| held.is_aligned() && held.index > RaftIndex(0)) {
-        let found = match held.merged() {
+    let checkpoint = contact.checkpoint.as_ref();
+    if let Some(checkpoint) =
+        checkpoint.filter(|checkpoint| checkpoint.is_aligned() && checkpoint.index > RaftIndex(0))
+    {
+        let found = match checkpoint.merged() {
             Some(_) => "aligned with the primary; some revisions were merged",
             None => "aligned with the primary: clients can be moved without noticing",
         };
@@ -230,12 +232,11 @@ async fn check_limits(
     }
     let members = cluster.member_list().await?;
     ordered_writes::check(config, standby, contact, &members, report).await?;
-    let asking = limits::of(&members, &standby.endpoints, &standby.session);
-    let (ours, silent) = asking.await;
-    let noted = report.count();
-    warn_unreachable("standby", &silent, report);
-    check_quota(&ours, used_bytes, report);
-    check_requests(config, primary, &ours, report).await;
+    let limits = limits::of(&members, &standby.endpoints, &standby.session).await;
+    let earlier_checks = report.count();
+    warn_unreachable("standby", &limits.unreachable, report);
+    check_quota(&limits.members, used_bytes, report);
+    check_requests(config, primary, &limits.members, report).await;
     if contact.txn_ops_max < TXN_OPS {
         let found = format!("--max-txn-ops of the standby is {}", contact.txn_ops_max);
         let remedy = format!(
@@ -244,7 +245,7 @@ async fn check_limits(
         report.warning("limits", found, Some(remedy.into()));
     }
     // The checks above record only warnings and errors.
-    if report.count() == noted && !ours.is_empty() {
+    if report.count() == earlier_checks && !limits.members.is_empty() {
         report.ok(
             "limits",
             "the standby's limits are sufficient for the primary's data and requests",
@@ -253,9 +254,9 @@ async fn check_limits(
     Ok(())
 }
 
-fn warn_unreachable(side: &str, silent: &[String], report: &mut Checklist<'_>) {
-    if !silent.is_empty() {
-        let names = silent.iter().map(|name| name.escaped()).join(", ");
+fn warn_unreachable(side: &str, unreachable: &[String], report: &mut Checklist<'_>) {
+    if !unreachable.is_empty() {
+        let names = unreachable.iter().map(|name| name.escaped()).join(", ");
         let found = format!("the limits of {names} of the {side} are unknown: no response");
         let remedy =
             format!("add the member's client URL to --{side}-endpoints, or restore the member");
@@ -264,11 +265,11 @@ fn warn_unreachable(side: &str, silent: &[String], report: &mut Checklist<'_>) {
 }
 
 fn check_quota(standby: &[RequestLimits], used_bytes: Option<u64>, report: &mut Checklist<'_>) {
-    let least = standby.iter().min_by_key(|member| member.quota_bytes);
-    let (Some(least), Some(used)) = (least, used_bytes) else {
+    let smallest = standby.iter().min_by_key(|member| member.quota_bytes);
+    let (Some(smallest), Some(used)) = (smallest, used_bytes) else {
         return;
     };
-    let quota = least.quota_bytes;
+    let quota = smallest.quota_bytes;
     let space = Space { used, quota };
     // An aligned standby also needs more space than the primary for its history.
     if space.has_room_for(used) {
@@ -277,17 +278,16 @@ fn check_quota(standby: &[RequestLimits], used_bytes: Option<u64>, report: &mut 
     let found = format!(
         "the primary's database uses {}, but member {} of the standby has a quota of {}",
         size(used),
-        least.name.in_quotes(),
-        size(least.quota_bytes)
+        smallest.name.in_quotes(),
+        size(smallest.quota_bytes)
     );
     let quota = used.saturating_mul(4).max(QUOTA_BYTES);
     let remedy = format!("start the standby's members with --quota-backend-bytes={quota}");
-    match space.is_nearly_full() {
-        true => report.error("limits", found, Some(remedy.into())),
-        false => {
-            let found = found + ", which may not be enough for its history and for a promotion";
-            report.warning("limits", found, Some(remedy.into()));
-        }
+    if space.is_nearly_full() {
+        report.error("limits", found, Some(remedy.into()))
+    } else {
+        let found = found + ", which may not be enough for its history and for a promotion";
+        report.warning("limits", found, Some(remedy.into()));
     }
 }
 
@@ -300,26 +300,30 @@ async fn check_requests(
     let client = config.primary.as_ref();
     let endpoints = client.map_or(&[][..], |client| &client.endpoints);
     let session = client.map_or_else(|| AuthSession::new(None), |client| client.session.clone());
-    let (theirs, silent) = limits::of(&primary.members, endpoints, &session).await;
-    warn_unreachable("primary", &silent, report);
-    let longest = theirs.iter().map(|member| member.request_bytes).max();
-    let longest = longest.unwrap_or_else(|| primary.request_bytes_max());
-    let Some(least) = standby.iter().min_by_key(|member| member.request_bytes) else {
+    let limits = limits::of(&primary.members, endpoints, &session).await;
+    warn_unreachable("primary", &limits.unreachable, report);
+    let primary_limit = limits
+        .members
+        .iter()
+        .map(|member| member.request_bytes)
+        .max()
+        .unwrap_or_else(|| primary.request_bytes_max());
+    let Some(smallest) = standby.iter().min_by_key(|member| member.request_bytes) else {
         return;
     };
     let enough = match config.standby_site() {
-        Some(_) => longest,
-        None => check_rules::required_request_bytes(longest),
+        Some(_) => primary_limit,
+        None => check_rules::required_request_bytes(primary_limit),
     };
     let remedy = format!("start the standby's members with --max-request-bytes={enough}");
-    let longest_said = size(longest);
-    let least_said = size(least.request_bytes);
-    match check_rules::fit(longest, least.request_bytes) {
+    let primary_size = size(primary_limit);
+    let standby_size = size(smallest.request_bytes);
+    match check_rules::fit(primary_limit, smallest.request_bytes) {
         Fit::All => {}
         // Neither of two sites can have twice the limit of the other.
         Fit::AlmostAll if config.standby_site().is_some() => {
             let safe = size(
-                least
+                smallest
                     .request_bytes
                     .saturating_sub(check_rules::required_request_bytes(0))
                     / 2,
@@ -332,22 +336,23 @@ async fn check_requests(
         }
         Fit::AlmostAll => {
             let found = format!(
-                "the primary accepts requests of {longest_said}, and member {} of the standby \
-                 {least_said}: each write also carries a checkpoint and the key names, and \
+                "the primary accepts requests of {primary_size}, and member {} of the standby \
+                 {standby_size}: each write also carries a checkpoint and the key names, and \
                  replication halts at a write that then exceeds the limit",
-                least.name.in_quotes()
+                smallest.name.in_quotes()
             );
             report.warning("limits", found, Some(remedy.into()));
         }
         Fit::NotAll => {
             let found = format!(
-                "the primary accepts requests of {longest_said}, but {} of the standby only \
-                 {least_said}: replication halts at the first entry that exceeds the limit",
-                least.name.escaped()
+                "the primary accepts requests of {primary_size}, but {} of the standby only \
+                 {standby_size}: replication halts at the first entry that exceeds the limit",
+                smallest.name.escaped()
             );
-            match config.is_failback {
-                true => report.warning("limits", found, Some(remedy.into())),
-                false => report.error("limits", found, Some(remedy.into())),
+            if config.is_failback {
+                report.warning("limits", found, Some(remedy.into()))
+            } else {
+                report.error("limits", found, Some(remedy.into()))
             }
         }
     }

@@ -1,4 +1,4 @@
-//! The checks of `attach --source watch`. Changes nothing.
+//! The checks of `attach --source watch`. They change neither cluster.
 
 use super::checklist::{Check, Checklist};
 use super::primary::PrimaryMembers;
@@ -7,10 +7,9 @@ use crate::client::Cluster;
 use crate::command::primary_status::require_one_cluster;
 use crate::config::{ClusterConfig, Config};
 use crate::etcd::member::Member;
-use crate::exit::{Cause, Fatal};
-use crate::pipeline::reserved::checkpoint_key;
-use crate::replica::decode_active_checkpoint;
-use crate::source::watch::{self, NOT_ROOT, NOT_SHARED};
+use crate::exit::Fatal;
+use crate::replica::find_checkpoint;
+use crate::source::watch::{self, NOT_SHARED, not_root_warning};
 use crate::text::{Command, message};
 
 /// Runs all checks for a watch source. `show` is called with each result.
@@ -85,7 +84,9 @@ async fn check_replication(
     match cluster.try_listing_users().await {
         _ if config.replica.scope.is_shared() => report.ok("users", NOT_SHARED),
         Ok(()) => report.ok("users", "can be read"),
-        Err(failure) if failure.is_permission_denied() => report.warning("users", NOT_ROOT, None),
+        Err(failure) if failure.is_permission_denied() => {
+            report.warning("users", not_root_warning(), None)
+        }
         Err(failure) => return Err(cluster.fatal("list the users of", &failure)),
     }
     if let Err(failure) = cluster.leases().await {
@@ -96,15 +97,11 @@ async fn check_replication(
         );
     }
     // The checks of the standby report if it cannot be read.
-    if let Ok(Some(stored)) = standby
-        .open()
-        .cluster()
-        .read(&checkpoint_key(&config.replica.stream))
-        .await
-        && let Ok(held) = decode_active_checkpoint(&stored.value, Cause::Failed)
-        && held.primary == watched.id
+    if let Ok(Some(checkpoint)) =
+        find_checkpoint(standby.open().cluster(), &config.replica.stream).await
+        && checkpoint.primary == watched.id
     {
-        watched.expect_history_of(&held);
+        watched.expect_history_of(&checkpoint);
         watched.check_history().await?;
     }
     Ok(())

@@ -8,7 +8,7 @@ use itertools::merge_join_by;
 
 use crate::etcd::ids::{LeaseId, Revision};
 use crate::pipeline::resolve::KeyMeta;
-use crate::replica::key_diff::{self, KeyMismatch};
+use crate::replica::key_diff::{self, ExpectedKey, KeyMismatch};
 use crate::standby::KeyValue;
 use crate::text::Escape as _;
 
@@ -40,6 +40,14 @@ struct Listed {
     examples: Vec<String>,
 }
 
+/// The differences of one kind.
+#[derive(Clone, Copy, Debug)]
+pub struct DifferenceGroup<'a> {
+    pub kind: Kind,
+    pub count: u64,
+    pub examples: &'a [String],
+}
+
 /// A key of the primary, under its name in the standby.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct PrimaryKey {
@@ -55,25 +63,26 @@ pub(super) struct PrimaryKey {
 
 impl PrimaryKey {
     fn matches_meta(&self, meta: &KeyMeta) -> bool {
-        let is_leased_so = self.lease.is_none_or(|lease| lease == meta.lease);
-        let theirs = (self.created, self.modified, self.version);
-        is_leased_so && theirs == (meta.created, meta.modified, meta.version)
+        self.lease.is_none_or(|lease| lease == meta.lease)
+            && self.created == meta.created
+            && self.modified == meta.modified
+            && self.version == meta.version
     }
 }
 
 impl Differences {
     /// Compares keys and values. Both slices must be sorted by key.
     pub(super) fn compare(&mut self, primary: &[PrimaryKey], standby: &[KeyValue]) {
-        for pair in merge_join_by(primary, standby, |a, b| a.name.cmp(&b.key)) {
+        for pair in merge_join_by(primary, standby, |row, stored| row.name.cmp(&stored.key)) {
             match pair.left_and_right() {
                 (Some(row), None) => self.note(Kind::Missing, &row.name),
-                (Some(row), Some(there)) if row.value != there.value => {
+                (Some(row), Some(stored)) if row.value != stored.value => {
                     self.note(Kind::Value, &row.name);
                 }
-                (Some(row), Some(there)) if there.lease != LeaseId(0) => {
+                (Some(row), Some(stored)) if stored.lease != LeaseId(0) => {
                     self.note(Kind::Leased, &row.name);
                 }
-                (None, Some(there)) => self.note(Kind::Extra, &there.key),
+                (None, Some(stored)) => self.note(Kind::Extra, &stored.key),
                 (Some(_), Some(_)) | (None, None) => {}
             }
         }
@@ -94,15 +103,11 @@ impl Differences {
 
     /// Compares the ledger's keys with the primary's at the same revision. Both slices must be
     /// sorted by key.
-    pub(super) fn compare_ledger(
-        &mut self,
-        known: &[(Bytes, Bytes, KeyMeta)],
-        primary: &[PrimaryKey],
-    ) {
-        for pair in merge_join_by(known, primary, |a, b| a.0.cmp(&b.name)) {
+    pub(super) fn compare_ledger(&mut self, known: &[ExpectedKey], primary: &[PrimaryKey]) {
+        for pair in merge_join_by(known, primary, |known, row| known.name.cmp(&row.name)) {
             match pair.left_and_right() {
-                (Some((_, _, meta)), Some(row)) if row.matches_meta(meta) => {}
-                (Some((name, _, _)), _) => self.note(Kind::Ledger, name),
+                (Some(known), Some(row)) if row.matches_meta(&known.meta) => {}
+                (Some(known), _) => self.note(Kind::Ledger, &known.name),
                 (None, Some(row)) => self.note(Kind::Ledger, &row.name),
                 (None, None) => {}
             }
@@ -129,9 +134,12 @@ impl Differences {
     }
 
     /// Yields each kind of difference with its count and example keys.
-    pub fn iter(&self) -> impl Iterator<Item = (Kind, u64, &[String])> {
-        let found = self.0.iter();
-        found.map(|(kind, found)| (*kind, found.count, found.examples.as_slice()))
+    pub fn iter(&self) -> impl Iterator<Item = DifferenceGroup<'_>> {
+        self.0.iter().map(|(kind, listed)| DifferenceGroup {
+            kind: *kind,
+            count: listed.count,
+            examples: &listed.examples,
+        })
     }
 }
 
@@ -151,7 +159,7 @@ mod tests {
         }
     }
 
-    fn there(key: &'static str, value: &'static str, lease: i64) -> KeyValue {
+    fn stored(key: &'static str, value: &'static str, lease: i64) -> KeyValue {
         KeyValue {
             key: key.into(),
             value: value.into(),
@@ -161,25 +169,25 @@ mod tests {
     }
 
     fn found(differences: &Differences) -> Vec<(Kind, u64, Vec<String>)> {
-        let found = differences.iter();
-        found
-            .map(|(kind, count, examples)| (kind, count, examples.to_vec()))
+        differences
+            .iter()
+            .map(|group| (group.kind, group.count, group.examples.to_vec()))
             .collect()
     }
 
     #[test]
     fn each_kind_of_difference_is_detected() {
         let primary = ["a", "b", "d", "e", "g"].map(|name| row(name, "1"));
-        let same = ["a", "b", "d", "e", "g"].map(|key| there(key, "1", 0));
+        let same = ["a", "b", "d", "e", "g"].map(|key| stored(key, "1", 0));
         let mut differences = Differences::default();
         differences.compare(&primary, &same);
         assert!(differences.is_empty());
         let standby = [
-            there("b", "1", 0),
-            there("c", "1", 0),
-            there("d", "2", 7),
-            there("f", "1", 0),
-            there("g", "1", 7),
+            stored("b", "1", 0),
+            stored("c", "1", 0),
+            stored("d", "2", 7),
+            stored("f", "1", 0),
+            stored("g", "1", 7),
         ];
         differences.compare(&primary, &standby);
         let list = |keys: &[&str]| keys.iter().map(ToString::to_string).collect::<Vec<_>>();
@@ -203,7 +211,11 @@ mod tests {
             lease: LeaseId(0),
             digest,
         };
-        let known = |name: &'static str, meta| (name.into(), name.into(), meta);
+        let known = |name: &'static str, meta| ExpectedKey {
+            name: name.into(),
+            key: name.into(),
+            meta,
+        };
         let older = KeyMeta {
             modified: Revision(2),
             ..meta

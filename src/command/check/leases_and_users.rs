@@ -37,10 +37,20 @@ pub(super) struct State {
     pub(super) quiet: Option<IdleRange>,
 }
 
-/// A range of the primary's log, after the first index and up to the second, that contains only the
-/// queries of `check` itself. A standby that has reached the first index is complete.
+/// A range of the primary's log that contains only the queries of `check` itself. A standby that
+/// has reached the index `after` is complete.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct IdleRange(RaftIndex, RaftIndex);
+pub(super) struct IdleRange {
+    after: RaftIndex,
+    last: RaftIndex,
+}
+
+/// How the users and roles of the standby, and those of its ledger, differ from the primary's.
+#[derive(Default)]
+struct UserDifferences {
+    standby: BTreeSet<Finding>,
+    ledger: BTreeSet<Finding>,
+}
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Finding {
@@ -51,7 +61,7 @@ pub(super) struct Finding {
 
 /// The number of rounds in which a difference must persist before it is reported.
 const ROUNDS: u32 = 3;
-const BETWEEN: Duration = Duration::from_secs(1);
+const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a request is retried.
 const RETRY_FOR: Duration = Duration::from_secs(15);
 
@@ -82,10 +92,14 @@ impl CheckOptions {
             if found.is_equal() || found.quiet.is_some() {
                 break;
             }
-            tokio::time::sleep(BETWEEN).await;
+            tokio::time::sleep(ROUND_INTERVAL).await;
             let again = self.compare_round(None).await?;
-            found.standby.retain(|one| again.standby.contains(one));
-            found.ledger.retain(|one| again.ledger.contains(one));
+            found
+                .standby
+                .retain(|finding| again.standby.contains(finding));
+            found
+                .ledger
+                .retain(|finding| again.ledger.contains(finding));
         }
         Ok(found)
     }
@@ -94,27 +108,30 @@ impl CheckOptions {
         let primary = self.primary.connect(Role::PRIMARY).await?;
         let first = primary.index().await?;
         let first = match quiet {
-            Some(IdleRange(from, to)) if to == first => from,
+            Some(idle) if idle.last == first => idle.after,
             Some(_) | None => first,
         };
         let read = |ttl, keys: &[Vec<u8>]| LeaseSummary::of(ttl, keys.iter().map(Vec::as_slice));
-        let leases = primary.lease_table(read).await;
-        let leases = leases.map_err(|fatal| Fatal::new(Cause::CannotTell, fatal))?;
-        let asked = self.primary.cluster(Role::PRIMARY, RETRY_FOR);
-        let mut asked = EtcdStandby::new(asked);
-        asked
+        let leases = primary
+            .lease_table(read)
+            .await
+            .map_err(|fatal| Fatal::new(Cause::CannotTell, fatal))?;
+        let mut auth_client = EtcdStandby::new(self.primary.cluster(Role::PRIMARY, RETRY_FOR));
+        auth_client
             .cluster()
             .find_reachable_endpoint()
             .await
-            .map_err(unread("primary"))?;
+            .map_err(users_unreadable("primary"))?;
         let before = primary.index().await?;
-        let users = read_users(&mut asked).await;
-        let users = users.map_err(unread("primary"))?;
+        let users = read_users(&mut auth_client)
+            .await
+            .map_err(users_unreadable("primary"))?;
         let last = primary.index().await?;
         // etcd sends each query about users and roles through raft, so each adds a log entry.
-        let questions = u64::try_from(2 + users.users.len() + users.roles.len());
-        let are_ours = last.0.checked_sub(before.0) == questions.ok();
-        let is_quiet = are_ours && (before == first || quiet.is_some_and(|one| one.1 == before));
+        let queries = u64::try_from(2 + users.users.len() + users.roles.len());
+        let has_only_queries = last.0.checked_sub(before.0) == queries.ok();
+        let is_quiet =
+            has_only_queries && (before == first || quiet.is_some_and(|idle| idle.last == before));
         let mut standby = open_standby(&self.standby).await?;
         let reached = self.wait_for_index(&primary, &mut standby, first).await?;
         // The liveness probe added a log entry too.
@@ -129,60 +146,78 @@ impl CheckOptions {
         // If the primary has no users or the scope is shared, the standby's users are its own.
         let has_users = !users.users.is_empty() || !users.roles.is_empty();
         if has_users && !known.checkpoint.scope.mode.is_shared() {
-            let comparing = self.compare_users(users, &known, &mut standby, reached);
-            let (there, recorded) = comparing.await?;
-            state.standby.extend(there);
-            state.ledger.extend(recorded);
+            let differences = self
+                .compare_users(users, &known, &mut standby, reached)
+                .await?;
+            state.standby.extend(differences.standby);
+            state.ledger.extend(differences.ledger);
         }
         let is_quiet = is_quiet && primary.index().await? == last;
-        state.quiet = is_quiet.then_some(IdleRange(first, last));
+        state.quiet = is_quiet.then_some(IdleRange { after: first, last });
         Ok(state)
     }
 
-    /// Returns how the standby, and how its ledger, differ from the primary's `users`.
+    /// `users` are those of the primary.
     async fn compare_users(
         &self,
         mut users: Store,
         known: &RecordedState,
         standby: &mut EtcdStandby,
         reached: LedgerProgress,
-    ) -> Result<(BTreeSet<Finding>, BTreeSet<Finding>), Fatal> {
-        let ours = &self.standby.user;
+    ) -> Result<UserDifferences, Fatal> {
+        let own_user = &self.standby.user;
         let ledger = store_of(known.state.auth());
         let mut recorded = differing_users(&users, &ledger, "", "the ledger");
         let tenancy =
             Tenancy::of_stream(standby.cluster(), &self.stream, &known.checkpoint).await?;
         if tenancy
             .as_ref()
-            .is_some_and(|it| it.selection() == UserSelection::None)
+            .is_some_and(|tenancy| tenancy.selection() == UserSelection::None)
         {
-            return Ok(Default::default());
+            return Ok(UserDifferences::default());
         }
-        let mut there = read_users(standby).await.map_err(unread("standby"))?;
+        let mut actual = read_users(standby)
+            .await
+            .map_err(users_unreadable("standby"))?;
         users.enabled = ledger.enabled;
         if let Some(mut tenancy) = tenancy {
             tenancy.inherit(known.state.auth());
-            let (share, _) = tenancy.share(&users.to_state(), &there, ours).await?;
-            there
+            let share = tenancy
+                .share(&users.to_state(), &actual, own_user)
+                .await?
+                .share;
+            actual
                 .users
-                .retain(|it, _| share.manages(&Name::User(it.clone())));
-            there
+                .retain(|name, _| share.manages(&Name::User(name.clone())));
+            actual
                 .roles
-                .retain(|it, _| share.manages(&Name::Role(it.clone())));
+                .retain(|name, _| share.manages(&Name::Role(name.clone())));
             users = store_of(&share.wanted);
         }
-        let mut differing = differing_users(&users, &there, ours, "the standby");
+        let mut differing = differing_users(&users, &actual, own_user, "the standby");
         // The ledger records a change of users late. If it is wrong, the standby is wrong too.
         if reached == LedgerProgress::ButEntriesWithoutRevision {
-            recorded.retain(|it| differing.iter().any(|other| other.content == it.content));
+            recorded.retain(|finding| {
+                differing
+                    .iter()
+                    .any(|other| other.content == finding.content)
+            });
         }
-        if users.enabled && !standby.is_auth_enabled().await.map_err(unread("standby"))? {
+        if users.enabled
+            && !standby
+                .is_auth_enabled()
+                .await
+                .map_err(users_unreadable("standby"))?
+        {
             differing.insert(Finding {
                 text: "auth is enabled on the primary, but not on the standby".to_owned(),
                 content: String::new(),
             });
         }
-        Ok((differing, recorded))
+        Ok(UserDifferences {
+            standby: differing,
+            ledger: recorded,
+        })
     }
 
     /// Waits until the standby has the primary's log up to `index`, except possibly for trailing
@@ -202,15 +237,14 @@ impl CheckOptions {
         let goal = if source.sees_probes {
             if wait_for_stream::checkpoint(standby, &self.stream)
                 .await?
-                .0
                 .index
                 >= index
             {
                 return Ok(LedgerProgress::All);
             }
-            let question = liveness_probe::member(fastrand::u32(..));
-            primary.alarms_tagged_with(question).await?;
-            Goal::Entry(question, index.next())
+            let probe = liveness_probe::member(fastrand::u32(..));
+            primary.alarms_tagged_with(probe).await?;
+            Goal::Entry(probe, index.next())
         } else {
             Goal::Revision(Revision(primary.revision().await?))
         };
@@ -221,9 +255,9 @@ impl CheckOptions {
     }
 }
 
-fn unread(who: &'static str) -> impl Fn(Failure) -> Fatal {
+fn users_unreadable(side: &'static str) -> impl Fn(Failure) -> Fatal {
     move |failure| {
-        let message = message!["cannot read the users of the {who}: ", failure.detail()];
+        let message = message!["cannot read the users of the {side}: ", failure.detail()];
         Fatal::new(Cause::CannotTell, message)
     }
 }
@@ -266,9 +300,10 @@ fn differing_leases(
     known: &PrimaryState,
     reached: LedgerProgress,
 ) -> BTreeSet<Finding> {
-    let known = known.leases();
-    let known = known.map(|(id, lease)| (id, LeaseSummary::of(lease.ttl(), lease.keys())));
-    let known: BTreeMap<LeaseId, LeaseSummary> = known.collect();
+    let known: BTreeMap<LeaseId, LeaseSummary> = known
+        .leases()
+        .map(|(id, lease)| (id, LeaseSummary::of(lease.ttl(), lease.keys())))
+        .collect();
     let is_due = |id: &LeaseId| {
         reached == LedgerProgress::All || known.get(id).is_some_and(|lease| lease.keys > 0)
     };
@@ -283,14 +318,14 @@ fn differing_leases(
                 format!("{} s with {}", lease.ttl, pluralize(lease.keys, "key"))
             })
         };
-        let [here, there] = sides.map(shown);
-        let what = if here == there {
+        let [expected, actual] = sides.map(shown);
+        let what = if expected == actual {
             ", with different keys"
         } else {
             ""
         };
         Finding {
-            text: format!("lease {id}: {here} on the primary, {there} in the ledger{what}"),
+            text: format!("lease {id}: {expected} on the primary, {actual} in the ledger{what}"),
             content: format!("{sides:?}"),
         }
     })
@@ -312,9 +347,14 @@ fn store_of(auth: &AuthState) -> Store {
     }
 }
 
-/// Compares effective permissions, not their stored form. Skips `ours`, etcd-syncer's own user,
+/// Compares effective permissions, not their stored form. Skips etcd-syncer's own user,
 /// which is not replicated from the primary.
-fn differing_users(primary: &Store, other: &Store, ours: &str, place: &str) -> BTreeSet<Finding> {
+fn differing_users(
+    primary: &Store,
+    other: &Store,
+    own_user: &str,
+    place: &str,
+) -> BTreeSet<Finding> {
     // A role that does not exist grants no permission.
     let exists = |role: &&String| *role == ROOT || primary.roles.contains_key(*role);
     let roles_of = |store: &Store, name: &String| {
@@ -322,21 +362,22 @@ fn differing_users(primary: &Store, other: &Store, ours: &str, place: &str) -> B
         Some(roles.cloned().collect::<Vec<_>>())
     };
     let mut found = BTreeSet::new();
-    let mut compare = |what: &str, name: &String, here: Option<String>, there: Option<String>| {
-        let how = match (&here, &there) {
-            (None, None) => return,
-            (Some(_), None) => "is missing in",
-            (None, Some(_)) => "is only in",
-            (Some(here), Some(there)) if here == there => return,
-            (Some(_), Some(_)) => "has different permissions in",
+    let mut compare =
+        |what: &str, name: &String, expected: Option<String>, actual: Option<String>| {
+            let how = match (&expected, &actual) {
+                (None, None) => return,
+                (Some(_), None) => "is missing in",
+                (None, Some(_)) => "is only in",
+                (Some(expected), Some(actual)) if expected == actual => return,
+                (Some(_), Some(_)) => "has different permissions in",
+            };
+            found.insert(Finding {
+                text: format!("{what} {} {how} {place}", name.in_quotes()),
+                content: format!("{what} {name:?} {expected:?} {actual:?}"),
+            });
         };
-        found.insert(Finding {
-            text: format!("{what} {} {how} {place}", name.in_quotes()),
-            content: format!("{what} {name:?} {here:?} {there:?}"),
-        });
-    };
     let users: BTreeSet<&String> = primary.users.keys().chain(other.users.keys()).collect();
-    for name in users.into_iter().filter(|name| *name != ours) {
+    for name in users.into_iter().filter(|name| *name != own_user) {
         let roles = |store| roles_of(store, name).map(|roles| format!("{roles:?}"));
         compare("user", name, roles(primary), roles(other));
     }
@@ -359,7 +400,7 @@ mod tests {
     use crate::pipeline::resolve::Permission;
 
     fn texts(found: &BTreeSet<Finding>) -> Vec<&str> {
-        found.iter().map(|one| one.text.as_str()).collect()
+        found.iter().map(|finding| finding.text.as_str()).collect()
     }
 
     #[test]

@@ -62,7 +62,7 @@ pub enum Verdict {
 
 /// Attempts at the comparison, which a concurrent compaction or change of users can disturb.
 const ATTEMPTS_MAX: u32 = 5;
-const WAIT: Duration = Duration::from_millis(500);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 const AUTH_STATUS: &str = "/etcdserverpb.Auth/AuthStatus";
 
 /// A connection to a single member.
@@ -100,16 +100,17 @@ impl MemberConnection {
 
 /// Compares all voters of a cluster, including those that are not among the endpoints of `primary`.
 pub async fn compare(primary: &ClusterConfig) -> Result<MembersReport, Fatal> {
-    let (peers, unreachable) = peers(primary).await?;
+    let Voters { peers, unreachable } = connect_voters(primary).await?;
     let voters = peers.len() + unreachable.len();
     let mut attempts = 0;
     loop {
         attempts += 1;
-        let (revision, members) = match read(&peers, unreachable.is_empty()).await {
-            Ok(read) => read,
+        let Digests { revision, members } = match read_digests(&peers, unreachable.is_empty()).await
+        {
+            Ok(digests) => digests,
             Err(error) if attempts == ATTEMPTS_MAX => return Err(error),
             Err(_) => {
-                tokio::time::sleep(WAIT).await;
+                tokio::time::sleep(RETRY_DELAY).await;
                 continue;
             }
         };
@@ -123,12 +124,18 @@ pub async fn compare(primary: &ClusterConfig) -> Result<MembersReport, Fatal> {
                 verdict,
             });
         }
-        tokio::time::sleep(WAIT).await;
+        tokio::time::sleep(RETRY_DELAY).await;
     }
 }
 
-/// Returns the reachable voters with the leader last, and a description of each unreachable voter.
-async fn peers(primary: &ClusterConfig) -> Result<(Vec<MemberConnection>, Vec<Message>), Fatal> {
+struct Voters {
+    /// The reachable voters, with the leader last.
+    peers: Vec<MemberConnection>,
+    /// A description of each unreachable voter.
+    unreachable: Vec<Message>,
+}
+
+async fn connect_voters(primary: &ClusterConfig) -> Result<Voters, Fatal> {
     let any = primary.connect(Role::PRIMARY).await?;
     let listed = any.member_list().await?;
     let mut found: Vec<MemberConnection> = Vec::new();
@@ -142,7 +149,7 @@ async fn peers(primary: &ClusterConfig) -> Result<(Vec<MemberConnection>, Vec<Me
     }
     let mut peers = Vec::new();
     let mut unreachable = Vec::new();
-    for member in listed.into_iter().filter(|one| !one.is_learner) {
+    for member in listed.into_iter().filter(|member| !member.is_learner) {
         let at = found.iter().position(|peer| peer.id() == member.id.0);
         let mut peer = at.map(|at| found.swap_remove(at));
         let mut why = Message::plain("no client URL");
@@ -167,18 +174,26 @@ async fn peers(primary: &ClusterConfig) -> Result<(Vec<MemberConnection>, Vec<Me
         }
     }
     peers.sort_by_key(MemberConnection::is_leader);
-    Ok((peers, unreachable))
+    Ok(Voters { peers, unreachable })
+}
+
+struct Digests {
+    revision: i64,
+    members: Vec<Member>,
 }
 
 /// Reads each member's digest at one common revision.
-async fn read(peers: &[MemberConnection], are_all: bool) -> Result<(i64, Vec<Member>), Fatal> {
+async fn read_digests(
+    peers: &[MemberConnection],
+    are_all_reachable: bool,
+) -> Result<Digests, Fatal> {
     let mut revision = i64::MAX;
     for peer in peers {
         let status = peer.cluster.status().await?;
         revision = revision.min(status.header().map_or(0, ResponseHeader::revision));
     }
     let is_older = |peer: &MemberConnection| peer.status.version().starts_with("3.4.");
-    let tells_revision = are_all && !peers.iter().any(is_older);
+    let has_auth_status = are_all_reachable && !peers.iter().any(is_older);
     let mut members = Vec::new();
     let mut compacted = None;
     let all = BoundedRange::unchecked(KeyRange::from("\0".into()));
@@ -188,19 +203,16 @@ async fn read(peers: &[MemberConnection], are_all: bool) -> Result<(i64, Vec<Mem
             .with_count_only()
             .with_serializable()
             .with_revision(revision);
-        let keys = cluster.get(all.start(), counted).await;
-        let keys = keys.map_err(|failure| cluster.fatal("count the keys of", &failure))?;
+        let keys = cluster
+            .get(all.start(), counted)
+            .await
+            .map_err(|failure| cluster.fatal("count the keys of", &failure))?;
         let digest = cluster.hash_kv(revision).await?;
         if *compacted.get_or_insert(digest.compact_version()) != digest.compact_version() {
             let message = "the primary is compacted faster than its members can be compared";
             return Err(Fatal::new(Cause::CannotTell, message));
         }
-        let (auth_revision, users_digest) = if tells_revision {
-            (Some(auth_revision(cluster).await?), None)
-        } else {
-            (None, Some(users_digest(&peer.client).await?))
-        };
-        members.push(Member {
+        let mut member = Member {
             id: MemberId(peer.id()).to_string(),
             name: peer.name.clone(),
             endpoint: peer.client.endpoints.concat(),
@@ -208,11 +220,17 @@ async fn read(peers: &[MemberConnection], are_all: bool) -> Result<(i64, Vec<Mem
             is_leader: peer.is_leader(),
             keys: keys.count(),
             digest: digest.hash(),
-            auth_revision,
-            users_digest,
-        });
+            auth_revision: None,
+            users_digest: None,
+        };
+        if has_auth_status {
+            member.auth_revision = Some(auth_revision(cluster).await?);
+        } else {
+            member.users_digest = Some(users_digest(&peer.client).await?);
+        }
+        members.push(member);
     }
-    Ok((revision, members))
+    Ok(Digests { revision, members })
 }
 
 /// The auth revision of the responding member. No member of the cluster may run etcd 3.4:
@@ -220,10 +238,11 @@ async fn read(peers: &[MemberConnection], are_all: bool) -> Result<(i64, Vec<Mem
 /// entry.
 async fn auth_revision(cluster: &Cluster) -> Result<u64, Fatal> {
     let request = etcdpb::AuthStatusRequest {};
-    let asked = cluster.send(AUTH_STATUS, &request).await;
-    let answer: etcdpb::AuthStatusResponse =
-        asked.map_err(|failure| cluster.fatal("read the auth revision of", &failure))?;
-    Ok(answer.auth_revision)
+    let response: etcdpb::AuthStatusResponse = cluster
+        .send(AUTH_STATUS, &request)
+        .await
+        .map_err(|failure| cluster.fatal("read the auth revision of", &failure))?;
+    Ok(response.auth_revision)
 }
 
 async fn users_digest(member: &ClusterConfig) -> Result<u64, Fatal> {
@@ -237,15 +256,22 @@ async fn users_digest(member: &ClusterConfig) -> Result<u64, Fatal> {
 
 /// `voters` is the total number of voters in the cluster, including unreachable ones.
 fn compare_digests(members: &[Member], voters: usize) -> Verdict {
-    let holds = |one: &Member| (one.keys, one.digest, one.auth_revision, one.users_digest);
-    let groups = members.iter().counts_by(holds);
+    let contents = |member: &Member| {
+        (
+            member.keys,
+            member.digest,
+            member.auth_revision,
+            member.users_digest,
+        )
+    };
+    let groups = members.iter().counts_by(contents);
     if groups.len() < 2 {
         return Verdict::Same;
     }
-    let Some((right, _)) = groups.into_iter().find(|(_, count)| count * 2 > voters) else {
+    let Some((majority, _)) = groups.into_iter().find(|(_, count)| count * 2 > voters) else {
         return Verdict::Unclear;
     };
-    let off = members.iter().filter(|member| holds(member) != right);
+    let off = members.iter().filter(|member| contents(member) != majority);
     Verdict::Off(off.map(|member| member.id.clone()).collect())
 }
 

@@ -25,8 +25,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::Instant;
 
-pub use self::difference::{Differences, Kind};
-use self::reader::{PAGE_SIZE, PageError, Reader, bytes_of};
+pub use self::difference::{DifferenceGroup, Differences, Kind};
+use self::reader::{PAGE_SIZE, PageAndRecord, PageError, Reader, bytes_of};
 use crate::client::{RetryTimer, Role};
 use crate::command::primary_status::require_one_cluster;
 use crate::command::switchover::diverged_history_message;
@@ -94,7 +94,7 @@ pub struct Repaired {
 /// Attempts for each page. The checkpoint's revision may be compacted in the primary, or the
 /// queried member may not have applied it yet.
 const ATTEMPTS_MAX: u32 = 20;
-const WAIT: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// How long to wait for a large deletion to finish. While it runs, the keys of that entry may or
 /// may not exist in the standby.
 const DELETED_WITHIN: Duration = Duration::from_secs(60);
@@ -116,8 +116,8 @@ impl CheckReport {
     /// True if only a snapshot of the primary can repair the differences.
     #[must_use]
     pub fn needs_snapshot(&self) -> bool {
-        let mut kinds = self.differences.iter();
-        !self.ledger.is_empty() || kinds.any(|(kind, _, _)| kind == Kind::Ledger)
+        let mut groups = self.differences.iter();
+        !self.ledger.is_empty() || groups.any(|group| group.kind == Kind::Ledger)
     }
 }
 
@@ -135,28 +135,35 @@ impl CheckOptions {
     ) -> Result<CheckReport, Fatal> {
         let began = Instant::now();
         let mut report = CheckReport::default();
-        let mut both = Comparison::open(self, &mut report).await?;
-        let parts: Vec<KeyRange> = both.scope.parts().map(|(_, part)| part.clone()).collect();
-        report.expected = (both.standby.landmarks.keys().len() * Landmarks::SPACING) as u64;
+        let mut comparison = Comparison::open(self, &mut report).await?;
+        let parts: Vec<KeyRange> = comparison
+            .scope
+            .parts()
+            .map(|(_, part)| part.clone())
+            .collect();
+        report.expected = (comparison.standby.landmarks.keys().len() * Landmarks::SPACING) as u64;
         for part in parts {
-            let mut pager = both.standby.pager(part, PAGE_SIZE);
+            let mut pager = comparison.standby.pager(part, PAGE_SIZE);
             while pager.rest().is_some() {
                 if self.quick {
-                    both.compare_quick(&mut pager, &mut report).await?;
+                    comparison.compare_quick(&mut pager, &mut report).await?;
                 } else {
-                    both.compare(&mut pager, &mut report).await?;
+                    comparison.compare(&mut pager, &mut report).await?;
                 }
                 report.seconds = began.elapsed().as_secs_f64();
                 show(&report);
             }
         }
-        both.compare_copies(&mut report).await?;
-        drop(both);
+        comparison.compare_copies(&mut report).await?;
+        drop(comparison);
         match self.compare_leases_and_users(quiet).await {
             Ok(state) => {
                 report.quiet = state.quiet;
                 let texts = |found: BTreeSet<leases_and_users::Finding>| {
-                    found.into_iter().map(|one| one.text).collect::<Vec<_>>()
+                    found
+                        .into_iter()
+                        .map(|finding| finding.text)
+                        .collect::<Vec<_>>()
                 };
                 report.leases = state.leases;
                 report.users = texts(state.standby);
@@ -209,13 +216,13 @@ struct Comparison<'a> {
 
 impl<'a> Comparison<'a> {
     async fn open(options: &'a CheckOptions, report: &mut CheckReport) -> Result<Self, Fatal> {
-        let most = options.bytes_per_second_max;
-        let primary = Reader::open(Role::PRIMARY, &options.primary, most).await?;
-        let mut standby = Reader::open(Role::STANDBY, &options.standby, most).await?;
+        let rate_limit = options.bytes_per_second_max;
+        let primary = Reader::open(Role::PRIMARY, &options.primary, rate_limit).await?;
+        let mut standby = Reader::open(Role::STANDBY, &options.standby, rate_limit).await?;
         let key = reserved::checkpoint_key(&options.stream);
         let mut pager = standby.pager(KeyRange::single(&key), PAGE_SIZE);
         let read = standby.page_with(&mut pager, &key).await?;
-        let checkpoint = decode(read.and_then(|(_, record)| record))?;
+        let checkpoint = decode(read.and_then(|read| read.record))?;
         if let Some(foreign) = checkpoint.scope.mode.traits().foreign_primary {
             let message = message![
                 format!("this stream replicates {}", foreign.name),
@@ -232,7 +239,7 @@ impl<'a> Comparison<'a> {
         }
         let scope = checkpoint.checked_scope()?;
         standby.copies = scope.is_shared().then(|| Copies::of(&options.stream));
-        let mut both = Self {
+        let mut comparison = Self {
             options,
             primary,
             standby,
@@ -240,14 +247,14 @@ impl<'a> Comparison<'a> {
             ledger: None,
             latest: None,
         };
-        match both.load().await {
+        match comparison.load().await {
             Ok(()) => {}
             Err(error) if error.cause == Cause::LedgerDamaged && !options.quick => {
                 report.ledger.push(error.message);
             }
             Err(error) => return Err(error),
         }
-        Ok(both)
+        Ok(comparison)
     }
 
     /// Reads the current ledger.
@@ -281,7 +288,8 @@ impl<'a> Comparison<'a> {
         let mut attempts = 0;
         let mut wait = RetryTimer::new(DELETED_WITHIN);
         loop {
-            let Some((page, record)) = self.standby.page_with(pager, &key).await? else {
+            let Some(PageAndRecord { page, record }) = self.standby.page_with(pager, &key).await?
+            else {
                 return Ok(());
             };
             let checkpoint = decode(record)?;
@@ -299,7 +307,7 @@ impl<'a> Comparison<'a> {
             let rows = match rows {
                 Ok(rows) => rows,
                 Err(PageError::Revision(_)) if attempts < ATTEMPTS_MAX => {
-                    tokio::time::sleep(WAIT).await;
+                    tokio::time::sleep(RETRY_DELAY).await;
                     pager.seek(page.range.start());
                     continue;
                 }
@@ -357,8 +365,8 @@ fn require_streaming(checkpoint: &Checkpoint) -> Result<(), Fatal> {
 }
 
 impl From<PageError> for Fatal {
-    fn from(unread: PageError) -> Self {
-        match unread {
+    fn from(error: PageError) -> Self {
+        match error {
             PageError::Revision(why) => {
                 let message = message![
                     "cannot read the primary at the standby's revision ({why}). Either the \

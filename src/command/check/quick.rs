@@ -4,8 +4,8 @@
 //! Both clusters are read at the revisions that correspond to the ledger. If either revision is
 //! compacted, the ledger is reloaded and the remaining keys are compared with the new ledger.
 
-use super::reader::{Page, PageError, bytes_of};
-use super::{ATTEMPTS_MAX, CheckReport, Comparison, WAIT};
+use super::reader::{Page, PageAndRecord, PageError, bytes_of};
+use super::{ATTEMPTS_MAX, CheckReport, Comparison, RETRY_DELAY};
 use crate::etcd::pager::Pager;
 use crate::exit::Fatal;
 use crate::pipeline::reserved;
@@ -25,7 +25,7 @@ impl Comparison<'_> {
             match self.try_compare_quick(pager, report).await {
                 Ok(()) => return Ok(()),
                 Err(PageError::Revision(_)) if attempts < ATTEMPTS_MAX => {
-                    tokio::time::sleep(WAIT).await;
+                    tokio::time::sleep(RETRY_DELAY).await;
                     self.load().await?;
                     pager.clone_from(&before);
                 }
@@ -71,7 +71,8 @@ impl Comparison<'_> {
             return Ok(None);
         };
         let key = reserved::checkpoint_key(&self.options.stream);
-        let Some((page, record)) = self.standby.page_with(pager, &key).await? else {
+        let Some(PageAndRecord { page, record }) = self.standby.page_with(pager, &key).await?
+        else {
             return Ok(None);
         };
         if record.is_some_and(|record| record == *latest) {

@@ -30,7 +30,7 @@ pub(super) struct Reader {
     pub(super) copies: Option<Copies>,
     /// The cluster's revision in the last response.
     pub(super) latest: Revision,
-    /// Of this cluster's keys, once the ledger is read.
+    /// The landmarks of this cluster's keys, once the ledger is read.
     pub(super) landmarks: Landmarks,
 }
 
@@ -46,6 +46,18 @@ pub(super) struct Page {
     pub(super) range: KeyRange,
     /// The key limit of the request for this page.
     limit: usize,
+}
+
+/// A page, and the stream's encoded record at the same revision.
+pub(super) struct PageAndRecord {
+    pub(super) page: Page,
+    pub(super) record: Option<Bytes>,
+}
+
+/// The request for a page that has succeeded, and its response.
+struct Exchange<T> {
+    request: PageRequest,
+    response: T,
 }
 
 impl Reader {
@@ -84,15 +96,14 @@ impl Reader {
     async fn request_page<T>(
         &mut self,
         pager: &mut Pager,
-        question: impl AsyncFn(&Cluster, &[u8], GetOptions) -> Result<T, Failure>,
-    ) -> Result<Option<(PageRequest, T)>, PageError> {
+        send: impl AsyncFn(&Cluster, &[u8], GetOptions) -> Result<T, Failure>,
+    ) -> Result<Option<Exchange<T>>, PageError> {
         let mut wait = RetryTimer::new(RETRY_FOR);
         while let Some(request) = pager.request() {
             let range = self.stored(&request.range);
             let options = over(&range, GetOptions::new()).with_limit(request.api_limit());
-            let asked = question(&self.cluster, range.start(), options);
-            let failure = match asked.await {
-                Ok(answer) => return Ok(Some((request, answer))),
+            let failure = match send(&self.cluster, range.start(), options).await {
+                Ok(response) => return Ok(Some(Exchange { request, response })),
                 Err(failure) => failure,
             };
             let texts = ["has been compacted", "is a future revision"];
@@ -101,9 +112,9 @@ impl Reader {
             }
             // Shrink after any failure: the response may have been too large for the network.
             let is_too_large = pager.shrink() && matches!(failure, Failure::TooLarge(_));
-            let helps = is_too_large || failure.is_retryable();
+            let can_retry = is_too_large || failure.is_retryable();
             let what = format!("keys of the {}", self.cluster.role().name);
-            if !helps || !wait.wait_for_retry(&what, &failure).await {
+            if !can_retry || !wait.wait_for_retry(&what, &failure).await {
                 return Err(PageError::Failed(self.cluster.fatal("read", &failure)));
             }
             if !is_too_large {
@@ -113,29 +124,33 @@ impl Reader {
         Ok(None)
     }
 
-    /// Reads the next page at the current revision, and the value of the key `other` in the same
+    /// Reads the next page at the current revision, and the value of `record_key` in the same
     /// transaction. Returns `None` after the last page.
     pub(super) async fn page_with(
         &mut self,
         pager: &mut Pager,
-        other: &Bytes,
-    ) -> Result<Option<(Page, Option<Bytes>)>, PageError> {
-        let asked = self.request_page(pager, async |cluster, start, options| {
+        record_key: &Bytes,
+    ) -> Result<Option<PageAndRecord>, PageError> {
+        let exchange = self.request_page(pager, async |cluster, start, options| {
             let txn = Txn::new().and_then([
-                TxnOp::get(other.as_ref(), None),
+                TxnOp::get(record_key.as_ref(), None),
                 TxnOp::get(start, Some(options)),
             ]);
             match <[_; 2]>::try_from(cluster.txn(&txn).await?.op_responses()) {
-                Ok([TxnOpResponse::Get(other), TxnOpResponse::Get(page)]) => Ok((other, page)),
+                Ok([TxnOpResponse::Get(record), TxnOpResponse::Get(page)]) => Ok([record, page]),
                 _ => Err(Failure::Unknown("a response without its keys".into())),
             }
         });
-        let Some((request, (mut other, answer))) = asked.await? else {
+        let Some(Exchange { request, response }) = exchange.await? else {
             return Ok(None);
         };
-        let other = other.take_kvs().into_iter().next();
-        let other = other.map(|found| found.into_key_value().1.into());
-        Ok(Some((self.page(pager, &request, answer).await, other)))
+        let [record, page] = response;
+        let record = record
+            .kvs()
+            .first()
+            .map(|found| Bytes::copy_from_slice(found.value()));
+        let page = self.page(pager, &request, page).await;
+        Ok(Some(PageAndRecord { page, record }))
     }
 
     /// Reads the next page at `revision`. Returns `None` after the last page.
@@ -144,11 +159,13 @@ impl Reader {
         pager: &mut Pager,
         revision: i64,
     ) -> Result<Option<Page>, PageError> {
-        let asked = self.request_page(pager, async |cluster, start, options| {
+        let exchange = self.request_page(pager, async |cluster, start, options| {
             cluster.get(start, options.with_revision(revision)).await
         });
-        Ok(match asked.await? {
-            Some((request, answer)) => Some(self.page(pager, &request, answer).await),
+        Ok(match exchange.await? {
+            Some(Exchange { request, response }) => {
+                Some(self.page(pager, &request, response).await)
+            }
             None => None,
         })
     }
@@ -169,22 +186,26 @@ impl Reader {
         // One request, unless the standby is missing keys.
         let mut pager = self.pager(range, PageSize::adaptive(page.limit));
         loop {
-            let asked = self.request_page(&mut pager, async |cluster, start, mut options| {
+            let exchange = self.request_page(&mut pager, async |cluster, start, mut options| {
                 if !has_values {
                     options = options.with_keys_only();
                 }
                 cluster.get(start, options.with_revision(revision.0)).await
             });
-            let Some((request, mut answer)) = asked.await? else {
+            let Some(Exchange {
+                request,
+                mut response,
+            }) = exchange.await?
+            else {
                 return Ok(rows);
             };
-            if let Some(header) = answer.header() {
+            if let Some(header) = response.header() {
                 self.latest = Revision(header.revision());
             }
             let mut last = None;
             let mut bytes = 0;
-            let keys = answer.kvs().len();
-            for kv in answer.take_kvs() {
+            let keys = response.kvs().len();
+            for kv in response.take_kvs() {
                 let created = kv.create_revision();
                 let modified = kv.mod_revision();
                 let version = kv.version();
@@ -205,7 +226,7 @@ impl Reader {
             let summary = PageSummary {
                 keys,
                 bytes,
-                continues_after: last.as_deref().filter(|_| answer.more()),
+                continues_after: last.as_deref().filter(|_| response.more()),
             };
             pager.advance(&request, summary);
             self.pace.throttle(bytes).await;
@@ -224,18 +245,21 @@ impl Reader {
         &mut self,
         pager: &mut Pager,
         request: &PageRequest,
-        mut answer: GetResponse,
+        mut response: GetResponse,
     ) -> Page {
-        let keys = answer.take_kvs().into_iter().map(KeyValue::from);
-        let keys = keys.map(|kv| match &self.copies {
-            Some(copies) => KeyValue {
-                key: copies.original(&request.range, kv.key),
-                ..kv
-            },
-            None => kv,
-        });
-        let keys: Vec<KeyValue> = keys.collect();
-        let last = keys.last().filter(|_| answer.more());
+        let keys: Vec<KeyValue> = response
+            .take_kvs()
+            .into_iter()
+            .map(KeyValue::from)
+            .map(|kv| match &self.copies {
+                Some(copies) => KeyValue {
+                    key: copies.original(&request.range, kv.key),
+                    ..kv
+                },
+                None => kv,
+            })
+            .collect();
+        let last = keys.last().filter(|_| response.more());
         let summary = PageSummary {
             keys: keys.len(),
             bytes: bytes_of(&keys),
@@ -263,11 +287,11 @@ struct RateLimiter {
 
 impl RateLimiter {
     async fn throttle(&mut self, bytes: usize) {
-        let Some(most) = self.bytes_per_second_max else {
+        let Some(rate_limit) = self.bytes_per_second_max else {
             return;
         };
         self.bytes += u64::try_from(bytes).unwrap_or(u64::MAX);
-        let due = Duration::from_secs_f64(self.bytes as f64 / most.max(1) as f64);
+        let due = Duration::from_secs_f64(self.bytes as f64 / rate_limit.max(1) as f64);
         tokio::time::sleep(due.saturating_sub(self.since.elapsed())).await;
     }
 }

@@ -20,7 +20,8 @@ use crate::pipeline::reserved;
 use crate::pipeline::resolve::Rules;
 use crate::replica::lock::{self, EarlyTakeover, Lock};
 use crate::replica::{
-    Claimable, LedgerParts, ReplicaStatus, read_recorded_state, temporary_stray_file,
+    Claimable, ClaimedPrimary, LedgerParts, ReplicaStatus, read_recorded_state,
+    temporary_stray_file,
 };
 use crate::standby::lock_lease_id;
 use crate::standby::shared::Copies;
@@ -52,8 +53,8 @@ impl CheckOptions {
     async fn request_repair(&self, standby: &mut EtcdStandby, bytes: u64) -> Result<(), Fatal> {
         let key = reserved::repair_key(&self.stream);
         let cluster = self.standby.connect(Role::STANDBY).await?;
-        let asking = Txn::new().and_then([TxnOp::put(key.as_ref(), "", None)]);
-        cluster.txn(&asking).await?;
+        let request = Txn::new().and_then([TxnOp::put(key.as_ref(), "", None)]);
+        cluster.txn(&request).await?;
         let within = REPAIR_TIMEOUT + Duration::from_secs(bytes / READ_BYTES_PER_SECOND);
         let began = Instant::now();
         while began.elapsed() < within {
@@ -62,8 +63,8 @@ impl CheckOptions {
                 return Ok(());
             }
         }
-        let calling_off = Txn::new().and_then([TxnOp::delete(key.as_ref(), None)]);
-        cluster.txn(&calling_off).await?;
+        let cancellation = Txn::new().and_then([TxnOp::delete(key.as_ref(), None)]);
+        cluster.txn(&cancellation).await?;
         let message = message![
             "the running instance did not repair the standby within {within:?}",
             hint = "see `etcd-syncer status`",
@@ -85,41 +86,43 @@ impl CheckOptions {
             ttl: LOCK_TTL,
         };
         let taking = Lock::acquire(open_standby(&self.standby).await?, &wanted, &stop, |_| {});
-        let taken = tokio::time::timeout(2 * LOCK_TTL, Box::pin(taking)).await;
-        let taken = taken.map_err(|_| {
-            let message = message![
-                "an instance has started in the meantime",
-                hint = "run this command again"
-            ];
-            Fatal::new(Cause::Failed, message)
-        })?;
+        let taken = tokio::time::timeout(2 * LOCK_TTL, taking)
+            .await
+            .map_err(|_| {
+                let message = message![
+                    "an instance has started in the meantime",
+                    hint = "run this command again"
+                ];
+                Fatal::new(Cause::Failed, message)
+            })?;
         let Some(mut lock) = taken? else {
             return Err(Fatal::new(Cause::Failed, "stopped"));
         };
         let holder = lock.holder().clone();
-        let mending = Box::pin(self.repair_as(holder, &stop));
-        let mended = tokio::select! {
-            mended = mending => mended,
+        let repaired = tokio::select! {
+            repaired = self.repair_as(holder, &stop) => repaired,
             lost = lock.keep_alive() => {
                 let message = format!("lost the stream's lock: {lost}");
                 Err(Fatal::new(Cause::Failed, message))
             }
         };
         lock.release().await;
-        mended
+        repaired
     }
 
     async fn repair_as(&self, holder: Holder, stop: &CancellationToken) -> Result<(), Fatal> {
         let mut standby = open_standby(&self.standby).await?;
-        let (checkpoint, _) = wait_for_stream::checkpoint(&mut standby, &self.stream).await?;
+        let checkpoint = wait_for_stream::checkpoint(&mut standby, &self.stream).await?;
         let mut options = wait_for_stream::options(&self.standby, &self.stream, &checkpoint)?;
         let file = temporary_stray_file();
         options.stray_file = Some(file.clone());
-        let shown = ReplicaStatus::default();
+        let status = ReplicaStatus::default();
         if options.scope.is_shared() {
             let known = read_recorded_state(&mut standby, &self.stream, LedgerParts::Leases);
-            let landmarks = known.await?.landmarks;
-            let landmarks = landmarks.renamed(|key| options.scope.to_standby(key));
+            let landmarks = known
+                .await?
+                .landmarks
+                .renamed(|key| options.scope.to_standby(key));
             let survey = Copies::of(&self.stream)
                 .survey(
                     standby.cluster(),
@@ -127,16 +130,20 @@ impl CheckOptions {
                     &landmarks,
                 )
                 .await?;
-            shown
+            status
                 .other_writers
                 .deleted
                 .send_modify(|keys| keys.extend(survey.vacated));
         }
-        let strays = shown.strays.subscribe();
-        let primary = (checkpoint.primary, Rules::newest());
+        let strays = status.strays.subscribe();
+        let primary = ClaimedPrimary {
+            cluster: checkpoint.primary,
+            rules: Rules::newest(),
+        };
         let stopped = || Fatal::new(Cause::Failed, "stopped");
-        let found = Claimable::inspect(standby, options, primary, stop, |_| {});
-        let found = found.await?.ok_or_else(stopped)?;
+        let found = Claimable::inspect(standby, options, primary, stop, |_| {})
+            .await?
+            .ok_or_else(stopped)?;
         if !found.checkpoint().is_consistent() {
             let message = message![
                 "the replication metadata (ledger) is corrupt, so the expected contents of the \
@@ -146,11 +153,16 @@ impl CheckOptions {
             ];
             return Err(Fatal::new(Cause::CannotResume, message));
         }
-        let taking = found.held_by(holder).take(shown, stop);
-        let mut replica = taking.await?.ok_or_else(stopped)?;
+        let mut replica = found
+            .held_by(holder)
+            .take(status, stop)
+            .await?
+            .ok_or_else(stopped)?;
         let primary = MemberClients::new(self.primary.endpoints.clone(), &self.primary.session);
-        let mended = replica.audit_and_repair(&primary).await;
-        mended.map_err(|error| Fatal::new(error.cause(), error))?;
+        replica
+            .audit_and_repair(&primary)
+            .await
+            .map_err(|error| Fatal::new(error.cause(), error))?;
         let strays = strays.borrow().clone();
         if let Some(error) = strays.save_error {
             let message = message![

@@ -8,19 +8,20 @@ use crate::client::RetryTimer;
 use crate::exit::Fatal;
 use crate::standby::shared::{Detail, Ownership};
 
-const PUT_BACK_WITHIN: Duration = Duration::from_secs(3);
+const RESTORED_WITHIN: Duration = Duration::from_secs(3);
 
 impl Comparison<'_> {
     pub(super) async fn compare_copies(&self, report: &mut CheckReport) -> Result<(), Fatal> {
-        let (Some(copies), cluster) = (&self.standby.copies, self.standby.cluster()) else {
+        let Some(copies) = &self.standby.copies else {
             return Ok(());
         };
+        let cluster = self.standby.cluster();
         let ranges = self.scope.standby_ranges();
         let landmarks = &self.standby.landmarks;
         let survey = copies.survey(cluster, ranges, landmarks).await?;
         report.shadowed = survey.shadowed.len();
         let mut vacated = survey.vacated;
-        let mut wait = RetryTimer::new(PUT_BACK_WITHIN);
+        let mut wait = RetryTimer::new(RESTORED_WITHIN);
         while !vacated.is_empty()
             && wait
                 .wait_for_retry("deleted keys", &"a running instance must restore them")
@@ -30,7 +31,7 @@ impl Comparison<'_> {
             vacated.retain(|key| {
                 pairs
                     .get(key)
-                    .is_some_and(|it| it.ownership() == Ownership::Deleted)
+                    .is_some_and(|pair| pair.ownership() == Ownership::Deleted)
             });
         }
         for key in &vacated {

@@ -6,4 +6,6 @@ mod responses;
 
 pub use query::require_one_cluster;
 pub(crate) use query::{Patience, PrimaryMembers, sort_endpoints};
-pub use responses::{MemberResponse, PrimaryStatus, QueriedMember, QueryError, Status};
+pub use responses::{
+    MemberResponse, PrimaryStatus, QueriedMember, QueryError, ReportedStatus, Status,
+};

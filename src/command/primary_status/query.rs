@@ -34,7 +34,7 @@ pub(crate) enum Patience {
 }
 
 impl Patience {
-    /// For a query that is repeated in the background.
+    /// The patience of a query that is repeated in the background.
     pub(crate) const POLL: Self = Self::Return(RESPONSE_TIMEOUT);
 }
 
@@ -70,7 +70,8 @@ impl PrimaryMembers {
             };
             let leader_client = config.cluster(Role::PRIMARY, Duration::ZERO);
             let mut known = earlier.members.iter();
-            let has_responded = known.any(|it| it.endpoint == *endpoint && it.response.is_ok());
+            let has_responded =
+                known.any(|member| member.endpoint == *endpoint && member.response.is_ok());
             Member {
                 client: leader_client.member(endpoint),
                 leader_client,
@@ -139,10 +140,11 @@ impl Member {
             Err(QueryError::Silent(why)) if has_quorum => Err(QueryError::Rejected(why)),
             status => status,
         }?;
-        let voters = match has_quorum {
-            true => Vec::new(),
+        let voters = if has_quorum {
+            Vec::new()
+        } else {
             // Without the list, the member's response proves nothing about the others.
-            false => self.voters().await.unwrap_or_default(),
+            self.voters().await.unwrap_or_default()
         };
         Ok(MemberResponse {
             status,
@@ -182,9 +184,10 @@ impl Member {
 impl From<Failure> for QueryError {
     fn from(failure: Failure) -> Self {
         let reason = failure.detail();
-        match matches!(failure, Failure::NotApplied(_) | Failure::Unknown(_)) {
-            true => Self::Silent(message!["does not respond: ", reason]),
-            false => Self::Rejected(reason),
+        if matches!(failure, Failure::NotApplied(_) | Failure::Unknown(_)) {
+            Self::Silent(message!["does not respond: ", reason])
+        } else {
+            Self::Rejected(reason)
         }
     }
 }
@@ -263,7 +266,7 @@ pub(crate) async fn sort_endpoints(cluster: &mut ClusterConfig) {
     let all = cluster.cluster(Role::PRIMARY, Duration::ZERO);
     let checks = cluster.endpoints.iter().map(async |endpoint| {
         let member = all.member(endpoint);
-        let served = tokio::time::timeout(RESPONSE_TIMEOUT, Box::pin(has_quorum(&member))).await;
+        let served = tokio::time::timeout(RESPONSE_TIMEOUT, has_quorum(&member)).await;
         (served == Ok(true)).then(|| endpoint.clone())
     });
     let serving: Vec<_> = future::join_all(checks)
@@ -285,8 +288,9 @@ mod tests {
 
     #[test]
     fn the_errors_of_a_member_show_whether_it_accepts_writes() {
-        let ours = freeze::member(ClusterId(1), "s", 1);
-        let [no_space, corrupt] = FROZEN.map(|kind| format!("memberID:{} alarm:{kind} ", ours.0));
+        let own_freeze = freeze::member(ClusterId(1), "s", 1);
+        let [no_space, corrupt] =
+            FROZEN.map(|kind| format!("memberID:{} alarm:{kind} ", own_freeze.0));
         let damage = "memberID:7  alarm:CORRUPT".to_owned();
         for (errors, is_stopped) in [
             (vec![no_space.clone(), corrupt.clone()], [true, true]),
@@ -298,7 +302,8 @@ mod tests {
             (vec![damage], [true, true]),
             (vec![], [false, false]),
         ] {
-            let found = ["3.5.36", "3.6.17"].map(|it| !stopped_by_errors(&errors, it).is_empty());
+            let found =
+                ["3.5.36", "3.6.17"].map(|version| !stopped_by_errors(&errors, version).is_empty());
             assert_eq!(found, is_stopped, "{errors:?}");
         }
     }

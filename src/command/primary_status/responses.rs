@@ -57,6 +57,13 @@ pub struct Status {
     pub frozen_by: Vec<MemberId>,
 }
 
+/// A member's status, and the endpoint that has reported it.
+#[derive(Clone, Copy, Debug)]
+pub struct ReportedStatus<'a> {
+    pub endpoint: &'a str,
+    pub status: &'a Status,
+}
+
 impl Status {
     pub(crate) fn is_of_other_history(&self, checkpoint: &Checkpoint) -> bool {
         checkpoint.is_other_history(self.index, Revision(self.revision))
@@ -66,10 +73,13 @@ impl Status {
     /// behind or has a different history. Without a raft index, only entries with a revision can be
     /// counted.
     pub(crate) fn ahead_of(&self, checkpoint: &Checkpoint) -> Option<u64> {
-        match checkpoint.source.traits().has_raft_index {
-            _ if self.is_of_other_history(checkpoint) => None,
-            true => self.index.0.checked_sub(checkpoint.index.0),
-            false => u64::try_from(self.revision - checkpoint.revision.0).ok(),
+        if self.is_of_other_history(checkpoint) {
+            return None;
+        }
+        if checkpoint.source.traits().has_raft_index {
+            self.index.0.checked_sub(checkpoint.index.0)
+        } else {
+            u64::try_from(self.revision - checkpoint.revision.0).ok()
         }
     }
 }
@@ -139,8 +149,11 @@ impl PrimaryStatus {
             self.statuses()
                 .any(|status| status.member == **voter && !status.has_leader)
         };
-        let lists = self.responses().map(|response| &response.voters);
-        let mut lists = lists.filter(|voters| !voters.is_empty()).peekable();
+        let mut lists = self
+            .responses()
+            .map(|response| &response.voters)
+            .filter(|voters| !voters.is_empty())
+            .peekable();
         lists.peek().is_some()
             && lists.all(|voters| 2 * voters.iter().filter(is_leaderless).count() >= voters.len())
     }
@@ -169,7 +182,10 @@ impl PrimaryStatus {
     /// Replaces the responses of the members of `cluster` with an error.
     pub(crate) fn disregard(&mut self, cluster: ClusterId, why: &QueryError) {
         for QueriedMember { response, .. } in &mut self.members {
-            let status = response.as_ref().ok().and_then(|it| it.status.as_ref());
+            let status = response
+                .as_ref()
+                .ok()
+                .and_then(|response| response.status.as_ref());
             if status.is_some_and(|status| status.cluster == cluster) {
                 *response = Err(why.clone());
             }
@@ -183,15 +199,19 @@ impl PrimaryStatus {
     }
 
     pub fn responses(&self) -> impl Iterator<Item = &MemberResponse> {
-        let members = self.members.iter();
-        members.filter_map(|member| member.response.as_ref().ok())
+        self.members
+            .iter()
+            .filter_map(|member| member.response.as_ref().ok())
     }
 
     /// The endpoint and the status of the first member whose status is current.
-    pub(crate) fn serving(&self) -> Option<(&str, &Status)> {
+    pub(crate) fn serving(&self) -> Option<ReportedStatus<'_>> {
         self.members.iter().find_map(|member| {
             let status = member.response.as_ref().ok()?.current_status()?;
-            Some((member.endpoint.as_str(), status))
+            Some(ReportedStatus {
+                endpoint: &member.endpoint,
+                status,
+            })
         })
     }
 
@@ -243,15 +263,15 @@ impl PrimaryStatus {
 
     /// The endpoint and status of the member with the highest commit index.
     #[must_use]
-    pub fn furthest(&self) -> Option<(&str, &Status)> {
+    pub fn furthest(&self) -> Option<ReportedStatus<'_>> {
         let members = self
             .members
             .iter()
             .filter_map(|QueriedMember { endpoint, response }| {
                 let status = response.as_ref().ok()?.status.as_ref()?;
-                Some((endpoint.as_str(), status))
+                Some(ReportedStatus { endpoint, status })
             });
-        members.max_by_key(|(_, status)| status.index)
+        members.max_by_key(|member| member.status.index)
     }
 
     /// The highest revision that any member reports.
@@ -271,30 +291,33 @@ mod tests {
     /// a freeze, `h`anging with a leader, `d`enying the login, `r`ejecting, or `s`ilent.
     fn primary(letters: &str) -> PrimaryStatus {
         let voters = Vec::from_iter((0..).map(MemberId).take(letters.len()));
-        let members = letters.chars().zip(&voters).map(|(letter, member)| {
-            let status = Status {
-                cluster: ClusterId(1),
-                member: *member,
-                has_leader: "wfh".contains(letter),
-                index: RaftIndex(5),
-                revision: 1,
-                version: String::new(),
-                database_bytes: 0,
-                frozen_by: Vec::from_iter("fa".contains(letter).then_some(FREEZE)),
-            };
-            let response = match letter {
-                's' => Err(QueryError::Silent(Message::default())),
-                'r' => Err(QueryError::Rejected(Message::default())),
-                _ => Ok(MemberResponse {
-                    status: (letter != 'd').then_some(status),
-                    has_quorum: "wfd".contains(letter),
-                    voters: voters.clone(),
-                }),
-            };
-            let endpoint = member.to_string();
-            QueriedMember { endpoint, response }
-        });
-        let members = members.collect();
+        let members = letters
+            .chars()
+            .zip(&voters)
+            .map(|(letter, member)| {
+                let status = Status {
+                    cluster: ClusterId(1),
+                    member: *member,
+                    has_leader: "wfh".contains(letter),
+                    index: RaftIndex(5),
+                    revision: 1,
+                    version: String::new(),
+                    database_bytes: 0,
+                    frozen_by: Vec::from_iter("fa".contains(letter).then_some(FREEZE)),
+                };
+                let response = match letter {
+                    's' => Err(QueryError::Silent(Message::default())),
+                    'r' => Err(QueryError::Rejected(Message::default())),
+                    _ => Ok(MemberResponse {
+                        status: (letter != 'd').then_some(status),
+                        has_quorum: "wfd".contains(letter),
+                        voters: voters.clone(),
+                    }),
+                };
+                let endpoint = member.to_string();
+                QueriedMember { endpoint, response }
+            })
+            .collect();
         PrimaryStatus { members }
     }
 

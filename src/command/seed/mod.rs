@@ -34,7 +34,7 @@ use crate::text::message;
 
 #[derive(Clone, Debug)]
 pub struct SeedOptions {
-    pub from: From,
+    pub from: SeedSource,
     pub source: SourceKind,
     pub stream: String,
     /// The name of the standby's site, if it has one.
@@ -46,7 +46,7 @@ pub struct SeedOptions {
 
 /// The source of the primary's state.
 #[derive(Clone, Debug)]
-pub enum From {
+pub enum SeedSource {
     /// A new snapshot of the running primary.
     Primary(Box<ClusterConfig>),
     /// A saved snapshot. The file does not record its cluster id.
@@ -81,16 +81,16 @@ impl SeedOptions {
     pub async fn seed(&self) -> Result<SeedReport, Fatal> {
         output_file::check(&self.output, self.overwrite)?;
         let (source, origin) = match &self.from {
-            From::Primary(primary) => {
+            SeedSource::Primary(primary) => {
                 require_one_cluster(primary, None).await?;
                 let file = output_file::unnamed(&self.output)?;
-                let temp_dir = output_file::folder(&self.output);
+                let temp_dir = output_file::directory(&self.output);
                 let origin = seed::fetch(self.source, primary, &file, temp_dir).await?;
-                let source = DbFile::of(file);
-                let source = source.map_err(|error| output_file::failed(&self.output, &error))?;
+                let source =
+                    DbFile::of(file).map_err(|error| output_file::failed(&self.output, &error))?;
                 (source, origin)
             }
-            From::Saved { file, cluster } => {
+            SeedSource::Saved { file, cluster } => {
                 let source =
                     DbFile::open(file).map_err(|error| Fatal::new(Cause::Failed, error))?;
                 (source, DatabaseOrigin::of(*cluster))
@@ -98,16 +98,17 @@ impl SeedOptions {
         };
         // Another thread writes, so that the caller can report that the command is still working.
         let options = self.clone();
-        let writing = tokio::task::spawn_blocking(move || options.write(&source, &origin));
-        writing.await.map_err(|_| Fatal::panicked())?
+        tokio::task::spawn_blocking(move || options.write(&source, &origin))
+            .await
+            .map_err(|_| Fatal::panicked())?
     }
 
     /// A source without a learner keeps the configured endpoints, because a managed service may
     /// advertise others.
     fn endpoints(&self, advertised: Vec<String>) -> Vec<String> {
         match &self.from {
-            From::Primary(client) if !self.source.needs_learner() => client.endpoints.clone(),
-            From::Primary(_) | From::Saved { .. } => advertised,
+            SeedSource::Primary(client) if !self.source.needs_learner() => client.endpoints.clone(),
+            SeedSource::Primary(_) | SeedSource::Saved { .. } => advertised,
         }
     }
 
@@ -118,18 +119,19 @@ impl SeedOptions {
         };
         snapshot::check_hash(source).map_err(unreadable)?;
         let mut contents = snapshot::read(source).map_err(unreadable)?;
-        let (kind, term) = seed::starting_point(self.source, origin, &mut contents)?;
+        let seed::StartingPoint { source: kind, term } =
+            seed::starting_point(self.source, origin, &mut contents)?;
         let state = state(source, &contents).map_err(|error| unreadable(error.into()))?;
-        let (mut own, place) = ledger::initial_ledger(&self.stream, &state);
-        let (voters, learners) = origin.conf_state(&contents);
+        let (mut records, place) = ledger::initial_ledger(&self.stream, &state);
+        let members = origin.member_ids(&contents);
         let cluster = origin.cluster;
         let every_key = Prefixes::default();
-        let beginning = Checkpoint::initial(cluster, place.digest_key, every_key);
+        let initial = Checkpoint::initial(cluster, place.digest_key, every_key);
         let checkpoint = Checkpoint {
             index: contents.raft.index,
             term,
-            voters,
-            learners,
+            voters: members.voters,
+            learners: members.learners,
             revision: contents.revision,
             compact_revision: contents.compaction.revision(),
             ledger: place,
@@ -137,19 +139,19 @@ impl SeedOptions {
             frozen: state.alarms().frozen_by(),
             numbering: Numbering::new(true),
             source: kind,
-            ..beginning
+            ..initial
         };
         let users = state.auth().users().len();
         drop(state);
         let key = reserved::checkpoint_key(&self.stream);
-        own.push((key, Bytes::from(checkpoint.encode())));
-        own.extend(
+        records.push((key, Bytes::from(checkpoint.encode())));
+        records.extend(
             self.site
                 .clone()
                 .map(|name| (reserved::site_key(&self.stream), Bytes::from(name))),
         );
         let bytes = output_file::write(&self.output, self.overwrite, |out| {
-            snapshot::write_seed(source, &contents, &own, out).map(drop)
+            snapshot::write_seed(source, &contents, &records, out).map(drop)
         })?;
         let voters = || origin.voters(&contents);
         Ok(SeedReport {
@@ -163,9 +165,12 @@ impl SeedOptions {
             keys: contents.keys.len(),
             leases: contents.leases.len(),
             users,
-            primary_peer_urls: voters().flat_map(|one| one.peer_urls.clone()).collect(),
-            primary_endpoints: self
-                .endpoints(voters().flat_map(|one| one.client_urls.clone()).collect()),
+            primary_peer_urls: voters().flat_map(|voter| voter.peer_urls.clone()).collect(),
+            primary_endpoints: self.endpoints(
+                voters()
+                    .flat_map(|voter| voter.client_urls.clone())
+                    .collect(),
+            ),
         })
     }
 }

@@ -39,12 +39,12 @@ impl Choice<'_> {
 
     async fn try_write(&self, cluster: &Cluster) -> Result<bool, Failure> {
         let stream = &self.survey.stream;
-        let seen = self
+        let surveyed_revision = self
             .survey
             .state(self.chosen)
             .map_or(0, |state| state.revision);
         let unchanged = [reserved::checkpoint_key(stream), reserved::open_key(stream)]
-            .map(|key| Compare::mod_revision(key, CompareOp::Less, seen + 1));
+            .map(|key| Compare::mod_revision(key, CompareOp::Less, surveyed_revision + 1));
         let time = self.time.to_string();
         let mut writes = vec![
             TxnOp::put(reserved::open_key(stream), &*time, None),

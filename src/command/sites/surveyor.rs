@@ -94,7 +94,7 @@ impl Surveyor {
         })
     }
 
-    /// For a failover, which has already waited for the source in vain.
+    /// Reads only the target, for a failover that has already waited for the source in vain.
     pub fn read_target(&self) -> BoxFuture<'_, Survey> {
         self.read_once(false)
     }
@@ -113,7 +113,7 @@ impl Surveyor {
             let mut source = source.and_then(|reading| reading.checked(target_id));
             let target = target.and_then(|reading| reading.checked(source_id));
             let has_names = self.target.site.is_some();
-            if let (Ok(found), Ok(target), false) = (&source, &target, has_names) {
+            if !has_names && let (Ok(found), Ok(target)) = (&source, &target) {
                 source = of_this_pair(*found, target.cluster);
             }
             let name = self
@@ -205,7 +205,7 @@ impl SiteReader {
             };
             MemberLogins {
                 own: client(session),
-                promoted: client(config.session.as_user(&promoted_user(&config.user))),
+                promoted: client(config.as_promoted_user().session),
             }
         });
         Self {
@@ -218,7 +218,7 @@ impl SiteReader {
     }
 
     async fn read(&self) -> Result<Reading, Unreadable> {
-        let attempts = (0..self.members.len()).map(|place| self.try_member(place).boxed());
+        let attempts = (0..self.members.len()).map(|index| self.try_member(index).boxed());
         let mut attempts = FuturesUnordered::from_iter(attempts);
         let mut unreadable = unreachable("no endpoint is set");
         while let Some(attempt) = attempts.next().await {
@@ -231,14 +231,14 @@ impl SiteReader {
         Err(unreadable)
     }
 
-    async fn try_member(&self, place: usize) -> Result<Reading, Unreadable> {
-        if place != self.preferred.load(Ordering::Relaxed) {
+    async fn try_member(&self, index: usize) -> Result<Reading, Unreadable> {
+        if index != self.preferred.load(Ordering::Relaxed) {
             sleep(HEAD_START).await;
         }
         let MemberLogins {
             own: member,
             promoted,
-        } = &self.members[place];
+        } = &self.members[index];
         let reading = async {
             let read = match self.read_member(member).boxed().await {
                 // A compaction has passed the revision, or a promotion has replaced the user.
@@ -258,7 +258,7 @@ impl SiteReader {
         };
         let unreadable = match timeout(READ_WITHIN, reading).await {
             Ok(Ok(state)) => {
-                self.preferred.store(place, Ordering::Relaxed);
+                self.preferred.store(index, Ordering::Relaxed);
                 return Ok(state);
             }
             Ok(Err(failure)) => Unreadable {
@@ -337,31 +337,31 @@ impl SiteReader {
     }
 
     fn without_foreign_records(&self, state: SiteState, stored_name: Option<Bytes>) -> Reading {
-        let (is_foreign, foreign) = match (&self.site, stored_name) {
-            (Some(own), Some(stored)) if own.as_bytes() != stored => {
-                let name = String::from_utf8_lossy(&stored).into_owned();
-                let partner = state.partner;
-                (true, Some(ForeignRecords { name, partner }))
-            }
-            (Some(_), Some(_)) => (false, None),
-            _ => (state.partner == Some(state.cluster), None),
-        };
-        Reading {
-            state: if is_foreign {
-                state.without_records()
-            } else {
-                state
+        match (&self.site, stored_name) {
+            (Some(own), Some(stored)) if own.as_bytes() != stored => Reading {
+                state: state.without_records(),
+                foreign: Some(ForeignRecords {
+                    name: String::from_utf8_lossy(&stored).into_owned(),
+                    partner: state.partner,
+                }),
             },
-            foreign,
+            (None, _) | (_, None) if state.partner == Some(state.cluster) => Reading {
+                state: state.without_records(),
+                foreign: None,
+            },
+            _ => Reading {
+                state,
+                foreign: None,
+            },
         }
     }
 
-    /// Not a transaction, which a full cluster would reject.
+    /// Reads the stream's keys one by one, because a full cluster would reject a transaction.
     async fn read_keys(&self, member: &Cluster, revision: i64) -> Result<StoredKeys, Failure> {
         let read = |key: Bytes| async move {
             let options = GetOptions::new().with_revision(revision);
             let found = member.get_large(&key, options).await?.take_kvs().pop();
-            Ok::<_, Failure>(found.map(|found| Bytes::from(found.into_key_value().1)))
+            Ok::<_, Failure>(found.map(|found| Bytes::copy_from_slice(found.value())))
         };
         let (record, separate, open, other_open, guard, site) = tokio::try_join!(
             read(reserved::checkpoint_key(&self.stream)),
@@ -376,8 +376,8 @@ impl SiteReader {
         let record = record
             .map(|bytes| StreamRecord::decode(&bytes))
             .or(separate)
-            .transpose();
-        let record = record.map_err(|why| Failure::Refused(Message::plain(why)))?;
+            .transpose()
+            .map_err(|why| Failure::Refused(Message::plain(why)))?;
         Ok(StoredKeys {
             record,
             open,

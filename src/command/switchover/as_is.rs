@@ -1,31 +1,31 @@
 //! Implements `promote --as-is`: makes a cluster the primary with the data that it has, where the
 //! records show no primary, or one that is lost.
 
-use std::path::PathBuf;
 use std::time::Duration;
 
 use tokio::time::timeout;
 
-use super::back::RejoinOptions;
 use super::context::clusters::Clusters;
 use super::report::promotion::HookReport;
-use super::report::step_timings::{FinishedStep, Steps};
+use super::report::step_timings::{FinishedStep, StepLog};
+use super::steps::borrowed_login::BorrowedLogin;
 use super::steps::promote::mark_if_diverged;
 use super::steps::{hook, take_over};
 use crate::archive::Timestamp;
 use crate::client::log_if_slow;
 use crate::command::held_signals::HeldSignals;
-use crate::command::sites::{Choice, lock_choice, lower_guard, release_guard};
+use crate::command::sites::{Choice, Surveyor, lock_choice, lower_guard, release_guard};
 use crate::etcd::ids::Revision;
 use crate::etcd::plural::pluralize;
 use crate::exit::{Cause, Fatal};
 use crate::ledger::checkpoint::{Checkpoint, Promotion, PromotionStep, StreamRecord};
 use crate::pipeline::freeze;
 use crate::pipeline::scope::Prefixes;
+use crate::replica::StoredRecord;
 use crate::roles::{Contents, End, Roles, SiteState, Survey};
 use crate::text::message;
 
-/// Clients are waiting.
+/// The time limit for listing the archive. It is short, because clients are waiting.
 const LISTED_WITHIN: Duration = Duration::from_secs(4);
 
 /// A choice that the roles permit, and that has changed nothing yet.
@@ -33,7 +33,7 @@ pub struct AsIs {
     clusters: Clusters,
     pub survey: Survey,
     /// Set if the site was restored from the other site's data, and has only that site's user.
-    missing_login: Option<Box<RejoinOptions>>,
+    borrowed_login: Option<Box<BorrowedLogin>>,
 }
 
 #[derive(Debug, serde::Serialize)]
@@ -48,7 +48,7 @@ pub struct AsIsReport {
 impl AsIs {
     pub async fn check(clusters: Clusters) -> Result<Self, Fatal> {
         let mut survey = log_if_slow("querying both clusters", clusters.surveyor().read()).await;
-        let mut missing_login = None;
+        let mut borrowed_login = None;
         let is_refused = survey
             .target
             .reading
@@ -59,24 +59,23 @@ impl AsIs {
             .as_ref()
             .filter(|_| is_refused && survey.has_names)
         {
-            let options = RejoinOptions::new(
-                clusters.standby.clone(),
-                other.clone(),
-                clusters.stream.clone(),
-                PathBuf::new(),
-            );
-            let options = missing_login.insert(Box::new(options));
             let reading = async {
-                options.find_login().await;
-                options.survey().await
+                borrowed_login =
+                    BorrowedLogin::find(&clusters.standby, other, &clusters.stream).await;
+                let chosen = borrowed_login
+                    .as_ref()
+                    .map_or(&clusters.standby, |login| &login.admin);
+                Surveyor::new(Some(other), chosen, &clusters.stream)
+                    .read()
+                    .await
             };
-            survey = log_if_slow("trying the other site's login", Box::pin(reading)).await;
+            survey = log_if_slow("trying the other site's login", reading).await;
         }
         survey.permit_choice()?;
         Ok(Self {
             clusters,
             survey,
-            missing_login,
+            borrowed_login,
         })
     }
 
@@ -86,14 +85,12 @@ impl AsIs {
             return Ok(None);
         };
         let store = url.open(&self.clusters.stream)?;
-        let catalog = timeout(LISTED_WITHIN, Box::pin(store.list()))
-            .await
-            .map_err(|_| {
-                Fatal::new(
-                    Cause::Failed,
-                    format!("it is not listed within {LISTED_WITHIN:?}"),
-                )
-            })??;
+        let catalog = timeout(LISTED_WITHIN, store.list()).await.map_err(|_| {
+            Fatal::new(
+                Cause::Failed,
+                format!("it is not listed within {LISTED_WITHIN:?}"),
+            )
+        })??;
         if catalog.timelines().is_empty() {
             return Err(Fatal::new(
                 Cause::Failed,
@@ -109,12 +106,11 @@ impl AsIs {
     }
 
     pub async fn execute(self, mut show: impl FnMut(&FinishedStep)) -> Result<AsIsReport, Fatal> {
-        let mut steps = Steps::new(&mut show);
-        let recording = Box::pin(self.record(&mut steps));
-        let now = log_if_slow("recording the choice", recording).await?;
-        let has_standby = now.has_standby();
-        if !has_standby && let Err(error) = now.replace_other(&mut steps).await {
-            let other = &now.survey.source.name;
+        let mut steps = StepLog::new(&mut show);
+        let current = log_if_slow("recording the choice", self.record(&mut steps)).await?;
+        let has_standby = current.has_standby();
+        if !has_standby && let Err(error) = current.replace_other(&mut steps).await {
+            let other = &current.survey.source.name;
             steps.warning(
                 "primary-not-frozen",
                 message![
@@ -125,33 +121,33 @@ impl AsIs {
             );
         }
         let [replaced, chosen] =
-            End::BOTH.map(|end| now.survey.state(end).copied().unwrap_or_default());
+            End::BOTH.map(|end| current.survey.state(end).copied().unwrap_or_default());
         let last = Checkpoint {
             revision: Revision(chosen.revision),
             ..Checkpoint::initial(replaced.cluster, [0; 32], Prefixes::default())
         };
         Ok(AsIsReport {
-            primary: now.survey.target.name.clone(),
+            primary: current.survey.target.name.clone(),
             revision: chosen.revision,
             has_standby,
-            on_open: hook::move_clients(&now.clusters, chosen.cluster, &last).await,
+            on_open: hook::move_clients(&current.clusters, chosen.cluster, &last).await,
             steps: steps.take_done(),
         })
     }
 
     /// Records the choice unless it has no effect, and returns the state from which it was made.
-    async fn record(self, steps: &mut Steps<'_>) -> Result<Self, Fatal> {
-        if let Some(options) = &self.missing_login {
-            options.create_primary_login(steps).await?;
+    async fn record(self, steps: &mut StepLog<'_>) -> Result<Self, Fatal> {
+        if let Some(login) = &self.borrowed_login {
+            login.create_primary_user(steps).await?;
         }
-        let now = self.check_again().await?;
-        if !now.may_meet_rejoin() {
-            return now.choose(steps).await.map(|()| now);
+        let current = self.check_again().await?;
+        if !current.may_meet_rejoin() {
+            return current.choose(steps).await.map(|()| current);
         }
-        let lock = now.lock(steps).await?;
+        let lock = current.lock(steps).await?;
         let recording = async {
-            let now = now.check_again().await?;
-            now.choose(steps).await.map(|()| now)
+            let current = current.check_again().await?;
+            current.choose(steps).await.map(|()| current)
         };
         let recorded = recording.await;
         // The other site is about to be frozen, and would then keep the lease.
@@ -163,18 +159,18 @@ impl AsIs {
 
     /// Fails if a site was chosen while this command waited at its prompt, or for the lock.
     async fn check_again(self) -> Result<Self, Fatal> {
-        let now = Self::check(self.clusters).await?;
+        let current = Self::check(self.clusters).await?;
         let choices = |survey: &Survey| {
             End::BOTH.map(|end| survey.state(end).and_then(|state| state.chosen_at))
         };
-        if choices(&now.survey) != choices(&self.survey) {
+        if choices(&current.survey) != choices(&self.survey) {
             let text = message![
                 "the records have changed since the summary",
                 hint = "run this command again"
             ];
             return Err(Fatal::new(Cause::ConcurrentMove, text));
         }
-        Ok(now)
+        Ok(current)
     }
 
     fn has_standby(&self) -> bool {
@@ -187,7 +183,7 @@ impl AsIs {
         self.survey.has_names && other.is_some_and(SiteState::is_writable_candidate)
     }
 
-    async fn lock(&self, steps: &mut Steps<'_>) -> Result<Option<HeldSignals>, Fatal> {
+    async fn lock(&self, steps: &mut StepLog<'_>) -> Result<Option<HeldSignals>, Fatal> {
         let clusters = &self.clusters;
         let locking =
             async { lock_choice(&clusters.connect_primary().await?, &clusters.stream).await };
@@ -203,7 +199,7 @@ impl AsIs {
         }
     }
 
-    async fn choose(&self, steps: &mut Steps<'_>) -> Result<(), Fatal> {
+    async fn choose(&self, steps: &mut StepLog<'_>) -> Result<(), Fatal> {
         if self.has_standby() {
             return Ok(());
         }
@@ -226,7 +222,7 @@ impl AsIs {
                 );
             }
         }
-        let (standby, _) = clusters.standby().await?;
+        let standby = clusters.standby().await?;
         let chosen = standby.cluster();
         chosen.thaw(&chosen.half_frozen_by().await?).await?;
         let survey = &self.restore_leases(steps).await?;
@@ -251,38 +247,41 @@ impl AsIs {
 
     /// A backup of a standby has its leases only in the ledger, which the choice deletes. Returns
     /// the records as they are afterwards.
-    async fn restore_leases(&self, steps: &mut Steps<'_>) -> Result<Survey, Fatal> {
+    async fn restore_leases(&self, steps: &mut StepLog<'_>) -> Result<Survey, Fatal> {
         let clusters = &self.clusters;
-        let (mut standby, _) = clusters.standby().await?;
-        let unfinished = match clusters.record(&mut standby).await? {
-            Some((StreamRecord::Following(checkpoint), guard)) if !checkpoint.is_by_content() => {
+        let mut standby = clusters.standby().await?;
+        let Some(StoredRecord { record, guard }) = clusters.stored_record(&mut standby).await?
+        else {
+            return Ok(self.survey.clone());
+        };
+        let record = match record {
+            StreamRecord::Following(checkpoint) if !checkpoint.is_by_content() => {
                 let as_is = Promotion::as_is(checkpoint.primary, [0; 32], checkpoint.time);
-                (
-                    Promotion {
-                        checkpoint,
-                        step: PromotionStep::Fenced,
-                        ..as_is
-                    },
-                    guard,
-                )
+                Promotion {
+                    checkpoint,
+                    step: PromotionStep::Fenced,
+                    ..as_is
+                }
             }
-            Some((StreamRecord::Promoted(record), guard)) if !record.is_open() => (record, guard),
-            Some(_) | None => return Ok(self.survey.clone()),
+            StreamRecord::Promoted(promotion) if !promotion.is_open() => promotion,
+            StreamRecord::Following(_) | StreamRecord::Promoted(_) => {
+                return Ok(self.survey.clone());
+            }
         };
         // The record may also be that of a rejoin that has just begun.
         clusters.surveyor().read_target().await.permit_choice()?;
-        let mut promoting = take_over::resume(clusters, unfinished).await?;
+        let mut promoting = take_over::resume(clusters, StoredRecord { record, guard }).await?;
         let leases = pluralize(promoting.grant_leases().await?, "lease");
         promoting.attach_keys().await?;
         steps.progress(
             "leases-granted",
             format!("restored {leases} of the standby's backup"),
         );
-        let now = Survey {
+        let current = Survey {
             source: self.survey.source.clone(),
             ..clusters.surveyor().read_target().await
         };
-        now.permit_choice().map(|()| now)
+        current.permit_choice().map(|()| current)
     }
 
     /// The time of the other site's choice, if that site claims to have replaced the chosen one.
@@ -293,7 +292,7 @@ impl AsIs {
             .chosen_at
     }
 
-    async fn replace_other(&self, steps: &mut Steps<'_>) -> Result<(), Fatal> {
+    async fn replace_other(&self, steps: &mut StepLog<'_>) -> Result<(), Fatal> {
         let Self {
             clusters, survey, ..
         } = self;
@@ -314,10 +313,10 @@ impl AsIs {
         if !clusters.handover.fences_primary {
             return Err(Fatal::new(Cause::Failed, "--fence-primary is not set"));
         }
-        let now = clusters.surveyor().read().await;
-        now.require(now.roles() == Roles::Replaced(End::Target), "freeze it")?;
-        if now.has_split_brain() {
-            let chosen = now
+        let current = clusters.surveyor().read().await;
+        current.require(current.roles() == Roles::Replaced(End::Target), "freeze it")?;
+        if current.has_split_brain() {
+            let chosen = current
                 .state(End::Target)
                 .map(|state| state.cluster)
                 .unwrap_or_default();

@@ -15,7 +15,7 @@ use crate::pipeline::freeze;
 use crate::standby::Leases as _;
 use crate::text::message;
 
-/// Long enough for a leader election.
+/// This limit is long enough for a leader election.
 const SILENCE_MAX: Duration = Duration::from_secs(20);
 /// Most steps are shorter, and cause no probe.
 const PROBE_EVERY: Duration = Duration::from_secs(2);
@@ -28,14 +28,18 @@ pub(super) fn run_step<'a, T: 'a>(
 ) -> LocalBoxFuture<'a, Result<T, Fatal>> {
     let rule = step.rule();
     let work = Box::pin(work);
-    let hook = clusters.handover.on_open.as_ref();
-    let hook = hook.filter(|_| step == Step::HandOver);
+    let hook = clusters
+        .handover
+        .on_open
+        .as_ref()
+        .filter(|_| step == Step::HandOver);
     let deadline = rule.deadline + hook.map_or(Duration::ZERO, |hook| hook.timeout);
     Box::pin(async move {
         clusters.group.begin(&clusters.stream, step).await;
-        let doing = match step.keeps_clients_waiting() && clusters.group.freeze.initialized() {
-            true => format!("{} while the primary is frozen", rule.doing),
-            false => rule.doing.to_owned(),
+        let doing = if step.keeps_clients_waiting() && clusters.group.has_frozen_primary() {
+            format!("{} while the primary is frozen", rule.doing)
+        } else {
+            rule.doing.to_owned()
         };
         // Once the standby is open, its health is a matter for the report.
         let watched = (rule.rollback != Rollback::Impossible).then_some(clusters);
@@ -82,7 +86,7 @@ fn until_stuck<'a>(
 
 /// Lists the standby's alarms again and again. That request passes through its raft log.
 async fn until_unwritable(clusters: &Clusters) -> Fatal {
-    let mut heard = Instant::now();
+    let mut last_contact = Instant::now();
     let mut connected = None;
     let session = &clusters.standby.session;
     loop {
@@ -91,23 +95,24 @@ async fn until_unwritable(clusters: &Clusters) -> Fatal {
             // Log in again after a failure, because a promotion replaces the user.
             let mut standby = match connected.take() {
                 Some(standby) => standby,
-                None => clusters.standby().await?.0,
+                None => clusters.standby().await?,
             };
             let alarms = standby.alarms().await?;
             connected = Some(standby);
             // A freeze raises the alarm of a full member too, and rejects writes as silence does.
-            match alarms.iter().any(|(member, _)| freeze::is_member(*member)) {
-                true => Err(Failure::NotApplied("it is frozen".into())),
-                false => Ok(out_of_space(&alarms)),
+            if alarms.iter().any(|(member, _)| freeze::is_member(*member)) {
+                Err(Failure::NotApplied("it is frozen".into()))
+            } else {
+                Ok(out_of_space(&alarms))
             }
         };
-        match timeout_at(heard + SILENCE_MAX, probing).await {
+        match timeout_at(last_contact + SILENCE_MAX, probing).await {
             Ok(Ok(Some(error))) => return error,
             Ok(Err(failure)) if failure.is_retryable() => {}
-            Ok(Ok(None) | Err(_)) => heard = Instant::now(),
+            Ok(Ok(None) | Err(_)) => last_contact = Instant::now(),
             // Each request of a probe, with its login, queues behind hundreds of the step's own.
-            Err(_) if let Some(padded) = session.padded_at().filter(|at| *at > heard) => {
-                heard = padded
+            Err(_) if let Some(padded) = session.padded_at().filter(|at| *at > last_contact) => {
+                last_contact = padded
             }
             Err(_) => {
                 let message = message![

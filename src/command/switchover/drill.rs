@@ -15,10 +15,11 @@ use rcgen::{CertificateParams, DnType, KeyPair};
 use tempfile::TempDir;
 use tokio::time::Instant;
 
-use super::context::clusters::{Clusters, Surroundings};
+use super::context::clusters::Clusters;
+use super::context::options::Sharing;
 use super::preflight::assess::assess;
 use super::report::promotion::PromotionReport;
-use super::report::step_timings::{FinishedStep, StepKind, Steps};
+use super::report::step_timings::{FinishedStep, StepKind, StepLog};
 use super::run_move::run_move;
 use super::step::MoveKind;
 use super::steps::prepare_switch::CatchUpMode;
@@ -53,25 +54,28 @@ pub async fn drill(
     mut show: impl FnMut(&FinishedStep),
 ) -> Result<PromotionReport, Fatal> {
     let began = Instant::now();
-    let directory = TempDir::with_prefix_in("etcd-syncer-drill-", &options.dir);
-    let directory = directory.map_err(|error| failed("create a directory", &error))?;
+    let directory = TempDir::with_prefix_in("etcd-syncer-drill-", &options.dir)
+        .map_err(|error| failed("create a directory", &error))?;
     let snapshot = directory.path().join("snapshot.db");
     let file = File::create(&snapshot).map_err(|error| failed("write a snapshot", &error))?;
     let standby = clusters.standby.connect(Role::STANDBY).await?;
     // Check the record now: on the copy, a refusal would be retried like a slow start.
-    let (mut records, cluster) = clusters.standby().await?;
-    let record = clusters.record(&mut records).await?;
-    let (record, _) = record.ok_or_else(|| clusters.no_stream_error(cluster))?;
+    let mut connection = clusters.connect_standby().await?;
+    let record = clusters
+        .record(&mut connection.standby)
+        .await?
+        .ok_or_else(|| clusters.no_stream_error(connection.cluster))?;
     require_standby(record)?;
     let bytes = standby.save(file).await?;
     let user = &clusters.standby.user;
-    let certified = match clusters.standby.access {
+    let login = match clusters.standby.access {
         StandbyLogin::Certificate => Some(certificate(directory.path(), user)?),
         // The copy has the same password, and a loopback connection needs no TLS.
         StandbyLogin::Password | StandbyLogin::NoPassword => None,
     };
-    let (pair, tls) = certified.unzip();
-    let copy = LocalEtcd::start(options, &directory, &snapshot, pair.as_ref())?;
+    let pair = login.as_ref().map(|certificate| &certificate.pair);
+    let copy = LocalEtcd::start(options, &directory, &snapshot, pair)?;
+    let tls = login.map(|certificate| certificate.tls);
     // Downloading and restoring a large database can take longer than `START_MAX`.
     let started = Instant::now();
     let standby = ClusterConfig {
@@ -81,13 +85,13 @@ pub async fn drill(
         peer_port: None,
         ..clusters.standby.clone()
     };
-    let (original, _) = clusters.standby().await?;
+    let original = clusters.standby().await?;
     let stored = StoredOptions::read(original.cluster(), &clusters.stream).await?;
     let rehearsal = Clusters {
         force: true,
-        surroundings: Surroundings {
+        sharing: Sharing {
             keeps_history: stored.compaction == CompactionPolicy::None,
-            ..Surroundings::default()
+            ..Sharing::default()
         },
         ..Clusters::of_standby(standby, clusters.stream.clone())
     };
@@ -110,7 +114,7 @@ pub async fn drill(
         &assessment,
         MoveKind::Failover,
         CatchUpMode::Exact,
-        Steps::new(&mut show),
+        StepLog::new(&mut show),
     )
     .await
 }
@@ -141,30 +145,33 @@ fn of_copy(step: &FinishedStep) -> FinishedStep {
     }
 }
 
+struct LoginCertificate {
+    pair: KeyPairPaths,
+    tls: Tls,
+}
+
 /// Creates a self-signed certificate that logs in `user`. The copy also uses it as its server
 /// certificate and as its only trusted CA.
-fn certificate(directory: &Path, user: &str) -> Result<(KeyPairPaths, Tls), Fatal> {
-    let unmade = |error: rcgen::Error| failed("create a certificate", &error);
-    let mut wanted = CertificateParams::new([HOST.to_owned()]).map_err(unmade)?;
-    wanted.distinguished_name.push(DnType::CommonName, user);
-    let key = KeyPair::generate().map_err(unmade)?;
-    let made = wanted.self_signed(&key).map_err(unmade)?;
+fn certificate(directory: &Path, user: &str) -> Result<LoginCertificate, Fatal> {
+    let cannot_create = |error: rcgen::Error| failed("create a certificate", &error);
+    let mut params = CertificateParams::new([HOST.to_owned()]).map_err(cannot_create)?;
+    params.distinguished_name.push(DnType::CommonName, user);
+    let key = KeyPair::generate().map_err(cannot_create)?;
+    let signed = params.self_signed(&key).map_err(cannot_create)?;
     let pair = KeyPairPaths {
         cert: directory.join("copy.crt"),
         key: directory.join("copy.key"),
     };
-    for (file, text) in [(&pair.cert, made.pem()), (&pair.key, key.serialize_pem())] {
+    for (file, text) in [(&pair.cert, signed.pem()), (&pair.key, key.serialize_pem())] {
         std::fs::write(file, text).map_err(|error| failed("write a certificate", &error))?;
     }
     let tls = Tls::load(TlsSettings {
         trusted_ca: Some(pair.cert.clone()),
         pair: Some(pair.clone()),
         ..TlsSettings::new(Link::Standby)
-    });
-    let tls = tls.map_err(|error| {
-        Fatal::new(Cause::Failed, message!["cannot use a certificate: ", error])
-    })?;
-    Ok((pair, tls))
+    })
+    .map_err(|error| Fatal::new(Cause::Failed, message!["cannot use a certificate: ", error]))?;
+    Ok(LoginCertificate { pair, tls })
 }
 
 fn failed(what: &str, error: &dyn std::error::Error) -> Fatal {
@@ -252,15 +259,16 @@ fn restore(options: &DrillOptions, snapshot: &Path, data: &Path, peer: &str) -> 
         command.output()
     });
     let missing = |error: &std::io::Error| error.kind() == std::io::ErrorKind::NotFound;
-    let restored = restore.find(|output| !output.as_ref().is_err_and(missing));
-    let restored = restored.ok_or_else(|| {
-        let message = message![
-            "found neither etcdutl nor etcdctl",
-            hint = "specify their directory with --etcd-dir"
-        ];
-        Fatal::new(Cause::Usage, message)
-    })?;
-    let restored = restored.map_err(|error| failed("restore the snapshot", &error))?;
+    let restored = restore
+        .find(|output| !output.as_ref().is_err_and(missing))
+        .ok_or_else(|| {
+            let message = message![
+                "found neither etcdutl nor etcdctl",
+                hint = "specify their directory with --etcd-dir"
+            ];
+            Fatal::new(Cause::Usage, message)
+        })?
+        .map_err(|error| failed("restore the snapshot", &error))?;
     if !restored.status.success() {
         let stderr = String::from_utf8_lossy(&restored.stderr);
         let message = format!("cannot restore the snapshot: {}", stderr.trim());
@@ -278,7 +286,8 @@ fn program(options: &DrillOptions, name: &str) -> Command {
 
 fn free_port() -> Result<u16, Fatal> {
     let listener = TcpListener::bind((HOST, 0));
-    let address = listener.and_then(|listener| listener.local_addr());
-    let address = address.map_err(|error| failed("find a free port", &error))?;
+    let address = listener
+        .and_then(|listener| listener.local_addr())
+        .map_err(|error| failed("find a free port", &error))?;
     Ok(address.port())
 }

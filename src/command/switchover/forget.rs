@@ -5,21 +5,21 @@ use std::collections::BTreeSet;
 use etcd_client::{Compare, CompareOp, DeleteOptions, Txn, TxnOp, TxnOpResponse};
 use itertools::Itertools as _;
 
-use super::context::clusters::Clusters;
-use super::context::streams::{Streams, Wanted, list_of_streams, naming};
+use super::context::clusters::{Clusters, StandbyConnection};
+use super::context::streams::{Streams, Wanted, list_of_streams, with_stream_name};
 use super::preflight::remaining_clients::{find_renewals, leases_in_scope};
-use super::report::step_timings::{FinishedStep, Steps};
+use super::report::step_timings::{FinishedStep, StepLog};
 use crate::client::{Cluster, Role};
 use crate::command::primary_status::PrimaryStatus;
 use crate::etcd::plural::pluralize;
 use crate::exit::{Cause, Fatal};
-use crate::ledger::checkpoint::{Promotion, StreamRecord};
+use crate::ledger::checkpoint::Promotion;
 use crate::pipeline::plan::auth::{AuthCall, Owners, ROOT};
 use crate::pipeline::reserved;
 use crate::pipeline::resolve::User;
 use crate::replica::{
-    LedgerParts, Promoting, is_replaceable, promoted_user, read_guard_policy, state_at,
-    update_owners,
+    LedgerParts, Promoting, StoredRecord, is_replaceable, promoted_user, read_guard_policy,
+    state_at, update_owners,
 };
 use crate::roles::{End, Roles};
 use crate::standby::shared::stream_names;
@@ -30,7 +30,7 @@ use crate::text::{Command, Escape as _, Side, message};
 async fn selected(base: &Clusters, is_all: bool) -> Result<Vec<Clusters>, Fatal> {
     // Without any stream, an interrupted command may still have left the user.
     if !is_all
-        || stream_names(base.standby().await?.0.cluster())
+        || stream_names(base.standby().await?.cluster())
             .await?
             .is_empty()
     {
@@ -46,23 +46,33 @@ pub async fn forget(
     is_all: bool,
     mut show: impl FnMut(&FinishedStep),
 ) -> Result<(), Fatal> {
-    let mut steps = Steps::new(&mut show);
-    let (client, mut standby, _) = base.connect_standby().await?;
-    let cluster = client.connect(Role::STANDBY.with_name("promoted cluster"));
-    let cluster = cluster.await?;
+    let mut steps = StepLog::new(&mut show);
+    let StandbyConnection {
+        config,
+        mut standby,
+        ..
+    } = base.connect_standby().await?;
+    let cluster = config
+        .connect(Role::STANDBY.with_name("promoted cluster"))
+        .await?;
     let mut users = BTreeSet::from_iter(base.user().map(promoted_user));
     let mut count = 0;
     for clusters in selected(base, is_all).await? {
-        let (record, guard) = finished_promotion(&clusters, &mut standby).await?.unzip();
-        if let Some(record) = record {
+        let stored = finished_promotion(&clusters, &mut standby).await?;
+        if let Some(StoredRecord { record, .. }) = &stored {
             let primary = record.checkpoint.primary;
             let stream = &clusters.stream;
             update_owners(&cluster, |owners| owners.release(primary, stream)).await?;
             // The promotion has kept the stream's user if other streams still needed it.
-            let is_ours = !record.checkpoint.scope.mode.is_shared();
-            let kept = base.user().filter(|_| is_ours).map(str::to_owned);
-            users.extend(Some(record.user).filter(|it| !it.is_empty()).or(kept));
+            let is_own = !record.checkpoint.scope.mode.is_shared();
+            let kept = base.user().filter(|_| is_own).map(str::to_owned);
+            users.extend(
+                Some(record.user.clone())
+                    .filter(|user| !user.is_empty())
+                    .or(kept),
+            );
         }
+        let guard = stored.map(|stored| stored.guard);
         count += delete_records(&clusters, &cluster, guard).await?;
     }
     let keys = pluralize(count, "key");
@@ -83,8 +93,8 @@ pub async fn forget(
     }
     update_owners(&cluster, |owners| *owners = Owners::default()).await?;
     // A user that deletes itself can send no further requests, so it is deleted last.
-    let login = client.session.credentials().map(|it| &it.name);
-    for user in users.iter().sorted_by_key(|it| Some(*it) == login) {
+    let login = config.session.credentials().map(|login| &login.name);
+    for user in users.iter().sorted_by_key(|user| Some(*user) == login) {
         remove_user(&mut standby, user, &mut steps).await?;
     }
     Ok(())
@@ -94,19 +104,24 @@ pub async fn forget(
 async fn finished_promotion(
     clusters: &Clusters,
     standby: &mut EtcdStandby,
-) -> Result<Option<(Promotion, Guard)>, Fatal> {
-    let message = match clusters.record(standby).await? {
-        None => return Ok(None),
-        Some((StreamRecord::Promoted(it), guard)) if it.is_open() => return Ok(Some((it, guard))),
-        Some((StreamRecord::Promoted(_), _)) => message![
-            "the promotion is not finished",
-            hint = "run ",
-            Command::syncer("promote"),
-            " again, or roll back with --abort"
-        ],
-        Some((StreamRecord::Following(_), _)) => return Err(not_promoted(clusters)),
+) -> Result<Option<StoredRecord<Promotion>>, Fatal> {
+    let Some(stored) = clusters.stored_record(standby).await? else {
+        return Ok(None);
     };
-    Err(naming(clusters, Fatal::new(Cause::Failed, message)))
+    let promotion = stored.promotion().ok_or_else(|| not_promoted(clusters))?;
+    if promotion.record.is_open() {
+        return Ok(Some(promotion));
+    }
+    let message = message![
+        "the promotion is not finished",
+        hint = "run ",
+        Command::syncer("promote"),
+        " again, or roll back with --abort"
+    ];
+    Err(with_stream_name(
+        clusters,
+        Fatal::new(Cause::Failed, message),
+    ))
 }
 
 fn not_promoted(clusters: &Clusters) -> Fatal {
@@ -138,8 +153,12 @@ pub async fn check_forget(base: &Clusters, is_all: bool) -> Result<(), Fatal> {
 
 /// Fails while the guard, which ends with the records, protects a client's lock.
 async fn check_no_clients_remain(clusters: &Clusters) -> Result<(), Fatal> {
-    let (mut standby, new_primary) = clusters.standby().await?;
-    let Some((promotion, _)) = finished_promotion(clusters, &mut standby).await? else {
+    let StandbyConnection {
+        mut standby,
+        cluster: new_primary,
+        ..
+    } = clusters.connect_standby().await?;
+    let Some(promotion) = finished_promotion(clusters, &mut standby).await? else {
         return Ok(());
     };
     if clusters.force
@@ -151,10 +170,10 @@ async fn check_no_clients_remain(clusters: &Clusters) -> Result<(), Fatal> {
     }
     let mut primary = PrimaryStatus::query(clusters.primary.as_ref()).await;
     primary.disregard_new_primary(new_primary);
-    let Some((endpoint, _)) = primary.serving() else {
+    let Some(member) = primary.serving() else {
         return Ok(());
     };
-    let last = &promotion.checkpoint;
+    let last = &promotion.record.checkpoint;
     let state = state_at(
         &mut standby,
         &clusters.stream,
@@ -163,7 +182,7 @@ async fn check_no_clients_remain(clusters: &Clusters) -> Result<(), Fatal> {
     )
     .await?;
     let leases = leases_in_scope(&state, &last.checked_scope()?);
-    let old = clusters.connect_primary().await?.member(endpoint);
+    let old = clusters.connect_primary().await?.member(member.endpoint);
     let Some(renewals) = find_renewals(&old, &leases).await? else {
         return Ok(());
     };
@@ -177,7 +196,7 @@ async fn check_no_clients_remain(clusters: &Clusters) -> Result<(), Fatal> {
 
 /// Fails if etcd-syncer's user may be the only one with role root that can log in.
 async fn check_root_login(clusters: &Clusters) -> Result<(), Fatal> {
-    let (mut standby, _) = clusters.standby().await?;
+    let mut standby = clusters.standby().await?;
     let promotion = finished_promotion(clusters, &mut standby).await?;
     let Some(open) = promotion.filter(|_| !clusters.force && clusters.user().is_some()) else {
         return Ok(());
@@ -186,13 +205,12 @@ async fn check_root_login(clusters: &Clusters) -> Result<(), Fatal> {
         return Ok(());
     }
     // Resuming a finished promotion only reads.
-    let resuming = Promoting::resume(standby, &clusters.stream, open, fastrand::u64(1..));
-    let promoted = resuming.await?;
+    let promoted = Promoting::resume(standby, &clusters.stream, open, fastrand::u64(1..)).await?;
     let mut admins = promoted.state().auth().users().iter();
-    let locked_out = promoted.not_carried();
+    let locked_out = promoted.unreplicated_passwords();
     let can_log_in = |(name, user): (&String, &User)| {
-        let is_ours = *name == clusters.standby.user;
-        user.roles.iter().any(|role| role == ROOT) && !locked_out.contains(name) && !is_ours
+        let is_own = *name == clusters.standby.user;
+        user.roles.iter().any(|role| role == ROOT) && !locked_out.contains(name) && !is_own
     };
     if !locked_out.contains(ROOT) || admins.any(can_log_in) {
         return Ok(());
@@ -253,8 +271,9 @@ async fn delete_records(
             written,
         )])
         .and_then(deletions(clusters));
-    let response = cluster.txn(&delete).await;
-    let response = response
+    let response = cluster
+        .txn(&delete)
+        .await
         .map_err(|failure| cluster.fatal("delete the replication metadata from", &failure))?;
     if !response.succeeded() {
         return Err(not_promoted(clusters));
@@ -272,9 +291,10 @@ async fn delete_records(
 async fn remove_user(
     standby: &mut EtcdStandby,
     name: &str,
-    steps: &mut Steps<'_>,
+    steps: &mut StepLog<'_>,
 ) -> Result<(), Fatal> {
-    if !is_replaceable(standby, name).await? || !standby.users().await?.iter().any(|it| it == name)
+    if !is_replaceable(standby, name).await?
+        || !standby.users().await?.iter().any(|user| user == name)
     {
         return Ok(());
     }

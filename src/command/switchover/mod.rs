@@ -23,10 +23,9 @@ mod steps;
 pub use as_is::{AsIs, AsIsReport};
 pub(super) use context::assessment::diverged_history_message;
 pub use context::assessment::{Assessment, unguarded_warning};
-pub use context::clusters::{
-    Clusters, Handover, Margins, RecoveryOptions, Surroundings, replay_unfinished,
-};
+pub use context::clusters::{Clusters, StandbyConnection, replay_unfinished};
 pub use context::group::Group;
+pub use context::options::{Handover, Margins, RecoveryOptions, Sharing};
 pub use context::promotion_signal::PromotionSignal;
 pub use context::streams::{Streams, list_of_streams};
 pub use drill::drill;

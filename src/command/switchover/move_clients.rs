@@ -9,7 +9,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::context::assessment::Assessment;
 use super::context::clusters::Clusters;
 use super::context::promotion_signal::PromotionSignal;
-use super::context::streams::{Streams, Wanted, naming};
+use super::context::streams::{Streams, Wanted, with_stream_name};
 use super::preflight::assess::assess;
 use super::preflight::differences::caveats;
 use super::preflight::elevated_user::elevated_user;
@@ -18,7 +18,7 @@ use super::preflight::{left_behind, other_tenants};
 use super::report::caveat::Caveat;
 use super::report::client_impact::lost_locks;
 use super::report::promotion::{Forecast, PromotionReport};
-use super::report::step_timings::{FinishedStep, Steps};
+use super::report::step_timings::{FinishedStep, StepLog};
 use super::rollback::abort::abort_promotion;
 use super::rollback::after_failure::roll_back;
 use super::run_move::run_move;
@@ -61,11 +61,18 @@ pub struct Preflight {
     rewritten_keys: usize,
 }
 
+impl Preflight {
+    /// True if no earlier command has begun the stream's promotion.
+    fn is_new(&self) -> bool {
+        self.assessment.promotion.is_none()
+    }
+}
+
 impl Move {
     /// Runs the preflight checks of the stream in `options`, or of all streams.
     pub async fn check(options: Clusters, kind: MoveKind, is_all: bool) -> Result<Self, Fatal> {
-        let selecting = Box::pin(select(options, kind, is_all));
-        let mut streams = log_if_slow("querying both clusters", selecting).await?;
+        let mut streams =
+            log_if_slow("querying both clusters", select(options, kind, is_all)).await?;
         // A switchover needs the ledger for its checks, and loads it there.
         let lost = streams
             .selected
@@ -88,8 +95,11 @@ impl Move {
 
     /// Tells the running instances that a move is in progress, until the signal ends.
     pub async fn announce(&self) -> PromotionSignal {
-        let beginning = PromotionSignal::begin(&self.streams.selected);
-        log_if_slow("contacting the standby", beginning).await
+        log_if_slow(
+            "contacting the standby",
+            PromotionSignal::begin(&self.streams.selected),
+        )
+        .await
     }
 
     /// Promotes the streams, and returns a report for each. `show` is called with the stream's name
@@ -101,20 +111,22 @@ impl Move {
         let streams = || self.streams.selected.iter().zip(&self.checks);
         let runs = streams().map(async |(clusters, check)| {
             let mut show = |step: &FinishedStep| show(&clusters.stream, step);
-            let steps = Steps::new(&mut show);
-            let moving = run_move(clusters, &check.assessment, self.kind, check.mode, steps);
-            let moved = moving.await;
-            moved.map_err(|error| naming(clusters, error))
+            let steps = StepLog::new(&mut show);
+            run_move(clusters, &check.assessment, self.kind, check.mode, steps)
+                .await
+                .map_err(|error| with_stream_name(clusters, error))
         });
         // The first error cancels the other streams, which is no different from a crash for them.
         let moved = try_join_all(runs).await;
-        let (clusters, check) = self.streams.with_primary(&self.checks);
+        let representative = self.streams.representative();
+        let clusters = &self.streams.selected[representative];
+        let check = &self.checks[representative];
         let mut reports = match moved {
             Ok(reports) => reports,
             Err(error) => {
-                let all: Vec<_> = self.checks.iter().map(|it| &it.assessment).collect();
+                let all: Vec<_> = self.checks.iter().map(|check| &check.assessment).collect();
                 let mut show = |step: &FinishedStep| show(&clusters.stream, step);
-                let failing = roll_back(clusters, &all, self.kind, error, Steps::new(&mut show));
+                let failing = roll_back(clusters, &all, self.kind, error, StepLog::new(&mut show));
                 return Err(failing.await);
             }
         };
@@ -122,13 +134,21 @@ impl Move {
         // primary no longer responds.
         let left = left_behind::warning(clusters, &check.assessment).await;
         for (report, check) in reports.iter_mut().zip(&self.checks) {
-            let losses = check.forecast.caveats.iter().filter(|it| it.is_loss);
-            let losses = losses.filter(|it| left.is_err() || it.subject != LEFT_BEHIND);
-            let losses = losses.map(|it| &it.text).chain(left.iter().flatten());
+            let losses = check
+                .forecast
+                .caveats
+                .iter()
+                .filter(|caveat| caveat.is_loss)
+                .filter(|caveat| left.is_err() || caveat.subject != LEFT_BEHIND)
+                .map(|caveat| &caveat.text)
+                .chain(left.iter().flatten());
             report.lost_keys = losses.cloned().collect();
-            let caveats = check.forecast.caveats.iter();
-            let users = caveats.filter(|it| it.subject == other_tenants::OWNERSHIP);
-            report.ownership_warnings = users.map(|it| it.text.clone()).collect();
+            let users = check
+                .forecast
+                .caveats
+                .iter()
+                .filter(|caveat| caveat.subject == other_tenants::OWNERSHIP);
+            report.ownership_warnings = users.map(|caveat| caveat.text.clone()).collect();
         }
         Ok(reports)
     }
@@ -148,10 +168,10 @@ impl Move {
             }
             // Any one stream aborts all. Prefer one that can reach the primary.
             let streams = select(options, kind, is_all).await?.selected.into_iter();
-            Ok::<_, Fatal>(streams.max_by_key(|it| it.primary.is_some()))
+            Ok::<_, Fatal>(streams.max_by_key(|clusters| clusters.primary.is_some()))
         };
-        match log_if_slow("querying both clusters", Box::pin(selecting)).await? {
-            Some(it) => log_if_slow("aborting", Box::pin(abort_promotion(&it, kind, show))).await,
+        match log_if_slow("querying both clusters", selecting).await? {
+            Some(clusters) => log_if_slow("aborting", abort_promotion(&clusters, kind, show)).await,
             None => Ok(()),
         }
     }
@@ -173,36 +193,41 @@ async fn select(mut options: Clusters, kind: MoveKind, is_all: bool) -> Result<S
 
 async fn preflight(streams: &Streams, kind: MoveKind) -> Result<Vec<Preflight>, Fatal> {
     let is_switchover = kind == MoveKind::Switchover;
-    let checking = streams.check(async |clusters| {
-        let assessing = Box::pin(assess(clusters, kind));
-        let assessment = log_if_slow("querying both clusters", assessing).await?;
-        let mut mode = CatchUpMode::Exact;
-        if is_switchover {
-            let waiting = Box::pin(ready_to_switch(clusters, &assessment));
-            mode = log_if_slow("waiting for the standby to catch up", waiting).await?;
-        }
-        let forecasting = forecast(clusters, &assessment, is_switchover.then_some(mode));
-        let forecasting = log_if_slow("checking the effect on clients", Box::pin(forecasting));
-        let offering = |error| offer_abort(clusters, &assessment, error);
-        let (mut forecast, found) = forecasting.await.map_err(offering)?;
-        let others = streams.warning().map(|text| Caveat::new("streams", text));
-        forecast.caveats.extend(others);
-        forecast.caveats.extend(
-            assessment
-                .repeats_blindly
-                .then(|| Caveat::new("roles", NEW_FAILOVER)),
-        );
-        Ok(Preflight {
-            assessment,
-            mode,
-            forecast,
-            locked_out: found.locked_out,
-            rewritten_keys: found.rewritten_keys,
+    let mut checks = streams
+        .check(async |clusters| {
+            let assessment = log_if_slow("querying both clusters", assess(clusters, kind)).await?;
+            let mut mode = CatchUpMode::Exact;
+            if is_switchover {
+                mode = log_if_slow(
+                    "waiting for the standby to catch up",
+                    ready_to_switch(clusters, &assessment),
+                )
+                .await?;
+            }
+            let prediction = forecast(clusters, &assessment, is_switchover.then_some(mode));
+            let Prediction {
+                mut forecast,
+                findings,
+            } = log_if_slow("checking the effect on clients", prediction)
+                .await
+                .map_err(|error| offer_abort(clusters, &assessment, error))?;
+            let others = streams.warning().map(|text| Caveat::new("streams", text));
+            forecast.caveats.extend(others);
+            if assessment.repeats_blindly {
+                forecast.caveats.push(Caveat::new("roles", NEW_FAILOVER));
+            }
+            Ok(Preflight {
+                assessment,
+                mode,
+                forecast,
+                locked_out: findings.locked_out,
+                rewritten_keys: findings.rewritten_keys,
+            })
         })
-    });
-    let mut checks = checking.await?;
-    let (clusters, check) = streams.with_primary(&checks);
-    let left = left_behind::warning(clusters, &check.assessment).await;
+        .await?;
+    let representative = streams.representative();
+    let clusters = &streams.selected[representative];
+    let left = left_behind::warning(clusters, &checks[representative].assessment).await;
     let unknown =
         |why: Fatal| message!["the primary may have keys that no stream replicates: ", why];
     if let Some(text) = left.unwrap_or_else(|why| Some(unknown(why))) {
@@ -211,13 +236,10 @@ async fn preflight(streams: &Streams, kind: MoveKind) -> Result<Vec<Preflight>, 
             check.forecast.caveats.push(caveat);
         }
     }
-    match check_together(streams, &mut checks, kind).await {
-        Ok(()) => Ok(checks),
-        Err(error) => {
-            let (clusters, check) = streams.with_primary(&checks);
-            Err(offer_abort(clusters, &check.assessment, error))
-        }
-    }
+    check_together(streams, &mut checks, kind)
+        .await
+        .map_err(|error| offer_abort(clusters, &checks[representative].assessment, error))?;
+    Ok(checks)
 }
 
 /// The checks that concern all selected streams at once.
@@ -226,13 +248,17 @@ async fn check_together(
     checks: &mut [Preflight],
     kind: MoveKind,
 ) -> Result<(), Fatal> {
-    let (clusters, check) = streams.with_primary(checks);
-    let is_new = check.assessment.promotion.is_none();
+    let representative = streams.representative();
+    let clusters = &streams.selected[representative];
+    let is_new = checks[representative].is_new();
     let mut caveats = Vec::from_iter(check_hook(clusters, is_new, kind).await?);
     let mut pairs = streams.selected.iter().zip(checks.iter());
-    if let Some((clusters, check)) = pairs.find(|it| it.1.assessment.promotion.is_none()) {
-        let finding = Box::pin(other_tenants::history(clusters, &check.assessment));
-        let found = log_if_slow("looking for other clients of the standby", finding).await;
+    if let Some((clusters, check)) = pairs.find(|(_, check)| check.is_new()) {
+        let found = log_if_slow(
+            "looking for other clients of the standby",
+            other_tenants::history(clusters, &check.assessment),
+        )
+        .await;
         let unknown =
             |why: Fatal| message!["the promotion may compact the history of others: ", why];
         caveats.extend(found.unwrap_or_else(|why| Some(Caveat::new("history", unknown(why)))));
@@ -240,12 +266,18 @@ async fn check_together(
     for check in checks.iter_mut() {
         check.forecast.caveats.extend(caveats.iter().cloned());
     }
-    let estimating = Box::pin(check_leased_keys(streams, checks, kind));
-    log_if_slow("checking the standby's space", estimating).await?;
-    let unfinished = checks.iter().find(|it| it.assessment.promotion.is_none());
+    log_if_slow(
+        "checking the standby's space",
+        check_leased_keys(streams, checks, kind),
+    )
+    .await?;
+    let unfinished = checks.iter().find(|check| check.is_new());
     if let Some(check) = unfinished.filter(|_| kind == MoveKind::Switchover) {
-        let checking = streams.require_none_left_behind(&check.assessment);
-        log_if_slow("checking the other streams", Box::pin(checking)).await?;
+        log_if_slow(
+            "checking the other streams",
+            streams.require_none_left_behind(&check.assessment),
+        )
+        .await?;
     }
     Ok(())
 }
@@ -274,7 +306,10 @@ async fn check_hook(
 
 /// Adds the way back to a refusal, if an earlier switchover has left the primary frozen.
 fn offer_abort(clusters: &Clusters, assessment: &Assessment, error: Fatal) -> Fatal {
-    let mut freezes = assessment.primary.statuses().flat_map(|it| &it.frozen_by);
+    let mut freezes = assessment
+        .primary
+        .statuses()
+        .flat_map(|status| &status.frozen_by);
     let is_frozen = freezes.any(|by| clusters.owns_freeze(*by, assessment.cluster));
     if !is_frozen || assessment.promotion.is_some() || !clusters.group.can_abort() {
         return error;
@@ -290,18 +325,22 @@ async fn check_leased_keys(
     checks: &mut [Preflight],
     kind: MoveKind,
 ) -> Result<(), Fatal> {
-    let is_new = |check: &Preflight| check.assessment.promotion.is_none();
-    let all = streams.selected.iter().zip(&*checks);
-    let new: Vec<_> = all.filter(|it| is_new(it.1)).map(|it| it.0).collect();
+    let new: Vec<_> = streams
+        .selected
+        .iter()
+        .zip(&*checks)
+        .filter(|(_, check)| check.is_new())
+        .map(|(clusters, _)| clusters)
+        .collect();
     let Some(first) = new.first() else {
         return Ok(());
     };
     let mut size = LeasedSize::default();
     let checking = async {
-        let (standby, _) = first.standby().await?;
+        let standby = first.standby().await?;
         let status = standby.cluster().status().await?;
         let space = Space::of(standby.cluster(), &status).await;
-        let is_scarce = space.is_some_and(|it| !it.has_room_for(it.used));
+        let is_scarce = space.is_some_and(|space| !space.has_room_for(space.used));
         let reads_max = match (kind, is_scarce) {
             (MoveKind::Failover, false) => return Ok(Ok(())),
             // A refusal must not depend on a sample.
@@ -318,8 +357,8 @@ async fn check_leased_keys(
         (MoveKind::Failover, Ok(fit)) => fit.err().map(|why| why.message),
         (MoveKind::Failover, Err(why)) => Some(message!["could not check for free space: ", why]),
     };
-    let pause = size.pause(checks.iter().map(|it| it.rewritten_keys as u64).sum());
-    for Preflight { forecast, .. } in checks.iter_mut().filter(|it| is_new(it)) {
+    let pause = size.pause(checks.iter().map(|check| check.rewritten_keys as u64).sum());
+    for Preflight { forecast, .. } in checks.iter_mut().filter(|check| check.is_new()) {
         let caveat = warning.clone().map(|text| Caveat::new("space", text));
         forecast.caveats.extend(caveat);
         forecast.pause_seconds = (kind == MoveKind::Switchover).then_some(pause.as_secs_f64());
@@ -327,13 +366,19 @@ async fn check_leased_keys(
     Ok(())
 }
 
+struct Prediction {
+    forecast: Forecast,
+    /// The facts behind the impact on clients. Only a new switchover has any.
+    findings: replica::ClientImpact,
+}
+
 /// Determines the caveats, the missing entries and the impact on clients. `mode` is set only for a
-/// switchover, which also returns the findings behind that impact.
+/// switchover.
 async fn forecast(
     clusters: &Clusters,
     assessment: &Assessment,
     mode: Option<CatchUpMode>,
-) -> Result<(Forecast, replica::ClientImpact), Fatal> {
+) -> Result<Prediction, Fatal> {
     let mut caveats = caveats(clusters, assessment, mode.is_some()).await?;
     let elevated = elevated_user(clusters, assessment).await?;
     caveats.extend(elevated.map(|user| Caveat::new("users", user.warning())));
@@ -341,27 +386,30 @@ async fn forecast(
         let warning = archive_warning(clusters, &assessment.checkpoint).await;
         caveats.extend(warning.map(|text| Caveat::new("archive", text)));
     }
-    let (clients, found) = match mode {
-        _ if assessment.promotion.is_some() => (None, None),
-        Some(mode) => Some(switchover_impact(clusters, assessment, mode).await?).unzip(),
-        None => (Some(failover_impact(clusters, assessment).await?), None),
+    let mut findings = replica::ClientImpact::default();
+    let clients = match mode {
+        _ if assessment.promotion.is_some() => None,
+        Some(mode) => {
+            let impact = switchover_impact(clusters, assessment, mode).await?;
+            findings = impact.findings;
+            Some(impact.clients)
+        }
+        None => Some(failover_impact(clusters, assessment).await?),
     };
-    let locks = found
-        .as_ref()
-        .and_then(|it| it.misaligned_leased_keys.as_deref());
+    let locks = findings.misaligned_leased_keys.as_deref();
     caveats.extend(
         locks
             .and_then(lost_locks)
             .map(|text| Caveat::new("locks", text)),
     );
-    let keeps_history = clusters.surroundings.keeps_history;
+    let keeps_history = clusters.sharing.keeps_history;
     let forecast = Forecast {
-        clients: clients.map(|it| it.unless_compacted(keeps_history)),
+        clients: clients.map(|impact| impact.unless_compacted(keeps_history)),
         missing_at_least: assessment.missing().filter(|_| mode.is_none()),
         missing_about: assessment.backlog().filter(|_| mode.is_none()),
         caveats,
         is_primary_checked: assessment.primary.writability().is_known(),
         pause_seconds: None,
     };
-    Ok((forecast, found.unwrap_or_default()))
+    Ok(Prediction { forecast, findings })
 }

@@ -10,8 +10,8 @@ use super::context::clusters::Clusters;
 use super::deadline::{from_earlier_step, run_step};
 use super::preflight::direction::check_direction;
 use super::report::promotion::PromotionReport;
-use super::report::step_timings::Steps;
-use super::step::{MoveKind, Start, Step};
+use super::report::step_timings::StepLog;
+use super::step::{MoveKind, Step};
 use super::steps::hold_leases::{hand_over_leases, renew_in_background};
 use super::steps::lost_primary::{
     LostPrimary, returned_warning, returned_while_opening, unless_returned,
@@ -35,7 +35,7 @@ struct Run<'a> {
     clusters: &'a Clusters,
     assessment: &'a Assessment,
     mode: CatchUpMode,
-    steps: Steps<'a>,
+    steps: StepLog<'a>,
     keeper: LeaseKeeper,
     /// `None` in a failover, and if the standby is already open.
     switchover: Option<Switchover>,
@@ -55,9 +55,9 @@ pub(super) async fn run_move<'a>(
     assessment: &'a Assessment,
     kind: MoveKind,
     mode: CatchUpMode,
-    mut steps: Steps<'a>,
+    mut steps: StepLog<'a>,
 ) -> Result<PromotionReport, Fatal> {
-    if assessment.start() == Start::Open {
+    if assessment.is_open() {
         log_if_slow(
             "checking the roles",
             confirm_repetition(clusters, assessment, kind),
@@ -65,47 +65,22 @@ pub(super) async fn run_move<'a>(
         .await?;
     }
     if assessment.has_leftover_freeze {
-        let thawing = Box::pin(thaw_standby(clusters, assessment));
-        log_if_slow("unfreezing the standby", thawing).await?;
+        log_if_slow("unfreezing the standby", thaw_standby(clusters, assessment)).await?;
         steps.progress(
             "standby-unfrozen",
             "cleared the standby's alarms from an earlier move",
         );
     }
-    let lost_primary = match kind == MoveKind::Failover && assessment.start() != Start::Open {
-        true => LostPrimary::watch(clusters, assessment),
-        false => None,
-    };
-    let mut run = Run {
-        clusters,
-        assessment,
-        mode,
-        steps,
-        keeper: LeaseKeeper::default(),
-        switchover: None,
-        lost_primary,
-        recovered: promote::Recovered::default(),
-        replica: None,
-        promoting: None,
-        is_index_raised: false,
-        opening: None,
-        report: None,
-    };
+    let mut run = Run::new(clusters, assessment, kind, mode, steps);
     let _renewing = renew_in_background(clusters, &run.keeper);
     for step in Step::sequence(kind, assessment.start()) {
         run_step(clusters, step, run.perform(step)).await?;
     }
-    let report = from_earlier_step(run.report)?;
-    let in_archive = Some(run.recovered.missing).filter(|count| *count > 0);
-    Ok(PromotionReport {
-        missing_at_least: report.missing_at_least.max(in_archive),
-        brought_over: run.recovered.entries,
-        steps: run.steps.take_done(),
-        ..report
-    })
+    run.into_report()
 }
 
-/// The roles may have changed while the command waited at its prompt.
+/// Checks that a finished move may still be repeated, because the roles may have changed while the
+/// command waited at its prompt.
 async fn confirm_repetition(
     clusters: &Clusters,
     assessment: &Assessment,
@@ -126,21 +101,51 @@ async fn confirm_repetition(
         policy: stored.unwrap_or(clusters.handover.guard_policy()),
         keeps_promotion: true,
     };
-    choice.write(clusters.standby().await?.0.cluster()).await
+    choice.write(clusters.standby().await?.cluster()).await
 }
 
-/// Reads the records again: since the prompt, the site may have been promoted and then replaced.
+/// Clears the alarms that an earlier move has left in the standby. The records are read again
+/// first: since the prompt, the site may have been promoted and then replaced.
 async fn thaw_standby(clusters: &Clusters, assessment: &Assessment) -> Result<(), Fatal> {
     let survey = check_direction(clusters, &assessment.primary, MoveKind::Failover).await?;
     if !survey.has_leftover_freeze() {
         return Ok(());
     }
-    let (standby, _) = clusters.standby().await?;
-    let standby = standby.cluster();
-    standby.thaw(&standby.half_frozen_by().await?).await
+    let standby = clusters.standby().await?;
+    let cluster = standby.cluster();
+    cluster.thaw(&cluster.half_frozen_by().await?).await
 }
 
-impl Run<'_> {
+impl<'a> Run<'a> {
+    fn new(
+        clusters: &'a Clusters,
+        assessment: &'a Assessment,
+        kind: MoveKind,
+        mode: CatchUpMode,
+        steps: StepLog<'a>,
+    ) -> Self {
+        let lost_primary = if kind == MoveKind::Failover && !assessment.is_open() {
+            LostPrimary::watch(clusters, assessment)
+        } else {
+            None
+        };
+        Self {
+            clusters,
+            assessment,
+            mode,
+            steps,
+            keeper: LeaseKeeper::default(),
+            switchover: None,
+            lost_primary,
+            recovered: promote::Recovered::default(),
+            replica: None,
+            promoting: None,
+            is_index_raised: false,
+            opening: None,
+            report: None,
+        }
+    }
+
     fn perform(&mut self, step: Step) -> LocalBoxFuture<'_, Result<(), Fatal>> {
         match step {
             Step::Prepare => self.prepare().boxed_local(),
@@ -319,7 +324,7 @@ impl Run<'_> {
             .chosen_at
             .max(self.clusters.clock.unix_seconds());
         promoting.set_choice(self.clusters.standby.site(), chosen_at);
-        let opening = Box::pin(open_standby::open(promoting, &mut self.steps));
+        let opening = open_standby::open(promoting, &mut self.steps);
         let opened = unless_returned(self.lost_primary.as_ref(), opening).await;
         self.opening = Some(opened.ok_or_else(returned_while_opening)??);
         Ok(())
@@ -328,8 +333,9 @@ impl Run<'_> {
     async fn inspect(&mut self) -> Result<(), Fatal> {
         let primary = self.outgoing_primary()?;
         let promoting = from_earlier_step(self.promoting.as_mut())?;
-        let opening = from_earlier_step(self.opening.take())?;
-        let opened = opening.inspect(promoting, primary, &mut self.steps).await?;
+        let opened = from_earlier_step(self.opening.take())?
+            .inspect(promoting, primary, &mut self.steps)
+            .await?;
         let reporting = inspect::report(
             self.clusters,
             self.assessment,
@@ -360,12 +366,8 @@ impl Run<'_> {
             let _turn = self.clusters.group.turn().await;
             raise_index_beyond(self.clusters, self.assessment, &last).await
         });
-        let moving = Box::pin(hook::move_clients(
-            self.clusters,
-            self.assessment.cluster,
-            &last,
-        ));
-        let guarding = Box::pin(hand_over_leases(self.clusters, self.assessment, promoting));
+        let moving = hook::move_clients(self.clusters, self.assessment.cluster, &last);
+        let guarding = hand_over_leases(self.clusters, self.assessment, promoting);
         let (on_open, unguarded, raised) =
             future::join3(moving, guarding, OptionFuture::from(raising)).await;
         if let Some(raised) = raised {
@@ -381,10 +383,21 @@ impl Run<'_> {
         Ok(())
     }
 
+    fn into_report(mut self) -> Result<PromotionReport, Fatal> {
+        let report = from_earlier_step(self.report)?;
+        let in_archive = Some(self.recovered.missing).filter(|count| *count > 0);
+        Ok(PromotionReport {
+            missing_at_least: report.missing_at_least.max(in_archive),
+            brought_over: self.recovered.entries,
+            steps: self.steps.take_done(),
+            ..report
+        })
+    }
+
     fn continue_with(&mut self, mut promoting: Promoting<EtcdStandby>) {
         promoting.set_lease_keeper(self.keeper.clone());
         promoting.set_revision_scan(self.clusters.revision_scan());
-        if self.clusters.surroundings.keeps_history {
+        if self.clusters.sharing.keeps_history {
             promoting.keep_history();
         }
         self.promoting = Some(Box::new(promoting));

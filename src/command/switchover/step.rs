@@ -63,7 +63,7 @@ pub(crate) struct Rule {
     starts: &'static [Start],
     pub(crate) deadline: Duration,
     pub(crate) rollback: Rollback,
-    /// Completes "still ..".
+    /// What the step does, for the messages about a slow step and a missed deadline.
     pub(crate) doing: &'static str,
 }
 
@@ -175,18 +175,20 @@ impl FailbackStep {
 
     #[rustfmt::skip]
     pub(crate) fn rule(self) -> FailbackRule {
-        let (seconds, needs_writes, doing) = match self {
-            Self::Fetch =>          (14_400, false, "fetching the new primary's database"),
-            Self::Freeze =>         (60,     false, "freezing the old primary"),
-            Self::SaveLostWrites => (14_400, false, "saving the old primary's database"),
-            Self::CreateLogin =>    (90,     false, "creating etcd-syncer's user"),
-            Self::SuspendGuard =>   (60,     false, "suspending the guard of the old primary"),
-            Self::Unfreeze =>       (600,    true,  "making the old primary a standby"),
-            Self::EndGuard =>       (60,     false, "ending the guard of the old primary"),
-            Self::Install =>        (14_400, true,  "updating the old primary"),
-            Self::Inspect =>        (60,     false, "looking for other writers"),
+        let row = |seconds, needs_writes, doing| {
+            FailbackRule { deadline: Duration::from_secs(seconds), needs_writes, doing }
         };
-        FailbackRule { deadline: Duration::from_secs(seconds), needs_writes, doing }
+        match self {
+            Self::Fetch =>          row(14_400, false, "fetching the new primary's database"),
+            Self::Freeze =>         row(60,     false, "freezing the old primary"),
+            Self::SaveLostWrites => row(14_400, false, "saving the old primary's database"),
+            Self::CreateLogin =>    row(90,     false, "creating etcd-syncer's user"),
+            Self::SuspendGuard =>   row(60,     false, "suspending the guard of the old primary"),
+            Self::Unfreeze =>       row(600,    true,  "making the old primary a standby"),
+            Self::EndGuard =>       row(60,     false, "ending the guard of the old primary"),
+            Self::Install =>        row(14_400, true,  "updating the old primary"),
+            Self::Inspect =>        row(60,     false, "looking for other writers"),
+        }
     }
 }
 

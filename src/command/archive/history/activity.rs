@@ -50,9 +50,9 @@ pub struct Activity {
     pub until: Timestamp,
     /// A request was archived late, so the pauses around it are unknown.
     pub is_late: bool,
-    /// Of the first request.
+    /// The user of the first request.
     pub user: String,
-    /// What all the keys start with.
+    /// The longest common prefix of the keys.
     pub prefix: Bytes,
     pub keys: usize,
     /// How many of the keys are still deleted, or marked for deletion.
@@ -60,7 +60,7 @@ pub struct Activity {
 }
 
 impl Activity {
-    /// Counts no key yet.
+    /// Starts an activity at a request. The caller counts its keys.
     pub(super) fn begin(request: &Request, key: &Bytes) -> Self {
         Self {
             timeline: request.timeline,

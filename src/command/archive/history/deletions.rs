@@ -9,7 +9,7 @@ use itertools::Itertools as _;
 use super::activity::{Activity, PAUSE_MAX, Request};
 use super::encrypted::{EncryptedUpdates, PossibleMark};
 use super::removals::{Removal, Removals};
-use super::routine::{Verdict, is_soon_after, judge};
+use super::routine::{Verdict, classify, is_soon_after};
 use crate::archive::Timestamp;
 use crate::command::archive::key_path::{collection, directory_name, name};
 use crate::etcd::ids::Revision;
@@ -54,7 +54,7 @@ impl Deletions {
     #[must_use]
     pub fn of(removals: &Removals, since: Timestamp) -> Self {
         let all = &removals.all[..];
-        let mut verdicts = judge(all);
+        let mut verdicts = classify(all);
         let groups = group(all, &mut verdicts);
         let groups = join_possible_marks(all, join_steps(all, &groups));
         let recent = groups
@@ -98,7 +98,7 @@ struct Group<'a> {
 }
 
 impl Group<'_> {
-    /// The places of all removals in the group's revisions, routine or not.
+    /// The indexes of all removals in the group's revisions, routine or not.
     fn whole_revisions(&self, all: &[Removal]) -> Range<usize> {
         let position = |removal: &Removal| (removal.stretch, removal.request.revision);
         let start = (self.first.stretch, self.start.revision);
@@ -136,12 +136,12 @@ impl Group<'_> {
 
     fn describe(&self, history: &Removals, verdicts: &[Verdict]) -> Option<Deletion> {
         let all = &history.all;
-        let places = self.whole_revisions(all);
-        let removals = &all[places.clone()];
+        let indexes = self.whole_revisions(all);
+        let removals = &all[indexes.clone()];
         let mut activity = summarise(removals)?;
         activity.revisions.first = self.start.revision;
         let routine =
-            places.filter(|place| verdicts[*place] != Verdict::Unusual && all[*place].is_missing);
+            indexes.filter(|index| verdicts[*index] != Verdict::Unusual && all[*index].is_missing);
         let earlier = removals.iter().filter_map(|removal| {
             let mut updates = removal
                 .possible_marks
@@ -167,7 +167,7 @@ impl Group<'_> {
                 .filter(|removal| removal.is_replaced)
                 .count(),
             possibly_marked,
-            routine_inside: summarise(routine.map(|place| &all[place])),
+            routine_inside: summarise(routine.map(|index| &all[index])),
             later_start: (self.start.revision < visible).then_some(visible),
             earlier_start: earlier.max().filter(|_| !self.first.began_with_mark()),
         })
@@ -186,8 +186,8 @@ fn summarise<'a>(removals: impl IntoIterator<Item = &'a Removal>) -> Option<Acti
     summary
 }
 
-/// Joins like requests without a long pause. While a marked key exists, the keys in directories of
-/// its name belong to its deletion too, and are not routine: they are the content of a namespace.
+/// Joins similar requests without a long pause. While a marked key exists, the keys in directories
+/// of its name belong to its deletion too, and are not routine: they are a namespace's content.
 fn group<'a>(all: &'a [Removal], verdicts: &mut [Verdict]) -> Vec<Group<'a>> {
     let mut groups: Vec<Group<'_>> = Vec::new();
     let mut marked: HashMap<&[u8], &Removal> = HashMap::new();
@@ -196,7 +196,8 @@ fn group<'a>(all: &'a [Removal], verdicts: &mut [Verdict]) -> Vec<Group<'a>> {
     for (removal, verdict) in all.iter().zip(verdicts) {
         let request = &*removal.request;
         let parent = directory_name(&removal.key).and_then(|name| marked.get(name));
-        let is_content = parent.is_some_and(|it| it.ended.is_none_or(|end| end > request.revision));
+        let is_content =
+            parent.is_some_and(|parent| parent.ended.is_none_or(|end| end > request.revision));
         if is_content {
             *verdict = Verdict::Unusual;
         } else if matches!(verdict, Verdict::Routine | Verdict::Backlog) {
@@ -207,7 +208,7 @@ fn group<'a>(all: &'a [Removal], verdicts: &mut [Verdict]) -> Vec<Group<'a>> {
         let continues = |group: &&mut Group<'_>| {
             // The key was created again in between, so this is a second accident.
             let is_repeated =
-                previous.is_some_and(|it| it.request.revision >= group.start.revision);
+                previous.is_some_and(|previous| previous.request.revision >= group.start.revision);
             let follows = group.last.request.is_like(request)
                 && group.pause_before(request) < PAUSE_MAX
                 && (has_same_verdict || is_soon_after(group.last, removal));
@@ -239,7 +240,7 @@ fn join_steps<'a>(all: &[Removal], groups: &[Group<'a>]) -> Vec<Group<'a>> {
     let is_missing = |group: &Group<'_>| {
         all[group.whole_revisions(all)]
             .iter()
-            .any(|it| it.is_missing)
+            .any(|removal| removal.is_missing)
     };
     let mut joined = Vec::new();
     let mut rest = groups;
@@ -249,15 +250,14 @@ fn join_steps<'a>(all: &[Removal], groups: &[Group<'a>]) -> Vec<Group<'a>> {
             .map(|next| first.pause_before(next.start))
             .unwrap_or_default();
         let steady = (pace * 2 / 3).max(PAUSE_MAX)..(pace * 3 / 2).min(STEP_PAUSE_MAX);
-        let steps = rest.iter().tuple_windows().take_while(|(one, next)| {
-            one.last.stretch == next.last.stretch
-                && one.start.is_like(next.start)
-                && steady.contains(&one.pause_before(next.start))
-                && is_missing(one) == is_missing(next)
+        let steps = rest.iter().tuple_windows().take_while(|(group, next)| {
+            group.last.stretch == next.last.stretch
+                && group.start.is_like(next.start)
+                && steady.contains(&group.pause_before(next.start))
+                && is_missing(group) == is_missing(next)
         });
-        let count = Some(1 + steps.count())
-            .filter(|count| *count >= STEPS_MIN)
-            .unwrap_or(1);
+        let steps = 1 + steps.count();
+        let count = if steps >= STEPS_MIN { steps } else { 1 };
         joined.push(Group {
             last: rest[count - 1].last,
             ..*first
@@ -296,7 +296,7 @@ fn join_possible_marks<'a>(all: &'a [Removal], groups: Vec<Group<'a>>) -> Vec<Gr
         };
         let previous = joined
             .last()
-            .filter(|it| it.last.stretch == group.last.stretch);
+            .filter(|previous| previous.last.stretch == group.last.stretch);
         for removal in removals {
             let mut updates = removal.possible_marks.iter().rev();
             let last = updates.find(|update| update.request.revision < visible.revision);

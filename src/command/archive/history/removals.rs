@@ -50,7 +50,7 @@ pub struct Removals {
     pub(super) all: Vec<Removal>,
     /// Deleted keys that were marked before the log that was read.
     pub(super) marked_earlier: usize,
-    /// The place in `all` of each key that is missing or marked.
+    /// The index in `all` of each key that is missing or marked.
     missing: HashMap<Bytes, usize>,
     stretch: Stretch,
 }
@@ -85,9 +85,9 @@ impl Removals {
             began: time,
             ..Stretch::default()
         };
-        self.missing.retain(|key, place| {
+        self.missing.retain(|key, index| {
             let is_missing = keys.get(key).is_none_or(|version| version.is_marked());
-            self.all[*place].is_missing = is_missing;
+            self.all[*index].is_missing = is_missing;
             is_missing
         });
     }
@@ -101,8 +101,8 @@ impl Removals {
         for change in &changes.keys {
             match (change.before, change.after) {
                 (Some(before), None) if before.is_marked() => match self.missing.get(&change.key) {
-                    Some(place) => {
-                        self.all[*place].ended.get_or_insert(request.revision);
+                    Some(index) => {
+                        self.all[*index].ended.get_or_insert(request.revision);
                     }
                     None => self.marked_earlier += 1,
                 },
@@ -118,10 +118,10 @@ impl Removals {
     }
 
     fn note_put(&mut self, change: &KeyChange, after: KeyVersion, request: &Rc<Request>) {
-        if let Some(place) = self.missing.remove(&change.key) {
-            self.all[place].is_missing = false;
-            self.all[place].is_replaced = after.digest != self.all[place].value;
-            self.all[place].ended.get_or_insert(request.revision);
+        if let Some(index) = self.missing.remove(&change.key) {
+            self.all[index].is_missing = false;
+            self.all[index].is_replaced = after.digest != self.all[index].value;
+            self.all[index].ended.get_or_insert(request.revision);
         }
         if change.before.is_none() {
             self.stretch

@@ -29,28 +29,28 @@ pub(super) enum Verdict {
     Unusual,
 }
 
-/// Has one element for each removal.
-pub(super) fn judge(all: &[Removal]) -> Vec<Verdict> {
+/// Returns one verdict for each removal.
+pub(super) fn classify(all: &[Removal]) -> Vec<Verdict> {
     let mut verdicts = vec![Verdict::Unusual; all.len()];
     for kind_of_key in [collection, in_any_directory] {
         let mut series = HashMap::<_, Vec<usize>>::new();
-        for (place, removal) in all.iter().enumerate() {
+        for (index, removal) in all.iter().enumerate() {
             let request = &removal.request;
-            if verdicts[place] == Verdict::Unusual {
+            if verdicts[index] == Verdict::Unusual {
                 let name = (&request.user, request.kind, kind_of_key(&removal.key));
-                series.entry(name).or_default().push(place);
+                series.entry(name).or_default().push(index);
             }
         }
-        for places in series.values() {
-            if let Some(usual) = Usual::of(all, places) {
-                usual.judge(all, places, &mut verdicts);
+        for indexes in series.values() {
+            if let Some(usual) = Usual::of(all, indexes) {
+                usual.classify(all, indexes, &mut verdicts);
             }
         }
     }
     verdicts
 }
 
-/// The same for `jobs/alpha/state` and `jobs/beta/state`.
+/// The key without the name of its directory, so that `jobs/alpha/state` equals `jobs/beta/state`.
 fn in_any_directory(key: &[u8]) -> Vec<u8> {
     let parent = directory(key).strip_suffix(b"/").unwrap_or_default();
     [&collection(parent), name(key)].concat()
@@ -63,64 +63,62 @@ struct Usual {
 }
 
 impl Usual {
-    fn judge(&self, all: &[Removal], places: &[usize], verdicts: &mut [Verdict]) {
+    fn classify(&self, all: &[Removal], indexes: &[usize], verdicts: &mut [Verdict]) {
         let age_max = self.age * u32::from(FAR_MORE) + AGE_SLACK;
-        let young = places
+        let young = indexes
             .iter()
             .copied()
-            .filter(|place| all[*place].age <= age_max)
+            .filter(|index| all[*index].age <= age_max)
             .collect_vec();
         let bursts = bursts(all, &young).collect_vec();
         // New keys keep arriving while a script deletes the old ones.
-        let runs = bursts.chunk_by(|one, next| {
-            one.len() > 2 * self.burst && is_soon_after(&all[one[one.len() - 1]], &all[next[0]])
+        let runs = bursts.chunk_by(|previous, next| {
+            previous.len() > 2 * self.burst
+                && is_soon_after(&all[previous[previous.len() - 1]], &all[next[0]])
         });
-        places
-            .iter()
-            .for_each(|place| verdicts[*place] = Verdict::Doubtful);
+        assign(verdicts, indexes, Verdict::Doubtful);
         for run in runs.map(<[_]>::concat) {
             if run.len() <= self.burst * usize::from(FAR_MORE) + BURST_SLACK {
-                run.iter()
-                    .for_each(|place| verdicts[*place] = Verdict::Routine);
+                assign(verdicts, &run, Verdict::Routine);
             }
         }
-        find_backlog(all, places, verdicts);
+        find_backlog(all, indexes, verdicts);
         // A deployment deletes its keys and writes them again, unless it fails in between.
-        let missing = places
+        let missing = indexes
             .iter()
             .rev()
-            .take_while(|place| all[**place].is_missing)
+            .take_while(|index| all[**index].is_missing)
             .count();
-        let (earlier, last) = places.split_at(places.len() - missing);
+        let (earlier, last) = indexes.split_at(indexes.len() - missing);
         let returned = earlier
             .iter()
-            .filter(|place| !all[**place].is_missing)
+            .filter(|index| !all[**index].is_missing)
             .count();
-        if missing > 1 && returned > places.len() * 3 / 4 {
-            last.iter()
-                .for_each(|place| verdicts[*place] = Verdict::Doubtful);
+        if missing > 1 && returned > indexes.len() * 3 / 4 {
+            assign(verdicts, last, Verdict::Doubtful);
         }
     }
 
-    fn of(all: &[Removal], places: &[usize]) -> Option<Self> {
-        let mut began = all[*places.first()?].request.revision;
-        let generations = places.chunk_by(|_, next| {
-            let is_same = all[*next].created < began;
-            if !is_same {
-                began = all[*next].request.revision;
-            }
-            is_same
-        });
-        let generations = generations.collect_vec();
+    fn of(all: &[Removal], indexes: &[usize]) -> Option<Self> {
+        let mut began = all[*indexes.first()?].request.revision;
+        let generations = indexes
+            .chunk_by(|_, next| {
+                let is_same = all[*next].created < began;
+                if !is_same {
+                    began = all[*next].request.revision;
+                }
+                is_same
+            })
+            .collect_vec();
         if generations.len() < GENERATIONS_MIN {
             return None;
         }
         let largest = generations
             .iter()
-            .map(|places| bursts(all, places).map(<[_]>::len).max());
+            .map(|indexes| bursts(all, indexes).map(<[_]>::len).max());
         let oldest = generations
             .iter()
-            .map(|places| places.iter().map(|at| all[*at].age).max());
+            .map(|indexes| indexes.iter().map(|index| all[*index].age).max());
         let middle = generations.len() / 2;
         // A slow accident raises the ages of many generations, but the bursts of only a few.
         let high = generations.len() * 99 / 100 - 2;
@@ -131,30 +129,36 @@ impl Usual {
     }
 }
 
+fn assign(verdicts: &mut [Verdict], indexes: &[usize], verdict: Verdict) {
+    for index in indexes {
+        verdicts[*index] = verdict;
+    }
+}
+
 /// A queue reaches each key in its turn. An accident takes several keys with one request, or keys
 /// that the application has passed over for younger ones.
-fn find_backlog(all: &[Removal], places: &[usize], verdicts: &mut [Verdict]) {
+fn find_backlog(all: &[Removal], indexes: &[usize], verdicts: &mut [Verdict]) {
     let mut youngest_routine = None;
-    let revision = |place: &usize| all[*place].request.revision;
-    for request in places.chunk_by(|one, next| revision(one) == revision(next)) {
-        let place = request[0];
-        let created = all[place].created;
-        if verdicts[place] == Verdict::Routine {
+    let revision = |index: &usize| all[*index].request.revision;
+    for request in indexes.chunk_by(|previous, next| revision(previous) == revision(next)) {
+        let index = request[0];
+        let created = all[index].created;
+        if verdicts[index] == Verdict::Routine {
             youngest_routine = youngest_routine.max(Some(created));
         } else if request.len() == 1 && youngest_routine.is_some_and(|routine| routine < created) {
-            verdicts[place] = Verdict::Backlog;
+            verdicts[index] = Verdict::Backlog;
         }
     }
 }
 
 /// The runs of deletions that neither a pause nor a creation interrupts.
-fn bursts<'a>(all: &[Removal], places: &'a [usize]) -> impl Iterator<Item = &'a [usize]> {
-    places.chunk_by(|one, next| {
-        all[*one].last_creation == all[*next].last_creation
-            && is_soon_after(&all[*one], &all[*next])
+fn bursts<'a>(all: &[Removal], indexes: &'a [usize]) -> impl Iterator<Item = &'a [usize]> {
+    indexes.chunk_by(|previous, next| {
+        all[*previous].last_creation == all[*next].last_creation
+            && is_soon_after(&all[*previous], &all[*next])
     })
 }
 
-pub(super) fn is_soon_after(one: &Removal, next: &Removal) -> bool {
-    next.request.time.since(one.request.time) < BURST_PAUSE_MAX
+pub(super) fn is_soon_after(previous: &Removal, next: &Removal) -> bool {
+    next.request.time.since(previous.request.time) < BURST_PAUSE_MAX
 }

@@ -40,7 +40,7 @@ impl Updates {
         }
     }
 
-    /// Oldest first.
+    /// The largest bursts, oldest first.
     #[must_use]
     pub fn largest(mut self) -> Vec<Activity> {
         self.largest.extend(self.open.into_values());

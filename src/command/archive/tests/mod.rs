@@ -97,7 +97,7 @@ fn a_steady_script_is_one_deletion_and_a_second_accident_is_another() {
     let found = model.deletions().unusual.into_iter();
     assert!(
         found
-            .map(|it| (it.activity.keys, it.activity.missing))
+            .map(|deletion| (deletion.activity.keys, deletion.activity.missing))
             .eq([(5, 0), (1, 1)])
     );
 }
@@ -125,8 +125,8 @@ fn bad_writes_are_reverted_unless_the_key_has_changed_since() {
 
 #[test]
 fn an_encrypted_helm_release_returns_as_deployed() {
-    let [old, new] =
-        ["v1", "v2"].map(|it| format!("/registry/secrets/shop/sh.helm.release.v1.web.{it}"));
+    let [old, new] = ["v1", "v2"]
+        .map(|version| format!("/registry/secrets/shop/sh.helm.release.v1.web.{version}"));
     for (has_hook, keeps_history) in [(false, false), (true, false), (false, true)] {
         let mut model = Model::default();
         for record in [&old, &old, &new, &old] {
@@ -197,8 +197,8 @@ fn a_queue_is_kept_apart_from_an_accident() {
 
 #[test]
 fn a_helm_upgrade_that_deletes_an_object_is_no_uninstallation() {
-    let [old, new] =
-        ["v1", "v2"].map(|it| format!("/registry/secrets/shop/sh.helm.release.v1.web.{it}"));
+    let [old, new] = ["v1", "v2"]
+        .map(|version| format!("/registry/secrets/shop/sh.helm.release.v1.web.{version}"));
     let mut model = Model::default();
     model.put(POD);
     for record in [&old, &old, &new, &new] {
@@ -224,7 +224,7 @@ fn keys_that_always_came_back_are_missed() {
                     .deletions()
                     .unusual
                     .iter()
-                    .map(|it| it.replaced)
+                    .map(|deletion| deletion.replaced)
                     .eq([2, 0])
             );
         }

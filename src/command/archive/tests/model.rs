@@ -78,15 +78,15 @@ impl Model {
     }
 
     pub(super) fn delete_all(&mut self, keys: &[String], request: RequestKind) {
-        let deleted = keys
+        let changes = keys
             .iter()
-            .filter_map(|key| self.keys.remove_entry(key.as_bytes()));
-        let changes = deleted.map(|(key, old)| KeyChange {
-            key,
-            before: Some(old),
-            after: None,
-        });
-        let changes = changes.collect();
+            .filter_map(|key| self.keys.remove_entry(key.as_bytes()))
+            .map(|(key, old)| KeyChange {
+                key,
+                before: Some(old),
+                after: None,
+            })
+            .collect();
         self.commit(request, changes);
     }
 

@@ -67,9 +67,10 @@ impl Application {
                 let (_, key, request) = self.due.pop_first().unwrap();
                 if self.model.value(&key).is_some() {
                     self.model.delete_all(std::slice::from_ref(&key), request);
-                    match self.is_accident && request == RequestKind::Keys {
-                        true => self.expected.remove(&key),
-                        false => self.expected.insert(key, None),
+                    if self.is_accident && request == RequestKind::Keys {
+                        self.expected.remove(&key)
+                    } else {
+                        self.expected.insert(key, None)
                     };
                 }
             }
@@ -100,8 +101,10 @@ impl Application {
 
     fn suffer_accident(&mut self) {
         let user = if self.random.bool() { "app" } else { "admin" };
-        let keys = self.model.keys.keys();
-        let keys = keys
+        let keys = self
+            .model
+            .keys
+            .keys()
             .map(|key| String::from_utf8_lossy(key).into_owned())
             .collect_vec();
         self.model.user = user;

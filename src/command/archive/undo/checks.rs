@@ -12,8 +12,8 @@ use crate::command::sites::Surveyor;
 use crate::config::ClusterConfig;
 use crate::etcd::ids::ClusterId;
 use crate::exit::{Cause, Fatal};
-use crate::ledger::checkpoint::Checkpoint;
-use crate::pipeline::{freeze, reserved};
+use crate::pipeline::freeze;
+use crate::replica::find_checkpoint;
 use crate::roles::{Contents, End};
 use crate::standby::Space;
 use crate::text::{Command, Side, message};
@@ -26,9 +26,12 @@ const STATUS_WITHIN: Duration = Duration::from_secs(3);
 /// After a move, a configuration file still calls the old primary its primary. Returns false if the
 /// user lacks the permissions to tell.
 pub async fn check_is_primary(undo: &Undo, cluster: &Cluster, stream: &str) -> Result<bool, Fatal> {
-    let unless_denied = |failure: Failure| match failure.is_access_denied() {
-        true => Ok(false),
-        false => Err(cluster.fatal("read", &failure)),
+    let unless_denied = |failure: Failure| {
+        if failure.is_access_denied() {
+            Ok(false)
+        } else {
+            Err(cluster.fatal("read", &failure))
+        }
     };
     let is_frozen = cluster.try_status().await.map(|status| {
         let mut alarms = status
@@ -37,19 +40,14 @@ pub async fn check_is_primary(undo: &Undo, cluster: &Cluster, stream: &str) -> R
             .filter_map(|error| parse_alarm(error));
         alarms.any(|(member, _)| freeze::is_member(member))
     });
-    let is_standby = cluster
-        .read(&reserved::checkpoint_key(stream))
-        .await
-        .map(|stored| {
-            // The record of a promotion is no checkpoint.
-            let scope =
-                stored.and_then(|it| Checkpoint::decode(&it.value).ok()?.checked_scope().ok());
-            scope.is_some_and(|scope| {
-                undo.items
-                    .iter()
-                    .any(|item| scope.to_primary(&item.key).is_some())
-            })
-        });
+    let is_standby = find_checkpoint(cluster, stream).await.map(|checkpoint| {
+        let scope = checkpoint.and_then(|checkpoint| checkpoint.checked_scope().ok());
+        scope.is_some_and(|scope| {
+            undo.items
+                .iter()
+                .any(|item| scope.to_primary(&item.key).is_some())
+        })
+    });
     let is_known = is_frozen.is_ok() && is_standby.is_ok();
     let what = if is_frozen.or_else(unless_denied)? {
         "is frozen, because its clients were moved"
@@ -92,6 +90,11 @@ pub async fn check_is_not_replaced(
     Err(Fatal::new(Cause::Failed, text).with_id("not-the-primary"))
 }
 
+struct MemberSpace {
+    space: Space,
+    revision: i64,
+}
+
 /// A full member makes the whole cluster read-only. Returns false if no member reports its space.
 pub async fn check_space(undo: &Undo, cluster: &Cluster) -> Result<bool, Fatal> {
     let members = cluster.endpoints().iter().map(|url| async {
@@ -100,13 +103,14 @@ pub async fn check_space(undo: &Undo, cluster: &Cluster) -> Result<bool, Fatal> 
             .await
             .ok()?
             .ok()?;
-        Some((
-            Space::of(&member, &status).await?,
-            status.header()?.revision(),
-        ))
+        Some(MemberSpace {
+            space: Space::of(&member, &status).await?,
+            revision: status.header()?.revision(),
+        })
     });
     let members = join_all(members).await.into_iter().flatten();
-    let Some((space, revision)) = members.min_by_key(|(space, _)| space.free()) else {
+    let Some(MemberSpace { space, revision }) = members.min_by_key(|member| member.space.free())
+    else {
         return Ok(false);
     };
     let records = undo.pending().map(|item| {

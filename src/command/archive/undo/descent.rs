@@ -16,7 +16,8 @@ use crate::pipeline::reserved;
 
 const SAMPLE_KEYS: usize = 32;
 
-/// A request that the cluster denies is no evidence, and no error.
+/// True if there is evidence that the cluster descends from the undo's timeline. A request that
+/// the cluster denies is neither evidence nor an error.
 pub async fn descends(
     undo: &Undo,
     reader: &Reader,
@@ -65,7 +66,8 @@ pub async fn descends(
         return Ok(true);
     }
     let mut ranges = catalog.usable_ranges().into_iter();
-    let successor = ranges.rfind(|it| it.timeline().cluster == id && is_descendant(it.timeline()));
+    let successor =
+        ranges.rfind(|range| range.timeline().cluster == id && is_descendant(range.timeline()));
     let Some(successor) = successor else {
         return Ok(false);
     };

@@ -37,13 +37,14 @@ fn may_concern_one_key(failure: &Failure) -> bool {
 
 /// The client's own advice after a denial is for replication, which needs all keys.
 fn reason(failure: &Failure) -> String {
-    match failure.is_permission_denied() {
-        true => "the user has no permission for this key".to_owned(),
-        false => failure.reason().to_owned(),
+    if failure.is_permission_denied() {
+        "the user has no permission for this key".to_owned()
+    } else {
+        failure.reason().to_owned()
     }
 }
 
-/// Has one result for each key.
+/// Returns one result for each key.
 pub(super) async fn look_up(cluster: &Cluster, keys: &[&[u8]]) -> Result<Vec<Lookup>, Fatal> {
     let mut found = Vec::with_capacity(keys.len());
     let mut batches = vec![keys];
@@ -66,7 +67,7 @@ pub(super) async fn look_up(cluster: &Cluster, keys: &[&[u8]]) -> Result<Vec<Loo
     Ok(found)
 }
 
-/// In the order for a stack.
+/// Splits a batch. The first half comes last, so that a stack yields it first.
 fn halves<T>(batch: &[T]) -> [&[T]; 2] {
     let (first, second) = batch.split_at(batch.len() / 2);
     [second, first]
@@ -102,7 +103,8 @@ fn batching() -> impl FnMut(&UndoItem, &UndoItem) -> bool {
 }
 
 impl Undo {
-    /// Changes nothing. `visit` receives each existing key with its current value.
+    /// Sets each item's state from the cluster's current keys, without writing any.
+    /// `visit` receives each existing key with its current value.
     pub async fn preview(
         &mut self,
         cluster: &Cluster,
@@ -138,14 +140,17 @@ impl Undo {
     /// A registration must not outlive its owner.
     async fn skip_expired_leases(&mut self, cluster: &Cluster) -> Result<(), Fatal> {
         let is_open = |state: UndoState| state.is_pending() || state == UndoState::Lock;
-        let leases = self
+        let leases: BTreeSet<_> = self
             .items
             .iter()
             .filter(|item| is_open(item.state))
-            .map(|item| item.wanted.lease);
-        let leases: BTreeSet<_> = leases.filter(|lease| lease.0 != 0).collect();
-        let ttls = cluster.granted_ttls(leases.into_iter().collect()).await;
-        let ttls = ttls.map_err(|failure| cluster.fatal("read the leases of", &failure))?;
+            .map(|item| item.wanted.lease)
+            .filter(|lease| lease.0 != 0)
+            .collect();
+        let ttls = cluster
+            .granted_ttls(leases.into_iter().collect())
+            .await
+            .map_err(|failure| cluster.fatal("read the leases of", &failure))?;
         for item in &mut self.items {
             if is_open(item.state) && ttls.get(&item.wanted.lease) == Some(&None) {
                 item.state = UndoState::LeaseExpired;
@@ -154,7 +159,7 @@ impl Undo {
         Ok(())
     }
 
-    /// After an error, the items still show what was written.
+    /// Writes the pending keys. After an error, the items still show what was written.
     pub async fn apply(&mut self, cluster: &Cluster) -> Result<(), Fatal> {
         let pending = self
             .items
@@ -162,13 +167,17 @@ impl Undo {
             .positions(|item| item.state.is_pending())
             .collect_vec();
         let mut fits = batching();
-        let batches = pending.chunk_by(|one, next| fits(&self.items[*one], &self.items[*next]));
-        let mut batches = batches.collect_vec();
+        let mut batches = pending
+            .chunk_by(|previous, next| fits(&self.items[*previous], &self.items[*next]))
+            .collect_vec();
         batches.reverse();
         while let Some(batch) = batches.pop() {
             match cluster.txn(&self.transaction(batch)?).await {
                 Ok(response) if response.succeeded() => {
-                    self.note_restored(batch, response.header().map_or(0, |it| it.revision()));
+                    self.note_restored(
+                        batch,
+                        response.header().map_or(0, |header| header.revision()),
+                    );
                 }
                 Err(failure) if !may_concern_one_key(&failure) => {
                     let hint = "fix the cause, and run the command again";
@@ -192,7 +201,7 @@ impl Undo {
     fn transaction(&self, batch: &[usize]) -> Result<Txn, Fatal> {
         let mut comparisons = Vec::new();
         let mut puts = Vec::new();
-        for item in batch.iter().map(|place| &self.items[*place]) {
+        for item in batch.iter().map(|index| &self.items[*index]) {
             let lease = PutOptions::new().with_lease(item.wanted.lease.0);
             comparisons.push(Compare::mod_revision(
                 &*item.key,
@@ -209,20 +218,20 @@ impl Undo {
     }
 
     /// A comparison also fails if an earlier attempt, whose response was lost, has written the key.
-    async fn settle(&mut self, cluster: &Cluster, place: usize) -> Result<(), Fatal> {
-        let key: Bytes = self.items[place].key.clone();
+    async fn settle(&mut self, cluster: &Cluster, index: usize) -> Result<(), Fatal> {
+        let key: Bytes = self.items[index].key.clone();
         match look_up(cluster, &[&key]).await?.pop() {
-            Some(Ok(Some(live))) if self.items[place].is_wanted(describe(&self.past, &live)) => {
-                self.note_restored(&[place], live.mod_revision());
+            Some(Ok(Some(live))) if self.items[index].is_wanted(describe(&self.past, &live)) => {
+                self.note_restored(&[index], live.mod_revision());
             }
-            Some(_) | None => self.items[place].state = UndoState::Conflict,
+            Some(_) | None => self.items[index].state = UndoState::Conflict,
         }
         Ok(())
     }
 
     fn note_restored(&mut self, batch: &[usize], revision: i64) {
-        for place in batch {
-            self.items[*place].state = UndoState::Restored;
+        for index in batch {
+            self.items[*index].state = UndoState::Restored;
         }
         let revision = Revision(revision);
         self.written = Some(

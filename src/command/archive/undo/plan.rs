@@ -43,9 +43,10 @@ impl Undo {
         let undo = match extent {
             Extent::Until(target) => {
                 let (past, at) = reader.state_at(target).await?;
-                let keys = past.versions(selection)?.into_iter();
-                let items =
-                    keys.map(|(key, wanted)| UndoItem::new(key, wanted, Replaces::Anything));
+                let items = past
+                    .versions(selection)?
+                    .into_iter()
+                    .map(|(key, wanted)| UndoItem::new(key, wanted, Replaces::Anything));
                 Self::new(past, at, items.collect())
             }
             Extent::Range(reverted, revisions) => {
@@ -110,7 +111,7 @@ impl Undo {
         }
         let parents: HashSet<_> = self
             .pending()
-            .filter_map(|it| directory_name(&it.key))
+            .filter_map(|item| directory_name(&item.key))
             .collect();
         marked
             .map(|item| &item.key)

@@ -26,8 +26,8 @@ pub struct Revert {
     last: Revision,
     is_after_range: bool,
     items: Vec<UndoItem>,
-    places: HashMap<Bytes, usize>,
-    /// By place, for the keys that have changed after their damage.
+    indexes: HashMap<Bytes, usize>,
+    /// The keys that have changed after their damage, by their index in `items`.
     later: HashMap<usize, Later>,
     /// Encrypted objects as they were before the range, in which an update may have marked them.
     unmarked: HashMap<Bytes, KeyVersion>,
@@ -43,16 +43,16 @@ impl Observer for Revert {
     fn observe(&mut self, changes: &KeyChanges) -> Result<(), Fatal> {
         self.is_after_range |= changes.revision > self.last;
         for change in &changes.keys {
-            if let Some(&place) = self.places.get(&change.key) {
-                let item = &mut self.items[place];
+            if let Some(&index) = self.indexes.get(&change.key) {
+                let item = &mut self.items[index];
                 let is_finalized = matches!(item.replaces, Replaces::MarkedValue(_))
                     && change.after.is_none_or(KeyVersion::is_marked)
-                    && !self.later.contains_key(&place);
+                    && !self.later.contains_key(&index);
                 if is_finalized || self.reverted == Reverted::Changes && !self.is_after_range {
                     item.replaces = result_of(change);
                     continue;
                 }
-                let later = self.later.entry(place).or_default();
+                let later = self.later.entry(index).or_default();
                 later.exists = change.after.is_some();
                 later.was_repaired |= result_of(change) == Replaces::Value(item.wanted.digest);
             }
@@ -66,8 +66,8 @@ impl Observer for Revert {
     }
 
     fn observe_futile_deletion(&mut self, key: &Bytes) {
-        if let Some(place) = self.places.get(key) {
-            self.items[*place].was_released = true;
+        if let Some(index) = self.indexes.get(key) {
+            self.items[*index].was_released = true;
         }
     }
 
@@ -88,7 +88,7 @@ impl Revert {
             last,
             is_after_range: false,
             items: Vec::new(),
-            places: HashMap::new(),
+            indexes: HashMap::new(),
             later: HashMap::new(),
             unmarked: HashMap::new(),
         }
@@ -96,8 +96,8 @@ impl Revert {
 
     #[must_use]
     pub fn into_items(mut self) -> Vec<UndoItem> {
-        for (place, later) in self.later {
-            let item = &mut self.items[place];
+        for (index, later) in self.later {
+            let item = &mut self.items[index];
             // The undo of a later accident may have brought the bad value back.
             if later.was_repaired || !matches!(item.replaces, Replaces::Value(_)) {
                 item.replaces = Replaces::Nothing;
@@ -130,12 +130,12 @@ impl Revert {
         if good.is_none() {
             item.state = UndoState::Created;
         }
-        let place = *self
-            .places
+        let index = *self
+            .indexes
             .entry(change.key.clone())
             .or_insert(self.items.len());
-        self.later.remove(&place);
-        match self.items.get_mut(place) {
+        self.later.remove(&index);
+        match self.items.get_mut(index) {
             Some(earlier) => *earlier = item,
             None => self.items.push(item),
         }

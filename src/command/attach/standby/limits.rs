@@ -27,7 +27,7 @@ use crate::standby::Space;
 /// etcd's `grpcOverheadBytes`: how much a message may exceed `--max-request-bytes`.
 const OVERHEAD_BYTES: u64 = 512 << 10;
 /// The largest probe. No member should have to allocate more for a single request.
-const TRIED_BYTES_MAX: u64 = 1 << 30;
+const PROBE_BYTES_MAX: u64 = 1 << 30;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct RequestLimits {
@@ -38,37 +38,55 @@ pub(super) struct RequestLimits {
     pub(super) quota_bytes: u64,
 }
 
-/// Returns the limits of all reachable voters, and the names of the unreachable ones.
+pub(super) struct ClusterLimits {
+    /// The limits of each reachable voter.
+    pub(super) members: Vec<RequestLimits>,
+    /// The names of the other voters.
+    pub(super) unreachable: Vec<String>,
+}
+
+/// Queries the limits of each voter.
 pub(super) async fn of(
     members: &[Member],
     endpoints: &[String],
     session: &AuthSession,
-) -> (Vec<RequestLimits>, Vec<String>) {
+) -> ClusterLimits {
     let mut urls: Vec<&String> = endpoints.iter().collect();
-    let theirs = members.iter().flat_map(|member| &member.client_urls);
-    urls.extend(theirs.filter(|url| !endpoints.contains(url)));
-    let greeted = join_all(urls.into_iter().map(|url| connect_member(url, session))).await;
+    let advertised = members.iter().flat_map(|member| &member.client_urls);
+    urls.extend(advertised.filter(|url| !endpoints.contains(url)));
+    let reachable = join_all(urls.into_iter().map(|url| connect_member(url, session))).await;
     // A member may have several URLs.
-    let greeted: BTreeMap<MemberId, ReachableMember> = greeted.into_iter().flatten().collect();
-    let asked = members.iter().filter(|member| !member.is_learner);
-    let asked = asked.map(|member| async {
-        let name = match member.name.as_str() {
-            "" => member.id.to_string(),
-            name => name.to_owned(),
-        };
-        let greeted = greeted.get(&member.id).ok_or_else(|| name.clone())?;
-        query_limits(greeted, &name).await.ok_or(name)
-    });
-    join_all(asked).await.into_iter().partition_result()
+    let reachable: BTreeMap<MemberId, ReachableMember> = reachable
+        .into_iter()
+        .flatten()
+        .map(|member| (member.id, member))
+        .collect();
+    let queries = members
+        .iter()
+        .filter(|member| !member.is_learner)
+        .map(|member| async {
+            let name = match member.name.as_str() {
+                "" => member.id.to_string(),
+                name => name.to_owned(),
+            };
+            let reachable = reachable.get(&member.id).ok_or_else(|| name.clone())?;
+            query_limits(reachable, &name).await.ok_or(name)
+        });
+    let (members, unreachable) = join_all(queries).await.into_iter().partition_result();
+    ClusterLimits {
+        members,
+        unreachable,
+    }
 }
 
 /// A member that responded to a status request.
 struct ReachableMember {
+    id: MemberId,
     member: Cluster,
     quota_bytes: Option<u64>,
 }
 
-async fn connect_member(url: &str, session: &AuthSession) -> Option<(MemberId, ReachableMember)> {
+async fn connect_member(url: &str, session: &AuthSession) -> Option<ReachableMember> {
     let options = ClusterOptions {
         role: Role::STANDBY,
         endpoints: vec![url.to_owned()],
@@ -77,59 +95,60 @@ async fn connect_member(url: &str, session: &AuthSession) -> Option<(MemberId, R
         needs_leader: false,
     };
     let member = Cluster::new(options, session.clone());
-    let asked = member.try_status();
-    let status = asked.await.ok()?;
+    let status = member.try_status().await.ok()?;
     let space = Space::of(&member, &status).await;
-    let greeted = ReachableMember {
+    Some(ReachableMember {
+        id: MemberId(status.header()?.member_id()),
         member,
         quota_bytes: space.map(|space| space.quota),
-    };
-    Some((MemberId(status.header()?.member_id()), greeted))
-}
-
-async fn query_limits(greeted: &ReachableMember, name: &str) -> Option<RequestLimits> {
-    let member = &greeted.member;
-    let flags = Flags::fetch(member.session().tls(), member.endpoint(), RESPONSE_TIMEOUT).await;
-    let flags = flags.unwrap_or_default();
-    let told = flags.number("max-request-bytes").unwrap_or(REQUEST_BYTES);
-    Some(RequestLimits {
-        name: name.to_owned(),
-        request_bytes: probe_request_limit(member, told).await?,
-        quota_bytes: greeted.quota_bytes.unwrap_or(QUOTA_BYTES),
     })
 }
 
-/// The largest request that the member accepts. `told`, the value of its flag, is only a starting
+async fn query_limits(reachable: &ReachableMember, name: &str) -> Option<RequestLimits> {
+    let member = &reachable.member;
+    let flags = Flags::fetch(member.session().tls(), member.endpoint(), RESPONSE_TIMEOUT)
+        .await
+        .unwrap_or_default();
+    let flag_bytes = flags.number("max-request-bytes").unwrap_or(REQUEST_BYTES);
+    Some(RequestLimits {
+        name: name.to_owned(),
+        request_bytes: probe_request_limit(member, flag_bytes).await?,
+        quota_bytes: reachable.quota_bytes.unwrap_or(QUOTA_BYTES),
+    })
+}
+
+/// The largest request that the member accepts. The value of its flag is only a starting
 /// point: a configuration file or an environment variable may set a different limit.
-async fn probe_request_limit(member: &Cluster, told: u64) -> Option<u64> {
+async fn probe_request_limit(member: &Cluster, flag_bytes: u64) -> Option<u64> {
     let connection = member.connection_without_login().await.ok()?;
-    let mut tried = told.saturating_add(OVERHEAD_BYTES + 1);
-    while tried <= TRIED_BYTES_MAX {
-        let name = vec![b'-'; usize::try_from(tried).ok()?];
+    let mut probe_bytes = flag_bytes.saturating_add(OVERHEAD_BYTES + 1);
+    while probe_bytes <= PROBE_BYTES_MAX {
+        let name = vec![b'-'; usize::try_from(probe_bytes).ok()?];
         let options = GetOptions::new().with_serializable().with_count_only();
         let mut kv = connection.client.kv_client();
-        let patience = RESPONSE_TIMEOUT + Duration::from_secs(tried >> 20);
-        let asked = tokio::time::timeout(patience, kv.get(name, Some(options))).await;
-        match asked.ok()? {
-            Ok(_) => tried *= 2,
+        let timeout = RESPONSE_TIMEOUT + Duration::from_secs(probe_bytes >> 20);
+        let response = tokio::time::timeout(timeout, kv.get(name, Some(options))).await;
+        match response.ok()? {
+            Ok(_) => probe_bytes *= 2,
             Err(Error::GRpcStatus(status)) => match limit(status.message()) {
                 Some(limit) => return Some(limit.saturating_sub(OVERHEAD_BYTES)),
                 // The member read the whole message, and rejected it for another reason such as
                 // auth.
-                None if status.code() != tonic::Code::Unavailable => tried *= 2,
+                None if status.code() != tonic::Code::Unavailable => probe_bytes *= 2,
                 None => return None,
             },
             Err(_) => return None,
         }
     }
-    Some(TRIED_BYTES_MAX)
+    Some(PROBE_BYTES_MAX)
 }
 
 /// Parses the limit from `received message larger than max (2097167 vs. 2097152)`.
 fn limit(refusal: &str) -> Option<u64> {
     let (_, numbers) = refusal.split_once("larger than max (")?;
     let (_, limit) = numbers.split_once(" vs. ")?;
-    limit.split_once(')')?.0.parse().ok()
+    let (limit, _) = limit.split_once(')')?;
+    limit.parse().ok()
 }
 
 #[cfg(test)]

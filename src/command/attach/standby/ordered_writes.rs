@@ -27,7 +27,7 @@ pub(super) async fn check(
     report: &mut Checklist<'_>,
 ) -> Result<(), Fatal> {
     let voters = members.iter().filter(|member| !member.is_learner);
-    let advertised: Vec<&String> = voters.filter_map(|it| it.peer_urls.first()).collect();
+    let advertised: Vec<&String> = voters.filter_map(|voter| voter.peer_urls.first()).collect();
     let option = format!(
         "--standby-peer-urls={}",
         shell_word(&advertised.iter().join(","))
@@ -45,13 +45,15 @@ pub(super) async fn check(
     let unreachable = port.unreachable(contact.cluster).await;
     let urls = port.urls().known();
     let is_advertised = |url: &&String| urls.contains(&canonical(url));
-    let remedy = match advertised.iter().all(is_advertised) {
-        true => REACH_PEER_PORT.to_owned(),
-        false => format!("the standby's members advertise {option}"),
+    let remedy = if advertised.iter().all(is_advertised) {
+        REACH_PEER_PORT.to_owned()
+    } else {
+        format!("the standby's members advertise {option}")
     };
-    let failure = match unreachable.is_empty() {
-        true => test(standby, port).await?,
-        false => Some(joined(&unreachable)),
+    let failure = if unreachable.is_empty() {
+        test(standby, port).await?
+    } else {
+        Some(joined(&unreachable))
     };
     if let Some(failure) = failure {
         let found = message!["writes would fall back to the client API: ", failure];

@@ -1,5 +1,5 @@
 //! Reads the old primary's state, and compares it with the state that the new primary received.
-//! Changes nothing.
+//! Neither cluster is changed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -106,7 +106,7 @@ impl RejoinOptions {
             .record(&mut both.old_keys)
             .await?;
         let replicated = record
-            .map(|(record, _)| record.checkpoint().revision)
+            .map(|record| record.checkpoint().revision)
             .filter(|revision| revision.0 > 1);
         // The old primary cannot have deleted a key that it never had.
         let known_until = replicated.unwrap_or(old.position().revision);

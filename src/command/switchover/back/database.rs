@@ -39,8 +39,11 @@ pub(super) async fn read<T: Send + 'static>(
         let message = message!["cannot read a downloaded database: ", error];
         Fatal::new(Cause::Failed, message)
     };
-    let source = database.as_file().try_clone().and_then(DbFile::of);
-    let source = source.map_err(|error| unreadable(&error))?;
+    let source = database
+        .as_file()
+        .try_clone()
+        .and_then(DbFile::of)
+        .map_err(|error| unreadable(&error))?;
     let result = tokio::task::spawn_blocking(move || reader(&source)).await;
     result
         .map_err(|_| Fatal::panicked())?
@@ -56,8 +59,8 @@ pub(super) fn state(
     let contents = snapshot::read(source)?;
     let digests = snapshot::digests(source, &contents.keys, &settings.digest_key)?;
     let none = Digest::from_bytes([0; 16]);
-    Ok(contents.primary_state(settings, |place, _| {
-        digests.get(place).copied().unwrap_or(none)
+    Ok(contents.primary_state(settings, |index, _| {
+        digests.get(index).copied().unwrap_or(none)
     }))
 }
 
@@ -73,15 +76,17 @@ pub(super) async fn save(
     let partial = directory.join(format!("old-primary-{cluster}.partial"));
     let source = database.as_file().try_clone();
     let parent = File::open(directory);
-    let saving = tokio::task::spawn_blocking(move || {
+    tokio::task::spawn_blocking(move || {
         remove_if_present(&partial)?;
-        let saved = copy(source?, &partial).and_then(|()| fs::rename(&partial, &path));
-        saved.and(remove_if_present(&partial))?;
+        copy(source?, &partial)
+            .and_then(|()| fs::rename(&partial, &path))
+            .and(remove_if_present(&partial))?;
         parent?.sync_all()?;
         Ok(path)
-    });
-    let saved = saving.await.map_err(|_| Fatal::panicked())?;
-    saved.map_err(|error| unwritable(directory, &error))
+    })
+    .await
+    .map_err(|_| Fatal::panicked())?
+    .map_err(|error| unwritable(directory, &error))
 }
 
 fn copy(mut source: File, path: &Path) -> io::Result<()> {

@@ -26,8 +26,9 @@ impl RejoinOptions {
             );
             survey.require(has_standby, "end the guard")?;
             let primary = self.primary.connect(Role::PRIMARY).await?;
-            let released = release_guard(&primary, &self.stream, time).await;
-            released.map_err(|failure| primary.fatal("end the guard in", &failure))?;
+            release_guard(&primary, &self.stream, time)
+                .await
+                .map_err(|failure| primary.fatal("end the guard in", &failure))?;
         }
         let survey = self.survey().await;
         survey.require(
@@ -39,9 +40,9 @@ impl RejoinOptions {
     /// The peer URLs of the instances, as of the primary's promotion.
     pub async fn recorded_instances(&self) -> Result<Vec<String>, Fatal> {
         let primary = self.as_standby(&self.primary);
-        let (mut keys, _) = primary.standby().await?;
+        let mut keys = primary.standby().await?;
         let record = primary.record(&mut keys).await?;
-        let holder = record.and_then(|(record, _)| record.checkpoint().holder.clone());
+        let holder = record.and_then(|record| record.checkpoint().holder.clone());
         Ok(holder.map_or_else(Vec::new, |holder| {
             [vec![holder.url], holder.others].concat()
         }))
@@ -49,7 +50,7 @@ impl RejoinOptions {
 
     /// False if no instance has reached the primary in time.
     pub async fn wait_for_instance(&self) -> Result<bool, Fatal> {
-        let (mut standby, _) = self.as_standby(&self.standby).standby().await?;
+        let mut standby = self.as_standby(&self.standby).standby().await?;
         let deadline = Instant::now() + STARTS_WITHIN;
         while !Signal::LeaderContact
             .is_raised(&mut standby, &self.stream)

@@ -34,8 +34,9 @@ pub(super) async fn delete_policies(
     replaced: ClusterId,
 ) -> Result<(), Failure> {
     for stream in stream_names(&both.new).await? {
-        let record = read_record(&mut both.new_keys, &stream).await?;
-        if let Some((Ok(StreamRecord::Promoted(promotion)), _)) = record
+        let stored = read_record(&mut both.new_keys, &stream).await?;
+        if let Some(stored) = stored
+            && let Ok(StreamRecord::Promoted(promotion)) = stored.record
             && promotion.checkpoint.primary == replaced
         {
             let delete = TxnOp::delete(reserved::guard_key(&stream), None);

@@ -66,22 +66,25 @@ fn changed(
     key: &DigestKey,
     own_users: &[String],
 ) -> Vec<String> {
-    let is_same_user = |one: &User, other: &User| {
+    let is_same_user = |old: &User, recorded: &User| {
         // The ledger keeps nothing of a plaintext password, so such a password cannot be compared.
         let digest = |user: &User| user.password.to_digest("", key);
-        one.roles == other.roles && (other.password.was_plaintext() || digest(one) == digest(other))
+        old.roles == recorded.roles
+            && (recorded.password.was_plaintext() || digest(old) == digest(recorded))
     };
-    let is_same_role = |one: &Role, other: &Role| one.permissions() == other.permissions();
+    let is_same_role = |old: &Role, recorded: &Role| old.permissions() == recorded.permissions();
     let users: BTreeSet<&String> = old.users().keys().chain(recorded.users().keys()).collect();
     let roles: BTreeSet<&String> = old.roles().keys().chain(recorded.roles().keys()).collect();
-    let users = users.into_iter().filter(|name| !own_users.contains(*name));
-    let users = users.filter(|name| {
-        let both = old.users().get(*name).zip(recorded.users().get(*name));
-        !both.is_some_and(|(one, other)| is_same_user(one, other))
-    });
+    let users = users
+        .into_iter()
+        .filter(|name| !own_users.contains(*name))
+        .filter(|name| {
+            let both = old.users().get(*name).zip(recorded.users().get(*name));
+            !both.is_some_and(|(old, recorded)| is_same_user(old, recorded))
+        });
     let roles = roles.into_iter().filter(|name| {
         let both = old.roles().get(*name).zip(recorded.roles().get(*name));
-        !both.is_some_and(|(one, other)| is_same_role(one, other))
+        !both.is_some_and(|(old, recorded)| is_same_role(old, recorded))
     });
     let users = users.map(|name| format!("user {name}"));
     users

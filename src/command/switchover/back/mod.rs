@@ -14,7 +14,6 @@ mod compare;
 mod database;
 mod finish;
 mod guard;
-mod login;
 mod lost_writes;
 mod options;
 mod preflight;

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use crate::archive::Clock;
 use crate::command::sites::Surveyor;
 use crate::command::switchover::Clusters;
+use crate::command::switchover::steps::borrowed_login::BorrowedLogin;
 use crate::config::ClusterConfig;
 use crate::exit::{Cause, Fatal};
 use crate::pipeline::scope::Prefixes;
@@ -28,7 +29,7 @@ pub struct RejoinOptions {
     pub scope: Prefixes,
     pub clock: Clock,
     /// The login for the old primary, while that lacks the user of `standby`.
-    pub(super) admin: Option<ClusterConfig>,
+    pub(super) borrowed_login: Option<Box<BorrowedLogin>>,
 }
 
 impl RejoinOptions {
@@ -47,18 +48,22 @@ impl RejoinOptions {
             force: false,
             scope: Prefixes::default(),
             clock: Clock::system(),
-            admin: None,
+            borrowed_login: None,
         }
     }
 
     /// The options for each stream that was moved from the old primary to the new one.
     pub(super) async fn of_all_streams(&self) -> Result<Vec<Self>, Fatal> {
-        let (_, old) = self.old_primary().standby().await?;
-        let (new, new_id) = self.as_standby(&self.primary).standby().await?;
-        let mut stored = stored_streams(new.cluster()).await?;
-        stored.retain(|it| {
-            let primary = it.checkpoint.as_ref().map(|it| &it.primary_cluster_id);
-            let is_moved = matches!(it.state, StoredState::Promoted | StoredState::Promoting);
+        let old = self.old_primary().connect_standby().await?.cluster;
+        let new = self.as_standby(&self.primary).connect_standby().await?;
+        let new_id = new.cluster;
+        let mut stored = stored_streams(new.standby.cluster()).await?;
+        stored.retain(|stream| {
+            let primary = stream
+                .checkpoint
+                .as_ref()
+                .map(|checkpoint| &checkpoint.primary_cluster_id);
+            let is_moved = matches!(stream.state, StoredState::Promoted | StoredState::Promoting);
             is_moved && primary == Some(&old.to_string())
         });
         if stored.is_empty() {
@@ -69,16 +74,16 @@ impl RejoinOptions {
             ];
             return Err(Fatal::new(Cause::Failed, message));
         }
-        let options = stored.into_iter().map(|it| Self {
-            stream: it.name,
+        let options = stored.into_iter().map(|stream| Self {
+            stream: stream.name,
             ..self.clone()
         });
         Ok(options.collect())
     }
 
-    /// From the new primary to the old one.
-    pub(in crate::command::switchover) async fn survey(&self) -> Survey {
-        let old = self.admin.as_ref().unwrap_or(&self.standby);
+    /// Reads both clusters' records, with the new primary as the source.
+    pub(super) async fn survey(&self) -> Survey {
+        let old = self.old_primary_config();
         Surveyor::new(Some(&self.primary), old, &self.stream)
             .read()
             .await
@@ -86,7 +91,13 @@ impl RejoinOptions {
 
     /// The old primary, with a login that works before the rejoin.
     pub(super) fn old_primary(&self) -> Clusters {
-        self.as_standby(self.admin.as_ref().unwrap_or(&self.standby))
+        self.as_standby(self.old_primary_config())
+    }
+
+    fn old_primary_config(&self) -> &ClusterConfig {
+        self.borrowed_login
+            .as_ref()
+            .map_or(&self.standby, |login| &login.admin)
     }
 
     /// Wraps either cluster as the standby of a `Clusters`, to reuse its login and record helpers.

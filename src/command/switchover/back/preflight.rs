@@ -15,6 +15,7 @@ use super::space::{Copying, Growth, require_quota};
 use crate::client::log_if_slow;
 use crate::command::primary_status::sort_endpoints;
 use crate::command::switchover::preflight::remaining_clients::find_renewals;
+use crate::command::switchover::steps::borrowed_login::BorrowedLogin;
 use crate::command::temporary_database::TemporaryDatabase;
 use crate::etcd::ids::ClusterId;
 use crate::exit::{Cause, Fatal};
@@ -60,7 +61,7 @@ impl StreamPlan {
     pub(super) fn lost_writes(&self) -> LostWrites {
         let comparison = self.comparison.as_ref();
         comparison
-            .map(|it| it.lost_writes.clone())
+            .map(|comparison| comparison.lost_writes.clone())
             .unwrap_or_default()
     }
 }
@@ -68,21 +69,27 @@ impl StreamPlan {
 impl Failback {
     /// Runs the preflight checks of the stream in `options`, or of all streams that were moved.
     pub async fn check(options: RejoinOptions, is_all: bool) -> Result<Self, Fatal> {
-        let reading = Box::pin(Self::read_records(options, is_all));
-        let mut plan = log_if_slow("querying both clusters", reading).await?;
+        let mut plan = log_if_slow(
+            "querying both clusters",
+            Self::read_records(options, is_all),
+        )
+        .await?;
         if plan.has_work() {
             // Fails now if the directory is not writable.
             database::create(&plan.options.dir)?;
         }
-        log_if_slow("comparing both clusters", Box::pin(plan.compare())).await?;
-        let checking = Box::pin(plan.check_space(None));
+        log_if_slow("comparing both clusters", plan.compare()).await?;
+        let checking = plan.check_space(None);
         plan.copying = log_if_slow("checking the old primary's space", checking).await?;
         if plan.copying == Copying::CurrentKeys {
             plan.warnings.push(NO_HISTORY.to_owned());
         }
         plan.warn_of_own_revisions();
-        let checking = Box::pin(plan.check_clients());
-        log_if_slow("watching for lease renewals on the old primary", checking).await?;
+        log_if_slow(
+            "watching for lease renewals on the old primary",
+            plan.check_clients(),
+        )
+        .await?;
         Ok(plan)
     }
 
@@ -114,14 +121,16 @@ impl Failback {
             sort_endpoints(&mut options.primary),
         )
         .await;
-        options.find_login().await;
+        options.borrowed_login =
+            BorrowedLogin::find(&options.standby, &options.primary, &options.stream).await;
         if options.standby.site().is_some() {
             options.survey().await.permit_rejoin()?;
         }
         let mut both = options.connect_both().await?;
-        let selected = match is_all {
-            true => options.of_all_streams().await?,
-            false => vec![options.clone()],
+        let selected = if is_all {
+            options.of_all_streams().await?
+        } else {
+            vec![options.clone()]
         };
         let mut streams = Vec::new();
         for options in selected {
@@ -144,10 +153,10 @@ impl Failback {
 
     pub(super) async fn compare(&mut self) -> Result<(), Fatal> {
         for stream in &mut self.streams {
-            let comparing = stream
+            stream.comparison = stream
                 .options
-                .compare(&stream.records, &mut self.both, &mut self.old);
-            stream.comparison = comparing.await?;
+                .compare(&stream.records, &mut self.both, &mut self.old)
+                .await?;
         }
         Ok(())
     }
@@ -162,8 +171,10 @@ impl Failback {
         let space = Space::of(old, &old.status().await?).await;
         let bytes = new.status().await?.raft_used_db_size().unsigned_abs();
         let revisions = self.new_revision.abs_diff(self.old.revision);
-        let most = Growth::at_most(bytes, revisions).saturating_mul(self.streams.len() as u64);
-        let Some(space) = space.filter(|it| self.has_work() && !it.has_room_for(most)) else {
+        let growth_max =
+            Growth::at_most(bytes, revisions).saturating_mul(self.streams.len() as u64);
+        let Some(space) = space.filter(|space| self.has_work() && !space.has_room_for(growth_max))
+        else {
             return Ok(Copying::History);
         };
         if self
@@ -212,7 +223,9 @@ impl Failback {
 
     async fn check_clients(&mut self) -> Result<(), Fatal> {
         let comparisons = self.streams.iter().flat_map(|stream| &stream.comparison);
-        let leases: BTreeMap<_, _> = comparisons.flat_map(|it| it.leases.clone()).collect();
+        let leases: BTreeMap<_, _> = comparisons
+            .flat_map(|comparison| comparison.leases.clone())
+            .collect();
         let Some(renewals) = find_renewals(&self.both.old, &leases).await? else {
             return Ok(());
         };

@@ -1,12 +1,12 @@
 //! Connects to both clusters for `switch --back`, and checks by their records that the old primary
-//! may become the standby of the new one. Changes nothing.
+//! may become the standby of the new one. Neither cluster is changed.
 
 use etcd_client::AlarmType;
 
-use super::login::OLD_PRIMARY;
 use super::options::RejoinOptions;
 use super::space::require_space_again;
 use crate::client::{Cluster, Role};
+use crate::command::switchover::steps::borrowed_login::OLD_PRIMARY;
 use crate::etcd::ids::{ClusterId, MemberId, RaftIndex};
 use crate::exit::{Cause, Fatal};
 use crate::ledger::checkpoint::{Checkpoint, Numbering, Phase, Promotion, StreamRecord};
@@ -35,7 +35,7 @@ pub(super) struct Records {
     pub(super) scope: Scope,
     /// The old primary's checkpoint, if an earlier command has begun to make it a standby.
     pub(super) existing: Option<Checkpoint>,
-    /// From the new primary to the old one.
+    /// The source of this survey is the new primary, and its target the old one.
     pub(super) survey: Survey,
 }
 
@@ -76,9 +76,10 @@ impl Records {
             && (!self.needs_ledger() || self.existing == later.existing);
         let message = "another command or instance has changed the stream since the clusters were \
                        compared";
-        match is_same {
-            true => Ok(()),
-            false => Err(Fatal::new(Cause::ConcurrentMove, message)),
+        if is_same {
+            Ok(())
+        } else {
+            Err(Fatal::new(Cause::ConcurrentMove, message))
         }
     }
 }
@@ -90,9 +91,10 @@ const ROLES_HINT: &str = "the old primary, which will be overwritten, must be th
 impl RejoinOptions {
     pub(super) async fn read_records(&self, both: &mut ClusterPair) -> Result<Records, Fatal> {
         let survey = self.survey().await;
-        let promoted_at = match survey.has_names {
-            true => self.last_common_state(&survey, both).await?,
-            false => self.promotion(&survey, both).await?.checkpoint,
+        let promoted_at = if survey.has_names {
+            self.last_common_state(&survey, both).await?
+        } else {
+            self.promotion(&survey, both).await?.checkpoint
         };
         let states = survey.state(End::Target).zip(survey.state(End::Source));
         let is_own = !survey.has_names || states.is_some_and(|(old, new)| old.follows(new));
@@ -111,19 +113,23 @@ impl RejoinOptions {
 
     pub(super) async fn connect_both(&self) -> Result<ClusterPair, Fatal> {
         const NEW: &str = "cluster at --primary-endpoints";
-        let (client, new_keys, new_id) =
-            match self.as_standby(&self.primary).connect_standby().await {
-                Ok(found) => found,
-                Err(error) => {
-                    // Connecting again yields an error that specifies which cluster refuses the
-                    // login.
-                    self.primary.connect(Role::PRIMARY.with_name(NEW)).await?;
-                    return Err(error.into());
-                }
-            };
-        let new = client.connect(Role::PRIMARY.with_name(NEW)).await?;
-        let (client, old_keys, old_id) = self.old_primary().connect_standby().await?;
-        let old = client.connect(OLD_PRIMARY).await?;
+        let new_login = match self.as_standby(&self.primary).connect_standby().await {
+            Ok(found) => found,
+            Err(error) => {
+                // Connecting again yields an error that specifies which cluster refuses the
+                // login.
+                self.primary.connect(Role::PRIMARY.with_name(NEW)).await?;
+                return Err(error.into());
+            }
+        };
+        let new_id = new_login.cluster;
+        let new = new_login
+            .config
+            .connect(Role::PRIMARY.with_name(NEW))
+            .await?;
+        let old_login = self.old_primary().connect_standby().await?;
+        let old_id = old_login.cluster;
+        let old = old_login.config.connect(OLD_PRIMARY).await?;
         if old_id == new_id {
             let message = message![
                 "--standby-endpoints and --primary-endpoints are both cluster {old_id}",
@@ -137,10 +143,10 @@ impl RejoinOptions {
         Ok(ClusterPair {
             full_members,
             old,
-            old_keys,
+            old_keys: old_login.standby,
             old_id,
             new,
-            new_keys,
+            new_keys: new_login.standby,
             new_id,
         })
     }
@@ -152,13 +158,13 @@ impl RejoinOptions {
         both: &mut ClusterPair,
     ) -> Result<Checkpoint, Fatal> {
         survey.permit_rejoin()?;
-        let stored = self
+        let own = self
             .as_standby(&self.primary)
             .promotion(&mut both.new_keys)
-            .await?;
-        let own = stored.filter(|_| survey.contents(End::Source) == Some(Contents::Promoted));
+            .await?
+            .filter(|_| survey.contents(End::Source) == Some(Contents::Promoted));
         let mut last = own
-            .map(|(promotion, _)| promotion.checkpoint)
+            .map(|promotion| promotion.checkpoint)
             .unwrap_or_else(|| {
                 Checkpoint::initial(
                     both.old_id,
@@ -185,7 +191,7 @@ impl RejoinOptions {
             .as_standby(&self.primary)
             .promotion(&mut both.new_keys)
             .await?;
-        let Some((record, _)) = record else {
+        let Some(record) = record else {
             return Err(failed(message![
                 format!(
                     "cluster {new} has no record of replacing {old} (stream {:?})",
@@ -214,11 +220,11 @@ impl RejoinOptions {
             return Err(Fatal::new(Cause::Failed, message));
         }
         // The clusters may have exchanged their roles several times.
-        let was_promoted = self
+        let rival = self
             .as_standby(&self.standby)
             .promotion(&mut both.old_keys)
-            .await?;
-        let rival = was_promoted.filter(|(promotion, _)| promotion.checkpoint.primary == new);
+            .await?
+            .filter(|promotion| promotion.checkpoint.primary == new);
         survey.require(
             rival.is_none() || End::BOTH.iter().all(|end| survey.state(*end).is_some()),
             "verify the roles",
@@ -230,9 +236,8 @@ impl RejoinOptions {
                 .and_then(|state| state.chosen_at)
                 .unwrap_or(promotion.time)
         };
-        let is_later = rival.is_some_and(|(rival, _)| {
-            chosen_at(End::Target, &rival) >= chosen_at(End::Source, &record)
-        });
+        let is_later = rival
+            .is_some_and(|rival| chosen_at(End::Target, &rival) >= chosen_at(End::Source, &record));
         if is_later || !both.new.frozen_by().await?.is_empty() {
             return Err(failed(message!["cluster {old} has since replaced {new}"]));
         }
@@ -286,7 +291,7 @@ impl RejoinOptions {
             .as_standby(&self.standby)
             .record(&mut both.old_keys)
             .await?;
-        let Some((StreamRecord::Following(checkpoint), _)) = record else {
+        let Some(StreamRecord::Following(checkpoint)) = record else {
             return Ok(None);
         };
         let is_usable = checkpoint.primary == both.new_id && !checkpoint.is_marked_diverged();

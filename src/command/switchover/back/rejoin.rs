@@ -11,7 +11,7 @@ use super::compare::Comparison;
 use super::options::RejoinOptions;
 use super::report::RejoinReport;
 use super::space::Copying;
-use crate::command::switchover::step_timings::Steps;
+use crate::command::switchover::step_timings::StepLog;
 use crate::etcd::ids::{ClusterId, RaftIndex, Revision, Term};
 use crate::etcd::plural::pluralize;
 use crate::etcd::range::KeyRange;
@@ -79,24 +79,29 @@ impl RejoinOptions {
         comparison: Comparison,
         checkpoint: Checkpoint,
         claimed_at: Option<u64>,
-        steps: &mut Steps<'_>,
+        steps: &mut StepLog<'_>,
     ) -> Result<(), Fatal> {
         let scope = checkpoint.checked_scope()?;
         let found = comparison.state;
-        let leased = found.leases().flat_map(|(_, lease)| Lease::keys(lease));
-        let leased = leased.filter(|key| scope.contains(key));
-        let leased: Vec<_> = leased.map(Bytes::copy_from_slice).collect();
-        // Revoking a lease would also delete its keys outside the scope.
-        let is_ours = |lease: &Lease| lease.keys().all(|key| scope.contains(key));
-        let leases = comparison.leases.into_keys();
-        let leases: Vec<_> = leases
-            .filter(|id| found.lease(*id).is_some_and(is_ours))
+        let leased: Vec<_> = found
+            .leases()
+            .flat_map(|(_, lease)| Lease::keys(lease))
+            .filter(|key| scope.contains(key))
+            .map(Bytes::copy_from_slice)
             .collect();
-        let mut state = match checkpoint.is_consistent() {
-            true => Arc::unwrap_or_clone(found),
-            false => without_revisions(&found),
+        // Revoking a lease would also delete its keys outside the scope.
+        let is_in_scope = |lease: &Lease| lease.keys().all(|key| scope.contains(key));
+        let leases: Vec<_> = comparison
+            .leases
+            .into_keys()
+            .filter(|id| found.lease(*id).is_some_and(is_in_scope))
+            .collect();
+        let mut state = if checkpoint.is_consistent() {
+            Arc::unwrap_or_clone(found)
+        } else {
+            without_revisions(&found)
         };
-        let (keys, _) = self.as_standby(&self.standby).standby().await?;
+        let keys = self.as_standby(&self.standby).standby().await?;
         let old = keys.cluster().another_connection();
         let mut rejoining = Rejoining::begin(keys, &self.stream, checkpoint)
             .await?
@@ -136,7 +141,7 @@ impl RejoinOptions {
     pub(super) async fn restore_login(&self) -> Result<(), Fatal> {
         let old = self.as_standby(&self.standby);
         if let Some(user) = old.user() {
-            let (mut keys, _) = old.standby().await?;
+            let mut keys = old.standby().await?;
             restore_stream_user(&mut keys, user).await?;
         }
         Ok(())
@@ -144,14 +149,21 @@ impl RejoinOptions {
 
     /// Lets a stream with a partial scope change only those users of the old primary that it had
     /// moved from there.
-    pub(super) async fn reverse_ownership(&self, ids: (ClusterId, ClusterId)) -> Result<(), Fatal> {
-        let (new, _) = self.as_standby(&self.primary).standby().await?;
-        let (old, _) = self.as_standby(&self.standby).standby().await?;
+    pub(super) async fn reverse_ownership(
+        &self,
+        old_id: ClusterId,
+        new_id: ClusterId,
+    ) -> Result<(), Fatal> {
+        let new = self.as_standby(&self.primary).standby().await?;
+        let old = self.as_standby(&self.standby).standby().await?;
         let new = new.cluster();
         let old = old.cluster();
         let stream = &self.stream;
         let moved = StoredOwners::read(new).await?.owners;
-        update_owners(old, |owners| owners.reverse(&moved, ids, stream)).await?;
+        update_owners(old, |owners| {
+            owners.reverse(&moved, (old_id, new_id), stream)
+        })
+        .await?;
         let options = StoredOptions::read(new, stream).await?;
         if options != StoredOptions::read(old, stream).await? {
             let put = TxnOp::put(reserved::options_key(stream), options.encode(), None);
@@ -165,26 +177,33 @@ impl RejoinOptions {
         target: SnapshotFile,
         copying: Copying,
         report: &mut RejoinReport,
-        steps: &mut Steps<'_>,
+        steps: &mut StepLog<'_>,
     ) -> Result<(), Fatal> {
         let old = self.as_standby(&self.standby);
-        let (standby, _) = old.standby().await?;
+        let standby = old.standby().await?;
         let status = ReplicaStatus::default();
         let mut replica = old.take_over_stream(standby, status.clone()).await?;
         if copying == Copying::CurrentKeys {
             replica.skip_snapshot_history();
         }
-        let installed = replica.install(target, Rules::newest()).await;
-        installed.map_err(|error| {
-            let halt = error.halt();
-            Fatal::new(halt.cause, halt.reason)
-        })?;
-        let tally = status.install.borrow().as_ref().map(|it| it.tally);
-        let tally = tally.unwrap_or_default();
+        replica
+            .install(target, Rules::newest())
+            .await
+            .map_err(|error| {
+                let halt = error.halt();
+                Fatal::new(halt.cause, halt.reason)
+            })?;
+        let tally = status
+            .install
+            .borrow()
+            .as_ref()
+            .map(|progress| progress.tally)
+            .unwrap_or_default();
         let revisions = tally.revisions;
         let puts = tally.puts;
         let deletes = tally.deletes;
-        (report.revisions, report.keys_written) = (revisions, puts);
+        report.revisions = revisions;
+        report.keys_written = puts;
         report.keys_deleted = deletes;
         report.set_position(replica.checkpoint());
         let without = replica.ledger().unreplicated_passwords().iter().cloned();
@@ -200,16 +219,26 @@ impl RejoinOptions {
     }
 
     pub(super) async fn has_other_writers(&self) -> Result<bool, Fatal> {
-        let (mut keys, _) = self.as_standby(&self.standby).standby().await?;
+        let mut keys = self.as_standby(&self.standby).standby().await?;
         let checkpoint = reserved::checkpoint_key(&self.stream);
         let mut samples = Vec::new();
         for wait in [Duration::ZERO, OTHER_WRITERS_WINDOW] {
             tokio::time::sleep(wait).await;
             let revision = keys.about().await?.revision;
             let stored = keys.read(&checkpoint).await?;
-            samples.push((revision, stored.map(|stored| stored.mod_revision)));
+            samples.push(RevisionSample {
+                cluster: revision,
+                checkpoint: stored.map(|stored| stored.mod_revision),
+            });
         }
         // If the checkpoint changed too, the writer is an etcd-syncer instance that already runs.
-        Ok(matches!(&samples[..], [before, after] if before.0 < after.0 && before.1 == after.1))
+        Ok(samples[0].cluster < samples[1].cluster
+            && samples[0].checkpoint == samples[1].checkpoint)
     }
+}
+
+/// A cluster's revision, and the mod revision of the stream's checkpoint.
+struct RevisionSample {
+    cluster: i64,
+    checkpoint: Option<i64>,
 }

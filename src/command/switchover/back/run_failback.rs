@@ -16,7 +16,7 @@ use crate::command::held_signals::HeldSignals;
 use crate::command::sites::{Choice, lock_choice};
 use crate::command::switchover::deadline::{from_earlier_step, limit};
 use crate::command::switchover::step::FailbackStep;
-use crate::command::switchover::step_timings::{FinishedStep, Steps};
+use crate::command::switchover::step_timings::{FinishedStep, StepLog};
 use crate::command::temporary_database::TemporaryDatabase;
 use crate::etcd::ids::{ClusterId, Revision};
 use crate::exit::{Cause, Fatal};
@@ -29,7 +29,7 @@ use crate::text::{Command, Message, message};
 
 struct Run<'a> {
     plan: Failback,
-    steps: Steps<'a>,
+    steps: StepLog<'a>,
     /// The position in `plan.streams` of the stream whose turn it is.
     current: usize,
     report: RejoinReport,
@@ -61,7 +61,7 @@ impl Failback {
     ) -> Result<Vec<RejoinReport>, Fatal> {
         let mut run = Box::new(Run {
             plan: self,
-            steps: Steps::new(&mut show),
+            steps: StepLog::new(&mut show),
             current: 0,
             report: RejoinReport::default(),
             fetched: None,
@@ -95,9 +95,7 @@ impl Run<'_> {
         let running = limit(self.perform(step), rule.doing, rule.deadline, watched);
         match log_if_slow(rule.doing, running).await {
             Ok(()) => Ok(()),
-            Err(error) => {
-                Err(log_if_slow("cleaning up", Box::pin(self.clean_up(step, error))).await)
-            }
+            Err(error) => Err(log_if_slow("cleaning up", self.clean_up(step, error)).await),
         }
     }
 
@@ -121,10 +119,11 @@ impl Run<'_> {
         }
         self.plan.new_revision = self.plan.both.new.revision().await?;
         let options = &self.stream().options;
-        let (primary, _, _) = options
+        let primary = options
             .as_standby(&options.primary)
             .connect_standby()
-            .await?;
+            .await?
+            .config;
         let file = database::create(&options.dir)?;
         let padding = reserved::padding_key(&options.stream);
         let target = fetch_target(&primary, file.as_file(), file.path(), Some(&padding)).await?;
@@ -216,17 +215,20 @@ impl Run<'_> {
     }
 
     async fn create_login(&mut self) -> Result<(), Fatal> {
-        self.plan.options.create_login(&mut self.steps).await?;
+        if let Some(login) = &self.plan.options.borrowed_login {
+            login.create_user(&mut self.steps).await?;
+        }
         if self.plan.has_work() {
             self.plan.options.restore_login().await?;
         }
         // The login that the checks have used may be gone now.
-        self.plan.options.admin = None;
+        self.plan.options.borrowed_login = None;
         self.plan.both = self.plan.options.connect_both().await?;
         Ok(())
     }
 
-    /// Ends with the last checks, which no other failback can outdate while the suspension lasts.
+    /// Suspends the guard, and then repeats the checks. No other failback can outdate their results
+    /// while the suspension lasts.
     async fn suspend_guard(&mut self) -> Result<(), Fatal> {
         let both = &self.plan.both;
         let begun = guard::suspend(both, self.stream().records.promoted_at.primary).await;
@@ -286,8 +288,9 @@ impl Run<'_> {
         // A complete standby with another id says nothing about the old primary.
         let is_old_primary = both.old_id == replaced || records.stage() != Stage::Standby;
         if self.current == 0 && is_old_primary && !records.survey.has_names {
-            let deleted = guard::delete_policies(both, replaced).await;
-            deleted.map_err(|failure| both.new.fatal("end the guard in", &failure))?;
+            guard::delete_policies(both, replaced)
+                .await
+                .map_err(|failure| both.new.fatal("end the guard in", &failure))?;
         }
         from_earlier_step(self.suspension.take())?.release().await;
         self.unlock().await;
@@ -308,7 +311,7 @@ impl Run<'_> {
         }
         let both = &self.plan.both;
         options
-            .reverse_ownership((records.promoted_at.primary, both.new_id))
+            .reverse_ownership(records.promoted_at.primary, both.new_id)
             .await?;
         let target = from_earlier_step(self.fetched.as_ref())?.target.clone();
         options
@@ -410,9 +413,10 @@ impl Run<'_> {
 
 fn saved_message(file: &Path, cluster: ClusterId) -> Message {
     let file = file.display();
-    let restore = Command::syncer("replay --snapshot").arg(&file);
-    let restore = restore.option("primary-cluster-id", cluster);
-    let restore = restore.option("standby-endpoints", "URL");
+    let restore = Command::syncer("replay --snapshot")
+        .arg(&file)
+        .option("primary-cluster-id", cluster)
+        .option("standby-endpoints", "URL");
     message![
         "saved the old primary's database, which has unreplicated writes, in {file}",
         hint = "inspect it with ",

@@ -52,21 +52,29 @@ impl Growth {
     ) -> Result<(), DatabaseError> {
         let contents = snapshot::read(new)?;
         let digests = snapshot::digests(new, &contents.keys, old.digest_key())?;
-        let record = |key: &[u8], value_bytes: u64| match scope.contains(key) {
-            true => key.len() as u64 + value_bytes + RECORD_BYTES + LEDGER_BYTES,
-            false => LEDGER_BYTES,
+        let record = |key: &[u8], value_bytes: u64| {
+            if scope.contains(key) {
+                key.len() as u64 + value_bytes + RECORD_BYTES + LEDGER_BYTES
+            } else {
+                LEDGER_BYTES
+            }
         };
         let current = |key: &[u8]| {
             let value_bytes = contents.keys.find(key).map_or(0, |live| live.value.bytes);
             record(key, value_bytes.into())
         };
         // Detaching a key stores its value again.
-        let leased = old.leases().flat_map(|(_, lease)| Lease::keys(lease));
-        let always = leased.map(current).sum::<u64>() + old.keys().len() as u64 * LEDGER_BYTES;
-        let deleted = old
+        let always = old
+            .leases()
+            .flat_map(|(_, lease)| Lease::keys(lease))
+            .map(current)
+            .sum::<u64>()
+            + old.keys().len() as u64 * LEDGER_BYTES;
+        let mut differences: u64 = old
             .keys()
-            .filter(|(key, _)| contents.keys.find(key).is_none());
-        let mut differences: u64 = deleted.map(|(key, _)| record(key, 0)).sum();
+            .filter(|(key, _)| contents.keys.find(key).is_none())
+            .map(|(key, _)| record(key, 0))
+            .sum();
         for (live, digest) in contents.keys.iter().zip(digests) {
             differences += match old.key(live.key) {
                 Some(meta) if meta.digest == digest && can_replay => 0,
@@ -79,7 +87,12 @@ impl Growth {
             snapshot::revisions(new, old.position().revision, |revision| {
                 history += REVISION_BYTES;
                 for (key, version) in &revision.keys {
-                    history += record(key, version.as_ref().map_or(0, |it| it.value.len() as u64));
+                    history += record(
+                        key,
+                        version
+                            .as_ref()
+                            .map_or(0, |version| version.value.len() as u64),
+                    );
                 }
             })?;
         }
@@ -126,9 +139,10 @@ pub(super) fn require_space_again(space: Space, file_bytes: u64) -> Result<(), F
         used: file_bytes,
         ..space
     };
-    match file.is_nearly_full() {
-        true => Err(too_small(file, "it has the alarm NOSPACE", file_bytes)),
-        false => Ok(()),
+    if file.is_nearly_full() {
+        Err(too_small(file, "it has the alarm NOSPACE", file_bytes))
+    } else {
+        Ok(())
     }
 }
 

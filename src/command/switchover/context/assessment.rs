@@ -9,7 +9,8 @@ use crate::command::switchover::step::Start;
 use crate::etcd::ids::{ClusterId, MemberId};
 use crate::exit::{Cause, Fatal};
 use crate::ledger::checkpoint::{Checkpoint, Phase, Promotion};
-use crate::standby::{Guard, Leases};
+use crate::replica::StoredRecord;
+use crate::standby::Leases;
 use crate::text::{Command, Escape as _, Message, Side, message};
 
 /// The facts gathered before anything is changed.
@@ -20,7 +21,7 @@ pub struct Assessment {
     /// open.
     pub checkpoint: Checkpoint,
     /// A promotion that has already started, and the guard for writing its record.
-    pub promotion: Option<(Promotion, Guard)>,
+    pub promotion: Option<StoredRecord<Promotion>>,
     pub primary: PrimaryStatus,
     /// The members that respond are still at the standby's freeze, and have nothing to recover.
     /// Unless they have a quorum, the others may have been unfrozen.
@@ -39,9 +40,14 @@ impl Assessment {
     pub(crate) fn start(&self) -> Start {
         match &self.promotion {
             None => Start::Replicating,
-            Some((record, _)) if record.is_open() => Start::Open,
+            Some(stored) if stored.record.is_open() => Start::Open,
             Some(_) => Start::Fenced,
         }
+    }
+
+    /// True if an earlier command has opened the standby for clients.
+    pub(crate) fn is_open(&self) -> bool {
+        self.start() == Start::Open
     }
 
     /// The number of entries that a surviving member has and the standby is missing.
@@ -81,8 +87,8 @@ pub(crate) fn backlog(checkpoint: &Checkpoint) -> Option<u64> {
     (checkpoint.frozen.is_none() && checkpoint.backlog > 0).then_some(checkpoint.backlog)
 }
 
-/// The error for a checkpoint that [is disowned](Checkpoint::is_marked_diverged) or ahead of the
-/// primary.
+/// The error for a checkpoint that [has diverged](Checkpoint::is_marked_diverged) or is ahead of
+/// the primary.
 pub(crate) fn diverged_history_message() -> Message {
     message![
         "the primary has a different history than the standby, as after a restore from a backup, \
@@ -115,7 +121,9 @@ pub(crate) async fn require_free_space<S: Leases>(standby: &mut S) -> Result<(),
 }
 
 pub(crate) fn out_of_space(alarms: &[(MemberId, AlarmType)]) -> Option<Fatal> {
-    let (member, _) = alarms.iter().find(|it| it.1 == AlarmType::Nospace)?;
+    let (member, _) = alarms
+        .iter()
+        .find(|(_, kind)| *kind == AlarmType::Nospace)?;
     let message = message![
         "member {member} of the standby is out of space",
         hint =

@@ -13,6 +13,7 @@ use tokio::sync::{MutexGuard, OnceCell, watch};
 use crate::command::switchover::step::Step;
 use crate::command::temporary_database::TemporaryDatabase;
 use crate::etcd::auth_session::AuthSession;
+use crate::exit::Fatal;
 use crate::replica::{LedgerCache, RevisionScan};
 
 #[derive(Debug, Default)]
@@ -21,6 +22,12 @@ struct State {
     streams: BTreeMap<String, Step>,
     /// The last step that any stream has begun.
     furthest: Step,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct StreamCaches {
+    pub(crate) ledger: LedgerCache,
+    pub(crate) revision_scan: RevisionScan,
 }
 
 #[derive(Debug, Default)]
@@ -34,11 +41,11 @@ pub struct Group {
     sessions: Mutex<BTreeMap<String, AuthSession>>,
     writers: Mutex<BTreeSet<u64>>,
     /// What the command has read of each stream.
-    caches: Mutex<BTreeMap<String, (LedgerCache, RevisionScan)>>,
+    caches: Mutex<BTreeMap<String, StreamCaches>>,
     /// Distinguishes this command's freeze from others.
     pub(crate) nonce: u16,
     /// Set once the primary is frozen.
-    pub(crate) freeze: OnceCell<()>,
+    freeze: OnceCell<()>,
     /// The user that has replaced the command's user, if any.
     pub(crate) user: OnceCell<Option<String>>,
     /// The database of a surviving member.
@@ -78,7 +85,20 @@ impl Group {
         self.promoted.is_empty()
     }
 
-    pub(crate) fn caches(&self, stream: &str) -> (LedgerCache, RevisionScan) {
+    /// Runs `freeze`, unless another stream of the command has frozen the primary.
+    pub(crate) async fn freeze_once(
+        &self,
+        freeze: impl AsyncFnOnce() -> Result<(), Fatal>,
+    ) -> Result<(), Fatal> {
+        self.freeze.get_or_try_init(|| freeze()).await.copied()
+    }
+
+    /// True if this command has frozen the primary. Another client may have unfrozen it since.
+    pub(crate) fn has_frozen_primary(&self) -> bool {
+        self.freeze.initialized()
+    }
+
+    pub(crate) fn caches(&self, stream: &str) -> StreamCaches {
         let mut caches = self.caches.lock().unwrap_or_else(PoisonError::into_inner);
         caches.entry(stream.to_owned()).or_default().clone()
     }
@@ -104,14 +124,12 @@ impl Group {
     pub(crate) async fn begin(&self, stream: &str, step: Step) {
         self.state.send_modify(|state| {
             debug_assert!(step >= state.furthest, "{step:?} is out of order");
-            state
-                .streams
-                .get_mut(stream)
-                .into_iter()
-                .for_each(|it| *it = step);
+            if let Some(current) = state.streams.get_mut(stream) {
+                *current = step;
+            }
         });
         let mut state = self.state.subscribe();
-        let is_reached = |state: &State| state.streams.values().all(|it| *it >= step);
+        let is_reached = |state: &State| state.streams.values().all(|current| *current >= step);
         // `self` keeps the sender alive.
         drop(state.wait_for(is_reached).await);
         self.state.send_if_modified(|state| {

@@ -3,7 +3,9 @@
 
 pub(super) mod assessment;
 pub(super) mod clusters;
+pub(super) mod freezes;
 pub(super) mod group;
+pub(super) mod options;
 pub(super) mod promotion_signal;
 mod shared_cluster_id;
 pub(super) mod streams;

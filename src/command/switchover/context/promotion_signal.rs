@@ -15,9 +15,14 @@ const RENEW_EVERY: Duration = Duration::from_secs(1);
 /// A short timeout is enough for lowering the signal, because it also expires by itself.
 const LOWER_WITHIN: Duration = Duration::from_secs(1);
 
-/// Each stream's options, with the task that renews its signal.
 #[derive(Debug)]
-pub struct PromotionSignal(Vec<(Clusters, AbortOnDropHandle<()>)>);
+pub struct PromotionSignal(Vec<StreamSignal>);
+
+#[derive(Debug)]
+struct StreamSignal {
+    clusters: Clusters,
+    renewal: AbortOnDropHandle<()>,
+}
 
 impl PromotionSignal {
     /// Raises the signal for each stream, and renews it in the background.
@@ -32,21 +37,25 @@ impl PromotionSignal {
                     renew(&options, &mut standby).await;
                 }
             });
-            (clusters.clone(), AbortOnDropHandle::new(renewing))
+            StreamSignal {
+                clusters: clusters.clone(),
+                renewal: AbortOnDropHandle::new(renewing),
+            }
         });
         Self(join_all(beginning).await)
     }
 
     pub async fn end(self) {
-        let ending = self.0.into_iter().map(async |(clusters, renewing)| {
-            drop(renewing);
+        let ending = self.0.into_iter().map(async |signal| {
+            let StreamSignal { clusters, renewal } = signal;
+            drop(renewal);
             let lowering = async {
-                let (mut standby, _) = clusters.standby().await?;
+                let mut standby = clusters.standby().await?;
                 Signal::Promoting
                     .lower(&mut standby, &clusters.stream)
                     .await
             };
-            if tokio::time::timeout(LOWER_WITHIN, Box::pin(lowering)).await != Ok(Ok(())) {
+            if tokio::time::timeout(LOWER_WITHIN, lowering).await != Ok(Ok(())) {
                 tracing::debug!("left the command's signal to expire");
             }
         });
@@ -60,7 +69,7 @@ async fn renew(clusters: &Clusters, connected: &mut Option<EtcdStandby>) {
     let renewing = async {
         let mut standby = match connected.take() {
             Some(standby) => standby,
-            None => clusters.standby().await?.0,
+            None => clusters.standby().await?,
         };
         let stream = &clusters.stream;
         Signal::Promoting.keep(&mut standby, stream).await?;

@@ -28,7 +28,7 @@ pub(super) async fn explain(clusters: &Clusters, error: Fatal) -> Fatal {
 }
 
 async fn lacks_replicated_keys(clusters: &Clusters) -> Result<bool, Fatal> {
-    let (mut standby, _) = clusters.standby().await?;
+    let mut standby = clusters.standby().await?;
     let ledger = clusters.ledger();
     let recorded = ledger.read(&mut standby, &clusters.stream).await?;
     let sample = HistorySample::of(&recorded.state);

@@ -6,8 +6,9 @@ use futures_util::future::{join_all, try_join_all};
 use itertools::Itertools as _;
 
 use super::assessment::Assessment;
-use super::clusters::{Clusters, Surroundings};
+use super::clusters::{Clusters, StandbyConnection};
 use super::group::Group;
+use super::options::Sharing;
 use super::shared_cluster_id;
 use crate::command::primary_status::PrimaryStatus;
 use crate::etcd::ids::ClusterId;
@@ -42,17 +43,20 @@ pub struct Streams {
 
 impl Streams {
     pub(crate) async fn select(base: &Clusters, wanted: Wanted) -> Result<Self, Fatal> {
-        let (standby, cluster) = base.standby().await?;
-        let stored = stored_streams(standby.cluster()).await;
-        let (mut selected, stored) = match stored {
-            Ok(stored) if wanted == Wanted::One => (vec![base.clone()], stored),
+        let StandbyConnection {
+            standby, cluster, ..
+        } = base.connect_standby().await?;
+        let stored = match stored_streams(standby.cluster()).await {
             // The list is only for a warning, which must not block a failover.
             Err(failure) if wanted == Wanted::One => {
                 tracing::warn!(%failure, "cannot list the standby's other streams");
-                (vec![base.clone()], Vec::new())
+                Vec::new()
             }
-            Ok(stored) => (group(base, &stored, wanted).await?, stored),
-            Err(failure) => return Err(failure.into()),
+            stored => stored?,
+        };
+        let mut selected = match wanted {
+            Wanted::One => vec![base.clone()],
+            Wanted::All | Wanted::AllOfPrimary => group(base, &stored, wanted).await?,
         };
         if selected.is_empty() {
             let message = message![
@@ -61,22 +65,24 @@ impl Streams {
             ];
             return Err(Fatal::new(Cause::Failed, message));
         }
-        let others = stored.into_iter();
-        let others = others.filter(|it| it.state != StoredState::Promoted);
-        let others = others.filter(|it| selected.iter().all(|own| own.stream != it.name));
-        let others: Vec<_> = others.map(|it| it.name).collect();
+        let others: Vec<_> = stored
+            .into_iter()
+            .filter(|stream| stream.state != StoredState::Promoted)
+            .filter(|stream| selected.iter().all(|own| own.stream != stream.name))
+            .map(|stream| stream.name)
+            .collect();
         let options = selected
             .iter()
-            .map(|it| StoredOptions::read(standby.cluster(), &it.stream));
+            .map(|clusters| StoredOptions::read(standby.cluster(), &clusters.stream));
         let options = try_join_all(options).await?;
-        let surroundings = Surroundings {
+        let sharing = Sharing {
             has_other_streams: !others.is_empty(),
             keeps_history: options
                 .iter()
-                .any(|it| it.compaction == CompactionPolicy::None),
+                .any(|options| options.compaction == CompactionPolicy::None),
         };
         for clusters in &mut selected {
-            clusters.surroundings = surroundings;
+            clusters.sharing = sharing;
         }
         Ok(Self {
             selected,
@@ -85,22 +91,27 @@ impl Streams {
         })
     }
 
-    /// A stream of the cluster at `--primary-endpoints` if there is one, with its item of `items`.
-    pub(crate) fn with_primary<'a, T>(&'a self, items: &'a [T]) -> (&'a Clusters, &'a T) {
-        let found = self.selected.iter().position(|it| it.primary.is_some());
-        let at = found.unwrap_or_default();
-        (&self.selected[at], &items[at])
+    /// The index in `selected` of the stream that stands for all: one that replicates the cluster
+    /// at `--primary-endpoints`, or else the first.
+    pub(crate) fn representative(&self) -> usize {
+        self.selected
+            .iter()
+            .position(|clusters| clusters.primary.is_some())
+            .unwrap_or_default()
     }
 
     fn is_all_streams(&self) -> bool {
-        self.selected.iter().any(|it| it.group.is_all_streams())
+        self.selected
+            .iter()
+            .any(|clusters| clusters.group.is_all_streams())
     }
 
     /// Fails if a switchover of the selected streams would lose the writes of another stream.
     pub async fn require_none_left_behind(&self, assessment: &Assessment) -> Result<(), Fatal> {
-        match self.is_all_streams() {
-            true => self.require_all_failed_back(assessment.cluster).await,
-            false => Ok(()),
+        if self.is_all_streams() {
+            self.require_all_failed_back(assessment.cluster).await
+        } else {
+            Ok(())
         }
     }
 
@@ -109,10 +120,7 @@ impl Streams {
         &'a self,
         check: impl AsyncFn(&'a Clusters) -> Result<T, Fatal>,
     ) -> Result<Vec<T>, Fatal> {
-        let checks = self
-            .selected
-            .iter()
-            .map(|clusters| Box::pin(check(clusters)));
+        let checks = self.selected.iter().map(|clusters| check(clusters));
         let results = join_all(checks).await;
         let has_any_passed = results.iter().any(Result::is_ok);
         let mut passed = Vec::new();
@@ -121,9 +129,9 @@ impl Streams {
                 Ok(value) => passed.push(value),
                 Err(error) if has_any_passed && self.wanted == Wanted::AllOfPrimary => {
                     let error = shared_cluster_id::explain(clusters, error).await;
-                    return Err(naming(clusters, error));
+                    return Err(with_stream_name(clusters, error));
                 }
-                Err(error) => return Err(naming(clusters, error)),
+                Err(error) => return Err(with_stream_name(clusters, error)),
             }
         }
         Ok(passed)
@@ -136,10 +144,14 @@ impl Streams {
             return Ok(());
         };
         let primary = first.connect_primary().await?;
-        let stored = stored_streams(&primary).await;
-        let mut left = stored.map_err(|failure| primary.fatal("read the streams of", &failure))?;
+        let mut left = stored_streams(&primary)
+            .await
+            .map_err(|failure| primary.fatal("read the streams of", &failure))?;
         left.retain(|stream| {
-            let source = stream.checkpoint.as_ref().map(|it| &it.primary_cluster_id);
+            let source = stream
+                .checkpoint
+                .as_ref()
+                .map(|checkpoint| &checkpoint.primary_cluster_id);
             stream.state == StoredState::Promoted
                 && source == Some(&standby.to_string())
                 && !first.group.names().contains(&stream.name)
@@ -163,9 +175,10 @@ impl Streams {
     /// The warning about the streams that still write to the standby, if there are any.
     #[must_use]
     pub fn warning(&self) -> Option<Message> {
-        let alternative = match self.is_all_streams() {
-            true => "",
-            false => ", or move all streams with --all-streams",
+        let alternative = if self.is_all_streams() {
+            ""
+        } else {
+            ", or move all streams with --all-streams"
         };
         (!self.others.is_empty()).then(|| {
             message![
@@ -182,7 +195,10 @@ impl Streams {
 
 #[must_use]
 pub fn list_of_streams(names: &[impl AsRef<str>]) -> String {
-    let mut shown = names.iter().take(NAMES_MAX).map(|it| it.as_ref().escaped());
+    let mut shown = names
+        .iter()
+        .take(NAMES_MAX)
+        .map(|name| name.as_ref().escaped());
     match names.len().saturating_sub(NAMES_MAX) {
         0 => shown.join(", "),
         more => format!("{} and {more} more", shown.join(", ")),
@@ -190,15 +206,18 @@ pub fn list_of_streams(names: &[impl AsRef<str>]) -> String {
 }
 
 /// Names the stream in an error, and in the commands for one stream that the error suggests.
-pub(crate) fn naming(clusters: &Clusters, error: Fatal) -> Fatal {
+pub(crate) fn with_stream_name(clusters: &Clusters, error: Fatal) -> Fatal {
     if !clusters.group.is_all_streams() {
         return error;
     }
     let stream = clusters.stream.in_quotes();
     let connections = clusters.connections();
-    let message = error.message.map_commands(|it| match it.is_promotion() {
-        true => it,
-        false => connections.connect(it),
+    let message = error.message.map_commands(|command| {
+        if command.is_promotion() {
+            command
+        } else {
+            connections.connect(command)
+        }
     });
     Fatal::new(error.cause, message!["stream {stream}: ", message])
 }
@@ -209,26 +228,27 @@ async fn group(
     stored: &[StoredStream],
     wanted: Wanted,
 ) -> Result<Vec<Clusters>, Fatal> {
-    let primary_of = |it: &StoredStream| Some(it.checkpoint.as_ref()?.primary_cluster_id.clone());
-    let is_foreign = |it: &StoredStream| {
-        let checkpoint = it.checkpoint.as_ref();
-        checkpoint.is_some_and(|it| it.foreign_primary.is_some())
+    let primary_of =
+        |stream: &StoredStream| Some(stream.checkpoint.as_ref()?.primary_cluster_id.clone());
+    let is_foreign = |stream: &StoredStream| {
+        let checkpoint = stream.checkpoint.as_ref();
+        checkpoint.is_some_and(|checkpoint| checkpoint.foreign_primary.is_some())
     };
-    let mut streams: Vec<_> = stored.iter().filter(|it| !is_foreign(it)).collect();
+    let mut streams: Vec<_> = stored.iter().filter(|stream| !is_foreign(stream)).collect();
     let primaries: Vec<_> = streams
         .iter()
-        .filter_map(|it| primary_of(it))
+        .filter_map(|stream| primary_of(stream))
         .unique()
         .collect();
     let mut given = None;
     if primaries.len() > 1 {
         let status = PrimaryStatus::query(base.primary.as_ref()).await;
-        let mut ids = status.statuses().map(|it| it.cluster.to_string());
+        let mut ids = status.statuses().map(|status| status.cluster.to_string());
         given = ids.find(|id| primaries.contains(id));
     }
-    let is_of_another = |it: &StoredStream| given.is_some() && primary_of(it) != given;
+    let is_of_another = |stream: &StoredStream| given.is_some() && primary_of(stream) != given;
     if wanted == Wanted::AllOfPrimary {
-        streams.retain(|it| !is_of_another(it));
+        streams.retain(|stream| !is_of_another(stream));
     } else if primaries.len() > 1 && !base.recovery.data_dirs.is_empty() {
         let message = message![
             "--data-dir cannot be combined with --all-streams, because the streams have different \
@@ -237,9 +257,12 @@ async fn group(
         ];
         return Err(Fatal::new(Cause::Usage, message));
     }
-    let is_promoted = |it: &&&StoredStream| it.state == StoredState::Promoted;
-    let promoted = streams.iter().filter(is_promoted).map(|it| it.name.clone());
-    let names = streams.iter().map(|it| it.name.clone());
+    let is_promoted = |stream: &&&StoredStream| stream.state == StoredState::Promoted;
+    let promoted = streams
+        .iter()
+        .filter(is_promoted)
+        .map(|stream| stream.name.clone());
+    let names = streams.iter().map(|stream| stream.name.clone());
     let group = Group::of(names.collect(), promoted.collect());
     let members = streams.into_iter().map(|stream| Clusters {
         stream: stream.name.clone(),
@@ -283,7 +306,8 @@ mod tests {
         let hints = message![Command::syncer("resync"), Command::syncer("switch --abort")];
         let mut connections = given.connections();
         connections.is_for_all_streams = true;
-        let error = naming(&blue, Fatal::new(Cause::Failed, hints)).completed(&connections);
+        let error =
+            with_stream_name(&blue, Fatal::new(Cause::Failed, hints)).completed(&connections);
         let commands: Vec<_> = error.message.commands().map(ToString::to_string).collect();
         assert!(commands[0].ends_with("--stream=blue"), "{commands:?}");
         assert!(commands[1].ends_with("--all-streams"), "{commands:?}");

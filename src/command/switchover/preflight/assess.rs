@@ -1,14 +1,14 @@
 //! The preflight checks of `promote` and `switch`: inspects both clusters and decides whether the
-//! standby may be promoted. Changes nothing.
+//! standby may be promoted. Neither cluster is changed.
 
 use super::direction::check_direction;
 use crate::command::old_primary::{self, Identity, Replaced, UNKNOWN_CLUSTER};
-use crate::command::primary_status::{PrimaryStatus, QueryError};
+use crate::command::primary_status::{PrimaryStatus, QueryError, ReportedStatus};
 use crate::command::switchover::context::assessment::{
     Assessment, not_promotable, require_free_space,
 };
-use crate::command::switchover::context::clusters::Clusters;
-use crate::command::switchover::step::{MoveKind, Start};
+use crate::command::switchover::context::clusters::{Clusters, StandbyConnection};
+use crate::command::switchover::step::MoveKind;
 use crate::command::switchover::steps::open_archive::archive_can_complete;
 use crate::command::switchover::steps::recover_entries::{
     can_complete, check_data_dirs_are_usable, check_survivor,
@@ -17,7 +17,7 @@ use crate::command::switchover::steps::refuse_live_primary::check_primary_is_los
 use crate::command::switchover::steps::wait_for_instance;
 use crate::etcd::ids::ClusterId;
 use crate::exit::{Cause, Fatal};
-use crate::ledger::checkpoint::{Checkpoint, StreamRecord};
+use crate::ledger::checkpoint::Checkpoint;
 use crate::pipeline::freeze::GuardPolicy;
 use crate::replica::read_guard_policy;
 use crate::roles::Survey;
@@ -26,21 +26,23 @@ use crate::text::{Command, message};
 
 /// Inspects the standby and the primary, and fails if the standby must not be promoted.
 pub(crate) async fn assess(clusters: &Clusters, kind: MoveKind) -> Result<Assessment, Fatal> {
-    let (mut standby, cluster) = clusters.standby().await?;
-    let record = clusters.record(&mut standby).await?;
-    if record.is_none() && clusters.standby.site().is_none() {
+    let StandbyConnection {
+        mut standby,
+        cluster,
+        ..
+    } = clusters.connect_standby().await?;
+    let stored = clusters.stored_record(&mut standby).await?;
+    if stored.is_none() && clusters.standby.site().is_none() {
         return Err(clusters.no_stream_error(cluster));
     }
     let mut primary = PrimaryStatus::query(clusters.primary.as_ref()).await;
     let survey = check_direction(clusters, &primary, kind).await?;
-    let (mut checkpoint, promotion) =
-        match record.ok_or_else(|| clusters.no_stream_error(cluster))? {
-            (StreamRecord::Following(checkpoint), _) => (checkpoint, None),
-            (StreamRecord::Promoted(record), guard) => {
-                (record.checkpoint.clone(), Some((record, guard)))
-            }
-        };
-    let is_open = matches!(&promotion, Some((record, _)) if record.is_open());
+    let stored = stored.ok_or_else(|| clusters.no_stream_error(cluster))?;
+    let mut checkpoint = stored.record.checkpoint().clone();
+    let promotion = stored.promotion();
+    let is_open = promotion
+        .as_ref()
+        .is_some_and(|stored| stored.record.is_open());
     let mut expected = checkpoint.primary;
     if is_open {
         primary.disregard_new_primary(cluster);
@@ -52,7 +54,7 @@ pub(crate) async fn assess(clusters: &Clusters, kind: MoveKind) -> Result<Assess
     let frozen = checkpoint.frozen;
     let is_unchanged = primary.revision() <= Some(checkpoint.revision.0);
     checkpoint.frozen = frozen.filter(|by| is_open || primary.is_frozen_by(*by) && is_unchanged);
-    let furthest = primary.furthest().map(|(_, status)| status).zip(frozen);
+    let furthest = primary.furthest().map(|member| member.status).zip(frozen);
     let are_survivors_frozen =
         is_unchanged && furthest.is_some_and(|(status, by)| status.frozen_by.contains(&by));
     // A missing instance does not prevent a failover, so an error only omits the warning.
@@ -82,16 +84,17 @@ async fn require_promotable(
     standby: &mut EtcdStandby,
 ) -> Result<(), Fatal> {
     check_data_dirs_are_usable(clusters, assessment)?;
-    let will_be_whole = assessment.promotion.is_some()
+    let will_be_complete = assessment.promotion.is_some()
         || assessment.checkpoint.is_promotable()
         || can_complete(clusters, assessment)
         || wait_for_instance::is_being_completed(standby, &clusters.stream).await?
         || !assessment.primary.accepts_writes()
             && archive_can_complete(clusters, &assessment.checkpoint).await;
-    check(clusters, assessment, will_be_whole)?;
-    match assessment.start() == Start::Open {
-        true => check_still_frozen(clusters, assessment, standby).await?,
-        false => check_primary_is_lost(clusters, &assessment.primary, standby).await?,
+    check_may_open(clusters, assessment, will_be_complete)?;
+    if assessment.is_open() {
+        check_still_frozen(clusters, assessment, standby).await?
+    } else {
+        check_primary_is_lost(clusters, &assessment.primary, standby).await?
     }
     if clusters.handover.fences_primary && assessment.primary.accepts_writes() {
         let primary = clusters.connect_primary().await?;
@@ -106,7 +109,7 @@ async fn require_promotable(
         if !assessment.has_leftover_freeze {
             require_free_space(standby).await?;
         }
-        if !clusters.surroundings.keeps_history {
+        if !clusters.sharing.keeps_history {
             check_may_compact(standby).await?;
         }
     }
@@ -121,11 +124,15 @@ async fn identify_old_primary(
     last: &Checkpoint,
     primary: &mut PrimaryStatus,
 ) -> Result<ClusterId, Fatal> {
-    let Some((endpoint, status)) = primary.serving() else {
+    let Some(ReportedStatus { endpoint, status }) = primary.serving() else {
         return Ok(last.primary);
     };
     let found = status.cluster;
-    let (mut standby, new_primary) = clusters.standby().await?;
+    let StandbyConnection {
+        mut standby,
+        cluster: new_primary,
+        ..
+    } = clusters.connect_standby().await?;
     if !primary.accepts_writes() {
         let is_own = status
             .frozen_by
@@ -244,12 +251,15 @@ fn check_emptied(clusters: &Clusters, assessment: &Assessment) -> Result<(), Fat
 
 /// Fails if the primary is frozen for another standby, or if a half-installed snapshot or a rejoin
 /// cannot be completed.
-fn check(clusters: &Clusters, assessment: &Assessment, will_be_whole: bool) -> Result<(), Fatal> {
-    let promotion = assessment.promotion.as_ref();
-    if promotion.is_some_and(|(record, _)| record.is_open()) {
+fn check_may_open(
+    clusters: &Clusters,
+    assessment: &Assessment,
+    will_be_complete: bool,
+) -> Result<(), Fatal> {
+    if assessment.is_open() {
         return Ok(());
     }
-    if !will_be_whole && !clusters.recovery.accepts_loss {
+    if !will_be_complete && !clusters.recovery.accepts_loss {
         return Err(not_promotable(&assessment.checkpoint, clusters));
     }
     let is_for_another = assessment

@@ -1,5 +1,5 @@
 //! Lists the ways in which the promoted standby would differ from the primary. `promote` and
-//! `switch` print them before they prompt for confirmation. Changes nothing.
+//! `switch` print them before they prompt for confirmation. Neither cluster is changed.
 
 use itertools::Itertools as _;
 
@@ -27,9 +27,8 @@ pub(crate) async fn caveats(
 ) -> Result<Vec<Caveat>, Fatal> {
     let scope = assessment.checkpoint.checked_scope()?;
     let mut caveats = Vec::new();
-    let is_open = matches!(&assessment.promotion, Some((record, _)) if record.is_open());
-    if scope.is_shared() && !is_open {
-        let (mut standby, _) = clusters.standby().await?;
+    if scope.is_shared() && !assessment.is_open() {
+        let mut standby = clusters.standby().await?;
         let keys = shadowed(&mut standby, clusters, &scope).await?;
         caveats.extend(keys.map(|text| Caveat::loss("keys", text)));
     }
@@ -47,16 +46,16 @@ pub(crate) async fn caveats(
         let stray_writes = refuse_stray_writes::caveat(clusters).await?;
         caveats.extend(stray_writes.map(|text| Caveat::new("keys", text)));
     }
-    let mut as_guest = None;
+    let mut tenant_caveats = None;
     if !scope.is_shared() && !scope.is_whole() {
         let found = other_tenants::users(clusters, assessment).await;
-        as_guest = unless_failover(found, is_planned)?;
+        tenant_caveats = unless_failover(found, is_planned)?;
     }
     if scope.is_shared() || assessment.checkpoint.source.traits().polls_users_and_leases {
-        let (mut standby, _) = clusters.standby().await?;
+        let mut standby = clusters.standby().await?;
         let users = if scope.is_shared() {
             Some(shared_users_caveat(standby.is_auth_enabled().await?))
-        } else if is_planned && as_guest.is_some() {
+        } else if is_planned && tenant_caveats.is_some() {
             None
         } else if is_planned {
             removed_users_caveat(clusters, &mut standby).await?
@@ -65,7 +64,7 @@ pub(crate) async fn caveats(
         };
         caveats.extend(users.map(|text| Caveat::new("users", text)));
     }
-    caveats.extend(as_guest.into_iter().flatten());
+    caveats.extend(tenant_caveats.into_iter().flatten());
     Ok(caveats)
 }
 
@@ -74,9 +73,10 @@ fn unless_failover(
     found: Result<Option<Vec<Caveat>>, Fatal>,
     is_planned: bool,
 ) -> Result<Option<Vec<Caveat>>, Fatal> {
-    found.or_else(|error| match is_planned {
-        true => Err(error),
-        false => {
+    found.or_else(|error| {
+        if is_planned {
+            Err(error)
+        } else {
             let text = message!["could not check the standby's users: ", error];
             Ok(Some(vec![Caveat::new("users", text)]))
         }
@@ -90,15 +90,17 @@ async fn shadowed(
     clusters: &Clusters,
     scope: &Scope,
 ) -> Result<Option<Message>, Failure> {
-    let landmarks = clusters.landmarks(standby).await;
-    let landmarks = landmarks.renamed(|key| scope.to_standby(key));
+    let landmarks = clusters
+        .landmarks(standby)
+        .await
+        .renamed(|key| scope.to_standby(key));
     let copies = Copies::of(&clusters.stream);
     let cluster = standby.cluster();
     let survey = copies
         .survey(cluster, scope.standby_ranges(), &landmarks)
         .await?;
     let mut owned = copies.owned(cluster, &survey.shadowed).await?;
-    owned.retain(|_, (_, owner)| !owner.is_stream());
+    owned.retain(|_, key| !key.owner.is_stream());
     let keys = KeySample::of(owned.keys());
     Ok((keys.count > 0).then(|| {
         message![
@@ -110,9 +112,10 @@ async fn shadowed(
 }
 
 fn shared_users_caveat(has_auth: bool) -> String {
-    let effect = match has_auth {
-        true => "clients must log in as users of the standby",
-        false => "THE STANDBY OPENS WITHOUT AUTH",
+    let effect = if has_auth {
+        "clients must log in as users of the standby"
+    } else {
+        "THE STANDBY OPENS WITHOUT AUTH"
     };
     format!("a shared stream does not replicate users: {effect}")
 }
@@ -120,11 +123,10 @@ fn shared_users_caveat(has_auth: bool) -> String {
 /// Warns that a watch source has the users only as of its last poll. With role root, the watch
 /// would have enabled auth in the standby when the primary did.
 fn polled_users_caveat(has_auth: bool) -> String {
-    let effect = match has_auth {
-        true => "Without role root, a watch source replicates no users",
-        false => {
-            "THE STANDBY OPENS WITHOUT AUTH: the primary had none, or the source lacked role root"
-        }
+    let effect = if has_auth {
+        "Without role root, a watch source replicates no users"
+    } else {
+        "THE STANDBY OPENS WITHOUT AUTH: the primary had none, or the source lacked role root"
     };
     format!(
         "users are as of the watch source's last poll, unless a member provides a snapshot. \

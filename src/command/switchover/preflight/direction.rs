@@ -9,10 +9,11 @@ use crate::command::switchover::step::MoveKind;
 use crate::exit::Fatal;
 use crate::roles::Survey;
 
-/// Long enough for a leader election.
+/// This limit is long enough for a leader election.
 const RETRY_FOR: Duration = Duration::from_secs(10);
 
-/// Does not wait again for a primary that has not responded.
+/// Reads the records, and fails unless they permit the move. A primary that has not responded
+/// before is not queried again.
 pub(crate) async fn check_direction(
     clusters: &Clusters,
     primary: &PrimaryStatus,

@@ -19,7 +19,7 @@ pub(crate) async fn elevated_user(
     if config.access != StandbyLogin::Certificate || assessment.promotion.is_some() || !has_users {
         return Ok(None);
     }
-    let (mut standby, _) = clusters.standby().await?;
+    let mut standby = clusters.standby().await?;
     if !standby.is_auth_enabled().await? {
         return Ok(None);
     }

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use etcd_client::GetOptions;
 
 use crate::client::{Failure, Role, log_if_slow, over};
+use crate::command::primary_status::ReportedStatus;
 use crate::command::switchover::context::assessment::Assessment;
 use crate::command::switchover::context::clusters::Clusters;
 use crate::etcd::range::KeyRange;
@@ -22,8 +23,11 @@ pub(crate) async fn warning(
     clusters: &Clusters,
     assessment: &Assessment,
 ) -> Result<Option<Message>, Fatal> {
-    let finding = Box::pin(find(clusters, assessment));
-    let keys = log_if_slow("looking for keys outside the streams", finding).await?;
+    let keys = log_if_slow(
+        "looking for keys outside the streams",
+        find(clusters, assessment),
+    )
+    .await?;
     Ok((keys.count > 0).then(|| {
         message![
             "NO STREAM REPLICATES {keys}, which only the old primary has",
@@ -43,10 +47,11 @@ async fn find(clusters: &Clusters, assessment: &Assessment) -> Result<KeySample,
     if outside.is_empty() || is_lost {
         return Ok(KeySample::default());
     }
-    let (mut standby, _) = clusters.standby().await?;
+    let mut standby = clusters.standby().await?;
     for stream in stream_names(standby.cluster()).await? {
         // The keys of a stream with an unreadable record count as left behind.
-        let Some((Ok(record), _)) = read_record(&mut standby, &stream).await? else {
+        let stored = read_record(&mut standby, &stream).await?;
+        let Some(record) = stored.and_then(|stored| stored.record.ok()) else {
             continue;
         };
         let checkpoint = record.checkpoint();
@@ -64,29 +69,32 @@ async fn find(clusters: &Clusters, assessment: &Assessment) -> Result<KeySample,
             "no member of the old primary reports its status",
         )
     };
-    let (primary, (endpoint, status)) = member.ok_or_else(lost)?;
+    let (primary, ReportedStatus { endpoint, status }) = member.ok_or_else(lost)?;
     // A member without a quorum serves serializable reads.
-    let member = primary.cluster(Role::PRIMARY, Duration::ZERO);
-    let member = member.member(endpoint);
+    let member = primary
+        .cluster(Role::PRIMARY, Duration::ZERO)
+        .member(endpoint);
     let mut count = 0;
     let mut first = Vec::new();
     let landmarks = clusters.landmarks(&mut standby).await;
-    for range in outside.iter().flat_map(|it| landmarks.split(it)) {
-        let options = over(&range, GetOptions::new());
-        let options = options.with_serializable().with_keys_only().with_limit(3);
+    for range in outside.iter().flat_map(|range| landmarks.split(range)) {
+        let options = over(&range, GetOptions::new())
+            .with_serializable()
+            .with_keys_only()
+            .with_limit(3);
         let failed = |failure: Failure| member.fatal("read", &failure);
         let found = member.get(range.start(), options).await.map_err(failed)?;
         // `--on-open` may have pointed the URL at the new primary.
         let header = found.header();
         header
-            .filter(|it| it.cluster_id() == status.cluster.0)
+            .filter(|header| header.cluster_id() == status.cluster.0)
             .ok_or_else(lost)?;
         count += found.count().unsigned_abs();
         first.extend(
             found
                 .kvs()
                 .iter()
-                .map(|it| Bytes::copy_from_slice(it.key())),
+                .map(|found| Bytes::copy_from_slice(found.key())),
         );
     }
     let mut keys = KeySample::of(first.iter());

@@ -1,5 +1,5 @@
 //! What a promotion does outside its streams' keys, in a standby that others use: the caveats about
-//! users, auth and history. Changes nothing.
+//! users, auth and history. Neither cluster is changed.
 
 use crate::command::switchover::context::assessment::Assessment;
 use crate::command::switchover::context::clusters::Clusters;
@@ -34,7 +34,7 @@ pub(crate) async fn users(
     clusters: &Clusters,
     assessment: &Assessment,
 ) -> Result<Option<Vec<Caveat>>, Fatal> {
-    let (mut standby, _) = clusters.standby().await?;
+    let mut standby = clusters.standby().await?;
     let Some(mut tenancy) = tenancy(clusters, assessment, &standby).await? else {
         return Ok(None);
     };
@@ -46,19 +46,24 @@ pub(crate) async fn users(
         .auth()
         .clone();
     let lacks_auth = auth.is_enabled() && !standby.is_auth_enabled().await?;
-    let (mut texts, may_enable) = if tenancy.selection() == UserSelection::None {
-        (vec![NO_USERS.into()], false)
+    let mut may_enable = false;
+    let mut texts = if tenancy.selection() == UserSelection::None {
+        vec![NO_USERS.into()]
     } else if !auth.is_used() {
         let is_guest = !tenancy.neighbours().await?.is_empty();
         return Ok(is_guest.then(Vec::new));
     } else {
         tenancy.inherit(&auth);
         let store = read_users(&mut standby).await?;
-        let (share, _) = tenancy.share(&auth, &store, &clusters.standby.user).await?;
+        let share = tenancy
+            .share(&auth, &store, &clusters.standby.user)
+            .await?
+            .share;
         if share.managed.is_none() {
             return Ok(None);
         }
-        (share.warnings(), share.wanted.is_enabled())
+        may_enable = share.wanted.is_enabled();
+        share.warnings()
     };
     texts.extend((lacks_auth && !may_enable).then(|| NO_AUTH.into()));
     let caveats = texts.into_iter().map(|text| Caveat::new(OWNERSHIP, text));
@@ -73,7 +78,7 @@ async fn replaced_login(
 ) -> Result<Option<Caveat>, Fatal> {
     let Some(user) = clusters
         .user()
-        .filter(|_| !clusters.surroundings.has_other_streams)
+        .filter(|_| !clusters.sharing.has_other_streams)
     else {
         return Ok(None);
     };
@@ -89,20 +94,21 @@ pub(crate) async fn history(
     clusters: &Clusters,
     assessment: &Assessment,
 ) -> Result<Option<Caveat>, Fatal> {
-    let (standby, _) = clusters.standby().await?;
+    let standby = clusters.standby().await?;
     let Some(mut tenancy) = tenancy(clusters, assessment, &standby).await? else {
         return Ok(None);
     };
-    let around = clusters.surroundings;
-    if !around.has_other_streams && !tenancy.neighbours().await?.has_residents {
+    let sharing = clusters.sharing;
+    if !sharing.has_other_streams && !tenancy.neighbours().await?.has_residents {
         return Ok(None);
     }
-    let text = match around.keeps_history {
-        true => message!["{RAISES}; their history is kept"],
-        false => message![
+    let text = if sharing.keeps_history {
+        message!["{RAISES}; their history is kept"]
+    } else {
+        message![
             "{RAISES}, and compacts their history: their reads and watches at older revisions fail",
             hint = "to keep that history, restart the stream with --compaction=none"
-        ],
+        ]
     };
     Ok(Some(Caveat::new("history", text)))
 }

@@ -30,15 +30,15 @@ const MICROS_PER_KIB: u64 = 7;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct LeasedSize {
     keys: u64,
-    /// An estimate, with the values.
+    /// The estimated size of the keys and their values.
     bytes: u64,
 }
 
 impl LeasedSize {
     /// Adds the leased keys of a stream that still replicates, and reads `reads_max` at most.
     pub(crate) async fn add(&mut self, clusters: &Clusters, reads_max: usize) -> Result<(), Fatal> {
-        let (mut standby, _) = clusters.standby().await?;
-        let (count, sample) = {
+        let mut standby = clusters.standby().await?;
+        let LeasedKeys { count, sample } = {
             let ledger = clusters.ledger();
             let recorded = ledger.read(&mut standby, &clusters.stream).await?;
             let scope = recorded.checkpoint.checked_scope()?;
@@ -84,13 +84,25 @@ impl LeasedSize {
     }
 }
 
-/// The number of leased keys in scope, and the standby's names of an even sample of them.
-fn sample(state: &PrimaryState, scope: &Scope, size: usize) -> (u64, Vec<Bytes>) {
-    let keys = state.leases().flat_map(|(_, lease)| lease.keys());
-    let keys: Vec<_> = keys.filter(|key| scope.contains(key)).collect();
+/// The leased keys in a stream's scope.
+struct LeasedKeys {
+    count: u64,
+    /// An even sample of the keys, under their names in the standby.
+    sample: Vec<Bytes>,
+}
+
+fn sample(state: &PrimaryState, scope: &Scope, size: usize) -> LeasedKeys {
+    let keys: Vec<_> = state
+        .leases()
+        .flat_map(|(_, lease)| lease.keys())
+        .filter(|key| scope.contains(key))
+        .collect();
     let chosen = keys.iter().step_by(keys.len().div_ceil(size).max(1));
     let names = chosen.filter_map(|key| scope.to_standby(&Bytes::copy_from_slice(key)));
-    (keys.len() as u64, names.collect())
+    LeasedKeys {
+        count: keys.len() as u64,
+        sample: names.collect(),
+    }
 }
 
 #[cfg(test)]

@@ -1,5 +1,5 @@
 //! Finds the clients that still renew a lease on the old primary. The guard repeats their renewals
-//! in the new primary only until a failback or `promote --forget`. Changes nothing.
+//! in the new primary only until a failback or `promote --forget`. Neither cluster is changed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -18,7 +18,8 @@ use crate::pipeline::scope::Scope;
 use crate::text::Escape as _;
 
 const POLL_EVERY: Duration = Duration::from_secs(1);
-/// In seconds. A session of etcd's client is renewed every 20 s by default.
+/// The seconds without a renewal after which a lease counts as abandoned.
+/// A session of etcd's client is renewed every 20 s by default.
 const SILENCE_MAX: i64 = 25;
 /// The same for long TTLs, such as those of Kubernetes' events, which are rarely renewed.
 const LONG_TTL_SILENCE: i64 = 5;
@@ -37,8 +38,10 @@ pub(crate) async fn find_renewals(
     let mut undecided = BTreeSet::from_iter(detector.due(began, usize::MAX));
     while !undecided.is_empty() && began.elapsed() < OBSERVED_MAX {
         let due = Vec::from_iter(undecided.iter().copied());
-        let observed = old.observe_leases(&due).await;
-        let observed = observed.map_err(|failure| old.fatal("read the leases of", &failure))?;
+        let observed = old
+            .observe_leases(&due)
+            .await
+            .map_err(|failure| old.fatal("read the leases of", &failure))?;
         for (lease, observation) in due.into_iter().zip(observed) {
             detector.observe(lease, observation);
             if detector.is_left_behind(lease) || observation.is_none_or(is_overdue) {
@@ -49,10 +52,10 @@ pub(crate) async fn find_renewals(
             sleep(POLL_EVERY).await;
         }
     }
-    let renewed = leases
+    let names = leases
         .iter()
-        .filter(|(lease, _)| detector.is_left_behind(**lease));
-    let names = renewed.map(|(lease, key)| format!("lease {lease} with key {}", key.in_quotes()));
+        .filter(|(lease, _)| detector.is_left_behind(**lease))
+        .map(|(lease, key)| format!("lease {lease} with key {}", key.in_quotes()));
     let count = detector.left_behind();
     Ok((count > 0).then(|| {
         let names = names.take(LEASES_NAMED).join(", ");
@@ -65,9 +68,10 @@ pub(crate) async fn find_renewals(
 
 /// True if a client would have renewed the lease by now.
 fn is_overdue(seen: Observation) -> bool {
-    let awaited = match seen.granted <= AWAITED_TTL_MAX {
-        true => (seen.granted / 2 + 2).min(SILENCE_MAX),
-        false => LONG_TTL_SILENCE,
+    let awaited = if seen.granted <= AWAITED_TTL_MAX {
+        (seen.granted / 2 + 2).min(SILENCE_MAX)
+    } else {
+        LONG_TTL_SILENCE
     };
     seen.remaining < 0 || seen.granted - seen.remaining > awaited
 }

@@ -94,9 +94,10 @@ impl ClientImpact {
 
     /// The impact if the promotion compacts nothing, should `keeps_history` be set.
     pub(crate) fn unless_compacted(self, keeps_history: bool) -> Self {
-        match self.keeps_watches() || self == Self::Below || !keeps_history {
-            true => self,
-            false => Self::Uncompacted,
+        if self.keeps_watches() || self == Self::Below || !keeps_history {
+            self
+        } else {
+            Self::Uncompacted
         }
     }
 
@@ -142,8 +143,10 @@ impl ClientImpact {
             Self::Below => return vec![RESTART],
             Self::Uncompacted => return vec![NOT_CANCELLED],
         };
-        let lines = lines.iter().copied();
-        let lines = lines.filter(|line| has_leases || *line != LEASED);
+        let lines = lines
+            .iter()
+            .copied()
+            .filter(|line| has_leases || *line != LEASED);
         lines.chain(has_auth.then_some(WITH_PASSWORD)).collect()
     }
 }

@@ -51,13 +51,13 @@ impl Outcome {
 }
 
 /// Collects finished steps and times each one from the end of the previous step.
-pub struct Steps<'a> {
+pub struct StepLog<'a> {
     since: Instant,
     done: Vec<FinishedStep>,
     show: &'a mut dyn FnMut(&FinishedStep),
 }
 
-impl<'a> Steps<'a> {
+impl<'a> StepLog<'a> {
     /// Starts timing the first step. `show` is called for each finished step.
     #[must_use]
     pub fn new(show: &'a mut dyn FnMut(&FinishedStep)) -> Self {

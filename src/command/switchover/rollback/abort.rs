@@ -4,21 +4,29 @@
 use std::time::Duration;
 
 use crate::command::primary_status::PrimaryStatus;
-use crate::command::switchover::context::clusters::{Clusters, disarm_hint};
+use crate::command::switchover::context::clusters::{Clusters, StandbyConnection};
+use crate::command::switchover::context::freezes::disarm_hint;
 use crate::command::switchover::deadline::limit;
-use crate::command::switchover::report::step_timings::{FinishedStep, Steps};
+use crate::command::switchover::report::step_timings::{FinishedStep, StepLog};
 use crate::command::switchover::step::MoveKind;
 use crate::command::switchover::steps::take_over;
 use crate::command::switchover::steps::thaw_lock::acquire_thaw_lock;
 use crate::etcd::ids::{ClusterId, MemberId};
 use crate::exit::{Aftermath, Cause, Fatal};
-use crate::ledger::checkpoint::{Promotion, StreamRecord};
+use crate::ledger::checkpoint::Promotion;
 use crate::pipeline::freeze;
-use crate::standby::Guard;
+use crate::replica::StoredRecord;
 use crate::text::{Command, ToMessage as _, message};
 
 /// Detaching the keys takes as long as attaching them.
 const RESTORE_DEADLINE: Duration = Duration::from_secs(600);
+
+/// A standby that has no unfinished promotion any more.
+struct Undone {
+    cluster: ClusterId,
+    /// True if the primary was frozen for this standby.
+    was_frozen: bool,
+}
 
 /// Aborts a switchover or a failover, unless the standby is already open for clients.
 ///
@@ -29,12 +37,16 @@ pub(crate) async fn abort_promotion(
     kind: MoveKind,
     mut show: impl FnMut(&FinishedStep),
 ) -> Result<(), Fatal> {
-    let mut steps = Steps::new(&mut show);
+    let mut steps = StepLog::new(&mut show);
     // After any failure in the standby, the operator still needs a way to unfreeze the primary.
     let in_standby = |error: Fatal| with_unfreeze_hint(clusters, &error);
     loop {
         let undone = undo_all(clusters, &mut steps).await;
-        let Some((cluster, was_frozen)) = undone.map_err(in_standby)? else {
+        let Some(Undone {
+            cluster,
+            was_frozen,
+        }) = undone.map_err(in_standby)?
+        else {
             let message = "cannot abort: the standby already accepts writes, and clients may have \
                            written to it";
             return Err(Fatal::new(Cause::Failed, message).with_aftermath(Aftermath::StandbyOpen));
@@ -63,8 +75,9 @@ pub(crate) async fn abort_promotion(
             steps.warning("primary-not-checked", what);
             return Ok(());
         }
-        let thaw = acquire_thaw_lock(clusters).await;
-        let thaw = thaw.map_err(|failure| in_standby(failure.into()))?;
+        let thaw = acquire_thaw_lock(clusters)
+            .await
+            .map_err(|failure| in_standby(failure.into()))?;
         let thawing = thaw.finish(thaw_unless_fenced(clusters, cluster, &mut steps));
         if thawing.await? {
             return Ok(());
@@ -85,41 +98,52 @@ fn still_frozen(error: Fatal) -> Fatal {
 }
 
 /// Like `undo_in_standby`, for all streams of the command. Changes none if one is already open.
-async fn undo_all(
-    clusters: &Clusters,
-    steps: &mut Steps<'_>,
-) -> Result<Option<(ClusterId, bool)>, Fatal> {
+async fn undo_all(clusters: &Clusters, steps: &mut StepLog<'_>) -> Result<Option<Undone>, Fatal> {
     if clusters.promotions().await?.iter().any(Promotion::is_open) {
         return Ok(None);
     }
-    let mut undone = None;
+    let mut undone: Option<Undone> = None;
     for member in clusters.members() {
-        let Some((cluster, was_frozen)) = undo_in_standby(&member, steps).await? else {
+        let Some(Undone {
+            cluster,
+            was_frozen,
+        }) = undo_in_standby(&member, steps).await?
+        else {
             return Ok(None);
         };
-        undone = Some((cluster, was_frozen || undone.is_some_and(|(_, was)| was)));
+        undone = Some(Undone {
+            cluster,
+            was_frozen: was_frozen || undone.is_some_and(|earlier| earlier.was_frozen),
+        });
     }
     Ok(undone)
 }
 
-/// Restores the checkpoint from before the promotion. Returns the standby's cluster id and whether
-/// the primary was frozen for this standby, or `None` if the standby is already open.
+/// Restores the checkpoint from before the promotion. Returns `None` if the standby is open.
 async fn undo_in_standby(
     clusters: &Clusters,
-    steps: &mut Steps<'_>,
-) -> Result<Option<(ClusterId, bool)>, Fatal> {
-    let (mut standby, cluster) = clusters.standby().await?;
-    let record = clusters.record(&mut standby).await?;
-    let was_frozen = match record.ok_or_else(|| clusters.no_stream_error(cluster))? {
-        (StreamRecord::Promoted(record), _) if record.is_open() => return Ok(None),
-        (StreamRecord::Promoted(record), guard) => {
-            let was_frozen = record.checkpoint.frozen.is_some();
-            restore_checkpoint(clusters, (record, guard), steps).await?;
-            was_frozen
+    steps: &mut StepLog<'_>,
+) -> Result<Option<Undone>, Fatal> {
+    let StandbyConnection {
+        mut standby,
+        cluster,
+        ..
+    } = clusters.connect_standby().await?;
+    let stored = clusters
+        .stored_record(&mut standby)
+        .await?
+        .ok_or_else(|| clusters.no_stream_error(cluster))?;
+    let was_frozen = stored.record.checkpoint().frozen.is_some();
+    if let Some(promotion) = stored.promotion() {
+        if promotion.record.is_open() {
+            return Ok(None);
         }
-        (StreamRecord::Following(checkpoint), _) => checkpoint.frozen.is_some(),
-    };
-    Ok(Some((cluster, was_frozen)))
+        restore_checkpoint(clusters, promotion, steps).await?;
+    }
+    Ok(Some(Undone {
+        cluster,
+        was_frozen,
+    }))
 }
 
 /// Unfreezes the primary. Returns false instead if another command has fenced the standby since the
@@ -127,7 +151,7 @@ async fn undo_in_standby(
 async fn thaw_unless_fenced(
     clusters: &Clusters,
     cluster: ClusterId,
-    steps: &mut Steps<'_>,
+    steps: &mut StepLog<'_>,
 ) -> Result<bool, Fatal> {
     let promotions = clusters.promotions().await;
     if !promotions
@@ -143,8 +167,8 @@ async fn thaw_unless_fenced(
 
 /// Another primary may be frozen for the same standby, by a switchover that has finished.
 async fn require_own_primary(clusters: &Clusters) -> Result<(), Fatal> {
-    let (mut standby, _) = clusters.standby().await?;
-    let expected = clusters.checkpoint(&mut standby).await?.0.primary;
+    let mut standby = clusters.standby().await?;
+    let expected = clusters.checkpoint(&mut standby).await?.primary;
     let status = async { clusters.connect_primary().await?.status().await };
     let status = status.await.map_err(still_frozen)?;
     let found = ClusterId(status.header().map_or(0, |header| header.cluster_id()));
@@ -161,13 +185,15 @@ async fn require_own_primary(clusters: &Clusters) -> Result<(), Fatal> {
 /// Undoes a promotion that has not opened the standby, so that replication can resume.
 pub(crate) async fn restore_checkpoint(
     clusters: &Clusters,
-    record: (Promotion, Guard),
-    steps: &mut Steps<'_>,
+    record: StoredRecord<Promotion>,
+    steps: &mut StepLog<'_>,
 ) -> Result<(), Fatal> {
-    let restoring = Box::pin(async {
-        let promoting = take_over::resume(clusters, record).await?;
-        promoting.abort(clusters.user()).await
-    });
+    let restoring = async {
+        take_over::resume(clusters, record)
+            .await?
+            .abort(clusters.user())
+            .await
+    };
     let doing = "restoring the checkpoint";
     let needs_snapshot = limit(restoring, doing, RESTORE_DEADLINE, Some(clusters)).await?;
     steps.progress(
@@ -189,19 +215,20 @@ pub(crate) async fn restore_checkpoint(
 
 /// Clears the alarms of all switchovers to this standby, including freezes of which only one of the
 /// two alarms remains.
-async fn thaw(clusters: &Clusters, standby: ClusterId, steps: &mut Steps<'_>) -> Result<(), Fatal> {
-    let is_ours = |member: &MemberId| freeze::is_for(*member, standby, clusters.freeze_owner());
-    let thawing = async {
-        let primary = clusters.connect_primary().await?;
-        let members = primary.half_frozen_by().await?.into_iter();
-        let (ours, others): (Vec<_>, Vec<_>) = members.partition(is_ours);
-        primary.thaw(&ours).await.map(|()| (ours, others))
-    };
-    let (ours, others) = thawing.await.map_err(still_frozen)?;
+async fn thaw(
+    clusters: &Clusters,
+    standby: ClusterId,
+    steps: &mut StepLog<'_>,
+) -> Result<(), Fatal> {
+    let is_own = |member: &MemberId| freeze::is_for(*member, standby, clusters.freeze_owner());
+    let primary = clusters.connect_primary().await.map_err(still_frozen)?;
+    let members = primary.half_frozen_by().await.map_err(still_frozen)?;
+    let (own, others): (Vec<_>, Vec<_>) = members.into_iter().partition(is_own);
+    primary.thaw(&own).await.map_err(still_frozen)?;
     if !others.is_empty() {
         return Err(Clusters::frozen_for_another());
     }
-    if ours.is_empty() {
+    if own.is_empty() {
         steps.progress("primary-was-not-frozen", "the primary was not frozen");
     } else {
         steps.progress(

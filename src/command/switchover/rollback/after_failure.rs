@@ -14,11 +14,12 @@ use crate::client::log_if_slow;
 use crate::command::freeze_alarms::{frozen_by, half_frozen_by};
 use crate::command::switchover::context::assessment::Assessment;
 use crate::command::switchover::context::clusters::Clusters;
-use crate::command::switchover::report::step_timings::Steps;
+use crate::command::switchover::report::step_timings::StepLog;
 use crate::command::switchover::step::{MoveKind, Rollback};
 use crate::command::switchover::steps::thaw_lock::acquire_thaw_lock;
 use crate::exit::{Aftermath, Cause, Fatal};
 use crate::ledger::checkpoint::Promotion;
+use crate::replica::StoredRecord;
 use crate::status::Writability;
 use crate::text::{Command, Message, message};
 
@@ -31,10 +32,12 @@ pub(crate) async fn roll_back(
     assessments: &[&Assessment],
     kind: MoveKind,
     error: Fatal,
-    mut steps: Steps<'_>,
+    mut steps: StepLog<'_>,
 ) -> Fatal {
     let rollback = clusters.group.furthest().rule().rollback;
-    let is_fresh = assessments.iter().all(|it| it.promotion.is_none());
+    let is_fresh = assessments
+        .iter()
+        .all(|assessment| assessment.promotion.is_none());
     let failure = FailedMove {
         clusters,
         assessments,
@@ -47,11 +50,10 @@ pub(crate) async fn roll_back(
             message![hint = "run this command again"],
         ),
         (Rollback::Unfreeze | Rollback::RestoreFirst, MoveKind::Switchover) if is_fresh => {
-            let undoing = Box::pin(failure.undo(rollback, &mut steps));
-            log_if_slow("rolling back", undoing).await
+            log_if_slow("rolling back", failure.undo(rollback, &mut steps)).await
         }
         (Rollback::Nothing | Rollback::Unfreeze | Rollback::RestoreFirst, _) => {
-            log_if_slow("checking both clusters", Box::pin(failure.leave())).await
+            log_if_slow("checking both clusters", failure.report_without_rollback()).await
         }
     }
 }
@@ -81,14 +83,18 @@ impl FailedMove<'_> {
         };
         let is_new = |record: &&Promotion| {
             let writer = record.checkpoint.writer;
-            let mut known = self.assessments.iter().flat_map(|it| &it.promotion);
+            let mut known = self
+                .assessments
+                .iter()
+                .flat_map(|assessment| &assessment.promotion);
             !self.clusters.group.is_own_writer(writer)
-                && known.all(|(known, _)| known.checkpoint.writer != writer)
+                && known.all(|known| known.record.checkpoint.writer != writer)
         };
         let records = timeout(STANDBY_TIMEOUT, reading).await.ok()?.ok()?;
-        let what = match records.iter().find(is_new)?.is_open() {
-            true => "has just promoted this standby, which now accepts writes",
-            false => "is promoting this standby, and any frozen primary remains so",
+        let what = if records.iter().find(is_new)?.is_open() {
+            "has just promoted this standby, which now accepts writes"
+        } else {
+            "is promoting this standby, and any frozen primary remains so"
         };
         let message = message![
             "another command {what}",
@@ -98,12 +104,13 @@ impl FailedMove<'_> {
     }
 
     /// Leaves both clusters as they are, and adds to the error whether the primary is frozen.
-    async fn leave(self) -> Fatal {
+    async fn report_without_rollback(self) -> Fatal {
         if let Some(error) = self.other_command().await {
             return error;
         }
-        let was_frozen = |it: &&Assessment| it.primary.writability() == Writability::FROZEN;
-        if !self.clusters.group.freeze.initialized() && !self.assessments.iter().any(was_frozen) {
+        let was_frozen =
+            |assessment: &&Assessment| assessment.primary.writability() == Writability::FROZEN;
+        if !self.clusters.group.has_frozen_primary() && !self.assessments.iter().any(was_frozen) {
             return self.error;
         }
         match self.is_frozen().await {
@@ -111,16 +118,16 @@ impl FailedMove<'_> {
             Ok(true) => self.explain(
                 Aftermath::PrimaryFrozen,
                 "THE PRIMARY STAYS FROZEN".into(),
-                self.again_or_abort(),
+                self.retry_or_abort_hint(),
             ),
             Err(why) => self.may_be_frozen(&why),
         }
     }
 
-    async fn undo(self, rollback: Rollback, steps: &mut Steps<'_>) -> Fatal {
+    async fn undo(self, rollback: Rollback, steps: &mut StepLog<'_>) -> Fatal {
         let restores_first = rollback == Rollback::RestoreFirst;
         if restores_first && !self.restore(steps).await {
-            return self.leave().await;
+            return self.report_without_rollback().await;
         }
         let unfreezing = async {
             if let Some(error) = self.other_command().await {
@@ -131,9 +138,9 @@ impl FailedMove<'_> {
             primary.thaw(&[own]).await.map(|()| None)
         };
         // The lock protects a command that may not raise alarms, or is of an earlier version.
-        let lock = timeout(STANDBY_TIMEOUT, Box::pin(acquire_thaw_lock(self.clusters))).await;
+        let lock = timeout(STANDBY_TIMEOUT, acquire_thaw_lock(self.clusters)).await;
         let unfrozen = match lock {
-            Ok(Ok(lock)) => lock.finish(Box::pin(unfreezing)).await,
+            Ok(Ok(lock)) => lock.finish(unfreezing).await,
             Ok(Err(_)) | Err(_) => unfreezing.await,
         };
         match unfrozen {
@@ -149,7 +156,7 @@ impl FailedMove<'_> {
                 Aftermath::PrimaryFrozen,
                 "aborted the switchover, but the primary stays frozen because another command also \
                  froze it".into(),
-                self.again_or_abort(),
+                self.retry_or_abort_hint(),
             ),
             Ok(false) if is_restored => self.explain(
                 Aftermath::RolledBack,
@@ -166,21 +173,25 @@ impl FailedMove<'_> {
 
     /// Restores the checkpoints that this command has replaced. True if no stream can have a
     /// promotion record of this command afterwards.
-    async fn restore(&self, steps: &mut Steps<'_>) -> bool {
+    async fn restore(&self, steps: &mut StepLog<'_>) -> bool {
         if !self.clusters.group.has_own_writer() {
             return true;
         }
         let restoring = async {
-            let (mut standby, _) = self.clusters.standby().await?;
+            let mut standby = self.clusters.standby().await?;
             let mut records = Vec::new();
             for member in self.clusters.members() {
-                let record = member.promotion(&mut standby).await?;
+                let record = member
+                    .stored_record(&mut standby)
+                    .await?
+                    .and_then(StoredRecord::promotion);
                 records.extend(record.map(|record| (member, record)));
             }
             let group = &self.clusters.group;
-            let is_own =
-                |it: &Promotion| !it.is_open() && group.is_own_writer(it.checkpoint.writer);
-            if !records.iter().all(|(_, (record, _))| is_own(record)) {
+            let is_own = |promotion: &Promotion| {
+                !promotion.is_open() && group.is_own_writer(promotion.checkpoint.writer)
+            };
+            if !records.iter().all(|(_, stored)| is_own(&stored.record)) {
                 return Ok(false);
             }
             for (member, record) in records {
@@ -211,18 +222,23 @@ impl FailedMove<'_> {
     fn may_be_frozen(&self, why: &Fatal) -> Fatal {
         let why = why.message.cause();
         let state = message!["THE PRIMARY MAY STILL BE FROZEN (", why, ")"];
-        self.explain(Aftermath::PrimaryMayBeFrozen, state, self.again_or_abort())
+        self.explain(
+            Aftermath::PrimaryMayBeFrozen,
+            state,
+            self.retry_or_abort_hint(),
+        )
     }
 
-    /// Empty if the error has its own choices, because repeating the command would not help then.
-    fn again_or_abort(&self) -> Message {
+    /// The hint is empty if the error has its own choices, because a retry would not help then.
+    fn retry_or_abort_hint(&self) -> Message {
         if self.error.message.commands().any(Command::is_promotion) {
             return Message::default();
         }
         let again = message![hint = "run the same command again"];
-        match self.clusters.group.can_abort() {
-            true => message![again, ", or abort with ", Command::syncer("switch --abort")],
-            false => again,
+        if self.clusters.group.can_abort() {
+            message![again, ", or abort with ", Command::syncer("switch --abort")]
+        } else {
+            again
         }
     }
 }

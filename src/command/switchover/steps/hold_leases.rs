@@ -36,8 +36,8 @@ pub(crate) fn renew_in_background(
 async fn renew(clusters: &Clusters, keeper: &LeaseKeeper) {
     loop {
         // Log in again on each attempt, because a promotion replaces etcd-syncer's user.
-        let failure = match clusters.connect_standby().await {
-            Ok((_, mut standby, _)) => keeper.keep_alive(&mut standby).await,
+        let failure = match clusters.standby().await {
+            Ok(mut standby) => keeper.keep_alive(&mut standby).await,
             Err(failure) => failure,
         };
         tracing::debug!(%failure, "cannot renew the leases, retrying");
@@ -87,8 +87,8 @@ pub(crate) async fn hand_over_leases(
 /// leases whose clients are gone. Returns the number of leases that still exist.
 pub async fn hold_leases(clusters: &Clusters, time: Duration) -> Result<usize, Fatal> {
     let until = Instant::now() + time;
-    let (mut standby, _) = clusters.standby().await?;
-    let Some((record, _)) = clusters.promotion(&mut standby).await? else {
+    let mut standby = clusters.standby().await?;
+    let Some(record) = clusters.promotion(&mut standby).await? else {
         return Err(Fatal::new(
             Cause::Failed,
             "the promotion record no longer exists",

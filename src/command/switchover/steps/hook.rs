@@ -53,8 +53,8 @@ pub async fn check(hook: &Hook) -> Result<(), Fatal> {
 async fn run(hook: &Hook, variables: &[(&str, String)]) -> HookReport {
     let started = Instant::now();
     let mut output = Vec::new();
-    let ended = execute(hook, variables, &mut output).await;
-    let error = match &ended {
+    let exit = execute(hook, variables, &mut output).await;
+    let error = match &exit {
         Ok(Some(status)) if status.success() => None,
         Ok(Some(status)) => Some(format!("failed with {status}")),
         Ok(None) => Some(format!(
@@ -64,7 +64,7 @@ async fn run(hook: &Hook, variables: &[(&str, String)]) -> HookReport {
         Err(error) => Some(format!("could not be run: {error}")),
     };
     HookReport {
-        exit_code: ended.ok().flatten().and_then(|status| status.code()),
+        exit_code: exit.ok().flatten().and_then(|status| status.code()),
         error,
         output: String::from_utf8_lossy(&output).into_owned(),
         seconds: started.elapsed().as_secs_f64(),
@@ -88,27 +88,28 @@ async fn execute(
     let mut group = RunningGroup(child.id().and_then(|id| Pid::from_raw(id.cast_signed())));
     let mut reading = Box::pin(read_end(&mut reader, output));
     let mut waiting = std::pin::pin!(timeout(hook.timeout, child.wait()));
-    let (ended, is_read) = tokio::select! {
-        ended = &mut waiting => (ended, false),
+    let (exit, is_read) = tokio::select! {
+        exit = &mut waiting => (exit, false),
         read = &mut reading => {
-            let ended = waiting.await;
+            let exit = waiting.await;
             read?;
-            (ended, true)
+            (exit, true)
         }
     };
     // A command that exited in time may have left background processes on purpose, so keep them.
-    group.0 = group.0.filter(|_| ended.is_err());
+    group.0 = group.0.filter(|_| exit.is_err());
     drop(group);
-    let rest = match is_read {
-        true => Ok(Ok(())),
-        false => timeout(OUTPUT_ENDS_WITHIN, &mut reading).await,
+    let rest = if is_read {
+        Ok(Ok(()))
+    } else {
+        timeout(OUTPUT_ENDS_WITHIN, &mut reading).await
     };
     drop(reading);
     match rest {
         Ok(read) => read?,
         Err(_) => discard(reader)?,
     }
-    ended.ok().transpose()
+    exit.ok().transpose()
 }
 
 /// A shell in a new session. It has no terminal, so a prompt fails at once instead of waiting.
@@ -142,14 +143,20 @@ pub(crate) async fn move_clients(
     opened: ClusterId,
     checkpoint: &Checkpoint,
 ) -> Option<HookReport> {
-    let on_open = clusters.handover.on_open.as_ref();
-    let on_open = on_open.filter(|_| clusters.group.is_first(&clusters.stream))?;
-    let streams = clusters.members().into_iter().map(|it| it.stream);
+    let on_open = clusters
+        .handover
+        .on_open
+        .as_ref()
+        .filter(|_| clusters.group.is_first(&clusters.stream))?;
+    let streams = clusters.members().into_iter().map(|member| member.stream);
     let kind = match checkpoint.frozen {
         Some(_) => "switchover",
         None => "failover",
     };
-    let primary = clusters.primary.iter().flat_map(|it| &it.endpoints);
+    let primary = clusters
+        .primary
+        .iter()
+        .flat_map(|primary| &primary.endpoints);
     let old_site = clusters.primary.as_ref().and_then(|primary| primary.site());
     let variables = [
         ("ON_OPEN_KIND", kind.to_owned()),

@@ -8,7 +8,7 @@ use crate::command::switchover::context::clusters::Clusters;
 use crate::command::switchover::report::client_impact::lost_locks;
 use crate::command::switchover::report::elevated_user::ElevatedUser;
 use crate::command::switchover::report::promotion::PromotionReport;
-use crate::command::switchover::report::step_timings::Steps;
+use crate::command::switchover::report::step_timings::StepLog;
 use crate::etcd::ids::MemberId;
 use crate::exit::Fatal;
 use crate::ledger::checkpoint::Checkpoint;
@@ -24,7 +24,7 @@ pub(crate) async fn report(
     assessment: &Assessment,
     promoting: &mut Promoting<EtcdStandby>,
     opened: Opened,
-    steps: &mut Steps<'_>,
+    steps: &mut StepLog<'_>,
 ) -> Result<PromotionReport, Fatal> {
     let record = promoting.record().clone();
     let checkpoint = &record.checkpoint;
@@ -50,7 +50,7 @@ pub(crate) async fn report(
         missing_at_least: missing_at_least(clusters, assessment, checkpoint),
         missing_about: backlog(checkpoint),
         leases: opened.leases,
-        users_without_password: promoting.not_carried().iter().cloned().collect(),
+        users_without_password: promoting.unreplicated_passwords().iter().cloned().collect(),
         alarms: alarms.iter().map(describe_alarm).collect(),
         user: clusters.group.user.get().cloned().flatten(),
         is_open_to_anybody: false,
@@ -85,8 +85,9 @@ fn missing_at_least(
     checkpoint: &Checkpoint,
 ) -> Option<u64> {
     let missing = assessment.missing_after(checkpoint);
-    let missing = missing.filter(|missing| *missing > 0 || !clusters.force);
-    missing.max(backlog(checkpoint))
+    missing
+        .filter(|missing| *missing > 0 || !clusters.force)
+        .max(backlog(checkpoint))
 }
 
 fn describe_alarm((member, alarm): &(MemberId, AlarmType)) -> String {

@@ -50,9 +50,10 @@ impl LostPrimary {
 
     /// Fails if the primary has returned. Sends no request.
     pub(crate) fn require_not_returned(&self) -> Result<(), Fatal> {
-        match self.has_returned() {
-            true => Err(returned()),
-            false => Ok(()),
+        if self.has_returned() {
+            Err(returned())
+        } else {
+            Ok(())
         }
     }
 

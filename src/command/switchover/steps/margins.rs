@@ -26,49 +26,49 @@ pub(crate) async fn raise_index_beyond(
     assessment: &Assessment,
     last: &Checkpoint,
 ) -> Outcome {
-    let most = match last.frozen {
+    let entries_max = match last.frozen {
         Some(_) => SWITCHOVER_ENTRIES_MAX,
         None => FAILOVER_ENTRIES_MAX,
     };
     raise_index(
         clusters,
         last_index(assessment, last),
-        most,
+        entries_max,
         &mut Pacer::unlimited(),
     )
     .await
 }
 
-/// Raises the standby's raft index beyond the primary's, if that takes at most `most` entries. An
-/// etcd simple token contains the raft index of its login, and a member blocks requests with that
-/// token until it has reached that index.
+/// Raises the standby's raft index beyond the primary's, unless that takes more than
+/// `entries_max` entries. An etcd simple token contains the raft index of its login, and a member
+/// blocks requests with that token until it has reached that index.
 pub(crate) async fn raise_index(
     clusters: &Clusters,
     index: RaftIndex,
-    most: u64,
+    entries_max: u64,
     pacer: &mut Pacer<'_>,
 ) -> Outcome {
-    let to = RaftIndex(index.0 + u64::from(clusters.margins.entries));
+    let target = RaftIndex(index.0 + u64::from(clusters.margins.entries));
     let raising = async {
-        let (mut standby, _) = clusters.standby().await?;
-        let mut now = standby.cluster().index().await?;
-        while (1..=most).contains(&to.0.saturating_sub(now.0)) {
-            let next = RaftIndex(now.0.saturating_add(pacer.slice() as u64)).min(to);
-            now = pacer.run(standby.raise_index(next, most)).await?;
-            if now < next {
+        let mut standby = clusters.standby().await?;
+        let mut reached = standby.cluster().index().await?;
+        while (1..=entries_max).contains(&target.0.saturating_sub(reached.0)) {
+            let next = RaftIndex(reached.0.saturating_add(pacer.slice() as u64)).min(target);
+            reached = pacer.run(standby.raise_index(next, entries_max)).await?;
+            if reached < next {
                 break;
             }
         }
-        Ok::<_, Fatal>(now)
+        Ok::<_, Fatal>(reached)
     };
     match raising.await {
-        Ok(now) if now >= to => Outcome::detail(
+        Ok(reached) if reached >= target => Outcome::detail(
             "raft-index-raised",
-            format!("the standby's raft index is {now}, beyond the primary's"),
+            format!("the standby's raft index is {reached}, beyond the primary's"),
         ),
-        Ok(now) => Outcome::detail(
+        Ok(reached) => Outcome::detail(
             "raft-index-not-raised",
-            format!("left the standby's raft index at {now}, far below the primary's"),
+            format!("left the standby's raft index at {reached}, far below the primary's"),
         ),
         // A failure does not stop the move.
         Err(error) => Outcome::warning(
@@ -85,9 +85,10 @@ pub(crate) async fn failover_impact(
     assessment: &Assessment,
 ) -> Result<ClientImpact, Fatal> {
     let checkpoint = &assessment.checkpoint;
-    let from = match checkpoint.is_aligned() {
-        true => checkpoint.revision.0,
-        false => clusters.standby().await?.0.about().await?.revision,
+    let from = if checkpoint.is_aligned() {
+        checkpoint.revision.0
+    } else {
+        clusters.standby().await?.about().await?.revision
     };
     let is_exact = checkpoint.is_aligned()
         && checkpoint.merged().is_none()
@@ -117,9 +118,10 @@ pub(crate) fn outgoing_primary(
         .unwrap_or_default()
         .max(received);
     OutgoingPrimary {
-        seen_revision: match is_frozen {
-            true => revision,
-            false => seen + i64::from(clusters.margins.unseen_revisions),
+        seen_revision: if is_frozen {
+            revision
+        } else {
+            seen + i64::from(clusters.margins.unseen_revisions)
         },
         can_resume: is_frozen && assessment.primary.has_quorum() && !clusters.recovery.accepts_loss,
     }
@@ -132,6 +134,6 @@ fn last_index(assessment: &Assessment, checkpoint: &Checkpoint) -> RaftIndex {
         return after(checkpoint.index.0);
     }
     // The index of a watch source skips entries, but each revision took at least one entry.
-    let least = checkpoint.index.0.max(checkpoint.revision.0.unsigned_abs());
-    assessment.primary.index().unwrap_or(after(least))
+    let lower_bound = checkpoint.index.0.max(checkpoint.revision.0.unsigned_abs());
+    assessment.primary.index().unwrap_or(after(lower_bound))
 }

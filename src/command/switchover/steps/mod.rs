@@ -1,5 +1,6 @@
 //! The work of the steps of a failover and a switchover. `run_move` calls them in order.
 
+pub(super) mod borrowed_login;
 pub(super) mod hold_leases;
 pub(super) mod hook;
 pub(super) mod inspect;

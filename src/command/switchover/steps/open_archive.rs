@@ -10,7 +10,7 @@ use crate::exit::Fatal;
 use crate::ledger::checkpoint::Checkpoint;
 use crate::text::{Command, Message, message};
 
-/// Clients are waiting.
+/// The time limit for each response of the archive. It is short, because clients are waiting.
 pub(super) const RESPONSE_WITHIN: Duration = Duration::from_secs(3);
 const PREFLIGHT_RESPONSE_WITHIN: Duration = Duration::from_secs(2);
 
@@ -38,7 +38,8 @@ pub(super) async fn open(
     Ok(Some(OpenArchive { writes, successor }))
 }
 
-/// Once the standby is open, nothing can be recovered any more.
+/// The warning about archived writes that a failover would lose. It is shown in advance, because
+/// nothing can be recovered once the standby is open.
 pub(crate) async fn archive_warning(
     clusters: &Clusters,
     checkpoint: &Checkpoint,
@@ -107,7 +108,7 @@ pub(super) fn unchecked_warning(
     ]
 }
 
-/// Empty if the archive's options are invalid, which the warning then says.
+/// The hint is empty if the archive's options are invalid, which the warning then says.
 pub(super) fn restore_hint(clusters: &Clusters, timeline: Option<Timeline>) -> Message {
     let Ok(Some(store)) = store_of(clusters) else {
         return Message::default();

@@ -5,7 +5,7 @@
 use super::refuse_stray_writes;
 use crate::client::log_if_slow;
 use crate::command::switchover::report::client_impact::ClientImpact;
-use crate::command::switchover::report::step_timings::Steps;
+use crate::command::switchover::report::step_timings::StepLog;
 use crate::etcd::plural::pluralize;
 use crate::exit::{Cause, Fatal};
 use crate::ledger::checkpoint::Promotion;
@@ -48,7 +48,7 @@ pub struct Opening {
 pub async fn attach<S: Standby + Leases>(
     promoting: &mut Promoting<S>,
     primary: OutgoingPrimary,
-    steps: &mut Steps<'_>,
+    steps: &mut StepLog<'_>,
 ) -> Result<(), Fatal> {
     let seen = primary.seen_revision;
     let checkpoint = &promoting.record().checkpoint;
@@ -83,7 +83,7 @@ pub async fn check_leases<S: Standby + Leases>(
     promoting: &mut Promoting<S>,
     primary: OutgoingPrimary,
     choices: &Message,
-    steps: &mut Steps<'_>,
+    steps: &mut StepLog<'_>,
 ) -> Result<(), Fatal> {
     promoting.renew_leases().await?;
     steps.detail("leases-renewed", "renewed the leases");
@@ -102,7 +102,7 @@ pub async fn check_leases<S: Standby + Leases>(
 /// Opens the standby for clients, unless it is already open.
 pub async fn open<S: Standby>(
     promoting: &mut Promoting<S>,
-    steps: &mut Steps<'_>,
+    steps: &mut StepLog<'_>,
 ) -> Result<Opening, Fatal> {
     let is_own = !promoting.record().is_open();
     let mut until = None;
@@ -120,7 +120,7 @@ impl Opening {
         self,
         promoting: &mut Promoting<S>,
         primary: OutgoingPrimary,
-        steps: &mut Steps<'_>,
+        steps: &mut StepLog<'_>,
     ) -> Result<Opened, Fatal> {
         let mut leases = Attached::default();
         if self.is_own {
@@ -153,10 +153,9 @@ impl Opening {
 async fn raise_revision<S: Standby>(
     promoting: &mut Promoting<S>,
     seen: i64,
-    steps: &mut Steps<'_>,
+    steps: &mut StepLog<'_>,
 ) -> Result<(), Fatal> {
-    let raising = promoting.raise_revision(seen);
-    let raised = log_if_slow("raising the revision", raising).await?;
+    let raised = log_if_slow("raising the revision", promoting.raise_revision(seen)).await?;
     match raised {
         Some(revision) if promoting.keeps_history() => {
             steps.detail(
@@ -181,10 +180,9 @@ async fn raise_revision<S: Standby>(
 async fn pad_and_rewrite_merged<S: Standby>(
     promoting: &mut Promoting<S>,
     seen: i64,
-    steps: &mut Steps<'_>,
+    steps: &mut StepLog<'_>,
 ) -> Result<(), Fatal> {
-    let rewriting = promoting.rewrite_merged_keys(seen);
-    let count = log_if_slow("padding the revision", rewriting).await?;
+    let count = log_if_slow("padding the revision", promoting.rewrite_merged_keys(seen)).await?;
     let what = format!(
         "padded the revision and rewrote {} from merged revisions; leased keys with a different \
          create revision: {}",

@@ -38,7 +38,7 @@ struct Replication<'a> {
 }
 
 impl<'a> Pacer<'a> {
-    /// For a standby without an exact history to protect.
+    /// A pacer that never waits, for a standby without an exact history to protect.
     pub(super) fn unlimited() -> Self {
         Self {
             replication: None,
@@ -50,8 +50,8 @@ impl<'a> Pacer<'a> {
         clusters: &'a Clusters,
         primary: &'a Cluster,
     ) -> Result<Self, Fatal> {
-        let (mut standby, _) = clusters.standby().await?;
-        let (checkpoint, _) = clusters.checkpoint(&mut standby).await?;
+        let mut standby = clusters.standby().await?;
+        let checkpoint = clusters.checkpoint(&mut standby).await?;
         if !checkpoint.is_aligned() {
             return Ok(Self::unlimited());
         }
@@ -83,9 +83,10 @@ impl<'a> Pacer<'a> {
             // The round trips to a distant standby delay the command, and not the instance.
             let limit = SLICE_TIME + ROUND_TRIPS * replication.round_trip;
             replication.catch_up().await?;
-            let next = match took > limit {
-                true => self.slice / 2,
-                false => self.slice + self.slice / 2,
+            let next = if took > limit {
+                self.slice / 2
+            } else {
+                self.slice + self.slice / 2
             };
             self.slice = next.clamp(SLICE_MIN, SLICE_MAX);
         }
@@ -101,7 +102,7 @@ impl Replication<'_> {
         let mut advanced_at = Instant::now();
         loop {
             let sent = Instant::now();
-            let (checkpoint, _) = self.clusters.checkpoint(&mut self.standby).await?;
+            let checkpoint = self.clusters.checkpoint(&mut self.standby).await?;
             self.round_trip = self.round_trip.min(sent.elapsed());
             if checkpoint.revision.0 > replicated {
                 replicated = checkpoint.revision.0;

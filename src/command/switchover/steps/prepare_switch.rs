@@ -15,7 +15,7 @@ use crate::client::{Cluster, log_if_slow};
 use crate::command::switchover::context::assessment::{Assessment, diverged_history_message};
 use crate::command::switchover::context::clusters::Clusters;
 use crate::command::switchover::report::client_impact::ClientImpact;
-use crate::command::switchover::report::step_timings::{Outcome, Steps};
+use crate::command::switchover::report::step_timings::{Outcome, StepLog};
 use crate::command::wait_for_stream;
 use crate::command::wait_for_stream::Goal;
 use crate::etcd::ids::{LeaseId, MemberId, RaftIndex, Revision};
@@ -68,8 +68,7 @@ pub(crate) async fn ready_to_switch(
     assessment: &Assessment,
 ) -> Result<CatchUpMode, Fatal> {
     // The later checks and the report rely on what the members have reported.
-    let is_open = matches!(&assessment.promotion, Some((record, _)) if record.is_open());
-    if !is_open && !assessment.primary.has_quorum() {
+    if !assessment.is_open() && !assessment.primary.has_quorum() {
         // A lasting failure has a more precise message.
         require_root(clusters).await?;
         let message = message![
@@ -78,8 +77,8 @@ pub(crate) async fn ready_to_switch(
         ];
         return Err(Fatal::new(Cause::Failed, message));
     }
-    if let Some((promotion, _)) = &assessment.promotion {
-        let is_stale = promotion.is_open() && assessment.primary.accepts_writes();
+    if assessment.promotion.is_some() {
+        let is_stale = assessment.is_open() && assessment.primary.accepts_writes();
         if is_stale && clusters.group.is_all_streams() {
             let message = message![
                 "this stream was promoted earlier and no longer replicates, so the standby would \
@@ -112,7 +111,7 @@ pub(crate) async fn ready_to_switch(
     if earlier.has_any {
         return Ok(CatchUpMode::Exact);
     }
-    let (mut standby, _) = clusters.standby().await?;
+    let mut standby = clusters.standby().await?;
     let source = wait_for_stream::source_traits(&mut standby, &clusters.stream).await?;
     if source.polls_users_and_leases
         && let Some(why) = wait_for_stream::request_poll(&mut standby, &clusters.stream).await?
@@ -139,8 +138,8 @@ async fn wait_for_standby(
     primary: &Cluster,
     mode: CatchUpMode,
 ) -> Result<CatchUpMode, Fatal> {
-    let (mut standby, _) = clusters.standby().await?;
-    let is_aligned = clusters.checkpoint(&mut standby).await?.0.is_aligned();
+    let mut standby = clusters.standby().await?;
+    let is_aligned = clusters.checkpoint(&mut standby).await?.is_aligned();
     let steering = async {
         match mode {
             CatchUpMode::Exact if is_aligned => falls_behind(clusters, primary, &mut standby).await,
@@ -153,8 +152,14 @@ async fn wait_for_standby(
     };
     tokio::select! {
         close = wait_for_low_lag(clusters, primary) => close.map(|()| mode),
-        behind = steering => behind.map(|()| CatchUpMode::Merging),
+        too_slow = steering => too_slow.map(|()| CatchUpMode::Merging),
     }
+}
+
+/// The revision that the standby has replicated, and its distance from the primary's.
+struct Progress {
+    replicated: i64,
+    gap: i64,
 }
 
 /// Returns once the standby is making progress, but too slowly to catch up in time.
@@ -164,76 +169,74 @@ async fn falls_behind(
     standby: &mut EtcdStandby,
 ) -> Result<(), Fatal> {
     let began = Instant::now();
-    let mut before = None;
+    let mut previous: Option<Progress> = None;
     loop {
-        let replicated = clusters.checkpoint(standby).await?.0.revision.0;
+        let replicated = clusters.checkpoint(standby).await?.revision.0;
         let gap = primary.revision().await? - replicated;
         let is_late = began.elapsed() > EXACT_WITHIN;
-        if before.is_some_and(|(then, was)| {
-            replicated > then && gap > GAP_MIN && (gap >= was || is_late)
+        if previous.is_some_and(|previous| {
+            replicated > previous.replicated && gap > GAP_MIN && (gap >= previous.gap || is_late)
         }) {
             return Ok(());
         }
-        before = Some((replicated, gap));
+        previous = Some(Progress { replicated, gap });
         tokio::time::sleep(COMPARE_EVERY).await;
     }
 }
 
 async fn wait_for_low_lag(clusters: &Clusters, primary: &Cluster) -> Result<(), Fatal> {
-    let (mut standby, _) = clusters.standby().await?;
+    let mut standby = clusters.standby().await?;
     let began = Instant::now();
-    let mut owed_before = i64::MAX;
-    let mut behind_before = 2 * LAG_MAX;
+    let mut previous_padding = i64::MAX;
+    let mut previous_lag = 2 * LAG_MAX;
     loop {
         let probed_at = Instant::now();
         // The alarm query is itself a log entry, so it marks the point that the standby must reach.
         let probe = liveness_probe::member(fastrand::u32(..));
         check_alarms(&primary.alarms_tagged_with(probe).await?)?;
         let source = wait_for_stream::source_traits(&mut standby, &clusters.stream).await?;
-        let goal = match source.sees_probes {
-            true => Goal::Entry(probe, primary.index().await?),
-            false => Goal::Revision(Revision(primary.revision().await?)),
+        let goal = if source.sees_probes {
+            Goal::Entry(probe, primary.index().await?)
+        } else {
+            Goal::Revision(Revision(primary.revision().await?))
         };
         let late = wait_for_stream::wait_for_goal(&mut standby, &clusters.stream, goal).await?;
         if let Some(why) = late {
             return Err(Fatal::new(Cause::Failed, why));
         }
-        let behind = probed_at.elapsed();
-        let (checkpoint, _) = clusters.checkpoint(&mut standby).await?;
-        let behind_by = checkpoint.revision.0 - standby.about().await?.revision;
+        let lag = probed_at.elapsed();
+        let checkpoint = clusters.checkpoint(&mut standby).await?;
+        let gap = checkpoint.revision.0 - standby.about().await?.revision;
         // Clients would have to wait until an aligned standby has written these padding revisions.
-        let owed = if checkpoint.is_aligned() {
-            behind_by
-        } else {
-            0
-        };
+        let padding = if checkpoint.is_aligned() { gap } else { 0 };
         let is_late = began.elapsed() > CATCH_UP_TIMEOUT;
         // Waiting longer does not help. The standby catches up once the primary is frozen.
-        let is_closest = is_late || owed > PADDING_MAX && owed >= owed_before;
-        let (behind_max, owed_max) = match is_closest {
-            true => (LAG_HARD_MAX, PADDING_HARD_MAX),
-            false => (LAG_MAX, PADDING_MAX),
+        let is_closest = is_late || padding > PADDING_MAX && padding >= previous_padding;
+        let is_close_enough = if is_closest {
+            lag <= LAG_HARD_MAX && padding <= PADDING_HARD_MAX
+        } else {
+            lag <= LAG_MAX && padding <= PADDING_MAX
         };
-        if behind <= behind_max && owed <= owed_max {
-            if behind > LAG_GOAL && behind < behind_before * 9 / 10 {
-                behind_before = behind;
+        if is_close_enough {
+            if lag > LAG_GOAL && lag < previous_lag * 9 / 10 {
+                previous_lag = lag;
                 continue;
             }
             return Ok(());
         }
         if is_late {
-            let padding =
-                (owed > 0).then(|| format!(" and is missing {}", pluralize(owed, "revision")));
+            let missing = (padding > 0)
+                .then(|| format!(" and is missing {}", pluralize(padding, "revision")));
             let message = message![
                 format!(
-                    "the standby is {behind:.0?} behind{}, and is not catching up",
-                    padding.unwrap_or_default()
+                    "the standby is {lag:.0?} behind{}, and is not catching up",
+                    missing.unwrap_or_default()
                 ),
                 hint = "switch over when the primary is less busy"
             ];
             return Err(Fatal::new(Cause::Failed, message));
         }
-        owed_before = owed;
+        previous_padding = padding;
         tokio::time::sleep(PROBE_EVERY).await;
     }
 }
@@ -245,35 +248,45 @@ async fn catch_up(
     mode: &mut CatchUpMode,
 ) -> Result<(), Fatal> {
     loop {
-        let waiting = Box::pin(wait_for_standby(clusters, primary, *mode));
-        let needed = log_if_slow("waiting for the standby to catch up", waiting).await?;
+        let needed = log_if_slow(
+            "waiting for the standby to catch up",
+            wait_for_standby(clusters, primary, *mode),
+        )
+        .await?;
         if std::mem::replace(mode, needed) == needed {
             return Ok(());
         }
     }
 }
 
-/// How a switchover would affect clients now, and the findings behind that.
+pub(crate) struct SwitchoverImpact {
+    pub(crate) clients: ClientImpact,
+    /// The facts from which `clients` follows.
+    pub(crate) findings: replica::ClientImpact,
+}
+
+/// How a switchover would affect clients now.
 pub(crate) async fn switchover_impact(
     clusters: &Clusters,
     assessment: &Assessment,
     mode: CatchUpMode,
-) -> Result<(ClientImpact, replica::ClientImpact), Fatal> {
-    let (mut standby, _) = clusters.standby().await?;
+) -> Result<SwitchoverImpact, Fatal> {
+    let mut standby = clusters.standby().await?;
     let ledger = clusters.ledger();
     let stream = &clusters.stream;
     let recorded = ledger.read(&mut standby, stream).await?;
-    let found = client_impact(&mut standby, stream, &recorded, &clusters.revision_scan()).await?;
+    let findings =
+        client_impact(&mut standby, stream, &recorded, &clusters.revision_scan()).await?;
     let gap = assessment.checkpoint.revision.0 - standby.about().await?.revision;
-    let impact = match &found.misaligned_leased_keys {
+    let clients = match &findings.misaligned_leased_keys {
         Some(keys) => {
             let strayed = keys.len() as u64;
-            ClientImpact::for_lossless(found.is_merged || mode == CatchUpMode::Merging, strayed)
+            ClientImpact::for_lossless(findings.is_merged || mode == CatchUpMode::Merging, strayed)
         }
         None if gap > RAISED_MAX => ClientImpact::Below,
         None => ClientImpact::Ahead,
     };
-    Ok((impact, found))
+    Ok(SwitchoverImpact { clients, findings })
 }
 
 /// Does the slow work that does not disturb clients, and returns with the standby following
@@ -283,7 +296,7 @@ pub(crate) async fn prepare(
     primary: &Cluster,
     mut mode: CatchUpMode,
     keeper: &LeaseKeeper,
-    steps: &mut Steps<'_>,
+    steps: &mut StepLog<'_>,
 ) -> Result<Option<Watermark>, Fatal> {
     catch_up(clusters, primary, &mut mode).await?;
     let mut verified = None;
@@ -296,10 +309,13 @@ pub(crate) async fn prepare(
         prepare_at(clusters, began_at, primary, keeper, pacer, steps).await?;
         // A merging instance does not repair stray writes; this command does so after the fence.
         if mode == CatchUpMode::Exact {
-            let waiting = Box::pin(refuse_stray_writes::wait_for_repair(clusters));
-            verified = log_if_slow("checking for stray writes", waiting).await?;
+            verified = log_if_slow(
+                "checking for stray writes",
+                refuse_stray_writes::wait_for_repair(clusters),
+            )
+            .await?;
         }
-        log_if_slow("reading the latest changes", Box::pin(refresh(clusters))).await?;
+        log_if_slow("reading the latest changes", refresh(clusters)).await?;
         catch_up(clusters, primary, &mut mode).await?;
         let now = primary.index().await?;
         if now.0.saturating_sub(began_at.0) <= FRESH_ENTRIES {
@@ -311,7 +327,7 @@ pub(crate) async fn prepare(
 
 /// Reads now what the promotion would otherwise read while clients wait.
 async fn refresh(clusters: &Clusters) -> Result<(), Fatal> {
-    let (mut standby, _) = clusters.standby().await?;
+    let mut standby = clusters.standby().await?;
     let ledger = clusters.ledger();
     let stream = &clusters.stream;
     let recorded = ledger.read(&mut standby, stream).await?;
@@ -324,18 +340,24 @@ async fn prepare_at(
     primary: &Cluster,
     keeper: &LeaseKeeper,
     mut pacer: Pacer<'_>,
-    steps: &mut Steps<'_>,
+    steps: &mut StepLog<'_>,
 ) -> Result<(), Fatal> {
     let _turn = log_if_slow("waiting for the other streams", clusters.group.turn()).await;
-    let (mut standby, _) = clusters.standby().await?;
+    let mut standby = clusters.standby().await?;
     let leases: BTreeMap<_, _> = {
         let ledger = clusters.ledger();
         let recorded = ledger.read(&mut standby, &clusters.stream).await?;
-        let leases = recorded.state.leases();
-        leases.map(|(id, lease)| (id, lease.ttl())).collect()
+        recorded
+            .state
+            .leases()
+            .map(|(id, lease)| (id, lease.ttl()))
+            .collect()
     };
-    let granting = Box::pin(grant_leases(&mut standby, keeper, &leases, &mut pacer));
-    log_if_slow("granting leases", granting).await?;
+    log_if_slow(
+        "granting leases",
+        grant_leases(&mut standby, keeper, &leases, &mut pacer),
+    )
+    .await?;
     steps.detail(
         "leases-granted-early",
         format!("granted {}, without keys", pluralize(leases.len(), "lease")),
@@ -345,7 +367,7 @@ async fn prepare_at(
         "started raising the revision and raft index; clients can still write",
     );
     let raising = raise_index(clusters, index, SWITCHOVER_ENTRIES_MAX, &mut pacer);
-    let revision = Box::pin(raise_revision(clusters, primary, &mut standby));
+    let revision = raise_revision(clusters, primary, &mut standby);
     let (raised, revision) = log_if_slow(
         "raising the revision and raft index",
         futures_util::future::join(raising, revision),
@@ -379,7 +401,7 @@ async fn raise_revision(
     primary: &Cluster,
     standby: &mut EtcdStandby,
 ) -> Result<Option<Outcome>, Fatal> {
-    if clusters.checkpoint(standby).await?.0.is_aligned() {
+    if clusters.checkpoint(standby).await?.is_aligned() {
         return Ok(None);
     }
     let revision = primary.revision().await?;

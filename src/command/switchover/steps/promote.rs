@@ -13,7 +13,7 @@ use crate::command::switchover::context::assessment::{
     Assessment, require_free_space, unguarded_warning,
 };
 use crate::command::switchover::context::clusters::Clusters;
-use crate::command::switchover::report::step_timings::Steps;
+use crate::command::switchover::report::step_timings::StepLog;
 use crate::etcd::ids::Revision;
 use crate::exit::{Cause, Fatal};
 use crate::replica::{Promoting, Replica};
@@ -40,23 +40,26 @@ pub(crate) async fn recover(
     clusters: &Clusters,
     assessment: &Assessment,
     lost_primary: Option<&LostPrimary>,
-    steps: &mut Steps<'_>,
+    steps: &mut StepLog<'_>,
 ) -> Result<Recovered, Fatal> {
-    let (mut standby, _) = clusters.standby().await?;
+    let mut standby = clusters.standby().await?;
     require_free_space(&mut standby).await?;
     if assessment.is_unguarded {
         steps.warning("no-active-instance", unguarded_warning());
     }
     // The primary may have returned while the operator read the findings.
-    let checking = check_primary_is_lost(clusters, &assessment.primary, &mut standby);
-    log_if_slow("checking that the primary is lost", checking).await?;
+    log_if_slow(
+        "checking that the primary is lost",
+        check_primary_is_lost(clusters, &assessment.primary, &mut standby),
+    )
+    .await?;
     let waiting = wait_for_instance::wait_until_idle(
         &mut standby,
         &clusters.stream,
         &assessment.primary,
         clusters.force,
     );
-    let waiting = Box::pin(log_if_slow("waiting for replication to stop", waiting));
+    let waiting = log_if_slow("waiting for replication to stop", waiting);
     // Replication from a primary that has returned never stops.
     let index = unless_returned(lost_primary, waiting)
         .await
@@ -83,7 +86,7 @@ pub(crate) async fn recover(
 pub(crate) async fn take_stream(
     clusters: &Clusters,
     recovered: Recovered,
-    steps: &mut Steps<'_>,
+    steps: &mut StepLog<'_>,
 ) -> Result<Replica<EtcdStandby>, Fatal> {
     let mut replica = take_over::take_stream(clusters, steps).await?;
     // Record how far the primary was: its members may be gone at a second attempt.
@@ -99,7 +102,7 @@ pub(crate) async fn secure_primary(
     clusters: &Clusters,
     assessment: &Assessment,
     promoting: &mut Promoting<EtcdStandby>,
-    steps: &mut Steps<'_>,
+    steps: &mut StepLog<'_>,
 ) -> Result<(), Fatal> {
     promoting.confirm_frozen(assessment.checkpoint.frozen);
     if clusters.standby.site().is_some() && assessment.primary.accepts_writes() {
@@ -151,7 +154,11 @@ pub(crate) async fn secure_primary(
 
 /// The replaced site may be a standby that is ahead of the chosen one. Unless that is recorded,
 /// `rejoin` would later take it for a valid standby.
-pub(crate) async fn mark_if_diverged(clusters: &Clusters, survey: &Survey, steps: &mut Steps<'_>) {
+pub(crate) async fn mark_if_diverged(
+    clusters: &Clusters,
+    survey: &Survey,
+    steps: &mut StepLog<'_>,
+) {
     if let Some(replaced) = clusters.primary.as_ref().filter(|_| survey.has_names)
         && let Err(error) = record_divergence(survey, End::Source, replaced).await
     {
@@ -164,19 +171,20 @@ pub(crate) async fn mark_if_diverged(clusters: &Clusters, survey: &Survey, steps
 /// a failure.
 async fn freeze_primary(clusters: &Clusters, assessment: &Assessment) -> Result<(), Fatal> {
     let member = clusters.own_freeze(assessment.cluster);
-    let freezing = clusters.group.freeze.get_or_try_init(async || {
+    let freezing = clusters.group.freeze_once(async || {
         // Other endpoints may lead to any cluster by now; preflight has verified this one.
-        let endpoint = assessment.primary.furthest().map(|(endpoint, _)| endpoint);
+        let endpoint = assessment.primary.furthest().map(|member| member.endpoint);
         let denied = || Fatal::new(Cause::Failed, "no member accepts --primary-user");
         let endpoint = endpoint.ok_or_else(denied)?;
         let primary = clusters.connect_primary().await?.member(endpoint);
         if assessment.primary.accepts_writes() {
             return primary.freeze_again(member).await;
         }
-        match primary.frozen_by().await?.is_empty() {
-            true => Err(Fatal::new(Cause::Failed, "no switchover freezes it")),
-            false => primary.freeze(member).await,
+        if primary.frozen_by().await?.is_empty() {
+            Err(Fatal::new(Cause::Failed, "no switchover freezes it"))
+        } else {
+            primary.freeze(member).await
         }
     });
-    freezing.await.copied()
+    freezing.await
 }

@@ -16,10 +16,10 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 use crate::client::Role;
-use crate::command::primary_status::Status;
+use crate::command::primary_status::ReportedStatus;
 use crate::command::switchover::context::assessment::Assessment;
 use crate::command::switchover::context::clusters::Clusters;
-use crate::command::switchover::report::step_timings::Steps;
+use crate::command::switchover::report::step_timings::StepLog;
 use crate::command::switchover::step::Start;
 use crate::command::temporary_database::TemporaryDatabase;
 use crate::command::wait_for_stream;
@@ -39,10 +39,10 @@ const REMEDY: &str = "stop that member and pass its data directory with --data-d
 pub(crate) async fn recover_entries(
     clusters: &Clusters,
     assessment: &Assessment,
-    steps: &mut Steps<'_>,
+    steps: &mut StepLog<'_>,
 ) -> Result<u64, Fatal> {
-    let (mut standby, _) = clusters.standby().await?;
-    let (mut checkpoint, _) = clusters.checkpoint(&mut standby).await?;
+    let mut standby = clusters.standby().await?;
+    let mut checkpoint = clusters.checkpoint(&mut standby).await?;
     let mut recovered = 0;
     if !clusters.recovery.data_dirs.is_empty() {
         let from = files::ReplayFrom::DataDirs(clusters.recovery.data_dirs.clone());
@@ -52,9 +52,10 @@ pub(crate) async fn recover_entries(
             describe("the data directories", &checkpoint, &report),
         );
         recovered = entries(&checkpoint, &report);
-        checkpoint = clusters.checkpoint(&mut standby).await?.0;
+        checkpoint = clusters.checkpoint(&mut standby).await?;
     }
-    let Some((endpoint, status)) = survivor(clusters, assessment, &checkpoint) else {
+    let Some(ReportedStatus { endpoint, status }) = survivor(clusters, assessment, &checkpoint)
+    else {
         return Ok(recovered);
     };
     let primary = clusters.primary.as_ref();
@@ -87,8 +88,8 @@ pub(crate) async fn recover_entries(
     })?;
     // Without a raft index, there is no position from which to replay.
     if !checkpoint.source.traits().has_raft_index {
-        let (standby, _) = clusters.standby().await?;
-        let replica = Box::pin(clusters.take_over_stream(standby, ReplicaStatus::default()));
+        let standby = clusters.standby().await?;
+        let replica = clusters.take_over_stream(standby, ReplicaStatus::default());
         watch::install_saved(replica.await?, fetched.path()).await?;
         steps.progress(
             "recovered-by-watch",
@@ -116,8 +117,8 @@ fn survivor<'a>(
     clusters: &Clusters,
     assessment: &'a Assessment,
     checkpoint: &Checkpoint,
-) -> Option<(&'a str, &'a Status)> {
-    let (endpoint, status) = assessment.primary.furthest()?;
+) -> Option<ReportedStatus<'a>> {
+    let ReportedStatus { endpoint, status } = assessment.primary.furthest()?;
     // Users and leases change without a revision, and a watch has them only as of its last poll.
     let may_lack_polls =
         checkpoint.source.traits().polls_users_and_leases && status.ahead_of(checkpoint) == Some(0);
@@ -129,7 +130,7 @@ fn survivor<'a>(
     let completes = !checkpoint.is_promotable();
     // After the freeze, the log contains only rejected writes.
     let has_more = !assessment.are_survivors_frozen && (ahead > 0 || may_lack_polls);
-    (completes || has_more).then_some((endpoint, status))
+    (completes || has_more).then_some(ReportedStatus { endpoint, status })
 }
 
 /// True if there is a source from which a half-installed snapshot can be completed.
@@ -141,7 +142,7 @@ pub(crate) fn can_complete(clusters: &Clusters, assessment: &Assessment) -> bool
 /// Fails before the confirmation prompt if the recovery would fail after it.
 pub(crate) fn check_survivor(clusters: &Clusters, assessment: &Assessment) -> Result<(), Fatal> {
     match survivor(clusters, assessment, &assessment.checkpoint) {
-        Some((endpoint, status))
+        Some(ReportedStatus { endpoint, status })
             if clusters.recovery.data_dirs.is_empty()
                 && assessment.checkpoint.source.traits().has_raft_index
                 && status.version.starts_with("3.4.") =>
@@ -225,16 +226,20 @@ async fn fetch<'a>(
         );
         Fatal::new(Cause::Failed, message)
     };
-    let member = primary.cluster(Role::PRIMARY, Duration::ZERO);
-    let member = member.member(endpoint);
-    let saving = clusters.group.snapshot.get_or_try_init(async || {
-        let file = TemporaryDatabase::create_in(&tempfile::env::temp_dir()).map_err(failed)?;
-        member
-            .save(file.as_file().try_clone().map_err(failed)?)
-            .await?;
-        Ok::<_, Fatal>(file)
-    });
-    let file = saving.await?;
+    let member = primary
+        .cluster(Role::PRIMARY, Duration::ZERO)
+        .member(endpoint);
+    let file = clusters
+        .group
+        .snapshot
+        .get_or_try_init(async || {
+            let file = TemporaryDatabase::create_in(&tempfile::env::temp_dir()).map_err(failed)?;
+            member
+                .save(file.as_file().try_clone().map_err(failed)?)
+                .await?;
+            Ok::<_, Fatal>(file)
+        })
+        .await?;
     if checkpoint.source.traits().may_have_namespace {
         watch::verify_saved(&member, file.as_file()).await?;
     }
@@ -244,9 +249,10 @@ async fn fetch<'a>(
 /// The number of recovered entries. Without a raft index, only entries with a revision can be
 /// counted.
 fn entries(checkpoint: &Checkpoint, report: &files::ReplayReport) -> u64 {
-    match checkpoint.source.traits().has_raft_index {
-        true => checkpoint.index.distance_to(report.to),
-        false => report.revision.0.abs_diff(checkpoint.revision.0),
+    if checkpoint.source.traits().has_raft_index {
+        checkpoint.index.distance_to(report.to)
+    } else {
+        report.revision.0.abs_diff(checkpoint.revision.0)
     }
 }
 

@@ -14,7 +14,7 @@ use super::write_archived::{OTHER_HISTORY, write_entries, write_revisions};
 use crate::archive::read::{LastState, LaterWrites, Remainder};
 use crate::archive::{ArchivedUsers, Timeline, Timestamp};
 use crate::command::switchover::context::clusters::Clusters;
-use crate::command::switchover::report::step_timings::Steps;
+use crate::command::switchover::report::step_timings::StepLog;
 use crate::etcd::ids::{RaftIndex, Revision};
 use crate::etcd::plural::pluralize;
 use crate::exit::{Cause, Fatal};
@@ -63,13 +63,13 @@ struct Missing {
 
 pub(crate) async fn recover_from_archive(
     clusters: &Clusters,
-    steps: &mut Steps<'_>,
+    steps: &mut StepLog<'_>,
 ) -> Result<FromArchive, Fatal> {
     if clusters.recovery.archive.is_none() {
         return Ok(FromArchive::default());
     }
     let checkpoint = read_checkpoint(clusters).await?;
-    let warn_unchecked = |error: &Fatal, steps: &mut Steps<'_>| {
+    let warn_unchecked = |error: &Fatal, steps: &mut StepLog<'_>| {
         steps.warning(
             "archive-not-checked",
             unchecked_warning(clusters, &checkpoint, error),
@@ -112,8 +112,8 @@ pub(crate) async fn recover_from_archive(
 }
 
 async fn read_checkpoint(clusters: &Clusters) -> Result<Checkpoint, Fatal> {
-    let (mut standby, _) = clusters.standby().await?;
-    Ok(clusters.checkpoint(&mut standby).await?.0)
+    let mut standby = clusters.standby().await?;
+    Ok(clusters.checkpoint(&mut standby).await?)
 }
 
 impl Recovery<'_> {
@@ -147,7 +147,7 @@ impl Recovery<'_> {
         };
         if self.may_write(&log) {
             let written = write_entries(self.clusters, &self.archive, &log).await;
-            self.note(written).await?;
+            self.record_attempt(written).await?;
         }
         self.result.recovered += before.distance_to(self.checkpoint.index);
         Ok((self.checkpoint.index < log.last).then(|| Missing {
@@ -172,7 +172,7 @@ impl Recovery<'_> {
                 let installed = self.install(state).await;
                 self.obstacle.take_if(|_| installed.is_err());
                 index = *installed.as_ref().unwrap_or(&index);
-                self.note(installed.map(drop)).await?;
+                self.record_attempt(installed.map(drop)).await?;
                 self.result.recovered += self.checkpoint.revision.0.abs_diff(before.0);
             }
             Some(_) | None => {
@@ -200,9 +200,8 @@ impl Recovery<'_> {
         if reached.revision > self.checkpoint.revision {
             self.result.revision = self.result.revision.max(reached.revision);
             let users = recover_state::users_of(&past, &reached);
-            let installing =
-                recover_state::install(self.clusters, &self.checkpoint, past, &mut self.compacted);
-            installing.await?;
+            recover_state::install(self.clusters, &self.checkpoint, past, &mut self.compacted)
+                .await?;
             self.archive.confirm(reached.timeline);
             self.installed_users = Some(users);
         }
@@ -237,7 +236,7 @@ impl Recovery<'_> {
                         self.archive.confirm(watched.timeline);
                         has_learned = true;
                     }
-                    self.note(written).await?;
+                    self.record_attempt(written).await?;
                 }
             }
             self.result.recovered += self.checkpoint.revision.0.abs_diff(before.0);
@@ -288,8 +287,8 @@ impl Recovery<'_> {
         false
     }
 
-    /// Even a failed attempt may have advanced the standby.
-    async fn note(&mut self, written: Result<(), Fatal>) -> Result<(), Fatal> {
+    /// Reads the checkpoint again, because even a failed attempt may have advanced the standby.
+    async fn record_attempt(&mut self, written: Result<(), Fatal>) -> Result<(), Fatal> {
         let reached = read_checkpoint(self.clusters).await?;
         if reached.revision != self.checkpoint.revision {
             self.obstacle = None;
@@ -302,7 +301,7 @@ impl Recovery<'_> {
         Ok(())
     }
 
-    fn report(&self, steps: &mut Steps<'_>) {
+    fn report(&self, steps: &mut StepLog<'_>) {
         if let Some(revision) = self.compacted {
             let text = format!(
                 "compacted the standby to make room for the archive's writes: a watch that \
@@ -320,7 +319,7 @@ impl Recovery<'_> {
         }
     }
 
-    fn report_missing(&mut self, steps: &mut Steps<'_>) {
+    fn report_missing(&mut self, steps: &mut StepLog<'_>) {
         let Some(missing) = self.missing else {
             return;
         };
@@ -390,7 +389,7 @@ impl Recovery<'_> {
         Ok(missing.count())
     }
 
-    fn report_users(&self, changed: Result<usize, Fatal>, steps: &mut Steps<'_>) {
+    fn report_users(&self, changed: Result<usize, Fatal>, steps: &mut StepLog<'_>) {
         let since = self.users_as_of;
         let changed = match changed {
             Ok(changed) => changed,

@@ -86,7 +86,7 @@ pub(super) async fn candidates(
     Ok(candidates)
 }
 
-/// An installation leaves the users as they are.
+/// The users of a state, which are written separately because an installation skips them.
 pub(super) fn users_of(past: &PastState, reached: &Reached) -> ArchivedUsers {
     let time = reached
         .users_until
@@ -107,13 +107,14 @@ pub(super) async fn install(
     compacted: &mut Option<i64>,
 ) -> Result<(), Fatal> {
     let scope = checkpoint.checked_scope()?;
-    let (standby, _) = clusters.standby().await?;
+    let standby = clusters.standby().await?;
     let mut room = Room::measure(standby, &scope).await?;
     let replicated = checkpoint.revision;
-    let saving = tokio::task::spawn_blocking(move || SavedState::of(&past, &scope, replicated));
-    let saved = saving.await.map_err(|_| Fatal::panicked())??;
+    let saved = tokio::task::spawn_blocking(move || SavedState::of(&past, &scope, replicated))
+        .await
+        .map_err(|_| Fatal::panicked())??;
 
-    let (standby, _) = clusters.standby().await?;
+    let standby = clusters.standby().await?;
     let key = reserved::checkpoint_key(&clusters.stream);
     // etcd checks a request's size before its condition, and this condition never holds.
     let probe = Txn::new()

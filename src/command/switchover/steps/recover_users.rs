@@ -24,7 +24,7 @@ impl MissingUsers {
         archived: &ArchivedUsers,
         replicated_at: Timestamp,
     ) -> Result<Option<Self>, Fatal> {
-        let (mut standby, _) = clusters.standby().await?;
+        let mut standby = clusters.standby().await?;
         let accepts_hashes = standby.cluster().accepts_password_hashes().await?;
         let options = StoredOptions::read(standby.cluster(), &clusters.stream).await?;
         let ledger = clusters.ledger();
@@ -37,15 +37,17 @@ impl MissingUsers {
         }
         // Each member of etcd 3.4 has its own hash of the same password.
         let has_same_passwords = archived.auth.revision() == replicated.revision();
-        let wanted = match has_same_passwords || !accepts_hashes {
-            true => with_passwords_of(replicated, &archived.auth),
-            false => archived.auth.clone(),
+        let wanted = if has_same_passwords || !accepts_hashes {
+            with_passwords_of(replicated, &archived.auth)
+        } else {
+            archived.auth.clone()
         };
         Ok(Some(Self {
             change: users_change(&recorded.state, &wanted),
-            complete_at: match has_same_passwords || accepts_hashes {
-                true => archived.complete_at,
-                false => replicated_at,
+            complete_at: if has_same_passwords || accepts_hashes {
+                archived.complete_at
+            } else {
+                replicated_at
             },
         }))
     }
@@ -60,8 +62,10 @@ impl MissingUsers {
         for part in split_change(self.change.clone()) {
             let fingerprint = replica.checkpoint().fingerprint;
             let update = next_update(replica.state().position(), fingerprint, part);
-            let applied = replica.apply(update).await;
-            applied.map_err(|error| Fatal::new(error.cause(), error))?;
+            replica
+                .apply(update)
+                .await
+                .map_err(|error| Fatal::new(error.cause(), error))?;
         }
         Ok(())
     }

@@ -38,12 +38,11 @@ pub(crate) async fn check_primary_is_lost(
     if !has_leader_contact(standby, &clusters.stream).await? {
         return Ok(());
     }
-    let endpoints = match primary.members.is_empty() {
-        true => "",
-        false => {
-            ", although no member with a quorum responds at --primary-endpoints (are those URLs \
-             outdated?)"
-        }
+    let endpoints = if primary.members.is_empty() {
+        ""
+    } else {
+        ", although no member with a quorum responds at --primary-endpoints (are those URLs \
+         outdated?)"
     };
     let message = message![
         "the primary accepts writes: a running etcd-syncer is in contact with its \
@@ -74,9 +73,10 @@ pub(super) fn unverifiable(primary: &PrimaryStatus) -> Fatal {
         hint = "or pass --force and lose all later writes to the primary"
     ];
     // Scripts know a rejected connection by the second identifier, whatever its cause.
-    let id = match primary.has_response() {
-        true => "primary-unverifiable",
-        false => "primary-certificate-error",
+    let id = if primary.has_response() {
+        "primary-unverifiable"
+    } else {
+        "primary-certificate-error"
     };
     Fatal::new(Cause::Failed, message).with_id(id)
 }

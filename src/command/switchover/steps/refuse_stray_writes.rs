@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use crate::client::MemberClients;
 use crate::command::switchover::context::assessment::Assessment;
 use crate::command::switchover::context::clusters::Clusters;
-use crate::command::switchover::report::step_timings::{Outcome, Steps};
+use crate::command::switchover::report::step_timings::{Outcome, StepLog};
 use crate::exit::{Cause, Fatal};
 use crate::replica::{
     Promoting, Watermark, WatermarkReading, temporary_stray_file, unverified_keys,
@@ -29,22 +29,30 @@ const POLL_EVERY: Duration = Duration::from_millis(500);
 /// the command has steps left.
 const LISTING_TIMEOUT: Duration = Duration::from_secs(3);
 
-async fn unverified(
-    clusters: &Clusters,
-    standby: &mut EtcdStandby,
-) -> Result<(KeySample, Option<Watermark>), Fatal> {
-    let (checkpoint, _) = clusters.checkpoint(standby).await?;
+/// The keys that may have stray writes.
+struct Unverified {
+    keys: KeySample,
+    /// The point up to which the standby was examined.
+    until: Option<Watermark>,
+}
+
+async fn unverified(clusters: &Clusters, standby: &mut EtcdStandby) -> Result<Unverified, Fatal> {
+    let checkpoint = clusters.checkpoint(standby).await?;
     let scope = checkpoint.checked_scope()?;
     let (keys, until) = unverified_keys(standby, &clusters.stream, &scope).await?;
-    Ok((KeySample::of(keys.iter()), until))
+    Ok(Unverified {
+        keys: KeySample::of(keys.iter()),
+        until,
+    })
 }
 
 /// Waits until the running instance has repaired all stray writes, and returns the point up to
 /// which the standby is verified.
 pub(crate) async fn wait_for_repair(clusters: &Clusters) -> Result<Option<Watermark>, Fatal> {
-    let ((mut standby, _), began) = (clusters.standby().await?, Instant::now());
+    let mut standby = clusters.standby().await?;
+    let began = Instant::now();
     loop {
-        let (keys, until) = unverified(clusters, &mut standby).await?;
+        let Unverified { keys, until } = unverified(clusters, &mut standby).await?;
         if keys.count == 0 {
             return Ok(until);
         }
@@ -63,9 +71,9 @@ pub(crate) async fn wait_for_repair(clusters: &Clusters) -> Result<Option<Waterm
 
 /// The caveat about stray writes that are not repaired yet. A failure does not block a failover.
 pub(crate) async fn caveat(clusters: &Clusters) -> Result<Option<Message>, Fatal> {
-    let (mut standby, _) = clusters.standby().await?;
+    let mut standby = clusters.standby().await?;
     Ok(match unverified(clusters, &mut standby).await {
-        Ok((keys, _)) => (keys.count > 0).then(|| {
+        Ok(Unverified { keys, .. }) => (keys.count > 0).then(|| {
             message![
                 "ANOTHER CLIENT WROTE TO THE STANDBY: {keys}. Its writes will be saved to a file \
                  and reverted where the primary's value is still available"
@@ -86,20 +94,21 @@ pub(crate) async fn repair(
     promoting: &mut Promoting<EtcdStandby>,
     since: Option<Watermark>,
     choices: &Message,
-    steps: &mut Steps<'_>,
+    steps: &mut StepLog<'_>,
 ) -> Result<(), Fatal> {
     // Skip a lost primary, where each request would wait for its timeout.
-    let primary = clusters.primary.as_ref();
-    let primary = primary.filter(|_| assessment.primary.has_quorum());
-    let primary = primary.map(|it| MemberClients::new(it.endpoints.clone(), &it.session));
+    let primary = clusters
+        .primary
+        .as_ref()
+        .filter(|_| assessment.primary.has_quorum());
+    let primary =
+        primary.map(|primary| MemberClients::new(primary.endpoints.clone(), &primary.session));
     let path = temporary_stray_file();
     let report = promoting
         .repair_strays(since, primary.as_ref(), &path)
         .await?;
-    let repaired = report.repaired.iter();
-    let left = report.left.iter();
-    let repaired = KeySample::of(repaired);
-    let left = KeySample::of(left);
+    let repaired = KeySample::of(report.repaired.iter());
+    let left = KeySample::of(report.left.iter());
     let file = path.display();
     if repaired.count > 0 {
         steps.warning(
@@ -130,8 +139,8 @@ pub(crate) async fn late_step<S: Standby>(
     promoting: &mut Promoting<S>,
     until: &WatermarkReading,
 ) -> Option<Outcome> {
-    let naming = tokio::time::timeout(LISTING_TIMEOUT, Box::pin(promoting.late_strays(until)));
-    let why = match naming.await {
+    let listing = tokio::time::timeout(LISTING_TIMEOUT, promoting.late_strays(until));
+    let why = match listing.await {
         Ok(Ok(Some(keys))) => {
             let keys = KeySample::of(keys.iter());
             return (keys.count > 0).then(|| {

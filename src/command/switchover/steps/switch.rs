@@ -17,12 +17,13 @@ use super::thaw_lock::wait_for_thaw;
 use crate::client::Cluster;
 use crate::command::sites::note_other_choice;
 use crate::command::switchover::context::assessment::Assessment;
-use crate::command::switchover::context::clusters::{Clusters, EarlierFreezes};
-use crate::command::switchover::report::step_timings::Steps;
+use crate::command::switchover::context::clusters::Clusters;
+use crate::command::switchover::context::freezes::EarlierFreezes;
+use crate::command::switchover::report::step_timings::StepLog;
 use crate::command::wait_for_stream::{self, CheckpointRequest};
 use crate::etcd::ids::{MemberId, Revision};
 use crate::exit::{Cause, Fatal};
-use crate::ledger::checkpoint::{Checkpoint, Phase};
+use crate::ledger::checkpoint::{Checkpoint, Phase, Promotion};
 use crate::replica::{LeaseKeeper, Replica, Watermark};
 use crate::source::watch::LastPoll;
 use crate::standby::{EtcdStandby, Leases as _};
@@ -51,11 +52,11 @@ impl Switchover {
         assessment: &Assessment,
         mode: CatchUpMode,
         keeper: &LeaseKeeper,
-        steps: &mut Steps<'_>,
+        steps: &mut StepLog<'_>,
     ) -> Result<Self, Fatal> {
-        let (mut standby, _) = clusters.standby().await?;
+        let mut standby = clusters.standby().await?;
         let promotion = clusters.promotion(&mut standby).await?;
-        let is_open = matches!(&promotion, Some((record, _)) if record.is_open());
+        let is_open = promotion.as_ref().is_some_and(Promotion::is_open);
         if is_open || promotion.is_some() != assessment.promotion.is_some() {
             let message = message![
                 "another command has just begun, finished or aborted a promotion of this standby",
@@ -71,7 +72,7 @@ impl Switchover {
         let mut last_poll = None;
         let mut verified = None;
         match promotion {
-            Some((record, _)) if ends_with_freeze(&record.checkpoint, &earlier.whole) => {}
+            Some(record) if ends_with_freeze(&record.checkpoint, &earlier.whole) => {}
             Some(_) => {
                 let message = message![
                     "the standby is fenced, but the primary has accepted writes that will never be \
@@ -122,16 +123,15 @@ impl Switchover {
     pub(crate) async fn freeze(
         &mut self,
         clusters: &Clusters,
-        steps: &mut Steps<'_>,
+        steps: &mut StepLog<'_>,
     ) -> Result<(), Fatal> {
         self.frozen_at = (!self.earlier.has_any).then(Instant::now);
-        let once = &clusters.group.freeze;
         let freezing = async || {
             // On etcd up to 3.5, a late alarm would keep this command's from taking effect.
             self.primary.thaw(&self.earlier.late).await?;
             self.primary.freeze(self.own).await
         };
-        once.get_or_try_init(freezing).await?;
+        clusters.group.freeze_once(freezing).await?;
         steps.progress(
             "primary-frozen",
             "froze the primary: it no longer accepts writes",
@@ -142,14 +142,15 @@ impl Switchover {
     pub(crate) async fn wait_for_last_write(
         &self,
         clusters: &Clusters,
-        steps: &mut Steps<'_>,
+        steps: &mut StepLog<'_>,
     ) -> Result<(), Fatal> {
-        let ((mut standby, _), began) = (clusters.standby().await?, Instant::now());
+        let mut standby = clusters.standby().await?;
+        let began = Instant::now();
         let members = [&self.earlier.whole[..], &[self.own]].concat();
         let revision = self.revision().await?;
         let mut request = CheckpointRequest::new(&clusters.stream);
         let checkpoint = loop {
-            let (checkpoint, _) = clusters.checkpoint(&mut standby).await?;
+            let checkpoint = clusters.checkpoint(&mut standby).await?;
             let has_all = match self.last_poll {
                 Some(_) => checkpoint.phase == Phase::Streaming && checkpoint.revision >= revision,
                 None => ends_with_freeze(&checkpoint, &members),
@@ -189,13 +190,13 @@ impl Switchover {
     pub(crate) async fn take_stream(
         &mut self,
         clusters: &Clusters,
-        steps: &mut Steps<'_>,
+        steps: &mut StepLog<'_>,
     ) -> Result<Replica<EtcdStandby>, Fatal> {
-        let replica = take_stream(clusters, steps).await?;
+        let mut replica = take_stream(clusters, steps).await?;
         let Some(poll) = self.last_poll.take() else {
             return Ok(replica);
         };
-        let (replica, step) = poll.finish(replica, self.own).await?;
+        let step = poll.finish(&mut replica, self.own).await?;
         steps.progress("last-poll-recorded", step);
         Ok(replica)
     }
@@ -229,8 +230,7 @@ async fn prepare_last_poll(
     };
     let ledger = clusters.ledger();
     let recorded = ledger.read(standby, &clusters.stream).await?;
-    let preparing = LastPoll::prepare(primary, &recorded);
-    preparing.await.map(Some)
+    LastPoll::prepare(primary, &recorded).await.map(Some)
 }
 
 /// True if the standby's last entry is the one that froze the primary, for one of these member ids.

@@ -5,12 +5,13 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::command::switchover::context::assessment::{HALF_INSTALLED_WARNING, not_promotable};
 use crate::command::switchover::context::clusters::Clusters;
-use crate::command::switchover::report::step_timings::Steps;
+use crate::command::switchover::report::step_timings::StepLog;
+use crate::command::wait_for_stream::stored_checkpoint;
 use crate::etcd::plural::pluralize;
 use crate::exit::Fatal;
 use crate::ledger::checkpoint::Promotion;
-use crate::replica::{Promoting, Replica, ReplicaStatus, resync};
-use crate::standby::{EtcdStandby, Guard};
+use crate::replica::{Promoting, Replica, ReplicaStatus, StoredRecord, resync};
+use crate::standby::EtcdStandby;
 use crate::text::Escape as _;
 
 /// Loads the ledger in the background, while a failover waits for the primary and the instance.
@@ -18,7 +19,8 @@ pub(crate) fn preload_ledger(clusters: &Clusters) -> AbortOnDropHandle<()> {
     let clusters = clusters.clone();
     AbortOnDropHandle::new(tokio::spawn(async move {
         let loading = async {
-            let ((mut standby, _), ledger) = (clusters.standby().await?, clusters.ledger());
+            let mut standby = clusters.standby().await?;
+            let ledger = clusters.ledger();
             ledger.read(&mut standby, &clusters.stream).await.map(drop)
         };
         // The takeover loads the ledger itself then, and reports a lasting failure.
@@ -32,10 +34,12 @@ pub(crate) fn preload_ledger(clusters: &Clusters) -> AbortOnDropHandle<()> {
 /// unfinished rejoin, unless the operator accepts the loss.
 pub(crate) async fn take_stream(
     clusters: &Clusters,
-    steps: &mut Steps<'_>,
+    steps: &mut StepLog<'_>,
 ) -> Result<Replica<EtcdStandby>, Fatal> {
-    let (mut standby, _) = clusters.standby().await?;
-    let read_at = clusters.checkpoint(&mut standby).await?.1;
+    let mut standby = clusters.standby().await?;
+    let read_at = stored_checkpoint(&mut standby, &clusters.stream)
+        .await?
+        .written_at;
     let replica = match clusters
         .take_over_stream(standby, ReplicaStatus::default())
         .await
@@ -68,9 +72,9 @@ async fn take_from_active_writer(
     read_at: i64,
     error: Fatal,
 ) -> Result<Replica<EtcdStandby>, Fatal> {
-    let (mut standby, _) = clusters.standby().await?;
-    let (checkpoint, written_at) = clusters.checkpoint(&mut standby).await?;
-    if written_at == read_at || checkpoint.holder.is_none() {
+    let mut standby = clusters.standby().await?;
+    let stored = stored_checkpoint(&mut standby, &clusters.stream).await?;
+    if stored.written_at == read_at || stored.checkpoint.holder.is_none() {
         return Err(error);
     }
     let fencing = resync::fence_writer(&mut standby, &clusters.stream, None);
@@ -84,9 +88,9 @@ async fn take_from_active_writer(
 /// Takes over a promotion, which fences the command that began it.
 pub(crate) async fn resume(
     clusters: &Clusters,
-    record: (Promotion, Guard),
+    record: StoredRecord<Promotion>,
 ) -> Result<Promoting<EtcdStandby>, Fatal> {
-    let (standby, _) = clusters.standby().await?;
+    let standby = clusters.standby().await?;
     let writer = fastrand::u64(1..);
     clusters.group.note_writer(writer);
     Promoting::resume(standby, &clusters.stream, record, writer).await
@@ -96,13 +100,13 @@ pub(crate) async fn resume(
 pub(crate) async fn replace_user(
     clusters: &Clusters,
     promoting: &mut Promoting<EtcdStandby>,
-    steps: &mut Steps<'_>,
+    steps: &mut StepLog<'_>,
 ) -> Result<(), Fatal> {
     if clusters.group.is_all_streams() {
         promoting.expect_siblings();
     }
     let is_shared = promoting.record().checkpoint.scope.mode.is_shared();
-    let is_needed = is_shared || clusters.surroundings.has_other_streams;
+    let is_needed = is_shared || clusters.sharing.has_other_streams;
     let Some(user) = clusters.user().filter(|_| !is_needed) else {
         return Ok(());
     };

@@ -39,7 +39,7 @@ pub(crate) struct ThawLock {
 /// Acquires the lock that keeps other commands from opening the standby. The caller must then check
 /// whether the standby is already fenced.
 pub(crate) async fn acquire_thaw_lock(clusters: &Clusters) -> Result<ThawLock, Failure> {
-    let (mut standby, _) = clusters.standby().await?;
+    let mut standby = clusters.standby().await?;
     let lease = thaw_lease_id(clusters.freeze_owner());
     let deadline = Instant::now() + Duration::from_secs(2 * u64::from(TTL));
     loop {
@@ -64,7 +64,7 @@ pub(crate) async fn acquire_thaw_lock(clusters: &Clusters) -> Result<ThawLock, F
 /// Waits until no command holds the lock. A holder may have missed that the standby is fenced, and
 /// may be unfreezing the primary.
 pub(crate) async fn wait_for_thaw(clusters: &Clusters) -> Result<(), Failure> {
-    let (mut standby, _) = clusters.standby().await?;
+    let mut standby = clusters.standby().await?;
     let deadline = Instant::now() + RETRY_FOR;
     loop {
         match standby

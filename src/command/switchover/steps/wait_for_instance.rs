@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::command::primary_status::PrimaryStatus;
-use crate::command::wait_for_stream::checkpoint;
+use crate::command::wait_for_stream::{StoredCheckpoint, checkpoint, stored_checkpoint};
 use crate::etcd::ids::RaftIndex;
 use crate::exit::{Cause, Fatal};
 use crate::replica::Signal;
@@ -37,25 +37,31 @@ pub(crate) async fn wait_until_idle(
 ) -> Result<RaftIndex, Fatal> {
     let started = Instant::now();
     let is_lost = !primary.members.is_empty() && !primary.accepts_writes();
-    let mut written = 0;
-    let mut moved = started;
-    let mut busy = started;
+    let mut last_written_at = 0;
+    let mut last_change = started;
+    let mut last_busy = started;
     let mut idle_polls = 0;
     loop {
         idle_polls += 1;
         if request_merging(standby, stream).await {
-            (busy, idle_polls) = (Instant::now(), 0);
+            last_busy = Instant::now();
+            idle_polls = 0;
         }
         let is_drained = is_drained(standby, stream).await;
-        let (checkpoint, revision) = checkpoint(standby, stream).await?;
-        if revision != written {
-            (written, moved, idle_polls) = (revision, Instant::now(), 0);
+        let StoredCheckpoint {
+            checkpoint,
+            written_at,
+        } = stored_checkpoint(standby, stream).await?;
+        if written_at != last_written_at {
+            last_written_at = written_at;
+            last_change = Instant::now();
+            idle_polls = 0;
         }
-        let is_idle = moved.max(busy).elapsed() >= IDLE_FOR && idle_polls >= IDLE_POLLS;
+        let is_idle = last_change.max(last_busy).elapsed() >= IDLE_FOR && idle_polls >= IDLE_POLLS;
         if is_drained || is_idle || (force && started.elapsed() >= PROGRESS_MAX) {
             return Ok(checkpoint.index);
         }
-        if moved.elapsed() >= BUSY_MAX {
+        if last_change.elapsed() >= BUSY_MAX {
             let message = message![
                 "an instance has buffered entries of the primary, but has written none for \
                  {BUSY_MAX:?}",
@@ -64,7 +70,9 @@ pub(crate) async fn wait_until_idle(
             ];
             return Err(Fatal::new(Cause::Failed, message));
         }
-        if started.elapsed() >= BACKLOG_TIMEOUT || (!is_lost && moved > busy + PROGRESS_MAX) {
+        if started.elapsed() >= BACKLOG_TIMEOUT
+            || (!is_lost && last_change > last_busy + PROGRESS_MAX)
+        {
             let message = message![
                 "replication has not stopped: the primary accepts writes, or etcd-syncer is still \
                  writing buffered entries",
@@ -93,7 +101,7 @@ pub(crate) async fn is_being_completed(
     let started = Instant::now();
     while started.elapsed() < 2 * IDLE_FOR {
         if request_merging(standby, stream).await
-            || checkpoint(standby, stream).await?.0.is_consistent()
+            || checkpoint(standby, stream).await?.is_consistent()
         {
             return Ok(true);
         }

@@ -30,7 +30,7 @@ pub(super) async fn write_entries(
     let mut membership = Membership::new([], &replica.checkpoint().conf_state());
     let by_version = log
         .segments
-        .chunk_by(|one, next| one.content.versions == next.content.versions);
+        .chunk_by(|previous, next| previous.content.versions == next.content.versions);
     for segments in by_version.flat_map(|same| same.chunks(SEGMENTS_AT_ONCE)) {
         let rules = rules_of(&segments[0])?;
         let mut reached = replica.checkpoint().index.0;
@@ -66,7 +66,7 @@ pub(super) async fn write_revisions(
             .starts_with(watched, replica.state(), &scope)
             .await?;
     let mut archived = ArchivedUpdates::new(replica.state(), is_same_history);
-    let (standby, _) = clusters.standby().await?;
+    let standby = clusters.standby().await?;
     let mut room = Room::measure(standby, &scope).await?;
     for segments in watched.segments.chunks(SEGMENTS_AT_ONCE) {
         let records = archive.read(segments).await?;
@@ -74,9 +74,10 @@ pub(super) async fn write_revisions(
         let mut done = 0;
         while done < records.len() {
             // Only writes that are known to belong here are worth a compaction.
-            let count = match archived.is_same_history {
-                true => room.make_for(&sizes[done..], compacted).await?,
-                false => 1,
+            let count = if archived.is_same_history {
+                room.make_for(&sizes[done..], compacted).await?
+            } else {
+                1
             };
             let updates = archived.of(&records[done..done + count], &scope);
             done += count;
@@ -94,8 +95,10 @@ pub(super) async fn write_revisions(
     }
     for update in archived.finish() {
         adopt_checkpoint(&mut replica);
-        let applied = replica.apply(update).await;
-        applied.map_err(|error| Fatal::new(error.cause(), error))?;
+        replica
+            .apply(update)
+            .await
+            .map_err(|error| Fatal::new(error.cause(), error))?;
     }
     Ok(())
 }
@@ -126,12 +129,12 @@ async fn write(
     let (sender, entries) = mpsc::unbounded_channel();
     sender.send(changes).map_err(|_| Fatal::panicked())?;
     drop(sender);
-    let (_judging, judge) = watch::channel(Ok(ApplyRules::Fixed(rules)));
+    let (_rules_sender, apply_rules) = watch::channel(Ok(ApplyRules::Fixed(rules)));
     let input = Input {
         entries,
         durable: watch::Sender::default(),
         primary: None,
-        judge,
+        apply_rules,
         hurry: None,
     };
     let end: FollowEnd = replica.follow(input, &CancellationToken::new()).await;

@@ -14,8 +14,8 @@ const ALL_USERS: &str = "every user and role of the primary is copied, unless it
                          and its permissions then apply to the keys of the standby's other clients";
 const COMPACTS: &str = "the stream compacts the whole standby, and a promotion also raises its \
                         revision: other clients lose their history";
-const RAISES: &str = "the standby is never compacted; a promotion raises its revision, and the moved \
-                      clients must be restarted";
+const RAISES: &str = "the standby is never compacted; a promotion raises its revision, and the \
+                      moved clients must be restarted";
 
 /// `is_new` is true if the standby does not have the stream yet.
 pub(super) async fn check(
@@ -44,33 +44,37 @@ pub(super) async fn check(
     if !options.has_users() || !is_new {
         return Ok(());
     }
-    let (theirs, own) = match (primary_users(config).await, read_auth(&mut standby).await) {
-        (Ok(Some(theirs)), _) if theirs.users.is_empty() && theirs.roles.is_empty() => {
-            return Ok(());
-        }
-        (Ok(Some(theirs)), Ok(own)) => (theirs, own),
-        (_, Ok(own)) if !is_shared && is_all => {
-            report_replaced(config, "if the primary has users, ", &own, report);
-            return Ok(());
-        }
-        _ if is_shared && is_all => {
-            report.warning("users", ALL_USERS, Some("set --users=scope".into()));
-            return Ok(());
-        }
-        _ => return Ok(()),
-    };
+    let (primary_auth, standby_auth) =
+        match (primary_users(config).await, read_auth(&mut standby).await) {
+            (Ok(Some(primary_auth)), _)
+                if primary_auth.users.is_empty() && primary_auth.roles.is_empty() =>
+            {
+                return Ok(());
+            }
+            (Ok(Some(primary_auth)), Ok(standby_auth)) => (primary_auth, standby_auth),
+            (_, Ok(standby_auth)) if !is_shared && is_all => {
+                report_replaced(config, "if the primary has users, ", &standby_auth, report);
+                return Ok(());
+            }
+            _ if is_shared && is_all => {
+                report.warning("users", ALL_USERS, Some("set --users=scope".into()));
+                return Ok(());
+            }
+            _ => return Ok(()),
+        };
     let Some(mut tenancy) = tenancy.filter(|_| is_shared || !is_all) else {
-        report_replaced(config, "", &own, report);
+        report_replaced(config, "", &standby_auth, report);
         return Ok(());
     };
-    let (share, _) = tenancy
-        .share(&theirs.to_state(), &own, &options.user)
-        .await?;
+    let share = tenancy
+        .share(&primary_auth.to_state(), &standby_auth, &options.user)
+        .await?
+        .share;
     let copied = match names_of(&share.wanted) {
         names if names.is_empty() => "no user or role".to_owned(),
         names => list_of_names(&names),
     };
-    let auth = match (own.enabled, share.wanted.is_enabled()) {
+    let auth = match (standby_auth.enabled, share.wanted.is_enabled()) {
         (true, _) => "stays enabled",
         (false, true) => "will be enabled",
         (false, false) => "stays disabled",
@@ -106,8 +110,13 @@ async fn primary_users(config: &Config) -> Result<Option<Store>, Failure> {
 }
 
 /// Warns if a stream that has the standby to itself will replace existing users.
-fn report_replaced(config: &Config, condition: &str, own: &Store, report: &mut Checklist<'_>) {
-    let mut names = names_of(&own.to_state());
+fn report_replaced(
+    config: &Config,
+    condition: &str,
+    standby_auth: &Store,
+    report: &mut Checklist<'_>,
+) {
+    let mut names = names_of(&standby_auth.to_state());
     names.remove(&Name::User(config.replica.user.clone()));
     if !names.is_empty() {
         let found = format!(

@@ -1,0 +1,69 @@
+//! The options of a move, other than its clusters and its streams.
+
+use std::path::PathBuf;
+
+use crate::config::{ArchiveUrl, Hook};
+use crate::pipeline::freeze::GuardPolicy;
+
+/// What a promotion must spare in a standby that others use.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Sharing {
+    /// Streams outside the command still replicate, and may need its login.
+    pub has_other_streams: bool,
+    /// A stream of the command has `--compaction=none`.
+    pub keeps_history: bool,
+}
+
+/// The actions that accompany the opening of the standby.
+#[derive(Clone, Debug, Default)]
+pub struct Handover {
+    pub on_open: Option<Hook>,
+    /// Freeze the primary if it accepts writes, now or later.
+    pub fences_primary: bool,
+}
+
+impl Handover {
+    pub(crate) fn guard_policy(&self) -> GuardPolicy {
+        if self.fences_primary {
+            GuardPolicy::Freeze
+        } else {
+            GuardPolicy::Alert
+        }
+    }
+}
+
+/// How far a promotion raises the standby beyond the primary's last known position. Each unit costs
+/// one transaction, so tests use smaller margins.
+#[derive(Clone, Copy, Debug)]
+pub struct Margins {
+    /// Entries that the primary may have beyond the last known index, or may add before the freeze.
+    pub entries: u32,
+    /// Revisions that clients of a lost primary may have seen beyond the last known revision.
+    pub unseen_revisions: u32,
+    /// Revisions that clients may write between the preparation of a switchover and its freeze.
+    pub later_revisions: u32,
+}
+
+impl Default for Margins {
+    /// A release build ignores the variable.
+    fn default() -> Self {
+        let variable = std::env::var("ETCD_SYNCER_TEST_MARGIN").ok();
+        let replacement = variable.filter(|_| cfg!(debug_assertions));
+        let margin = replacement.and_then(|text| text.parse().ok());
+        Self {
+            entries: margin.unwrap_or(5_000),
+            unseen_revisions: margin.unwrap_or(5_000),
+            later_revisions: 20_000,
+        }
+    }
+}
+
+/// How a failover recovers unreplicated entries from a lost primary.
+#[derive(Clone, Debug, Default)]
+pub struct RecoveryOptions {
+    /// Data directories of stopped members.
+    pub data_dirs: Vec<PathBuf>,
+    /// Promote without the entries that only reachable members, or the archive, have.
+    pub accepts_loss: bool,
+    pub archive: Option<ArchiveUrl>,
+}
