@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::archive::Feed;
 use crate::archive::write::{ArchiveStatus, Restorable};
-use crate::text::{Message, message, without_hints};
+use crate::text::{Message, message};
 
 /// An idle primary's archive advances twice in this time.
 const AGE_MAX_SECONDS: f64 = 75.0;
@@ -29,6 +29,9 @@ pub struct ArchivePage {
     pub spool_bytes: u64,
     /// Why the latest writes cannot be restored, or another failure of archiving.
     pub problem: Option<Message>,
+    /// True if the only problem is that no restorable state has been verified yet.
+    #[serde(skip)]
+    pub(super) is_starting: bool,
     /// Why a plain `restore` would not choose this instance's timeline.
     #[serde(default)]
     pub warning: Option<Message>,
@@ -74,7 +77,14 @@ impl ArchivePage {
             .unique_by(|error| error.id().unwrap_or(error));
         let failure = errors
             .cloned()
-            .reduce(|all, next| all.with_detail(&format!("; {}", without_hints(&next))));
+            .reduce(|all, next| all.with_detail(&format!("; {}", next.cause())));
+        let failure = failure.or_else(|| why_not_current(status, now).filter(|_| !is_passive));
+        let is_verified = restorable.is_some() && !status.needs_base;
+        let is_starting = failure.is_none() && !is_passive && !is_verified;
+        let unverified = is_starting.then(|| {
+            let why = message!["the latest writes are not verified to be restorable yet"];
+            why.with_id("archive-starting")
+        });
         Self {
             url: setup.url.clone(),
             has_standby: setup.has_standby,
@@ -83,7 +93,8 @@ impl ArchivePage {
             feed: status.feed,
             summary: range + through + &pending,
             spool_bytes: status.spool_bytes,
-            problem: failure.or_else(|| why_not_current(status, now).filter(|_| !is_passive)),
+            problem: failure.or(unverified),
+            is_starting,
             warning: restorable.and_then(|own| warn_of_rivals(status, own)),
         }
     }
@@ -91,26 +102,21 @@ impl ArchivePage {
 
 fn why_not_current(status: &ArchiveStatus, now: f64) -> Option<Message> {
     if let Some(obstacle) = status.obstacle.as_ref().filter(|_| status.needs_base) {
-        let why = message!["the latest writes cannot be restored until the next base: {obstacle}"];
+        let why = message![
+            "the latest writes cannot be restored until the next base: ",
+            obstacle
+        ];
         return Some(why.with_id("archive-unrestorable"));
     }
-    match status
-        .restorable
-        .map(|range| now - range.until.unix_seconds())
-    {
-        Some(age) if age > AGE_MAX_SECONDS => {
-            Some(message!["the archive has not advanced for {age:.0} s"].with_id("archive-behind"))
-        }
-        Some(age) if age < -AGE_MAX_SECONDS => {
-            let why = message!["the archive has not advanced since the clock was set back"];
-            Some(why.with_id("archive-behind"))
-        }
-        Some(_) if !status.needs_base => None,
-        Some(_) | None => {
-            let why = message!["the latest writes are not verified to be restorable yet"];
-            Some(why.with_id("archive-starting"))
-        }
-    }
+    let age = now - status.restorable?.until.unix_seconds();
+    let why = if age > AGE_MAX_SECONDS {
+        message!["the archive has not advanced for {age:.0} s"]
+    } else if age < -AGE_MAX_SECONDS {
+        message!["the archive has not advanced since the clock was set back"]
+    } else {
+        return None;
+    };
+    Some(why.with_id("archive-behind"))
 }
 
 fn warn_of_rivals(status: &ArchiveStatus, own: Restorable) -> Option<Message> {
@@ -118,8 +124,9 @@ fn warn_of_rivals(status: &ArchiveStatus, own: Restorable) -> Option<Message> {
     let own = own.timeline;
     let warning = message![
         "the primary does not continue the archive's timeline {rivals}, which is kept; restoring \
-         the primary's own data needs --timeline={own}; hint: if the primary has lost its data, \
-         restore that timeline; otherwise give each cluster its own --archive or --stream"
+         the primary's own data needs --timeline={own}",
+        hint = "if the primary has lost its data, restore that timeline; otherwise give each \
+                cluster its own --archive or --stream"
     ];
     (!rivals.is_empty()).then(|| warning.with_id("archive-other-history"))
 }

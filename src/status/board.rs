@@ -12,6 +12,7 @@ use super::checks::Checks;
 use super::events::Events;
 use super::learner::LearnerStatus;
 use super::members::{MemberPage, members};
+use super::phase::Phase;
 use super::promotion::PromotionPage;
 use super::source::SourceView;
 use super::source_kinds::DEFAULT_SOURCE;
@@ -20,7 +21,6 @@ use super::write_rate::{Sample, WriteRate};
 use crate::archive::write::ArchiveStatus;
 use crate::etcd::command_hints::Connections;
 use crate::etcd::ids::{ClusterId, MemberId, RaftIndex};
-use crate::exit::Halt;
 use crate::peer::Transport;
 use crate::peer::stats::Channel;
 use crate::replica::{self, RevisionVerifier};
@@ -28,30 +28,6 @@ use crate::roles::Survey;
 use crate::standby::PeerPort;
 use crate::text::Message;
 use crate::tls::Tls;
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Phase {
-    /// Another instance holds the lock; the message says which.
-    Waiting(Message),
-    /// Looking for this instance in the primary's member list; with the reason for waiting.
-    Joining(Message),
-    /// Loading the standby's state; with the reason for waiting.
-    Contacting(Message),
-    Streaming,
-    /// Installing a snapshot, or waiting for one; with the reason for waiting.
-    Installing(Option<Message>),
-    Halted(Halt),
-    /// A promotion has ended replication, but the standby does not accept clients yet.
-    Promoting,
-    Promoted,
-}
-
-impl Phase {
-    #[must_use]
-    pub fn starting() -> Self {
-        Self::Joining("starting".into())
-    }
-}
 
 /// Data that the instance has received and not yet written. If the primary is lost, no other copy
 /// may exist.
@@ -100,7 +76,7 @@ pub struct Board {
     pub standby: watch::Sender<Option<ClusterId>>,
     pub standby_space: watch::Sender<Option<SpacePage>>,
     pub source_name: &'static str,
-    /// The status of a source other than raft.
+    /// The status of a source without a learner.
     pub source: watch::Sender<SourceView>,
     pub learner: watch::Sender<LearnerStatus>,
     pub replica: replica::ReplicaStatus,
@@ -108,14 +84,14 @@ pub struct Board {
     /// client URLs are unknown, or its status is denied.
     pub proof: watch::Sender<Option<RevisionVerifier>>,
     /// The primary's error message, while it rejects the login of the revision check.
-    pub primary_login_error: watch::Sender<Option<String>>,
+    pub primary_login_error: watch::Sender<Option<Message>>,
     /// The status of the guard of the old primary.
     pub promotion: watch::Sender<PromotionPage>,
     /// The latest records of both clusters, while their roles matter.
     pub sites: watch::Sender<Option<Survey>>,
     pub archive_setup: Option<ArchiveSetup>,
     pub archive: watch::Sender<ArchiveStatus>,
-    pace: Mutex<WriteRate>,
+    write_rate: Mutex<WriteRate>,
 }
 
 /// Copies a channel's value and releases its guard. The guard of `borrow` lasts until the end of
@@ -126,13 +102,13 @@ pub(super) fn latest<T: Clone>(channel: &watch::Sender<T>) -> T {
 
 impl Board {
     #[must_use]
-    pub fn new(stream: &str, scope: String, protected: Vec<Tls>) -> Self {
+    pub fn new(stream: &str, scope: String, tls_configs: Vec<Tls>) -> Self {
         Self {
             stream: stream.to_owned(),
             scope,
             url: String::new(),
             connections: Connections::default(),
-            tls_configs: protected,
+            tls_configs,
             peer_port: None,
             events: Events::default(),
             check_every: None,
@@ -153,7 +129,7 @@ impl Board {
             sites: watch::Sender::default(),
             archive_setup: None,
             archive: watch::Sender::default(),
-            pace: Mutex::default(),
+            write_rate: Mutex::default(),
         }
     }
 
@@ -166,12 +142,16 @@ impl Board {
     pub fn sample(&self, now: Instant) {
         let joined = self.joined.borrow().clone();
         let is_streaming = *self.phase.borrow() == Phase::Streaming;
-        let is_blocked = joined.as_ref().filter(|_| is_streaming).is_some_and(|it| {
-            let members = members(&it.transport, it.member, None);
-            members.iter().any(MemberPage::is_blocked)
-        });
-        self.checks.send_modify(|it| {
-            it.port_blocked_since = is_blocked.then(|| it.port_blocked_since.unwrap_or(now));
+        let is_blocked = joined
+            .as_ref()
+            .filter(|_| is_streaming)
+            .is_some_and(|joined| {
+                let members = members(&joined.transport, joined.member, None);
+                members.iter().any(MemberPage::is_blocked)
+            });
+        self.checks.send_modify(|checks| {
+            checks.port_blocked_since =
+                is_blocked.then(|| checks.port_blocked_since.unwrap_or(now));
         });
         let bytes = joined.map_or(0, |joined| {
             let stats = joined.transport.stats();
@@ -183,7 +163,7 @@ impl Board {
             received: self.learner.borrow().received.0,
             received_bytes: bytes,
         };
-        self.pace().note(sample);
+        self.write_rate().note(sample);
     }
 
     /// The time of the last contact with the primary, for any source.
@@ -227,18 +207,24 @@ impl Board {
         durable.max(*self.replica.covered.borrow())
     }
 
-    pub(super) fn pace(&self) -> MutexGuard<'_, WriteRate> {
+    pub(super) fn write_rate(&self) -> MutexGuard<'_, WriteRate> {
         // A panic under this lock cannot leave the data inconsistent.
-        self.pace.lock().unwrap_or_else(PoisonError::into_inner)
+        self.write_rate
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The primary's commit index: the highest that the leader has sent or a member has reported at
     /// its client URL.
     #[must_use]
     pub fn committed(&self) -> u64 {
-        let told = self.proof.borrow().as_ref().and_then(|it| it.committed);
-        let heard = self.learner.borrow().leader_commit;
-        heard.max(told.unwrap_or_default()).0
+        let reported = self
+            .proof
+            .borrow()
+            .as_ref()
+            .and_then(|proof| proof.committed);
+        let from_leader = self.learner.borrow().leader_commit;
+        from_leader.max(reported.unwrap_or_default()).0
     }
 
     /// Clears the status of a stream that has ended.

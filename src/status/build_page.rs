@@ -1,15 +1,13 @@
-//! Builds the status page from the board's current values, converting times to ages. Its only IO is
-//! reading the system clock.
+//! Builds the status page from the board's readings and their health, converting times to ages.
 
 use std::collections::BTreeMap;
-use std::time::SystemTime;
 
 use itertools::Itertools as _;
 use tokio::time::Instant;
 
-use super::archive::ArchivePage;
-use super::board::{Board, Joined, Phase, latest};
+use super::board::{Board, Joined, latest};
 use super::certificates::CertificatesPage;
+use super::health::Health;
 use super::json_schema::{
     BatchPage, BatchesPage, CheckPage, HaltedPage, LossPage, Page, ProofPage, RaftPage,
     RevisionPage, StatePage, TransportPage,
@@ -17,19 +15,21 @@ use super::json_schema::{
 use super::learner::LearnerStatus;
 use super::legacy_leases::LeasesPage;
 use super::members::{MemberPage, members};
-use super::phase_name::PhaseName;
+use super::phase::Phase;
+use super::promotion::PromotionPage;
+use super::readings::Readings;
 use super::scope_keys::KeysPage;
-use super::snapshot::SnapshotPage;
+use super::sites::SitePage;
 use super::source::{SourcePage, SourceView};
-use super::state::Verdict;
+use super::state::{State, Verdict};
 use super::users::UsersPage;
-use super::verdict::Finding;
 use crate::etcd::command_hints::Connections;
 use crate::etcd::ids::RaftIndex;
 use crate::peer::stats::Channel;
 use crate::peer::{Stats, Transport};
 use crate::pipeline::Tally;
 use crate::replica::{AuditResult, BatchStats, ReplicationProgress, RevisionVerifier};
+use crate::roles::{Roles, Survey};
 use crate::standby::PeerPort;
 use crate::text::Message;
 
@@ -45,11 +45,11 @@ impl ProofPage {
 }
 
 impl CheckPage {
-    fn of(checked: AuditResult, now: Instant) -> Option<Self> {
-        checked.finished.map(|finished| Self {
-            keys: checked.keys,
-            differed: checked.differed,
-            left: checked.left,
+    fn of(audit: AuditResult, now: Instant) -> Option<Self> {
+        audit.finished.map(|finished| Self {
+            keys: audit.keys,
+            differed: audit.differed,
+            left: audit.left,
             seconds_ago: age(finished, now),
         })
     }
@@ -109,140 +109,148 @@ impl LeasesPage {
 impl Page {
     #[must_use]
     pub fn of(board: &Board, now: Instant) -> Self {
-        let (joined, apply) = (latest(&board.joined), latest(&board.replica.follow));
-        let (learner, proof) = (latest(&board.learner), latest(&board.proof));
-        let source = latest(&board.source);
-        let (name, waiting_for, halted) = phase_fields(board.phase.borrow().clone());
+        let readings = Readings::of(board, now);
+        let health = Health::decide(&readings);
+        let mut page = Self::of_figures(board, &readings);
+        page.add_health(&health, &readings);
+        page.estimate_loss_and_headroom(&readings, &board.write_rate());
+        if let Some(promotion) = &readings.promotion {
+            page.add_promotion(promotion);
+        } else if !readings.traits.has_learner {
+            page.add_source_figures(&readings.source);
+        }
+        if readings.only_archive().is_some() {
+            // Without a standby, a snapshot is not installed.
+            page.snapshot
+                .take_if(|snapshot| snapshot.index <= readings.durable);
+        }
+        if let Some(counts) = &readings.other_writers {
+            page.source.add_other_writers(counts);
+        }
+        page.verdict = page.present_verdict(&health, &readings);
+        page.leases = LeasesPage::of(&page);
+        page.complete_commands(&board.connections);
+        page
+    }
+
+    /// A page that has no conclusions yet.
+    fn of_figures(board: &Board, readings: &Readings) -> Self {
+        let Readings {
+            joined,
+            progress,
+            learner,
+            proof,
+            phase,
+            ..
+        } = readings;
+        let now = readings.now;
+        let others = &readings.checks.others;
+        let write_error = readings.write_error.as_ref().map(|error| &error.message);
+        let named_sites = readings.sites.as_ref().filter(|survey| survey.has_names);
         let peer_transport = joined.as_ref().map(|joined| &joined.transport);
-        let mut page = Self {
+        Self {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             stream: board.stream.clone(),
             verdict: Verdict::default(),
             failover_risks: Vec::new(),
             primary_host: board.connections.primary.host(),
             standby_host: board.connections.standby.host(),
-            has_passive_instance: false,
-            source: SourcePage::of(board.source_name, &source),
+            has_passive_instance: others.can_take_over || others.cannot_take_over,
+            source: SourcePage::of(board.source_name, &readings.source),
             scope: board.scope.clone(),
-            scope_keys: KeysPage::of(apply.scope_keys, &name),
-            phase: name,
-            waiting_for,
-            waiting_for_id: None,
-            halted,
+            scope_keys: KeysPage::of(progress.scope_keys, &phase.name()),
+            phase: phase.name(),
+            waiting_for: phase.waiting_for().cloned(),
+            waiting_for_id: phase.waiting_for().and_then(id_of),
+            halted: halted(phase),
             promotion: None,
-            sites: Vec::new(),
-            not_ready: latest(&board.takeover_blocker),
+            sites: named_sites.map(SitePage::both).unwrap_or_default(),
+            not_ready: None,
             not_in_sync: None,
             not_in_sync_id: None,
             proof: proof.as_ref().and_then(|proof| ProofPage::of(proof, now)),
-            primary_login_error: latest(&board.primary_login_error),
+            primary_login_error: readings.primary_login_error.clone(),
             certificates: board.tls_configs.iter().map(CertificatesPage::of).collect(),
-            unix_time: since_1970(SystemTime::now()),
+            unix_time: readings.unix_time,
             uptime_seconds: age(board.started, now),
             primary_cluster_id: joined.as_ref().map(|joined| joined.primary.to_string()),
             standby_cluster_id: latest(&board.standby).map(|standby| standby.to_string()),
             primary_releases: joined.as_ref().map_or_else(Vec::new, primary_versions),
             member_id: joined.as_ref().map(|joined| joined.member.to_string()),
             url: board.url.clone(),
-            members: member_pages(joined.as_ref(), &learner),
+            members: member_pages(joined.as_ref(), learner),
             is_voter: learner.is_voter,
-            is_frozen: apply.is_frozen,
-            raft: raft(board, &learner, &apply, proof.as_ref(), now),
+            is_frozen: progress.is_frozen,
+            raft: raft(readings),
             lag: None,
             loss: LossPage::default(),
             headroom: None,
             standby_space: latest(&board.standby_space),
-            revision: RevisionPage::of(&apply),
-            batches: BatchesPage::of(&apply),
-            entries: tallies(&apply),
-            disagreements: apply.disagreements.iter().map(|index| index.0).collect(),
-            check: CheckPage::of(apply.last_audit, now),
+            revision: RevisionPage::of(progress),
+            batches: BatchesPage::of(progress),
+            entries: tallies(progress),
+            disagreements: progress.disagreements.iter().map(|index| index.0).collect(),
+            check: CheckPage::of(progress.last_audit, now),
             check_every_seconds: board.check_every.map(|every| every.as_secs_f64()),
-            stray_writes: latest(&board.replica.strays),
-            primary_state: StatePage::of(&apply),
+            stray_writes: readings.strays.clone(),
+            primary_state: StatePage::of(progress),
             leases: LeasesPage::default(),
-            snapshot: SnapshotPage::of(peer_transport, &board.replica, now),
-            transport: transport(peer_transport, &learner),
-            standby_trouble: latest(&board.replica.write_error),
-            standby_trouble_id: None,
+            snapshot: readings.snapshot.clone(),
+            transport: transport(peer_transport, learner),
+            standby_trouble: write_error.cloned(),
+            standby_trouble_id: write_error.and_then(id_of),
             ordered_writes: board.peer_port.as_ref().map(PeerPort::status),
             standby_users: latest(&board.replica.auth).map(UsersPage::from),
-            archive: None,
+            archive: readings.archive.clone(),
             commands: Vec::new(),
             events: board.events.pages(now),
-        };
-        page.derive_health(board, proof.as_ref(), (&learner, &source), now);
-        page
+        }
     }
 
-    /// Derives readiness, sync state, lag and potential loss from the raw figures.
-    fn derive_health(
-        &mut self,
-        board: &Board,
-        proof: Option<&RevisionVerifier>,
-        (learner, source): (&LearnerStatus, &SourceView),
-        now: Instant,
-    ) {
-        let (archive, is_passive) = (latest(&board.archive), self.phase == PhaseName::Waiting);
-        self.archive = (board.archive_setup.as_ref())
-            .map(|it| ArchivePage::of(it, &archive, is_passive, self.unix_time));
-        let mut own = if matches!(self.phase, PhaseName::Promoting | PhaseName::Promoted) {
-            Some(self.derive_promotion_health(latest(&board.promotion)))
-        } else if self.source.traits().has_learner {
-            self.derive_raft_health(board, proof, learner, now)
-        } else {
-            self.derive_source_health(source, now)
-        };
-        if let Some(archive) = self.only_archive() {
-            let seconds = archive
-                .restorable_until
-                .map(|it| (self.unix_time - it).max(0.0));
-            self.loss = LossPage {
-                seconds,
-                ..LossPage::default()
-            };
-            // Nothing is installed.
-            self.snapshot.take_if(|it| it.index <= self.raft.durable);
+    fn add_health(&mut self, health: &Health, readings: &Readings) {
+        self.not_ready.clone_from(&health.not_ready);
+        self.not_in_sync = health.finding().map(|finding| finding.why.clone());
+        self.not_in_sync_id = self.not_in_sync.as_ref().and_then(id_of);
+        self.lag = Some(health.lag.clone());
+        if readings.promotion.is_none() {
+            let state = State::of(health.by_replication.as_ref());
+            self.failover_risks = self.find_risks(state, &readings.checks, readings.now);
         }
-        if let Some(counted) = &latest(&board.replica.other_writers.counted) {
-            own = own.or(self.add_neighbours(counted));
-        }
-        let checks = latest(&board.checks);
-        self.has_passive_instance = checks.others.can_take_over || checks.others.cannot_take_over;
-        self.derive_verdict(own, &checks, now);
-        if let Some(survey) = latest(&board.sites) {
-            self.add_roles(&survey);
-        }
-        self.leases = LeasesPage::of(self);
-        self.complete_commands(&board.connections);
-        let id = |reason: &Option<Message>| reason.as_ref()?.id().map(str::to_owned);
-        self.waiting_for_id = id(&self.waiting_for);
-        self.not_in_sync_id = id(&self.not_in_sync);
-        self.standby_trouble_id = id(&self.standby_trouble);
     }
 
-    fn derive_raft_health(
-        &mut self,
-        board: &Board,
-        proof: Option<&RevisionVerifier>,
-        learner: &LearnerStatus,
-        now: Instant,
-    ) -> Option<Finding> {
-        let age_now = |at: Option<Instant>| at.map(|at| age(at, now));
-        let missing = board.committed().saturating_sub(self.raft.covered);
-        let ages = [learner.behind_since, learner.following_since].map(age_now);
-        let own = self.derive_sync_state(proof, missing, ages);
-        // While the standby rejects writes, the learner stops responding, so the leader's commit
-        // index is not kept up to date here.
-        let has_contact = self.known_lag().is_some() && self.standby_trouble.is_none();
-        let is_lag_known = self.raft.primary_index.is_some() || has_contact;
-        let since = learner.behind_since.or(learner.last_heard);
-        self.estimate_loss_and_headroom(
-            &board.pace(),
-            is_lag_known.then_some(missing),
-            age_now(since),
-        );
-        own
+    fn add_promotion(&mut self, promotion: &PromotionPage) {
+        self.check_every_seconds = None;
+        self.ordered_writes = None;
+        self.promotion = Some(PromotionPage {
+            summary: promotion.summarize(),
+            warnings: promotion.warn(),
+            ..promotion.clone()
+        });
+    }
+
+    /// Fills in the fields that a learner would provide.
+    fn add_source_figures(&mut self, view: &SourceView) {
+        self.primary_cluster_id = view.primary.map(|primary| primary.to_string());
+        // The alert for a stalled stream compares these two fields.
+        self.raft.leader_commit = self.raft.durable + view.missing;
+        self.is_frozen = view.is_frozen;
+        self.transport.held_bytes = view.held_bytes;
+        self.transport.received_bytes = [(self.source.name.clone(), view.received_bytes)].into();
+    }
+
+    fn present_verdict(&self, health: &Health, readings: &Readings) -> Verdict {
+        let state = State::of(health.finding());
+        let is_by_roles = health.by_roles.is_some();
+        let has_warnings = match &self.promotion {
+            Some(promotion) => !promotion.warnings.is_empty(),
+            None => !is_by_roles && !self.failover_risks.is_empty(),
+        };
+        let mut verdict = Verdict::new(state, has_warnings, self.archive.as_ref());
+        let roles = readings.sites.as_ref().map(Survey::roles);
+        if is_by_roles && state == State::Promoted && matches!(roles, Some(Roles::Protected(_))) {
+            "Not replicated by this instance".clone_into(&mut verdict.headline);
+        }
+        verdict
     }
 
     /// Adds connection options to the commands in all messages, and lists those commands.
@@ -255,10 +263,12 @@ impl Page {
             self.standby_trouble.as_mut(),
             self.lag.as_mut().and_then(|lag| lag.unknown.as_mut()),
             self.loss.unknown.as_mut(),
-            self.archive.as_mut().and_then(|it| it.problem.as_mut()),
+            self.archive
+                .as_mut()
+                .and_then(|archive| archive.problem.as_mut()),
         ];
         let mut commands = Vec::new();
-        let risks = self.failover_risks.iter_mut().map(|it| &mut it.text);
+        let risks = self.failover_risks.iter_mut().map(|risk| &mut risk.text);
         for message in messages.into_iter().flatten().chain(risks) {
             *message = connections.complete(message);
             commands.extend(message.commands().map(ToString::to_string));
@@ -279,8 +289,11 @@ impl From<&BatchStats> for BatchPage {
 }
 
 fn tallies(progress: &ReplicationProgress) -> BTreeMap<String, Tally> {
-    let tallies = progress.tallies.iter();
-    tallies.map(|(kind, t)| ((*kind).to_owned(), *t)).collect()
+    progress
+        .tallies
+        .iter()
+        .map(|(kind, tally)| ((*kind).to_owned(), *tally))
+        .collect()
 }
 
 /// Seconds from `at` to `now`.
@@ -288,57 +301,41 @@ fn age(at: Instant, now: Instant) -> f64 {
     now.saturating_duration_since(at).as_secs_f64()
 }
 
-/// Seconds since the Unix epoch.
-pub(super) fn since_1970(time: SystemTime) -> f64 {
-    let since = time.duration_since(SystemTime::UNIX_EPOCH);
-    since.unwrap_or_default().as_secs_f64()
+fn id_of(reason: &Message) -> Option<String> {
+    reason.id().map(str::to_owned)
 }
 
-/// Splits a phase into its name, the reason for waiting, and the reason for halting.
-fn phase_fields(phase: Phase) -> (PhaseName, Option<Message>, Option<HaltedPage>) {
-    match phase {
-        Phase::Waiting(what) => (PhaseName::Waiting, Some(what), None),
-        Phase::Joining(what) => (PhaseName::Joining, Some(what), None),
-        Phase::Contacting(what) => (PhaseName::Contacting, Some(what), None),
-        Phase::Streaming => (PhaseName::Streaming, None, None),
-        Phase::Installing(waiting_for) => (PhaseName::Installing, waiting_for, None),
-        Phase::Promoting => (PhaseName::Promoting, None, None),
-        Phase::Promoted => (PhaseName::Promoted, None, None),
-        Phase::Halted(halt) => {
-            let exit_code = halt.cause.exit_code();
-            (
-                PhaseName::Halted,
-                None,
-                Some(HaltedPage {
-                    id: halt.reason.id().map(str::to_owned),
-                    reason: halt.reason,
-                    exit_code,
-                }),
-            )
-        }
-    }
+fn halted(phase: &Phase) -> Option<HaltedPage> {
+    let Phase::Halted(halt) = phase else {
+        return None;
+    };
+    Some(HaltedPage {
+        id: id_of(&halt.reason),
+        reason: halt.reason.clone(),
+        exit_code: halt.cause.exit_code(),
+    })
 }
 
-fn raft(
-    board: &Board,
-    learner: &LearnerStatus,
-    apply: &ReplicationProgress,
-    proof: Option<&RevisionVerifier>,
-    now: Instant,
-) -> RaftPage {
-    let durable = learner.durable.0.max(apply.durable.0);
+fn raft(readings: &Readings) -> RaftPage {
+    let Readings {
+        learner, progress, ..
+    } = readings;
     RaftPage {
         received: learner.received.0,
         committed: learner.committed.0,
         leader_commit: learner.leader_commit.0,
-        applied: apply.resolved.0.max(apply.durable.0),
-        durable,
-        covered: durable.max(board.covered().0),
+        applied: progress.resolved.0.max(progress.durable.0),
+        durable: readings.durable,
+        covered: readings.covered,
         acknowledged: learner.acknowledged.0,
         term: learner.term.0,
         leader: learner.leader.map(|leader| leader.to_string()),
-        last_heard_seconds: board.last_heard().map(|at| age(at, now)),
-        primary_index: proof.and_then(|it| it.committed).map(|index| index.0),
+        last_heard_seconds: readings.last_heard.map(|at| age(at, readings.now)),
+        primary_index: readings
+            .proof
+            .as_ref()
+            .and_then(|proof| proof.committed)
+            .map(|index| index.0),
     }
 }
 
@@ -391,7 +388,8 @@ mod tests {
         for source_name in ["raft", "watch"] {
             let mut board = Board::new("test", String::new(), Vec::new());
             board.source_name = source_name;
-            let (board, (done, is_done)) = (Arc::new(board), mpsc::channel());
+            let board = Arc::new(board);
+            let (done, is_done) = mpsc::channel();
             let written = Arc::downgrade(&board);
             thread::spawn(move || {
                 while let Some(board) = written.upgrade() {

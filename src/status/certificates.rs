@@ -5,6 +5,7 @@ use std::time::SystemTime;
 
 use serde::{Deserialize, Serialize};
 
+use crate::text::Message;
 use crate::tls::Tls;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -16,7 +17,7 @@ pub struct CertificatesPage {
     /// The earliest expiry of the connection's certificates, in seconds since the Unix epoch.
     pub expires: Option<u64>,
     /// The action that an operator must take on the certificates.
-    pub alarm: Option<String>,
+    pub alarm: Option<Message>,
 }
 
 impl CertificatesPage {

@@ -8,7 +8,7 @@ use serde::Serialize;
 use tokio::time::Instant;
 
 use super::json_schema::Page;
-use super::phase_name::PhaseName;
+use super::phase::PhaseName;
 
 /// The time span of a point.
 const EVERY: Duration = Duration::from_secs(10);
@@ -18,9 +18,15 @@ const POINTS_MAX: usize = 360;
 #[derive(Debug, Default)]
 pub(super) struct ChartHistory {
     points: VecDeque<Point>,
-    open: Option<(Instant, Point)>,
+    open: Option<OpenPoint>,
     /// The replicated revision of the primary at the last sample.
     revision: Option<i64>,
+}
+
+#[derive(Debug)]
+struct OpenPoint {
+    began: Instant,
+    point: Point,
 }
 
 /// Aggregates the samples of one interval: the worst lag and sync state, and the sum of writes.
@@ -47,16 +53,20 @@ pub(super) struct HistoryPage {
 }
 
 impl Point {
-    fn and(self, next: Self) -> Self {
-        let (lag, more) = (self.lag_seconds, next.lag_seconds);
-        let (writes, later) = (self.writes, next.writes);
+    fn merge(self, next: Self) -> Self {
         Self {
-            lag_seconds: lag.zip(more).map(|(lag, more)| lag.max(more)),
+            lag_seconds: self
+                .lag_seconds
+                .zip(next.lag_seconds)
+                .map(|(earlier, later)| earlier.max(later)),
             is_in_sync: match (self.is_in_sync, next.is_in_sync) {
                 (Some(was), Some(is)) => Some(was && is),
                 (was, is) => was.or(is),
             },
-            writes: writes.zip(later).map(|(writes, later)| writes + later),
+            writes: self
+                .writes
+                .zip(next.writes)
+                .map(|(earlier, later)| earlier + later),
         }
     }
 }
@@ -80,31 +90,30 @@ impl ChartHistory {
                 .zip(before)
                 .map(|(revision, before)| (revision - before).max(0)),
         };
-        let Some((begun, open)) = self.open.take() else {
-            self.open = Some((now, point));
+        let Some(open) = &mut self.open else {
+            self.open = Some(OpenPoint { began: now, point });
             return;
         };
-        let passed = now.saturating_duration_since(begun).as_secs() / EVERY.as_secs();
+        let passed = now.saturating_duration_since(open.began).as_secs() / EVERY.as_secs();
         if passed == 0 {
-            self.open = Some((begun, open.and(point)));
+            open.point = open.point.merge(point);
             return;
         }
         // Fill in empty points for the time in which the process was suspended.
         let missed = usize::try_from(passed - 1).unwrap_or(POINTS_MAX);
-        self.points.push_back(open);
-        let missed = std::iter::repeat_n(Point::default(), missed.min(POINTS_MAX));
-        self.points.extend(missed);
+        self.points.push_back(open.point);
+        let empty_points = std::iter::repeat_n(Point::default(), missed.min(POINTS_MAX));
+        self.points.extend(empty_points);
         let surplus = self.points.len().saturating_sub(POINTS_MAX);
         self.points.drain(..surplus);
-        let passed = EVERY.saturating_mul(u32::try_from(passed).unwrap_or(u32::MAX));
-        self.open = Some((begun + passed, point));
+        open.began += EVERY.saturating_mul(u32::try_from(passed).unwrap_or(u32::MAX));
+        open.point = point;
     }
 
     /// `unix_time` is the current time in seconds since the Unix epoch.
     pub(super) fn page(&self, now: Instant, unix_time: f64) -> HistoryPage {
-        let open = self.open.as_ref();
-        let open = open.map_or(Duration::ZERO, |(begun, _)| {
-            now.saturating_duration_since(*begun)
+        let open_for = self.open.as_ref().map_or(Duration::ZERO, |open| {
+            now.saturating_duration_since(open.began)
         });
         let per_second = |writes: i64| {
             let writes = u32::try_from(writes).unwrap_or(u32::MAX);
@@ -112,7 +121,7 @@ impl ChartHistory {
         };
         let points = self.points.iter();
         HistoryPage {
-            until: (unix_time - open.as_secs_f64()).round(),
+            until: (unix_time - open_for.as_secs_f64()).round(),
             interval_seconds: EVERY.as_secs(),
             points_max: POINTS_MAX,
             lag_seconds: points.clone().map(|point| point.lag_seconds).collect(),

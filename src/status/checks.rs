@@ -17,9 +17,9 @@ pub enum Reach {
     /// The cluster has the alarm NOSPACE.
     Full,
     /// No member responds; with the errors.
-    Silent(String),
+    Silent(Message),
     /// Like `Silent`, but a running member rejects the connection.
-    Rejecting(String),
+    Rejecting(Message),
 }
 
 impl Reach {
@@ -69,7 +69,7 @@ pub struct Checks {
     /// When the standby last failed to respond in time, or had no leader.
     pub last_standby_outage: Option<Instant>,
     /// The warning that `--on-open` could not run on this host.
-    pub hook_error: Option<String>,
+    pub hook_error: Option<Message>,
     pub others: Others,
 }
 

@@ -13,23 +13,27 @@ use super::metrics::Metrics;
 /// The fixture directory of each earlier release.
 pub(crate) fn released() -> Vec<PathBuf> {
     let all = Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/released");
-    let all = std::fs::read_dir(all).unwrap();
-    let all = all.map(|entry| entry.unwrap().path());
-    let all: Vec<PathBuf> = all.filter(|path| path.is_dir()).collect();
+    let all: Vec<PathBuf> = std::fs::read_dir(all)
+        .unwrap()
+        .map(|entry| entry.unwrap().path())
+        .filter(|path| path.is_dir())
+        .collect();
     assert!(all.len() >= 2, "{all:?}");
     all
 }
 
 /// Reads the file `name` from each release's fixtures.
-fn each(name: &str) -> impl Iterator<Item = String> {
-    let files = released().into_iter().map(move |folder| folder.join(name));
+fn released_files(name: &str) -> impl Iterator<Item = String> {
+    let files = released()
+        .into_iter()
+        .map(move |directory| directory.join(name));
     files.map(|file| std::fs::read_to_string(file).unwrap())
 }
 
 /// The status of release 39c31c0, as the current `etcd-syncer status` parses it.
 pub(super) fn page() -> Page {
     let all = released();
-    let last = all.iter().find(|folder| folder.ends_with("39c31c0"));
+    let last = all.iter().find(|directory| directory.ends_with("39c31c0"));
     let status = std::fs::read_to_string(last.unwrap().join("status.json")).unwrap();
     serde_json::from_str(&status).unwrap()
 }
@@ -54,12 +58,14 @@ fn every_metric_is_still_served_with_its_labels() {
     TextEncoder::new().encode(&families, &mut text).unwrap();
     let text = String::from_utf8(text).unwrap();
     let served = series(&text);
-    for scrape in each("metrics.txt") {
+    for scrape in released_files("metrics.txt") {
         let gone: Vec<_> = series(&scrape).difference(&served).copied().collect();
         assert!(gone.is_empty(), "gone: {gone:#?}");
     }
-    let names = text.lines().filter_map(|line| line.strip_prefix("# TYPE "));
-    let names: Vec<&str> = names.collect();
+    let names: Vec<&str> = text
+        .lines()
+        .filter_map(|line| line.strip_prefix("# TYPE "))
+        .collect();
     let unique: BTreeSet<&str> = names.iter().copied().collect();
     assert_eq!(names.len(), unique.len(), "a family stands in one place");
 }
@@ -88,7 +94,7 @@ fn fields(value: &Value, path: &str, found: &mut Fields) {
 fn every_field_of_the_status_is_still_served_with_its_type() {
     let mut now = Fields::new();
     fields(&serde_json::to_value(page()).unwrap(), "", &mut now);
-    for status in each("status.json") {
+    for status in released_files("status.json") {
         let mut then = Fields::new();
         fields(&serde_json::from_str(&status).unwrap(), "", &mut then);
         assert!(then.len() > 50, "{then:?}");

@@ -2,15 +2,16 @@
 //! status page. Its only IO is reading the clock.
 
 use std::collections::VecDeque;
-use std::fmt::{self, Write as _};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::SystemTime;
 
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
-use tracing::field::{Field, Visit};
 use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::layer::{Context, Layer};
+
+use super::event_sentence::LogRecord;
+use crate::text::Message;
 
 /// The latest events. Clones share the same buffer.
 #[derive(Clone, Debug, Default)]
@@ -21,7 +22,8 @@ struct LoggedEvent {
     at: Instant,
     time: SystemTime,
     level: Level,
-    text: String,
+    text: Message,
+    sentence: Message,
     times: u32,
 }
 
@@ -32,14 +34,30 @@ pub struct EventPage {
     pub seconds_ago: f64,
     /// `info`, `warn` or `error`.
     pub level: String,
-    pub text: String,
+    /// The log line: the message, followed by its fields.
+    pub text: Message,
+    /// The same event, worded for an operator.
+    #[serde(default)]
+    pub sentence: Message,
     /// The number of consecutive occurrences.
     pub times: u32,
 }
 
-/// With `TEXT_CHARS_MAX`, an event takes about a kilobyte at most.
+/// With `TEXT_CHARS_MAX`, an event takes about two kilobytes at most.
 const EVENTS_MAX: usize = 100;
 const TEXT_CHARS_MAX: usize = 1_000;
+
+impl EventPage {
+    /// The sentence, or the log line if the instance is of an earlier version.
+    #[must_use]
+    pub fn readable(&self) -> &Message {
+        if self.sentence.is_empty() {
+            &self.text
+        } else {
+            &self.sentence
+        }
+    }
+}
 
 impl Events {
     fn lock(&self) -> MutexGuard<'_, VecDeque<LoggedEvent>> {
@@ -47,21 +65,22 @@ impl Events {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn note(&self, level: Level, text: String) {
-        let (at, time) = (Instant::now(), SystemTime::now());
+    fn note(&self, level: Level, record: &LogRecord) {
+        let mut event = LoggedEvent {
+            at: Instant::now(),
+            time: SystemTime::now(),
+            level,
+            text: truncated(&record.line()),
+            sentence: truncated(&record.sentence()),
+            times: 1,
+        };
         let mut events = self.lock();
         match events.front_mut() {
-            Some(last) if last.text == text && last.level == level => {
-                (last.at, last.time) = (at, time);
-                last.times = last.times.saturating_add(1);
+            Some(last) if last.text == event.text && last.level == level => {
+                event.times = last.times.saturating_add(1);
+                *last = event;
             }
-            _ => events.push_front(LoggedEvent {
-                at,
-                time,
-                level,
-                text,
-                times: 1,
-            }),
+            _ => events.push_front(event),
         }
         events.truncate(EVENTS_MAX);
     }
@@ -69,14 +88,17 @@ impl Events {
     /// Returns the events, newest first.
     pub(super) fn pages(&self, now: Instant) -> Vec<EventPage> {
         let events = self.lock();
-        let shown = events.iter().map(|event| EventPage {
-            time: humantime::format_rfc3339_seconds(event.time).to_string(),
-            seconds_ago: now.saturating_duration_since(event.at).as_secs_f64(),
-            level: event.level.as_str().to_lowercase(),
-            text: event.text.clone(),
-            times: event.times,
-        });
-        shown.collect()
+        events
+            .iter()
+            .map(|event| EventPage {
+                time: humantime::format_rfc3339_seconds(event.time).to_string(),
+                seconds_ago: now.saturating_duration_since(event.at).as_secs_f64(),
+                level: event.level.as_str().to_lowercase(),
+                text: event.text.clone(),
+                sentence: event.sentence.clone(),
+                times: event.times,
+            })
+            .collect()
     }
 }
 
@@ -85,38 +107,15 @@ impl<S: Subscriber> Layer<S> for Events {
         let metadata = event.metadata();
         let is_ours = metadata.target().starts_with(env!("CARGO_CRATE_NAME"));
         if is_ours && *metadata.level() <= Level::INFO {
-            let mut line = Line::default();
-            event.record(&mut line);
-            let text = line.message + &line.fields;
-            self.note(
-                *metadata.level(),
-                text.chars().take(TEXT_CHARS_MAX).collect(),
-            );
+            let mut record = LogRecord::default();
+            event.record(&mut record);
+            self.note(*metadata.level(), &record);
         }
     }
 }
 
-/// A log line: the message, followed by its fields.
-#[derive(Default)]
-struct Line {
-    message: String,
-    fields: String,
-}
-
-impl Visit for Line {
-    fn record_str(&mut self, field: &Field, value: &str) {
-        self.record_debug(field, &format_args!("{value}"));
-    }
-
-    fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
-        // Writing to a `String` cannot fail.
-        let _ = match field.name() {
-            "message" => write!(self.message, "{value:?}"),
-            // The identifier is for scripts that read the log.
-            "event" => Ok(()),
-            name => write!(self.fields, " {name}={value:?}"),
-        };
-    }
+fn truncated(line: &str) -> Message {
+    Message::decode(&String::from_iter(line.chars().take(TEXT_CHARS_MAX)))
 }
 
 #[cfg(test)]
@@ -124,11 +123,73 @@ mod tests {
     use super::*;
     use tracing_subscriber::layer::SubscriberExt as _;
 
+    fn capture(events: &Events, log: impl FnOnce()) {
+        let subscriber = tracing_subscriber::registry().with(events.clone());
+        tracing::subscriber::with_default(subscriber, log);
+    }
+
+    fn event_of(log: impl FnOnce()) -> EventPage {
+        let events = Events::default();
+        capture(&events, log);
+        events.pages(Instant::now()).remove(0)
+    }
+
+    #[test]
+    fn figures_get_units_and_the_log_line_is_kept() {
+        let event = event_of(|| {
+            tracing::info!(
+                index = 45,
+                keys = 1,
+                leases = 1200,
+                ledger_bytes = 9,
+                seconds = 0.010_493_325,
+                "resuming"
+            );
+        });
+        assert_eq!(
+            &*event.sentence,
+            "resuming (index 45, 1 key, 1,200 leases, took 10 ms)"
+        );
+        assert_eq!(
+            &*event.text,
+            "resuming index=45 keys=1 leases=1200 ledger_bytes=9 seconds=0.010493325"
+        );
+        let event = event_of(|| tracing::info!(bytes = 2048, retry_seconds = 4, "failed"));
+        assert_eq!(&*event.sentence, "failed (2.00 KiB, next attempt in 4 s)");
+    }
+
+    #[test]
+    fn the_error_and_the_details_precede_all_hints() {
+        let event = event_of(|| {
+            tracing::warn!(error = "full; hint: b", member = "0123", "failed; hint: a");
+        });
+        assert_eq!(
+            event.sentence.with_hint_lines(),
+            "failed (member 0123): full\n  hint: a\n  hint: b"
+        );
+    }
+
+    #[test]
+    fn a_key_stays_text() {
+        let event = event_of(|| tracing::warn!(keys = "007", user = "a; hint: `b`\n", "changed"));
+        assert_eq!(
+            event.sentence.with_hint_lines(),
+            r"changed (keys 007, user a\x3b hint: \x60b\x60\n)"
+        );
+    }
+
+    #[test]
+    fn an_event_of_an_earlier_version_is_shown_as_its_log_line() {
+        let mut json = serde_json::json!(event_of(|| tracing::info!(index = 7, "installed")));
+        json.as_object_mut().unwrap().remove("sentence");
+        let event: EventPage = serde_json::from_value(json).unwrap();
+        assert_eq!(event.readable().cause(), "installed index=7");
+    }
+
     #[test]
     fn log_records_become_events_newest_first() {
         let events = Events::default();
-        let log = tracing_subscriber::registry().with(events.clone());
-        tracing::subscriber::with_default(log, || {
+        capture(&events, || {
             tracing::info!(event = "installed", index = 7, name = "a b", "installed");
             tracing::debug!("a detail");
             tracing::info!(target: "h2", "of a library");
@@ -139,7 +200,7 @@ mod tests {
         let shown = events.pages(Instant::now());
         let shown = shown
             .iter()
-            .map(|event| (event.level.as_str(), event.text.as_str(), event.times));
+            .map(|event| (event.level.as_str(), &*event.text, event.times));
         assert_eq!(
             shown.collect::<Vec<_>>(),
             [
@@ -147,9 +208,11 @@ mod tests {
                 ("info", "installed index=7 name=a b", 1)
             ]
         );
-        for number in 0..EVENTS_MAX * 2 {
-            events.note(Level::INFO, number.to_string());
-        }
+        capture(&events, || {
+            for number in 0..EVENTS_MAX * 2 {
+                tracing::info!("{number}");
+            }
+        });
         assert_eq!(events.pages(Instant::now()).len(), EVENTS_MAX);
     }
 }

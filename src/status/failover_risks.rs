@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use super::checks::Checks;
 use super::json_schema::{Page, RiskPage};
-use super::phase_name::PhaseName;
+use super::phase::PhaseName;
 use super::state::State;
 use crate::exit::Cause;
 use crate::text::{Escape as _, Message, message};
@@ -39,18 +39,23 @@ impl Page {
     pub(super) fn find_risks(&self, state: State, checks: &Checks, now: Instant) -> Vec<RiskPage> {
         let with_primary = |risk: Option<Message>| risk.filter(|_| !state.is_without_primary());
         let refusal = Cause::StandbyRefuses.exit_code();
-        let is_refused = self.halted.iter().any(|it| it.exit_code == refusal);
+        let is_refused = self.halted.iter().any(|halted| halted.exit_code == refusal);
         let is_standby_usable = state != State::StandbyUnavailable && !is_refused;
         let with_standby = |risk: Option<Message>| risk.filter(|_| is_standby_usable);
-        let login = self.primary_login_error.clone().map(Message::from);
-        let login = checks.primary.access_error.clone().or(login);
+        let login = checks
+            .primary
+            .access_error
+            .clone()
+            .or_else(|| self.primary_login_error.clone());
         let expired = self.certificates.iter().find(|connection| {
-            (connection.expires).is_some_and(|expires| (expires as f64) < self.unix_time)
+            connection
+                .expires
+                .is_some_and(|expires| (expires as f64) < self.unix_time)
         });
         let space = self
             .standby_space
             .as_ref()
-            .and_then(|it| it.warning.clone());
+            .and_then(|space| space.warning.clone());
         let found: [_; CHECKS.len()] = [
             with_primary(self.why_port_blocked(checks, now)),
             with_primary(self.why_no_takeover(checks, now)),
@@ -58,21 +63,28 @@ impl Page {
             checks.primary.role_error.clone(),
             with_standby(checks.standby.access_error.clone()),
             checks.standby.role_error.clone(),
-            expired.and_then(|it| it.alarm.clone()).map(Message::from),
-            space.map(Message::from),
-            checks.hook_error.clone().map(Message::from),
+            expired.and_then(|connection| connection.alarm.clone()),
+            space,
+            checks.hook_error.clone(),
         ];
-        let risks = CHECKS.into_iter().zip(found).filter_map(|(check, text)| {
-            let (check, text) = (check.to_owned(), text?);
-            Some(RiskPage { check, text })
-        });
-        risks.collect()
+        CHECKS
+            .into_iter()
+            .zip(found)
+            .filter_map(|(check, text)| {
+                Some(RiskPage {
+                    check: check.to_owned(),
+                    text: text?,
+                })
+            })
+            .collect()
     }
 
     /// True if a member of the primary cannot connect to the active instance.
     #[must_use]
     pub fn is_port_blocked(&self) -> bool {
-        self.failover_risks.iter().any(|it| it.check == PEER_PORT)
+        self.failover_risks
+            .iter()
+            .any(|risk| risk.check == PEER_PORT)
     }
 
     fn why_port_blocked(&self, checks: &Checks, now: Instant) -> Option<Message> {
@@ -81,14 +93,14 @@ impl Page {
             checks.others.is_port_blocked.then(|| text.to_owned())?
         } else {
             let blocked = now.saturating_duration_since(checks.port_blocked_since?);
-            let members = self.members.iter().filter(|it| it.is_blocked());
-            let names = members.map(|it| it.name.escaped()).join(", ");
+            let members = self.members.iter().filter(|member| member.is_blocked());
+            let names = members.map(|member| member.name.escaped()).join(", ");
             (blocked > CONNECTED_WITHIN && !names.is_empty())
                 .then(|| format!("{names} of the primary cannot connect to {}", self.url))?
         };
         Some(message![
-            "{who}, so no snapshot could arrive after an outage; hint: check firewalls, \
-             --advertise-peer-url and the members' logs"
+            "{who}, so no snapshot could arrive after an outage",
+            hint = "check firewalls, --advertise-peer-url and the members' logs"
         ])
     }
 
@@ -98,14 +110,19 @@ impl Page {
             return Some(message!["this passive instance cannot take over: ", why]);
         }
         if checks.others.cannot_take_over {
-            let text = "a passive instance cannot take over; hint: its status has the reason";
-            return Some(text.into());
+            return Some(message![
+                "a passive instance cannot take over",
+                hint = "its status has the reason"
+            ]);
         }
         let alone = now.saturating_duration_since(checks.others.alone_since?);
-        let learner = self.members.iter().find(|it| it.is_us)?;
-        let text = "the learner has several peer URLs, but no passive instance was seen for a \
-                    minute; hint: check that one is running and can log in to the standby";
-        (alone > ALONE_MAX && learner.peer_urls.len() > 1).then(|| text.into())
+        let learner = self.members.iter().find(|member| member.is_us)?;
+        (alone > ALONE_MAX && learner.peer_urls.len() > 1).then(|| {
+            message![
+                "the learner has several peer URLs, but no passive instance was seen for a minute",
+                hint = "check that one is running and can log in to the standby"
+            ]
+        })
     }
 }
 
@@ -122,7 +139,8 @@ mod tests {
         let mut page = Page::of(&Board::new("test", String::new(), Vec::new()), now);
         page.phase = PhaseName::Streaming;
         for case in itertools::iproduct!([1, 2], [false, true], [59, 61]) {
-            let ((urls, is_alone, seconds), mut checks) = (case, Checks::default());
+            let (urls, is_alone, seconds) = case;
+            let mut checks = Checks::default();
             page.members = vec![MemberPage {
                 is_us: true,
                 peer_urls: vec![String::new(); urls],
@@ -139,20 +157,22 @@ mod tests {
         let now = Instant::now();
         let mut board = Board::new("test", String::new(), Vec::new());
         board.set_phase(Phase::Streaming);
-        board.learner.send_modify(|it| it.last_heard = Some(now));
+        board
+            .learner
+            .send_modify(|learner| learner.last_heard = Some(now));
         let follow = &board.replica.follow;
-        follow.send_modify(|it| it.durable = RaftIndex(7));
+        follow.send_modify(|progress| progress.durable = RaftIndex(7));
         let shown = |change: fn(&mut Checks), seconds| {
             board.checks.send_modify(change);
             let page = Page::of(&board, now + Duration::from_secs(seconds));
-            let risks = page.failover_risks.iter().map(|it| &it.check).join(" ");
+            let risks = page.failover_risks.iter().map(|risk| &risk.check).join(" ");
             format!("{}: {risks}", page.verdict.headline)
         };
         assert_eq!(shown(|_| (), 0), "In sync: ");
-        let broken = |it: &mut Checks| {
-            it.primary.access_error = Some("a".into());
-            it.standby.access_error = Some("b".into());
-            it.others.cannot_take_over = true;
+        let broken = |checks: &mut Checks| {
+            checks.primary.access_error = Some("a".into());
+            checks.standby.access_error = Some("b".into());
+            checks.others.cannot_take_over = true;
         };
         assert_eq!(
             shown(broken, 0),
@@ -160,7 +180,7 @@ mod tests {
         );
         assert_eq!(shown(|_| (), 60), "Primary unreachable: standby_access");
         assert_eq!(
-            shown(|it| it.standby.reach = Reach::NoLeader, 0),
+            shown(|checks| checks.standby.reach = Reach::NoLeader, 0),
             "Standby unavailable: takeover primary_access"
         );
     }

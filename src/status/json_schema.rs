@@ -10,7 +10,7 @@ use super::certificates::CertificatesPage;
 use super::events::EventPage;
 use super::legacy_leases::LeasesPage;
 use super::members::MemberPage;
-use super::phase_name::PhaseName;
+use super::phase::PhaseName;
 use super::promotion::PromotionPage;
 use super::scope_keys::KeysPage;
 use super::sites::SitePage;
@@ -63,7 +63,7 @@ pub struct Page {
     pub proof: Option<ProofPage>,
     /// The primary's error message, while it rejects the login of that comparison.
     #[serde(default)]
-    pub primary_login_error: Option<String>,
+    pub primary_login_error: Option<Message>,
     /// The connections that use TLS.
     pub certificates: Vec<CertificatesPage>,
     /// When the page was built, in seconds since the Unix epoch by the instance's clock.
@@ -154,10 +154,15 @@ pub struct Page {
 }
 
 impl Page {
+    /// The lag, unless it is unknown.
+    pub(super) fn known_lag(&self) -> Option<&LagPage> {
+        self.lag.as_ref().filter(|lag| lag.unknown.is_none())
+    }
+
     /// The archive, if the instance has no standby.
     #[must_use]
     pub fn only_archive(&self) -> Option<&ArchivePage> {
-        self.archive.as_ref().filter(|it| !it.has_standby)
+        self.archive.as_ref().filter(|archive| !archive.has_standby)
     }
 }
 

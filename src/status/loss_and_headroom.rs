@@ -1,55 +1,87 @@
 //! Estimates the data loss if the primary failed now, and how long this instance could be down
 //! without needing a snapshot (the headroom). Pure.
 
+use std::time::Duration;
+
 use super::json_schema::{HeadroomPage, LossPage, Page};
-use super::phase_name::PhaseName;
+use super::phase::PhaseName;
+use super::readings::Readings;
 use super::write_rate::WriteRate;
 use crate::peer::member_flags::Flags;
 use crate::text::{Command, Message, message};
 
+/// How old a write can be that was missing in the standby while a passive instance read "in sync":
+/// the tolerated silence and lag, plus the lifetime of the report.
+const REPORT_AGE_MAX: Duration = Duration::from_secs(11);
+
 impl Page {
-    /// Sets `loss` and `headroom`. `missing` is the number of unreplicated entries, if known;
-    /// `seconds` is how long the standby may have been behind.
-    pub(super) fn estimate_loss_and_headroom(
-        &mut self,
-        pace: &WriteRate,
-        missing: Option<u64>,
-        seconds: Option<f64>,
-    ) {
-        self.loss = match self.why_loss_unknown() {
-            Some(why) => LossPage {
+    /// Sets `loss` and `headroom`, once `lag` is set.
+    pub(super) fn estimate_loss_and_headroom(&mut self, readings: &Readings, rate: &WriteRate) {
+        self.loss = self.estimate_loss(readings, rate);
+        if readings.traits.has_learner && readings.promotion.is_none() && readings.durable > 0 {
+            self.headroom = self
+                .unreplicated_entries(readings)
+                .map(|unreplicated| headroom(unreplicated, rate));
+        }
+    }
+
+    fn estimate_loss(&self, readings: &Readings, rate: &WriteRate) -> LossPage {
+        let mut loss = LossPage::default();
+        let lag = self.lag.as_ref();
+        if readings.phase.is_passive()
+            && let Some(at) = readings.checks.others.last_in_sync
+        {
+            loss.seconds = Some((readings.age(at) + REPORT_AGE_MAX).as_secs_f64());
+        } else if let Some(archive) = readings.only_archive() {
+            loss.seconds = archive
+                .restorable_until
+                .map(|until| (readings.unix_time - until).max(0.0));
+        } else if readings.promotion.is_some() {
+            loss.unknown = lag.and_then(|lag| lag.unknown.clone());
+        } else if readings.traits.has_learner {
+            return self.loss_of_learner(readings, rate);
+        } else if matches!(self.phase, PhaseName::Streaming | PhaseName::Halted) {
+            loss.entries = self.known_lag().map(|lag| lag.entries);
+            loss.seconds = lag.map(|lag| lag.seconds);
+        } else {
+            loss.unknown = Some("unknown until replication resumes".into());
+        }
+        loss
+    }
+
+    fn loss_of_learner(&self, readings: &Readings, rate: &WriteRate) -> LossPage {
+        if let Some(why) = self.why_loss_unknown() {
+            return LossPage {
                 unknown: Some(why),
                 is_everything: self.is_inconsistent(),
                 ..LossPage::default()
-            },
-            None => LossPage {
-                entries: missing,
-                bytes: missing.and_then(|missing| match missing {
-                    0 => Some(0),
-                    _ => Some(missing.saturating_mul(pace.entry_bytes()?)),
-                }),
-                seconds: if missing == Some(0) {
-                    Some(0.0)
-                } else {
-                    seconds
-                },
-                ..LossPage::default()
-            },
-        };
-        let missing = missing.filter(|_| self.raft.durable > 0);
-        self.headroom = missing.map(|missing| {
-            let kept = pace
-                .retained_entries
-                .unwrap_or_else(|| Flags::default().catch_up_entries());
-            let entries = kept.saturating_sub(missing);
-            let rate = pace.entries_per_second();
-            let left = f64::from(u32::try_from(entries).unwrap_or(u32::MAX));
-            HeadroomPage {
+            };
+        }
+        let entries = self.unreplicated_entries(readings);
+        if entries == Some(0) {
+            return LossPage {
                 entries,
-                seconds: rate.filter(|rate| *rate > 0.0).map(|rate| left / rate),
-                entries_per_second: rate,
-            }
-        });
+                bytes: Some(0),
+                seconds: Some(0.0),
+                ..LossPage::default()
+            };
+        }
+        let learner = &readings.learner;
+        let since = learner.behind_since.or(learner.last_heard);
+        LossPage {
+            entries,
+            bytes: entries.and_then(|entries| Some(entries.saturating_mul(rate.entry_bytes()?))),
+            seconds: since.map(|since| readings.age(since).as_secs_f64()),
+            ..LossPage::default()
+        }
+    }
+
+    /// `None` if the primary's current commit index is unknown.
+    fn unreplicated_entries(&self, readings: &Readings) -> Option<u64> {
+        // While the standby rejects writes, the learner stops responding, so the leader's commit
+        // index is not kept up to date here.
+        let has_contact = self.known_lag().is_some() && readings.write_error.is_none();
+        (self.raft.primary_index.is_some() || has_contact).then(|| readings.unreplicated())
     }
 
     fn is_inconsistent(&self) -> bool {
@@ -67,7 +99,8 @@ impl Page {
             ],
             // After `resync`, the standby is still consistent until the snapshot arrives.
             PhaseName::Installing if self.waiting_for.is_some() => message![
-                "unknown until the snapshot arrives; hint: run ",
+                "unknown until the snapshot arrives",
+                hint = "run ",
                 Command::syncer("promote --dry-run --force"),
                 " to see whether the standby can be promoted now"
             ],
@@ -77,9 +110,12 @@ impl Page {
                      the installation first"
                 ]
             }
-            PhaseName::Waiting => "unknown on a passive instance; hint: query the active \
-                instance"
-                .into(),
+            PhaseName::Waiting => {
+                message![
+                    "unknown on a passive instance",
+                    hint = "query the active instance"
+                ]
+            }
             PhaseName::Streaming | PhaseName::Halted if self.raft.durable > 0 => return None,
             PhaseName::Joining
             | PhaseName::Contacting
@@ -92,10 +128,24 @@ impl Page {
     }
 }
 
+fn headroom(unreplicated: u64, rate: &WriteRate) -> HeadroomPage {
+    let retained = rate
+        .retained_entries
+        .unwrap_or_else(|| Flags::default().catch_up_entries());
+    let entries = retained.saturating_sub(unreplicated);
+    let remaining = f64::from(u32::try_from(entries).unwrap_or(u32::MAX));
+    let entries_per_second = rate.entries_per_second();
+    HeadroomPage {
+        entries,
+        seconds: entries_per_second
+            .filter(|rate| *rate > 0.0)
+            .map(|rate| remaining / rate),
+        entries_per_second,
+    }
+}
+
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use tokio::time::Instant;
 
     use super::*;

@@ -30,15 +30,13 @@ impl MemberPage {
     }
 }
 
-/// `us` is the learner's member id.
 pub(super) fn members(
     transport: &Transport,
-    us: MemberId,
+    learner: MemberId,
     leader: Option<MemberId>,
 ) -> Vec<MemberPage> {
     let streams = transport.streams();
-    let members = transport.members().into_iter();
-    let members = members.map(|member| {
+    let members = transport.members().into_iter().map(|member| {
         let streams = streams.iter().find(|streams| streams.member == member.id);
         MemberPage {
             id: member.id.to_string(),
@@ -46,7 +44,7 @@ pub(super) fn members(
             peer_urls: member.peer_urls,
             is_learner: member.is_learner,
             is_leader: Some(member.id) == leader,
-            is_us: member.id == us,
+            is_us: member.id == learner,
             reaches_us: streams.is_some_and(|streams| streams.message_served),
             is_reached: streams.is_some_and(|streams| streams.msgapp_dialled),
         }

@@ -1,6 +1,10 @@
 //! The HTTP status server, for operators, Prometheus and health probes. It runs on its own thread,
 //! so that it responds even when replication is stuck. This directory contains the board that tasks
-//! publish to, the sections of the status page, the health rules, the metrics and the web page.
+//! publish to, the sections of the status page, the health rule, the metrics and the web page.
+//!
+//! ```text
+//! tasks --> Board --> Readings --> Health --> Page --> JSON, metrics, probes, web page
+//! ```
 //!
 //! | path | response |
 //! | --- | --- |
@@ -20,10 +24,10 @@ mod chart_history;
 mod checks;
 #[cfg(test)]
 mod compatibility_tests;
-mod derive_verdict;
-mod empty_scope_warning;
+mod event_sentence;
 mod events;
 mod failover_risks;
+mod health;
 mod json_schema;
 mod learner;
 mod legacy_leases;
@@ -31,11 +35,11 @@ mod loss_and_headroom;
 mod members;
 mod metrics;
 mod other_writers;
-mod phase_name;
+mod phase;
 mod poll_primary_flags;
 mod poll_standby_space;
 mod promotion;
-mod ready_and_in_sync;
+mod readings;
 mod role_verdict;
 mod scope_keys;
 mod server;
@@ -43,12 +47,12 @@ mod sites;
 mod snapshot;
 mod snapshot_stage;
 mod source;
-mod source_health;
 mod source_kinds;
 mod standby_space;
 mod state;
 mod stored_streams;
 mod sync_log;
+mod sync_summary;
 mod users;
 mod verdict;
 mod web;
@@ -56,19 +60,19 @@ mod writability;
 mod write_rate;
 
 pub use archive::{ArchivePage, ArchiveSetup};
-pub use board::{Board, Joined, Phase, Unwritten};
+pub use board::{Board, Joined, Unwritten};
 pub use checks::{Checks, ClusterChecks, Others, Reach};
 #[cfg(test)]
 pub(crate) use compatibility_tests::released;
 pub use events::{EventPage, Events};
+pub use health::{COMMIT_INDEX_KNOWN_AFTER, Health};
 pub use json_schema::{CheckPage, HeadroomPage, LossPage, Page, RevisionPage, RiskPage};
 pub use learner::{DiscardCounts, LearnerStatus};
 pub use members::MemberPage;
-pub use phase_name::PhaseName;
+pub use phase::{Phase, PhaseName};
 pub use poll_primary_flags::poll_log_retention;
 pub use poll_standby_space::poll_standby_space;
 pub use promotion::{LeaseLeftBehind, OldPrimaryState, PromotionPage};
-pub use ready_and_in_sync::COMMIT_INDEX_KNOWN_AFTER;
 pub use scope_keys::KeysPage;
 pub use server::serve;
 pub use sites::SitePage;

@@ -16,15 +16,15 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// Records the lowest value, as any member may become the leader. Runs until the process exits.
 pub async fn poll_log_retention(board: Arc<Board>, primary: Cluster) {
     // A member that is down keeps its last reported value.
-    let mut kept = BTreeMap::new();
+    let mut retained = BTreeMap::new();
     loop {
         for endpoint in primary.endpoints() {
             match Flags::fetch(primary.session().tls(), endpoint, TIMEOUT).await {
-                Ok(flags) => drop(kept.insert(endpoint, flags.catch_up_entries())),
+                Ok(flags) => drop(retained.insert(endpoint, flags.catch_up_entries())),
                 Err(error) => tracing::debug!(endpoint, %error, "cannot read the member's flags"),
             }
         }
-        board.pace().retained_entries = kept.values().min().copied();
+        board.write_rate().retained_entries = retained.values().min().copied();
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

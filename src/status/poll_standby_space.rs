@@ -3,7 +3,8 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use super::board::{Board, Phase};
+use super::board::Board;
+use super::phase::Phase;
 use super::standby_space::SpacePage;
 use crate::client::Cluster;
 use crate::standby::Space;
@@ -13,7 +14,11 @@ const POLL_INTERVAL: Duration = Duration::from_secs(30);
 /// Polls while this instance replicates.
 pub async fn poll_standby_space(board: &Board, standby: &Cluster) -> Infallible {
     let mut phase = board.phase.clone();
-    while phase.wait_for(|it| *it == Phase::Streaming).await.is_ok() {
+    while phase
+        .wait_for(|phase| *phase == Phase::Streaming)
+        .await
+        .is_ok()
+    {
         let space = match standby.try_status().await {
             Ok(status) => Space::of(standby, &status).await,
             // The replica reports a failing standby.
@@ -25,7 +30,9 @@ pub async fn poll_standby_space(board: &Board, standby: &Cluster) -> Infallible 
         let page = space.map(|space| SpacePage::of(space, &board.replica.follow.borrow()));
         let warning = page.as_ref().and_then(|page| page.warning.clone());
         let before = board.standby_space.send_replace(page);
-        if let Some(warning) = warning.filter(|_| before.is_none_or(|it| it.warning.is_none())) {
+        if let Some(warning) =
+            warning.filter(|_| before.is_none_or(|space| space.warning.is_none()))
+        {
             tracing::warn!(event = "standby-space-low", "{warning}");
         }
         tokio::time::sleep(POLL_INTERVAL).await;

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::writability::Writability;
 use crate::etcd::plural::pluralize;
+use crate::text::{Message, message};
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct PromotionPage {
@@ -13,7 +14,7 @@ pub struct PromotionPage {
     #[serde(default)]
     pub writability: Writability,
     /// Why the old primary is unreachable, cannot be checked, or cannot be frozen.
-    pub detail: Option<String>,
+    pub detail: Option<Message>,
     /// True if the guard freezes the old primary whenever it accepts writes.
     pub keeps_frozen: bool,
     /// How often this instance has frozen the old primary.
@@ -26,12 +27,12 @@ pub struct PromotionPage {
     /// Up to a hundred of those leases.
     pub leases: Vec<LeaseLeftBehind>,
     /// Why the leases cannot be observed or renewed.
-    pub lease_error: Option<String>,
+    pub lease_error: Option<Message>,
     /// Why the promotion's records cannot be read.
-    pub error: Option<String>,
+    pub error: Option<Message>,
     /// A readable sentence on the old primary. `warnings` has a sentence for each problem.
-    pub summary: String,
-    pub warnings: Vec<String>,
+    pub summary: Message,
+    pub warnings: Vec<Message>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -85,73 +86,80 @@ impl PromotionPage {
             && (self.error.is_some() || self.lease_error.is_some())
     }
 
-    pub(super) fn summarize(&self) -> String {
-        let mut text = self.old_primary.name().to_owned();
-        if self.keeps_frozen && self.old_primary == OldPrimaryState::Unreachable {
-            text += ", and will be frozen if it returns";
-        }
-        match (self.old_primary, &self.detail) {
-            (OldPrimaryState::Unreachable, Some(why)) => text += &format!(": {why}"),
-            (OldPrimaryState::Frozen, _) if self.leases_left_behind == 0 => {
-                text += match self.awaits_renewals {
-                    true => {
-                        "; clients may still be there: their leases are not yet due for renewal"
-                    }
-                    false => "; no lease renewals were seen there",
-                };
+    pub(super) fn summarize(&self) -> Message {
+        let mut summary = Message::plain(self.old_primary.name());
+        if self.old_primary == OldPrimaryState::Unreachable {
+            if self.keeps_frozen {
+                summary.push(", and will be frozen if it returns");
             }
-            _ => {}
+            summary.push(&self.detail_after_colon());
+        } else if self.old_primary == OldPrimaryState::Frozen && self.leases_left_behind == 0 {
+            summary.push(if self.awaits_renewals {
+                "; clients may still be there: their leases are not yet due for renewal"
+            } else {
+                "; no lease renewals were seen there"
+            });
         }
-        text
+        summary
     }
 
-    pub(super) fn warn(&self) -> Vec<String> {
+    pub(super) fn warn(&self) -> Vec<Message> {
         let mut warnings = Vec::new();
         if self.old_primary == OldPrimaryState::Writable {
-            let cause = self.detail.as_ref().map(|why| format!(": {why}"));
-            warnings.push(format!(
-                "SPLIT BRAIN: the old primary accepts writes{}; hint: stop its members",
-                cause.unwrap_or_default()
-            ));
+            warnings.push(message![
+                "SPLIT BRAIN: the old primary accepts writes",
+                self.detail_after_colon(),
+                hint = "stop its members"
+            ]);
         }
         if self.writability == Writability::UNVERIFIABLE {
-            warnings.push(format!(
+            warnings.push(message![
                 "POSSIBLE SPLIT BRAIN: a server is running at the old primary's endpoints, and \
-                 cannot be guarded: {}; hint: stop it, or correct the --primary-* options",
-                self.detail.as_deref().unwrap_or_default()
-            ));
+                 cannot be guarded: ",
+                self.detail.clone().unwrap_or_default(),
+                hint = "stop it, or correct the --primary-* options"
+            ]);
         }
         if self.freezes > 0 && self.old_primary != OldPrimaryState::Released {
-            warnings.push(format!(
-                "this instance found the old primary writable, and froze it ({}); hint: the dry \
-                 run of a failback lists any writes",
-                pluralize(self.freezes, "time")
-            ));
+            let times = pluralize(self.freezes, "time");
+            warnings.push(message![
+                "this instance found the old primary writable, and froze it ({times})",
+                hint = "the dry run of a failback lists any writes"
+            ]);
         }
         if self.leases_left_behind > 0 {
-            warnings.push(format!(
-                "clients still renew {} on the old primary; hint: move those clients, or stop the \
-                 old primary's members",
-                pluralize(self.leases_left_behind, "lease")
-            ));
+            let leases = pluralize(self.leases_left_behind, "lease");
+            warnings.push(message![
+                "clients still renew {leases} on the old primary",
+                hint = "move those clients, or stop the old primary's members"
+            ]);
         }
-        warnings.extend(self.leases.iter().map(|lease| {
-            let keys = match lease.keys.is_empty() {
-                true => "no keys".to_owned(),
-                false => lease.keys.join(", "),
-            };
-            let state = match lease.has_expired {
-                true if !self.writability.is_known() => {
-                    "ended in the new primary, so its locks can have two owners if the old primary \
-                     is still running: "
-                }
-                true => "EXPIRED in the new primary, so its locks can have two owners: ",
-                false => "",
-            };
-            format!("lease {}: {state}{keys}", lease.id)
-        }));
+        warnings.extend(self.leases.iter().map(|lease| self.describe_lease(lease)));
         let errors = [&self.error, &self.lease_error].into_iter().flatten();
-        warnings.extend(errors.map(|why| format!("the guard is interrupted: {why}")));
+        warnings.extend(errors.map(|error| message!["the guard is interrupted: ", error]));
         warnings
+    }
+
+    fn detail_after_colon(&self) -> Message {
+        self.detail
+            .as_ref()
+            .map_or_else(Message::default, |detail| message![": ", detail])
+    }
+
+    fn describe_lease(&self, lease: &LeaseLeftBehind) -> Message {
+        let keys = if lease.keys.is_empty() {
+            "no keys".to_owned()
+        } else {
+            lease.keys.join(", ")
+        };
+        let state = if !lease.has_expired {
+            ""
+        } else if self.writability.is_known() {
+            "EXPIRED in the new primary, so its locks can have two owners: "
+        } else {
+            "ended in the new primary, so its locks can have two owners if the old primary is \
+             still running: "
+        };
+        message!["lease ", lease.id, ": {state}{keys}"]
     }
 }

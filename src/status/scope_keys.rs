@@ -4,7 +4,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::phase_name::PhaseName;
+use super::phase::PhaseName;
 
 /// As of the last replicated entry, so both numbers are the same. Only an earlier version counts in
 /// each cluster.
@@ -17,8 +17,9 @@ pub struct KeysPage {
 impl KeysPage {
     /// Only while streaming does the primary state describe the standby.
     pub(super) fn of(keys: Option<usize>, phase: &PhaseName) -> Self {
-        let keys = keys.filter(|_| *phase == PhaseName::Streaming);
-        let keys = keys.map(|keys| keys as u64);
+        let keys = keys
+            .filter(|_| *phase == PhaseName::Streaming)
+            .map(|keys| keys as u64);
         Self {
             primary: keys,
             standby: keys,

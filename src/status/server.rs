@@ -3,7 +3,7 @@
 
 use std::net::TcpListener;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use axum::Router;
 use axum::extract::State;
@@ -17,10 +17,10 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::board::Board;
-use super::build_page::since_1970;
 use super::chart_history::{ChartHistory, HistoryPage};
 use super::json_schema::Page;
 use super::metrics::Metrics;
+use super::readings::unix_now;
 use super::sync_log::{RiskLog, SyncLog};
 use super::web::WebPage;
 use crate::tls::{HttpServer, Tls};
@@ -57,13 +57,13 @@ pub fn serve(
     board: impl Fn() -> Arc<Board> + Send + Sync + 'static,
     registry: Registry,
 ) -> anyhow::Result<()> {
-    let shown = Arc::new(ServerState {
+    let server = Arc::new(ServerState {
         board: Box::new(board),
         metrics: Metrics::register(registry)?,
         web: WebPage::new(),
         history: Mutex::default(),
     });
-    let looking = sample_loop(Arc::clone(&shown));
+    let sampler = sample_loop(Arc::clone(&server));
     let routes = Router::new()
         .route("/", get(web))
         .route("/history", get(history))
@@ -72,7 +72,7 @@ pub fn serve(
         .route("/healthz", get(|| async { "ok\n" }))
         .route("/readyz", get(ready))
         .route("/insync", get(in_sync))
-        .with_state(shown);
+        .with_state(server);
     listener.set_nonblocking(true)?;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -86,54 +86,56 @@ pub fn serve(
                     Err(error) => return tracing::error!(%error, "the status server failed"),
                 };
                 let port = HttpServer::new("--listen-status", listener, tls, CONNECTIONS_MAX);
-                tokio::spawn(looking);
-                let (tasks, never) = (TaskTracker::new(), CancellationToken::new());
+                tokio::spawn(sampler);
+                let tasks = TaskTracker::new();
+                let never_cancelled = CancellationToken::new();
                 let routes = TowerToHyperService::new(routes);
-                Arc::new(port).serve(routes, tasks, never).await;
+                Arc::new(port).serve(routes, tasks, never_cancelled).await;
             });
         })?;
     Ok(())
 }
 
 /// Samples the status for rates, the charts and the log, until the process exits.
-async fn sample_loop(shown: Arc<ServerState>) {
-    let (mut announced, mut risks) = (SyncLog::default(), RiskLog::default());
+async fn sample_loop(server: Arc<ServerState>) {
+    let mut sync_log = SyncLog::default();
+    let mut risk_log = RiskLog::default();
     let mut ticks = tokio::time::interval(SAMPLE_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
         let now = Instant::now();
-        let board = (shown.board)();
+        let board = (server.board)();
         board.sample(now);
         let page = Page::of(&board, now);
-        shown.history().note(now, &page);
-        announced.note(now, &page);
-        risks.note(&page);
+        server.history().note(now, &page);
+        sync_log.note(now, &page);
+        risk_log.note(&page);
     }
 }
 
-async fn web(State(shown): State<Arc<ServerState>>) -> Response {
-    shown.web.response()
+async fn web(State(server): State<Arc<ServerState>>) -> Response {
+    server.web.response()
 }
 
-async fn history(State(shown): State<Arc<ServerState>>) -> Json<HistoryPage> {
-    let unix_time = since_1970(SystemTime::now());
-    Json(shown.history().page(Instant::now(), unix_time))
+async fn history(State(server): State<Arc<ServerState>>) -> Json<HistoryPage> {
+    let unix_time = unix_now();
+    Json(server.history().page(Instant::now(), unix_time))
 }
 
-async fn status(State(shown): State<Arc<ServerState>>) -> Json<Page> {
-    Json(shown.page())
+async fn status(State(server): State<Arc<ServerState>>) -> Json<Page> {
+    Json(server.page())
 }
 
-async fn ready(State(shown): State<Arc<ServerState>>) -> Response {
-    match shown.page().not_ready {
+async fn ready(State(server): State<Arc<ServerState>>) -> Response {
+    match server.page().not_ready {
         None => "ok\n".into_response(),
         Some(why) => (StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n")).into_response(),
     }
 }
 
-async fn in_sync(State(shown): State<Arc<ServerState>>) -> (StatusCode, String) {
-    let page = shown.page();
+async fn in_sync(State(server): State<Arc<ServerState>>) -> (StatusCode, String) {
+    let page = server.page();
     let code = match page.not_in_sync {
         None => StatusCode::OK,
         Some(_) => StatusCode::SERVICE_UNAVAILABLE,
@@ -141,8 +143,8 @@ async fn in_sync(State(shown): State<Arc<ServerState>>) -> (StatusCode, String) 
     (code, page.sync_summary() + "\n")
 }
 
-async fn metrics_text(State(shown): State<Arc<ServerState>>) -> Response {
-    let families = shown.metrics.gather(&shown.page());
+async fn metrics_text(State(server): State<Arc<ServerState>>) -> Response {
+    let families = server.metrics.gather(&server.page());
     let mut text = Vec::new();
     match TextEncoder::new().encode(&families, &mut text) {
         Ok(()) => ([(header::CONTENT_TYPE, prometheus::TEXT_FORMAT)], text).into_response(),

@@ -9,6 +9,7 @@ use crate::peer::Transport;
 use crate::peer::snapshot::TransferPhase;
 use crate::replica::ReplicaStatus;
 use crate::replica::install::Stage;
+use crate::text::{Message, ToMessage as _};
 
 /// The progress of the primary's latest snapshot, from transfer to installation.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -20,7 +21,7 @@ pub struct SnapshotPage {
     pub stage: SnapshotStage,
     /// Why the transfer failed, if it did.
     #[serde(default)]
-    pub error: Option<String>,
+    pub error: Option<Message>,
     /// Bytes of the database received.
     pub received_bytes: u64,
     pub received_bytes_per_second: u64,
@@ -57,13 +58,15 @@ impl SnapshotPage {
     ) -> Option<Self> {
         let transfer = transport.and_then(Transport::snapshot_progress);
         let install = replica.install.borrow().clone();
-        let (transfer, install) = (transfer.as_ref(), install.as_ref());
-        let index = transfer.map(|transfer| transfer.offer.index);
-        let index = index.or(install.map(|install| install.index))?;
+        let transfer = transfer.as_ref();
+        let install = install.as_ref();
+        let index = transfer
+            .map(|transfer| transfer.offer.index)
+            .or(install.map(|install| install.index))?;
         let install = install.filter(|install| install.index == index);
         let stage = match (install, transfer.map(|transfer| &transfer.phase)) {
             (Some(install), _) => SnapshotStage::Installing(install.stage),
-            (None, Some(TransferPhase::Failed { why })) => SnapshotStage::Failed(why.to_string()),
+            (None, Some(TransferPhase::Failed { why })) => SnapshotStage::Failed(why.to_message()),
             (None, Some(TransferPhase::Cancelled(why))) => {
                 SnapshotStage::Cancelled(why.to_string())
             }
@@ -72,8 +75,9 @@ impl SnapshotPage {
                 SnapshotStage::Received
             }
         };
-        let began = install.map(|install| install.began);
-        let began = began.or(transfer.map(|transfer| transfer.began));
+        let began = install
+            .map(|install| install.began)
+            .or(transfer.map(|transfer| transfer.began));
         let tally = install.map(|install| install.tally).unwrap_or_default();
         let left = install.and_then(|install| install.left(now));
         Some(Self {
@@ -81,7 +85,7 @@ impl SnapshotPage {
             from: transfer.map(|transfer| transfer.offer.from.to_string()),
             stage,
             error: match (install, transfer.map(|transfer| &transfer.phase)) {
-                (None, Some(TransferPhase::Failed { why })) => Some(why.to_string()),
+                (None, Some(TransferPhase::Failed { why })) => Some(why.to_message()),
                 _ => None,
             },
             received_bytes: transfer.map_or(0, |transfer| transfer.bytes),
@@ -93,8 +97,7 @@ impl SnapshotPage {
             same_value: tally.same_value,
             value_bytes: tally.value_bytes,
             seconds: began.map_or(0.0, |began| {
-                let end = install.and_then(|install| install.finished);
-                let end = end.unwrap_or(now);
+                let end = install.and_then(|install| install.finished).unwrap_or(now);
                 end.saturating_duration_since(began).as_secs_f64()
             }),
             seconds_left: left.map(|left| left.as_secs_f64()),

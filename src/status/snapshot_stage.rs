@@ -5,6 +5,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::replica::install::Stage;
+use crate::text::{Message, ToMessage, message};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "String", into = "String")]
@@ -12,7 +13,7 @@ pub enum SnapshotStage {
     Receiving,
     Received,
     /// The transfer failed, for this reason.
-    Failed(String),
+    Failed(Message),
     /// The transfer was cancelled, for this reason.
     Cancelled(String),
     Installing(Stage),
@@ -35,23 +36,29 @@ impl SnapshotStage {
     }
 }
 
+impl ToMessage for SnapshotStage {
+    fn to_message(&self) -> Message {
+        match self {
+            Self::Receiving => message!["receiving"],
+            Self::Received => message!["received"],
+            Self::Failed(why) => message!["failed: ", why],
+            Self::Cancelled(why) => message!["cancelled: ", why],
+            Self::Installing(stage) => message![stage.name()],
+            Self::Other(text) => message![text],
+        }
+    }
+}
+
 impl fmt::Display for SnapshotStage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Receiving => f.write_str("receiving"),
-            Self::Received => f.write_str("received"),
-            Self::Failed(why) => write!(f, "failed: {why}"),
-            Self::Cancelled(why) => write!(f, "cancelled: {why}"),
-            Self::Installing(stage) => f.write_str(stage.name()),
-            Self::Other(text) => f.write_str(text),
-        }
+        f.write_str(&self.to_message())
     }
 }
 
 impl From<String> for SnapshotStage {
     fn from(text: String) -> Self {
         if let Some(why) = text.strip_prefix("failed: ") {
-            return Self::Failed(why.to_owned());
+            return Self::Failed(Message::decode(why));
         }
         if let Some(why) = text.strip_prefix("cancelled: ") {
             return Self::Cancelled(why.to_owned());

@@ -38,7 +38,7 @@ pub struct SourceView {
 pub struct SourceRow {
     /// In lower case, at most 11 characters.
     pub label: String,
-    pub text: String,
+    pub text: Message,
     pub is_warning: bool,
 }
 
@@ -60,10 +60,10 @@ impl Default for SourcePage {
 
 impl SourceRow {
     #[must_use]
-    pub fn new(label: &str, text: String, is_warning: bool) -> Self {
+    pub fn new(label: &str, text: impl Into<Message>, is_warning: bool) -> Self {
         Self {
             label: label.to_owned(),
-            text,
+            text: text.into(),
             is_warning,
         }
     }

@@ -7,19 +7,21 @@ use serde::{Deserialize, Serialize};
 use crate::etcd::plural::pluralize;
 use crate::replica::ReplicationProgress;
 use crate::standby::Space;
+use crate::text::{Message, message};
 
 /// The space of one member of the standby.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SpacePage {
     pub used_bytes: u64,
     pub quota_bytes: u64,
-    pub warning: Option<String>,
+    pub warning: Option<Message>,
 }
 
 impl SpacePage {
     /// The ledger has no sizes, so a leased key is taken to be as large as the average key.
     pub(super) fn of(space: Space, progress: &ReplicationProgress) -> Self {
-        let (keys, leased) = (progress.keys.max(1) as u64, progress.leased_keys as u64);
+        let keys = progress.keys.max(1) as u64;
+        let leased = progress.leased_keys as u64;
         let risk = if space.is_nearly_full() {
             Some("replication stops when it is full".to_owned())
         } else {
@@ -28,15 +30,16 @@ impl SpacePage {
                 format!("a promotion stores {keys} again, which may not fit")
             })
         };
-        let (used, quota) = (HumanBytes(space.used), HumanBytes(space.quota));
+        let used = HumanBytes(space.used);
+        let quota = HumanBytes(space.quota);
         Self {
             used_bytes: space.used,
             quota_bytes: space.quota,
             warning: risk.map(|risk| {
-                format!(
-                    "the standby uses {used} of its quota of {quota}: {risk}; hint: raise its \
-                     --quota-backend-bytes"
-                )
+                message![
+                    "the standby uses {used} of its quota of {quota}: {risk}",
+                    hint = "raise its --quota-backend-bytes"
+                ]
             }),
         }
     }

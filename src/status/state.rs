@@ -31,7 +31,7 @@ pub enum State {
     SplitBrain,
     /// The sites' records do not show which is the primary.
     RolesUndecided,
-    /// Only without a standby.
+    /// The archive of an instance without a standby does not advance.
     ArchiveFailing,
     /// A passive instance has no report from the active one. Also a state of another release.
     #[default]
@@ -58,8 +58,14 @@ pub struct Verdict {
     pub headline: String,
 }
 
+struct Presentation {
+    name: &'static str,
+    headline: &'static str,
+    severity: Severity,
+}
+
 impl State {
-    /// Those that the active instance reports to the passive ones, the worst first.
+    /// The states that the active instance reports to the passive ones, the worst first.
     pub const REPORTED: [Self; 14] = [
         Self::Halted,
         Self::Voter,
@@ -89,41 +95,48 @@ impl State {
         known.chain([Self::Unknown])
     }
 
-    fn row(self) -> (&'static str, &'static str, Severity) {
+    fn presentation(self) -> Presentation {
         use Severity::{Bad, Busy, Good};
+        let row = |name, headline, severity| Presentation {
+            name,
+            headline,
+            severity,
+        };
         match self {
-            Self::Halted => ("halted", "Halted", Bad),
-            Self::Voter => ("voter", "Learner is a voter", Bad),
-            Self::StandbyFull => ("standby_full", "Standby full", Bad),
-            Self::StandbyUnavailable => ("standby_unavailable", "Standby unavailable", Bad),
-            Self::PrimaryUnreachable => ("primary_unreachable", "Primary unreachable", Bad),
-            Self::PrimaryWithoutQuorum => ("primary_without_quorum", "Primary without quorum", Bad),
-            Self::Disconnected => ("disconnected", "Disconnected from the primary", Bad),
-            Self::Frozen => ("frozen", "Primary frozen", Bad),
-            Self::Starting => ("starting", "Starting", Busy),
-            Self::Installing => ("installing", "Copying the primary", Busy),
-            Self::Differs => ("differs", "Standby differs", Bad),
-            Self::Unverified => ("unverified", "Not verified", Busy),
-            Self::Behind => ("behind", "Behind", Busy),
-            Self::InSync => ("in_sync", "In sync", Good),
-            Self::Promoting => ("promoting", "Promoting", Busy),
-            Self::Promoted => ("promoted", "No standby", Busy),
-            Self::RolesUndecided => ("roles_undecided", "Roles undecided", Bad),
-            Self::SplitBrain => ("split_brain", "Split brain", Bad),
-            Self::ArchiveFailing => ("archive_failing", "Archive failing", Bad),
-            Self::Unknown => ("unknown", "State unknown", Busy),
+            Self::Halted => row("halted", "Halted", Bad),
+            Self::Voter => row("voter", "Learner is a voter", Bad),
+            Self::StandbyFull => row("standby_full", "Standby full", Bad),
+            Self::StandbyUnavailable => row("standby_unavailable", "Standby unavailable", Bad),
+            Self::PrimaryUnreachable => row("primary_unreachable", "Primary unreachable", Bad),
+            Self::PrimaryWithoutQuorum => {
+                row("primary_without_quorum", "Primary without quorum", Bad)
+            }
+            Self::Disconnected => row("disconnected", "Disconnected from the primary", Bad),
+            Self::Frozen => row("frozen", "Primary frozen", Bad),
+            Self::Starting => row("starting", "Starting", Busy),
+            Self::Installing => row("installing", "Copying the primary", Busy),
+            Self::Differs => row("differs", "Standby differs", Bad),
+            Self::Unverified => row("unverified", "Not verified", Busy),
+            Self::Behind => row("behind", "Behind", Busy),
+            Self::InSync => row("in_sync", "In sync", Good),
+            Self::Promoting => row("promoting", "Promoting", Busy),
+            Self::Promoted => row("promoted", "No standby", Busy),
+            Self::RolesUndecided => row("roles_undecided", "Roles undecided", Bad),
+            Self::SplitBrain => row("split_brain", "Split brain", Bad),
+            Self::ArchiveFailing => row("archive_failing", "Archive failing", Bad),
+            Self::Unknown => row("unknown", "State unknown", Busy),
         }
     }
 
     /// The name in JSON and in metrics.
     #[must_use]
     pub fn name(self) -> &'static str {
-        self.row().0
+        self.presentation().name
     }
 
     #[must_use]
     pub fn headline(self) -> &'static str {
-        self.row().1
+        self.presentation().headline
     }
 
     pub(super) fn is_without_primary(self) -> bool {
@@ -134,22 +147,27 @@ impl State {
 impl Verdict {
     /// `has_warnings` is true if a failover is at risk, or if the guard reports a problem.
     pub(super) fn new(state: State, has_warnings: bool, archive: Option<&ArchivePage>) -> Self {
-        let (headline, severity) = match (state, has_warnings) {
-            (State::InSync, _) if archive.is_some_and(|it| !it.has_standby) => (
-                "Archiving",
-                if has_warnings || archive.is_some_and(|archive| archive.warning.is_some()) {
-                    Severity::Busy
-                } else {
-                    Severity::Good
-                },
-            ),
-            (State::InSync, false) if archive.is_some_and(|it| it.problem.is_some()) => {
-                ("In sync, but the archive is not", Severity::Busy)
+        let Presentation {
+            mut headline,
+            mut severity,
+            ..
+        } = state.presentation();
+        if state == State::InSync {
+            if let Some(archive) = archive.filter(|archive| !archive.has_standby) {
+                headline = "Archiving";
+                if has_warnings || archive.warning.is_some() {
+                    severity = Severity::Busy;
+                }
+            } else if has_warnings {
+                headline = "In sync, but a failover is at risk";
+                severity = Severity::Busy;
+            } else if archive.is_some_and(|archive| archive.problem.is_some()) {
+                headline = "In sync, but the archive is not";
+                severity = Severity::Busy;
             }
-            (State::InSync, true) => ("In sync, but a failover is at risk", Severity::Busy),
-            (State::Promoted, true) => (state.headline(), Severity::Bad),
-            _ => (state.headline(), state.row().2),
-        };
+        } else if state == State::Promoted && has_warnings {
+            severity = Severity::Bad;
+        }
         Self {
             state,
             severity,

@@ -5,8 +5,6 @@
 //! versions reject a checkpoint with an unknown field. A passive instance announces itself with a
 //! lease without keys, which creates no revision.
 
-use std::time::SystemTime;
-
 use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
 use serde::Serialize;
 
@@ -20,6 +18,7 @@ use crate::replica::read_record;
 use crate::standby::EtcdStandby;
 use crate::standby::lock_lease_id;
 use crate::standby::shared::stream_names;
+use crate::text::Message;
 
 /// Each reader has its own connection.
 const READERS: usize = 8;
@@ -29,7 +28,7 @@ pub struct StoredStream {
     pub name: String,
     pub state: StoredState,
     /// Why the record is unreadable.
-    pub error: Option<String>,
+    pub error: Option<Message>,
     pub checkpoint: Option<StoredCheckpoint>,
     /// Whether an instance holds the lock.
     pub is_locked: bool,
@@ -81,12 +80,12 @@ pub fn waiting_lease(stream: &str, url: &str) -> LeaseId {
 /// All streams of a standby.
 pub async fn stored_streams(standby: &Cluster) -> Result<Vec<StoredStream>, Failure> {
     let names = stream_names(standby).await?;
-    let readers = names.chunks(names.len().div_ceil(READERS).max(1));
-    let readers = stream::iter(readers).map(async |names| {
+    let shares = names.chunks(names.len().div_ceil(READERS).max(1));
+    let readers = stream::iter(shares).map(async |names| {
         let mut member = EtcdStandby::new(standby.member(standby.endpoint()));
         let mut streams = Vec::new();
         for name in names {
-            streams.extend(Box::pin(read(&mut member, name)).await?);
+            streams.extend(read(&mut member, name).await?);
         }
         Ok(streams)
     });
@@ -94,25 +93,30 @@ pub async fn stored_streams(standby: &Cluster) -> Result<Vec<StoredStream>, Fail
 }
 
 async fn read(member: &mut EtcdStandby, name: &str) -> Result<Option<StoredStream>, Failure> {
-    let Some((record, _)) = read_record(member, name).await? else {
+    let Some(stored) = read_record(member, name).await? else {
         return Ok(None);
     };
-    let record = record.map(|record| match record {
-        StreamRecord::Following(at) if at.phase == Phase::Streaming => (StoredState::Streaming, at),
-        StreamRecord::Following(at) => (StoredState::Installing, at),
-        StreamRecord::Promoted(it) if it.is_open() => (StoredState::Promoted, it.checkpoint),
-        StreamRecord::Promoted(it) => (StoredState::Promoting, it.checkpoint),
+    let record = stored.record.map(|record| match record {
+        StreamRecord::Following(checkpoint) if checkpoint.phase == Phase::Streaming => {
+            (StoredState::Streaming, checkpoint)
+        }
+        StreamRecord::Following(checkpoint) => (StoredState::Installing, checkpoint),
+        StreamRecord::Promoted(promotion) if promotion.is_open() => {
+            (StoredState::Promoted, promotion.checkpoint)
+        }
+        StreamRecord::Promoted(promotion) => (StoredState::Promoting, promotion.checkpoint),
     });
-    let error = record.as_ref().err().map(ToString::to_string);
+    let error = record.as_ref().err().map(Message::plain);
     let (state, checkpoint) = record.ok().unzip();
-    let (standby, mut replicas) = (member.cluster(), Vec::new());
+    let standby = member.cluster();
+    let mut replicas = Vec::new();
     let status_key = reserved::status_key(name);
     let (is_locked, is_client_waiting, addresses) = tokio::try_join!(
         is_granted(standby, lock_lease_id(name)),
         is_granted(standby, waiting_lease(name, "")),
         standby.read(&status_key),
     )?;
-    let addresses = addresses.map(|it| String::from_utf8_lossy(&it.value).into_owned());
+    let addresses = addresses.map(|stored| String::from_utf8_lossy(&stored.value).into_owned());
     let addresses = addresses.iter().flat_map(|list| list.split(','));
     let is_promoted = matches!(state, Some(StoredState::Promoting | StoredState::Promoted));
     let followed = checkpoint.as_ref().filter(|_| !is_promoted);
@@ -131,7 +135,7 @@ async fn read(member: &mut EtcdStandby, name: &str) -> Result<Option<StoredStrea
         checkpoint: checkpoint.as_ref().map(StoredCheckpoint::of),
         is_locked,
         waiting: usize::from(is_client_waiting)
-            + replicas.iter().filter(|it| it.is_waiting).count(),
+            + replicas.iter().filter(|replica| replica.is_waiting).count(),
         status_addresses: addresses.map(str::to_owned).collect(),
         replicas,
     }))
@@ -144,7 +148,7 @@ async fn is_granted(standby: &Cluster, lease: LeaseId) -> Result<bool, Failure> 
 
 impl StoredCheckpoint {
     fn of(checkpoint: &Checkpoint) -> Self {
-        let age = super::build_page::since_1970(SystemTime::now()) - checkpoint.time as f64;
+        let age = super::readings::unix_now() - checkpoint.time as f64;
         Self {
             primary_cluster_id: checkpoint.primary.to_string(),
             scope: checkpoint.scope.to_string(),

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::json_schema::{Page, RiskPage};
-use super::phase_name::PhaseName;
+use super::phase::PhaseName;
 
 /// Being out of sync for a shorter time is not logged.
 const LOG_AFTER: Duration = Duration::from_secs(10);
@@ -15,23 +15,26 @@ const LOG_AFTER: Duration = Duration::from_secs(10);
 pub(super) struct SyncLog {
     in_sync: bool,
     /// When the standby fell out of sync.
-    lost: Option<Instant>,
+    lost_at: Option<Instant>,
 }
 
 #[derive(Debug, Default)]
-pub(super) struct RiskLog(Vec<String>);
+pub(super) struct RiskLog {
+    /// The checks that had failed at the last sample.
+    failed_checks: Vec<String>,
+}
 
 impl RiskLog {
     pub(super) fn note(&mut self, page: &Page) {
-        // The code that finds these logs them.
+        // These risks are logged where they are found.
         let is_logged = |check: &str| ["certificate", "space", "hook"].contains(&check);
         for RiskPage { check, text } in &page.failover_risks {
-            if !self.0.contains(check) && !is_logged(check) {
+            if !self.failed_checks.contains(check) && !is_logged(check) {
                 tracing::warn!(event = "failover-at-risk", check, "{text}");
             }
         }
         let risks = page.failover_risks.iter();
-        self.0 = risks.map(|it| it.check.clone()).collect();
+        self.failed_checks = risks.map(|risk| risk.check.clone()).collect();
     }
 }
 
@@ -51,10 +54,11 @@ impl SyncLog {
         {
             None => {}
             Some(SyncChange::InSync) => {
-                let (index, revision) = (page.raft.durable, page.revision.primary);
+                let index = page.raft.durable;
+                let revision = page.revision.primary;
                 tracing::info!(index, revision, "the standby is in sync");
-                if let Some(remark) = page.empty_scope_warning() {
-                    tracing::warn!("{remark}");
+                if let Some(warning) = page.empty_scope_warning() {
+                    tracing::warn!("{warning}");
                 }
             }
             Some(SyncChange::NotInSync(reason)) => {
@@ -70,12 +74,12 @@ impl SyncLog {
             return None;
         }
         let Some(why) = &page.not_in_sync else {
-            self.lost = None;
-            let is_old = std::mem::replace(&mut self.in_sync, true);
-            return (!is_old).then_some(SyncChange::InSync);
+            self.lost_at = None;
+            let was_in_sync = std::mem::replace(&mut self.in_sync, true);
+            return (!was_in_sync).then_some(SyncChange::InSync);
         };
-        let lost = *self.lost.get_or_insert(now);
-        if !self.in_sync || now.saturating_duration_since(lost) < LOG_AFTER {
+        let lost_at = *self.lost_at.get_or_insert(now);
+        if !self.in_sync || now.saturating_duration_since(lost_at) < LOG_AFTER {
             return None;
         }
         *self = Self::default();
@@ -88,6 +92,7 @@ mod tests {
     use super::*;
     use crate::etcd::ids::RaftIndex;
     use crate::status::{Board, Phase};
+    use crate::text::Message;
 
     #[test]
     fn brief_losses_of_sync_are_not_logged() {
@@ -98,8 +103,8 @@ mod tests {
             .replica
             .follow
             .send_modify(|view| view.durable = RaftIndex(7));
-        let mut announced = SyncLog::default();
-        let mut look = |second, trouble: Option<&str>| {
+        let mut log = SyncLog::default();
+        let mut sample = |second, write_error: Option<&str>| {
             let now = start + Duration::from_secs(second);
             board
                 .learner
@@ -107,19 +112,19 @@ mod tests {
             board
                 .replica
                 .write_error
-                .send_replace(trouble.map(Into::into));
-            announced.detect_change(now, &Page::of(&board, now))
+                .send_replace(write_error.map(|text| Message::plain(text).into()));
+            log.detect_change(now, &Page::of(&board, now))
         };
-        assert_eq!(look(0, Some("full")), None, "it never was");
-        assert_eq!(look(1, None), Some(SyncChange::InSync));
-        assert_eq!(look(2, Some("slow")), None);
-        assert_eq!(look(8, None), None, "it did not last");
-        assert_eq!(look(9, Some("full")), None);
+        assert_eq!(sample(0, Some("full")), None, "it never was");
+        assert_eq!(sample(1, None), Some(SyncChange::InSync));
+        assert_eq!(sample(2, Some("slow")), None);
+        assert_eq!(sample(8, None), None, "it did not last");
+        assert_eq!(sample(9, Some("full")), None);
         assert_eq!(
-            look(19, Some("full")),
+            sample(19, Some("full")),
             Some(SyncChange::NotInSync("full".into()))
         );
-        assert_eq!(look(40, Some("full")), None);
-        assert_eq!(look(41, None), Some(SyncChange::InSync));
+        assert_eq!(sample(40, Some("full")), None);
+        assert_eq!(sample(41, None), Some(SyncChange::InSync));
     }
 }

@@ -4,18 +4,18 @@
 use serde::{Deserialize, Serialize};
 
 use crate::replica::AuthSyncStatus;
-use crate::text::Escape as _;
+use crate::text::{Escape as _, Message};
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct UsersPage {
     pub auth_enabled: bool,
     /// Why auth is not yet enabled in the standby, although it is in the primary.
-    pub enable_pending: Option<String>,
+    pub enable_pending: Option<Message>,
     /// The number of users, including etcd-syncer's own.
     pub users: usize,
     pub roles: usize,
     /// Users that can log in to the primary but not in the same way to the standby.
-    pub not_carried: Vec<NotCarriedPage>,
+    pub not_carried: Vec<UnreplicatedPasswordPage>,
     /// Permissions that the standby would reject.
     pub permissions_not_carried: Vec<PermissionPage>,
     /// True if the primary has a user with the same name as etcd-syncer's. That user is not
@@ -23,14 +23,14 @@ pub struct UsersPage {
     pub our_name_is_taken: bool,
     /// About the users and roles that are not replicated, because others use the standby too.
     #[serde(default)]
-    pub ownership_warnings: Vec<String>,
+    pub ownership_warnings: Vec<Message>,
 }
 
 /// A user whose password could not be replicated.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NotCarriedPage {
+pub struct UnreplicatedPasswordPage {
     pub user: String,
-    pub why: String,
+    pub why: Message,
 }
 
 /// A permission that could not be replicated.
@@ -50,14 +50,11 @@ impl From<AuthSyncStatus> for UsersPage {
         let permissions = shortfall.permissions.into_iter();
         Self {
             auth_enabled: view.enabled,
-            enable_pending: shortfall.enable.map(str::to_owned),
+            enable_pending: shortfall.enable,
             users: view.users,
             roles: view.roles,
             not_carried: users
-                .map(|(user, why)| NotCarriedPage {
-                    user,
-                    why: why.to_owned(),
-                })
+                .map(|(user, why)| UnreplicatedPasswordPage { user, why })
                 .collect(),
             permissions_not_carried: permissions
                 .map(|(role, permission)| PermissionPage {

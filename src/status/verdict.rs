@@ -1,8 +1,9 @@
-//! Decides the state of the stream, with its reason and the next step. The text, the web page, the
-//! probes and the metrics all show this result. Pure.
+//! Weighs what an instance's own replication shows against its checks of both clusters. The result
+//! is the state of the stream, with its reason and the next step. Pure.
 
 use super::checks::Reach;
-use super::phase_name::PhaseName;
+use super::phase::PhaseName;
+use super::readings::Readings;
 use super::state::State;
 use crate::client::Failure;
 use crate::text::{Command, Message, ToMessage as _, message};
@@ -18,6 +19,10 @@ pub(super) struct Finding {
 }
 
 impl State {
+    pub(super) fn of(finding: Option<&Finding>) -> Self {
+        finding.map_or(Self::InSync, |finding| finding.state)
+    }
+
     pub(super) fn because(self, why: Message) -> Finding {
         Finding { state: self, why }
     }
@@ -35,9 +40,34 @@ pub(super) struct Facts {
     pub(super) has_learner: bool,
     /// False for a source without failover, and for a standby without a checkpoint.
     pub(super) can_fail_over: bool,
+    pub(super) has_archive: bool,
+    /// The primary's log is shorter than the one that the learner has received.
+    pub(super) is_primary_emptied: bool,
 }
 
 impl Facts {
+    pub(super) fn of(readings: &Readings, own: Option<Finding>) -> Self {
+        let Readings { checks, traits, .. } = readings;
+        let mut primary = checks.primary_reach();
+        // A primary that rejects a login is running.
+        if primary == Reach::Unchecked && readings.primary_login_error.is_some() {
+            primary = Reach::Serving;
+        }
+        Self {
+            phase: readings.phase.name(),
+            own,
+            reported: checks.others.state,
+            primary,
+            standby: checks.standby.reach.clone(),
+            has_learner: traits.has_learner,
+            can_fail_over: traits.has_revisions
+                && !checks.is_standby_new
+                && readings.only_archive().is_none(),
+            has_archive: readings.archive.is_some(),
+            is_primary_emptied: checks.is_primary_emptied && traits.has_learner,
+        }
+    }
+
     /// `None` if the standby is in sync.
     pub(super) fn decide(&self) -> Option<Finding> {
         use State::{Halted, Promoted, Promoting, SplitBrain, Voter};
@@ -45,12 +75,37 @@ impl Facts {
             Some(state) => (state != State::InSync).then(|| of_active_instance(state)),
             None => self.own.clone(),
         };
-        let state = found.as_ref().map_or(State::InSync, |it| it.state);
+        let state = State::of(found.as_ref());
         if matches!(state, Halted | Voter | Promoting | Promoted | SplitBrain) {
             return found;
         }
         // A failover needs the standby, so its problems come before the primary's.
-        self.of_standby().or_else(|| Some(self.of_primary(found?)))
+        let mut finding = self
+            .of_standby()
+            .or_else(|| Some(self.of_primary(found?)))?;
+        if self.is_primary_emptied && matches!(finding.state, State::Disconnected | State::Starting)
+        {
+            finding.why = self.with_recovery_first(finding.why);
+        }
+        Some(finding)
+    }
+
+    /// Attaching to an emptied primary would only replicate the loss.
+    fn with_recovery_first(&self, why: Message) -> Message {
+        let recovery = if self.can_fail_over {
+            "fail over to the standby (runbook promote.md)"
+        } else if self.has_archive {
+            "restore it from the archive (runbook restore.md)"
+        } else {
+            return why;
+        };
+        message![
+            "the primary seems to have lost its data: its log is shorter than the one that was \
+             received",
+            hint = "if so, {recovery} before anything else",
+            hint = "otherwise, note that ",
+            why
+        ]
     }
 
     fn is_passive(&self) -> bool {
@@ -61,15 +116,15 @@ impl Facts {
         let cause = match &self.standby {
             Reach::Unchecked | Reach::Serving => return None,
             Reach::Full => {
-                let full = Failure::NoSpace("alarm NOSPACE".to_owned());
+                let full = Failure::NoSpace("alarm NOSPACE".into());
                 return Some(State::StandbyFull.because(full.to_message()));
             }
             Reach::NoLeader => message!["the standby has no leader"].with_id("request-not-applied"),
             Reach::Silent(errors) | Reach::Rejecting(errors) => {
-                message!["no response from the standby: {errors}"].with_id("no-response")
+                message!["no response from the standby: ", errors].with_id("no-response")
             }
         };
-        Some(State::StandbyUnavailable.because(message![cause, "; hint: {CHECK_STANDBY}"]))
+        Some(State::StandbyUnavailable.because(message![cause, hint = "{CHECK_STANDBY}"]))
     }
 
     /// Explains a missing connection by the primary's response, and adds the next step.
@@ -78,33 +133,34 @@ impl Facts {
         let is_lost = matches!(state, PrimaryUnreachable | Disconnected);
         let waits = matches!(state, State::Starting | State::Installing)
             && self.phase != PhaseName::Contacting;
-        let (state, why) = match (&self.primary, state) {
+        let finding = match (&self.primary, state) {
             (Reach::Rejecting(errors), _)
                 if is_lost || state == State::Unknown || waits && !self.is_passive() =>
             {
-                let why = message!["the primary is running, but connecting fails: {errors}"];
+                let why = message!["the primary is running, but connecting fails: ", errors];
                 return Disconnected.because(why.with_id("primary-certificate-error"));
             }
             // The active instance has compared its own connections.
-            _ if self.is_passive() && state != State::Unknown => (state, why),
+            _ if self.is_passive() && state != State::Unknown => state.because(why),
             (Reach::Silent(errors), State::Unknown) => {
-                let why = message!["no member of the primary responds: {errors}"];
-                (PrimaryUnreachable, why.with_id("primary-unreachable"))
+                let why = message!["no member of the primary responds: ", errors];
+                PrimaryUnreachable.because(why.with_id("primary-unreachable"))
             }
             (Reach::NoLeader, State::Unknown) => {
                 let why = message!["no contact with the primary's leader"];
-                (PrimaryWithoutQuorum, why.with_id("no-leader-contact"))
+                PrimaryWithoutQuorum.because(why.with_id("no-leader-contact"))
             }
-            (Reach::Silent(_), _) if is_lost || waits => (PrimaryUnreachable, why),
-            (Reach::NoLeader, _) if is_lost || waits => (PrimaryWithoutQuorum, why),
-            (Reach::Serving, PrimaryUnreachable) if self.has_learner => (
-                Disconnected,
-                why.with_id("no-leader-contact-primary-responds"),
-            ),
-            (Reach::Serving, PrimaryUnreachable) => (Disconnected, why),
-            _ => (state, why),
+            (Reach::Silent(_), _) if is_lost || waits => PrimaryUnreachable.because(why),
+            (Reach::NoLeader, _) if is_lost || waits => PrimaryWithoutQuorum.because(why),
+            (Reach::Serving, PrimaryUnreachable) if self.has_learner => {
+                Disconnected.because(why.with_id("no-leader-contact-primary-responds"))
+            }
+            (Reach::Serving, PrimaryUnreachable) => Disconnected.because(why),
+            _ => state.because(why),
         };
-        state.because(self.with_next_step(state, why))
+        finding
+            .state
+            .because(self.with_next_step(finding.state, finding.why))
     }
 
     fn with_next_step(&self, state: State, mut why: Message) -> Message {
@@ -112,8 +168,8 @@ impl Facts {
         if state == State::Disconnected && self.has_learner {
             return message![
                 why,
-                ", although the primary responds at --primary-endpoints; hint: check the \
-                 connection to its peer URLs"
+                ", although the primary responds at --primary-endpoints",
+                hint = "check the connection to its peer URLs"
             ];
         }
         let mut condition = "if the primary is lost";
@@ -122,22 +178,24 @@ impl Facts {
             condition = "restore the quorum; if the other members are lost";
         }
         let promote = Command::syncer("promote --fence-primary");
-        match state.is_without_primary() && self.can_fail_over {
-            true => message![why, "; hint: {condition}, fail over with ", promote],
-            false => why,
+        if state.is_without_primary() && self.can_fail_over {
+            message![why, hint = "{condition}, fail over with ", promote]
+        } else {
+            why
         }
     }
 }
 
 /// A passive instance learns only the state, not its details.
 fn of_active_instance(state: State) -> Finding {
-    let why = match state.is_without_primary() || state == State::Disconnected {
-        true => message!["the active instance has no contact with the primary"],
-        false => message![
+    let why = if state.is_without_primary() || state == State::Disconnected {
+        message!["the active instance has no contact with the primary"]
+    } else {
+        message![
             "the active instance reports: ",
             state.headline().to_lowercase(),
-            "; hint: its status has the details"
-        ],
+            hint = "its status has the details"
+        ]
     };
     state.because(why.with_id("reported-by-active-instance"))
 }
@@ -149,7 +207,7 @@ mod tests {
     use super::*;
 
     fn reaches() -> [Reach; 5] {
-        let silent = Reach::Silent("refused".to_owned());
+        let silent = Reach::Silent("refused".into());
         use Reach::{Full, NoLeader, Serving, Unchecked};
         [Unchecked, Serving, NoLeader, Full, silent]
     }
@@ -166,9 +224,9 @@ mod tests {
             (PhaseName::Installing, Disconnected),
         ];
         let own = streaming.into_iter().chain(others);
-        // The last is decided here, and a full primary counts as serving.
-        let own = own.filter(|it| it.1 != State::PrimaryWithoutQuorum);
-        let primary = reaches().into_iter().filter(|it| *it != Reach::Full);
+        // Only `decide` finds a lost quorum, and a full primary counts as serving.
+        let own = own.filter(|(_, state)| *state != State::PrimaryWithoutQuorum);
+        let primary = reaches().into_iter().filter(|reach| *reach != Reach::Full);
         let both = [false, true];
         iproduct!(own, primary, reaches(), both, both).map(
             |((phase, state), primary, standby, has_learner, can_fail_over)| Facts {
@@ -179,6 +237,8 @@ mod tests {
                 standby,
                 has_learner,
                 can_fail_over,
+                has_archive: false,
+                is_primary_emptied: false,
             },
         )
     }
@@ -194,10 +254,12 @@ mod tests {
 
     /// The state, and the suggested commands.
     fn outcome(facts: &Facts) -> (State, Vec<String>) {
-        facts.decide().map_or((State::InSync, Vec::new()), |it| {
-            let commands = it.why.commands().map(ToString::to_string);
-            (it.state, commands.collect())
-        })
+        facts
+            .decide()
+            .map_or((State::InSync, Vec::new()), |finding| {
+                let commands = finding.why.commands().map(ToString::to_string);
+                (finding.state, commands.collect())
+            })
     }
 
     #[test]
@@ -216,14 +278,14 @@ mod tests {
             let works = matches!(active.standby, Reach::Unchecked | Reach::Serving);
             assert_eq!(active.decide().is_none(), active.own.is_none() && works);
             assert!(passive(&active, None).decide().is_some(), "{active:?}");
-            let told = passive(&active, Some(State::InSync));
-            assert_eq!(told.decide().is_none(), works, "{active:?}");
+            let informed = passive(&active, Some(State::InSync));
+            assert_eq!(informed.decide().is_none(), works, "{active:?}");
         }
     }
 
     #[test]
     fn a_failover_is_suggested_exactly_if_the_primary_seems_lost_and_the_standby_can_serve() {
-        for facts in active().flat_map(|it| [passive(&it, None), it]) {
+        for facts in active().flat_map(|facts| [passive(&facts, None), facts]) {
             let (state, commands) = outcome(&facts);
             let is_suggested = commands == ["etcd-syncer promote --fence-primary"];
             let is_due = state.is_without_primary() && facts.can_fail_over;

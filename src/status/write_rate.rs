@@ -54,14 +54,15 @@ impl WriteRate {
         }
         if let Some(first) = self.samples.front() {
             let bytes = sample.received_bytes - first.received_bytes;
-            let each = bytes.checked_div(sample.received - first.received);
-            self.entry_bytes = each.or(self.entry_bytes);
+            let average = bytes.checked_div(sample.received - first.received);
+            self.entry_bytes = average.or(self.entry_bytes);
         }
     }
 
     /// The primary's commit rate over the last minute.
     pub(super) fn entries_per_second(&self) -> Option<f64> {
-        let (first, last) = (self.samples.front()?, self.samples.back()?);
+        let first = self.samples.front()?;
+        let last = self.samples.back()?;
         let span = last.at.saturating_duration_since(first.at);
         let entries = u32::try_from(last.committed - first.committed).unwrap_or(u32::MAX);
         (span >= SPAN_MIN).then(|| f64::from(entries) / span.as_secs_f64())
@@ -80,15 +81,15 @@ mod tests {
     #[test]
     fn rates_cover_the_last_minute() {
         let start = Instant::now();
-        let mut pace = WriteRate::default();
+        let mut rate = WriteRate::default();
         let mut note = |second, committed, received| {
-            pace.note(Sample {
+            rate.note(Sample {
                 at: start + Duration::from_secs(second),
                 committed,
                 received,
                 received_bytes: received * 100,
             });
-            (pace.entries_per_second(), pace.entry_bytes())
+            (rate.entries_per_second(), rate.entry_bytes())
         };
         assert_eq!(note(0, 0, 0), (None, None), "not joined");
         assert_eq!(note(1, 1000, 500), (None, None));

@@ -13,20 +13,42 @@ use prometheus::proto::MetricFamily;
 use prometheus::{CounterVec, GaugeVec, Opts, Registry};
 
 use super::json_schema::Page;
-use row::Family;
+use row::{Family, Sample};
 
 #[derive(Debug)]
 pub(super) struct Metrics {
     registry: Registry,
     /// A separate registry, because a legacy name may also be in use with other labels.
     legacy: Registry,
-    families: Vec<(&'static Family, Values)>,
+    families: Vec<Registered>,
+}
+
+#[derive(Debug)]
+struct Registered {
+    family: &'static Family,
+    values: Values,
 }
 
 #[derive(Debug)]
 enum Values {
     Gauge(GaugeVec),
     Counter(CounterVec),
+}
+
+impl Registered {
+    fn new(family: &'static Family, registry: &Registry) -> prometheus::Result<Self> {
+        let opts = Opts::new(full_name(family.name), family.help);
+        let values = if family.is_counter() {
+            let counter = CounterVec::new(opts, family.labels())?;
+            registry.register(Box::new(counter.clone()))?;
+            Values::Counter(counter)
+        } else {
+            let gauge = GaugeVec::new(opts, family.labels())?;
+            registry.register(Box::new(gauge.clone()))?;
+            Values::Gauge(gauge)
+        };
+        Ok(Self { family, values })
+    }
 }
 
 impl Metrics {
@@ -36,27 +58,17 @@ impl Metrics {
         registry.register(Box::new(
             prometheus::process_collector::ProcessCollector::for_self(),
         ))?;
-        let older = Registry::new();
-        let newer = table::ALL.iter().flat_map(|(_, families)| *families);
-        let newer = newer.map(|family| (family, &registry));
-        let all = newer.chain(legacy::ALL.iter().map(|family| (family, &older)));
-        let all = all.map(|(family, registry)| {
-            let opts = Opts::new(full_name(family.name), family.help);
-            let values = if family.is_counter() {
-                let counter = CounterVec::new(opts, family.labels())?;
-                registry.register(Box::new(counter.clone()))?;
-                Values::Counter(counter)
-            } else {
-                let gauge = GaugeVec::new(opts, family.labels())?;
-                registry.register(Box::new(gauge.clone()))?;
-                Values::Gauge(gauge)
-            };
-            Ok((family, values))
-        });
-        let families = all.collect::<prometheus::Result<_>>()?;
+        let legacy = Registry::new();
+        let mut families = Vec::new();
+        for family in table::ALL.iter().flat_map(|(_, families)| *families) {
+            families.push(Registered::new(family, &registry)?);
+        }
+        for family in legacy::ALL {
+            families.push(Registered::new(family, &legacy)?);
+        }
         Ok(Self {
             registry,
-            legacy: older,
+            legacy,
             families,
         })
     }
@@ -67,7 +79,7 @@ impl Metrics {
         let copies = legacy::HISTOGRAMS.iter().filter_map(|(name, successor)| {
             let mut copy = served
                 .iter()
-                .find(|it| it.name() == full_name(successor))?
+                .find(|family| family.name() == full_name(successor))?
                 .clone();
             copy.set_name(full_name(name));
             copy.set_help(format!("Older name of {successor}."));
@@ -75,7 +87,10 @@ impl Metrics {
         });
         let copies: Vec<MetricFamily> = copies.collect();
         for mut family in self.legacy.gather().into_iter().chain(copies) {
-            match served.iter_mut().find(|it| it.name() == family.name()) {
+            match served
+                .iter_mut()
+                .find(|other| other.name() == family.name())
+            {
                 Some(same) => same.mut_metric().append(family.mut_metric()),
                 None => served.push(family),
             }
@@ -85,21 +100,21 @@ impl Metrics {
 
     fn set(&self, page: &Page) {
         let json = serde_json::json!(page);
-        for (family, values) in &self.families {
+        for Registered { family, values } in &self.families {
             let samples = family.read(page, &json);
             // The reset drops stale labels. Counters never decrease, as the page has running
             // totals.
             match values {
                 Values::Gauge(gauge) => {
                     gauge.reset();
-                    for (labels, value) in samples {
+                    for Sample { labels, value } in samples {
                         gauge.with_label_values(&labels).set(value);
                     }
                 }
                 Values::Counter(counter) => {
                     counter.reset();
-                    for (labels, sum) in samples {
-                        counter.with_label_values(&labels).inc_by(sum);
+                    for Sample { labels, value } in samples {
+                        counter.with_label_values(&labels).inc_by(value);
                     }
                 }
             }
@@ -132,7 +147,8 @@ mod tests {
             for family in *families {
                 let labels = family.labels().iter().map(|label| format!("`{label}`"));
                 let labels = labels.collect::<Vec<_>>().join(", ");
-                let (name, help) = (family.name, family.help);
+                let name = family.name;
+                let help = family.help;
                 writeln!(text, "| `etcd_syncer_{name}` | {labels} | {help} |").unwrap();
             }
             text.push('\n');
@@ -159,16 +175,21 @@ mod tests {
         let families = metrics
             .families
             .iter()
-            .map(|(family, _)| full_name(family.name));
+            .map(|registered| full_name(registered.family.name));
         // The vectors have no samples yet, so this gathers only the replica's histograms.
         let histograms = metrics.registry.gather();
-        let histograms = histograms.iter().map(|it| it.name().to_owned());
-        let histograms = histograms.filter(|name| name.starts_with("etcd_syncer"));
+        let histograms = histograms
+            .iter()
+            .map(|family| family.name().to_owned())
+            .filter(|name| name.starts_with("etcd_syncer"));
         let older = legacy::HISTOGRAMS.iter().map(|(name, _)| full_name(name));
         let served: BTreeSet<String> = families.chain(histograms).chain(older).collect();
-        let listed = GUIDE.lines().filter_map(|line| line.strip_prefix("| `"));
-        let listed = listed.filter_map(|row| row.split('`').next());
-        let listed: BTreeSet<String> = listed.map(str::to_owned).collect();
+        let listed: BTreeSet<String> = GUIDE
+            .lines()
+            .filter_map(|line| line.strip_prefix("| `"))
+            .filter_map(|row| row.split('`').next())
+            .map(str::to_owned)
+            .collect();
         assert_eq!(served, listed);
     }
 
@@ -186,7 +207,7 @@ mod tests {
     #[test]
     fn every_path_exists_in_the_status_page() {
         let json = json!(full_page());
-        for (family, _) in Metrics::register(Registry::new()).unwrap().families {
+        for Registered { family, .. } in Metrics::register(Registry::new()).unwrap().families {
             let paths = match family.samples {
                 Samples::Path(path) => vec![path],
                 Samples::Paths(_, paths) => paths.iter().map(|(_, path)| *path).collect(),
@@ -205,7 +226,7 @@ mod tests {
         page.is_frozen = true;
         page.disagreements = vec![7, 8];
         page.revision.standby_compact = -1;
-        page.standby_users.as_mut().unwrap().enable_pending = Some("no root".to_owned());
+        page.standby_users.as_mut().unwrap().enable_pending = Some("no root".into());
         let served = Metrics::register(Registry::new()).unwrap().gather(&page);
         let text = prometheus::TextEncoder::new()
             .encode_to_string(&served)
@@ -224,7 +245,7 @@ mod tests {
             "revision{cluster=\"primary\"} 66",
         ] {
             assert!(
-                text.lines().any(|it| it == full_name(line)),
+                text.lines().any(|served| served == full_name(line)),
                 "{line}:\n{text}"
             );
         }
@@ -234,7 +255,9 @@ mod tests {
     fn names_follow_the_conventions() {
         for (_, families) in table::ALL {
             for family in *families {
-                let (name, help, labels) = (family.name, family.help, family.labels());
+                let name = family.name;
+                let help = family.help;
+                let labels = family.labels();
                 assert!(help.ends_with('.'), "{name}: {help}");
                 let name = name.strip_suffix("_total").unwrap_or(name);
                 for unit in ["seconds", "bytes"] {

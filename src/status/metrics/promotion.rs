@@ -1,7 +1,7 @@
 //! The rows of the metrics table that describe the old primary after a promotion. Pure.
 
 use super::row::Samples::{Computed, Path, Series};
-use super::row::{Family, metric};
+use super::row::{Family, metric, sample};
 use crate::status::json_schema::Page;
 use crate::status::promotion::PromotionPage;
 use crate::status::state::State;
@@ -16,7 +16,7 @@ pub(super) const FAMILIES: &[Family] = &[
     metric(
         "old_primary_unverifiable",
         "1 while a server runs at the old primary's endpoints, and cannot be checked.",
-        Computed(|page| is(page, Writability::UNVERIFIABLE)),
+        Computed(|page| has_writability(page, Writability::UNVERIFIABLE)),
     ),
     metric(
         "guard_interrupted",
@@ -39,13 +39,16 @@ pub(super) const FAMILIES: &[Family] = &[
         Series(&["site", "role", "state"], |page| {
             page.sites
                 .iter()
-                .map(|site| (vec![&*site.name, &*site.role, &*site.state], 1.0))
+                .map(|site| sample(vec![&*site.name, &*site.role, &*site.state], 1.0))
                 .collect()
         }),
     ),
 ];
 
-fn is(page: &Page, writability: Writability) -> f64 {
-    let found = page.promotion.as_ref().map(|it| it.writability);
+fn has_writability(page: &Page, writability: Writability) -> f64 {
+    let found = page
+        .promotion
+        .as_ref()
+        .map(|promotion| promotion.writability);
     f64::from(found == Some(writability))
 }

@@ -16,8 +16,15 @@ pub(in crate::status) struct Family {
     pub(in crate::status) samples: Samples,
 }
 
-/// Label values, and the value of the metric.
-pub(in crate::status) type Labelled<'a> = (Vec<&'a str>, f64);
+pub(in crate::status) struct Sample<'a> {
+    /// The value of each of the family's labels.
+    pub(super) labels: Vec<&'a str>,
+    pub(super) value: f64,
+}
+
+pub(super) fn sample(labels: Vec<&str>, value: f64) -> Sample<'_> {
+    Sample { labels, value }
+}
 
 #[derive(Debug)]
 pub(in crate::status) enum Samples {
@@ -26,7 +33,7 @@ pub(in crate::status) enum Samples {
     Paths(&'static str, &'static [(&'static str, &'static str)]),
     Computed(fn(&Page) -> f64),
     /// Labels, and a function that computes the series.
-    Series(&'static [&'static str], fn(&Page) -> Vec<Labelled<'_>>),
+    Series(&'static [&'static str], fn(&Page) -> Vec<Sample<'_>>),
 }
 
 pub(in crate::status) const fn metric(
@@ -55,14 +62,14 @@ impl Family {
     }
 
     /// `json` is `page`, serialised.
-    pub(in crate::status) fn read<'a>(&self, page: &'a Page, json: &Value) -> Vec<Labelled<'a>> {
+    pub(in crate::status) fn read<'a>(&self, page: &'a Page, json: &Value) -> Vec<Sample<'a>> {
         match self.samples {
-            Samples::Path(path) => vec![(Vec::new(), number(json, path))],
+            Samples::Path(path) => vec![sample(Vec::new(), number(json, path))],
             Samples::Paths(_, paths) => paths
                 .iter()
-                .map(|(label, path)| (vec![*label], number(json, path)))
+                .map(|(label, path)| sample(vec![*label], number(json, path)))
                 .collect(),
-            Samples::Computed(value) => vec![(Vec::new(), value(page))],
+            Samples::Computed(value) => vec![sample(Vec::new(), value(page))],
             Samples::Series(_, series) => series(page),
         }
     }

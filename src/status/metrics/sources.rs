@@ -1,7 +1,7 @@
 //! The rows of the metrics table that describe the source in general, and the watch source. Pure.
 
 use super::row::Samples::{Computed, Series};
-use super::row::{Family, metric};
+use super::row::{Family, metric, sample};
 use crate::status::json_schema::Page;
 
 pub(in crate::status) const SOURCE: &[Family] = &[
@@ -9,7 +9,7 @@ pub(in crate::status) const SOURCE: &[Family] = &[
         "source_info",
         "The kind of source that the stream replicates from.",
         Series(&["source"], |page| {
-            vec![(vec![page.source.name.as_str()], 1.0)]
+            vec![sample(vec![page.source.name.as_str()], 1.0)]
         }),
     ),
     metric(
@@ -35,8 +35,9 @@ pub(in crate::status) const SOURCE: &[Family] = &[
 ];
 
 fn of_watch(page: &Page, name: &str) -> f64 {
-    match page.source.traits().has_watch_metrics {
-        true => page.source.figure(name),
-        false => 0.0,
+    if page.source.traits().has_watch_metrics {
+        page.source.figure(name)
+    } else {
+        0.0
     }
 }

@@ -2,10 +2,10 @@
 //! status page. `docs/reference/metrics.md` must list the same metrics. Pure.
 
 use super::row::Samples::{Computed, Path, Paths, Series};
-use super::row::{Family, metric};
+use super::row::{Family, metric, sample};
 use crate::status::failover_risks::CHECKS as RISKS;
 use crate::status::json_schema::Page;
-use crate::status::phase_name::PhaseName;
+use crate::status::phase::PhaseName;
 use crate::status::state::State;
 
 /// Whether the standby is in sync, and its lag.
@@ -21,7 +21,7 @@ pub(in crate::status) const SYNC: &[Family] = &[
         Series(&["state"], |page| {
             let value = |state| f64::from(page.verdict.state == state);
             State::all()
-                .map(|it| (vec![it.name()], value(it)))
+                .map(|state| sample(vec![state.name()], value(state)))
                 .collect()
         }),
     ),
@@ -29,8 +29,10 @@ pub(in crate::status) const SYNC: &[Family] = &[
         "failover_risk",
         "1 while this check finds that a failover, takeover or recovery would not work.",
         Series(&["check"], |page| {
-            let has = |check| page.failover_risks.iter().any(|it| it.check == check);
-            RISKS.map(|it| (vec![it], f64::from(has(it)))).into()
+            let has = |check| page.failover_risks.iter().any(|risk| risk.check == check);
+            RISKS
+                .map(|check| sample(vec![check], f64::from(has(check))))
+                .into()
         }),
     ),
     metric(
@@ -44,7 +46,7 @@ pub(in crate::status) const SYNC: &[Family] = &[
         Series(&["phase"], |page| {
             let phases = PhaseName::ALL.iter();
             phases
-                .map(|phase| (vec![phase.as_str()], f64::from(page.phase == *phase)))
+                .map(|phase| sample(vec![phase.as_str()], f64::from(page.phase == *phase)))
                 .collect()
         }),
     ),
@@ -89,12 +91,12 @@ pub(in crate::status) const SYNC: &[Family] = &[
     metric(
         "proof_timestamp_seconds",
         "When the standby's revision was last verified against the primary; 0 for never.",
-        Computed(|page| at(page, page.proof.as_ref().map(|proof| proof.seconds_ago))),
+        Computed(|page| timestamp(page, page.proof.as_ref().map(|proof| proof.seconds_ago))),
     ),
     metric(
         "leader_contact_timestamp_seconds",
         "Time of the last contact with the primary's leader; 0 for never.",
-        Computed(|page| at(page, page.raft.last_heard_seconds)),
+        Computed(|page| timestamp(page, page.raft.last_heard_seconds)),
     ),
 ];
 
@@ -103,8 +105,8 @@ pub(in crate::status) const LOG: &[Family] = &[
         "primary_committed_index",
         "Highest index of the primary's log that is known to be committed.",
         Computed(|page| {
-            let told = page.raft.primary_index.unwrap_or_default();
-            float(told.max(page.raft.leader_commit))
+            let reported = page.raft.primary_index.unwrap_or_default();
+            float(reported.max(page.raft.leader_commit))
         }),
     ),
     metric(
@@ -137,13 +139,14 @@ pub(in crate::status) const LOG: &[Family] = &[
         "Entries evaluated, by kind and by whether they had an effect.",
         Series(&["kind", "effect"], |page| {
             let tallies = page.entries.iter();
-            let both = tallies.flat_map(|(kind, tally)| {
-                [
-                    (vec![kind.as_str(), "yes"], float(tally.with_effect)),
-                    (vec![kind.as_str(), "no"], float(tally.without_effect)),
-                ]
-            });
-            both.collect()
+            tallies
+                .flat_map(|(kind, tally)| {
+                    [
+                        sample(vec![kind.as_str(), "yes"], float(tally.with_effect)),
+                        sample(vec![kind.as_str(), "no"], float(tally.without_effect)),
+                    ]
+                })
+                .collect()
         }),
     ),
     metric(
@@ -170,9 +173,11 @@ pub(in crate::status) const LOG: &[Family] = &[
         "received_bytes_total",
         "Bytes received from the primary, by channel.",
         Series(&["channel"], |page| {
-            let channels = page.transport.received_bytes.iter();
-            let channels = channels.map(|(channel, bytes)| (vec![channel.as_str()], float(*bytes)));
-            channels.collect()
+            page.transport
+                .received_bytes
+                .iter()
+                .map(|(channel, bytes)| sample(vec![channel.as_str()], float(*bytes)))
+                .collect()
         }),
     ),
     metric(
@@ -263,8 +268,9 @@ pub(in crate::status) const CLUSTERS: &[Family] = &[
         Series(&["cluster"], |page| {
             let keys = page.scope_keys;
             let sides = [("primary", keys.primary), ("standby", keys.standby)].into_iter();
-            let counted = sides.filter_map(|(side, keys)| Some((vec![side], float(keys?))));
-            counted.collect()
+            sides
+                .filter_map(|(side, keys)| Some(sample(vec![side], float(keys?))))
+                .collect()
         }),
     ),
     metric(
@@ -367,7 +373,7 @@ pub(in crate::status) const CHECKS: &[Family] = &[
     metric(
         "check_timestamp_seconds",
         "When the last check finished; 0 if none has since this instance became active.",
-        Computed(|page| at(page, page.check.as_ref().map(|check| check.seconds_ago))),
+        Computed(|page| timestamp(page, page.check.as_ref().map(|check| check.seconds_ago))),
     ),
     metric(
         "check_keys",
@@ -393,18 +399,20 @@ pub(in crate::status) const CHECKS: &[Family] = &[
         "certificate_expiry_timestamp_seconds",
         "Earliest expiry of the certificates of a TLS connection.",
         Series(&["link"], |page| {
-            let links = page.certificates.iter();
-            let links = links.filter_map(|it| Some((vec![it.link.as_str()], float(it.expires?))));
-            links.collect()
+            page.certificates
+                .iter()
+                .filter_map(|tls| Some(sample(vec![tls.link.as_str()], float(tls.expires?))))
+                .collect()
         }),
     ),
     metric(
         "link_verified",
         "1 if a TLS connection verifies the certificate of the other side.",
         Series(&["link"], |page| {
-            let links = page.certificates.iter();
-            let links = links.map(|it| (vec![it.link.as_str()], f64::from(it.is_verified)));
-            links.collect()
+            page.certificates
+                .iter()
+                .map(|tls| sample(vec![tls.link.as_str()], f64::from(tls.is_verified)))
+                .collect()
         }),
     ),
 ];
@@ -415,7 +423,7 @@ pub(in crate::status) const INFO: &[Family] = &[
         "build_info",
         "Version of etcd-syncer.",
         Series(&["version"], |page| {
-            vec![(vec![page.version.as_str()], 1.0)]
+            vec![sample(vec![page.version.as_str()], 1.0)]
         }),
     ),
     metric(
@@ -429,7 +437,7 @@ pub(in crate::status) const INFO: &[Family] = &[
                 "member_id",
             ],
             |page| {
-                vec![(
+                vec![sample(
                     vec![
                         page.stream.as_str(),
                         page.primary_cluster_id.as_deref().unwrap_or_default(),
@@ -458,7 +466,7 @@ pub(in crate::status) const ALL: &[(&str, &[Family])] = &[
 ];
 
 /// Converts an age to seconds since the Unix epoch; 0 for never.
-fn at(page: &Page, seconds_ago: Option<f64>) -> f64 {
+fn timestamp(page: &Page, seconds_ago: Option<f64>) -> f64 {
     seconds_ago.map_or(0.0, |ago| page.unix_time - ago)
 }
 

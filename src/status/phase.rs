@@ -1,12 +1,66 @@
-//! The field `phase` of the status page. Pure.
+//! The phases of an instance, and their names in the status. `source::phase` has the transitions
+//! between them. Pure.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
 use super::state::State;
+use crate::exit::Halt;
+use crate::text::Message;
 
-/// A [`super::Phase`] without its details.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Phase {
+    /// Another instance holds the lock; the message says which.
+    Waiting(Message),
+    /// Looking for this instance in the primary's member list; with the reason for waiting.
+    Joining(Message),
+    /// Loading the standby's state; with the reason for waiting.
+    Contacting(Message),
+    Streaming,
+    /// Installing a snapshot, or waiting for one; with the reason for waiting.
+    Installing(Option<Message>),
+    Halted(Halt),
+    /// A promotion has ended replication, but the standby does not accept clients yet.
+    Promoting,
+    Promoted,
+}
+
+impl Phase {
+    #[must_use]
+    pub fn starting() -> Self {
+        Self::Joining("starting".into())
+    }
+
+    pub(super) fn name(&self) -> PhaseName {
+        match self {
+            Self::Waiting(_) => PhaseName::Waiting,
+            Self::Joining(_) => PhaseName::Joining,
+            Self::Contacting(_) => PhaseName::Contacting,
+            Self::Streaming => PhaseName::Streaming,
+            Self::Installing(_) => PhaseName::Installing,
+            Self::Halted(_) => PhaseName::Halted,
+            Self::Promoting => PhaseName::Promoting,
+            Self::Promoted => PhaseName::Promoted,
+        }
+    }
+
+    pub(super) fn waiting_for(&self) -> Option<&Message> {
+        match self {
+            Self::Waiting(reason) | Self::Joining(reason) | Self::Contacting(reason) => {
+                Some(reason)
+            }
+            Self::Installing(reason) => reason.as_ref(),
+            Self::Streaming | Self::Halted(_) | Self::Promoting | Self::Promoted => None,
+        }
+    }
+
+    pub(super) fn is_passive(&self) -> bool {
+        matches!(self, Self::Waiting(_))
+    }
+}
+
+/// A [`Phase`] without its details.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "String", into = "String")]
 pub enum PhaseName {

@@ -1,0 +1,107 @@
+//! Decides whether an instance is ready, whether its standby is in sync, and how large the lag is.
+//! The status page, the probes, the metrics and the daemon all use this one result.
+//!
+//! 1. `source_facts` describes every source in the same terms; `learner_facts` does so for raft.
+//! 2. `rule` finds the first reason why this instance's own replication is not in sync.
+//! 3. `verdict` weighs that reason against the checks of both clusters, and adds the next step.
+//! 4. `role_verdict` overrides the result if the records of both sites contradict it.
+
+mod learner_facts;
+mod rule;
+mod source_facts;
+#[cfg(test)]
+mod tests;
+
+use tokio::time::Instant;
+
+pub use self::learner_facts::COMMIT_INDEX_KNOWN_AFTER;
+use self::rule::Replication;
+use self::source_facts::SourceFacts;
+use super::board::Board;
+use super::checks::{Checks, Reach};
+use super::json_schema::LagPage;
+use super::readings::Readings;
+use super::role_verdict::finding_by_roles;
+use super::state::State;
+use super::verdict::{Facts, Finding};
+use crate::text::{Message, message};
+
+#[derive(Debug)]
+pub struct Health {
+    /// Why the standby is not in sync, in the direction in which this instance replicates.
+    pub(super) by_replication: Option<Finding>,
+    /// What the records of both sites show, which outranks `by_replication`.
+    pub(super) by_roles: Option<Finding>,
+    pub(super) not_ready: Option<Message>,
+    pub(super) lag: LagPage,
+}
+
+impl Health {
+    #[must_use]
+    pub fn of(board: &Board, now: Instant) -> Self {
+        Self::decide(&Readings::of(board, now))
+    }
+
+    #[must_use]
+    pub fn is_in_sync(&self) -> bool {
+        self.finding().is_none()
+    }
+
+    /// True if the instance replicates, could take over, or is promoted.
+    #[must_use]
+    pub fn is_ready(&self) -> bool {
+        self.not_ready.is_none()
+    }
+
+    pub(super) fn finding(&self) -> Option<&Finding> {
+        self.by_roles.as_ref().or(self.by_replication.as_ref())
+    }
+
+    pub(super) fn decide(readings: &Readings) -> Self {
+        let source = if readings.traits.has_learner {
+            SourceFacts::of_learner(readings)
+        } else {
+            SourceFacts::of_client(readings)
+        };
+        let own = Replication::of(readings, &source);
+        let finding = Facts::of(readings, own.not_in_sync).decide();
+        let state = State::of(finding.as_ref());
+        let is_outage = state.is_without_primary()
+            || matches!(state, State::StandbyFull | State::StandbyUnavailable);
+        let not_ready = if readings.phase.is_passive() {
+            why_no_takeover(readings)
+        } else if is_outage {
+            finding.clone().map(|finding| finding.why)
+        } else {
+            own.not_ready
+        };
+        Self {
+            by_replication: finding,
+            by_roles: finding_by_roles(readings, state),
+            not_ready,
+            lag: own.lag,
+        }
+    }
+}
+
+/// Why a passive instance could not take over from the active one.
+fn why_no_takeover(readings: &Readings) -> Option<Message> {
+    readings
+        .takeover_blocker
+        .clone()
+        .or_else(|| why_cut_off(&readings.checks))
+        .or_else(|| readings.checks.standby.access_error.clone())
+}
+
+/// Why a passive instance would not reach the primary either.
+fn why_cut_off(checks: &Checks) -> Option<Message> {
+    match (&checks.primary_peers, checks.primary_reach()) {
+        (_, Reach::NoLeader) => Some(message!["the primary has no quorum"]),
+        (Reach::Silent(errors), _) => Some(message![
+            "no member of the primary responds at its peer URL: ",
+            errors
+        ]),
+        (_, Reach::Silent(errors)) => Some(message!["no member of the primary responds: ", errors]),
+        _ => None,
+    }
+}

@@ -1,0 +1,131 @@
+//! Copies the board's values at one moment, so that the health rule and the figures on the status
+//! page agree. Its only IO is reading the system clock.
+
+use std::time::{Duration, SystemTime};
+
+use tokio::time::Instant;
+
+use super::archive::ArchivePage;
+use super::board::{Board, Joined, latest};
+use super::checks::Checks;
+use super::learner::LearnerStatus;
+use super::phase::Phase;
+use super::promotion::PromotionPage;
+use super::snapshot::SnapshotPage;
+use super::source::SourceView;
+use super::source_kinds::StatusTraits;
+use crate::replica::{ReplicationProgress, RevisionVerifier, StrayStatus, WriteFailure};
+use crate::roles::Survey;
+use crate::standby::shared::SurveyCounts;
+use crate::text::Message;
+
+/// [`Board`] describes the fields of the same names.
+pub(super) struct Readings {
+    pub(super) now: Instant,
+    pub(super) unix_time: f64,
+    pub(super) started: Instant,
+    pub(super) traits: StatusTraits,
+    pub(super) phase: Phase,
+    pub(super) joined: Option<Joined>,
+    pub(super) learner: LearnerStatus,
+    pub(super) source: SourceView,
+    pub(super) progress: ReplicationProgress,
+    pub(super) proof: Option<RevisionVerifier>,
+    /// The last index whose effect is in the standby.
+    pub(super) durable: u64,
+    /// Up to this index, the standby has every change to a key.
+    pub(super) covered: u64,
+    /// The primary's commit index, if the source has a learner.
+    pub(super) committed: u64,
+    pub(super) last_heard: Option<Instant>,
+    pub(super) takeover_blocker: Option<Message>,
+    pub(super) primary_login_error: Option<Message>,
+    pub(super) write_error: Option<WriteFailure>,
+    pub(super) strays: StrayStatus,
+    pub(super) other_writers: Option<SurveyCounts>,
+    pub(super) snapshot: Option<SnapshotPage>,
+    pub(super) archive: Option<ArchivePage>,
+    /// Set in the phases `promoting` and `promoted`.
+    pub(super) promotion: Option<PromotionPage>,
+    pub(super) checks: Checks,
+    pub(super) sites: Option<Survey>,
+}
+
+impl Readings {
+    pub(super) fn of(board: &Board, now: Instant) -> Self {
+        let joined = latest(&board.joined);
+        let progress = latest(&board.replica.follow);
+        let learner = latest(&board.learner);
+        let proof = latest(&board.proof);
+        let source = latest(&board.source);
+        let phase = board.phase.borrow().clone();
+        let unix_time = unix_now();
+        let durable = learner.durable.0.max(progress.durable.0);
+        let transport = joined.as_ref().map(|joined| &joined.transport);
+        let has_promotion = matches!(phase, Phase::Promoting | Phase::Promoted);
+        Self {
+            takeover_blocker: latest(&board.takeover_blocker),
+            primary_login_error: latest(&board.primary_login_error),
+            covered: durable.max(board.covered().0),
+            last_heard: board.last_heard(),
+            strays: latest(&board.replica.strays),
+            snapshot: SnapshotPage::of(transport, &board.replica, now),
+            write_error: latest(&board.replica.write_error),
+            archive: board.archive_setup.as_ref().map(|setup| {
+                ArchivePage::of(
+                    setup,
+                    &latest(&board.archive),
+                    phase.is_passive(),
+                    unix_time,
+                )
+            }),
+            promotion: has_promotion.then(|| latest(&board.promotion)),
+            committed: board.committed(),
+            other_writers: latest(&board.replica.other_writers.counted),
+            checks: latest(&board.checks),
+            sites: latest(&board.sites),
+            started: board.started,
+            traits: StatusTraits::of(board.source_name),
+            now,
+            unix_time,
+            phase,
+            joined,
+            learner,
+            source,
+            progress,
+            proof,
+            durable,
+        }
+    }
+
+    pub(super) fn age(&self, at: Instant) -> Duration {
+        self.now.saturating_duration_since(at)
+    }
+
+    /// The time since the last contact with the primary, if there was one.
+    pub(super) fn silence(&self) -> Option<Duration> {
+        self.last_heard.map(|at| self.age(at))
+    }
+
+    /// The known number of unreplicated entries, or of updates for a source without a learner.
+    pub(super) fn unreplicated(&self) -> u64 {
+        if self.traits.has_learner {
+            self.committed.saturating_sub(self.covered)
+        } else {
+            self.source.missing
+        }
+    }
+
+    /// The archive, if the instance has no standby.
+    pub(super) fn only_archive(&self) -> Option<&ArchivePage> {
+        self.archive.as_ref().filter(|archive| !archive.has_standby)
+    }
+}
+
+/// Seconds since the Unix epoch.
+pub(super) fn unix_now() -> f64 {
+    SystemTime::UNIX_EPOCH
+        .elapsed()
+        .unwrap_or_default()
+        .as_secs_f64()
+}
