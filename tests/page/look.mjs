@@ -66,7 +66,7 @@ function later(status, seconds) {
 // An instance that has not joined has no figures, and shows a command to copy.
 async function checkJoining(page) {
   const errors = [];
-  const figures = await page.$$eval("#facts, #way", (nodes) => nodes.map((node) => node.innerText).join());
+  const figures = await page.$$eval("#facts, #way .at, #way dl, #way .flow", (nodes) => nodes.map((node) => node.innerText).join());
   if (/\d/.test(figures)) errors.push(`joins: figures that are not known: ${figures}`);
   await page.browserContext().overridePermissions(new URL(page.url()).origin, ["clipboard-read"]);
   await page.click("#why .hint .copy");
@@ -84,6 +84,29 @@ async function checkRoles(page, name) {
     ...sites.map((site) => `${site.name} ${site.role}`).filter((role) => !facts.includes(role)),
     ...commands.filter((command) => !why.includes(command)),
   ].map((missing) => `${name}: the page omits "${missing}"`);
+}
+
+// The texts that each part of the page must show, by state.
+const expectedTexts = {
+  idle: {
+    "#facts": ["0 entries behind"],
+    "#way .station:first-child": ["10.0.0.1:2379", "committed index 45"],
+    "#way .station:last-child": ["10.1.0.1:2379", "current up to index 45", "last written index 27"],
+    "#events": ["Acquired the lock.", "Stray write (key <b>a</b>): run rm x (2 times). Hint: stop that client"],
+  },
+  archives: { "#facts": ["3 days back without a gap since"] },
+  promoted: { "#word": ["No standby"], "#care": ["Old primary 10.0.0.1:2379", "New primary 10.1.0.1:2379"] },
+};
+
+async function checkTexts(page, name) {
+  const errors = [];
+  for (const [selector, texts] of Object.entries(expectedTexts[name])) {
+    const shown = await page.$eval(selector, (node) => node.innerText.replace(/\s+/g, " "));
+    const missing = texts.filter((text) => !shown.includes(text));
+    errors.push(...missing.map((text) => `${name}: ${selector} omits "${text}": ${shown}`));
+  }
+  if (await page.$("#events .copy")) errors.push(`${name}: an event offers a command that the status does not suggest`);
+  return errors;
 }
 
 // One page at a time, as a browser draws only the one in front.
@@ -114,6 +137,7 @@ async function look(browser, url, name) {
   }
   if (name === "joins") errors.push(...await checkJoining(page));
   if (name === "promoted" || name === "undecided") errors.push(...await checkRoles(page, name));
+  if (name in expectedTexts) errors.push(...await checkTexts(page, name));
   await page.close();
   return errors;
 }

@@ -2,11 +2,12 @@
 
 const now = Date.now() / 1000;
 
-const event = (secondsAgo, level, text, times = 1) => ({
+const event = (secondsAgo, level, sentence, times = 1) => ({
   time: new Date((now - secondsAgo) * 1000).toISOString().replace(/\.\d+/, ""),
   seconds_ago: secondsAgo,
   level,
-  text,
+  text: "the log line seconds=0.010493325",
+  sentence,
   times,
 });
 
@@ -72,6 +73,7 @@ const streams = {
     leader_commit: 812044,
     applied: 812044,
     durable: 812044,
+    covered: 812044,
     acknowledged: 812044,
     term: 7,
     leader: "8e9e05c521646942",
@@ -116,11 +118,11 @@ const streams = {
     our_name_is_taken: false,
   },
   events: [
-    event(1260, "info", "checked all keys of the standby keys=41877 differed=0 left=0"),
-    event(9400, "info", "the primary has a leader leader=8e9e05c521646942 term=7"),
-    event(9402, "warn", "cannot reach a member of the primary member=8e9e05c521646941 error=connection refused", 3),
+    event(1260, "info", "checked all keys of the standby (41,877 keys, 0 differed, 0 not repaired)"),
+    event(9400, "info", "the primary has a leader (leader 8e9e05c521646942, term 7)"),
+    event(9402, "warn", "cannot reach a member of the primary (member 8e9e05c521646941): connection refused", 3),
     event(273000, "info", "acquired the lock"),
-    event(273001, "info", "started status=0.0.0.0:2391 peer=0.0.0.0:2390 stream=orders scope=all keys"),
+    event(273001, "info", "started (status 0.0.0.0:2391, peer 0.0.0.0:2390, stream orders, scope all keys)"),
   ],
 };
 
@@ -139,7 +141,7 @@ const lags = {
   headroom: { entries: 0, seconds: 0, entries_per_second: 131 },
   primary_state: { ...streams.primary_state, queued_entries: 6692 },
   transport: { ...streams.transport, held_bytes: 4_311_220 },
-  events: [event(52, "warn", `the standby rejects the batch, retrying error=${trouble}`), ...streams.events],
+  events: [event(52, "warn", `the standby rejects the batch, retrying: ${trouble}`), ...streams.events],
 };
 
 const needed = "the standby needs a snapshot of the primary (writing, 734003200 bytes, 1210000 of 4187700 keys)";
@@ -152,7 +154,7 @@ const installs = {
   not_ready: needed,
   not_in_sync: needed,
   proof: null,
-  raft: { ...streams.raft, durable: 790112, applied: 790112, acknowledged: 790112 },
+  raft: { ...streams.raft, durable: 790112, covered: 790112, applied: 790112, acknowledged: 790112 },
   lag: { entries: 21932, seconds: 41, unknown: needed },
   loss: {
     entries: null,
@@ -178,7 +180,7 @@ const installs = {
     seconds: 41,
     seconds_left: 101,
   },
-  events: [event(33, "info", "received a snapshot member=8e9e05c521646942 index=812044 bytes=734003200"), ...streams.events],
+  events: [event(33, "info", "received a snapshot (member 8e9e05c521646942, index 812044, 700.00 MiB)"), ...streams.events],
 };
 
 const reason = "entry 812045 (txn) compares the value of \"registry/leases/a\" by order, and that key is not in the scope "
@@ -196,7 +198,7 @@ const halts = {
   lag: { entries: 240073, seconds: 1833, unknown: "halted: replication is paused" },
   loss: { entries: 240073, bytes: 150_000_000, seconds: 1833, unknown: null },
   headroom: { entries: 0, seconds: 0, entries_per_second: 131 },
-  events: [event(1833, "error", `replication halted reason=${reason}`), ...streams.events],
+  events: [event(1833, "error", `replication halted: ${reason}`), ...streams.events],
 };
 
 const holder = "waiting: the lock is held by https://10.1.0.9:2390 since 2026-12-14T16:20:11Z";
@@ -223,6 +225,7 @@ const waits = {
     leader_commit: 0,
     applied: 0,
     durable: 0,
+    covered: 0,
     acknowledged: 0,
     term: 0,
     leader: null,
@@ -283,7 +286,32 @@ const undecided = {
     + `hint: to continue with the data of berlin, run \`${choose}\``,
 };
 
-export const states = { streams, lags, installs, halts, waits, joins, promoted, undecided };
+// The entries after index 27 are logins, which change no key.
+const idle = {
+  ...streams,
+  raft: {
+    ...streams.raft,
+    received: 45, committed: 45, leader_commit: 45, primary_index: 45, applied: 45, covered: 45, durable: 27, acknowledged: 27,
+  },
+  events: [event(5, "warn", "stray write (key <b>a</b>): run `rm x`; hint: stop that client", 2), ...streams.events],
+};
+
+const archives = {
+  ...streams,
+  verdict: { state: "in_sync", severity: "good", headline: "Archiving" },
+  sites: [],
+  standby_host: null,
+  standby_cluster_id: null,
+  archive: {
+    url: "s3://backups/orders",
+    has_standby: false,
+    restorable_from: now - 3 * 86400,
+    restorable_until: now - 2,
+    summary: "restorable until 2026-12-14T16:20:11Z (2 s ago), without a gap since 2026-12-11T16:20:13Z",
+  },
+};
+
+export const states = { streams, idle, archives, lags, installs, halts, waits, joins, promoted, undecided };
 
 // An hour of it, with a lag that ends as the state says.
 export function history(name) {

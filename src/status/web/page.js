@@ -1,10 +1,10 @@
 // Polls the instance and renders its status.
 
-const ASK_EVERY = 2000;
+const POLL_EVERY = 2000;
 const RATES_OVER = 10;
 const EVENTS_SHOWN = 10;
-const looks = [];
-let answered = null;
+const samples = [];
+let respondedAt = null;
 
 const at = (id) => document.getElementById(id);
 
@@ -27,7 +27,7 @@ function fill(parent, children) {
   while (parent.childNodes.length > children.length) parent.lastChild.remove();
 }
 
-function say(node, text) {
+function setText(node, text) {
   if (node.textContent !== text) node.textContent = text;
 }
 
@@ -35,30 +35,30 @@ function say(node, text) {
 function flows(status) {
   const { raft, batches, revision, transport } = status;
   const received = Object.values(transport.received_bytes).reduce((sum, some) => sum + some, 0);
-  const look = {
+  const sample = {
     at: status.unix_time, bytes: received, entries: raft.applied, batches: batches.written, writes: revision.primary,
   };
-  const last = looks.at(-1);
-  if (last && (look.entries < last.entries || look.bytes < last.bytes)) looks.length = 0;
+  const last = samples.at(-1);
+  if (last && (sample.entries < last.entries || sample.bytes < last.bytes)) samples.length = 0;
   // The first figures are a jump from nothing, and no rate.
   if (!raft.applied) return null;
-  looks.push(look);
-  while (look.at - looks[0].at > RATES_OVER) looks.shift();
-  const first = looks[0];
-  const seconds = look.at - first.at;
+  samples.push(sample);
+  while (sample.at - samples[0].at > RATES_OVER) samples.shift();
+  const first = samples[0];
+  const seconds = sample.at - first.at;
   if (seconds < 1) return null;
-  const per = (key) => Math.max(look[key] - first[key], 0) / seconds;
+  const per = (key) => Math.max(sample[key] - first[key], 0) / seconds;
   return { bytes: per("bytes"), entries: per("entries"), batches: per("batches"), writes: per("writes") };
 }
 
-function showWay(status, rates) {
+function showDataFlow(status, rates) {
   // Only the active instance of a standby has figures.
   const isActive = status.phase !== "waiting" && !status.promotion && hasStandby(status);
   for (const section of document.querySelectorAll(".if-active")) section.hidden = !isActive;
-  const shown = stations(status, rates).flatMap(({ name, flow, isStill, state, index, indexLabel, rows }) => {
+  const shown = stations(status, rates).flatMap(({ name, address, flow, isStill, state, index, indexLabel, rows }) => {
     const values = rows.flatMap(([what, value]) => [element("dt", {}, what), element("dd", {}, value)]);
     const station = element("li", { class: "station", "data-state": state },
-      element("h3", {}, name),
+      element("h3", {}, name, element("small", {}, address ?? "")),
       element("span", { class: "at" }, element("small", {}, indexLabel), known(index)),
       element("dl", {}, ...values));
     if (flow === undefined) return [station];
@@ -79,17 +79,17 @@ function showProgress({ phase, snapshot }) {
     ? `${digits.format(snapshot.keys_compared)} of ${count(snapshot.keys, "key")} compared`
     : `${bytes(snapshot.received_bytes)} received, ${bytes(snapshot.received_bytes_per_second)}/s`;
   const left = snapshot.seconds_left === null ? "" : `, about ${duration(snapshot.seconds_left)} left`;
-  say(at("left"), done + left);
+  setText(at("left"), done + left);
 }
 
 function showEvents(events) {
-  const rows = events.map(({ time, level, text, times }) => {
+  const rows = events.map(({ time, level, sentence: worded, times }) => {
+    const text = sentence(times > 1 ? withDetail(worded, ` (${digits.format(times)} times)`) : worded);
     const seconds = Date.parse(time) / 1000;
     const isToday = Date.now() / 1000 - seconds < 86400;
     const word = { warn: "Warning: ", error: "Error: " }[level];
     const state = { warn: "busy", error: "bad" }[level];
     const words = word ? [element("strong", {}, word), ...message(text)] : message(text);
-    if (times > 1) words.push(` (${digits.format(times)} times)`);
     return element("li", {},
       element("time", { datetime: time, title: time }, isToday ? clock(seconds, true) : day(seconds)),
       element("span", { "data-state": state }, ...words));
@@ -98,7 +98,7 @@ function showEvents(events) {
   fill(at("events"), rows.length ? rows.slice(0, EVENTS_SHOWN) : none);
   const earlier = rows.slice(EVENTS_SHOWN);
   at("earlier").hidden = !earlier.length;
-  say(at("earlier").querySelector("summary"), `${digits.format(earlier.length)} earlier`);
+  setText(at("earlier").querySelector("summary"), `${digits.format(earlier.length)} earlier`);
   fill(at("earlier").querySelector("ol"), earlier);
 }
 
@@ -121,8 +121,8 @@ function details(status) {
     rows.push(["Check", text, check.left ? "bad" : check.differed ? "busy" : null]);
   }
   const { primary, standby } = status.scope_keys ?? {};
-  const isOfNothing = standby === 0 && !primary;
-  if (status.phase === "streaming" && !isOfNothing && !isZooKeeper(status) && hasStandby(status)) {
+  const isEmptyScope = standby === 0 && !primary;
+  if (status.phase === "streaming" && !isEmptyScope && !isZooKeeper(status) && hasStandby(status)) {
     const owed = revision.primary - revision.standby;
     const later = owed > 0 ? ` (${count(owed, "padding revision")} still to write)` : "";
     const [first, last] = revision.merged ?? [];
@@ -152,10 +152,10 @@ function details(status) {
     const kept = users.ownership_warnings ?? [];
     rows.push(...kept.map((text) => ["Users that are not replicated", text, "busy"]));
   }
-  const us = members.find((member) => member.is_us);
-  if (us?.peer_urls.length > 1) rows.push(["Instances", us.peer_urls.join(", ")]);
+  const learner = members.find((member) => member.is_us);
+  if (learner?.peer_urls.length > 1) rows.push(["Instances", learner.peer_urls.join(", ")]);
   const counts = standby === null || standby === undefined ? "" : `: ${digits.format(standby)}`;
-  rows.push(["Keys in scope", `${status.scope || "all"}${counts}`, isOfNothing ? "busy" : null]);
+  rows.push(["Keys in scope", `${status.scope || "all"}${counts}`, isEmptyScope ? "busy" : null]);
   const named = (id, host) => (id && host ? `${id} (${host})` : id ?? host ?? "unknown");
   const isMoved = status.phase === "promoted";
   rows.push([isMoved ? "Old primary" : "Primary", isZooKeeper(status) ? "ZooKeeper" : named(status.primary_cluster_id, status.primary_host)]);
@@ -171,14 +171,14 @@ function show(status) {
   document.title = `${word} \u2013 ${status.stream} \u2013 etcd-syncer`;
   at("page").setAttribute("aria-busy", "false");
   at("verdict").dataset.state = state;
-  say(at("stream"), `Stream ${status.stream}`);
-  say(at("process"), `etcd-syncer ${status.version}, up ${duration(status.uptime_seconds)}`);
-  say(at("word"), word);
+  setText(at("stream"), `Stream ${status.stream}`);
+  setText(at("process"), `etcd-syncer ${status.version}, up ${duration(status.uptime_seconds)}`);
+  setText(at("word"), word);
   fill(at("why"), why.map((text) => element("p", {}, ...message(text))));
   showProgress(status);
   fill(at("facts"), facts(status, rates && rates.writes).map(([label, value, remark]) => element("div", {},
     element("dt", {}, label), element("dd", {}, value, element("small", {}, ...message(remark))))));
-  showWay(status, rates);
+  showDataFlow(status, rates);
   showEvents(status.events ?? []);
   fill(at("care"), details(status).map(([label, text, needs]) => element("div", {},
     element("dt", {}, label), element("dd", { "data-state": needs }, ...message(text)))));
@@ -192,11 +192,11 @@ function showHistory(history) {
   at("charts").replaceChildren(chart(lag), chart(writes));
 }
 
-async function ask(path) {
-  const answer = await fetch(path, { cache: "no-store", signal: AbortSignal.timeout(5000) })
+async function fetchJson(path) {
+  const response = await fetch(path, { cache: "no-store", signal: AbortSignal.timeout(5000) })
     .catch(() => { throw new Error("no connection"); });
-  if (!answer.ok) throw new Error(`HTTP status ${answer.status}`);
-  return answer.json();
+  if (!response.ok) throw new Error(`HTTP status ${response.status}`);
+  return response.json();
 }
 
 // Marks the figures as outdated while the instance does not respond.
@@ -205,8 +205,8 @@ function showStale(why) {
   at("stale").hidden = why === null;
   if (why === null) return;
   document.title = "No response \u2013 etcd-syncer";
-  say(at("stale"), answered
-    ? `etcd-syncer has not responded since ${clock(answered / 1000, true)}: ${why}. The figures below are from that time.`
+  setText(at("stale"), respondedAt
+    ? `etcd-syncer has not responded since ${clock(respondedAt / 1000, true)}: ${why}. The figures below are from that time.`
     : `etcd-syncer does not respond: ${why}.`);
 }
 
@@ -214,16 +214,16 @@ async function follow() {
   let drawn = null;
   for (;;) {
     try {
-      show(await ask("status"));
-      answered = Date.now();
+      show(await fetchJson("status"));
+      respondedAt = Date.now();
       showStale(null);
-      const history = await ask("history");
+      const history = await fetchJson("history");
       if (history.until !== drawn) showHistory(history);
       drawn = history.until;
     } catch (error) {
       showStale(error.message);
     }
-    await new Promise((done) => setTimeout(done, ASK_EVERY));
+    await new Promise((done) => setTimeout(done, POLL_EVERY));
   }
 }
 

@@ -7,8 +7,8 @@ function known(n) {
   return n > 0 ? digits.format(n) : "unknown";
 }
 
-function count(n, one, many = `${one}s`) {
-  return `${digits.format(n)} ${n === 1 ? one : many}`;
+function count(n, singular, plural = `${singular}s`) {
+  return `${digits.format(n)} ${n === 1 ? singular : plural}`;
 }
 
 function entries(n) {
@@ -49,7 +49,15 @@ const HINT = "; hint: ";
 function sentence(text) {
   const [cause, ...hints] = text.split(HINT);
   const end = /[.!?]$/.test(cause) ? "" : ".";
-  return [cause.charAt(0).toUpperCase() + cause.slice(1) + end, ...hints].join(HINT);
+  // The names of programs and URLs keep their case.
+  const start = /^(etcd|https?:)/.test(cause) ? cause : cause.charAt(0).toUpperCase() + cause.slice(1);
+  return [start + end, ...hints].join(HINT);
+}
+
+// Appends text to the cause of a message, before its hints.
+function withDetail(text, detail) {
+  const [cause, ...hints] = text.split(HINT);
+  return [cause + detail, ...hints].join(HINT);
 }
 
 function clock(unixSeconds, withSeconds) {

@@ -61,6 +61,11 @@ function facts(status, writes) {
   if (loss && hasStandby(status)) shown.push(["At risk", ...lost(status)]);
   const archived = status.archive?.restorable_until;
   if (archived) shown.push(["Archive", ago(Math.max(status.unix_time - archived, 0)), "newest restorable time"]);
+  const oldest = status.archive?.restorable_from;
+  if (oldest) {
+    const since = `${day(oldest)} ${clock(oldest)}`;
+    shown.push(["Restorable", `${duration(Math.max(status.unix_time - oldest, 0))} back`, `without a gap since ${since}`]);
+  }
   if (headroom) {
     const { entries: left, seconds } = headroom;
     const size = count(left, "log entry", "log entries");
@@ -100,21 +105,25 @@ function stations(status, flows) {
   const isLoaded = raft.applied > 0;
   // Only a learner counts raft indexes; the other sources count their own updates.
   const unit = isLearner(status) ? "index" : "update";
-  const leader = status.members?.find((member) => member.is_leader)?.name || raft.leader;
+  const leader = status.members?.find((member) => member.is_leader);
+  // Entries that change no key wait for the next write, and are no lag.
+  const current = isLearner(status) ? raft.covered : raft.durable;
   return [
     {
       name: isZooKeeper(status) ? "ZooKeeper" : "Primary",
+      address: status.primary_host ?? leader?.peer_urls[0],
       state: state(isSilent && isJoined, isSilent),
       index: committed,
       indexLabel: `committed ${unit}${isSilent && committed && !raft.primary_index ? ", last known" : ""}`,
       rows: [
-        ...ofLearner(["leader", leader ?? "unknown"]),
+        ...ofLearner(["leader", leader?.name || raft.leader || "unknown"]),
         ["last contact", heard === null ? "never" : ago(heard)],
         ...ofLearner(["etcd version", status.primary_releases.join(", ") || "unknown"]),
       ],
     },
     {
       name: isLearner(status) ? "Learner" : "Watch",
+      address: isLearner(status) ? status.url.split("/").at(-1) : null,
       flow: flows && `${bytes(flows.bytes)}/s`,
       isStill: !flows?.bytes,
       state: state(status.is_voter, !isJoined),
@@ -140,12 +149,14 @@ function stations(status, flows) {
     },
     {
       name: "Standby",
+      address: status.standby_host,
       flow: flows && `${rate(flows.batches)} txn/s`,
       isStill: !flows?.batches,
       state: state(status.standby_trouble, status.phase !== "streaming"),
-      index: raft.durable,
-      indexLabel: `replicated ${unit}`,
+      index: current,
+      indexLabel: `current up to ${unit}`,
       rows: [
+        ...(current > raft.durable ? [["last written index", known(raft.durable)]] : []),
         ["revision", known(revision.standby)],
         ["last write took", batches.written ? duration(batches.last.txn_seconds) : "none yet"],
       ],
