@@ -90,9 +90,10 @@ fn archived(cluster: ClusterConfig, current: &Current) -> Arc<dyn CurrentPrimary
     Arc::new(ArchivedCluster::new(move || {
         let control = current.borrow();
         // The source discovers the members of its own primary only.
-        match control.board().connections.primary == cluster.connection_flags {
-            true => control.with_discovered(cluster.clone()),
-            false => cluster.clone(),
+        if control.board().connections.primary == cluster.connection_flags {
+            control.with_discovered(cluster.clone())
+        } else {
+            cluster.clone()
         }
     }))
 }

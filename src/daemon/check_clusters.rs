@@ -35,17 +35,17 @@ pub(super) async fn run(config: &Config, control: &Control) -> Infallible {
             return std::future::pending().await;
         };
         tokio::select! {
-            never = Box::pin(primary_reach(primary, control)) => never,
-            never = Box::pin(primary_access(primary, config, control)) => never,
+            never = primary_reach(primary, control) => never,
+            never = primary_access(primary, config, control) => never,
         }
     };
     let Some(standby) = &config.standby else {
-        return Box::pin(of_primary).await;
+        return of_primary.await;
     };
     tokio::select! {
-        never = Box::pin(of_primary) => never,
-        never = Box::pin(standby_reach(standby, board)) => never,
-        never = Box::pin(standby_access(standby, config, board)) => never,
+        never = of_primary => never,
+        never = standby_reach(standby, board) => never,
+        never = standby_access(standby, config, board) => never,
     }
 }
 
@@ -53,14 +53,15 @@ pub(super) async fn run(config: &Config, control: &Control) -> Infallible {
 async fn pause(board: &Board, period: Duration) {
     sleep(period).await;
     while matches!(*board.phase.borrow(), Phase::Promoting | Phase::Promoted) {
-        board.checks.send_modify(|it| {
-            (it.primary, it.standby) = (ClusterChecks::default(), ClusterChecks::default());
+        board.checks.send_modify(|checks| {
+            checks.primary = ClusterChecks::default();
+            checks.standby = ClusterChecks::default();
         });
         sleep(REACH_EVERY).await;
     }
 }
 
-fn of(checks: &mut Checks, side: Side) -> &mut ClusterChecks {
+fn checks_of(checks: &mut Checks, side: Side) -> &mut ClusterChecks {
     match side {
         Side::Primary => &mut checks.primary,
         Side::Standby => &mut checks.standby,
@@ -72,14 +73,17 @@ fn of(checks: &mut Checks, side: Side) -> &mut ClusterChecks {
 fn publish_reach(board: &Board, side: Side, reach: Reach, was_down: &mut bool) {
     let is_down = reach.is_down();
     if std::mem::replace(was_down, is_down) || !is_down {
-        board.checks.send_modify(|it| of(it, side).reach = reach);
+        board
+            .checks
+            .send_modify(|checks| checks_of(checks, side).reach = reach);
     }
 }
 
 async fn primary_reach(primary: &ClusterConfig, control: &Control) -> Infallible {
-    let (board, mut was_down) = (control.board(), false);
-    let (mut endpoints, mut members) =
-        (Vec::new(), MemberClients::new(Vec::new(), &primary.session));
+    let board = control.board();
+    let mut was_down = false;
+    let mut endpoints = Vec::new();
+    let mut members = MemberClients::new(Vec::new(), &primary.session);
     loop {
         pause(board, REACH_EVERY).await;
         let current = control.with_discovered(primary.clone()).endpoints;
@@ -122,45 +126,57 @@ fn leads_emptied_cluster(status: &StatusResponse, committed: u64) -> bool {
 async fn standby_reach(standby: &ClusterConfig, board: &Board) -> Infallible {
     let members = MemberClients::new(standby.endpoints.clone(), &standby.session);
     let written = || board.replica.follow.borrow().batches;
-    let (mut before, mut was_down) = (written(), false);
+    let mut batches = written();
+    let mut was_down = false;
     loop {
         pause(board, REACH_EVERY).await;
-        let reach = match std::mem::replace(&mut before, written()) < before {
-            true => Reach::Serving,
-            false => reach_of(members.statuses().await),
+        let previous = std::mem::replace(&mut batches, written());
+        let reach = if batches > previous {
+            Reach::Serving
+        } else {
+            reach_of(members.statuses().await)
         };
         publish_reach(board, Side::Standby, reach, &mut was_down);
         if was_down {
             let now = Some(Instant::now());
-            board.checks.send_modify(|it| it.last_standby_outage = now);
+            board
+                .checks
+                .send_modify(|checks| checks.last_standby_outage = now);
         }
     }
 }
 
 fn reach_of(responses: Vec<(String, Result<StatusResponse, Failure>)>) -> Reach {
-    let statuses = || responses.iter().filter_map(|it| it.1.as_ref().ok());
+    let statuses = || {
+        responses
+            .iter()
+            .filter_map(|(_, response)| response.as_ref().ok())
+    };
     let failures = || {
         responses
             .iter()
-            .filter_map(|it| Some((&it.0, it.1.as_ref().err()?)))
+            .filter_map(|(url, response)| Some((url, response.as_ref().err()?)))
     };
     let mut alarms = statuses()
-        .flat_map(|it| it.errors())
-        .filter_map(|it| parse_alarm(it));
+        .flat_map(|status| status.errors())
+        .filter_map(|error| parse_alarm(error));
     // A freeze raises the same alarm, which must not be cleared.
     if alarms.any(|(by, alarm)| alarm == AlarmType::Nospace && !freeze::is_member(by)) {
         Reach::Full
-    } else if statuses().any(|it| it.leader() != 0) {
+    } else if statuses().any(|status| status.leader() != 0) {
         Reach::Serving
     } else if statuses().next().is_some() {
         Reach::NoLeader
-    } else if failures().any(|it| it.1.is_login_rejected() || it.1.is_access_denied()) {
+    } else if failures()
+        .any(|(_, failure)| failure.is_login_rejected() || failure.is_access_denied())
+    {
         Reach::Serving
     } else {
-        let errors = failures().map(|(url, failure)| (url.as_str(), failure.reason().to_owned()));
-        match failures().any(|(_, failure)| matches!(failure, Failure::ConnectionRejected(_))) {
-            true => Reach::Rejecting(join_by_cause(errors)),
-            false => Reach::Silent(join_by_cause(errors)),
+        let errors = failures().map(|(url, failure)| (url.as_str(), failure.detail()));
+        if failures().any(|(_, failure)| matches!(failure, Failure::ConnectionRejected(_))) {
+            Reach::Rejecting(join_by_cause(errors))
+        } else {
+            Reach::Silent(join_by_cause(errors))
         }
     }
 }
@@ -204,7 +220,7 @@ impl<'a> Access<'a> {
         .await;
         let is_down = self.board.checks.borrow().is_down(self.side);
         let error: Option<Message> = match (cluster.rejected_password_warning(), found) {
-            (Some(warning), _) => Some(warning.into()),
+            (Some(warning), _) => Some(warning),
             // The verdict reports the outage, and this error would outlast it until the next check.
             (None, Err(failure)) if failure.is_retryable() && is_down => None,
             (None, Err(failure)) if failure.is_login_rejected() || failure.is_retryable() => {
@@ -225,7 +241,7 @@ impl<'a> Access<'a> {
         };
         if had_failed || !self.has_failed {
             let checks = &self.board.checks;
-            checks.send_modify(|it| of(it, self.side).access_error = error);
+            checks.send_modify(|checks| checks_of(checks, self.side).access_error = error);
         }
         !self.has_failed && !is_down && self.role_due <= Instant::now()
     }
@@ -233,7 +249,7 @@ impl<'a> Access<'a> {
     fn publish_role(&mut self, error: Option<Message>) {
         self.role_due = Instant::now() + error.as_ref().map_or(ROLE_EVERY, |_| MISSING_ROLE_EVERY);
         let checks = &self.board.checks;
-        checks.send_modify(|it| of(it, self.side).role_error = error);
+        checks.send_modify(|checks| checks_of(checks, self.side).role_error = error);
     }
 }
 
@@ -253,14 +269,15 @@ async fn primary_access(primary: &ClusterConfig, config: &Config, control: &Cont
         if needs_login && access.check(&cluster).await && config.fences_primary {
             let denial = cluster.root_denial().await;
             let what = "--fence-primary could not freeze the old primary";
-            access.publish_role(denial.map(|it| message!["{what}: ", it.detail()]));
+            access.publish_role(denial.map(|denial| message!["{what}: ", denial.detail()]));
         }
     }
 }
 
 async fn standby_access(standby: &ClusterConfig, config: &Config, board: &Board) -> Infallible {
     let mut access = Access::new(board, Side::Standby);
-    let (options, mut is_new) = (&config.replica, true);
+    let options = &config.replica;
+    let mut is_new = true;
     let compacts = options.compaction == CompactionPolicy::Follow && !options.scope.is_shared();
     let mut client = standby.clone();
     loop {
@@ -272,13 +289,15 @@ async fn standby_access(standby: &ClusterConfig, config: &Config, board: &Board)
                 Some(_) => check_may_compact(&mut standby).await.err(),
                 None => None,
             };
-            access.publish_role(error.map(|it| it.message));
+            access.publish_role(error.map(|fatal| fatal.message));
         }
         client = client.starting_at(standby.endpoint());
         let key = reserved::checkpoint_key(&options.stream);
         if is_new && let Ok(found) = standby.cluster().read(&key).await {
             is_new = found.is_none();
-            board.checks.send_modify(|it| it.is_standby_new = is_new);
+            board
+                .checks
+                .send_modify(|checks| checks.is_standby_new = is_new);
         }
     }
 }

@@ -10,11 +10,12 @@ use crate::config::OnNewHistory;
 use crate::etcd::ids::ClusterId;
 use crate::exit::{Cause, Fatal};
 use crate::ledger::checkpoint::Holder;
-use crate::replica::{Claimable, Replica, RevisionMode, resync};
+use crate::replica::{Claimable, ClaimedPrimary, Replica, RevisionMode, resync};
 use crate::roles::{Contents, End, Roles};
 use crate::source::{Event, Primary, Session, Stop};
 use crate::standby::EtcdStandby;
 use crate::standby::shared::Copies;
+use crate::text::message;
 
 /// How long the client URLs may take to report their cluster id when a stream first starts.
 const FIRST_TIMEOUT: Duration = Duration::from_secs(2);
@@ -27,7 +28,7 @@ impl ActiveInstance {
     /// If a process without the lock writes during the claim, as release 61993ad and a replay do,
     /// fences it and tries once more.
     pub(super) async fn claim(&self, session: &dyn Session) -> Result<Replica<EtcdStandby>, Stop> {
-        match Box::pin(self.try_claim(session)).await {
+        match self.try_claim(session).await {
             Err(Stop::Fatal(fatal)) if fatal.cause == Cause::Overwritten => {
                 tracing::warn!(
                     reason = %fatal,
@@ -35,10 +36,11 @@ impl ActiveInstance {
                 );
                 let mut standby = self.standby.open_without_retries();
                 let stream = &self.cx.config.replica.stream;
-                let superseding = resync::fence_writer(&mut standby, stream, Some(&self.holder));
                 // If that fails too, the first error is the more informative one.
-                superseding.await.map_err(|_| fatal)?;
-                Box::pin(self.try_claim(session)).await
+                resync::fence_writer(&mut standby, stream, Some(&self.holder))
+                    .await
+                    .map_err(|_| fatal)?;
+                self.try_claim(session).await
             }
             claimed => claimed,
         }
@@ -46,21 +48,21 @@ impl ActiveInstance {
 
     async fn try_claim(&self, session: &dyn Session) -> Result<Replica<EtcdStandby>, Stop> {
         let primary = session.primary();
-        let mut found = loop {
+        let mut claimable = loop {
             self.wait_for_roles().await?;
-            let found = Box::pin(self.read_stream(&primary)).await?;
+            let claimable = self.read_stream(&primary).await?;
             // The site was emptied just now.
-            if found.is_first() && self.standby.site().is_some() {
+            if claimable.is_first() && self.standby.site().is_some() {
                 continue;
             }
-            let Some(new) = session.validate(found.checkpoint()).await? else {
-                break found;
+            let Some(new) = session.validate(claimable.checkpoint()).await? else {
+                break claimable;
             };
             match self.cx.config.on_new_history {
                 OnNewHistory::Halt => {
                     // The roles of named sites depend on this record.
                     if self.standby.site().is_some() {
-                        Box::pin(self.disown()).await;
+                        self.mark_diverged().await;
                     }
                     return Err(Fatal::new(new.halt.cause, new.halt.reason).into());
                 }
@@ -68,18 +70,17 @@ impl ActiveInstance {
             }
         };
         if let Some(member) = primary.member {
-            found = found.of_member(member);
+            claimable = claimable.of_member(member);
         }
         let control = &self.cx.control.replica;
         control
             .other_instances
             .send_replace(primary.other_instances.clone());
-        let found = found.controlled_by(control.clone());
-        let found = found.held_by(Holder {
+        let claimable = claimable.controlled_by(control.clone()).held_by(Holder {
             others: primary.other_instances.clone(),
             ..self.holder.clone()
         });
-        Box::pin(self.become_writer(found, &primary)).await
+        self.become_writer(claimable, &primary).await
     }
 
     /// A named site is written only while the records of both sites say that it is the standby.
@@ -93,7 +94,7 @@ impl ActiveInstance {
             &self.standby,
             &config.replica.stream,
         );
-        let waiting = async {
+        let until_standby = async {
             loop {
                 let survey = surveyor.read().await;
                 // The claim itself reports a promotion, after which the instance guards.
@@ -110,44 +111,55 @@ impl ActiveInstance {
                 tokio::time::sleep(READ_ROLES_EVERY).await;
             }
         };
-        self.cx.unless_stopped(waiting).await.ok_or(Stop::Cancelled)
+        self.cx
+            .unless_stopped(until_standby)
+            .await
+            .ok_or(Stop::Cancelled)
     }
 
     /// Reads the checkpoint and the ledger.
     async fn read_stream(&self, primary: &Primary) -> Result<Claimable<EtcdStandby>, Stop> {
-        let (cx, mut options) = (&self.cx, self.cx.config.replica.clone());
+        let cx = &self.cx;
+        let mut options = self.cx.config.replica.clone();
         if !primary.sees_all_revisions {
             options.revisions = RevisionMode::Any;
         }
         let publish = |step| cx.contacting(step);
-        let expected = (primary.cluster, primary.rules);
+        let expected = ClaimedPrimary {
+            cluster: primary.cluster,
+            rules: primary.rules,
+        };
         let standby = self.standby.open_without_retries();
-        let searching = Claimable::inspect(standby, options, expected, &cx.stop, publish);
-        Box::pin(searching).await?.ok_or(Stop::Cancelled)
+        Claimable::inspect(standby, options, expected, &cx.stop, publish)
+            .await?
+            .ok_or(Stop::Cancelled)
     }
 
     /// Writes a checkpoint in the name of this instance, and starts the tasks that serve a writer.
     async fn become_writer(
         &self,
-        found: Claimable<EtcdStandby>,
+        claimable: Claimable<EtcdStandby>,
         primary: &Primary,
     ) -> Result<Replica<EtcdStandby>, Stop> {
-        let (config, board, standby) = (&self.cx.config, self.cx.board(), found.cluster());
+        let config = &self.cx.config;
+        let board = self.cx.board();
+        let standby = claimable.cluster();
         board.standby.send_replace(Some(standby));
-        let timeout = match found.is_first() {
-            true => FIRST_TIMEOUT,
-            false => RESUME_TIMEOUT,
+        let timeout = if claimable.is_first() {
+            FIRST_TIMEOUT
+        } else {
+            RESUME_TIMEOUT
         };
         self.check_standby_endpoints(standby, timeout).await?;
         self.check_primary_endpoints(primary, timeout).await?;
         let mut status = board.replica.clone();
         status.metrics = Some(self.metrics.clone());
         status.addresses = config.status_addresses();
-        self.measure_outages(found.checkpoint());
+        self.measure_outages(claimable.checkpoint());
         if let Some(port) = self.standby.peer_port.clone() {
             tokio::spawn(async move { port.probe(standby).await });
         }
-        let replica = Box::pin(found.take(status, &self.cx.stop)).await?;
+        let replica = claimable.take(status, &self.cx.stop).await?;
         if config.replica.scope.is_shared() {
             self.observe_other_writers();
         }
@@ -158,10 +170,13 @@ impl ActiveInstance {
     fn observe_other_writers(&self) {
         let standby = self.standby.open_without_retries();
         let options = self.cx.config.replica.clone();
-        let neighbours = self.cx.board().replica.other_writers.clone();
+        let other_writers = self.cx.board().replica.other_writers.clone();
         tokio::spawn(self.cx.stop.clone().run_until_cancelled_owned(async move {
-            let (copies, scope) = (Copies::of(&options.stream), options.scope.standby_ranges());
-            neighbours.observe(standby.cluster(), &copies, scope).await
+            let copies = Copies::of(&options.stream);
+            let scope = options.scope.standby_ranges();
+            other_writers
+                .observe(standby.cluster(), &copies, scope)
+                .await
         }));
     }
 
@@ -174,10 +189,11 @@ impl ActiveInstance {
         let members = MemberClients::new(self.standby.endpoints.clone(), &self.standby.session);
         for (endpoint, cluster) in members.clusters(timeout).await {
             if cluster != standby {
-                let message = format!(
+                let message = message![
                     "--standby-endpoints belong to different clusters: {endpoint} to {cluster}, \
-                     another endpoint to {standby}; hint: specify endpoints of one cluster only"
-                );
+                     another endpoint to {standby}",
+                    hint = "specify endpoints of one cluster only"
+                ];
                 return Err(Fatal::new(Cause::ClusterMismatch, message)
                     .with_id("standby-endpoints-of-two-clusters"));
             }
@@ -191,14 +207,15 @@ impl ActiveInstance {
         primary: &Primary,
         timeout: Duration,
     ) -> Result<(), Fatal> {
-        let Some(members) = self.cx.primary() else {
+        let Some(members) = self.cx.primary_members() else {
             return Ok(());
         };
         let others = match primary.member {
             Some(_) => "--primary-peer-urls",
             None => "another endpoint",
         };
-        let (clusters, primary) = (members.clusters(timeout).await, primary.cluster);
+        let clusters = members.clusters(timeout).await;
+        let primary = primary.cluster;
         if clusters.is_empty() {
             tracing::warn!(
                 "--primary-endpoints are unreachable, continuing without the primary's client API"
@@ -206,10 +223,11 @@ impl ActiveInstance {
         }
         for (endpoint, cluster) in clusters {
             if cluster != primary {
-                let message = format!(
-                    "--primary-endpoints belong to cluster {cluster} ({endpoint}), but {others} \
-                     to {primary}; hint: specify URLs of one cluster only"
-                );
+                let message = message![
+                    "--primary-endpoints belong to cluster {cluster} ({endpoint}), but {others} to \
+                     {primary}",
+                    hint = "specify URLs of one cluster only"
+                ];
                 return Err(Fatal::new(Cause::ClusterMismatch, message)
                     .with_id("primary-endpoints-of-another-cluster"));
             }

@@ -7,6 +7,7 @@ use std::time::{Duration, SystemTime};
 
 use crate::exit::{Cause, Fatal};
 use crate::service_files;
+use crate::text::message;
 
 /// The file lock is released when this value is dropped or the process dies.
 #[derive(Debug)]
@@ -49,11 +50,13 @@ impl DataDir {
             }
             Err(TryLockError::WouldBlock) => Err(Fatal::new(
                 Cause::DataDir,
-                format!(
-                    "--data-dir {}: another etcd-syncer instance uses this directory; hint: stop \
-                     that instance, or specify another directory",
-                    path.display()
-                ),
+                message![
+                    format!(
+                        "--data-dir {}: another etcd-syncer instance uses this directory",
+                        path.display()
+                    ),
+                    hint = "stop that instance, or specify another directory"
+                ],
             )
             .with_id("data-dir-in-use")),
             Err(TryLockError::Error(error)) => Err(failed("lock", &error)),

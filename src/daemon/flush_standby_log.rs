@@ -11,20 +11,24 @@ use crate::exit::Fatal;
 use crate::standby::EtcdStandby;
 use crate::status::Board;
 
-/// Less is not worth the entries.
+/// A smaller installation is not worth the entries that a flush writes.
 const INSTALLED_BYTES_MIN: u64 = 64 << 20;
 
 pub(super) async fn after_each_installation(standby: &ClusterConfig, board: &Board) -> Infallible {
-    let (mut install, mut flushed) = (board.replica.install.subscribe(), None);
+    let mut install = board.replica.install.subscribe();
+    let mut flushed = None;
     // The board keeps the sender alive.
     while install.changed().await.is_ok() {
         let progress = install.borrow_and_update().clone();
-        let large = progress.filter(|it| it.tally.value_bytes >= INSTALLED_BYTES_MIN);
-        let finished = large.and_then(|it| it.finished);
+        let large = progress.filter(|progress| progress.tally.value_bytes >= INSTALLED_BYTES_MIN);
+        let finished = large.and_then(|progress| progress.finished);
         if finished > flushed {
             flushed = finished;
             if let Err(error) = flush(standby).await {
-                tracing::warn!(%error, "the standby keeps the snapshot in memory until later writes");
+                tracing::warn!(
+                    %error,
+                    "the standby keeps the snapshot in memory until later writes"
+                );
             }
         }
     }

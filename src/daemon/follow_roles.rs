@@ -1,4 +1,4 @@
-//! Runs the instance in the direction that the sites' records show, and turns it round when the
+//! Runs the instance in the direction that the sites' records show, and reverses it when the
 //! roles change. IO.
 //!
 //! No safety rests on this choice: the claim of a standby and each freeze read the roles again.
@@ -19,7 +19,7 @@ use crate::source::{Control, Event};
 use crate::status::{Board, Phase};
 
 const READ_EVERY: Duration = Duration::from_secs(1);
-/// While replication runs, and notices a promotion by itself.
+/// The interval while replication runs, which notices a promotion by itself.
 const STEADY_READ_EVERY: Duration = Duration::from_secs(5);
 /// A rejected login costs each member two bcrypt hashes, and lines in its log.
 const RETRY_AFTER_ERROR: Duration = Duration::from_secs(10);
@@ -67,7 +67,7 @@ impl Instance {
         current: &Current,
         serve: impl AsyncFn(&Self) -> Result<Exit, Fatal>,
     ) -> Result<Exit, Fatal> {
-        let serving = async {
+        let service = async {
             match reverse {
                 Some(reverse) => self.take_turns(reverse, current, &serve).await,
                 None => self.keep_direction(&serve).await,
@@ -76,7 +76,7 @@ impl Instance {
         tokio::select! {
             biased;
             never = self.publish_roles(reverse, current) => match never {},
-            result = Box::pin(serving) => result,
+            result = service => result,
         }
     }
 
@@ -95,8 +95,8 @@ impl Instance {
             if standby.site().is_some() || phase() == Phase::Promoted {
                 let survey = surveyor.read().await;
                 if let Some(reverse) = reverse {
-                    Box::pin(note_divergence(&survey, End::Target, config)).await;
-                    Box::pin(note_divergence(&survey, End::Source, reverse)).await;
+                    note_divergence(&survey, End::Target, config).await;
+                    note_divergence(&survey, End::Source, reverse).await;
                 }
                 pause = pause_after(&survey, &phase());
                 let roles = survey.roles();
@@ -134,11 +134,11 @@ impl Instance {
             let has_failed = ended
                 .as_ref()
                 .is_err_and(|error| error.cause != Cause::Halted);
-            if !has_failed || !Box::pin(self.must_keep_archiving()).await {
+            if !has_failed || !self.must_keep_archiving().await {
                 return ended;
             }
             let exit = self.wait_to_restart(ended).await?;
-            if self.env.shutdown.is_cancelled() {
+            if self.env.stop.is_cancelled() {
                 return Ok(exit);
             }
         }
@@ -161,7 +161,7 @@ impl Instance {
         current: &Current,
         serve: &impl AsyncFn(&Self) -> Result<Exit, Fatal>,
     ) -> Result<Exit, Fatal> {
-        let shutdown = &self.env.shutdown;
+        let shutdown = &self.env.stop;
         self.env.control.report(Event::WaitsForStandby(
             "reading the roles of the sites".into(),
         ));
@@ -171,9 +171,9 @@ impl Instance {
                 End::Target => reverse,
             });
             current.send_replace(Arc::clone(&instance.env.control));
-            let stop = &instance.env.shutdown;
-            let _stopping = stop.drop_guard_ref();
-            let ending = async {
+            let stop = &instance.env.stop;
+            let _stop_on_drop = stop.drop_guard_ref();
+            let stop_at_end_of_turn = async {
                 tokio::select! {
                     biased;
                     () = self.wait_for(|survey| turn.is_ended_by(survey).then_some(())) => {}
@@ -182,11 +182,11 @@ impl Instance {
                 stop.cancel();
                 std::future::pending::<Infallible>().await
             };
-            let serving = async { instance.wait_to_restart(serve(&instance).await).await };
+            let service = async { instance.wait_to_restart(serve(&instance).await).await };
             let exit = tokio::select! {
                 biased;
-                never = ending => match never {},
-                exit = Box::pin(serving) => exit?,
+                never = stop_at_end_of_turn => match never {},
+                exit = service => exit?,
             };
             if shutdown.is_cancelled() {
                 return Ok(exit);
@@ -210,7 +210,7 @@ impl Instance {
     /// The process outlives what happens to a cluster, because the archive or the other site may
     /// still need it.
     async fn wait_to_restart(&self, ended: Result<Exit, Fatal>) -> Result<Exit, Fatal> {
-        let stop = &self.env.shutdown;
+        let stop = &self.env.stop;
         let error = match ended {
             Err(error) if matches!(error.cause, Cause::Listen | Cause::DataDir | Cause::Usage) => {
                 return Err(error);
@@ -221,7 +221,8 @@ impl Instance {
                 return Ok(exit);
             }
         };
-        tracing::error!(event = error.message.id(), reason = %error, "replication has halted, retrying");
+        let event = error.message.id();
+        tracing::error!(event, reason = %error, "replication has halted, retrying");
         self.env
             .control
             .report(Event::Halted(Halt::new(error.cause, &error)));
@@ -245,7 +246,7 @@ async fn until_halted_learner_is_removed(board: &Board) {
     }
 }
 
-/// `config` writes the standby at `end`.
+/// Fences the standby at `end`, which `config` writes, if its primary has lost data.
 async fn note_divergence(survey: &Survey, end: End, config: &Config) {
     let Some(standby) = config
         .standby

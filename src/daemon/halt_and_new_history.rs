@@ -17,7 +17,7 @@ use crate::replica::{ContactError, Replica, dump_state, resync};
 use crate::source::{Outcome, Stop};
 use crate::standby::{EtcdStandby, Standby as _};
 use crate::status::Unwritten;
-use crate::text::Command;
+use crate::text::{Command, message};
 
 /// How long a halt waits for the standby to report who writes the stream.
 const FENCE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -32,9 +32,11 @@ impl ActiveInstance {
         stop: Stop,
         mut replica: Option<&mut Replica<EtcdStandby>>,
     ) -> Result<Option<Outcome>, Fatal> {
-        let dump =
-            |replica: Option<&Replica<EtcdStandby>>| replica.map_or(Ok(()), |it| self.dump(it));
-        let (halt, new_history) = match stop {
+        let dump = |replica: Option<&Replica<EtcdStandby>>| {
+            replica.map_or(Ok(()), |replica| self.dump(replica))
+        };
+        let mut new_history = None;
+        let halt = match stop {
             Stop::Cancelled => {
                 return dump(replica.as_deref()).map(|()| Some(Outcome::ShutDown));
             }
@@ -42,14 +44,18 @@ impl ActiveInstance {
             Stop::Yield => return Ok(Some(Outcome::Yielded)),
             Stop::Reported(cause) => return Ok(Some(Outcome::Ended(cause))),
             Stop::Fatal(fatal) => return Err(fatal),
-            Stop::Halt(halt) => (halt, None),
-            Stop::NewHistory(new) => (new.halt.clone(), Some(new)),
+            Stop::Halt(halt) => halt,
+            Stop::NewHistory(new) => {
+                let halt = new.halt.clone();
+                new_history = Some(new);
+                halt
+            }
         };
         // The halt determines the exit code.
         if let Err(error) = dump(replica.as_deref()) {
             tracing::error!(event = "dump-state-failed", %error, "cannot write --dump-state");
         }
-        if let Some(actual) = Box::pin(self.actual_cause(replica.as_deref_mut(), &halt)).await {
+        if let Some(actual) = self.actual_cause(replica.as_deref_mut(), &halt).await {
             return Ok(Some(Outcome::Ended(
                 halt::halt(&self.cx, &self.quit, actual).await,
             )));
@@ -65,15 +71,20 @@ impl ActiveInstance {
                 if !new.needs_restart {
                     return Ok(None);
                 }
-                let message = "a restart is required to resync the standby with the primary's new \
-                               history; hint: start etcd-syncer again";
+                let message = message![
+                    "a restart is required to resync the standby with the primary's new history",
+                    hint = "start etcd-syncer again"
+                ];
                 return Err(Fatal::new(Cause::Halted, message));
             }
-            if !(replica.as_deref()).is_some_and(|it| it.checkpoint().is_marked_diverged()) {
-                self.disown().await;
+            if !replica
+                .as_deref()
+                .is_some_and(|replica| replica.checkpoint().is_marked_diverged())
+            {
+                self.mark_diverged().await;
             }
         }
-        let recording_backlog = async {
+        let backlog_recorder = async {
             match replica {
                 Some(replica) => replica.record_backlog_while_halted().await,
                 None => std::future::pending().await,
@@ -81,7 +92,7 @@ impl ActiveInstance {
         };
         tokio::select! {
             cause = halt::halt(&self.cx, &self.quit, halt) => Ok(Some(Outcome::Ended(cause))),
-            never = Box::pin(recording_backlog) => match never {},
+            never = backlog_recorder => match never {},
         }
     }
 
@@ -103,7 +114,7 @@ impl ActiveInstance {
     ) -> Option<Halt> {
         match taken_over(replica?, halt).await {
             Some(taken_over) => Some(taken_over),
-            None => Box::pin(self.promoted(halt)).await,
+            None => self.promoted(halt).await,
         }
     }
 
@@ -112,15 +123,14 @@ impl ActiveInstance {
         if halt.cause != Cause::StandbyRefuses {
             return None;
         }
-        let checking = check_as_promoted_user(&self.standby, &self.cx.config.replica.stream);
-        let checking = timeout(FENCE_TIMEOUT, checking);
-        let error = checking.await.ok()?.err()?;
+        let check = check_as_promoted_user(&self.standby, &self.cx.config.replica.stream);
+        let error = timeout(FENCE_TIMEOUT, check).await.ok()?.err()?;
         matches!(error, ContactError::Promoted { .. }).then(|| Halt::new(Cause::Promoted, &error))
     }
 
     /// Records in the standby that the primary has another history. A later process might find the
     /// primary in a state that no longer reveals this.
-    pub(super) async fn disown(&self) {
+    pub(super) async fn mark_diverged(&self) {
         let mut standby = self.standby.open_without_retries();
         let stream = &self.cx.config.replica.stream;
         let mut retry = RetryTimer::new(MARK_WITHIN);
@@ -128,20 +138,21 @@ impl ActiveInstance {
             let Err(error) = resync::mark_diverged(&mut standby, stream, &self.holder).await else {
                 return;
             };
-            let may_pass =
+            let is_retryable =
                 matches!(&error, ResyncError::Standby(failure) if failure.is_retryable());
-            if !may_pass || !retry.wait_for_retry("the standby", &error).await {
+            if !is_retryable || !retry.wait_for_retry("the standby", &error).await {
                 break error;
             }
             standby.try_another_endpoint();
         };
         let connections = &self.cx.board().connections;
         let resync = connections.complete(&Command::syncer("resync"));
-        tracing::error!(
-            %error,
-            "cannot record in the standby that the primary's history has diverged; hint: do not \
-             start another instance of this stream before running {resync}"
-        );
+        let message = message![
+            "cannot record in the standby that the primary's history has diverged",
+            hint = "do not start another instance of this stream before running ",
+            resync
+        ];
+        tracing::error!(%error, "{message}");
     }
 
     /// Records in the standby that its keys must be compared with a snapshot of the new history.

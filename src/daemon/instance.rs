@@ -11,14 +11,15 @@ use crate::exit::{Cause, Fatal};
 use crate::ledger::checkpoint::Holder;
 use crate::replica::Metrics;
 use crate::replica::lock::Lock;
-use crate::source::{Context, Control, Environment, OpenSource};
+use crate::source::{Context, Control, OpenSource};
 use crate::standby::EtcdStandby;
 use crate::status::{ArchiveSetup, Board};
 
 /// One direction's replication or guard. All but `env` lives as long as the process.
 #[derive(Clone)]
 pub struct Instance {
-    pub(super) env: Environment,
+    /// Its `stop` is cancelled on shutdown, and at the end of this direction's turn.
+    pub(super) env: Context,
     pub(super) source: Arc<dyn OpenSource>,
     pub(super) metrics: Metrics,
     pub(super) data_dir: Arc<DataDir>,
@@ -39,7 +40,7 @@ pub(super) struct ActiveInstance {
 impl Instance {
     /// Locks the data directory, starts any archive, and adds the instance's metrics to `registry`.
     pub fn new(
-        env: Environment,
+        env: Context,
         source: Box<dyn OpenSource>,
         registry: &prometheus::Registry,
     ) -> Result<Self, Fatal> {
@@ -73,7 +74,7 @@ impl Instance {
         if let Some(archiver) = self.env.control.archiver.get() {
             control.archiver.get_or_init(|| Arc::clone(archiver));
         }
-        let env = Environment::new(config.clone(), control, self.env.shutdown.child_token());
+        let env = Context::new(config.clone(), control, self.env.stop.child_token());
         Self {
             env,
             ..self.clone()
@@ -85,21 +86,13 @@ impl Instance {
         standby: &ClusterConfig,
         lock: &Lock<EtcdStandby>,
     ) -> ActiveInstance {
-        let quit = self.env.shutdown.child_token();
+        let quit = self.env.stop.child_token();
         ActiveInstance {
-            cx: self.context(quit.child_token()),
+            cx: self.env.with_stop(quit.child_token()),
             standby: standby.starting_at(lock.standby().endpoint()),
             metrics: self.metrics.clone(),
             quit,
             holder: lock.holder().clone(),
-        }
-    }
-
-    pub(super) fn context(&self, stop: CancellationToken) -> Context {
-        Context {
-            config: Arc::clone(&self.env.config),
-            control: Arc::clone(&self.env.control),
-            stop,
         }
     }
 }

@@ -14,7 +14,7 @@ use crate::config::ClusterConfig;
 use crate::etcd::ids::LeaseId;
 use crate::source::Identity;
 use crate::standby::lock_lease_id;
-use crate::status::{Board, Others, Page, PhaseName, State, waiting_lease};
+use crate::status::{Board, Health, Others, Page, Phase, State, waiting_lease};
 
 const EXCHANGE_EVERY: Duration = Duration::from_secs(1);
 const TTL_SECONDS: i64 = 3;
@@ -41,6 +41,19 @@ pub(super) struct InstanceSignals {
     raised: Vec<LeaseId>,
 }
 
+#[derive(Clone, Copy)]
+struct SignalLease {
+    id: LeaseId,
+    ttl_seconds: i64,
+}
+
+/// One round of a passive instance: it sends its signals, and reads the active instance's report.
+struct Exchange {
+    sent: Result<(), Failure>,
+    report: Result<Others, Failure>,
+    is_late: bool,
+}
+
 impl InstanceSignals {
     pub(super) fn new(standby: &ClusterConfig, stream: &str) -> Self {
         Self {
@@ -54,37 +67,53 @@ impl InstanceSignals {
     pub(super) async fn as_passive(
         &mut self,
         board: &Board,
-        (identity, url): (Identity, String),
+        identity: Identity,
+        url: &str,
     ) -> Infallible {
         // Clients do not know each other's URLs, so they share one lease.
         let url = if identity == Identity::Client {
             ""
         } else {
-            &url
+            url
         };
-        let waiting = (waiting_lease(&self.stream, url), WAITING_TTL_SECONDS);
+        let waiting = SignalLease {
+            id: waiting_lease(&self.stream, url),
+            ttl_seconds: WAITING_TTL_SECONDS,
+        };
         loop {
             // Sleeps first, so that a short wait after a restart leaves no trace.
             sleep(EXCHANGE_EVERY).await;
-            let page = Page::of(board, Instant::now());
-            if page.phase != PhaseName::Waiting {
+            if !matches!(*board.phase.borrow(), Phase::Waiting(_)) {
                 publish(board, Others::default());
                 continue;
             }
-            let ability = page.not_ready.map_or(CAN_TAKE_OVER, |_| CANNOT_TAKE_OVER);
-            let earlier = board.checks.borrow().others.state;
-            let wanted = vec![waiting, (self.lease(ability), TTL_SECONDS)];
-            let exchange = async {
-                let result = self.raise_only(wanted).await;
-                (result, self.read_report(earlier).await)
+            let ability = if Health::of(board, Instant::now()).is_ready() {
+                CAN_TAKE_OVER
+            } else {
+                CANNOT_TAKE_OVER
             };
-            let (is_late, (result, report)) = forget_report_if_late(board, exchange).await;
+            let earlier = board.checks.borrow().others.state;
+            let wanted = vec![waiting, self.signal(ability)];
+            let exchange = async {
+                Exchange {
+                    sent: self.raise_only(wanted).await,
+                    report: self.read_report(earlier).await,
+                    is_late: false,
+                }
+            };
+            let Exchange {
+                sent,
+                report,
+                is_late,
+            } = forget_report_if_late(board, exchange).await;
             if is_late || report.is_err() {
                 let now = Some(Instant::now());
-                board.checks.send_modify(|it| it.last_standby_outage = now);
+                board
+                    .checks
+                    .send_modify(|checks| checks.last_standby_outage = now);
             }
             publish(board, report.clone().unwrap_or_default());
-            self.note(report.and(result)).await;
+            self.handle_failure(report.and(sent)).await;
         }
     }
 
@@ -109,17 +138,19 @@ impl InstanceSignals {
                 wanted.push(page.verdict.state.name());
                 wanted.extend(page.is_port_blocked().then_some(PORT_BLOCKED));
             }
-            let wanted = wanted.iter().map(|name| (self.lease(name), TTL_SECONDS));
+            let wanted = wanted.iter().map(|name| self.signal(name));
             let result = self.raise_only(wanted.collect()).await;
-            self.note(found.and(result)).await;
+            self.handle_failure(found.and(result)).await;
         }
     }
 
     /// Must follow [`Self::as_passive`] and [`Self::as_active`].
     pub(super) async fn withdraw(self, board: &Board) {
-        board.checks.send_modify(|it| it.others = Others::default());
-        let revoking = self.standby.revoke(&self.raised);
-        if !self.raised.is_empty() && timeout(REVOKE_TIMEOUT, revoking).await != Ok(Ok(())) {
+        board
+            .checks
+            .send_modify(|checks| checks.others = Others::default());
+        let revocation = self.standby.revoke(&self.raised);
+        if !self.raised.is_empty() && timeout(REVOKE_TIMEOUT, revocation).await != Ok(Ok(())) {
             tracing::debug!("cannot revoke the instance's signals, leaving them to expire");
         }
     }
@@ -127,6 +158,13 @@ impl InstanceSignals {
     /// No stream name contains NUL, so this cannot collide with a lock's lease.
     fn lease(&self, name: &str) -> LeaseId {
         lock_lease_id(&format!("{}\0instance\0{name}", self.stream))
+    }
+
+    fn signal(&self, name: &str) -> SignalLease {
+        SignalLease {
+            id: self.lease(name),
+            ttl_seconds: TTL_SECONDS,
+        }
     }
 
     async fn are_raised<const N: usize>(&self, names: [&str; N]) -> Result<[bool; N], Failure> {
@@ -145,7 +183,7 @@ impl InstanceSignals {
         if state.is_none() {
             let raised = self.are_raised(State::REPORTED.map(State::name)).await?;
             let mut states = State::REPORTED.into_iter().zip(raised);
-            state = states.find(|it| it.1).map(|it| it.0);
+            state = states.find_map(|(state, is_raised)| is_raised.then_some(state));
         }
         Ok(Others {
             state,
@@ -156,8 +194,8 @@ impl InstanceSignals {
 
     /// Raises the new signals before it revokes the old ones, so that a reader always finds one. A
     /// full standby grants no lease, but still revokes them.
-    async fn raise_only(&mut self, wanted: Vec<(LeaseId, i64)>) -> Result<(), Failure> {
-        let leases: Vec<LeaseId> = wanted.iter().map(|it| it.0).collect();
+    async fn raise_only(&mut self, wanted: Vec<SignalLease>) -> Result<(), Failure> {
+        let leases: Vec<LeaseId> = wanted.iter().map(|lease| lease.id).collect();
         self.raised.retain(|lease| !leases.contains(lease));
         let outdated = self.raised.clone();
         // Until they are revoked, the outdated leases stay on the list for the next attempt.
@@ -165,8 +203,12 @@ impl InstanceSignals {
         let mut results = Vec::new();
         if !leases.is_empty() {
             let ttls = self.standby.renew(&leases).await?;
-            let missing = wanted.into_iter().zip(ttls).filter(|it| it.1.is_none());
-            let missing: Vec<_> = missing.map(|it| it.0).collect();
+            let missing: Vec<_> = wanted
+                .into_iter()
+                .zip(ttls)
+                .filter(|(_, ttl)| ttl.is_none())
+                .map(|(lease, _)| (lease.id, lease.ttl_seconds))
+                .collect();
             results = self.standby.grant(&missing).await;
         }
         if !outdated.is_empty() {
@@ -176,7 +218,7 @@ impl InstanceSignals {
         results.into_iter().collect()
     }
 
-    async fn note(&self, result: Result<(), Failure>) {
+    async fn handle_failure(&self, result: Result<(), Failure>) {
         let Err(failure) = result else {
             return;
         };
@@ -189,22 +231,28 @@ impl InstanceSignals {
     }
 }
 
-/// A request can outlast an outage of the standby without failing. Returns true if `exchange` was
-/// late.
-async fn forget_report_if_late<T>(board: &Board, exchange: impl Future<Output = T>) -> (bool, T) {
-    let mut exchange = Box::pin(exchange);
+/// A request can outlast an outage of the standby without failing. The previous report must not
+/// count as current meanwhile.
+async fn forget_report_if_late(
+    board: &Board,
+    exchange: impl Future<Output = Exchange>,
+) -> Exchange {
+    let mut exchange = std::pin::pin!(exchange);
     if let Ok(result) = timeout(LATE_AFTER, &mut exchange).await {
-        return (false, result);
+        return result;
     }
     publish(board, Others::default());
-    (true, exchange.await)
+    Exchange {
+        is_late: true,
+        ..exchange.await
+    }
 }
 
 fn publish(board: &Board, mut others: Others) {
     board.checks.send_modify(|checks| {
         let outage = checks.last_standby_outage;
         if outage.is_some_and(|at| at.elapsed() < REVIVED_FOR) {
-            others.state.take_if(|it| *it == State::InSync);
+            others.state.take_if(|state| *state == State::InSync);
         }
         let now = (others.state == Some(State::InSync)).then(Instant::now);
         checks.others = Others {

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::config::{ClusterConfig, Config};
 use crate::service_files;
-use crate::source::Environment;
+use crate::source::Context;
 
 const FILE: &str = "primary-members.json";
 
@@ -21,7 +21,7 @@ struct KnownMembers {
 }
 
 /// Writes the file whenever the primary's member list changes.
-pub(super) async fn record(env: &Environment) -> Infallible {
+pub(super) async fn record(env: &Context) -> Infallible {
     let mut members = env.control.primary_members.subscribe();
     let mut recorded = Vec::new();
     while let Some(primary) = &env.config.primary
@@ -41,8 +41,8 @@ pub(super) async fn record(env: &Environment) -> Infallible {
 }
 
 /// The primary at its configured, discovered and recorded URLs.
-pub(super) fn primary(env: &Environment) -> Option<ClusterConfig> {
-    let mut primary = env.primary()?;
+pub(super) fn primary(env: &Context) -> Option<ClusterConfig> {
+    let mut primary = env.primary_config()?;
     match read(&env.config) {
         Ok(known) if known.configured == env.config.primary.as_ref()?.endpoints => {
             primary.endpoints = primary

@@ -18,7 +18,8 @@ impl ActiveInstance {
     pub(super) async fn signal_leader_contact(&self, silence_max: Duration) -> Infallible {
         let mut standby = self.standby.open_without_retries();
         let stream = &self.cx.config.replica.stream;
-        let (mut raised, mut renewed) = (None, tokio::time::Instant::now());
+        let mut raised = None;
+        let mut renewed = tokio::time::Instant::now();
         loop {
             tokio::time::sleep(CHECK_EVERY).await;
             let wanted = self.leader_signal(silence_max);
@@ -38,7 +39,8 @@ impl ActiveInstance {
                 None => Ok(()),
             };
             // After a failure a signal expires by itself, and the contact is granted again.
-            (raised, renewed) = (wanted, tokio::time::Instant::now());
+            raised = wanted;
+            renewed = tokio::time::Instant::now();
             if let Err(failure) = result.and(kept) {
                 // The replica reports a failing standby.
                 tracing::debug!(

@@ -18,12 +18,18 @@ use crate::standby::EtcdStandby;
 /// How long an instance that has yielded leaves the lock to the others.
 const YIELD_FOR: Duration = Duration::from_secs(1);
 
+/// A session of the source, and the standby that was claimed for it.
+struct ClaimedSession<'a> {
+    session: Box<dyn Session + 'a>,
+    replica: Replica<EtcdStandby>,
+}
+
 impl Instance {
     pub async fn run(&self) -> Result<Exit, Fatal> {
         match &self.env.config.standby {
-            Some(standby) => Box::pin(self.replicate_and_guard(standby)).await,
+            Some(standby) => self.replicate_and_guard(standby).await,
             None => {
-                let ended = Box::pin(self.reopen_source(true)).await?;
+                let ended = self.reopen_source(true).await?;
                 Ok(ended.map_or(Exit::Ok, Exit::Stopped))
             }
         }
@@ -33,16 +39,16 @@ impl Instance {
     async fn replicate_and_guard(&self, standby: &ClusterConfig) -> Result<Exit, Fatal> {
         let mut is_first = true;
         loop {
-            let result = Box::pin(self.reopen_source(is_first)).await;
-            match Box::pin(self.after_replication(standby, result)).await {
+            let result = self.reopen_source(is_first).await;
+            match self.after_replication(standby, result).await {
                 Next::Replicate => {
                     // After `switch --back`, the primary may be a rebuilt cluster.
                     self.env.control.primary_members.send_replace(None);
                 }
                 Next::End(Err(fatal)) if fatal.cause == Cause::AccessLost => {
-                    let waiting = Box::pin(self.wait_for_access(standby, &fatal));
-                    let shutdown = &self.env.shutdown;
-                    if shutdown.run_until_cancelled(waiting).await.is_none() {
+                    let access = self.wait_for_access(standby, &fatal);
+                    let shutdown = &self.env.stop;
+                    if shutdown.run_until_cancelled(access).await.is_none() {
                         return Ok(Exit::Stopped(fatal.cause));
                     }
                 }
@@ -60,17 +66,15 @@ impl Instance {
             self.env.control.clear();
             let source = self.source.open(&self.env, is_first).await?;
             let outcome = match &self.env.config.standby {
-                Some(standby) => {
-                    Box::pin(self.replicate_with_lock(standby, &source, is_first)).await
-                }
-                None => Box::pin(self.archive(&*source)).await,
+                Some(standby) => self.replicate_with_lock(standby, &source, is_first).await,
+                None => self.archive(&*source).await,
             };
             match source.close(outcome).await? {
                 Outcome::ShutDown => return Ok(None),
                 Outcome::Ended(cause) => return Ok(Some(cause)),
                 Outcome::LockLost => {}
                 Outcome::Yielded => {
-                    let shutdown = &self.env.shutdown;
+                    let shutdown = &self.env.stop;
                     shutdown.run_until_cancelled(sleep(YIELD_FOR)).await;
                 }
             }
@@ -80,7 +84,7 @@ impl Instance {
 
     /// Runs a session without a standby, and therefore without a lock or a claim.
     async fn archive(&self, source: &dyn Source) -> Result<Outcome, Fatal> {
-        let cx = self.context(self.env.shutdown.child_token());
+        let cx = self.env.with_stop(self.env.stop.child_token());
         let stop = match source.connect(&cx).await {
             Ok(mut session) => session.archive().await,
             Err(stop) => stop,
@@ -93,7 +97,7 @@ impl Instance {
             Stop::Halt(halted) => halted,
             Stop::NewHistory(new) => new.halt,
         };
-        Ok(Outcome::Ended(halt(&cx, &self.env.shutdown, halted).await))
+        Ok(Outcome::Ended(halt(&cx, &self.env.stop, halted).await))
     }
 
     async fn replicate_with_lock(
@@ -102,15 +106,16 @@ impl Instance {
         source: &Arc<dyn Source>,
         is_first: bool,
     ) -> Result<Outcome, Fatal> {
-        let mut lock = match Box::pin(self.acquire_lock(standby, &**source, is_first)).await? {
+        let mut lock = match self.acquire_lock(standby, &**source, is_first).await? {
             Ok(lock) => lock,
             Err(outcome) => return Ok(outcome),
         };
         let active = self.activate(standby, &lock);
         let stop = active.cx.stop.clone();
-        let replicating =
+        let replication =
             Box::pin(self.replicate_until_promoted(standby, active, Arc::clone(source)));
-        Box::pin(self.supervise_lock(standby, &mut lock, &**source, &stop, replicating)).await
+        self.supervise_lock(standby, &mut lock, &**source, &stop, replication)
+            .await
     }
 
     /// Replicates in a separate task, so that a long computation cannot delay the lock's renewal.
@@ -122,10 +127,10 @@ impl Instance {
     ) -> Result<Outcome, Fatal> {
         let quit = active.quit.clone();
         let stream = &self.env.config.replica.stream;
-        let mut task = tokio::spawn(async move { Box::pin(active.replicate(&*source)).await });
+        let mut task = tokio::spawn(async move { active.replicate(&*source).await });
         tokio::select! {
             result = &mut task => result.map_err(|_| Fatal::panicked())?,
-            promoted = Box::pin(promotion_watch::wait(standby, stream, self.env.board())) => {
+            promoted = promotion_watch::wait(standby, stream, self.env.board()) => {
                 quit.cancel();
                 task.await.map_err(|_| Fatal::panicked())?.and(Err(promoted))
             }
@@ -137,12 +142,15 @@ impl ActiveInstance {
     /// Runs one session of the source after another.
     async fn replicate(&self, source: &dyn Source) -> Result<Outcome, Fatal> {
         loop {
-            let outcome = match Box::pin(self.start_session(source)).await {
-                Ok((mut session, mut replica)) => {
-                    let stop = Box::pin(self.run_session(&mut *session, &mut replica)).await;
-                    Box::pin(self.handle_stop(stop, Some(&mut replica))).await?
+            let outcome = match self.start_session(source).await {
+                Ok(ClaimedSession {
+                    mut session,
+                    mut replica,
+                }) => {
+                    let stop = self.run_session(&mut *session, &mut replica).await;
+                    self.handle_stop(stop, Some(&mut replica)).await?
                 }
-                Err(stop) => Box::pin(self.handle_stop(stop, None)).await?,
+                Err(stop) => self.handle_stop(stop, None).await?,
             };
             match outcome {
                 Some(outcome) => return Ok(outcome),
@@ -154,10 +162,10 @@ impl ActiveInstance {
     async fn start_session<'a>(
         &'a self,
         source: &'a dyn Source,
-    ) -> Result<(Box<dyn Session + 'a>, Replica<EtcdStandby>), Stop> {
+    ) -> Result<ClaimedSession<'a>, Stop> {
         let session = source.connect(&self.cx).await?;
-        let replica = Box::pin(self.claim(&*session)).await?;
-        Ok((session, replica))
+        let replica = self.claim(&*session).await?;
+        Ok(ClaimedSession { session, replica })
     }
 
     /// Replicates, and meanwhile keeps the signals that `promote` reads up to date.
@@ -171,8 +179,8 @@ impl ActiveInstance {
         };
         tokio::select! {
             stop = session.replicate(replica) => stop,
-            never = Box::pin(self.signal_busy()) => match never {},
-            never = Box::pin(self.signal_leader_contact(silence_max)) => match never {},
+            never = self.signal_busy() => match never {},
+            never = self.signal_leader_contact(silence_max) => match never {},
         }
     }
 }

@@ -14,11 +14,11 @@ use super::instance::Instance;
 use super::instance_signals::InstanceSignals;
 use crate::config::ClusterConfig;
 use crate::exit::{Cause, Fatal};
-use crate::ledger::checkpoint::{Checkpoint, Holder};
-use crate::pipeline::reserved;
+use crate::ledger::checkpoint::Holder;
+use crate::replica::find_checkpoint;
 use crate::replica::lock::{EarlyTakeover, Lock, LockRequest, Lost, WaitsFor};
 use crate::source::{Event, Identity, Outcome, Source};
-use crate::standby::{EtcdStandby, Standby as _};
+use crate::standby::EtcdStandby;
 use crate::status::{Board, Phase};
 
 const CHECK_EVERY: Duration = Duration::from_millis(250);
@@ -36,7 +36,8 @@ impl Instance {
         source: &dyn Source,
         is_first: bool,
     ) -> Result<Result<Box<Lock<EtcdStandby>>, Outcome>, Fatal> {
-        let (config, board) = (&self.env.config, self.env.board());
+        let config = &self.env.config;
+        let board = self.env.board();
         let request = LockRequest {
             stream: config.replica.stream.clone(),
             replica: self.data_dir.instance_id(),
@@ -55,20 +56,23 @@ impl Instance {
             });
         };
         let mut signals = InstanceSignals::new(standby, &config.replica.stream);
-        let own = (source.identity(), config.url());
+        let identity = source.identity();
         let acquired = tokio::select! {
-            lock = Box::pin(Lock::acquire(client, &request, &self.env.shutdown, publish)) => {
+            lock = Lock::acquire(client, &request, &self.env.stop, publish) => {
                 lock.map(|lock| lock.map(Box::new).ok_or(Outcome::ShutDown))
             }
-            never = Box::pin(signals.as_passive(board, own)) => match never {},
+            never = signals.as_passive(board, identity, &request.url) => match never {},
             () = source.stand_by() => Ok(Err(Outcome::LockLost)),
         };
-        Box::pin(signals.withdraw(board)).await;
+        signals.withdraw(board).await;
         board.takeover_blocker.send_replace(None);
         // A login that has never worked is an error in the configuration.
-        acquired.map_err(|fatal| match had_access && fatal.cause.is_refusal() {
-            true => Fatal::new(Cause::AccessLost, fatal),
-            false => fatal,
+        acquired.map_err(|fatal| {
+            if had_access && fatal.cause.is_refusal() {
+                Fatal::new(Cause::AccessLost, fatal)
+            } else {
+                fatal
+            }
         })
     }
 
@@ -84,7 +88,7 @@ impl Instance {
         })
     }
 
-    /// Holds the lock while `replicating` runs, and cancels `stop` if the lock is lost or should be
+    /// Holds the lock while `replication` runs, and cancels `stop` if the lock is lost or should be
     /// yielded. Releases the lock afterwards, unless another instance may hold it.
     pub(super) async fn supervise_lock(
         &self,
@@ -92,25 +96,30 @@ impl Instance {
         lock: &mut Lock<EtcdStandby>,
         source: &dyn Source,
         stop: &CancellationToken,
-        mut replicating: Pin<Box<impl Future<Output = Result<Outcome, Fatal>>>>,
+        mut replication: Pin<Box<impl Future<Output = Result<Outcome, Fatal>>>>,
     ) -> Result<Outcome, Fatal> {
         let mut signals = InstanceSignals::new(standby, &self.env.config.replica.stream);
         let board = self.env.board();
-        let (finished, interrupted) = tokio::select! {
-            never = Box::pin(signals.as_active(board)) => match never {},
-            result = &mut replicating => (Some(result), None),
-            lost = Box::pin(self.keep_lock(standby, lock, source)) => {
+        let mut interrupted = None;
+        let finished = tokio::select! {
+            never = signals.as_active(board) => match never {},
+            result = &mut replication => Some(result),
+            lost = self.keep_lock(standby, lock, source) => {
                 tracing::warn!("lost the lock: {lost}");
                 source.on_lock_lost();
-                (None, Some(Outcome::LockLost))
+                interrupted = Some(Outcome::LockLost);
+                None
             }
-            () = Box::pin(self.until_cut_off()) => (None, Some(Outcome::Yielded)),
+            () = self.until_cut_off() => {
+                interrupted = Some(Outcome::Yielded);
+                None
+            }
         };
         self.data_dir.record_lock_held(false);
         stop.cancel();
         let result = match finished {
             Some(result) => result,
-            None => replicating.await,
+            None => replication.await,
         };
         let result = match result {
             Ok(Outcome::ShutDown) => Ok(interrupted.unwrap_or(Outcome::ShutDown)),
@@ -121,12 +130,12 @@ impl Instance {
             }
             other => other,
         };
-        // Before the source closes its peer port: an instance that sees the port close takes the
-        // lock, and a later release would revoke that instance's lease.
+        // Release before the source closes its peer port: an instance that sees the port close
+        // takes the lock, and a later release would revoke that instance's lease.
         if !matches!(result, Ok(Outcome::LockLost)) {
             lock.release().await;
         }
-        Box::pin(signals.withdraw(board)).await;
+        signals.withdraw(board).await;
         result
     }
 
@@ -180,20 +189,22 @@ impl Instance {
     /// the guard of the next write decides then.
     async fn has_successor(&self, standby: &ClusterConfig, lock: &Lock<EtcdStandby>) -> bool {
         let standby = standby.starting_at(lock.standby().endpoint());
-        let key = reserved::checkpoint_key(&self.env.config.replica.stream);
-        let Ok(Some(stored)) = standby.open_without_retries().read(&key).await else {
+        let client = standby.open_without_retries();
+        let stream = &self.env.config.replica.stream;
+        let Ok(Some(checkpoint)) = find_checkpoint(client.cluster(), stream).await else {
             return false;
         };
         let own = lock.holder();
         let is_later = |holder: Holder| holder.replica != own.replica && holder.since > own.since;
-        Checkpoint::decode(&stored.value).is_ok_and(|found| found.holder.is_some_and(is_later))
+        checkpoint.holder.is_some_and(is_later)
     }
 
     /// Returns once the primary has been unreachable for two TTLs of the lock, while a passive
     /// instance has signalled throughout that it could take over. A short signal proves nothing:
     /// that instance's checks of the primary's two ports change at different moments.
     async fn until_cut_off(&self) {
-        let (config, board) = (&self.env.config, self.env.board());
+        let config = &self.env.config;
+        let board = self.env.board();
         let mut since = Instant::now();
         loop {
             sleep(CHECK_EVERY).await;
@@ -203,10 +214,10 @@ impl Instance {
             if let Some(heard) = board.last_heard() {
                 since = since.max(heard + NORMAL_SILENCE);
             }
-            let patience = board
+            let grace_period = board
                 .last_heard()
                 .map_or(Duration::ZERO, |_| PASSIVE_NOTICES_WITHIN);
-            if since.elapsed() > patience.max(config.lock_ttl * 2) {
+            if since.elapsed() > grace_period.max(config.lock_ttl * 2) {
                 break;
             }
         }

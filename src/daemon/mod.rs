@@ -47,8 +47,9 @@ pub use self::sigterm::until_safe_to_stop;
 use crate::config::Config;
 use crate::etcd::url::first_shared;
 use crate::exit::{Cause, Exit, Fatal};
-use crate::source::{Configured, Environment, zookeeper};
+use crate::source::{Configured, Context, zookeeper};
 use crate::status;
+use crate::text::message;
 
 /// Replicates until `shutdown` is cancelled or the process must exit, and returns the exit code.
 /// Publishes its status on the board of `current`. `reverse` is set if the roles may change.
@@ -59,24 +60,25 @@ pub async fn run(
     shutdown: CancellationToken,
 ) -> Result<Exit, Fatal> {
     let control = Arc::clone(&current.borrow());
-    let (env, registry) = (Environment::new(config, control, shutdown), Registry::new());
+    let env = Context::new(config, control, shutdown);
+    let registry = Registry::new();
     let config = Arc::clone(&env.config);
     let instance = Instance::new(env, Box::new(Configured), &registry)?;
     if let (Some(primary), Some(standby)) = (&config.primary, &config.standby)
         && let Some(url) = first_shared(&standby.endpoints, primary.endpoints.iter())
     {
-        let message = format!(
-            "primary and standby are the same cluster: --primary-endpoints and \
-             --standby-endpoints both contain {url}; hint: specify a separate cluster as the \
-             standby"
-        );
+        let message = message![
+            "primary and standby are the same cluster: --primary-endpoints and --standby-endpoints \
+             both contain {url}",
+            hint = "specify a separate cluster as the standby"
+        ];
         return Err(Fatal::new(Cause::SameCluster, message).with_id("same-endpoint"));
     }
     let status = std::net::TcpListener::bind(config.listen_status)
         .map_err(|error| Fatal::cannot_listen("--listen-status", config.listen_status, &error))?;
     let status_tls = config.status_tls.clone();
-    let shown = current.subscribe();
-    let board = move || Arc::clone(shown.borrow().board());
+    let controls = current.subscribe();
+    let board = move || Arc::clone(controls.borrow().board());
     status::serve(status, status_tls, board, registry).map_err(|error| {
         Fatal::new(
             Cause::Failed,
@@ -105,11 +107,11 @@ pub async fn run(
     let result = tokio::select! {
         biased;
         never = instance.name_archived_primary(reverse.as_ref(), &current) => match never {},
-        result = Box::pin(instance.follow_roles(reverse.as_ref(), &current, serve)) => result,
+        result = instance.follow_roles(reverse.as_ref(), &current, serve) => result,
     };
     if let Some(archiver) = instance.env.control.archiver.get() {
-        Box::pin(archiver.finish()).await;
-        if !instance.env.shutdown.is_cancelled() {
+        archiver.finish().await;
+        if !instance.env.stop.is_cancelled() {
             tracing::warn!("NOTHING IS ARCHIVED once this process has exited");
         }
     }
@@ -121,22 +123,22 @@ async fn serve(instance: &Instance) -> Result<Exit, Fatal> {
     let config = &instance.env.config;
     let board = instance.env.board();
     tokio::select! {
-        result = Box::pin(instance.run()) => result,
-        never = Box::pin(check_clusters::run(config, &instance.env.control)) => match never {},
+        result = instance.run() => result,
+        never = check_clusters::run(config, &instance.env.control) => match never {},
         never = known_members::record(&instance.env) => match never {},
         never = return_memory::while_idle(board) => match never {},
-        never = Box::pin(tend_standby(config, board)) => match never {},
-        Some(fatal) = Box::pin(zookeeper::name_clash(config)) => Err(fatal),
+        never = maintain_standby(config, board) => match never {},
+        Some(fatal) = zookeeper::name_clash(config) => Err(fatal),
     }
 }
 
-async fn tend_standby(config: &Config, board: &status::Board) -> Infallible {
+async fn maintain_standby(config: &Config, board: &status::Board) -> Infallible {
     let Some(standby) = &config.standby else {
         return std::future::pending().await;
     };
     let client = standby.open_without_retries();
     tokio::select! {
-        never = Box::pin(status::poll_standby_space(board, client.cluster())) => never,
-        never = Box::pin(flush_standby_log::after_each_installation(standby, board)) => never,
+        never = status::poll_standby_space(board, client.cluster()) => never,
+        never = flush_standby_log::after_each_installation(standby, board) => never,
     }
 }

@@ -17,7 +17,7 @@ use crate::replica::install::Stage;
 use crate::replica::unix_now;
 use crate::service_files;
 use crate::source::Control;
-use crate::status::{Board, Page, Phase};
+use crate::status::{Board, Health, Phase};
 
 /// Exact replay may take the outage's length divided by this number.
 const SHARE: u32 = 5;
@@ -41,7 +41,7 @@ struct Outage {
 }
 
 impl Outage {
-    /// Returns until when the backlog may be replayed exactly; none once it is recovered from.
+    /// Returns until when the backlog may be replayed exactly, or `None` after the recovery.
     fn note(
         &mut self,
         now: Instant,
@@ -76,8 +76,8 @@ impl ActiveInstance {
             end: now,
             checked: now,
         };
-        let measuring = measure(outage, Arc::clone(&self.cx.control), path);
-        tokio::spawn(self.cx.stop.clone().run_until_cancelled_owned(measuring));
+        let timer = measure(outage, Arc::clone(&self.cx.control), path);
+        tokio::spawn(self.cx.stop.clone().run_until_cancelled_owned(timer));
     }
 }
 
@@ -85,8 +85,9 @@ async fn measure(mut outage: Outage, control: Arc<Control>, path: PathBuf) {
     let board = control.board();
     let mut recorded: Option<Instant> = None;
     loop {
-        let (now, is_working) = (Instant::now(), is_working(board));
-        let is_in_sync = || Page::of(board, now).not_in_sync.is_none();
+        let now = Instant::now();
+        let is_working = is_working(board);
+        let is_in_sync = || Health::of(board, now).is_in_sync();
         let deadline = outage.note(now, is_working, is_in_sync);
         control.replica.replay_deadline.send_replace(deadline);
         if is_working && recorded.is_none_or(|recorded| now - recorded >= RECORD_EVERY) {

@@ -7,7 +7,7 @@ use tokio::time::sleep;
 
 use crate::config::ClusterConfig;
 use crate::exit::{Cause, Fatal};
-use crate::replica::{ContactError, check_not_promoted, promoted_user};
+use crate::replica::{ContactError, check_not_promoted};
 use crate::standby::{EtcdStandby, Standby as _};
 use crate::status::{Board, Phase};
 
@@ -60,9 +60,5 @@ pub(super) async fn check_as_promoted_user(
     standby: &ClusterConfig,
     stream: &str,
 ) -> Result<(), ContactError> {
-    let client = ClusterConfig {
-        session: standby.session.as_user(&promoted_user(&standby.user)),
-        ..standby.clone()
-    };
-    check_not_promoted(&mut client.open(), stream).await
+    check_not_promoted(&mut standby.as_promoted_user().open(), stream).await
 }

@@ -24,7 +24,8 @@ pub async fn until_safe_to_stop(current: Current) {
 /// Returns once the backlog is written, the standby rejects writes, or the primary responds and so
 /// can send the backlog again.
 async fn until_backlog_is_safe(control: &Control) {
-    let (board, signalled) = (control.board(), Instant::now());
+    let board = control.board();
+    let signalled = Instant::now();
     while (board.unwritten().is_some() || board.has_deferred_changes())
         && board.replica.write_error.borrow().is_none()
         && board.last_heard() < Some(signalled)

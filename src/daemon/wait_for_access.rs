@@ -27,7 +27,7 @@ impl Instance {
         control.clear();
         let reason = message![
             reason,
-            "; hint: replication resumes by itself once the standby grants access"
+            hint = "replication resumes by itself once the standby grants access"
         ];
         control.report(Event::Halted(Halt::new(refusal.cause, &reason)));
         let mut standby = config.open_without_retries();

@@ -1,9 +1,9 @@
-//! Describes the roles, with the command that leads on from them. Pure.
+//! Describes the roles, with the command to run next. Pure.
 
 use itertools::Itertools as _;
 
 use super::table::{Contents, End, Roles, Site, Survey};
-use crate::text::{Command, Message, message, without_hints};
+use crate::text::{Command, Message, message};
 
 impl Site {
     /// Completes a sentence that starts with the site's name.
@@ -11,7 +11,7 @@ impl Site {
         let state = match &self.reading {
             Ok(state) => state,
             Err(unreadable) => {
-                return format!("cannot be read ({})", without_hints(&unreadable.why));
+                return format!("cannot be read ({})", unreadable.why.cause());
             }
         };
         let what = match state.contents {
@@ -60,18 +60,16 @@ impl Survey {
     /// The summary, with what the operator can do.
     #[must_use]
     pub fn advice(&self) -> Message {
-        let mut advice = self.summary();
-        for hint in self.hints() {
-            advice.push(&message!["; hint: ", hint]);
-        }
-        advice
+        self.hints()
+            .into_iter()
+            .fold(self.summary(), Message::with_hint)
     }
 
     fn hints(&self) -> Vec<Message> {
         if self.is_one_cluster() {
             return vec![
                 "list each site's own members, and give the clusters different values of \
-                         --initial-cluster-token"
+                 --initial-cluster-token"
                     .into(),
             ];
         }
@@ -87,7 +85,7 @@ impl Survey {
             if self.has_split_brain() {
                 hints.push(message![
                     "until then, freeze it with ",
-                    self.to("promote --fence-primary", primary)
+                    self.command_to("promote --fence-primary", primary)
                 ]);
             }
             return hints;
@@ -99,7 +97,7 @@ impl Survey {
                 message![
                     "only if {primary} is permanently lost: restore it from an archive (runbook \
                      restore.md), or lose every write that it has accepted with ",
-                    self.to("promote --accept-loss", standby)
+                    self.command_to("promote --accept-loss", standby)
                 ],
             ];
         }
@@ -108,7 +106,7 @@ impl Survey {
                 "unless its command is still running, repeat that command".into(),
                 message![
                     "or return to the primary with ",
-                    self.to("switch --abort", primary.other())
+                    self.command_to("switch --abort", primary.other())
                 ],
             ],
             Roles::Undecided => End::BOTH
@@ -143,10 +141,12 @@ impl Survey {
         let other = self.contents(end.other());
         let command = match state.contents {
             Contents::Checkpoint if state.is_rejoining => {
-                self.to("promote --force --accept-loss", end)
+                self.command_to("promote --force --accept-loss", end)
             }
-            Contents::Checkpoint | Contents::Promoting => self.to("promote --force", end),
-            Contents::Empty if other == Some(Contents::Empty) => self.to("attach", end.other()),
+            Contents::Checkpoint | Contents::Promoting => self.command_to("promote --force", end),
+            Contents::Empty if other == Some(Contents::Empty) => {
+                self.command_to("attach", end.other())
+            }
             Contents::Empty => return None,
             _ if other == Some(Contents::Empty)
                 && state.is_writable_candidate()
@@ -154,7 +154,7 @@ impl Survey {
             {
                 self.rejoin(end.other())
             }
-            Contents::Data | Contents::Promoted => self.to("promote --as-is", end),
+            Contents::Data | Contents::Promoted => self.command_to("promote --as-is", end),
         };
         let name = &self[end].name;
         let condition = match other {
@@ -167,7 +167,7 @@ impl Survey {
         ])
     }
 
-    fn to(&self, words: &'static str, end: End) -> Command {
+    fn command_to(&self, words: &'static str, end: End) -> Command {
         Command::syncer(words).option("to", &self[end].name)
     }
 

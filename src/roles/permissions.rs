@@ -7,7 +7,7 @@ use crate::pipeline::freeze::GuardPolicy;
 use crate::text::message;
 
 impl Survey {
-    /// `what` completes "cannot".
+    /// Refuses a command that is not allowed, with advice. `what` completes "cannot".
     pub fn require(&self, is_allowed: bool, what: &str) -> Result<(), Fatal> {
         if is_allowed {
             return Ok(());
@@ -23,7 +23,7 @@ impl Survey {
         ))
     }
 
-    /// `promote` and `switch`, which may be yesterday's command from the shell's history.
+    /// Checks `promote` and `switch`, which may be yesterday's command from the shell's history.
     pub fn permit_move(&self, is_switchover: bool) -> Result<(), Fatal> {
         let name = &self.target.name;
         let what = format!("move clients to {name}");
@@ -80,7 +80,7 @@ impl Survey {
             && policy == Some(GuardPolicy::Freeze)
     }
 
-    /// `promote --as-is`. An unfinished move may still open the other site.
+    /// Checks `promote --as-is`. An unfinished move may still open the other site.
     pub fn permit_choice(&self) -> Result<(), Fatal> {
         let is_allowed = self.state(Target).is_some_and(SiteState::is_candidate)
             && !matches!(self.roles(), Roles::Moving(_))
@@ -88,7 +88,7 @@ impl Survey {
         self.require(is_allowed, &format!("choose {} as it is", self.target.name))
     }
 
-    /// `rejoin`, which overwrites the target.
+    /// Checks `rejoin`, which overwrites the target.
     pub fn permit_rejoin(&self) -> Result<(), Fatal> {
         let is_allowed = match self.roles() {
             Roles::Protected(primary) | Roles::Rejoining(primary) | Roles::Replaced(primary) => {
@@ -108,7 +108,7 @@ impl Survey {
         )
     }
 
-    /// `seed`, whose file will replace the target's data. The target may not exist yet.
+    /// Checks `seed`, whose file will replace the target's data. The target may not exist yet.
     pub fn permit_seed(&self) -> Result<(), Fatal> {
         let is_usable =
             |state: &SiteState| state.is_writable_candidate() || state.contents == Contents::Empty;
@@ -126,7 +126,7 @@ impl Survey {
         )
     }
 
-    /// `attach`, whose own checks explain an unreadable site and a target that has keys.
+    /// Checks `attach`, whose own checks explain an unreadable site and a target that has keys.
     pub fn permit_attach(&self) -> Result<(), Fatal> {
         let is_new = |state: &SiteState| matches!(state.contents, Contents::Empty | Contents::Data);
         let is_free =

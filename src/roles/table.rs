@@ -168,7 +168,7 @@ impl SiteState {
     }
 
     /// The roles, if this site at `end` is the primary of `other`.
-    fn leads(&self, other: &Self, end: End, stream: &str) -> Option<Roles> {
+    fn roles_as_primary(&self, other: &Self, end: End, stream: &str) -> Option<Roles> {
         let is_followed = other.follows(self);
         let is_new = self.contents == Contents::Empty && !other.had_data;
         if !self.is_candidate() && !is_new {
@@ -207,7 +207,7 @@ impl SiteState {
         self.is_writable_candidate() && self.guard.is_some()
     }
 
-    fn presumes(&self, end: End) -> Option<Roles> {
+    fn presumed_roles(&self, end: End) -> Option<Roles> {
         match self.contents {
             Contents::Checkpoint | Contents::Promoting => Some(Roles::Presumed(end.other())),
             Contents::Data | Contents::Promoted if !self.is_frozen() => Some(Roles::Presumed(end)),
@@ -240,7 +240,10 @@ impl Survey {
 
     #[must_use]
     pub fn end_of(&self, cluster: ClusterId) -> Option<End> {
-        let has_id = |end: &End| self.state(*end).is_some_and(|it| it.cluster == cluster);
+        let has_id = |end: &End| {
+            self.state(*end)
+                .is_some_and(|state| state.cluster == cluster)
+        };
         End::BOTH.into_iter().find(has_id)
     }
 
@@ -248,8 +251,8 @@ impl Survey {
     pub fn roles(&self) -> Roles {
         let as_seen_from = |end: End| match self.state(end.other()) {
             _ if self.is_one_cluster() => None,
-            Some(other) => self.state(end)?.leads(other, end, &self.stream),
-            None => self.state(end)?.presumes(end),
+            Some(other) => self.state(end)?.roles_as_primary(other, end, &self.stream),
+            None => self.state(end)?.presumed_roles(end),
         };
         End::BOTH
             .into_iter()
@@ -259,8 +262,8 @@ impl Survey {
 
     #[must_use]
     pub fn is_one_cluster(&self) -> bool {
-        let [source, target] = End::BOTH.map(|end| self.state(end).map(|state| state.cluster));
-        source.is_some() && source == target
+        let cluster = |end| self.state(end).map(|state| state.cluster);
+        cluster(End::Source).is_some() && cluster(End::Source) == cluster(End::Target)
     }
 
     /// The primary, if the other site has to rejoin it.

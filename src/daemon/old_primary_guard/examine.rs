@@ -9,7 +9,9 @@ use super::exit_condition::OldPrimaryFinding;
 use crate::client::{Cluster, Failure};
 use crate::command::freeze_alarms::nospace_lifts_corrupt;
 use crate::command::old_primary::{Identity, Replaced, UNKNOWN_CLUSTER};
-use crate::command::primary_status::{Patience, PrimaryMembers, PrimaryStatus, Status};
+use crate::command::primary_status::{
+    Patience, PrimaryMembers, PrimaryStatus, ReportedStatus, Status,
+};
 use crate::command::sites::Surveyor;
 use crate::config::ClusterConfig;
 use crate::etcd::auth_session::AuthSession;
@@ -17,11 +19,12 @@ use crate::ledger::HistorySample;
 use crate::pipeline::freeze;
 use crate::roles::Survey;
 use crate::status::Writability;
+use crate::text::{Message, message};
 
 pub(super) struct OldPrimaryMembers {
     members: PrimaryMembers,
     session: AuthSession,
-    /// From the old primary to the new one.
+    /// Reads the old primary as the source, and the new primary as the target.
     pub(super) surveyor: Surveyor,
     /// Set while a cluster that may be the old primary has a quorum.
     serving: watch::Sender<Option<ServingMember>>,
@@ -36,7 +39,7 @@ pub(super) struct Examination {
     pub(super) finding: OldPrimaryFinding,
     pub(super) writability: Writability,
     /// Why the old primary is unreachable or unverifiable.
-    pub(super) detail: Option<String>,
+    pub(super) detail: Option<Message>,
 }
 
 impl OldPrimaryMembers {
@@ -66,28 +69,20 @@ impl OldPrimaryMembers {
     ) -> Examination {
         let primary = self.members.poll(Patience::POLL, context.new_id).await;
         let serving = primary.serving();
-        let client = serving.and_then(|(endpoint, _)| self.members.client(endpoint));
-        let Some(((endpoint, status), client)) = serving.zip(client) else {
+        let client = serving.and_then(|member| self.members.client(member.endpoint));
+        let Some((ReportedStatus { endpoint, status }, client)) = serving.zip(client) else {
             self.serving.send_replace(None);
             // A simple token contains a raft index. A restored cluster blocks every request with
             // that token until it has reached the index.
             self.session.forget_login();
             return Examination::without_status(&primary);
         };
-        let found = match primary.writability() == Writability::FROZEN {
-            true => Ok(Examination::of_frozen(status)),
-            false => {
-                Box::pin(identify(
-                    context,
-                    &self.surveyor.read().await,
-                    client,
-                    status,
-                    sample,
-                ))
-                .await
-            }
+        let found = if primary.writability() == Writability::FROZEN {
+            Ok(Examination::of_frozen(status))
+        } else {
+            identify(context, &self.surveyor.read().await, client, status, sample).await
         };
-        let found = found.unwrap_or_else(|why| Examination::unverifiable(why.reason().to_owned()));
+        let found = found.unwrap_or_else(|why| Examination::unverifiable(why.detail()));
         let may_have_clients = found.finding != OldPrimaryFinding::Reused;
         self.serving
             .send_replace(may_have_clients.then(|| ServingMember {
@@ -124,7 +119,7 @@ impl Examination {
         }
     }
 
-    fn unverifiable(why: String) -> Self {
+    fn unverifiable(why: Message) -> Self {
         Self {
             finding: OldPrimaryFinding::Unverifiable,
             writability: Writability::UNVERIFIABLE,
@@ -145,7 +140,7 @@ impl Examination {
     }
 }
 
-/// Decides what a cluster that accepts writes is.
+/// Decides whether a cluster that accepts writes is still the old primary.
 async fn identify(
     context: &Context<'_>,
     survey: &Survey,
@@ -162,7 +157,7 @@ async fn identify(
         Identity::OldPrimary => Examination::WRITABLE,
         Identity::Rejoined | Identity::Empty => Examination::reused(),
         Identity::Unknown => {
-            Examination::unverifiable(format!("{} {UNKNOWN_CLUSTER}", cluster.endpoint()))
+            Examination::unverifiable(message![cluster.endpoint(), " ", UNKNOWN_CLUSTER])
         }
     })
 }

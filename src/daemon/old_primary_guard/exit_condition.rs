@@ -103,12 +103,11 @@ mod tests {
     #[test]
     fn an_instance_stays_while_the_old_primary_can_mislead_clients() {
         let now = Instant::now();
-        let (lost, later) = (
-            OldPrimaryFinding::Unreachable { since: now },
-            now + STOPPED_AFTER,
-        );
+        let lost = OldPrimaryFinding::Unreachable { since: now };
+        let later = now + STOPPED_AFTER;
         let frozen = |can_thaw| OldPrimaryFinding::Frozen { can_thaw };
-        let (alert, freeze) = (Some(GuardPolicy::Alert), Some(GuardPolicy::Freeze));
+        let alert = Some(GuardPolicy::Alert);
+        let freeze = Some(GuardPolicy::Freeze);
         for (is_planned, policy, findings, has_leases, at, is_over) in [
             (true, freeze, &[][..], false, later, false),
             (true, freeze, &[frozen(false)], false, now, true),

@@ -28,18 +28,18 @@ use super::instance::Instance;
 use super::known_members;
 use crate::client::{Cluster, Failure, RetryTimer, Role};
 use crate::command::sites::Surveyor;
-use crate::command::switchover::Clusters;
+use crate::command::switchover::{Clusters, StandbyConnection};
 use crate::config::{AfterPromotion, ClusterConfig};
 use crate::etcd::ids::ClusterId;
 use crate::exit::{Cause, Exit, Fatal};
 use crate::ledger::checkpoint::{Checkpoint, Promotion, StreamRecord};
 use crate::pipeline::freeze::GuardPolicy;
 use crate::pipeline::reserved;
-use crate::replica::{Signal, read_guard_policy, read_record};
+use crate::replica::{Signal, StoredRecord, read_guard_policy, read_valid_record};
 use crate::source::Event;
-use crate::standby::{EtcdStandby, Guard, Leases as _, Standby as _, lock_lease_id};
+use crate::standby::{Guard, Leases as _, Standby as _, lock_lease_id};
 use crate::status::{OldPrimaryState, PromotionPage};
-use crate::text::Message;
+use crate::text::{ToMessage, message};
 
 /// Leases with a short TTL must be renewed within a second after the standby opens to clients.
 const POLL_WHILE_PROMOTING: Duration = Duration::from_millis(100);
@@ -69,18 +69,24 @@ enum GuardEnd {
 
 /// The stream's records, as read from the standby in one poll.
 struct Records {
-    record: Option<(StreamRecord, Guard)>,
+    stored: Option<StoredRecord>,
     /// `promote` or `switch` is running.
     has_command: bool,
     is_locked: bool,
     policy: Option<GuardPolicy>,
 }
 
+/// A version of the checkpoint, and when it was first read.
+struct UnchangedCheckpoint {
+    guard: Guard,
+    since: Instant,
+}
+
 /// A connection to the former standby, as whichever of the stream's two users can log in.
 struct NewPrimary {
     clusters: Clusters,
     default_policy: GuardPolicy,
-    session: Option<(ClusterConfig, EtcdStandby, ClusterId)>,
+    session: Option<StandbyConnection>,
 }
 
 /// The state that the guard's tasks share.
@@ -98,37 +104,31 @@ struct Context<'a> {
 impl NewPrimary {
     /// A promotion or its abort replaces the user, so only a second rejection is an error.
     async fn read(&mut self) -> Result<Records, Failure> {
-        match Box::pin(self.read_once()).await {
-            Err(Failure::Refused(_)) => Box::pin(self.read_once()).await,
+        match self.read_once().await {
+            Err(Failure::Refused(_)) => self.read_once().await,
             read => read,
         }
     }
 
     async fn read_once(&mut self) -> Result<Records, Failure> {
-        let session = match self.session.take() {
+        let mut session = match self.session.take() {
             Some(session) => session,
-            None => Box::pin(self.clusters.connect_standby()).await?,
+            None => self.clusters.connect_standby().await?,
         };
-        let (client, mut etcd, id) = session;
+        let etcd = &mut session.standby;
         let stream = &self.clusters.stream;
         // Read the signal first: a command clears it only after its last write.
-        let has_command = Signal::Promoting.is_raised(&mut etcd, stream).await?;
-        let record = match read_record(&mut etcd, stream).await? {
-            Some((record, guard)) => {
-                let record = record.map_err(|why| Failure::Refused(Message::plain(why)))?;
-                Some((record, guard))
-            }
-            None => None,
-        };
-        let mut policy = read_guard_policy(&mut etcd, stream).await?;
+        let has_command = Signal::Promoting.is_raised(etcd, stream).await?;
+        let stored = read_valid_record(etcd, stream).await?;
+        let mut policy = read_guard_policy(etcd, stream).await?;
         if policy == Some(GuardPolicy::Alert) && policy != Some(self.default_policy) {
             let is_named = etcd.read(&reserved::site_key(stream)).await?.is_some();
             policy = policy.map(|stored| stored.in_effect(is_named, self.default_policy));
         }
         let is_locked = etcd.is_granted(lock_lease_id(stream)).await?;
-        self.session = Some((client, etcd, id));
+        self.session = Some(session);
         Ok(Records {
-            record,
+            stored,
             has_command,
             is_locked,
             policy,
@@ -138,9 +138,9 @@ impl NewPrimary {
 
 impl Records {
     fn promotion(&self) -> Option<&Promotion> {
-        match &self.record {
-            Some((StreamRecord::Promoted(promotion), _)) => Some(promotion),
-            Some((StreamRecord::Following(_), _)) | None => None,
+        match &self.stored.as_ref()?.record {
+            StreamRecord::Promoted(promotion) => Some(promotion),
+            StreamRecord::Following(_) => None,
         }
     }
 }
@@ -168,8 +168,8 @@ impl Instance {
         if !cause.is_fenced() && !cause.is_refusal() && cause != Cause::AlreadyPromoted {
             return Next::End(ended);
         }
-        let following = Box::pin(self.follow_promotion(standby.clone(), cause, ended));
-        let next = self.env.shutdown.run_until_cancelled(following).await;
+        let guard = Box::pin(self.follow_promotion(standby.clone(), cause, ended));
+        let next = self.env.stop.run_until_cancelled(guard).await;
         self.env
             .board()
             .promotion
@@ -185,9 +185,10 @@ impl Instance {
     ) -> Next {
         let mut new = NewPrimary {
             // With a flat file, only the promotion decides.
-            default_policy: match self.env.config.fences_primary && standby.site().is_some() {
-                true => GuardPolicy::Freeze,
-                false => GuardPolicy::Alert,
+            default_policy: if self.env.config.fences_primary && standby.site().is_some() {
+                GuardPolicy::Freeze
+            } else {
+                GuardPolicy::Alert
             },
             clusters: Clusters::of_standby(standby, self.env.config.replica.stream.clone()),
             session: None,
@@ -197,7 +198,7 @@ impl Instance {
         let was_promoted = matches!(cause, Cause::Promoted | Cause::AlreadyPromoted);
         let is_promoting = |records: &Records| {
             records.promotion().is_some()
-                || (was_promoted && records.record.is_some())
+                || (was_promoted && records.stored.is_some())
                 || (records.has_command && cause.is_fenced())
         };
         let Some(mut records) = records.filter(is_promoting) else {
@@ -225,20 +226,21 @@ impl Instance {
         };
         self.env.control.report(Event::StandbyOpened);
         tracing::info!("the standby was promoted and accepts writes");
-        let hint = match Box::pin(self.guard(&mut new, &promotion, records)).await {
+        let exiting = message![
+            "exiting: the standby was promoted, and the guard of the old primary has ended"
+        ];
+        let message = match self.guard(&mut new, &promotion, records).await {
             GuardEnd::IsStandbyAgain => {
                 tracing::info!("the cluster is a standby again: resuming replication");
                 return Next::Replicate;
             }
             GuardEnd::RecordChanged => return Next::Replicate,
-            GuardEnd::Released => "",
+            GuardEnd::Released => exiting,
             GuardEnd::StillReplaced => {
-                "; hint: stop the old primary's members, and do not clear its alarms"
+                exiting.with_hint("stop the old primary's members, and do not clear its alarms")
             }
         };
-        tracing::info!(
-            "exiting: the standby was promoted, and the guard of the old primary has ended{hint}"
-        );
+        tracing::info!("{message}");
         Next::End(if cause.is_fenced() {
             Ok(Exit::Stopped(cause))
         } else {
@@ -253,9 +255,9 @@ impl Instance {
         let mut refused_since = None;
         loop {
             let read = new.read().await;
-            let error = read.as_ref().err().map(ToString::to_string);
+            let error = read.as_ref().err().map(ToMessage::to_message);
             self.env.board().promotion.send_modify(|page| {
-                if let Some(error) = error.as_ref().filter(|_| page.error.is_none()) {
+                if let Some(error) = error.as_deref().filter(|_| page.error.is_none()) {
                     tracing::info!(error, "cannot read the state of the promotion, retrying");
                 }
                 // The old primary is never frozen without first reading the guard policy.
@@ -291,14 +293,14 @@ impl Instance {
         promotion: &Promotion,
         records: Records,
     ) -> GuardEnd {
-        let Some((new_primary, _, new_id)) = &new.session else {
+        let Some(session) = &new.session else {
             return GuardEnd::Released;
         };
         let is_planned = promotion.checkpoint.frozen.is_some();
         let has_endpoints = self.env.config.primary.is_some();
         let context = Context {
-            new_primary: new_primary.clone(),
-            new_id: *new_id,
+            new_primary: session.config.clone(),
+            new_id: session.cluster,
             last: &promotion.checkpoint,
             stream: &self.env.config.replica.stream,
             default_policy: new.default_policy,
@@ -308,8 +310,8 @@ impl Instance {
         self.env.board().standby.send_replace(Some(context.new_id));
         let standby = new.clusters.standby.clone();
         tokio::select! {
-            end = Box::pin(self.supervise(new, &context, records)) => end,
-            never = Box::pin(self.run_duties(&standby, &context)) => match never {},
+            end = self.supervise(new, &context, records) => end,
+            never = self.run_duties(&standby, &context) => match never {},
         }
     }
 
@@ -330,10 +332,10 @@ impl Instance {
             drop(duties.wait_for(|duties| duties.policy.is_some()).await);
             let surveyor = Surveyor::new(Some(&primary), standby, context.stream);
             let members = examine::OldPrimaryMembers::new(&primary, surveyor);
-            let released = async { drop(duties.wait_for(|it| it.policy.is_none()).await) };
+            let released = async { drop(duties.wait_for(|duties| duties.policy.is_none()).await) };
             tokio::select! {
-                never = Box::pin(refreeze::guard(context, &members)) => match never {},
-                never = Box::pin(renew_leases::guard(context, &members)) => match never {},
+                never = refreeze::guard(context, &members) => match never {},
+                never = renew_leases::guard(context, &members) => match never {},
                 () = released => tracing::info!("the old primary is no longer guarded"),
             }
         }
@@ -346,22 +348,24 @@ impl Instance {
         first: Records,
     ) -> GuardEnd {
         let mut records = first;
-        let mut unchanged: Option<(Guard, Instant)> = None;
+        let mut unchanged: Option<UnchangedCheckpoint> = None;
         let mut command_seen: Option<Instant> = None;
         loop {
             command_seen = records.has_command.then(Instant::now).or(command_seen);
             let has_command = command_seen.is_some_and(|at| at.elapsed() < COMMAND_ENDED_AFTER);
             let policy = records.policy;
-            context
-                .duties
-                .send_modify(|duties| (duties.policy, duties.has_command) = (policy, has_command));
+            context.duties.send_modify(|duties| {
+                duties.policy = policy;
+                duties.has_command = has_command;
+            });
             let freezes = policy == Some(GuardPolicy::Freeze) && self.env.config.primary.is_some();
             context.page.send_modify(|page| page.keeps_frozen = freezes);
             let is_over = !has_command && context.duties.borrow().are_done(Instant::now());
             if is_over && self.env.config.after_promotion == AfterPromotion::Exit {
-                return match context.duties.borrow().is_released() {
-                    true => GuardEnd::Released,
-                    false => GuardEnd::StillReplaced,
+                return if context.duties.borrow().is_released() {
+                    GuardEnd::Released
+                } else {
+                    GuardEnd::StillReplaced
                 };
             }
             // The cluster was promoted or chosen again, with another ledger.
@@ -371,10 +375,17 @@ impl Instance {
             {
                 return GuardEnd::RecordChanged;
             }
-            if let Some((StreamRecord::Following(_), guard)) = &records.record {
-                unchanged = unchanged.filter(|(before, _)| before == guard);
-                let (_, since) = unchanged.get_or_insert_with(|| (*guard, Instant::now()));
-                if records.is_locked || since.elapsed() > REJOINED_AFTER {
+            if let Some(StoredRecord {
+                record: StreamRecord::Following(_),
+                guard,
+            }) = &records.stored
+            {
+                unchanged = unchanged.filter(|seen| seen.guard == *guard);
+                let seen = unchanged.get_or_insert_with(|| UnchangedCheckpoint {
+                    guard: *guard,
+                    since: Instant::now(),
+                });
+                if records.is_locked || seen.since.elapsed() > REJOINED_AFTER {
                     return GuardEnd::IsStandbyAgain;
                 }
             }

@@ -15,7 +15,7 @@ use crate::client::{Cluster, Failure};
 use crate::command::renewal_detection::{AWAITED_TTL_MAX, RenewalDetector, seconds};
 use crate::etcd::ids::LeaseId;
 use crate::status::LeaseLeftBehind;
-use crate::text::Escape as _;
+use crate::text::{Escape as _, message};
 
 /// The status lists at most this many leases, and `LISTED_KEYS` keys of each.
 pub(super) const LISTED_LEASES: usize = 100;
@@ -123,9 +123,10 @@ impl Outage {
             if !has_client && (!is_listed || ttl.granted > AWAITED_TTL_MAX) {
                 continue;
             }
-            let keys = match is_listed {
-                true => listed_keys(new, id).await?,
-                false => Vec::new(),
+            let keys = if is_listed {
+                listed_keys(new, id).await?
+            } else {
+                Vec::new()
             };
             let ttl = seconds(ttl.granted);
             let bridge = if has_client { ttl } else { Duration::ZERO };
@@ -145,13 +146,16 @@ impl Outage {
     }
 
     fn report_expired(&mut self, lease: LeaseId, keys: Vec<String>) {
+        let warning = message![
+            "a lease has ended in the new primary while the old primary is unreachable: if a \
+             client still renews it there, its locks can have two owners",
+            hint = "make sure that the old primary's members are stopped"
+        ];
         tracing::warn!(
             event = "lease-expired-in-outage",
             %lease,
             keys = keys.join(", "),
-            "a lease has ended in the new primary while the old primary is unreachable: if a \
-             client still renews it there, its locks can have two owners; hint: make sure that the \
-             old primary's members are stopped"
+            "{warning}"
         );
         self.expired.push(LeaseLeftBehind {
             id: lease.to_string(),

@@ -35,8 +35,8 @@ pub(super) async fn guard(context: &Context<'_>, members: &OldPrimaryMembers) ->
     };
     loop {
         let before = context.duties.borrow().finding();
-        let found = Box::pin(members.examine(context, &sample)).await;
-        let finding = found.finding;
+        let examination = members.examine(context, &sample).await;
+        let finding = examination.finding;
         if finding == OldPrimaryFinding::Writable
             && finding != before
             && is_rejoining(context, &mut new).await
@@ -44,8 +44,8 @@ pub(super) async fn guard(context: &Context<'_>, members: &OldPrimaryMembers) ->
             tokio::time::sleep(POLL_TO_FREEZE).await;
             continue;
         }
-        report(context, &found);
-        let mut detail = found.detail;
+        report(context, &examination);
+        let mut detail = examination.detail;
         let freezes = context.duties.borrow().policy == Some(GuardPolicy::Freeze);
         let is_lasting = finding == before
             && matches!(
@@ -57,18 +57,21 @@ pub(super) async fn guard(context: &Context<'_>, members: &OldPrimaryMembers) ->
         } else {
             POLL_TO_ALERT
         };
-        if let (OldPrimaryFinding::Writable, true, Some(old)) =
-            (finding, freezes, members.serving())
-            && let Err(error) =
-                Box::pin(freeze_again(context, &members.surveyor, &mut new, old)).await
+        if finding == OldPrimaryFinding::Writable
+            && freezes
+            && let Some(old) = members.serving()
+            && let Err(error) = freeze_again(context, &members.surveyor, &mut new, old).await
         {
             new.cluster().switch_endpoint();
-            detail = Some(error.to_string());
+            detail = Some(error.message);
             pause = POLL_TO_ALERT;
         }
         context.page.send_modify(|page| {
             if finding == OldPrimaryFinding::Writable && detail.is_some() && page.detail.is_none() {
-                tracing::error!(error = detail, "cannot freeze the old primary, retrying");
+                tracing::error!(
+                    error = detail.as_deref(),
+                    "cannot freeze the old primary, retrying"
+                );
             }
             page.detail = detail;
         });
@@ -84,11 +87,11 @@ async fn is_rejoining(context: &Context<'_>, new: &mut EtcdStandby) -> bool {
         || read_guard_policy(new, context.stream).await == Ok(None)
 }
 
-fn report(context: &Context<'_>, found: &Examination) {
+fn report(context: &Context<'_>, examination: &Examination) {
     context
         .duties
-        .send_modify(|duties| duties.record(found.finding));
-    let state = match found.finding {
+        .send_modify(|duties| duties.record(examination.finding));
+    let state = match examination.finding {
         OldPrimaryFinding::Pending | OldPrimaryFinding::Unverifiable => OldPrimaryState::Unknown,
         OldPrimaryFinding::Unreachable { .. } => OldPrimaryState::Unreachable,
         OldPrimaryFinding::Frozen { .. } => OldPrimaryState::Frozen,
@@ -96,13 +99,13 @@ fn report(context: &Context<'_>, found: &Examination) {
         OldPrimaryFinding::Reused => OldPrimaryState::Released,
     };
     context.page.send_modify(|page| {
-        if page.old_primary == state && page.writability == found.writability {
+        if page.old_primary == state && page.writability == examination.writability {
             return;
         }
-        let reason = &found.detail;
-        if found.finding == OldPrimaryFinding::Writable {
+        let reason = examination.detail.as_deref();
+        if examination.finding == OldPrimaryFinding::Writable {
             tracing::error!("split brain: the old primary accepts writes");
-        } else if found.finding == OldPrimaryFinding::Unverifiable {
+        } else if examination.finding == OldPrimaryFinding::Unverifiable {
             tracing::warn!(
                 reason,
                 "cannot check the server at the old primary's endpoints"
@@ -111,8 +114,8 @@ fn report(context: &Context<'_>, found: &Examination) {
             tracing::info!(reason, "the old primary is {}", state.name());
         }
         page.old_primary = state;
-        page.writability = found.writability;
-        page.detail.clone_from(reason);
+        page.writability = examination.writability;
+        page.detail.clone_from(&examination.detail);
     });
 }
 
@@ -136,9 +139,10 @@ async fn freeze_again(
     let survey = surveyor.read().await;
     if !survey.permits_freeze(context.default_policy) {
         Signal::Freezing.lower(new, &name).await?;
-        return match survey.unprotected().is_some() && survey.source.reading.is_ok() {
-            true => Ok(()),
-            false => Err(Fatal::new(Cause::Failed, survey.summary())),
+        return if survey.unprotected().is_some() && survey.source.reading.is_ok() {
+            Ok(())
+        } else {
+            Err(Fatal::new(Cause::Failed, survey.summary()))
         };
     }
     // Another instance may have been faster. Up to etcd 3.5, freezing begins with unfreezing, to

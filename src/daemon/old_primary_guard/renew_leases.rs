@@ -23,6 +23,7 @@ use crate::etcd::ids::LeaseId;
 use crate::replica::Signal;
 use crate::standby::EtcdStandby;
 use crate::status::LeaseLeftBehind;
+use crate::text::{ToMessage as _, message};
 
 const POLL_EVERY: Duration = Duration::from_millis(50);
 const RETRY_AFTER: Duration = Duration::from_millis(200);
@@ -38,8 +39,7 @@ struct LeaseGuard<'a> {
     new: EtcdStandby,
     renewals: RenewalDetector,
     listed: BTreeMap<LeaseId, LeaseLeftBehind>,
-    /// The old primary's revision when its leases were last listed, and the time.
-    searched: Option<(Option<i64>, Instant)>,
+    last_search: Option<LeaseSearch>,
     /// When to look next for a command that waits for the guard.
     confirm_at: Instant,
     /// False after a failover, until the old primary has returned.
@@ -48,6 +48,13 @@ struct LeaseGuard<'a> {
     /// When the last round ended without a failure.
     protected_at: Instant,
     bridge: Bridge,
+}
+
+/// When the old primary's leases were listed, and its revision at that time.
+#[derive(Clone, Copy)]
+struct LeaseSearch {
+    revision: Option<i64>,
+    at: Instant,
 }
 
 /// What to renew if the old primary falls silent in the middle of a round.
@@ -72,7 +79,7 @@ pub(super) async fn guard(context: &Context<'_>, members: &OldPrimaryMembers) ->
         new: EtcdStandby::new(new),
         renewals: RenewalDetector::new(leases),
         listed: BTreeMap::new(),
-        searched: None,
+        last_search: None,
         confirm_at: Instant::now(),
         may_have_clients: context.last.frozen.is_some(),
         outage: None,
@@ -89,10 +96,10 @@ pub(super) async fn guard(context: &Context<'_>, members: &OldPrimaryMembers) ->
             Some(old) => {
                 guard.may_have_clients = true;
                 guard.outage = None;
-                let count = Box::pin(guard.protect_or_bridge(old, members.revision())).await;
+                let count = guard.protect_or_bridge(old, members.revision()).await;
                 count.map(|count| is_busy = count == ROUND_MAX)
             }
-            None => Box::pin(guard.protect_without_contact()).await,
+            None => guard.protect_without_contact().await,
         };
         match protected {
             Ok(()) => {
@@ -113,7 +120,7 @@ async fn retry(context: &Context<'_>, new: &Cluster, failure: &Failure) {
         if page.lease_error.is_none() {
             tracing::warn!(%failure, "cannot guard the old primary's leases, retrying");
         }
-        page.lease_error = Some(failure.to_string());
+        page.lease_error = Some(failure.to_message());
     });
     new.switch_endpoint();
     tokio::time::sleep(RETRY_AFTER).await;
@@ -166,11 +173,11 @@ impl LeaseGuard<'_> {
         }
         let new = Arc::clone(&self.bridge.new);
         let leases = self.bridge.leases.clone();
-        let bridging = bridge_silence(&new, &leases, self.protected_at);
+        let bridge = bridge_silence(&new, &leases, self.protected_at);
         tokio::select! {
             biased;
             count = self.protect(old, revision) => count,
-            never = bridging => match never {},
+            never = bridge => match never {},
         }
     }
 
@@ -182,15 +189,17 @@ impl LeaseGuard<'_> {
             return Ok(count);
         }
         if self.context.duties.borrow().has_command && self.confirm_at <= Instant::now() {
-            let (new, stream) = (&mut self.new, self.context.stream);
+            let new = &mut self.new;
+            let stream = self.context.stream;
             if Signal::Guard.is_raised(new, stream).await? {
                 Signal::Guard.lower(new, stream).await?;
             }
             self.confirm_at = Instant::now() + CONFIRM_EVERY;
         }
         // A new lock creates a revision.
-        let is_due = |(known, at): (_, Instant)| known != revision && at.elapsed() >= SEARCH_EVERY;
-        if self.searched.is_none_or(is_due) {
+        let is_due =
+            |last: LeaseSearch| last.revision != revision && last.at.elapsed() >= SEARCH_EVERY;
+        if self.last_search.is_none_or(is_due) {
             match self.add_leases_of(old).await {
                 Err(failure) if failure.is_permission_denied() => tracing::warn!(
                     %failure,
@@ -198,7 +207,10 @@ impl LeaseGuard<'_> {
                 ),
                 added => added?,
             }
-            self.searched = Some((revision, Instant::now()));
+            self.last_search = Some(LeaseSearch {
+                revision,
+                at: Instant::now(),
+            });
         }
         Ok(count)
     }
@@ -211,8 +223,10 @@ impl LeaseGuard<'_> {
         let mut unknown = old.leases().await?;
         unknown.retain(|lease| !self.renewals.has(*lease));
         let reads = unknown.iter().map(|lease| old.keys_of_lease(*lease));
-        let keys = stream::iter(Vec::from_iter(reads)).buffered(READS_AT_ONCE);
-        let keys: Vec<_> = keys.try_collect().await?;
+        let keys: Vec<_> = stream::iter(Vec::from_iter(reads))
+            .buffered(READS_AT_ONCE)
+            .try_collect()
+            .await?;
         for (lease, keys) in unknown.iter().zip(keys) {
             if keys.iter().any(|key| scope.contains(key)) {
                 self.renewals.add(*lease, Instant::now());
@@ -254,12 +268,15 @@ impl LeaseGuard<'_> {
             let has_expired = has_expired || self.has_lost_keys(old, lease).await?;
             let cluster = if has_expired { old } else { self.new.cluster() };
             let keys = listed_keys(cluster, lease).await?;
+            let warning = message![
+                "a client still renews its lease on the old primary",
+                hint = "move the client to the new primary"
+            ];
             tracing::warn!(
                 %lease,
                 keys = keys.join(", "),
                 has_expired,
-                "a client still renews its lease on the old primary; hint: move the client to the \
-                 new primary"
+                "{warning}"
             );
             let listed = LeaseLeftBehind {
                 id: lease.to_string(),
@@ -275,11 +292,11 @@ impl LeaseGuard<'_> {
     async fn has_lost_keys(&self, old: &Cluster, lease: LeaseId) -> Result<bool, Failure> {
         let scope = self.context.last.checked_scope();
         let scope = scope.map_err(|error| Failure::Refused(error.message))?;
-        let reading = future::try_join(
+        let reads = future::try_join(
             old.keys_of_lease(lease),
             self.new.cluster().keys_of_lease(lease),
         );
-        match reading.await {
+        match reads.await {
             Ok((held, moved)) => Ok(moved.is_empty() && held.iter().any(|key| scope.contains(key))),
             Err(failure) if failure.is_permission_denied() => Ok(false),
             Err(failure) => Err(failure),
