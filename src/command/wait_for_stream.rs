@@ -58,6 +58,18 @@ pub(crate) async fn stored_checkpoint(
     })
 }
 
+/// Extends an error that a wrong `--reverse` can cause. Named sites have no such option, because
+/// their records decide the direction.
+pub(crate) fn with_direction_hint(error: Fatal, standby: &ClusterConfig) -> Fatal {
+    if standby.site().is_some() {
+        return error;
+    }
+    error.with_hint(
+        "if that cluster is the one that clients use, the direction is wrong: swap the --primary-* \
+         and --standby-* options, or with --config add or remove --reverse",
+    )
+}
+
 /// The traits of the stream's current source, which the checkpoint may not record yet.
 pub(crate) async fn source_traits(
     standby: &mut EtcdStandby,

@@ -129,6 +129,21 @@ pub(super) fn required_request_bytes(primary_bytes: u64) -> u64 {
     primary_bytes.saturating_mul(2).saturating_add(RECORD_BYTES)
 }
 
+/// The limit to advise for a standby. Clusters that exchange their roles get equal limits, because
+/// each cannot have twice the limit of the other.
+pub(super) fn advised_request_bytes(primary_bytes: u64, exchanges_roles: bool) -> u64 {
+    if exchanges_roles {
+        primary_bytes
+    } else {
+        required_request_bytes(primary_bytes)
+    }
+}
+
+/// The largest client request that is certain to fit into a standby with this limit.
+pub(super) fn safe_request_bytes(standby_bytes: u64) -> u64 {
+    standby_bytes.saturating_sub(RECORD_BYTES) / 2
+}
+
 pub(super) fn fit(primary_bytes: u64, standby_bytes: u64) -> Fit {
     if standby_bytes >= required_request_bytes(primary_bytes) {
         Fit::All
@@ -199,6 +214,14 @@ mod tests {
             let remedy = alarm_remedy(is_frozen, kinds);
             assert!(remedy.contains(words), "{kinds:?}: {remedy}");
         }
+    }
+
+    #[test]
+    fn a_failback_does_not_double_the_request_limit_again() {
+        let second_site = advised_request_bytes(REQUEST_BYTES, false);
+        let first_site = advised_request_bytes(second_site, true);
+        assert_eq!(first_site, second_site);
+        assert_eq!(safe_request_bytes(first_site), REQUEST_BYTES);
     }
 
     #[test]

@@ -7,10 +7,10 @@ use super::checklist::Checklist;
 use super::extend_learner::{Extension, Replacement};
 use super::primary::PrimaryMembers;
 use crate::config::Config;
-use crate::etcd::command_hints::ConnectionFlags;
 use crate::etcd::ids::{MemberId, RaftIndex};
 use crate::etcd::member::Member;
-use crate::text::{Command, Escape as _, message};
+use crate::etcd::url::canonical;
+use crate::text::{Command, Escape as _, Message, message, shell_word};
 
 /// `learner` is the stream's learner, if it has one.
 pub(super) fn check(
@@ -74,8 +74,15 @@ pub(super) fn check_acknowledged(
     let Some(learner) = primary.members.iter().find(|member| member.id == id) else {
         return;
     };
-    let urls = learner.peer_urls.join(",");
-    let again = etcdctl_flags(config, primary).add_again(id, &config.replica.stream, &urls);
+    let configured = config
+        .source
+        .learner()
+        .map_or(&[][..], |peers| &peers.learner_urls);
+    let remedy = replacement_remedy(
+        detach_command(config, primary, id),
+        &learner.peer_urls,
+        configured,
+    );
     match primary.acknowledged_by(id) {
         Some(acknowledged) if acknowledged > replicated => {
             let found = format!(
@@ -83,32 +90,55 @@ pub(super) fn check_acknowledged(
                  checkpoint is at {replicated}. The standby was emptied or restored, or the \
                  learner was used without this standby or for another --stream"
             );
-            report.error("learner", found, Some(again));
+            report.error("learner", found, Some(remedy));
         }
         None if replicated == RaftIndex(0) => {
             let found = format!(
                 "the leader does not report whether {id} was used before. If it was, `run` will \
                  halt, because this stream has replicated nothing yet"
             );
-            report.warning("learner", found, Some(again));
+            report.warning("learner", found, Some(remedy));
         }
         Some(_) | None => {}
     }
 }
 
-/// The etcdctl connection options for the primary.
-fn etcdctl_flags(config: &Config, primary: &PrimaryMembers) -> ConnectionFlags {
+/// The new learner must also get those of the `registered` URLs that are not `configured`, because
+/// they belong to other instances.
+fn replacement_remedy(detach: Command, registered: &[String], configured: &[String]) -> Message {
+    let mut remedy = message![
+        "remove the learner with ",
+        detach,
+        ", and then run this command again"
+    ];
+    let others = registered
+        .iter()
+        .filter(|url| {
+            configured
+                .iter()
+                .all(|own| canonical(own) != canonical(url))
+        })
+        .collect_vec();
+    if !others.is_empty() {
+        // The first configured URL is that of this instance.
+        let urls = shell_word(&configured.iter().skip(1).chain(others).join(","));
+        remedy.push(&format!(" with --replica-peer-urls={urls}"));
+    }
+    remedy
+}
+
+/// Without `--primary-endpoints`, the command gets the client URLs that the members advertise.
+fn detach_command(config: &Config, primary: &PrimaryMembers, id: MemberId) -> Command {
+    let detach = Command::syncer("detach").option("member", id);
+    if config.primary.is_some() {
+        return detach;
+    }
     let urls = primary
         .members
         .iter()
-        .flat_map(|member| &member.client_urls);
-    match &config.primary {
-        Some(client) => client.connection_flags.clone(),
-        None => ConnectionFlags {
-            endpoints: urls.cloned().collect(),
-            ..ConnectionFlags::default()
-        },
-    }
+        .flat_map(|member| &member.client_urls)
+        .join(",");
+    detach.connected(vec![format!("--primary-endpoints={urls}")])
 }
 
 fn check_free_slot(primary: &PrimaryMembers, report: &mut Checklist<'_>) {
@@ -140,4 +170,23 @@ fn check_free_slot(primary: &PrimaryMembers, report: &mut Checklist<'_>) {
         message!["wait until {name}, an etcd member that is being added, has become a voter"]
     };
     report.error("learner", found, Some(remedy));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_replaced_learner_keeps_the_urls_of_other_instances() {
+        let urls = ["http://a:1", "http://b:1", "http://c:1"].map(str::to_owned);
+        let remedy = |configured| replacement_remedy(Command::syncer("detach"), &urls, configured);
+        assert!(remedy(&urls[..]).ends_with("run this command again"));
+        for configured in [&urls[..1], &urls[..2]] {
+            let option = format!(
+                "--replica-peer-urls={}",
+                shell_word("http://b:1,http://c:1")
+            );
+            assert!(remedy(configured).ends_with(&option));
+        }
+    }
 }

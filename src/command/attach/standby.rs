@@ -311,23 +311,15 @@ async fn check_requests(
     let Some(smallest) = standby.iter().min_by_key(|member| member.request_bytes) else {
         return;
     };
-    let enough = match config.standby_site() {
-        Some(_) => primary_limit,
-        None => check_rules::required_request_bytes(primary_limit),
-    };
+    let exchanges_roles = config.standby_site().is_some() || config.is_failback;
+    let enough = check_rules::advised_request_bytes(primary_limit, exchanges_roles);
     let remedy = format!("start the standby's members with --max-request-bytes={enough}");
     let primary_size = size(primary_limit);
     let standby_size = size(smallest.request_bytes);
     match check_rules::fit(primary_limit, smallest.request_bytes) {
         Fit::All => {}
-        // Neither of two sites can have twice the limit of the other.
-        Fit::AlmostAll if config.standby_site().is_some() => {
-            let safe = size(
-                smallest
-                    .request_bytes
-                    .saturating_sub(check_rules::required_request_bytes(0))
-                    / 2,
-            );
+        Fit::AlmostAll if exchanges_roles => {
+            let safe = size(check_rules::safe_request_bytes(smallest.request_bytes));
             let found = format!(
                 "keep client requests below {safe}: each write to the standby also carries a \
                  checkpoint and the key names"

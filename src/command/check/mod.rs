@@ -30,6 +30,7 @@ use self::reader::{PAGE_SIZE, PageAndRecord, PageError, Reader, bytes_of};
 use crate::client::{RetryTimer, Role};
 use crate::command::primary_status::require_one_cluster;
 use crate::command::switchover::diverged_history_message;
+use crate::command::wait_for_stream::with_direction_hint;
 use crate::config::ClusterConfig;
 use crate::etcd::ids::LeaseId;
 use crate::etcd::pager::{Landmarks, Pager};
@@ -222,7 +223,7 @@ impl<'a> Comparison<'a> {
         let key = reserved::checkpoint_key(&options.stream);
         let mut pager = standby.pager(KeyRange::single(&key), PAGE_SIZE);
         let read = standby.page_with(&mut pager, &key).await?;
-        let checkpoint = decode(read.and_then(|read| read.record))?;
+        let checkpoint = decode(read.and_then(|read| read.record), &options.standby)?;
         if let Some(foreign) = checkpoint.scope.mode.traits().foreign_primary {
             let message = message![
                 format!("this stream replicates {}", foreign.name),
@@ -292,7 +293,7 @@ impl<'a> Comparison<'a> {
             else {
                 return Ok(());
             };
-            let checkpoint = decode(record)?;
+            let checkpoint = decode(record, &self.options.standby)?;
             require_streaming(&checkpoint)?;
             if checkpoint.deletion.is_some() && wait.wait_for_retry(DELETION, &UNDER_WAY).await {
                 pager.seek(page.range.start());
@@ -342,13 +343,16 @@ fn lease_of(scope: &Scope, state: &PrimaryState, name: &Bytes) -> LeaseId {
     meta.map_or(LeaseId(0), |meta| meta.lease)
 }
 
-fn decode(record: Option<Bytes>) -> Result<Checkpoint, Fatal> {
+fn decode(record: Option<Bytes>, standby: &ClusterConfig) -> Result<Checkpoint, Fatal> {
     let Some(record) = record else {
         let message = message![
             "the standby has no such stream",
             hint = "specify the stream with --stream"
         ];
-        return Err(Fatal::new(Cause::CannotTell, message));
+        return Err(with_direction_hint(
+            Fatal::new(Cause::CannotTell, message),
+            standby,
+        ));
     };
     decode_active_checkpoint(&record, Cause::CannotTell)
 }

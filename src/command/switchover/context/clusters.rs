@@ -173,7 +173,8 @@ impl Clusters {
             hint = "pass the stream's name with --stream, and the standby's client URLs with \
                     --standby-endpoints"
         ];
-        Fatal::new(Cause::Failed, message).with_id("no-such-stream")
+        let error = Fatal::new(Cause::Failed, message).with_id("no-such-stream");
+        wait_for_stream::with_direction_hint(error, &self.standby)
     }
 
     pub(crate) async fn checkpoint(&self, standby: &mut EtcdStandby) -> Result<Checkpoint, Fatal> {
@@ -244,11 +245,11 @@ impl Clusters {
         let stopped = || Fatal::new(Cause::Failed, "stopped");
         let found = configure(searching.await?.ok_or_else(stopped)?);
         let taking = timeout(TAKEOVER_TIMEOUT, found.take(status.clone(), &stop));
-        let why = || status.write_error.borrow().clone().unwrap_or_default();
         let replica = taking.await.map_err(|_| {
+            let failure = status.write_error.borrow().clone();
             let message = message![
                 "cannot write to the standby within {TAKEOVER_TIMEOUT:?}: ",
-                why()
+                failure.map(|failure| failure.message).unwrap_or_default()
             ];
             Fatal::new(Cause::StandbyRefuses, message)
         })?;

@@ -10,7 +10,9 @@ use super::clusters::{Clusters, StandbyConnection};
 use super::group::Group;
 use super::options::Sharing;
 use super::shared_cluster_id;
+use crate::client::Failure;
 use crate::command::primary_status::PrimaryStatus;
+use crate::command::wait_for_stream::with_direction_hint;
 use crate::etcd::ids::ClusterId;
 use crate::etcd::plural::pluralize;
 use crate::exit::{Cause, Fatal};
@@ -45,7 +47,10 @@ impl Streams {
     pub(crate) async fn select(base: &Clusters, wanted: Wanted) -> Result<Self, Fatal> {
         let StandbyConnection {
             standby, cluster, ..
-        } = base.connect_standby().await?;
+        } = base
+            .connect_standby()
+            .await
+            .map_err(|failure| connection_error(base, failure))?;
         let stored = match stored_streams(standby.cluster()).await {
             // The list is only for a warning, which must not block a failover.
             Err(failure) if wanted == Wanted::One => {
@@ -63,7 +68,10 @@ impl Streams {
                 "cluster {cluster} has no stream from etcd",
                 hint = "pass the standby's client URLs with --standby-endpoints"
             ];
-            return Err(Fatal::new(Cause::Failed, message));
+            return Err(with_direction_hint(
+                Fatal::new(Cause::Failed, message),
+                &base.standby,
+            ));
         }
         let others: Vec<_> = stored
             .into_iter()
@@ -205,6 +213,15 @@ pub fn list_of_streams(names: &[impl AsRef<str>]) -> String {
     }
 }
 
+/// After an earlier move, the cluster that the options call the standby may be the lost primary.
+fn connection_error(base: &Clusters, failure: Failure) -> Fatal {
+    if failure.is_retryable() {
+        with_direction_hint(failure.into(), &base.standby)
+    } else {
+        failure.into()
+    }
+}
+
 /// Names the stream in an error, and in the commands for one stream that the error suggests.
 pub(crate) fn with_stream_name(clusters: &Clusters, error: Fatal) -> Fatal {
     if !clusters.group.is_all_streams() {
@@ -292,12 +309,27 @@ mod tests {
     use crate::config::StandbyArgs;
     use crate::text::Command;
 
-    #[test]
-    fn a_hint_for_one_of_all_streams_names_that_stream() {
+    fn green_stream() -> Clusters {
         let words = ["switch", "--standby-endpoints=http://s:2379"];
         let matches = StandbyArgs::augment_args(clap::Command::new("")).get_matches_from(words);
         let standby = StandbyArgs::from_arg_matches(&matches).unwrap();
-        let given = Clusters::of_standby(standby.check().unwrap(), "green".to_owned());
+        Clusters::of_standby(standby.check().unwrap(), "green".to_owned())
+    }
+
+    #[test]
+    fn a_missing_stream_or_a_lost_standby_suggests_the_other_direction() {
+        let clusters = green_stream();
+        let suggests = |error: Fatal| error.message.hints().any(|hint| hint.contains("--reverse"));
+        let silent = Failure::Unknown("no response".into());
+        let denied = Failure::Refused("permission denied".into());
+        assert!(suggests(clusters.no_stream_error(ClusterId(1))));
+        assert!(suggests(connection_error(&clusters, silent)));
+        assert!(!suggests(connection_error(&clusters, denied)));
+    }
+
+    #[test]
+    fn a_hint_for_one_of_all_streams_names_that_stream() {
+        let given = green_stream();
         let blue = Clusters {
             stream: "blue".to_owned(),
             group: Group::of(vec!["blue".to_owned(), "green".to_owned()], Vec::new()),

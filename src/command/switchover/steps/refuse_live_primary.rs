@@ -11,7 +11,7 @@ use crate::exit::{Cause, Fatal};
 use crate::replica::Signal;
 use crate::standby::{EtcdStandby, Leases as _};
 use crate::status::Writability;
-use crate::text::{Command, message};
+use crate::text::{Command, Message, message};
 
 const POLL_EVERY: Duration = Duration::from_millis(50);
 /// Added to the signal's TTL: etcd revokes an expired lease within half a second, and a leader that
@@ -44,21 +44,26 @@ pub(crate) async fn check_primary_is_lost(
         ", although no member with a quorum responds at --primary-endpoints (are those URLs \
          outdated?)"
     };
-    let message = message![
+    Err(with_alternatives(message![
         "the primary accepts writes: a running etcd-syncer is in contact with its \
-         leader{endpoints}. Clients would write to both clusters (split brain)",
+         leader{endpoints}. Clients would write to both clusters (split brain)"
+    ]))
+}
+
+fn writable() -> Fatal {
+    with_alternatives(message![
+        "the primary accepts writes, so clients would write to both clusters (split brain)"
+    ])
+}
+
+/// The error for a primary that is healthy, with what the operator can do instead.
+fn with_alternatives(evidence: Message) -> Fatal {
+    let message = message![
+        evidence,
         hint = "for a planned switchover, use ",
         Command::syncer("switch"),
         hint = "for a failover, stop the primary's members, or pass --force and lose all later \
                 writes to the primary"
-    ];
-    Err(Fatal::new(Cause::Failed, message))
-}
-
-fn writable() -> Fatal {
-    let message = message![
-        "the primary accepts writes, so clients would write to both clusters (split brain)",
-        hint = "stop its members, or pass --force and lose all later writes to the primary"
     ];
     Fatal::new(Cause::Failed, message)
 }
@@ -92,4 +97,16 @@ async fn has_leader_contact(standby: &mut EtcdStandby, stream: &str) -> Result<b
         tokio::time::sleep(POLL_EVERY).await;
     }
     Ok(false)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_healthy_primary_is_first_offered_a_switchover() {
+        let hints = Vec::from_iter(writable().message.hints());
+        assert!(hints[0].commands().eq([&Command::syncer("switch")]));
+        assert!(hints[1].contains("--force"));
+    }
 }
