@@ -66,7 +66,7 @@ impl BaseWriter {
     pub(super) fn next_chunk(
         &mut self,
         state: &PrimaryState,
-        not_carried: &BTreeSet<String>,
+        unreplicated_passwords: &BTreeSet<String>,
         bytes_max: usize,
     ) -> Option<(u32, Bytes)> {
         let (change, next) = match &self.cursor {
@@ -88,8 +88,8 @@ impl BaseWriter {
             number: u64::from(number),
         };
         // The list of users with unreplicated passwords is stored in the chunks that contain users.
-        let not_carried = change.auth.as_ref().map(|_| not_carried);
-        let body = change_codec::encode(&change, not_carried, state.digest_key());
+        let unreplicated_passwords = change.auth.as_ref().map(|_| unreplicated_passwords);
+        let body = change_codec::encode(&change, unreplicated_passwords, state.digest_key());
         let record = envelope::seal(kind, &body);
         self.chunks += 1;
         self.bytes += u64::try_from(record.len()).unwrap_or(u64::MAX);

@@ -19,7 +19,7 @@ use crate::pipeline::resolve::{
 
 pub(super) fn encode(
     change: &Change,
-    not_carried: Option<&BTreeSet<String>>,
+    unreplicated_passwords: Option<&BTreeSet<String>>,
     digest_key: &DigestKey,
 ) -> Vec<u8> {
     let puts = change
@@ -44,7 +44,7 @@ pub(super) fn encode(
             .collect(),
         auth: change.auth.as_ref().map(|auth| auth_out(auth, digest_key)),
         alarms: change.alarms.as_ref().map(alarms_out),
-        not_carried: not_carried.map(|users| ledgerpb::NotCarried {
+        not_carried: unreplicated_passwords.map(|users| ledgerpb::NotCarried {
             users: users.iter().cloned().collect(),
         }),
     }
@@ -56,9 +56,14 @@ pub(super) fn split(change: Change, bytes_max: usize, digest_key: &DigestKey) ->
     change.split_until(&|part| encode(part, None, digest_key).len() <= bytes_max)
 }
 
-/// Returns the change, and the users whose password is not replicated to the standby, if the record
-/// lists them.
-pub(super) fn decode(body: &[u8]) -> Result<(Change, Option<BTreeSet<String>>), RecordError> {
+#[derive(Debug, PartialEq)]
+pub(super) struct DecodedRecord {
+    pub(super) change: Change,
+    /// The users whose password is not replicated to the standby, if the record lists them.
+    pub(super) unreplicated_passwords: Option<BTreeSet<String>>,
+}
+
+pub(super) fn decode(body: &[u8]) -> Result<DecodedRecord, RecordError> {
     decode_limits::check(body)?;
     let part = ledgerpb::Part::decode(body)
         .map_err(|_| RecordError::Malformed("not a protobuf message"))?;
@@ -66,11 +71,13 @@ pub(super) fn decode(body: &[u8]) -> Result<(Change, Option<BTreeSet<String>>), 
         return Err(RecordError::Malformed("unknown fields"));
     }
     let revoked = part.revoked.into_iter().map(|id| (LeaseId(id), None));
-    let granted = part.granted.into_iter();
-    let granted = granted.map(|one| (LeaseId(one.id), Some(one.ttl)));
+    let granted = part
+        .granted
+        .into_iter()
+        .map(|lease| (LeaseId(lease.id), Some(lease.ttl)));
     let rows = key_columns::decode(&part.puts.unwrap_or_default())?.into_iter();
     let reputs = part.reputs.into_iter();
-    let not_carried = part.not_carried;
+    let unreplicated_passwords = part.not_carried;
     let change = Change {
         deletes: part
             .deletes
@@ -80,15 +87,15 @@ pub(super) fn decode(body: &[u8]) -> Result<(Change, Option<BTreeSet<String>>), 
         leases: revoked.chain(granted).collect(),
         puts: rows.map(|(key, meta)| (key, meta.into())).collect(),
         reputs: reputs
-            .map(|one| (Revision(one.revision), one.key))
+            .map(|reput| (Revision(reput.revision), reput.key))
             .collect(),
         auth: part.auth.map(auth_in).transpose()?,
         alarms: part.alarms.map(alarms_in).transpose()?,
     };
-    Ok((
+    Ok(DecodedRecord {
         change,
-        not_carried.map(|list| list.users.into_iter().collect()),
-    ))
+        unreplicated_passwords: unreplicated_passwords.map(|list| list.users.into_iter().collect()),
+    })
 }
 
 fn range_out(range: &KeyRange) -> ledgerpb::Range {
@@ -121,8 +128,9 @@ fn auth_out(auth: &AuthChange, digest_key: &DigestKey) -> ledgerpb::Auth {
 }
 
 fn former_out(former: &StaleUsers) -> Vec<ledgerpb::Former> {
-    let users = former.users.iter();
-    users
+    former
+        .users
+        .iter()
         .map(|(name, former)| ledgerpb::Former {
             name: name.clone(),
             is_behind: former.is_behind,
@@ -132,12 +140,12 @@ fn former_out(former: &StaleUsers) -> Vec<ledgerpb::Former> {
 }
 
 fn former_in(former: Vec<ledgerpb::Former>, first: String) -> StaleUsers {
-    let users = former.into_iter().map(|one| {
+    let users = former.into_iter().map(|user| {
         let former = StaleUser {
-            is_behind: one.is_behind,
-            is_visible: one.is_visible,
+            is_behind: user.is_behind,
+            is_visible: user.is_visible,
         };
-        (one.name, former)
+        (user.name, former)
     });
     StaleUsers {
         users: users.collect(),
@@ -182,10 +190,10 @@ fn role_out(name: &str, role: Option<&Role>) -> ledgerpb::Role {
         name: name.to_owned(),
         gone: role.is_none(),
         permissions: permissions
-            .map(|one| ledgerpb::Permission {
-                kind: one.kind,
-                key: one.key.clone(),
-                range_end: one.range_end.clone(),
+            .map(|permission| ledgerpb::Permission {
+                kind: permission.kind,
+                key: permission.key.clone(),
+                range_end: permission.range_end.clone(),
             })
             .collect(),
         unordered: unordered.cloned().collect(),
@@ -235,10 +243,10 @@ fn user_in(user: ledgerpb::User) -> Result<User, RecordError> {
 }
 
 fn role_in(permissions: Vec<ledgerpb::Permission>, unordered: Vec<bytes::Bytes>) -> Role {
-    let permissions = permissions.into_iter().map(|one| Permission {
-        kind: one.kind,
-        key: one.key,
-        range_end: one.range_end,
+    let permissions = permissions.into_iter().map(|permission| Permission {
+        kind: permission.kind,
+        key: permission.key,
+        range_end: permission.range_end,
     });
     Role::restored(permissions.collect(), BTreeSet::from_iter(unordered))
 }
@@ -268,7 +276,9 @@ fn alarms_in(alarms: ledgerpb::Alarms) -> Result<Alarms, RecordError> {
         _ => return Err(RecordError::Malformed("wrong number of layers")),
     };
     Ok(Alarms {
-        raised: raised.map(|one| (MemberId(one.member), one.kind)).collect(),
+        raised: raised
+            .map(|alarm| (MemberId(alarm.member), alarm.kind))
+            .collect(),
         online,
         restarts_seen: alarms.restarts_seen,
     })

@@ -83,9 +83,11 @@ pub(super) fn open(kind: Kind, record: &[u8]) -> Result<Vec<u8>, RecordError> {
     if *format != FORMAT {
         return Err(RecordError::Format(*format));
     }
-    let length = described.strip_prefix(label(kind, *packing).as_slice());
-    let length = length.ok_or(RecordError::Misplaced)?.try_into();
-    let length = length.map_or(usize::MAX, |bytes| u32::from_le_bytes(bytes) as usize);
+    let length = described
+        .strip_prefix(label(kind, *packing).as_slice())
+        .ok_or(RecordError::Misplaced)?
+        .try_into()
+        .map_or(usize::MAX, |bytes| u32::from_le_bytes(bytes) as usize);
     if length > BODY_BYTES_MAX {
         return Err(RecordError::Malformed("too long"));
     }

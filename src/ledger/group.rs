@@ -39,7 +39,8 @@ impl Group {
         let mut body = Vec::new();
         let mut count = 0;
         // A stored auth change has digests in place of passwords, so it must not be merged again.
-        for change in changes.take_while(|it| it.auth.is_none() && it.alarms.is_none()) {
+        for change in changes.take_while(|change| change.auth.is_none() && change.alarms.is_none())
+        {
             let encoded = change_codec::encode(change, None, digest_key);
             if body.len() + encoded.len() > BYTES_MAX {
                 break;
@@ -69,7 +70,7 @@ pub(super) fn merged(body: &[u8], count: u32) -> Result<Change, RecordError> {
         let Ok(Some((1, Wire::Delimited(encoded)))) = fields.next() else {
             return Err(RecordError::Malformed("too few changes"));
         };
-        merged.merge(&change_codec::decode(encoded)?.0);
+        merged.merge(&change_codec::decode(encoded)?.change);
     }
     Ok(merged)
 }

@@ -27,8 +27,10 @@ impl HistorySample {
     /// cluster.
     fn choose<'a>(keys: impl Iterator<Item = (&'a [u8], &'a KeyMeta)>) -> Self {
         let own = reserved::range();
-        let keys = keys.filter(|(key, _)| key.len() <= KEY_BYTES_MAX && !own.contains(key));
-        let mut keys: Vec<_> = keys.take(CANDIDATES).collect();
+        let mut keys: Vec<_> = keys
+            .filter(|(key, _)| key.len() <= KEY_BYTES_MAX && !own.contains(key))
+            .take(CANDIDATES)
+            .collect();
         keys.sort_by_key(|(_, meta)| meta.created);
         let newer = keys.split_off(keys.len() / 2);
         let chosen = newer.iter().step_by(newer.len().div_ceil(KEYS).max(1));
@@ -45,8 +47,8 @@ impl HistorySample {
     /// Each key is an `mvccpb.KeyValue` after its length.
     #[must_use]
     pub fn encode(&self) -> Bytes {
-        let records = self.0.iter();
-        records
+        self.0
+            .iter()
             .flat_map(KeyValue::encode_length_delimited_to_vec)
             .collect()
     }
@@ -88,7 +90,7 @@ mod tests {
     fn the_sample_is_spread_over_the_newer_half() {
         let keys = Vec::from_iter((0..100).map(|at| (format!("k{}", 199 - at), created_at(at))));
         let sample = HistorySample::choose(keys.iter().map(|(key, meta)| (key.as_bytes(), meta)));
-        let created: Vec<i64> = sample.0.iter().map(|it| it.create_revision).collect();
+        let created: Vec<i64> = sample.0.iter().map(|key| key.create_revision).collect();
         assert_eq!(created, Vec::from_iter((50..100).step_by(4)));
         assert_eq!(HistorySample::choose([].into_iter()).0, []);
     }

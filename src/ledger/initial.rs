@@ -15,15 +15,16 @@ use crate::pipeline::resolve::PrimaryState;
 /// Assumes that every user's password is replicated to the standby.
 #[must_use]
 pub fn initial_ledger(stream: &str, state: &PrimaryState) -> (Vec<(Bytes, Bytes)>, LedgerExtent) {
-    let mut place = LedgerExtent::empty(*state.digest_key().random());
-    let mut base = BaseWriter::new(place.generation, place.first_journal, 0);
+    let mut extent = LedgerExtent::empty(*state.digest_key().random());
+    let mut base = BaseWriter::new(extent.generation, extent.first_journal, 0);
     let mut records = Vec::new();
-    let not_carried = BTreeSet::new();
+    let unreplicated_passwords = BTreeSet::new();
     let chunk_bytes = LedgerSizes::default().chunk_bytes;
-    while let Some((number, record)) = base.next_chunk(state, &not_carried, chunk_bytes) {
-        let key = reserved::ledger_chunk(stream, place.generation, number);
+    while let Some((number, record)) = base.next_chunk(state, &unreplicated_passwords, chunk_bytes)
+    {
+        let key = reserved::ledger_chunk(stream, extent.generation, number);
         records.push((key, record));
     }
-    place.base_chunks = base.chunks;
-    (records, place)
+    extent.base_chunks = base.chunks;
+    (records, extent)
 }

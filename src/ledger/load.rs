@@ -47,9 +47,10 @@ impl Loaded {
 /// Returns the key ranges that a journal deletes.
 pub fn deletes_of(key: &Bytes, number: u64, record: &[u8]) -> Result<Vec<KeyRange>, LedgerDamage> {
     let body = envelope::open(Kind::Journal { number }, record);
-    let part = body.and_then(|body| change_codec::decode(&body));
-    let (change, _) = part.map_err(|error| LedgerDamage::Record(key.clone(), error))?;
-    Ok(change.deletes.iter().cloned().collect())
+    let part = body
+        .and_then(|body| change_codec::decode(&body))
+        .map_err(|error| LedgerDamage::Record(key.clone(), error))?;
+    Ok(part.change.deletes.iter().cloned().collect())
 }
 
 /// Consumes the records in order: the base's chunks, then the journals, then a group if there is
@@ -112,7 +113,8 @@ impl Loader {
             && (then.next_journal, then.grouped) <= (now.next_journal, now.grouped)
             && earlier.state.position().index <= position.index;
         if can_resume {
-            (self.chunks, self.journals) = (now.base_chunks, then.next_journal);
+            self.chunks = now.base_chunks;
+            self.journals = then.next_journal;
             earlier.state.restore_settings(settings.clone());
             earlier.state.restore_position(position);
             self.state = earlier.state;
@@ -163,8 +165,9 @@ impl Loader {
         if expected.as_ref() != Some(key) {
             return Err(LedgerDamage::Missing(expected.unwrap_or_default()));
         }
-        let change = self.decode(record);
-        let mut change = change.map_err(|error| LedgerDamage::Record(key.clone(), error))?;
+        let mut change = self
+            .decode(record)
+            .map_err(|error| LedgerDamage::Record(key.clone(), error))?;
         for key in change.puts.keys() {
             self.puts += 1;
             if self.puts.is_multiple_of(Landmarks::SPACING) {
@@ -205,11 +208,11 @@ impl Loader {
             self.needs_group = false;
             return Ok(self.ledger.grouped.clone());
         };
-        let (change, not_carried) = change_codec::decode(&envelope::open(kind, record)?)?;
-        if let Some(users) = not_carried {
+        let decoded = change_codec::decode(&envelope::open(kind, record)?)?;
+        if let Some(users) = decoded.unreplicated_passwords {
             self.ledger.unreplicated_passwords = users;
         }
-        Ok(change)
+        Ok(decoded.change)
     }
 
     /// Returns the state, and the ledger to continue writing. Fails if a record is missing.

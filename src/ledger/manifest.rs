@@ -251,9 +251,9 @@ impl Ledger {
 
     fn add_journal(&self, record: &mut LedgerWrites, change: &Change, digest_key: &DigestKey) {
         let number = record.extent.next_journal;
-        let not_carried =
+        let unreplicated_passwords =
             (!self.is_unreplicated_set_stored).then_some(&self.unreplicated_passwords);
-        let body = change_codec::encode(change, not_carried, digest_key);
+        let body = change_codec::encode(change, unreplicated_passwords, digest_key);
         let journal = envelope::seal(Kind::Journal { number }, &body);
         record.journal_bytes += journal.len() as u64;
         record.extent.next_journal += 1;

@@ -384,15 +384,16 @@ proptest! {
         let delta = journal;
         let users = Some(BTreeSet::from(["u1".to_owned(), "u2".to_owned()]));
         let mut body = change_codec::encode(&delta, users.as_ref(), world.state.digest_key());
-        prop_assert_eq!(change_codec::decode(&body), Ok((delta, users)));
+        let expected = change_codec::DecodedRecord { change: delta, unreplicated_passwords: users };
+        prop_assert_eq!(change_codec::decode(&body), Ok(expected));
         if !body.is_empty() {
             for (at, byte) in flips {
                 let at = at.index(body.len());
                 body[at] = byte;
             }
         }
-        if let Ok((delta, _)) = change_codec::decode(&body) {
-            world.state.apply(&delta);
+        if let Ok(decoded) = change_codec::decode(&body) {
+            world.state.apply(&decoded.change);
         }
     }
 }
@@ -483,7 +484,7 @@ fn a_hash_or_password_is_not_in_the_ledger() {
                 .any(|window| window == shown.as_bytes())
         );
     }
-    let auth = change_codec::decode(&body).unwrap().0.auth.unwrap();
+    let auth = change_codec::decode(&body).unwrap().change.auth.unwrap();
     let is_digest = |user: &Option<User>| {
         let password = user.as_ref().map(|user| &user.password);
         matches!(password, Some(Password::Digest(_)))

@@ -64,7 +64,7 @@ impl Pipeline {
         } else {
             let mut changes = open.iter().filter_map(|update| update.change.auth.as_ref());
             changes
-                .any(|it| it.toggles)
+                .any(|change| change.toggles)
                 .then_some(AUTH_TOGGLE_DELAY_MAX)
         };
         (last.position.revision < next && is_small).then_some(time)

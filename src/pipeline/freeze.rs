@@ -37,9 +37,10 @@ impl GuardPolicy {
     /// An unknown value, written by a later release, does not permit changing the old primary.
     #[must_use]
     pub fn decode(value: &[u8]) -> Self {
-        match value == Self::Freeze.encode() {
-            true => Self::Freeze,
-            false => Self::Alert,
+        if value == Self::Freeze.encode() {
+            Self::Freeze
+        } else {
+            Self::Alert
         }
     }
 
@@ -80,13 +81,13 @@ mod tests {
 
     #[test]
     fn a_freeze_belongs_to_one_standby() {
-        let one = ClusterId(1);
+        let cluster = ClusterId(1);
         let other = ClusterId(2);
-        let id = member(one, "s", 7);
-        assert!(is_for(id, one, "s"));
+        let id = member(cluster, "s", 7);
+        assert!(is_for(id, cluster, "s"));
         assert!(!is_for(id, other, "s"));
-        assert!(!is_for(id, one, "t"));
-        assert_ne!(id, member(one, "s", 8), "another freeze");
+        assert!(!is_for(id, cluster, "t"));
+        assert_ne!(id, member(cluster, "s", 8), "another freeze");
         // Other releases of etcd-syncer recognize a freeze by this constant.
         assert_eq!(id.0 >> 32, 0x5357_4348);
         assert!(is_member(id) && !is_member(MemberId(7)));

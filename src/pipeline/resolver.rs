@@ -37,8 +37,7 @@ pub(super) struct Resolver {
     pub(super) lookup: PrimaryLookup,
     /// `None` if the apply rules are fixed instead of derived from the members' versions.
     pub(super) versions: Option<VersionTracker>,
-    /// A freeze, and the index up to which the queue has been searched for its end.
-    pub(super) thaw_search: (MemberId, RaftIndex),
+    pub(super) thaw_search: ThawSearch,
     /// The total size of the entries resolved since the last batch.
     pub(super) open_bytes: usize,
     /// The liveness probes of a switchover that must be acknowledged on an aligned standby.
@@ -128,7 +127,11 @@ impl Resolver {
             };
             let queue = &self.queue;
             let values = &self.values;
-            match self.versions.as_mut().map(|it| it.look_ahead(queue)) {
+            match self
+                .versions
+                .as_mut()
+                .map(|versions| versions.look_ahead(queue))
+            {
                 Some(LookAhead::Settled) => {}
                 Some(LookAhead::Later) => return Ok(None),
                 Some(LookAhead::Never) | None => {
@@ -174,10 +177,12 @@ impl Resolver {
     /// The standby names of some of the keys whose values are still unknown. A subset may be
     /// enough, because one failed compare decides the whole list.
     fn keys_to_read(&self, entry: &Entry, wanted: &[Bytes]) -> Result<Vec<Bytes>, PipelineError> {
-        let keys = wanted.iter();
-        let (known, unknown): (Vec<_>, Vec<_>) = keys.partition(|key| self.values.knows(key));
-        let names = unknown.iter().filter_map(|key| self.scope.to_standby(key));
-        let mut names: Vec<Bytes> = names.collect();
+        let (known, unknown): (Vec<_>, Vec<_>) =
+            wanted.iter().partition(|key| self.values.knows(key));
+        let mut names: Vec<Bytes> = unknown
+            .iter()
+            .filter_map(|key| self.scope.to_standby(key))
+            .collect();
         if !names.is_empty() {
             // Double the known values with each read, as the entry is evaluated again every time.
             names.truncate(known.len().max(VALUES_AT_ONCE));
@@ -192,10 +197,13 @@ impl Resolver {
 
     /// True if a queued entry clears an alarm of `member`.
     fn has_queued_thaw(&mut self, member: MemberId) -> bool {
-        if self.thaw_search.0 != member {
-            self.thaw_search = (member, RaftIndex(0));
+        if self.thaw_search.member != member {
+            self.thaw_search = ThawSearch {
+                member,
+                reached: RaftIndex(0),
+            };
         }
-        let (_, next) = self.thaw_search;
+        let next = self.thaw_search.reached;
         let searched = self
             .queue
             .partition_point(|waiting| waiting.entry.index < next);
@@ -205,7 +213,7 @@ impl Resolver {
                 if alarm.member_id == member.0 && alarm.action == resolve::CLEAR_ALARM)
         });
         if let Some(reached) = thaw.or(self.queue.back()) {
-            self.thaw_search.1 = reached.entry.index;
+            self.thaw_search.reached = reached.entry.index;
         }
         thaw.is_some()
     }
@@ -216,4 +224,11 @@ impl Resolver {
 fn frozen_by(state: &PrimaryState, named: Option<MemberId>) -> Option<MemberId> {
     let named = named.filter(|member| state.alarms().is_frozen_by(*member));
     named.or_else(|| state.alarms().frozen_by())
+}
+
+/// How far the queue has been searched for the end of a member's freeze.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct ThawSearch {
+    pub(super) member: MemberId,
+    pub(super) reached: RaftIndex,
 }

@@ -743,7 +743,10 @@ fn auth_changes_on_a_frozen_primary_wait_for_the_freeze_to_end() {
     assert!(is_idle(&mut pipeline));
     assert_eq!(
         pipeline.resolver.thaw_search,
-        (ours, RaftIndex(9)),
+        resolver::ThawSearch {
+            member: ours,
+            reached: RaftIndex(9)
+        },
         "not looked at again"
     );
     pipeline.push([committed(10, alarm(CLEAR, ours, 2))]);

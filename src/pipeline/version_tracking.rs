@@ -177,9 +177,9 @@ impl Member {
     /// The first response to a query that was made after the member's last start.
     fn response(&self, id: MemberId, responses: &[VersionResponse]) -> Option<VersionResponse> {
         let started = self.started?;
-        let mut responses = responses.iter();
-        let response =
-            responses.find(|response| response.member == id && started <= response.queried_at);
+        let response = responses
+            .iter()
+            .find(|response| response.member == id && started <= response.queried_at);
         response.copied()
     }
 
@@ -189,8 +189,8 @@ impl Member {
     }
 }
 
-fn union_of(one: Option<VersionRange>, other: Option<VersionRange>) -> Option<VersionRange> {
-    one.into_iter().chain(other).reduce(VersionRange::union)
+fn union_of(first: Option<VersionRange>, other: Option<VersionRange>) -> Option<VersionRange> {
+    first.into_iter().chain(other).reduce(VersionRange::union)
 }
 
 impl VersionTracker {
@@ -309,16 +309,17 @@ impl VersionTracker {
     }
 
     fn voting_members(&self) -> impl Iterator<Item = (MemberId, &Member)> {
-        let members = self.members.iter();
-        members
+        self.members
+            .iter()
             .filter(|(id, _)| self.voters.contains(id))
             .map(|(id, member)| (*id, member))
     }
 
     pub(super) fn unknown(&self) -> BTreeMap<MemberId, PendingVersion> {
-        let members = self.members.iter();
-        let unknown =
-            members.filter(|(id, member)| member.response(**id, &self.responses).is_none());
+        let unknown = self
+            .members
+            .iter()
+            .filter(|(id, member)| member.response(**id, &self.responses).is_none());
         let started = unknown.filter_map(|(id, member)| {
             let started = PendingVersion {
                 at: member.started?,
@@ -412,7 +413,7 @@ mod tests {
     const A: MemberId = MemberId(1);
     const B: MemberId = MemberId(2);
 
-    fn one(version: Version) -> Option<VersionRange> {
+    fn first(version: Version) -> Option<VersionRange> {
         Some(VersionRange::exactly(version))
     }
 
@@ -431,10 +432,10 @@ mod tests {
             is_query_pending: true,
         };
         let rules = |version: &Version| Rules::of(*version).unwrap();
-        let judged_by: Vec<Rules> = candidates.versions().iter().map(rules).collect();
+        let candidate_rules: Vec<Rules> = candidates.versions().iter().map(rules).collect();
         for version in ["3.4.23", "3.5.0", "3.5.27", "3.5.29", "3.6.8", "3.7.0"] {
             let version = Version::parse(version).unwrap();
-            assert!(judged_by.contains(&rules(&version)), "{version}");
+            assert!(candidate_rules.contains(&rules(&version)), "{version}");
         }
     }
 
@@ -447,14 +448,17 @@ mod tests {
     }
 
     fn pending(tracker: &VersionTracker) -> Vec<(MemberId, u64)> {
-        let unknown = tracker.unknown().into_iter();
-        unknown.map(|(id, started)| (id, started.at.0)).collect()
+        tracker
+            .unknown()
+            .into_iter()
+            .map(|(id, started)| (id, started.at.0))
+            .collect()
     }
 
     #[test]
     fn version_is_unknown_after_a_restart_until_the_member_responds() {
         let mut tracker = VersionTracker::new(VersionRange::exactly(OLD), &[A, B], RaftIndex(10));
-        assert_eq!(of(&mut tracker, 11), one(OLD));
+        assert_eq!(of(&mut tracker, 11), first(OLD));
         assert_eq!(pending(&tracker), []);
         tracker.note_start(A, RaftIndex(15));
         assert_eq!(of(&mut tracker, 16), None);
@@ -463,7 +467,7 @@ mod tests {
         respond(&mut tracker, B, OLD, 15);
         assert_eq!(of(&mut tracker, 16), None, "asked before it started");
         respond(&mut tracker, A, OLD, 15);
-        assert_eq!(of(&mut tracker, 16), one(OLD), "it runs what it ran");
+        assert_eq!(of(&mut tracker, 16), first(OLD), "it runs what it ran");
         assert_eq!(
             (pending(&tracker), tracker.span()),
             (vec![], VersionRange::exactly(OLD))
@@ -495,7 +499,7 @@ mod tests {
         tracker.set_voters(&[A.0]);
         tracker.note_start(A, RaftIndex(3));
         assert_eq!(tracker.span(), VersionRange::exactly(NEW));
-        assert_eq!(tracker.unknown()[&A].before, one(NEW));
+        assert_eq!(tracker.unknown()[&A].before, first(NEW));
     }
 
     #[test]
@@ -505,11 +509,11 @@ mod tests {
         tracker.note_start(A, RaftIndex(3));
         respond(&mut tracker, A, NEW, 20);
         tracker.note_cluster_version(Version::new(3, 0, 0));
-        assert_eq!(of(&mut tracker, 4), one(NEW));
+        assert_eq!(of(&mut tracker, 4), first(NEW));
         tracker.note_cluster_version(OLD);
         assert_eq!(of(&mut tracker, 5), Some(BOTH));
         tracker.note_start(A, RaftIndex(10));
-        assert_eq!(of(&mut tracker, 20), one(NEW));
+        assert_eq!(of(&mut tracker, 20), first(NEW));
     }
 
     #[test]
@@ -520,13 +524,13 @@ mod tests {
         assert_eq!(of(&mut tracker, 13), Some(BOTH));
         assert_eq!(tracker.unconfirmed(), BTreeMap::from([(A, RaftIndex(20))]));
         let mut again = tracker.clone();
-        assert_eq!(of(&mut tracker, 20), one(NEW));
+        assert_eq!(of(&mut tracker, 20), first(NEW));
         assert_eq!(tracker.unconfirmed(), BTreeMap::new());
 
         again.note_start(A, RaftIndex(14));
         assert_eq!(of(&mut again, 15), Some(BOTH));
         respond(&mut again, A, NEW, 21);
-        assert_eq!(of(&mut again, 21), one(NEW));
+        assert_eq!(of(&mut again, 21), first(NEW));
     }
 
     /// While the stream lags, a member's response may reflect restarts that have not been read from
@@ -535,9 +539,9 @@ mod tests {
     fn response_does_not_apply_to_entries_before_the_restart() {
         let mut tracker = VersionTracker::new(VersionRange::exactly(OLD), &[A], RaftIndex(10));
         respond(&mut tracker, A, NEW, 40);
-        assert_eq!(of(&mut tracker, 20), one(OLD));
+        assert_eq!(of(&mut tracker, 20), first(OLD));
         tracker.note_start(A, RaftIndex(30));
-        assert_eq!(of(&mut tracker, 41), one(NEW));
+        assert_eq!(of(&mut tracker, 41), first(NEW));
     }
 
     #[test]
@@ -550,7 +554,7 @@ mod tests {
         assert_eq!(of(&mut tracker, 16), Some(BOTH));
         tracker.note_start(A, RaftIndex(20));
         respond(&mut tracker, A, NEW, 21);
-        assert_eq!(of(&mut tracker, 21), one(NEW));
+        assert_eq!(of(&mut tracker, 21), first(NEW));
     }
 
     #[test]
@@ -562,9 +566,9 @@ mod tests {
             runs: None,
             queried_at: RaftIndex(15),
         });
-        assert_eq!(of(&mut tracker, 16), one(NEW));
+        assert_eq!(of(&mut tracker, 16), first(NEW));
         tracker.note_start(MemberId(3), RaftIndex(17));
-        assert_eq!(of(&mut tracker, 18), one(NEW), "a learner");
+        assert_eq!(of(&mut tracker, 18), first(NEW), "a learner");
         assert_eq!(pending(&tracker), [(MemberId(3), 17)]);
         respond(&mut tracker, MemberId(3), OLD, 18);
         tracker.set_voters(&[1, 3]);

@@ -18,21 +18,20 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use futures_util::future::OptionFuture;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::write_error::WriteError;
-use super::{StoredOwners, Tenancy, auth_log};
+use super::write_error::{WriteError, WriteFailure};
+use super::{StoredOwners, Tenancy, TenantShare, auth_log};
 use crate::etcd::backoff::Backoff;
 use crate::etcd::ids::RaftIndex;
 use crate::pipeline::plan::auth::{
-    AuthCall, AuthNotReplicated, KnownPasswords, Name, Owners, Plan, ROOT, ReconcileOptions, Share,
+    AuthCall, AuthNotReplicated, KnownPasswords, Name, Owners, Plan, ROOT, ReconcileOptions,
     StandbyLogin, Store, reconcile,
 };
 use crate::pipeline::resolve::{AuthState, DigestKey};
 use crate::standby::{Auth, Failure, read_store};
-use crate::text::{Message, ToMessage as _, message};
+use crate::text::message;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AuthSyncStatus {
@@ -49,24 +48,24 @@ pub struct AuthReconciler {
     own_user: String,
     expects_own_user: bool,
     access: StandbyLogin,
-    given: KnownPasswords,
+    passwords: KnownPasswords,
     store: Option<Store>,
     /// `None` if the stream owns the whole standby.
     tenancy: Option<Box<Tenancy>>,
     recheck_at: Option<Instant>,
     unreplicated_passwords: BTreeSet<String>,
     /// The response to a change was lost, and its endpoint has not responded since.
-    is_lost: bool,
+    has_lost_response: bool,
     /// Until this time, a lost change that was sent to a previous endpoint may still be applied.
     late_until: Option<Instant>,
     /// See [`ReconcileOptions::is_outdated`].
     is_outdated: bool,
-    lead: Lead,
+    standby_lead: StandbyLead,
     /// The last deferred entry with an auth change.
     deferred: Option<RaftIndex>,
     backoff: Backoff,
-    view: watch::Sender<Option<AuthSyncStatus>>,
-    write_error: watch::Sender<Option<Message>>,
+    status: watch::Sender<Option<AuthSyncStatus>>,
+    write_error: watch::Sender<Option<WriteFailure>>,
 }
 
 const FIRST_WAIT: Duration = Duration::from_millis(20);
@@ -85,17 +84,26 @@ const VERSION_CHECK_PERIOD: Duration = Duration::from_secs(60);
 /// How often to check whether replication has caught up, so that auth may be disabled.
 const CATCH_UP_PERIOD: Duration = Duration::from_millis(500);
 
-/// The same while all changes are postponed, when the check sends no auth request.
+/// How often to check for the catch-up while all changes are postponed. Such a check sends no auth
+/// request.
 const POSTPONED_PERIOD: Duration = Duration::from_millis(100);
 
 /// Whether an earlier instance has applied changes that follow the checkpoint. They must not be
 /// undone while their entries are on their way again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Lead {
+enum StandbyLead {
     Possible,
     /// The standby differs from the checkpoint's state.
     Suspected,
     None,
+}
+
+/// The calls of one attempt, and the facts that they are based on.
+struct Planned {
+    store: Store,
+    /// `None` if the stream owns the whole standby.
+    tenant: Option<TenantShare>,
+    plan: Plan,
 }
 
 enum Outcome {
@@ -111,32 +119,32 @@ struct Failed {
 }
 
 impl AuthReconciler {
-    /// `ours` is etcd-syncer's own user in the standby, and `given` describes the passwords that
-    /// are already set there.
+    /// `own_user` is etcd-syncer's own user in the standby, and `passwords` describes the passwords
+    /// that are already set there.
     #[must_use]
     pub fn new(
-        ours: &str,
+        own_user: &str,
         access: StandbyLogin,
-        given: KnownPasswords,
-        view: watch::Sender<Option<AuthSyncStatus>>,
-        write_error: watch::Sender<Option<Message>>,
+        passwords: KnownPasswords,
+        status: watch::Sender<Option<AuthSyncStatus>>,
+        write_error: watch::Sender<Option<WriteFailure>>,
     ) -> Self {
         Self {
-            own_user: ours.to_owned(),
+            own_user: own_user.to_owned(),
             expects_own_user: false,
             access,
-            given,
+            passwords,
             store: None,
             tenancy: None,
             recheck_at: None,
             unreplicated_passwords: BTreeSet::new(),
-            is_lost: false,
+            has_lost_response: false,
             late_until: None,
             is_outdated: false,
-            lead: Lead::Possible,
+            standby_lead: StandbyLead::Possible,
             deferred: None,
             backoff: Backoff::new(FIRST_WAIT, LONGEST_WAIT),
-            view,
+            status,
             write_error,
         }
     }
@@ -149,9 +157,9 @@ impl AuthReconciler {
 
     /// Sets the mod revision of the stream's checkpoint.
     pub(super) fn set_guard(&mut self, written_at: i64) {
-        self.tenancy
-            .iter_mut()
-            .for_each(|it| it.set_guard(written_at));
+        if let Some(tenancy) = &mut self.tenancy {
+            tenancy.set_guard(written_at);
+        }
     }
 
     /// Makes the standby's auth store match `wanted`. Retries transient failures indefinitely.
@@ -166,7 +174,7 @@ impl AuthReconciler {
     ) -> Result<(), WriteError> {
         let now = Instant::now();
         if !self.is_outdated {
-            self.lead = Lead::None;
+            self.standby_lead = StandbyLead::None;
         }
         if self.is_postponed() {
             self.recheck_at = Some(now + POSTPONED_PERIOD);
@@ -216,7 +224,7 @@ impl AuthReconciler {
 
     /// Records that replication has passed any entries that an earlier instance had deferred.
     pub(super) fn note_advanced(&mut self) {
-        self.lead = Lead::None;
+        self.standby_lead = StandbyLead::None;
     }
 
     /// Records the last deferred entry with an auth change. True if that entry is new.
@@ -227,7 +235,7 @@ impl AuthReconciler {
     /// True if the last reconciliation changed nothing, because the standby may be ahead of its
     /// wanted state.
     pub(super) fn is_postponed(&self) -> bool {
-        self.lead == Lead::Suspected
+        self.standby_lead == StandbyLead::Suspected
     }
 
     /// When to call [`AuthReconciler::reconcile_to`] again even if nothing has changed.
@@ -253,20 +261,26 @@ impl AuthReconciler {
         auth: &AuthState,
         digest_key: &DigestKey,
     ) -> Result<Outcome, Failed> {
-        let (mut store, mut share, mut plan) = loop {
+        let Planned {
+            mut store,
+            mut tenant,
+            mut plan,
+        } = loop {
             let is_fresh = self.store.is_none();
-            let (store, share, plan) = self.plan(standby, auth, digest_key).await?;
-            let is_guest = share.as_ref().is_some_and(|it| it.0.managed.is_some());
-            if is_fresh || !(is_guest || plan.calls.contains(&AuthCall::Enable)) {
-                self.is_lost &= !is_fresh;
-                break (store, share, plan);
+            let planned = self.plan(standby, auth, digest_key).await?;
+            let needs_fresh_store = is_store_shared(planned.tenant.as_ref())
+                || planned.plan.calls.contains(&AuthCall::Enable);
+            if is_fresh || !needs_fresh_store {
+                self.has_lost_response &= !is_fresh;
+                break planned;
             }
         };
-        let wanted = share.as_ref().map_or(auth, |it| &it.0.wanted);
+        let wanted = tenant.as_ref().map_or(auth, |tenant| &tenant.share.wanted);
         // The checkpoint does not wait after auth is enabled or disabled.
-        let may_be_ahead = self.lead == Lead::Possible && store.enabled == wanted.is_enabled();
+        let may_be_ahead =
+            self.standby_lead == StandbyLead::Possible && store.enabled == wanted.is_enabled();
         if may_be_ahead && !plan.calls.is_empty() {
-            self.lead = Lead::Suspected;
+            self.standby_lead = StandbyLead::Suspected;
             self.recheck_at = Some(Instant::now() + POSTPONED_PERIOD);
             return Ok(Outcome::Done);
         }
@@ -276,7 +290,8 @@ impl AuthReconciler {
                 hint = "give them users, then run `etcdctl auth enable` there"
             ]);
         }
-        if let Some((share, stored)) = share.as_mut().filter(|_| !plan.calls.is_empty())
+        if let Some(TenantShare { share, stored }) = &mut tenant
+            && !plan.calls.is_empty()
             && !self.record(stored, share.claimed.clone()).await?
         {
             return Ok(Outcome::Overtaken);
@@ -284,7 +299,7 @@ impl AuthReconciler {
         for calls in plan.calls.chunk_by(AuthCall::can_run_with) {
             self.change(standby, &mut store, calls).await?;
         }
-        if let Some((share, stored)) = &mut share {
+        if let Some(TenantShare { share, stored }) = &mut tenant {
             if let Some(settled) =
                 share.settled(&stored.owners, plan.shortfall.passwords.is_empty())
                 && !self.record(stored, settled).await?
@@ -292,17 +307,21 @@ impl AuthReconciler {
                 return Ok(Outcome::Overtaken);
             }
             plan.shortfall.ownership = share.warnings();
-            self.tenancy.iter_mut().for_each(|it| it.note_applied(auth));
+            if let Some(tenancy) = &mut self.tenancy {
+                tenancy.note_applied(auth);
+            }
         }
         let period = recheck_period(&plan, &store);
         self.recheck_at = self.late_until.or(Some(Instant::now() + period));
-        let short = plan.shortfall.passwords.iter();
-        self.unreplicated_passwords = short.map(|(user, _)| user.clone()).collect();
+        self.unreplicated_passwords = plan
+            .shortfall
+            .passwords
+            .iter()
+            .map(|(user, _)| user.clone())
+            .collect();
         self.publish(&store, plan.shortfall);
-        // Others change a shared store too.
-        self.store = share
-            .is_none_or(|it| it.0.managed.is_none())
-            .then_some(store);
+        // A shared store is not cached, because others change it too.
+        self.store = (!is_store_shared(tenant.as_ref())).then_some(store);
         Ok(Outcome::Done)
     }
 
@@ -312,41 +331,54 @@ impl AuthReconciler {
         standby: &mut S,
         auth: &AuthState,
         digest_key: &DigestKey,
-    ) -> Result<(Store, Option<(Share, StoredOwners)>, Plan), Failed> {
+    ) -> Result<Planned, Failed> {
         let store = match self.store.take() {
             Some(mut store) if !store.accepts_hashes => {
-                let asking = standby.supports_password_hashes();
-                store.accepts_hashes = asking.await.map_err(read_failed)?;
+                store.accepts_hashes = standby
+                    .supports_password_hashes()
+                    .await
+                    .map_err(read_failed)?;
                 store
             }
             Some(store) => store,
             None => read_store(standby).await.map_err(read_failed)?,
         };
-        let sharing = self.tenancy.as_mut();
-        let sharing = sharing.map(|it| it.share(auth, &store, &self.own_user));
-        let shared = OptionFuture::from(sharing).await.transpose();
-        let shared = shared.map_err(read_failed)?;
-        let share = shared.as_ref().map(|it| &it.0);
-        share.iter().for_each(|it| it.inform(&mut self.given));
-        let wanted = share.map_or(auth, |it| &it.wanted);
+        let tenant = match &mut self.tenancy {
+            Some(tenancy) => Some(
+                tenancy
+                    .share(auth, &store, &self.own_user)
+                    .await
+                    .map_err(read_failed)?,
+            ),
+            None => None,
+        };
+        let share = tenant.as_ref().map(|tenant| &tenant.share);
+        if let Some(share) = share {
+            share.inform(&mut self.passwords);
+        }
+        let wanted = share.map_or(auth, |share| &share.wanted);
         // Other users with an unknown password option are deleted and added again. For root that
         // would require disabling auth, so it is probed instead.
         let stays_enabled = store.enabled && (wanted.is_enabled() || self.is_outdated);
-        let is_own = share.is_none_or(|it| it.manages(&Name::User(ROOT.to_owned())));
-        if stays_enabled && is_own && !self.given.knows(ROOT) {
+        let is_own = share.is_none_or(|share| share.manages(&Name::User(ROOT.to_owned())));
+        if stays_enabled && is_own && !self.passwords.knows(ROOT) {
             let may_log_in = standby.root_has_password().await.map_err(read_failed)?;
-            self.given.adopt(ROOT, may_log_in);
+            self.passwords.adopt(ROOT, may_log_in);
         }
-        let terms = ReconcileOptions {
+        let options = ReconcileOptions {
             own_user: &self.own_user,
             access: self.access,
             digest_key,
             is_outdated: self.is_outdated,
-            managed: share.and_then(|it| it.managed.as_ref()),
+            managed: share.and_then(|share| share.managed.as_ref()),
         };
-        let mut plan = reconcile(wanted, &self.given, &store, &terms);
+        let mut plan = reconcile(wanted, &self.passwords, &store, &options);
         plan.shortfall.is_own_user_taken &= !self.expects_own_user;
-        Ok((store, shared, plan))
+        Ok(Planned {
+            store,
+            tenant,
+            plan,
+        })
     }
 
     /// A primary that can also be the standby has etcd-syncer's user, which needs no warning.
@@ -359,9 +391,10 @@ impl AuthReconciler {
 
     /// Stores the record of owners. False if another stream was first.
     async fn record(&self, stored: &mut StoredOwners, new: Owners) -> Result<bool, Failed> {
-        let writing = self.tenancy.as_ref().map(|it| it.write(stored, new));
-        let written = OptionFuture::from(writing).await.unwrap_or(Ok(true));
-        written.map_err(read_failed)
+        match &self.tenancy {
+            Some(tenancy) => tenancy.write(stored, new).await.map_err(read_failed),
+            None => Ok(true),
+        }
     }
 
     /// Applies a set of independent calls.
@@ -372,20 +405,20 @@ impl AuthReconciler {
         calls: &[AuthCall],
     ) -> Result<(), Failed> {
         for call in calls {
-            auth_log::sending(call, &self.given);
+            auth_log::sending(call, &self.passwords);
             // From here on the call may have been applied, even if it fails or is cancelled.
-            self.given.note_uncertain(call);
+            self.passwords.note_uncertain(call);
         }
         let mut worst = None;
-        for (call, answer) in calls.iter().zip(standby.change_auth(calls).await) {
-            match answer {
+        for (call, response) in calls.iter().zip(standby.change_auth(calls).await) {
+            match response {
                 Ok(()) => {
                     auth_log::applied(call, &self.own_user);
-                    self.given.note(call);
+                    self.passwords.note(call);
                     store.apply(call);
                 }
                 Err(failure) => {
-                    self.is_lost |= matches!(
+                    self.has_lost_response |= matches!(
                         failure,
                         Failure::Unknown(_) | Failure::ConnectionRejected(_) | Failure::NoSpace(_)
                     );
@@ -405,9 +438,9 @@ impl AuthReconciler {
     }
 
     fn publish(&self, store: &Store, shortfall: AuthNotReplicated) {
-        let old = self.view.borrow().clone().unwrap_or_default();
+        let old = self.status.borrow().clone().unwrap_or_default();
         auth_log::shortfall(&old.shortfall, &shortfall, &self.own_user);
-        self.view.send_replace(Some(AuthSyncStatus {
+        self.status.send_replace(Some(AuthSyncStatus {
             enabled: store.enabled,
             users: store.users.len(),
             roles: store.roles.len(),
@@ -424,15 +457,17 @@ impl AuthReconciler {
                 "cannot write users and roles to the standby, retrying"
             );
         }
-        self.write_error.send_replace(Some(failure.to_message()));
+        self.write_error.send_replace(Some(failure.into()));
         // A change whose response was lost may still be pending at this endpoint, where the next
         // request is ordered after it. So switch endpoints only if a read fails too.
         if failed.is_read && failure.is_retryable() {
-            if std::mem::take(&mut self.is_lost) {
+            if std::mem::take(&mut self.has_lost_response) {
                 self.late_until = Some(Instant::now() + LATE_AFTER);
             }
             standby.leave_endpoint();
-            self.tenancy.iter().for_each(|it| it.switch_endpoint());
+            if let Some(tenancy) = &self.tenancy {
+                tenancy.switch_endpoint();
+            }
         }
         tokio::time::sleep(wait).await;
     }
@@ -452,6 +487,12 @@ fn recheck_period(plan: &Plan, store: &Store) -> Duration {
 }
 
 fn read_failed(failure: Failure) -> Failed {
-    let is_read = true;
-    Failed { failure, is_read }
+    Failed {
+        failure,
+        is_read: true,
+    }
+}
+
+fn is_store_shared(tenant: Option<&TenantShare>) -> bool {
+    tenant.is_some_and(|tenant| tenant.share.managed.is_some())
 }

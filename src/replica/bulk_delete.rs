@@ -62,16 +62,15 @@ impl<S: Standby + Leases> BulkDelete<'_, S> {
 
     async fn attach(&mut self, deletion: &Deletion) -> Result<(), WriteError> {
         let lease = deletion.lease;
-        let Some(doomed) = self.keys_to_delete(deletion).await? else {
+        let Some(keys) = self.keys_to_delete(deletion).await? else {
             self.checkpoint.phase = Phase::BY_CONTENT;
             return self.write_with_checkpoint(Vec::new()).await.map(drop);
         };
         self.writer.call_lease(lease, LeaseCall::Grant(TTL)).await?;
         // Keys that are already missing need no deletion.
-        let mut attaching =
-            LeaseAttacher::new(doomed.into_iter().map(|key| (key, lease)).collect());
-        while let Some(puts) = attaching.next_puts() {
-            attaching.handle_result(self.write_with_checkpoint(puts).await.map(drop))?;
+        let mut attacher = LeaseAttacher::new(keys.into_iter().map(|key| (key, lease)).collect());
+        while let Some(puts) = attacher.next_puts() {
+            attacher.handle_result(self.write_with_checkpoint(puts).await.map(drop))?;
         }
         if let Some(deletion) = &mut self.checkpoint.deletion {
             deletion.is_attached = true;
@@ -188,7 +187,7 @@ impl<S: Standby + Leases> Replica<S> {
             revision: position.revision,
             next_journal: record.extent.next_journal,
         };
-        let mut deleting = BulkDelete {
+        let mut bulk_delete = BulkDelete {
             writer: &mut self.writer,
             options: &self.options,
             txn_ops_max: self.txn_ops_max,
@@ -199,14 +198,14 @@ impl<S: Standby + Leases> Replica<S> {
             // The deletion is recorded with the last journal, so it takes effect only once all are
             // stored.
             if journals.peek().is_none() {
-                deleting.checkpoint.deletion = Some(deletion.clone());
+                bulk_delete.checkpoint.deletion = Some(deletion.clone());
             }
-            deleting
+            bulk_delete
                 .write_with_checkpoint(vec![Write::put(key, journal)])
                 .await?;
         }
-        let written = deleting.finish().await?;
-        let checkpoint = deleting.checkpoint;
+        let written = bulk_delete.finish().await?;
+        let checkpoint = bulk_delete.checkpoint;
         if checkpoint.index != position.index {
             return Err(CommitError::Unfinished(position.index));
         }

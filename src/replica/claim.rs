@@ -13,6 +13,7 @@ use super::audit::Auditor;
 use super::bulk_delete::BulkDelete;
 use super::compactor::Compactor;
 use super::exactly_once_writer::StreamWriter;
+use super::inspect::load_ledger::StreamState;
 use super::inspect::{Claim, Contact, StandbyRetry, contact_error, first_contact, load_ledger};
 use super::legacy::revoke_leases::LegacyLeases;
 use super::query_primary::ttl_checks::TtlChecks;
@@ -28,7 +29,7 @@ use crate::ledger::checkpoint::{Checkpoint, Holder, Numbering};
 use crate::pipeline::plan::auth::KnownPasswords;
 use crate::pipeline::plan::{Nested, Write};
 use crate::pipeline::reserved;
-use crate::pipeline::resolve::{PrimaryState, Rules};
+use crate::pipeline::resolve::Rules;
 use crate::standby::{Guard, Leases, Standby};
 use crate::text::Message;
 
@@ -87,8 +88,10 @@ impl<S: Standby> Claimable<S> {
         let Some(mut contact) = contact.await? else {
             return Ok(None);
         };
-        if let (Some(checkpoint), Guard::WrittenAt(at)) = (&mut contact.checkpoint, contact.guard) {
-            checkpoint.note_committed_at(at);
+        if let (Some(checkpoint), Guard::WrittenAt(standby_revision)) =
+            (&mut contact.checkpoint, contact.guard)
+        {
+            checkpoint.note_committed_at(standby_revision);
         }
         show("loading the ledger from the standby".into());
         let stored = contact.checkpoint.as_ref();
@@ -98,7 +101,7 @@ impl<S: Standby> Claimable<S> {
             None => load_ledger::load(&mut standby, &claim, &contact, rules, earlier, stop).await?,
         };
         let keeps_revisions = options.revisions == RevisionMode::Same && !options.scope.is_shared();
-        Ok(loaded.map(|(checkpoint, stored)| Self {
+        Ok(loaded.map(|StreamState { checkpoint, stored }| Self {
             standby,
             options,
             contact,
@@ -201,17 +204,19 @@ impl<S: Standby + Leases> Claimable<S> {
             may_defer_fence,
         } = self;
         let is_first = contact.guard == Guard::EmptyScope;
-        let reading = Box::pin(async {
-            let stream = (checkpoint.primary, is_first);
-            let tenancy = read_tenancy(&mut standby, &mut options, stream, &status).await?;
+        let primary = checkpoint.primary;
+        let read = Box::pin(async {
+            let setup =
+                read_tenancy(&mut standby, &mut options, primary, is_first, &status).await?;
             let verified = stray::initial_watermark(&mut standby, &options).await?;
-            Ok::<_, Fatal>((tenancy, verified))
+            Ok::<_, Fatal>((setup, verified))
         });
-        let Some(read) = stop.run_until_cancelled(reading).await else {
+        let Some((setup, verified)) = stop.run_until_cancelled(read).await.transpose()? else {
             return Ok(None);
         };
-        let ((tenancy, changed), verified) = read?;
-        (checkpoint.writer, checkpoint.batch) = (fastrand::u64(1..), 0);
+        let changed_options = setup.changed_options;
+        checkpoint.writer = fastrand::u64(1..);
+        checkpoint.batch = 0;
         let mut writer = stream_writer(standby, &options, contact.guard, &status);
         // If this write succeeds, the loaded state is still current, because the ledger only
         // changes together with the checkpoint. An aligned standby skips the write, which would
@@ -219,40 +224,47 @@ impl<S: Standby + Leases> Claimable<S> {
         // written its last batch after `contact.revision` was read.
         let seen = contact.revision.max(writer.written_at().unwrap_or(0));
         let record = first_record(&contact, &checkpoint);
-        let claiming = Box::pin(async {
-            if may_defer_fence && !is_first && changed.is_none() && checkpoint.is_aligned() {
+        let fence = Box::pin(async {
+            if may_defer_fence && !is_first && changed_options.is_none() && checkpoint.is_aligned()
+            {
                 return writer.remember_record().await.map(|()| seen);
             }
-            let writes = first_writes(&options, &status, verified, changed);
+            let writes = first_writes(&options, &status, verified, changed_options);
             Ok(writer.write(writes, record.encode()).await?.revision)
         });
-        let Some(at) = stop.run_until_cancelled(claiming).await.transpose()? else {
+        let Some(standby_revision) = stop.run_until_cancelled(fence).await.transpose()? else {
             return Ok(None);
         };
-        let ops_max = contact.txn_ops_max;
-        let found = (at, checkpoint, stored);
-        let finishing = finish(&mut writer, &options, ops_max, (record, found), stop);
-        let Some((at, checkpoint, stored)) = finishing.await? else {
+        let claimed = Claimed {
+            standby_revision,
+            state: StreamState { checkpoint, stored },
+        };
+        let txn_ops_max = contact.txn_ops_max;
+        let Some(claimed) =
+            finish_bulk_delete(&mut writer, &options, txn_ops_max, record, claimed, stop).await?
+        else {
             return Ok(None);
         };
+        let standby_revision = claimed.standby_revision;
+        let StreamState { checkpoint, stored } = claimed.state;
         let client = writer.standby().client();
         let strays = status.strays.clone();
-        let auth = auth_reconciler(&options, (&stored.state, &stored.ledger), &status, tenancy);
+        let auth = auth_reconciler(&options, &stored, &status, setup.tenancy);
         let mut replica = Replica {
             stray_repair: Box::new(StrayRepair::new(client, &options, verified, strays)),
             writer,
-            aligner: Aligner::new(at, options.exact_replay_max),
-            compactor: Compactor::new(options.compaction, &checkpoint, at),
+            aligner: Aligner::new(standby_revision, options.exact_replay_max),
+            compactor: Compactor::new(options.compaction, &checkpoint, standby_revision),
             checkpoint,
             is_halted: false,
             ledger: stored.ledger,
             auditor: Auditor::new(&options),
             ttl_checks: TtlChecks::default(),
             legacy_leases: LegacyLeases::default(),
-            pipeline: pipeline(&options, contact.txn_ops_max, stored.state),
+            pipeline: pipeline(&options, txn_ops_max, stored.state),
             auth,
             options,
-            txn_ops_max: contact.txn_ops_max,
+            txn_ops_max,
             control,
             status,
         };
@@ -260,7 +272,7 @@ impl<S: Standby + Leases> Claimable<S> {
     }
 }
 
-/// What accompanies a writer's first checkpoint.
+/// The writes that accompany a writer's first checkpoint.
 fn first_writes(
     options: &ReplicaOptions,
     status: &ReplicaStatus,
@@ -283,32 +295,42 @@ async fn prepare<S: Standby + Leases>(
     stop: &CancellationToken,
 ) -> Result<Option<()>, Fatal> {
     replica.count_keys_in_scope();
-    let detaching = Box::pin(replica.detach_keys());
-    let detached = stop.run_until_cancelled(detaching).await.transpose();
+    let detached = stop
+        .run_until_cancelled(replica.detach_keys())
+        .await
+        .transpose();
     detached.map_err(|error| Fatal::new(error.cause(), error))
 }
 
-/// For a stream with a partial scope: gives a command the stream's stored options, and returns the
-/// write that stores the options of an instance, if they differ.
+#[derive(Default)]
+struct TenantSetup {
+    /// `None` if the stream owns the whole standby.
+    tenancy: Option<Box<Tenancy>>,
+    /// The write that stores an instance's options, if they differ from the stored ones.
+    changed_options: Option<Write>,
+}
+
+/// Reads what a stream with a partial scope must know. A command gets the stream's stored options.
 async fn read_tenancy(
     standby: &mut impl Standby,
     options: &mut ReplicaOptions,
-    (primary, is_first): (ClusterId, bool),
+    primary: ClusterId,
+    is_first: bool,
     status: &ReplicaStatus,
-) -> Result<(Option<Box<Tenancy>>, Option<Write>), Fatal> {
+) -> Result<TenantSetup, Fatal> {
     let mut retry = StandbyRetry::default();
-    let show = |error| drop(status.write_error.send_replace(Some(error)));
+    let show = |error: Message| drop(status.write_error.send_replace(Some(error.into())));
     loop {
         let Some(cluster) = standby.client().filter(|_| !options.scope.is_whole()) else {
-            return Ok((None, None));
+            return Ok(TenantSetup::default());
         };
-        let reading = async {
+        let read = async {
             let stored = StoredOptions::read(cluster, &options.stream).await?;
             let compaction = options.compaction;
             let own = options
                 .users
                 .map(|users| StoredOptions { users, compaction });
-            let changed = own.filter(|own| *own != stored);
+            let changed_options = own.filter(|own| *own != stored);
             options.users.get_or_insert(stored.users);
             let mut tenancy = Tenancy::new(cluster, options, primary).map(Box::new);
             // The first copy would hide the latest writes of other clients.
@@ -318,9 +340,12 @@ async fn read_tenancy(
             {
                 tenancy.neighbours().await?;
             }
-            Ok((tenancy, changed.map(|own| own.to_write(&options.stream))))
+            Ok(TenantSetup {
+                tenancy,
+                changed_options: changed_options.map(|own| own.to_write(&options.stream)),
+            })
         };
-        let wait = match reading.await {
+        let wait = match read.await {
             Ok(read) => {
                 status.write_error.send_replace(None);
                 return Ok(read);
@@ -333,13 +358,16 @@ async fn read_tenancy(
 
 fn auth_reconciler(
     options: &ReplicaOptions,
-    (state, ledger): (&PrimaryState, &ledger::Ledger),
+    stored: &ledger::Loaded,
     status: &ReplicaStatus,
     tenancy: Option<Box<Tenancy>>,
 ) -> AuthReconciler {
-    let mut tenancy = tenancy.map(|it| *it);
-    tenancy.iter_mut().for_each(|it| it.inherit(state.auth()));
-    let passwords = KnownPasswords::restored(state.auth(), ledger.unreplicated_passwords());
+    let auth = stored.state.auth();
+    let mut tenancy = tenancy.map(|boxed| *boxed);
+    if let Some(tenancy) = &mut tenancy {
+        tenancy.inherit(auth);
+    }
+    let passwords = KnownPasswords::restored(auth, stored.ledger.unreplicated_passwords());
     let view = status.auth.clone();
     let write_error = status.write_error.clone();
     AuthReconciler::new(&options.user, options.access, passwords, view, write_error)
@@ -362,40 +390,54 @@ fn first_record(contact: &Contact, checkpoint: &Checkpoint) -> Checkpoint {
     }
 }
 
+/// The standby after this writer has claimed it.
+struct Claimed {
+    standby_revision: i64,
+    state: StreamState,
+}
+
 /// Completes the bulk delete in the stored checkpoint, if any, and returns the standby's revision
 /// and state afterwards. `None` if cancelled.
-async fn finish<S: Standby + Leases>(
+async fn finish_bulk_delete<S: Standby + Leases>(
     writer: &mut StreamWriter<S>,
     options: &ReplicaOptions,
     txn_ops_max: usize,
-    (record, (at, checkpoint, stored)): (Checkpoint, (i64, Checkpoint, ledger::Loaded)),
+    record: Checkpoint,
+    claimed: Claimed,
     stop: &CancellationToken,
-) -> Result<Option<(i64, Checkpoint, ledger::Loaded)>, Fatal> {
+) -> Result<Option<Claimed>, Fatal> {
     if record.deletion.is_none() {
-        return Ok(Some((at, checkpoint, stored)));
+        return Ok(Some(claimed));
     }
+    let StreamState { checkpoint, stored } = claimed.state;
     // A resync is only requested. Until the snapshot arrives, the standby can still be promoted.
     let waits_for_snapshot = checkpoint.is_by_content() && !record.is_by_content();
-    let mut deleting = BulkDelete {
+    let mut bulk_delete = BulkDelete {
         writer,
         options,
         txn_ops_max,
         checkpoint: record,
     };
-    let finishing = Box::pin(deleting.finish());
-    let Some(finished) = stop.run_until_cancelled(finishing).await else {
+    let Some(finished) = stop.run_until_cancelled(bulk_delete.finish()).await else {
         return Ok(None);
     };
-    let at = finished?.revision;
-    let standby = deleting.writer.standby();
-    let stream = &deleting.options.stream;
+    let standby_revision = finished?.revision;
+    let standby = bulk_delete.writer.standby();
+    let stream = &bulk_delete.options.stream;
     if waits_for_snapshot {
         let rules = stored.state.settings().rules;
-        let (checkpoint, stored) = load_ledger::without_ledger(stream, &deleting.checkpoint, rules);
-        return Ok(Some((at, checkpoint, stored)));
+        let state = load_ledger::without_ledger(stream, &bulk_delete.checkpoint, rules);
+        return Ok(Some(Claimed {
+            standby_revision,
+            state,
+        }));
     }
-    let read = load_ledger::load_again(standby, stream, stored, deleting.checkpoint, stop).await?;
-    Ok(read.map(|(checkpoint, stored)| (at, checkpoint, stored)))
+    let read =
+        load_ledger::load_again(standby, stream, stored, bulk_delete.checkpoint, stop).await?;
+    Ok(read.map(|state| Claimed {
+        standby_revision,
+        state,
+    }))
 }
 
 /// Retries the first contact until the standby responds. `None` if cancelled.

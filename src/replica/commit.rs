@@ -2,11 +2,12 @@
 //! and splits oversized batches. Following, snapshot installation and repairs all write through
 //! here.
 
+use super::align::chain::{PreparedTxn, TxnEffect};
 use super::align::detect_inexact_batch::is_exact;
 use super::exactly_once_writer::Written;
 use super::{CommitError, Replica, WriteError, unix_now};
 use crate::ledger::checkpoint::Checkpoint;
-use crate::ledger::{Group, Ledger, LedgerWrites};
+use crate::ledger::{Group, Ledger};
 use crate::pipeline::plan::{
     Batch, Nested, Update, Write, capacity, enough_txn_ops, list_max, nest,
 };
@@ -20,14 +21,14 @@ impl<S: Standby + Leases> Replica<S> {
     /// Not cancel safe: the replica is unusable if the future is dropped.
     pub(super) async fn commit(&mut self, mut batches: Vec<Batch>) -> Result<Written, CommitError> {
         batches.reverse();
-        let mut all = Written::default();
+        let mut total = Written::default();
         loop {
             if let Some(written) = self.commit_chain(&mut batches).await? {
-                all.add(written);
+                total.add(written);
                 continue;
             }
             let Some(mut batch) = batches.pop() else {
-                return Ok(all);
+                return Ok(total);
             };
             let writer = &mut self.writer;
             let stream = &self.options.stream;
@@ -35,7 +36,7 @@ impl<S: Standby + Leases> Replica<S> {
                 .pad_before(writer, stream, &self.checkpoint, &batch)
                 .await?;
             match self.commit_unsplit(&batch).await? {
-                Ok(written) => all.add(written),
+                Ok(written) => total.add(written),
                 Err(failure) => match batch.split_first() {
                     Some(first) => {
                         tracing::debug!(
@@ -50,7 +51,7 @@ impl<S: Standby + Leases> Replica<S> {
                     None if self.ledger.is_in_group() && !batch.updates().is_empty() => {
                         batches.extend([batch, self.batch(None)]);
                     }
-                    None => all.add(self.delete_by_lease(&batch, failure).await?),
+                    None => total.add(self.delete_by_lease(&batch, failure).await?),
                 },
             }
         }
@@ -74,22 +75,25 @@ impl<S: Standby + Leases> Replica<S> {
         batch: &Batch,
     ) -> Result<Result<Written, Failure>, CommitError> {
         // The ledger is folded only while streaming, when the primary state is consistent.
-        let mut takes_step = self.is_streaming();
+        let mut folds_ledger = self.is_streaming();
         let mut chunk_refused = None;
         loop {
-            let before = (
+            let prepared = self.prepare(
+                batch,
                 &self.checkpoint,
                 &self.ledger,
                 self.aligner.standby_revision(),
+                folds_ledger,
+                None,
             );
-            let (link, record, next) = match self.prepare(batch, before, takes_step, None) {
+            let PreparedTxn { link, effect } = match prepared {
                 Ok(prepared) => prepared,
                 Err(failure) => return Ok(Err(failure)),
             };
             match self.writer.write_chain(link, Vec::new()).await {
                 Ok((written, _)) => {
-                    self.ledger.mark_written(record);
-                    self.advance(batch, next, written.revision);
+                    self.ledger.mark_written(effect.ledger_writes);
+                    self.advance(batch, effect.checkpoint, written.revision);
                     return match chunk_refused {
                         Some(failure) if !self.ledger.shrink() => Err(CommitError::Ledger(failure)),
                         _ => Ok(Ok(written)),
@@ -98,10 +102,10 @@ impl<S: Standby + Leases> Replica<S> {
                 Err(WriteError::Refused(
                     failure @ (Failure::TooLarge(_) | Failure::TooManyOps(_)),
                 )) => {
-                    if !record.has_chunk() {
+                    if !effect.ledger_writes.has_chunk() {
                         return Ok(Err(failure));
                     }
-                    takes_step = false;
+                    folds_ledger = false;
                     chunk_refused = Some(failure);
                 }
                 Err(error) => return Err(error.into()),
@@ -110,14 +114,17 @@ impl<S: Standby + Leases> Replica<S> {
     }
 
     /// Builds the transaction for a batch, given the checkpoint, ledger and standby revision that
-    /// precede it. With `takes_step`, the transaction also carries one step of folding the ledger.
+    /// precede it. With `folds_ledger`, the transaction also carries one step of folding the
+    /// ledger.
     pub(super) fn prepare(
         &self,
         batch: &Batch,
-        (before, ledger, at): (&Checkpoint, &Ledger, i64),
-        takes_step: bool,
+        before: &Checkpoint,
+        ledger: &Ledger,
+        standby_revision: i64,
+        folds_ledger: bool,
         group: Option<&Group>,
-    ) -> Result<(Link, LedgerWrites, Checkpoint), Failure> {
+    ) -> Result<PreparedTxn, Failure> {
         let mut checkpoint = before.clone();
         let versions = batch.versions.or(self.pipeline.version_range());
         checkpoint.etcd_versions = versions.or(checkpoint.etcd_versions);
@@ -133,9 +140,9 @@ impl<S: Standby + Leases> Replica<S> {
         checkpoint.batch += 1;
         checkpoint.time = unix_now();
         let mut writes: Vec<Write> = batch.writes().collect();
-        checkpoint.expect_commit_at(at + 1);
-        if checkpoint.is_aligned() && !is_exact(batch, &self.options.scope, at + 1) {
-            checkpoint.note_merged(before.revision, at + 1);
+        checkpoint.expect_commit_at(standby_revision + 1);
+        if checkpoint.is_aligned() && !is_exact(batch, &self.options.scope, standby_revision + 1) {
+            checkpoint.note_merged(before.revision, standby_revision + 1);
         }
         let ops = writes.len();
         // The stray-write watermark goes only into the first transaction of a chain, and only if
@@ -143,7 +150,7 @@ impl<S: Standby + Leases> Replica<S> {
         if let Some(verified) = self
             .stray_repair
             .to_store()
-            .filter(|_| at == self.aligner.standby_revision())
+            .filter(|_| standby_revision == self.aligner.standby_revision())
             && ops < capacity(list_max(self.txn_ops_max))
         {
             writes.push(verified.to_write(&self.options.stream));
@@ -160,38 +167,48 @@ impl<S: Standby + Leases> Replica<S> {
             return Err(Failure::TooManyOps(why));
         };
         let state = self.pipeline.state();
-        let mut record = match group {
+        let mut ledger_writes = match group {
             Some(group) => ledger.plan_group_writes(group, batch.change()),
             None => ledger.plan_writes(batch.change(), state.digest_key()),
         };
-        if takes_step {
-            ledger.add_step(&mut record, state, checkpoint.index);
+        if folds_ledger {
+            ledger.add_step(&mut ledger_writes, state, checkpoint.index);
         }
-        checkpoint.ledger = record.extent.clone();
-        let puts = record.puts.iter().cloned();
+        checkpoint.ledger = ledger_writes.extent.clone();
+        let puts = ledger_writes.puts.iter().cloned();
         writes.extend(puts.map(|(key, value)| Nested::Op(Write::put(key, value))));
-        let delete = record.delete.iter().cloned();
+        let delete = ledger_writes.delete.iter().cloned();
         writes.extend(delete.map(|range| Nested::Op(Write::Delete(range))));
         let link = Link {
             checkpoint: checkpoint.encode().into(),
             writes,
         };
-        Ok((link, record, checkpoint))
+        let effect = TxnEffect {
+            ledger_writes,
+            checkpoint,
+        };
+        Ok(PreparedTxn { link, effect })
     }
 
-    /// Updates the in-memory state after a transaction was applied at standby revision `at`.
-    pub(super) fn advance(&mut self, batch: &Batch, next: Checkpoint, at: i64) {
+    /// Updates the in-memory state after a transaction was applied at standby revision
+    /// `standby_revision`.
+    pub(super) fn advance(&mut self, batch: &Batch, next: Checkpoint, standby_revision: i64) {
         let scope = &self.options.scope;
-        self.aligner
-            .count_misaligned_keys(&self.checkpoint, scope, batch.change(), at);
+        self.aligner.count_misaligned_keys(
+            &self.checkpoint,
+            scope,
+            batch.change(),
+            standby_revision,
+        );
         let before = std::mem::replace(&mut self.checkpoint, next);
         // In a chain, `next` was built before the previous transaction's revision was known, so it
         // may be missing merged revisions.
         if let Some(merged) = before.merged() {
             self.checkpoint.add_merged(merged);
         }
-        self.checkpoint.note_committed_at(at);
-        self.aligner.note_commit(&before, &mut self.checkpoint, at);
+        self.checkpoint.note_committed_at(standby_revision);
+        self.aligner
+            .note_commit(&before, &mut self.checkpoint, standby_revision);
         self.stray_repair.note_stored();
     }
 
@@ -203,10 +220,11 @@ impl<S: Standby + Leases> Replica<S> {
         };
         let standby = self.writer.standby();
         let revision = compaction.standby;
-        let checking = self
+        let may_compact = self
             .stray_repair
-            .may_compact(standby.client(), &self.options, revision);
-        if checking.await && self.compactor.compact(standby, compaction).await {
+            .may_compact(standby.client(), &self.options, revision)
+            .await;
+        if may_compact && self.compactor.compact(standby, compaction).await {
             self.status
                 .follow
                 .send_modify(|view| view.compacted = revision);

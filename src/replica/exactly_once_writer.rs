@@ -20,7 +20,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::sync::watch;
 
-use super::write_error::WriteError;
+use super::write_error::{WriteError, WriteFailure};
 use crate::etcd::backoff::Backoff;
 use crate::etcd::ids::LeaseId;
 use crate::etcd::pager::BoundedRange;
@@ -31,7 +31,7 @@ use crate::standby::{
     Failure, Guard, KeyRevisions, KeyValue, Leases, Link, Pages, Standby, StoredValue, Transaction,
     TxnOutcome, request,
 };
-use crate::text::{Message, ToMessage, message};
+use crate::text::message;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Written {
@@ -64,7 +64,7 @@ pub struct StreamWriter<S> {
     /// The checkpoint that `guard` stands for, once this writer has written or read it.
     record: Option<Bytes>,
     backoff: Backoff,
-    write_error: watch::Sender<Option<Message>>,
+    write_error: watch::Sender<Option<WriteFailure>>,
 }
 
 const FIRST_WAIT: Duration = Duration::from_millis(20);
@@ -79,7 +79,7 @@ impl<S: Standby> StreamWriter<S> {
         standby: S,
         key: Bytes,
         guard: Guard,
-        write_error: watch::Sender<Option<Message>>,
+        write_error: watch::Sender<Option<WriteFailure>>,
     ) -> Self {
         let backoff = Backoff::new(FIRST_WAIT, LONGEST_WAIT);
         Self {
@@ -96,8 +96,8 @@ impl<S: Standby> StreamWriter<S> {
         &mut self.standby
     }
 
-    /// The error that the writer is currently retrying after, if any.
-    pub(super) fn blocking_error(&self) -> Option<Message> {
+    /// The failure that currently blocks a write, if any.
+    pub(super) fn blocking_error(&self) -> Option<WriteFailure> {
         self.write_error.borrow().clone()
     }
 
@@ -125,8 +125,10 @@ impl<S: Standby> StreamWriter<S> {
         record: Vec<u8>,
     ) -> Result<Written, WriteError> {
         let checkpoint = record.into();
-        let chain = self.write_chain(Link { checkpoint, writes }, Vec::new());
-        Ok(chain.await?.0)
+        let (written, _) = self
+            .write_chain(Link { checkpoint, writes }, Vec::new())
+            .await?;
+        Ok(written)
     }
 
     /// Like `write`, for several batches that each get their own revision. Also returns how many
@@ -173,7 +175,8 @@ impl<S: Standby> StreamWriter<S> {
                 return Ok((written, applied));
             }
             if let Some(next) = chain.links.drain(..count).next_back() {
-                (chain.checkpoint, chain.writes) = (next.checkpoint, next.writes);
+                chain.checkpoint = next.checkpoint;
+                chain.writes = next.writes;
             }
             chain.guard = self.guard;
             chain.replaces.clone_from(&self.record);
@@ -226,7 +229,8 @@ impl<S: Standby> StreamWriter<S> {
         }
     }
 
-    /// For a writer whose first transaction may be hours away.
+    /// Reads the checkpoint's value, so that the first transaction can compare it too. That
+    /// transaction may be hours away, and the standby may be replaced meanwhile.
     pub(super) async fn remember_record(&mut self) -> Result<(), WriteError> {
         let stored = self.read(&self.key.clone()).await?;
         self.recovered();
@@ -253,8 +257,11 @@ impl<S: Standby> StreamWriter<S> {
             .written_at()
             .map(|revision| (self.key.clone(), revision));
         loop {
-            let raised = self.standby.raise_revision(&padding, record.as_ref(), to);
-            match raised.await {
+            match self
+                .standby
+                .raise_revision(&padding, record.as_ref(), to)
+                .await
+            {
                 Ok(revision) if revision >= to => {
                     self.recovered();
                     return Ok(revision);
@@ -303,13 +310,14 @@ impl<S: Standby> StreamWriter<S> {
     }
 
     /// Reads those of `keys` that exist, retrying like [`StreamWriter::read`].
-    pub(super) async fn each(&mut self, keys: &[Bytes]) -> Result<Vec<KeyValue>, WriteError> {
+    pub(super) async fn read_keys(&mut self, keys: &[Bytes]) -> Result<Vec<KeyValue>, WriteError> {
         loop {
             let mut found = Vec::new();
-            let reading = self
+            match self
                 .standby
-                .read_each(keys.to_vec(), |kv, _| found.push(kv));
-            match reading.await {
+                .read_each(keys.to_vec(), |kv, _| found.push(kv))
+                .await
+            {
                 Ok(()) => return Ok(found),
                 Err(failure) => self.retry_or_fail(failure).await?,
             }
@@ -411,7 +419,7 @@ impl<S: Standby> StreamWriter<S> {
         if !known {
             tracing::warn!(error = %failure, "cannot write to the standby, retrying");
         }
-        self.write_error.send_replace(Some(failure.to_message()));
+        self.write_error.send_replace(Some(failure.into()));
         if failure.is_retryable() {
             self.standby.try_another_endpoint();
         }

@@ -360,7 +360,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
             self.pipeline.state(),
             write,
         );
-        let evidence = stop.run_until_cancelled(Box::pin(lookup)).await;
+        let evidence = stop.run_until_cancelled(lookup).await;
         self.pipeline
             .provide_evidence(evidence.ok_or(FollowEnd::Stopped)?);
         Ok(())

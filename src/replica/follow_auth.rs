@@ -41,8 +41,12 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         &mut self,
         stop: &CancellationToken,
     ) -> Result<Option<Duration>, FollowEnd> {
-        let mut deferred = self.pipeline.open_updates().iter();
-        let Some(last) = deferred.rfind(|update| update.change.has_auth_changes()) else {
+        let Some(last) = self
+            .pipeline
+            .open_updates()
+            .iter()
+            .rfind(|update| update.change.has_auth_changes())
+        else {
             return Ok(None);
         };
         // After a restart, a source that polls cannot tell when it has caught up with the standby.

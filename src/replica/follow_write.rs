@@ -92,13 +92,15 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         batches: Vec<Batch>,
         stop: &CancellationToken,
     ) -> Result<(), FollowEnd> {
-        let stats = batches.iter().map(|batch| BatchStats {
-            entries: batch.updates().len(),
-            ops: batch.size().ops,
-            bytes: batch.size().bytes,
-            took: Duration::ZERO,
-        });
-        let mut stats: Vec<_> = stats.collect();
+        let mut stats: Vec<_> = batches
+            .iter()
+            .map(|batch| BatchStats {
+                entries: batch.updates().len(),
+                ops: batch.size().ops,
+                bytes: batch.size().bytes,
+                took: Duration::ZERO,
+            })
+            .collect();
         let updates = || batches.iter().flat_map(Batch::updates);
         let positions: Vec<_> = updates().map(|update| update.position).collect();
         let granted = updates().flat_map(|update| update.change.granted());

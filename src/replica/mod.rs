@@ -102,8 +102,8 @@ pub use status::{BatchStats, ReplicaStatus, ReplicationProgress};
 pub use stray::{
     StrayStatus, Watermark, WatermarkReading, stray_file_in, temporary_stray_file, unverified_keys,
 };
-pub use tenancy::{StoredOptions, StoredOwners, Tenancy, update_owners};
-pub use write_error::WriteError;
+pub use tenancy::{StoredOptions, StoredOwners, Tenancy, TenantShare, update_owners};
+pub use write_error::{WriteError, WriteFailure};
 
 use crate::etcd::ids::Revision;
 use crate::ledger::checkpoint::{Checkpoint, Phase};
@@ -246,8 +246,14 @@ impl<S: Standby> Replica<S> {
         let old = Some(&self.checkpoint.ledger);
         self.ledger = Ledger::new(&self.options.stream, old, &settings.digest_key);
         self.set_state(PrimaryState::new(settings, Position::START));
-        let ranges = self.options.scope.standby_ranges().iter();
-        let deletes = ranges.cloned().map(Write::Delete).collect();
+        let deletes = self
+            .options
+            .scope
+            .standby_ranges()
+            .iter()
+            .cloned()
+            .map(Write::Delete)
+            .collect();
         let beginning = Checkpoint::initial(
             self.checkpoint.primary,
             self.ledger.extent().digest_key,

@@ -20,8 +20,10 @@ impl<S> Replica<S> {
 
     /// True if changes of leases, users or roles wait for the next revision to enter the ledger.
     pub(super) fn has_deferred_changes(&self) -> bool {
-        let mut deferred = self.pipeline.open_updates().iter();
-        deferred.any(|update| !update.change.leases.is_empty() || update.change.has_auth_changes())
+        self.pipeline
+            .open_updates()
+            .iter()
+            .any(|update| !update.change.leases.is_empty() || update.change.has_auth_changes())
     }
 
     pub(super) fn publish_progress(&self) {

@@ -143,9 +143,10 @@ async fn rewrite<S: Standby>(
         let stored = stored.ok_or_else(|| ResyncError::NoStream(stream.to_owned()))?;
         let found = Checkpoint::decode(&stored.value).map_err(|why| {
             let stream = stream.to_owned();
-            match why == checkpoint::CheckpointError::Promoted {
-                true => ResyncError::Promoted(stream),
-                false => ResyncError::Unreadable { stream, why },
+            if why == checkpoint::CheckpointError::Promoted {
+                ResyncError::Promoted(stream)
+            } else {
+                ResyncError::Unreadable { stream, why }
             }
         })?;
         let mut marked = found.clone();

@@ -1,8 +1,6 @@
 //! Verifies that the replicated entries produce the same revisions as the primary's members report,
 //! which is the evidence for "in sync". The raft source supplies the members' readings. Pure.
 //!
-//! Pure; the time is an argument.
-//!
 //! etcd's `Status` does not read the applied index and the revision atomically, so each member is
 //! queried twice. Its revisions must lie between the revision of the entry applied at the first
 //! response and that of the last entry committed at the second. If nothing was committed in
@@ -21,18 +19,18 @@ use crate::text::{Command, Message, ToMessage, message};
 #[derive(Clone, Debug, Default)]
 pub struct RevisionHistory {
     /// The starting point, followed by each entry that created a revision, in ascending order.
-    made: VecDeque<(RaftIndex, Revision)>,
+    revisions: VecDeque<(RaftIndex, Revision)>,
     last: RaftIndex,
 }
 
 /// Covers three seconds at 20,000 entries per second, and takes 1 MiB.
-const MADE_MAX: usize = 1 << 16;
+const REVISIONS_MAX: usize = 1 << 16;
 
 impl RevisionHistory {
     #[must_use]
     pub fn beginning(index: RaftIndex, revision: Revision) -> Self {
         Self {
-            made: VecDeque::from([(index, revision)]),
+            revisions: VecDeque::from([(index, revision)]),
             last: index,
         }
     }
@@ -40,11 +38,15 @@ impl RevisionHistory {
     /// Records a replicated entry and the revision after it.
     pub fn push(&mut self, index: RaftIndex, revision: Revision) {
         self.last = index;
-        if self.made.back().is_none_or(|(_, last)| *last != revision) {
-            self.made.push_back((index, revision));
+        if self
+            .revisions
+            .back()
+            .is_none_or(|(_, last)| *last != revision)
+        {
+            self.revisions.push_back((index, revision));
         }
-        if self.made.len() > MADE_MAX {
-            self.made.pop_front();
+        if self.revisions.len() > REVISIONS_MAX {
+            self.revisions.pop_front();
         }
     }
 
@@ -56,8 +58,8 @@ impl RevisionHistory {
 
     /// The revision after an entry. `None` if the entry is too old, or not replicated yet.
     fn at(&self, index: RaftIndex) -> Option<Revision> {
-        let after = self.made.partition_point(|(made, _)| *made <= index);
-        let (_, revision) = self.made.get(after.checked_sub(1)?)?;
+        let after = self.revisions.partition_point(|(entry, _)| *entry <= index);
+        let (_, revision) = self.revisions.get(after.checked_sub(1)?)?;
         (index <= self.last).then_some(*revision)
     }
 
@@ -70,14 +72,14 @@ impl RevisionHistory {
             return Some(CheckResult::Different(RevisionMismatch {
                 member: reading.member,
                 index: second.applied,
-                theirs: second.revision,
-                ours: self.at(second.applied)?,
+                reported: second.revision,
+                replicated: self.at(second.applied)?,
             }));
         }
         // Under load, one response in fifty is off by one entry, but hardly ever two in a row.
         let is_same = [first, second]
             .iter()
-            .all(|figures| self.at(figures.applied) == Some(figures.revision));
+            .all(|sample| self.at(sample.applied) == Some(sample.revision));
         is_same.then_some(CheckResult::Same)
     }
 }
@@ -94,19 +96,21 @@ enum CheckResult {
 pub struct RevisionMismatch {
     member: MemberId,
     index: RaftIndex,
-    theirs: Revision,
-    ours: Revision,
+    reported: Revision,
+    replicated: Revision,
 }
 
 impl ToMessage for RevisionMismatch {
     fn to_message(&self) -> Message {
-        let member = self.member;
-        let index = self.index;
-        let theirs = self.theirs;
-        let ours = self.ours;
+        let Self {
+            member,
+            index,
+            reported,
+            replicated,
+        } = self;
         message![
             "the standby differs from the primary: at index {index} member {member} has revision \
-             {theirs}, but the replicated entries produce revision {ours}",
+             {reported}, but the replicated entries produce revision {replicated}",
             hint = "if the primary was restored from a backup, the standby may have the only copy \
                     of later writes: promote it to keep them",
             hint = "to overwrite the standby instead, run ",
@@ -128,15 +132,22 @@ pub struct Agreement {
 
 #[derive(Clone, Debug, Default)]
 pub struct RevisionVerifier {
-    /// Each member's last result, the number of consecutive times it was seen, and when.
-    results: BTreeMap<MemberId, (CheckResult, u32, Instant)>,
+    results: BTreeMap<MemberId, LastResult>,
     /// The highest commit index that a member reported. `None` while no member responds.
     pub committed: Option<RaftIndex>,
     pub last: Option<Agreement>,
     /// The standby's index from before the members reported `committed`.
-    held: RaftIndex,
+    durable: RaftIndex,
     /// False until the first round of queries has completed.
     pub has_queried: bool,
+}
+
+#[derive(Clone, Debug)]
+struct LastResult {
+    result: CheckResult,
+    /// How many times in a row the member has agreed, or differed.
+    times: u32,
+    at: Instant,
 }
 
 /// A difference is persistent once a member has reported it this many times in a row.
@@ -146,26 +157,30 @@ const RESULT_EXPIRY: Duration = Duration::from_secs(10);
 
 impl RevisionVerifier {
     /// Records the members' readings. Call once `history` has caught up with them, or has stopped
-    /// advancing. `held` is the standby's durable index from before the members were queried.
+    /// advancing. `durable` is the standby's durable index from before the members were queried.
     pub fn note(
         &mut self,
         now: Instant,
-        (history, held): (&RevisionHistory, RaftIndex),
+        history: &RevisionHistory,
+        durable: RaftIndex,
         readings: &[StatusReading],
     ) {
-        (self.has_queried, self.held) = (true, held);
-        let figures = readings.iter().map(|reading| reading.second);
-        self.committed = figures.map(|f| f.committed.max(f.applied)).max();
+        self.has_queried = true;
+        self.durable = durable;
+        self.committed = readings
+            .iter()
+            .map(|reading| reading.second.committed.max(reading.second.applied))
+            .max();
         if readings.is_empty() {
             // The cluster that responds next may be a different one.
             self.last = None;
         }
         for reading in readings {
-            let Some(word) = history.compare(reading) else {
+            let Some(result) = history.compare(reading) else {
                 continue;
             };
             // A primary that was rolled back still matches an old part of the history.
-            if word == CheckResult::Same && self.committed >= Some(held) {
+            if result == CheckResult::Same && self.committed >= Some(durable) {
                 self.last = Some(Agreement {
                     at: now,
                     member: reading.member,
@@ -173,20 +188,29 @@ impl RevisionVerifier {
                     revision: reading.second.revision,
                 });
             }
-            let is_same =
-                |other: &CheckResult| (*other == CheckResult::Same) == (word == CheckResult::Same);
-            let before = self.results.get(&reading.member);
-            let times = before.map_or(0, |(word, times, _)| if is_same(word) { *times } else { 0 });
-            self.results.insert(reading.member, (word, times + 1, now));
+            let is_same = |other: &CheckResult| {
+                (*other == CheckResult::Same) == (result == CheckResult::Same)
+            };
+            let times = match self.results.get(&reading.member) {
+                Some(last) if is_same(&last.result) => last.times + 1,
+                Some(_) | None => 1,
+            };
+            let last = LastResult {
+                result,
+                times,
+                at: now,
+            };
+            self.results.insert(reading.member, last);
         }
         self.results
-            .retain(|_, (_, _, at)| now.saturating_duration_since(*at) < RESULT_EXPIRY);
+            .retain(|_, last| now.saturating_duration_since(last.at) < RESULT_EXPIRY);
     }
 
     /// True if the members lack entries that the standby had before they were queried.
     #[must_use]
     pub fn is_primary_behind(&self) -> bool {
-        self.committed.is_some_and(|it| it < self.held)
+        self.committed
+            .is_some_and(|committed| committed < self.durable)
     }
 
     /// Explains why the stream is not verified although it continues: a member reported a
@@ -196,8 +220,8 @@ impl RevisionVerifier {
         let RevisionMismatch {
             member,
             index,
-            theirs,
-            ours,
+            reported,
+            replicated,
         } = self.differences(1).next()?;
         let advice = if self.differences(PERSISTENT).next().is_some() {
             message![
@@ -208,8 +232,8 @@ impl RevisionVerifier {
             message!["replication will halt if the difference persists"]
         };
         Some(message![
-            "at index {index} member {member} has revision {theirs}, but the replicated entries \
-             produce revision {ours}: ",
+            "at index {index} member {member} has revision {reported}, but the replicated entries \
+             produce revision {replicated}: ",
             advice
         ])
     }
@@ -221,7 +245,7 @@ impl RevisionVerifier {
         let agree = self
             .results
             .values()
-            .filter(|(word, ..)| *word == CheckResult::Same);
+            .filter(|last| last.result == CheckResult::Same);
         let differ = self.differences(PERSISTENT);
         (agree.count() <= differ.count())
             .then(|| self.differences(PERSISTENT).next())
@@ -231,8 +255,8 @@ impl RevisionVerifier {
     fn differences(&self, times_min: u32) -> impl Iterator<Item = &RevisionMismatch> {
         self.results
             .values()
-            .filter_map(move |(word, times, _)| match word {
-                CheckResult::Different(difference) if *times >= times_min => Some(difference),
+            .filter_map(move |last| match &last.result {
+                CheckResult::Different(difference) if last.times >= times_min => Some(difference),
                 CheckResult::Different(_) | CheckResult::Same => None,
             })
     }
@@ -243,7 +267,7 @@ mod tests {
     use super::*;
     use crate::client::StatusSample;
 
-    fn figures((committed, applied, revision): (u64, u64, i64)) -> StatusSample {
+    fn sample((committed, applied, revision): (u64, u64, i64)) -> StatusSample {
         StatusSample {
             committed: RaftIndex(committed),
             applied: RaftIndex(applied),
@@ -254,8 +278,8 @@ mod tests {
     fn reading(member: u64, first: (u64, u64, i64), second: (u64, u64, i64)) -> StatusReading {
         StatusReading {
             member: MemberId(member),
-            first: figures(first),
-            second: figures(second),
+            first: sample(first),
+            second: sample(second),
         }
     }
 
@@ -278,10 +302,10 @@ mod tests {
         );
         assert_eq!(RevisionHistory::default().at(RaftIndex(0)), None);
         let mut long = RevisionHistory::default();
-        for index in 1..=MADE_MAX as u64 + 1 {
+        for index in 1..=REVISIONS_MAX as u64 + 1 {
             long.push(RaftIndex(index), Revision(index as i64));
         }
-        assert_eq!(long.made.len(), MADE_MAX);
+        assert_eq!(long.revisions.len(), REVISIONS_MAX);
         assert_eq!(long.at(RaftIndex(1)), None, "forgotten");
         assert_eq!(long.at(RaftIndex(2)), Some(Revision(2)));
     }
@@ -309,12 +333,12 @@ mod tests {
             // A member that has just started reports commit index 0.
             ((0, 17, 10), (0, 17, 10), same),
         ] {
-            let word = history().compare(&reading(1, first, second));
-            let word = word.map(|word| match word {
+            let result = history().compare(&reading(1, first, second));
+            let result = result.map(|result| match result {
                 CheckResult::Same => "same",
                 CheckResult::Different(_) => "different",
             });
-            assert_eq!(word, expected, "{first:?} {second:?}");
+            assert_eq!(result, expected, "{first:?} {second:?}");
         }
     }
 
@@ -323,14 +347,14 @@ mod tests {
         let good = (17, 17, 10);
         let bad = (17, 17, 11);
         let differing = |members: &[(u64, (u64, u64, i64))], rounds| {
-            let mut proof = RevisionVerifier::default();
+            let mut verifier = RevisionVerifier::default();
             let now = Instant::now();
-            let say = |(member, figures)| reading(member, figures, figures);
+            let say = |(member, sample)| reading(member, sample, sample);
             let readings: Vec<_> = members.iter().copied().map(say).collect();
             for _ in 0..rounds {
-                proof.note(now, (&history(), RaftIndex(17)), &readings);
+                verifier.note(now, &history(), RaftIndex(17), &readings);
             }
-            proof
+            verifier
         };
         assert!(differing(&[(1, good)], 9).unverified_reason().is_none());
         let early = differing(&[(1, bad)], 2);
@@ -355,26 +379,26 @@ mod tests {
 
     #[test]
     fn old_results_expire_and_one_match_resets_the_count() {
-        let mut proof = RevisionVerifier::default();
+        let mut verifier = RevisionVerifier::default();
         let now = Instant::now();
         let bad = [reading(1, (17, 17, 11), (17, 17, 11))];
         let good = [reading(1, (17, 17, 10), (17, 17, 10))];
         for readings in [&bad, &bad, &good, &bad, &bad] {
-            proof.note(now, (&history(), RaftIndex(17)), readings);
+            verifier.note(now, &history(), RaftIndex(17), readings);
         }
-        assert_eq!(proof.committed, Some(RaftIndex(17)));
-        assert!(proof.difference().is_none());
-        let agreed = proof
+        assert_eq!(verifier.committed, Some(RaftIndex(17)));
+        assert!(verifier.difference().is_none());
+        let agreed = verifier
             .last
             .map(|last| (last.index.0, last.revision.0, last.member.0));
         assert_eq!(agreed, Some((17, 10, 1)));
         // A member that was rolled back to index 12 matches the history at that index.
         let old = [reading(1, (12, 12, 7), (12, 12, 7))];
-        proof.last = None;
-        proof.note(now, (&history(), RaftIndex(17)), &old);
-        assert!(proof.last.is_none());
-        proof.note(now + RESULT_EXPIRY, (&history(), RaftIndex(17)), &[]);
-        assert!(proof.unverified_reason().is_none());
-        assert_eq!(proof.committed, None);
+        verifier.last = None;
+        verifier.note(now, &history(), RaftIndex(17), &old);
+        assert!(verifier.last.is_none());
+        verifier.note(now + RESULT_EXPIRY, &history(), RaftIndex(17), &[]);
+        assert!(verifier.unverified_reason().is_none());
+        assert_eq!(verifier.committed, None);
     }
 }

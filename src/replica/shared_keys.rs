@@ -41,10 +41,10 @@ impl<S: Standby + Leases> Replica<S> {
 
     /// Rewrites keys from their private copies, except where another writer's key exists.
     pub async fn restore_shared_keys(&mut self, keys: Vec<Bytes>) -> Result<(), CommitError> {
-        for some in keys.chunks(KEYS_AT_ONCE) {
+        for chunk in keys.chunks(KEYS_AT_ONCE) {
             // A key without a copy is skipped, because its batch has not been written yet.
             let mut puts =
-                LeaseAttacher::new(some.iter().map(|key| (key.clone(), LeaseId(0))).collect());
+                LeaseAttacher::new(chunk.iter().map(|key| (key.clone(), LeaseId(0))).collect());
             while let Some(writes) = puts.next_puts() {
                 puts.handle_result(match self.repair(writes).await {
                     Err(CommitError::Standby(refused @ WriteError::Refused(_))) => Err(refused),

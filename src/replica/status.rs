@@ -12,12 +12,12 @@ use super::auth_reconciler::AuthSyncStatus;
 use super::install::Progress;
 use super::revision_verifier::RevisionHistory;
 use super::stray::StrayStatus;
+use super::write_error::WriteFailure;
 use crate::etcd::ids::{MemberId, RaftIndex, Revision};
 use crate::ledger::checkpoint::Merged;
 use crate::pipeline::plan::Write;
 use crate::pipeline::{PendingVersion, Tally, reserved};
 use crate::standby::shared::OtherWriters;
-use crate::text::Message;
 
 /// A replica's status channels. Clones share the channels.
 #[derive(Clone, Debug, Default)]
@@ -35,7 +35,7 @@ pub struct ReplicaStatus {
     /// True while the replica writes entries, false while it waits for more.
     pub is_busy: watch::Sender<bool>,
     /// The error that currently blocks writes to the standby, if any.
-    pub write_error: watch::Sender<Option<Message>>,
+    pub write_error: watch::Sender<Option<WriteFailure>>,
     /// The state of auth replication, once the primary has any users or roles.
     pub auth: watch::Sender<Option<AuthSyncStatus>>,
     pub strays: watch::Sender<StrayStatus>,

@@ -1,4 +1,4 @@
-//! Why a guarded write to the standby has failed permanently. Pure.
+//! Why a guarded write to the standby has failed, permanently or for now. Pure.
 
 use bytes::Bytes;
 
@@ -76,5 +76,30 @@ impl WriteError {
 impl From<WriteError> for Fatal {
     fn from(error: WriteError) -> Self {
         Self::new(error.cause(), error)
+    }
+}
+
+/// The failure that currently blocks writes to the standby, while they are being retried.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct WriteFailure {
+    pub message: Message,
+    pub is_out_of_space: bool,
+}
+
+impl From<&Failure> for WriteFailure {
+    fn from(failure: &Failure) -> Self {
+        Self {
+            message: failure.to_message(),
+            is_out_of_space: matches!(failure, Failure::NoSpace(_)),
+        }
+    }
+}
+
+impl From<Message> for WriteFailure {
+    fn from(message: Message) -> Self {
+        Self {
+            message,
+            is_out_of_space: false,
+        }
     }
 }

@@ -28,8 +28,8 @@ pub trait Leases: Send {
     /// Whether the lease exists.
     fn is_granted(&mut self, lease: LeaseId) -> impl Future<Output = Result<bool, Failure>> + Send {
         async move {
-            let looked = self.query_leases(&[lease]).await?;
-            Ok(looked.into_iter().flatten().next().is_some())
+            let found = self.query_leases(&[lease]).await?;
+            Ok(found.into_iter().flatten().next().is_some())
         }
     }
 

@@ -12,15 +12,20 @@ const BYTES_MAX: usize = 16 << 20;
 pub(super) async fn member_metric(cluster: &Cluster, name: &str) -> Option<u64> {
     let call = HttpCall::get("/metrics");
     let tls = cluster.session().tls();
-    let sending = Box::pin(call.send(tls, cluster.endpoint(), TIMEOUT, BYTES_MAX));
+
     let log = |error: &_| tracing::debug!(%error, "cannot read the member's metrics");
-    let reply = sending.await.inspect_err(log).ok()?;
+    let reply = call
+        .send(tls, cluster.endpoint(), TIMEOUT, BYTES_MAX)
+        .await
+        .inspect_err(log)
+        .ok()?;
     parse(&String::from_utf8_lossy(&reply.body), name)
 }
 
 fn parse(metrics: &str, name: &str) -> Option<u64> {
-    let mut lines = metrics.lines();
-    let value = lines.find_map(|it| it.strip_prefix(name)?.strip_prefix(' '));
+    let value = metrics
+        .lines()
+        .find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
     let number = format!("{:.0}", value?.parse::<f64>().ok()?);
     number.parse().ok().filter(|number| *number > 0)
 }

@@ -82,12 +82,12 @@ impl Pages {
     }
 }
 
-/// Calls `each` with the revisions of every key in `range`, in order.
+/// Calls `visit` with the revisions of every key in `range`, in order.
 pub async fn read_all_revisions<S: Standby>(
     standby: &mut S,
     range: &KeyRange,
     landmarks: &Landmarks,
-    mut each: impl FnMut(Bytes, KeyRevisions),
+    mut visit: impl FnMut(Bytes, KeyRevisions),
 ) -> Result<(), Failure> {
     let mut pager = Pager::new(range.clone(), REVISIONS, landmarks.clone());
     while let Some(request) = pager.request() {
@@ -96,7 +96,7 @@ pub async fn read_all_revisions<S: Standby>(
             .await?;
         pager.advance(&request, PageSummary::of_keys(&request, &page));
         for (key, revisions) in page {
-            each(key, revisions);
+            visit(key, revisions);
         }
     }
     Ok(())

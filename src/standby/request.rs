@@ -89,8 +89,13 @@ pub(super) fn no_op() -> TxnRequest {
     }
 }
 
-/// A write, and optionally the mod revision that its key must have; 0 means that the key is absent.
-pub(super) type Conditional = (Write, Option<i64>);
+/// A write that may depend on the state of its key.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct Conditional {
+    pub(super) write: Write,
+    /// The mod revision that the key must have, if any; 0 means that the key is absent.
+    pub(super) modified: Option<i64>,
+}
 
 /// The request for `transaction`, with `ops` instead of its writes.
 pub(super) fn conditional_txn(
@@ -110,7 +115,7 @@ pub(super) fn conditional_txn(
 fn conditional(nested: &Nested<Conditional>) -> RequestOp {
     let (compare, success) = match nested {
         Nested::Txn(inner) => (Vec::new(), inner.iter().map(conditional).collect()),
-        Nested::Op((write, modified)) => {
+        Nested::Op(Conditional { write, modified }) => {
             let op = write_op(write);
             let Some(modified) = modified else {
                 return op;

@@ -11,10 +11,10 @@ use crate::client::Cluster;
 
 const QUOTA_METRIC: &str = "etcd_server_quota_backend_bytes";
 
-/// In bytes.
+/// The size of a member's database and its quota, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Space {
-    /// Without the free pages, which etcd uses again before the file grows.
+    /// The size without the free pages, which etcd uses again before the file grows.
     pub used: u64,
     pub quota: u64,
 }

@@ -151,7 +151,8 @@ fn an_aligned_standby_of_format_4_may_have_merged_any_revision() {
             ..checkpoint()
         };
         let mut record = checkpointpb::Checkpoint::decode(&*written.encode()).unwrap();
-        (record.format, record.crc) = (4, 0);
+        record.format = 4;
+        record.crc = 0;
         record.crc = checksum(&record);
         let read = Checkpoint::decode(&record.encode_to_vec()).unwrap();
         let all = Merged {

@@ -126,11 +126,14 @@ impl Promotion {
         checkpoint: Checkpoint,
         record: checkpointpb::Promotion,
     ) -> Result<Self, CheckpointError> {
-        let step = STEPS.iter().find(|(number, _)| *number == record.step);
+        let (_, step) = STEPS
+            .into_iter()
+            .find(|(number, _)| *number == record.step)
+            .ok_or(CheckpointError::Bytes)?;
         Ok(Self {
             checkpoint,
             time: record.time,
-            step: step.ok_or(CheckpointError::Bytes)?.1,
+            step,
             fenced_at: record.fenced_at,
             user: record.user,
             raised_to: record.raised_to,

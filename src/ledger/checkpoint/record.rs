@@ -125,12 +125,13 @@ impl Numbering {
     /// The initial value for a new stream.
     #[must_use]
     pub fn new(is_aligned: bool) -> Self {
-        match is_aligned {
-            true => Self::Aligned {
+        if is_aligned {
+            Self::Aligned {
                 merged: None,
                 meant_for: None,
-            },
-            false => Self::Own,
+            }
+        } else {
+            Self::Own
         }
     }
 }
@@ -208,12 +209,15 @@ impl Checkpoint {
         });
         match update.origin {
             UpdateOrigin::Entry(term, fingerprint) => {
-                (self.term, self.fingerprint) = (term, Some(fingerprint))
+                self.term = term;
+                self.fingerprint = Some(fingerprint);
             }
             UpdateOrigin::Installed(term) => {
                 self.source.note_installed(term);
-                (self.term, self.fingerprint) = (term, None);
-                (self.phase, self.etcd_versions) = (Phase::Streaming, None);
+                self.term = term;
+                self.fingerprint = None;
+                self.phase = Phase::Streaming;
+                self.etcd_versions = None;
             }
             UpdateOrigin::History => {
                 self.revision = update.position.revision;

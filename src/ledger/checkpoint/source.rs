@@ -91,7 +91,9 @@ impl RecordedSource {
     pub fn rescope(&mut self, scope: &Scope) {
         if let Self::ZooKeeper(mark) = self {
             mark.anchors.retain(|anchor| scope.contains(&anchor.path));
-            (mark.is_copied, mark.began_at, mark.peak) = (false, 0, None);
+            mark.is_copied = false;
+            mark.began_at = 0;
+            mark.peak = None;
         }
     }
 

@@ -23,7 +23,11 @@ use crate::etcd::wire::{Wire, WireFields};
 /// # Source
 /// etcd `server/etcdserver/server.go`, `applyEntryNormal`, 3.4 to 3.6; `apply/apply.go`, 3.7.
 pub fn decode(committed: &Committed) -> Result<Entry, EntryError> {
-    let (header, op, left_out) = decode_payload(committed).map_err(|problem| EntryError {
+    let Payload {
+        header,
+        op,
+        left_out,
+    } = decode_payload(committed).map_err(|problem| EntryError {
         index: committed.index,
         problem,
     })?;
@@ -36,7 +40,14 @@ pub fn decode(committed: &Committed) -> Result<Entry, EntryError> {
     })
 }
 
-fn decode_payload(committed: &Committed) -> Result<(Header, Op, StrippedParts), DecodeProblem> {
+/// The parts of an [`Entry`] that come from its data.
+struct Payload {
+    header: Header,
+    op: Op,
+    left_out: StrippedParts,
+}
+
+fn decode_payload(committed: &Committed) -> Result<Payload, DecodeProblem> {
     let data = &committed.data;
     let op = match committed.kind {
         ENTRY_NORMAL if data.is_empty() => Op::Empty,
@@ -54,7 +65,11 @@ fn decode_payload(committed: &Committed) -> Result<(Header, Op, StrippedParts), 
             });
         }
     };
-    Ok((Header::default(), op, StrippedParts::default()))
+    Ok(Payload {
+        header: Header::default(),
+        op,
+        left_out: StrippedParts::default(),
+    })
 }
 
 fn check(schema: &Schema, name: &str, data: &[u8]) -> Result<(), DecodeProblem> {
@@ -123,11 +138,11 @@ fn member_name(path: &[u8], attributes: &[u8]) -> Option<String> {
     Some(attributes["name"].as_str()?.to_owned())
 }
 
-fn decode_request(data: &Bytes) -> Result<(Header, Op, StrippedParts), DecodeProblem> {
-    let (sifted, left_out) = schema::ETCDPB_INTERNALRAFTREQUEST
+fn decode_request(data: &Bytes) -> Result<Payload, DecodeProblem> {
+    let (stripped, left_out) = schema::ETCDPB_INTERNALRAFTREQUEST
         .strip_ignored("request", data)
         .map_err(|finding| found(&finding))?;
-    let data = sifted.map_or_else(|| data.clone(), Bytes::from);
+    let data = stripped.map_or_else(|| data.clone(), Bytes::from);
     let mut request = etcdpb::InternalRaftRequest::decode(data.clone())
         .map_err(|error| undecodable("the request", &error))?;
     if request.encoded_len() != data.len() {
@@ -147,14 +162,18 @@ fn decode_request(data: &Bytes) -> Result<(Header, Op, StrippedParts), DecodePro
         username: proposed.username,
         auth_revision: proposed.auth_revision,
     };
-    let op = the_one(requests(request))?;
+    let op = only_request(requests(request))?;
     if header.id == 0 {
         return Err(DecodeProblem::NoId { kind: op.kind() });
     }
-    Ok((header, op, left_out))
+    Ok(Payload {
+        header,
+        op,
+        left_out,
+    })
 }
 
-fn the_one(mut found: Vec<Op>) -> Result<Op, DecodeProblem> {
+fn only_request(mut found: Vec<Op>) -> Result<Op, DecodeProblem> {
     if found.len() > 1 {
         let kinds = found.iter().map(Op::kind).collect();
         return Err(DecodeProblem::SeveralRequests { kinds });

@@ -125,8 +125,9 @@ impl Batch {
     /// batch. Ranges that coalesce are still counted separately.
     pub(super) fn size_with(&self, later: &Change) -> Size {
         let mut size = self.size.and(later.size(&self.scope));
-        let deleted = later.deletes.iter();
-        let mut replaced: Vec<_> = deleted
+        let mut replaced: Vec<_> = later
+            .deletes
+            .iter()
             .flat_map(|range| self.change.puts_in(range))
             .collect();
         for (key, row) in &later.puts {
@@ -158,7 +159,9 @@ impl Batch {
             _ => self.updates.drain(..self.updates.len() / 2).collect(),
         };
         let rest = Self::new(&self.scope, self.updates.drain(..));
-        (self.updates, self.change, self.size) = (rest.updates, rest.change, rest.size);
+        self.updates = rest.updates;
+        self.change = rest.change;
+        self.size = rest.size;
         Some(Self {
             merges_leased: self.merges_leased,
             versions: self.versions,

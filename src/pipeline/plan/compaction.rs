@@ -142,8 +142,8 @@ mod tests {
             (999_000, 998_000),
             (1_000_000, 1_000_000),
         ] {
-            let mut one = milestones.clone();
-            let standby = compact(&mut one, primary).unwrap();
+            let mut copy = milestones.clone();
+            let standby = compact(&mut copy, primary).unwrap();
             assert!((3 * nearest..=3 * primary).contains(&standby), "{standby}");
         }
         compact(&mut milestones, 990_000);

@@ -71,7 +71,8 @@ fn change(revision: i64, puts: Vec<Put>, deletes: Vec<KeyRange>) -> Change {
 }
 
 fn update(index: u64, puts: Vec<Put>, deletes: Vec<KeyRange>) -> Update {
-    let (index, revision) = (RaftIndex(index), Revision(index.cast_signed()));
+    let revision = Revision(index.cast_signed());
+    let index = RaftIndex(index);
     let position = Position {
         index,
         revision,

@@ -107,8 +107,10 @@ impl Change {
     /// The operations for the keys in scope, which may run in any order. Keys are written without
     /// their leases; the ledger records those.
     pub fn writes(&self, scope: &Scope) -> impl Iterator<Item = Write> {
-        let deletes = self.deletes.iter();
-        let deletes = deletes.flat_map(|range| scope.ranges_to_standby(range));
+        let deletes = self
+            .deletes
+            .iter()
+            .flat_map(|range| scope.ranges_to_standby(range));
         let puts = self.puts.iter().filter_map(|(key, row)| {
             Some(Write::Put(Put {
                 key: scope.to_standby(key)?,
@@ -136,8 +138,9 @@ impl Change {
         let puts = puts.map(|(key, row)| Size::of_row(key, row, scope));
         let deletes = deletes.map(|range| Size::of_range(range, scope));
         let reputs = self.reputs.iter().map(|(_, key)| key.len());
-        let others = reputs.chain(self.leases.keys().map(|_| 0));
-        let others = others.map(|bytes| Size::of_item(bytes, None));
+        let others = reputs
+            .chain(self.leases.keys().map(|_| 0))
+            .map(|bytes| Size::of_item(bytes, None));
         puts.chain(deletes)
             .chain(others)
             .fold(Size::default(), Size::and)

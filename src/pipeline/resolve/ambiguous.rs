@@ -137,9 +137,10 @@ impl Inference<'_> {
                 {
                     // Unless the revision contains more than `entry` would have written, either
                     // entry may have created it.
-                    return match refused.covers(&found.write, rival) {
-                        true => Err(LookupVerdict::Inconclusive),
-                        false => Ok(false),
+                    return if refused.covers(&found.write, rival) {
+                        Err(LookupVerdict::Inconclusive)
+                    } else {
+                        Ok(false)
                     };
                 }
                 (Some(_), None) => break,
@@ -160,7 +161,7 @@ impl Inference<'_> {
         let others = state
             .candidate_versions
             .iter()
-            .flat_map(|(_, others)| others);
+            .flat_map(|candidates| &candidates.others);
         let mut ways = Outcomes::default();
         for rules in others
             .map(|(_, rules)| *rules)
@@ -186,10 +187,10 @@ impl Inference<'_> {
 }
 
 /// True for the same request with the same credentials, which the same state rejects again.
-fn is_repeat(one: &Entry, other: &Entry) -> bool {
-    let ours = &one.header;
+fn is_repeat(entry: &Entry, other: &Entry) -> bool {
+    let ours = &entry.header;
     let theirs = &other.header;
-    one.op == other.op
+    entry.op == other.op
         && ours.username == theirs.username
         && ours.auth_revision == theirs.auth_revision
 }

@@ -14,7 +14,7 @@ use super::effect::Decision;
 use super::error::{NoEffect, ResolveProblem};
 use super::request_class::RequestClass;
 use super::resolved::{Cause, Disagreement};
-use super::state::PrimaryState;
+use super::state::{CandidateVersions, PrimaryState};
 use super::txn::Applier;
 use super::version_rules::Rules;
 use crate::etcd::pb::etcdpb::request_op::Request;
@@ -34,11 +34,11 @@ pub(super) fn decide(
     entry: &Entry,
 ) -> Result<Decided, ResolveProblem> {
     let mut decided = decide_by_rules(state, &state.settings.rules, values, entry);
-    let Some((one, others)) = &state.candidate_versions else {
+    let Some(CandidateVersions { first, others }) = &state.candidate_versions else {
         return decided;
     };
     let is_about_patches = patches_may_differ(state, entry);
-    let mut lines = BTreeSet::from([one.major_minor()]);
+    let mut lines = BTreeSet::from([first.major_minor()]);
     for (other, rules) in others {
         if !lines.insert(other.major_minor()) && !is_about_patches {
             continue;
@@ -51,9 +51,9 @@ pub(super) fn decide(
             (Ok(ours), Ok(theirs)) if ours.decision.agrees_with(&theirs.decision) => Ok(ours),
             (Err(ours), Err(theirs)) if ours == theirs => Err(ours),
             _ => {
-                let one = *one;
+                let first = *first;
                 let other = *other;
-                return Err(ResolveProblem::VersionsDiffer { one, other });
+                return Err(ResolveProblem::VersionsDiffer { first, other });
             }
         };
     }
@@ -236,12 +236,12 @@ fn has_top_level_range(request: RequestClass<'_>) -> bool {
     ops.any(|op| matches!(op.request, Some(Request::RequestRange(_))))
 }
 
-fn needs_more(one: &Decision, other: &Decision) -> bool {
-    matches!(one, Decision::Needs(_)) || matches!(other, Decision::Needs(_))
+fn needs_more(first: &Decision, other: &Decision) -> bool {
+    matches!(first, Decision::Needs(_)) || matches!(other, Decision::Needs(_))
 }
 
-fn needs(one: Decision, other: Decision) -> Decided {
-    let keys = [one, other].into_iter().filter_map(|decision| {
+fn needs(first: Decision, other: Decision) -> Decided {
+    let keys = [first, other].into_iter().filter_map(|decision| {
         let Decision::Needs(keys) = decision else {
             return None;
         };

@@ -113,13 +113,13 @@ mod tests {
 
     #[test]
     fn digests_depend_on_value_and_secret() {
-        let one = DigestKey::new(&[1; 32]);
+        let first = DigestKey::new(&[1; 32]);
         let two = DigestKey::new(&[2; 32]);
-        assert_eq!(one.digest(b"v"), DigestKey::new(&[1; 32]).digest(b"v"));
-        assert_ne!(one.digest(b"v"), two.digest(b"v"));
-        assert_ne!(one.digest(b"v"), one.digest(b"w"));
-        assert_ne!(one.digest(b""), one.digest(b"\0"));
-        let digest = one.digest(b"v");
+        assert_eq!(first.digest(b"v"), DigestKey::new(&[1; 32]).digest(b"v"));
+        assert_ne!(first.digest(b"v"), two.digest(b"v"));
+        assert_ne!(first.digest(b"v"), first.digest(b"w"));
+        assert_ne!(first.digest(b""), first.digest(b"\0"));
+        let digest = first.digest(b"v");
         assert_eq!(Digest::from_bytes(digest.to_bytes()), digest);
     }
 }

@@ -39,12 +39,13 @@ impl ToMessage for ResolveError {
             problem,
         } = self;
         let cause = message!["cannot evaluate entry {index} ({kind}): ", problem];
-        let ResolveProblem::VersionsDiffer { one, .. } = problem else {
+        let ResolveProblem::VersionsDiffer { first, .. } = problem else {
             return cause;
         };
-        let id = match one.is_beyond_known() {
-            true => "etcd-version-too-new",
-            false => "etcd-version-ambiguous",
+        let id = if first.is_beyond_known() {
+            "etcd-version-too-new"
+        } else {
+            "etcd-version-ambiguous"
         };
         message![
             cause,
@@ -71,7 +72,7 @@ pub enum ResolveProblem {
     MembersDisagree(&'static str),
     /// Two candidate versions apply the entry differently.
     VersionsDiffer {
-        one: Version,
+        first: Version,
         other: Version,
     },
     /// The effect depends on something that is not in the log.
@@ -109,7 +110,7 @@ impl ToMessage for ResolveProblem {
                  majority's result is unknown",
                 hint = "compare the members, then install a snapshot of a correct member"
             ],
-            Self::VersionsDiffer { one, other } => versions_differ(*one, *other),
+            Self::VersionsDiffer { first, other } => versions_differ(*first, *other),
             Self::Undecided { reason, hint } => {
                 let cause = match hint {
                     Some(remedy) => message![reason, hint = remedy],
@@ -159,16 +160,16 @@ impl From<ResolveProblem> for NoEffect {
     }
 }
 
-fn versions_differ(one: Version, other: Version) -> Message {
-    if one.is_beyond_known() {
+fn versions_differ(first: Version, other: Version) -> Message {
+    if first.is_beyond_known() {
         return message![
-            "etcd {one} is newer than this version of etcd-syncer, which cannot determine how it \
+            "etcd {first} is newer than this version of etcd-syncer, which cannot determine how it \
              applied the entry",
             hint = "upgrade etcd-syncer"
         ];
     }
     message![
-        "etcd {one} and {other} apply it differently, and the version that the primary's members \
+        "etcd {first} and {other} apply it differently, and the version that the primary's members \
          ran at this entry is unknown"
     ]
 }

@@ -118,18 +118,32 @@ pub struct PrimaryState {
     pub(super) position: Position,
     keys: BTreeMap<Box<[u8]>, KeyMeta>,
     /// See [`Self::count_keys_in`].
-    counted: Option<(RangeSet, usize)>,
+    counted: Option<KeyCount>,
     leased_keys: usize,
     pub(super) leases: BTreeMap<LeaseId, Lease>,
     reputs: BTreeMap<Revision, BTreeSet<Box<[u8]>>>,
     pub(super) auth: AuthState,
     pub(super) stale_users: StaleUserTracker,
     pub(super) alarms: Alarms,
-    /// The version whose rules are in `settings`, and other versions that may apply the next entry.
-    pub(super) candidate_versions: Option<(Version, Vec<(Version, Rules)>)>,
+    pub(super) candidate_versions: Option<CandidateVersions>,
     /// The side state as the ledger has it. Set when a change of rules alters the alarms, so that
     /// the next entry reports the difference.
     pub(super) side_in_ledger: Option<SideState>,
+}
+
+/// The etcd versions that may apply the next entry.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct CandidateVersions {
+    /// The version whose rules are in the settings.
+    pub(super) first: Version,
+    /// One version for each other set of rules.
+    pub(super) others: Vec<(Version, Rules)>,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+struct KeyCount {
+    ranges: RangeSet,
+    count: usize,
 }
 
 /// See [`PrimaryState::side_state`].
@@ -251,13 +265,16 @@ impl PrimaryState {
         let rules = Rules::of(*first)?;
         let mut different: Vec<(Version, Rules)> = Vec::new();
         for other in others {
-            let other = (*other, Rules::of(*other)?);
-            if other.1 != rules && different.iter().all(|(_, known)| *known != other.1) {
-                different.push(other);
+            let other_rules = Rules::of(*other)?;
+            if other_rules != rules && different.iter().all(|(_, known)| *known != other_rules) {
+                different.push((*other, other_rules));
             }
         }
         self.set_rules(rules);
-        self.candidate_versions = Some((*first, different));
+        self.candidate_versions = Some(CandidateVersions {
+            first: *first,
+            others: different,
+        });
         Ok(())
     }
 
@@ -310,13 +327,13 @@ impl PrimaryState {
 
     /// Counts the keys in `ranges`, and keeps [`Self::counted_keys`] current from now on.
     pub fn count_keys_in(&mut self, ranges: RangeSet) {
-        let count = ranges.iter().map(|it| self.keys_in(it).count()).sum();
-        self.counted = Some((ranges, count));
+        let count = ranges.iter().map(|range| self.keys_in(range).count()).sum();
+        self.counted = Some(KeyCount { ranges, count });
     }
 
     #[must_use]
     pub fn counted_keys(&self) -> Option<usize> {
-        self.counted.as_ref().map(|(_, count)| *count)
+        self.counted.as_ref().map(|counted| counted.count)
     }
 
     /// The number of keys with a lease id.
@@ -368,7 +385,7 @@ impl PrimaryState {
             Some(std::mem::replace(slot, meta))
         } else {
             self.keys.insert(key.into(), meta);
-            if let Some((ranges, count)) = &mut self.counted {
+            if let Some(KeyCount { ranges, count }) = &mut self.counted {
                 *count += usize::from(ranges.contains(key));
             }
             None
@@ -393,7 +410,7 @@ impl PrimaryState {
         let bounds = (start.map(Box::from), end.map(Box::from));
         for (key, meta) in self.keys.extract_if::<_, (_, _)>(bounds, |_, _| true) {
             self.leased_keys -= usize::from(meta.lease != LeaseId(0));
-            if let Some((ranges, count)) = &mut self.counted {
+            if let Some(KeyCount { ranges, count }) = &mut self.counted {
                 *count -= usize::from(ranges.contains(&key));
             }
             if let Some(lease) = self.leases.get_mut(&meta.lease) {

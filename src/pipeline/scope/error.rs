@@ -63,7 +63,7 @@ pub enum ScopeProblem {
     },
     Collision {
         /// A key on the primary.
-        one: Bytes,
+        first: Bytes,
         other: Bytes,
         /// The standby name of both keys.
         name: Bytes,
@@ -137,11 +137,11 @@ impl ToMessage for ScopeProblem {
                 ),
                 hint = "specify a different prefix after the ="
             ],
-            Self::Collision { one, other, name } => message![
+            Self::Collision { first, other, name } => message![
                 format!(
                     "--rewrite-prefix: the primary's keys {} and {} would both be {} on the \
                      standby",
-                    show(one),
+                    show(first),
                     show(other),
                     show(name)
                 ),

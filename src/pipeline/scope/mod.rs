@@ -163,8 +163,10 @@ impl Scope {
     /// [`Scope::parts`].
     #[must_use]
     pub fn range_to_primary(&self, range: &KeyRange) -> Option<KeyRange> {
-        let mut parts = self.parts.iter();
-        let part = parts.find(|part| part.standby.contains(range.start()))?;
+        let part = self
+            .parts
+            .iter()
+            .find(|part| part.standby.contains(range.start()))?;
         let Rewrite { from, to } = part.rewrite.clone();
         let back = Rewrite { from: to, to: from };
         back.rewrite_range(range).intersection(&part.primary)
@@ -179,8 +181,7 @@ impl Scope {
 
     /// Pairs of a primary range and its standby range. Keys keep their order within a pair.
     pub fn parts(&self) -> impl Iterator<Item = (&KeyRange, &KeyRange)> {
-        let parts = self.parts.iter();
-        parts.map(|part| (&part.primary, &part.standby))
+        self.parts.iter().map(|part| (&part.primary, &part.standby))
     }
 
     fn part_of(&self, key: &[u8]) -> Option<&Part> {
@@ -280,15 +281,15 @@ fn check_targets(by_standby: &[Part]) -> Result<(), ScopeError> {
         }
     }
     // The ranges are sorted, so if any two overlap, two adjacent ones do.
-    for (one, other) in by_standby.iter().zip(by_standby.iter().skip(1)) {
-        if let Some(shared) = one.standby.intersection(&other.standby) {
+    for (first, other) in by_standby.iter().zip(by_standby.iter().skip(1)) {
+        if let Some(shared) = first.standby.intersection(&other.standby) {
             let name = shared.start().clone();
             let origin = |part: &Part| renamed(&name, &part.rewrite.to, &part.rewrite.from);
-            let one = origin(one);
+            let first = origin(first);
             let other = origin(other);
             return Err(ScopeProblem::Collision {
-                one: (&one).min(&other).clone(),
-                other: one.max(other),
+                first: (&first).min(&other).clone(),
+                other: first.max(other),
                 name,
             }
             .into());

@@ -183,8 +183,9 @@ impl fmt::Display for Prefixes {
         if options.is_empty() {
             return write!(f, "every key{suffix}");
         }
-        let options = options.into_iter();
-        let words = options.map(|(option, value)| format!("--{option}={}", shell_word(&value)));
+        let words = options
+            .into_iter()
+            .map(|(option, value)| format!("--{option}={}", shell_word(&value)));
         write!(f, "{}{suffix}", words.collect::<Vec<_>>().join(" "))
     }
 }

@@ -84,8 +84,8 @@ fn example_in_the_module_docs_is_correct() {
     assert_eq!(scope.to_standby(&key("c/k")), Some(key("b/k")));
     assert_eq!(scope.to_primary(&key("b/k")), Some(key("c/k")));
     assert_eq!(scope.to_primary(&key("c/k")), None);
-    let one = scope.ranges_to_standby(&KeyRange::single(&key("c/k")));
-    assert_eq!(one, [KeyRange::single(&key("b/k"))]);
+    let single = scope.ranges_to_standby(&KeyRange::single(&key("c/k")));
+    assert_eq!(single, [KeyRange::single(&key("b/k"))]);
 }
 
 #[test]
@@ -251,18 +251,18 @@ fn rewrites_may_swap_two_prefixes() {
 
 #[test]
 fn equivalent_prefixes_have_one_canonical_form() {
-    let one = prefixes(&["b/", "a/", "a/x"], &["a/1/2", "a/1"], &["b/=d/", "a/=c/"]);
+    let first = prefixes(&["b/", "a/", "a/x"], &["a/1/2", "a/1"], &["b/=d/", "a/=c/"]);
     let other = prefixes(&["a/", "b/", "b/"], &["a/1"], &["a/=c/", "b/=d/"]);
-    let one = Scope::new(one).unwrap();
+    let first = Scope::new(first).unwrap();
     let other = Scope::new(other).unwrap();
-    assert_eq!(one.prefixes(), other.prefixes());
+    assert_eq!(first.prefixes(), other.prefixes());
     assert_eq!(
-        one.prefixes().to_string(),
+        first.prefixes().to_string(),
         "--include-prefix=a/ --include-prefix=b/ --exclude-prefix=a/1 --rewrite-prefix=a/=c/ \
          --rewrite-prefix=b/=d/"
     );
     let another = scope(&["a/", "b/"], &["a/1"], &["a/=c/"]);
-    assert_ne!(one.prefixes(), another.prefixes());
+    assert_ne!(first.prefixes(), another.prefixes());
 }
 
 #[test]
@@ -418,9 +418,9 @@ fn assert_is_wrong(prefixes: &Prefixes, error: &ScopeError) {
         all.into_iter()
     };
     match error.problem() {
-        ScopeProblem::Collision { one, other, name } => {
-            assert_ne!(one, other);
-            for key in [one, other] {
+        ScopeProblem::Collision { first, other, name } => {
+            assert_ne!(first, other);
+            for key in [first, other] {
                 assert_eq!(model(prefixes, key).as_ref(), Some(name), "{key:?}");
             }
         }
@@ -451,7 +451,7 @@ fn assert_is_wrong(prefixes: &Prefixes, error: &ScopeError) {
         }
         ScopeProblem::Nothing => assert!(!keys(3).iter().any(in_scope)),
         ScopeProblem::NoName { rewrite } => assert!(rewrite.to.is_empty()),
-        ScopeProblem::Ambiguous(one, other) => assert_eq!(one.from, other.from),
+        ScopeProblem::Ambiguous(first, other) => assert_eq!(first.from, other.from),
         ScopeProblem::Empty { .. } | ScopeProblem::TooLong { .. } => panic!("{error}"),
     }
 }

@@ -46,8 +46,12 @@ impl Prefixes {
         let ours = reserved::range();
         let mut keys = RangeSet::default();
         for prefix in &self.include {
-            let region = self.mode.region(prefix).into_iter();
-            let region: Vec<_> = region.flat_map(|range| range.without(&ours)).collect();
+            let region: Vec<_> = self
+                .mode
+                .region(prefix)
+                .into_iter()
+                .flat_map(|range| range.without(&ours))
+                .collect();
             if region.is_empty() {
                 return Err(ScopeProblem::IncludesReserved(prefix.clone()).into());
             }
@@ -76,8 +80,10 @@ impl Prefixes {
 
     fn bytes(&self) -> usize {
         let prefixes = self.include.iter().chain(&self.exclude);
-        let rewrites = self.rewrite.iter();
-        let rewrites = rewrites.map(|Rewrite { from, to }| from.len() + to.len());
+        let rewrites = self
+            .rewrite
+            .iter()
+            .map(|Rewrite { from, to }| from.len() + to.len());
         prefixes.map(Bytes::len).chain(rewrites).sum()
     }
 }

@@ -16,9 +16,10 @@ impl Prefixes {
         }
         let include = self.include.iter().map(|prefix| (INCLUDE, prefix));
         let exclude = self.exclude.iter().map(|prefix| (EXCLUDE, prefix));
-        let rewrites = self.rewrite.iter();
-        let rewrites =
-            rewrites.flat_map(|rewrite| [(REWRITE, &rewrite.from), (REWRITE, &rewrite.to)]);
+        let rewrites = self
+            .rewrite
+            .iter()
+            .flat_map(|rewrite| [(REWRITE, &rewrite.from), (REWRITE, &rewrite.to)]);
         let all = include.chain(exclude).chain(rewrites);
         all.filter_map(|(option, prefix)| {
             let suggestion = match suggested_prefix(prefix)? {

@@ -11,9 +11,11 @@
 //! the mod revision would be unsafe: another process's write could produce the revision that a link
 //! expects.
 
+use crate::ledger::LedgerWrites;
+use crate::ledger::checkpoint::Checkpoint;
 use crate::pipeline::plan::Batch;
 use crate::replica::{Replica, WriteError, Written};
-use crate::standby::{Failure, GROUP_BYTES_MAX, Leases, Standby};
+use crate::standby::{Failure, GROUP_BYTES_MAX, Leases, Link, Standby};
 
 /// How many links of a full-length chain carry a step of folding the ledger. Steps are small and
 /// spread out, because each delays the revisions behind it. Together they delete at least twice as
@@ -22,6 +24,18 @@ const STEPS_PER_CHAIN: usize = 8;
 
 /// The maximum number of revisions that share one ledger record.
 const GROUP_CHANGES_MAX: usize = 127;
+
+/// A batch's transaction, ready to be sent alone or in a chain.
+pub(in crate::replica) struct PreparedTxn {
+    pub(in crate::replica) link: Link,
+    pub(in crate::replica) effect: TxnEffect,
+}
+
+/// What the replica records in memory once a transaction is applied.
+pub(in crate::replica) struct TxnEffect {
+    pub(in crate::replica) ledger_writes: LedgerWrites,
+    pub(in crate::replica) checkpoint: Checkpoint,
+}
 
 /// Batches of consecutive revisions, collected for one chain.
 #[derive(Debug, Default)]
@@ -57,37 +71,47 @@ impl<S: Standby + Leases> Replica<S> {
         // A long chain means that the standby is behind, and folding the ledger would slow it
         // further.
         let is_deferred = batches.len() > len_max / 4 && self.ledger.can_defer();
-        let folds = self.is_streaming() && !is_deferred;
+        let may_fold = self.is_streaming() && !is_deferred;
         let step_every = i64::try_from(len_max.div_ceil(STEPS_PER_CHAIN)).unwrap_or(1);
         let mut ledger = self.ledger.clone();
-        let mut at = self.aligner.standby_revision();
+        let mut standby_revision = self.aligner.standby_revision();
         let mut links = Vec::new();
-        let mut prepared = Vec::new();
+        let mut effects: Vec<TxnEffect> = Vec::new();
         let chained: Vec<&Batch> = batches.iter().rev().take(len_max).collect();
         let mut group = None;
         for (number, batch) in chained.iter().enumerate() {
             if !ledger.is_in_group() {
                 // The last link is in no group, so that a complete chain ends with a journal.
-                let rest = chained[number..chained.len() - 1].iter();
-                let changes = rest.take(GROUP_CHANGES_MAX).map(|it| it.change());
+                let changes = chained[number..chained.len() - 1]
+                    .iter()
+                    .take(GROUP_CHANGES_MAX)
+                    .map(|batch| batch.change());
                 group = ledger.group(changes, self.pipeline.state().digest_key());
             }
             let grouped = ledger.extent().grouped as usize;
             let group = group.as_ref().filter(|group| grouped < group.changes());
-            let before = prepared.last().map_or(&self.checkpoint, |(_, last)| last);
-            let takes_step = folds && at % step_every == 0;
+            let before = effects
+                .last()
+                .map_or(&self.checkpoint, |last| &last.checkpoint);
+            let folds_ledger = may_fold && standby_revision % step_every == 0;
             // An oversized batch ends the chain, and is split when it is written alone.
-            let next = self
-                .prepare(batch, (before, &ledger, at), takes_step, group)
-                .ok();
-            let Some((link, record, checkpoint)) = next.filter(|it| it.2.revision.0 == at + 1)
-            else {
+            let Ok(PreparedTxn { link, effect }) = self.prepare(
+                batch,
+                before,
+                &ledger,
+                standby_revision,
+                folds_ledger,
+                group,
+            ) else {
                 break;
             };
-            at += 1;
-            ledger.mark_written(record.clone());
+            if effect.checkpoint.revision.0 != standby_revision + 1 {
+                break;
+            }
+            standby_revision += 1;
+            ledger.mark_written(effect.ledger_writes.clone());
             links.push(link);
-            prepared.push((record, checkpoint));
+            effects.push(effect);
         }
         if links.len() < 2 {
             return Ok(None);
@@ -99,16 +123,18 @@ impl<S: Standby + Leases> Replica<S> {
             }
             written => written?,
         };
-        prepared.truncate(count);
+        effects.truncate(count);
         // Assume that all writes of other clients preceded the chain. That gives an upper bound on
         // each link's revision.
-        let planned = prepared.last().map_or(at, |(_, last)| last.revision.0);
+        let planned = effects
+            .last()
+            .map_or(standby_revision, |last| last.checkpoint.revision.0);
         let foreign = written.revision - planned;
         let done = batches.split_off(batches.len() - count);
-        for (batch, (record, checkpoint)) in done.iter().rev().zip(prepared) {
-            let at = checkpoint.revision.0 + foreign;
-            self.ledger.mark_written(record);
-            self.advance(batch, checkpoint, at);
+        for (batch, effect) in done.iter().rev().zip(effects) {
+            let standby_revision = effect.checkpoint.revision.0 + foreign;
+            self.ledger.mark_written(effect.ledger_writes);
+            self.advance(batch, effect.checkpoint, standby_revision);
         }
         Ok(Some(written))
     }

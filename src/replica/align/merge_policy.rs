@@ -78,7 +78,7 @@ pub(in crate::replica) enum Decision {
     /// Exact replay is within the limit and would take this long, which may still be too long for a
     /// waiting command.
     Takes(Duration),
-    /// Exact replay would exceed this limit. The caller [begins](Merging::begin) a merge.
+    /// Exact replay would exceed this limit. The caller [begins](MergePolicy::begin) a merge.
     TooLong(Duration),
     Merged,
     /// Merged batches are too slow as well, because keys that are created again end them. Merge
@@ -135,8 +135,10 @@ impl MergePolicy {
 
     fn decide_auto(&mut self, backlog: BacklogSample) -> Decision {
         let BacklogSample { now, received, .. } = backlog;
-        let earned = backlog.deadline.map(|it| it.saturating_duration_since(now));
-        let limit = earned.unwrap_or_default().max(LIVE_LAG_MAX);
+        let until_deadline = backlog
+            .deadline
+            .map(|deadline| deadline.saturating_duration_since(now));
+        let limit = until_deadline.unwrap_or_default().max(LIVE_LAG_MAX);
         if backlog.is_owing {
             self.stage = Stage::Merged(now);
         }
@@ -179,9 +181,9 @@ impl MergePolicy {
             (Stage::Merged(_), _) | (_, false) => self.end(),
             (Stage::Following, true) => self.stage = Stage::Behind(now),
             (Stage::Behind(since), true) => {
-                let is_patient = (SUDDEN_BACKLOG_AGE..limit / 2).contains(&(now - since));
+                let is_tolerated = (SUDDEN_BACKLOG_AGE..limit / 2).contains(&(now - since));
                 return match self.estimate(backlog) {
-                    Some(time) if time > limit && !is_patient => Decision::TooLong(limit),
+                    Some(time) if time > limit && !is_tolerated => Decision::TooLong(limit),
                     Some(time) => Decision::Takes(time),
                     None => Decision::Exact,
                 };
@@ -229,8 +231,8 @@ mod tests {
     }
 
     /// Runs the steps against a standby that writes 1,000 entries per second exactly, or 5,000
-    /// merged. The outage deadline is `earned` milliseconds after the start.
-    fn play(limit: ReplayLimit, earned: u64, steps: impl IntoIterator<Item = Step>) {
+    /// merged. The outage deadline is `until_deadline` milliseconds after the start.
+    fn play(limit: ReplayLimit, until_deadline: u64, steps: impl IntoIterator<Item = Step>) {
         let mut merging = MergePolicy::default();
         let zero = Instant::now();
         let mut is_measured = true;
@@ -245,7 +247,7 @@ mod tests {
                 received: waiting,
                 known: waiting,
                 is_owing,
-                deadline: Some(zero + millis(earned)),
+                deadline: Some(zero + millis(until_deadline)),
             };
             let decision = merging.decide(backlog, limit);
             assert_eq!(decision, expected, "at {at} ms");

@@ -64,7 +64,7 @@ impl<S: Standby + Leases> Replica<S> {
     /// Records the unapplied entries of a halted replica. A failure is only logged, so that it does
     /// not hide the reason for the halt.
     pub(in crate::replica) async fn try_record_unapplied(&mut self) {
-        let error = match timeout(RECORD_TIMEOUT, Box::pin(self.record_unapplied())).await {
+        let error = match timeout(RECORD_TIMEOUT, self.record_unapplied()).await {
             Ok(Ok(())) => return,
             Ok(Err(error)) => error.to_string(),
             Err(elapsed) => elapsed.to_string(),
@@ -123,6 +123,6 @@ async fn is_hurried(
     if *is_shutting_down.borrow() {
         return true;
     }
-    let checking = Box::pin(Signal::Hurry.is_raised(standby, stream));
-    matches!(timeout(SIGNAL_TIMEOUT, checking).await, Ok(Ok(true)))
+    let query = Signal::Hurry.is_raised(standby, stream);
+    matches!(timeout(SIGNAL_TIMEOUT, query).await, Ok(Ok(true)))
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::Instant;
 
-use super::page_read::PageRead;
+use super::page_read::{PageRead, TimedPage};
 use crate::etcd::ids::Revision;
 use crate::etcd::pager::Landmarks;
 use crate::etcd::range::KeyRange;
@@ -298,7 +298,7 @@ impl Auditor {
         let (Some(mut read), Some(pages)) = (self.read.take(), self.rest.last_mut()) else {
             return Ok(Some(Vec::new()));
         };
-        let (page, took) = match read.page().await {
+        let TimedPage { keys: page, took } = match read.page().await {
             Ok(page) => page,
             Err(failure @ Failure::Refused(_)) => return Err(WriteError::Refused(failure)),
             Err(failure) if pages.shrink_after(&failure) => return Ok(None),
@@ -316,7 +316,7 @@ impl Auditor {
         }
         let seen = pages.advance(&read.request, &page);
         let names: Vec<_> = page.iter().map(|kv| kv.key.clone()).collect();
-        let mut suspects = suspects(scope, state, (&seen, page), read.revision);
+        let mut suspects = suspects(scope, state, &seen, page, read.revision);
         self.found.keys += match suspects.get(KEYS_PER_REPAIR) {
             Some(later) => {
                 pages.seek(later);
@@ -336,16 +336,21 @@ impl Auditor {
 fn suspects(
     scope: &Scope,
     state: &PrimaryState,
-    (range, page): (&KeyRange, Vec<KeyValue>),
+    range: &KeyRange,
+    page: Vec<KeyValue>,
     read_at: Revision,
 ) -> Vec<Bytes> {
-    let differing = differences(scope, state, range, page).into_iter();
-    let is_old = |it: &Difference| {
-        it.expected
+    let is_old = |difference: &Difference| {
+        difference
+            .expected
             .as_ref()
-            .is_none_or(|it| it.1.modified <= read_at)
+            .is_none_or(|expected| expected.meta.modified <= read_at)
     };
-    differing.filter(is_old).map(|it| it.name).collect()
+    differences(scope, state, range, page)
+        .into_iter()
+        .filter(is_old)
+        .map(|difference| difference.name)
+        .collect()
 }
 
 /// Reads the suspects again, because the stream may have deleted or repaired them meanwhile.
@@ -355,7 +360,7 @@ async fn confirm(
     state: &PrimaryState,
     suspects: &[Bytes],
 ) -> Result<Vec<Difference>, WriteError> {
-    let found = writer.each(suspects).await?.into_iter();
+    let found = writer.read_keys(suspects).await?.into_iter();
     let mut found: BTreeMap<_, _> = found.map(|kv| (kv.key.clone(), kv)).collect();
     let compare = |name| {
         let page = Vec::from_iter(found.remove(name));

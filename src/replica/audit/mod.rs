@@ -47,10 +47,10 @@ impl<S: Standby + Leases> Replica<S> {
             Some(AuditStep::ComparePage) if !self.pipeline.has_unbatched_writes() => {}
             Some(AuditStep::ComparePage) | None => return Ok(()),
             Some(AuditStep::PollRequest) => {
-                let polling = self
+                let poll = self
                     .auditor
                     .poll_request(&mut self.writer, &self.options.stream);
-                if stop.run_until_cancelled(polling).await.transpose()? == Some(true) {
+                if stop.run_until_cancelled(poll).await.transpose()? == Some(true) {
                     tracing::info!("received a request to compare the standby with the ledger");
                     self.request_audit();
                 }
@@ -176,23 +176,29 @@ impl<S: Standby + Leases> Replica<S> {
         tracing::error!(
             event = "keys-differ",
             keys = count,
-            first = differences.first().map(|it| it.name.escaped()),
+            first = differences
+                .first()
+                .map(|difference| difference.name.escaped()),
             "stray writes: another client changed keys in the standby"
         );
         self.auditor.note_differing(count);
         if self.stray_repair.is_tracking() {
-            let names: Vec<_> = differences.into_iter().map(|it| it.name).collect();
+            let names: Vec<_> = differences
+                .into_iter()
+                .map(|difference| difference.name)
+                .collect();
             let left = self.repair_strays(&names, primary).await?;
             self.auditor.note_unrepaired(left);
             return Ok(());
         }
         let needed = differences.iter().filter_map(Difference::needs_value);
-        let keys: Vec<_> = needed.map(|(key, _)| key.clone()).collect();
+        let keys: Vec<_> = needed.map(|expected| expected.key.clone()).collect();
         let writes = corrections(differences, self.pipeline.state(), primary).await;
         let mode = self.options.scope.prefixes().mode;
-        match mode.traits().source_repairs_keys {
-            true => self.auditor.note_damaged(keys),
-            false => self.auditor.note_unrepaired(count - writes.len()),
+        if mode.traits().source_repairs_keys {
+            self.auditor.note_damaged(keys)
+        } else {
+            self.auditor.note_unrepaired(count - writes.len())
         }
         if !writes.is_empty() {
             self.repair(writes).await?;

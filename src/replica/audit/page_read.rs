@@ -10,18 +10,29 @@ use crate::etcd::pager::PageRequest;
 use crate::standby::{Failure, KeyValue, Standby};
 
 #[derive(Debug)]
+pub(super) struct TimedPage {
+    pub(super) keys: Vec<KeyValue>,
+    pub(super) took: Duration,
+}
+
+#[derive(Debug)]
 pub(super) struct PageRead {
     pub(super) request: PageRequest,
     /// The checkpoint's revision when the read began. The page may lack later changes.
     pub(super) revision: Revision,
-    task: AbortOnDropHandle<Result<(Vec<KeyValue>, Duration), Failure>>,
+    task: AbortOnDropHandle<Result<TimedPage, Failure>>,
 }
 
 impl PageRead {
     pub(super) fn start(standby: &impl Standby, request: PageRequest, revision: Revision) -> Self {
-        let reading = standby.read_in_background(request.clone());
+        let read = standby.read_in_background(request.clone());
         let began = Instant::now();
-        let task = tokio::spawn(async move { Ok((reading.await?, began.elapsed())) });
+        let task = tokio::spawn(async move {
+            Ok(TimedPage {
+                keys: read.await?,
+                took: began.elapsed(),
+            })
+        });
         Self {
             request,
             revision,
@@ -33,8 +44,8 @@ impl PageRead {
         self.task.is_finished()
     }
 
-    /// The page, and how long the read took. Must be called only once.
-    pub(super) async fn page(&mut self) -> Result<(Vec<KeyValue>, Duration), Failure> {
+    /// Waits for the page. Must be called only once.
+    pub(super) async fn page(&mut self) -> Result<TimedPage, Failure> {
         let finished = (&mut self.task).await;
         finished.map_err(|error| Failure::Unknown(error.to_string().into()))?
     }

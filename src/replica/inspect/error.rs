@@ -102,19 +102,7 @@ impl ToMessage for ContactError {
                 cluster,
                 stream,
                 keys,
-            } => message![
-                format!(
-                    "standby {cluster} is not empty (found {}) and has no checkpoint for stream \
-                     {stream:?}",
-                    display_keys(keys)
-                ),
-                hint = "use a cluster that has no keys in the stream's scope, or one restored from \
-                        a seed",
-                hint = "if this cluster is your primary, swap the URLs of --standby-endpoints and \
-                        --primary-endpoints, and set --primary-peer-urls to the other cluster's \
-                        members"
-            ]
-            .with_id("standby-not-empty"),
+            } => not_empty_message(*cluster, stream, keys),
             Self::Promoted {
                 cluster,
                 stream,
@@ -158,23 +146,7 @@ impl ToMessage for ContactError {
                 other,
                 shared,
                 time,
-            } => {
-                let keys = display_range(shared);
-                let time = last_wrote(*time);
-                let delete = delete_records(other);
-                let name = other.escaped();
-                message![
-                    "stream {stream:?} overlaps stream \"{name}\" in the standby ({keys})",
-                    hint = "to resume the existing stream, pass `--stream {name}`",
-                    hint = "to run both, give them scopes that do not overlap (--include-prefix, \
-                            --exclude-prefix, --rewrite-prefix), or start each stream from etcd \
-                            with --shared",
-                    hint = "only if no instance runs with `--stream {name}` any more{time}, delete \
-                            its records: ",
-                    delete
-                ]
-                .with_id("stream-overlaps")
-            }
+            } => overlap_message(stream, other, shared, *time),
             Self::TooManyRanges { ranges, most } => message![
                 "the scope has {ranges} key ranges on the standby, but one transaction can check \
                  at most {most}",
@@ -186,18 +158,7 @@ impl ToMessage for ContactError {
                 hint = unreadable_checkpoint_hint(stream)
             ]
             .with_id("checkpoint-unreadable"),
-            Self::UnreadableScope { stream, why } => {
-                let name = stream.escaped();
-                message![
-                    "the checkpoint of stream \"{name}\" has an invalid scope (",
-                    why,
-                    "), so that \
-                     stream may write to any key",
-                    hint = "only if no instance runs with `--stream {name}` any more, delete its \
-                            records: ",
-                    delete_records(stream)
-                ]
-            }
+            Self::UnreadableScope { stream, why } => invalid_scope_message(stream, why),
         }
     }
 }
@@ -218,6 +179,47 @@ impl ContactError {
             | Self::Unreadable { .. } => Some(Cause::ForeignCheckpoint),
         }
     }
+}
+
+fn overlap_message(stream: &str, other: &str, shared: &KeyRange, time: u64) -> Message {
+    let keys = display_range(shared);
+    let time = last_wrote(time);
+    let delete = delete_records(other);
+    let name = other.escaped();
+    message![
+        "stream {stream:?} overlaps stream \"{name}\" in the standby ({keys})",
+        hint = "to resume the existing stream, pass `--stream {name}`",
+        hint = "to run both, give them scopes that do not overlap (--include-prefix, \
+                --exclude-prefix, --rewrite-prefix), or start each stream from etcd with --shared",
+        hint = "only if no instance runs with `--stream {name}` any more{time}, delete its \
+                records: ",
+        delete
+    ]
+    .with_id("stream-overlaps")
+}
+
+fn invalid_scope_message(stream: &str, why: &scope::ScopeError) -> Message {
+    let name = stream.escaped();
+    message![
+        "the checkpoint of stream \"{name}\" has an invalid scope (",
+        why,
+        "), so that stream may write to any key",
+        hint = "only if no instance runs with `--stream {name}` any more, delete its records: ",
+        delete_records(stream)
+    ]
+}
+
+fn not_empty_message(cluster: ClusterId, stream: &str, keys: &[Bytes]) -> Message {
+    message![
+        format!(
+            "standby {cluster} is not empty (found {}) and has no checkpoint for stream {stream:?}",
+            display_keys(keys)
+        ),
+        hint = "use a cluster that has no keys in the stream's scope, or one restored from a seed",
+        hint = "if this cluster is your primary, swap the URLs of --standby-endpoints and \
+                --primary-endpoints, and set --primary-peer-urls to the other cluster's members"
+    ]
+    .with_id("standby-not-empty")
 }
 
 fn delete_records(stream: &str) -> Command {

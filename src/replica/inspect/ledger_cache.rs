@@ -24,8 +24,7 @@ impl LedgerCache {
     ) -> Result<MappedMutexGuard<'_, RecordedState>, Fatal> {
         let mut cached = self.0.lock().await;
         let earlier = cached.take().map(RecordedState::into_loaded);
-        let reading = read_since(standby, stream, LedgerParts::Everything, earlier);
-        let current = reading.await?;
+        let current = read_since(standby, stream, LedgerParts::Everything, earlier).await?;
         Ok(MutexGuard::map(cached, |cached| cached.insert(current)))
     }
 

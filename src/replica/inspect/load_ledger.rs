@@ -26,6 +26,12 @@ const LONGEST_WAIT: Duration = Duration::from_secs(3);
 /// More than any ledger needs. A damaged checkpoint can claim any number of journals.
 const JOURNAL_LANDMARKS_MAX: usize = 10_000;
 
+/// A checkpoint, and the ledger and primary state that belong to it.
+pub(in crate::replica) struct StreamState {
+    pub(in crate::replica) checkpoint: Checkpoint,
+    pub(in crate::replica) stored: Loaded,
+}
+
 enum LoadError {
     Standby(Failure),
     Damaged(LedgerDamage),
@@ -67,9 +73,9 @@ pub(in crate::replica) async fn load<S: Standby>(
     rules: Rules,
     earlier: Option<Loaded>,
     stop: &CancellationToken,
-) -> Result<Option<(Checkpoint, Loaded)>, Fatal> {
+) -> Result<Option<StreamState>, Fatal> {
     let Some(checkpoint) = &contact.checkpoint else {
-        return Ok(Some(begin(claim, contact, rules)));
+        return Ok(Some(new_stream(claim, contact, rules)));
     };
     load_existing(standby, claim.stream, checkpoint, rules, earlier, stop).await
 }
@@ -82,7 +88,7 @@ async fn load_existing<S: Standby>(
     rules: Rules,
     mut earlier: Option<Loaded>,
     stop: &CancellationToken,
-) -> Result<Option<(Checkpoint, Loaded)>, Fatal> {
+) -> Result<Option<StreamState>, Fatal> {
     if checkpoint.is_by_content() {
         return Ok(Some(without_ledger(stream, checkpoint, rules)));
     }
@@ -90,8 +96,8 @@ async fn load_existing<S: Standby>(
     let started = Instant::now();
     loop {
         let loader = loader(stream, checkpoint, rules, earlier.take());
-        let loading = load_once(standby, stream, &checkpoint.ledger, loader);
-        let Some(loaded) = stop.run_until_cancelled(loading).await else {
+        let attempt = load_once(standby, stream, &checkpoint.ledger, loader);
+        let Some(loaded) = stop.run_until_cancelled(attempt).await else {
             return Ok(None);
         };
         match loaded {
@@ -106,7 +112,10 @@ async fn load_existing<S: Standby>(
                     seconds = started.elapsed().as_secs_f64(),
                     "resuming from the checkpoint"
                 );
-                return Ok(Some((checkpoint.clone(), stored)));
+                return Ok(Some(StreamState {
+                    checkpoint: checkpoint.clone(),
+                    stored,
+                }));
             }
             Err(LoadError::Damaged(damaged)) => {
                 tracing::error!(
@@ -139,17 +148,20 @@ pub(in crate::replica) async fn load_again<S: Standby>(
     before: Loaded,
     checkpoint: Checkpoint,
     stop: &CancellationToken,
-) -> Result<Option<(Checkpoint, Loaded)>, Fatal> {
+) -> Result<Option<StreamState>, Fatal> {
     // The state is empty in this case, and the checkpoint already refers to its new ledger.
     if checkpoint.is_by_content() && before.ledger.extent() == &checkpoint.ledger {
-        return Ok(Some((checkpoint, before)));
+        return Ok(Some(StreamState {
+            checkpoint,
+            stored: before,
+        }));
     }
     let rules = before.state.settings().rules;
     drop(before);
     load_existing(standby, stream, &checkpoint, rules, None, stop).await
 }
 
-fn begin(claim: &Claim<'_>, contact: &Contact, rules: Rules) -> (Checkpoint, Loaded) {
+fn new_stream(claim: &Claim<'_>, contact: &Contact, rules: Rules) -> StreamState {
     let digest_key = new_digest_key();
     let scope = claim.scope.prefixes().clone();
     let checkpoint = Checkpoint {
@@ -161,7 +173,10 @@ fn begin(claim: &Claim<'_>, contact: &Contact, rules: Rules) -> (Checkpoint, Loa
     let ledger = Ledger::new(claim.stream, None, &digest_key);
     // The log starts with the entries that add the initial members.
     let state = PrimaryState::new(settings(digest_key, rules, 1), Position::START);
-    (checkpoint, Loaded::empty(state, ledger))
+    StreamState {
+        checkpoint,
+        stored: Loaded::empty(state, ledger),
+    }
 }
 
 /// Discards the ledger, so that the next snapshot is compared with the standby's keys.
@@ -169,7 +184,7 @@ pub(in crate::replica) fn without_ledger(
     stream: &str,
     checkpoint: &Checkpoint,
     rules: Rules,
-) -> (Checkpoint, Loaded) {
+) -> StreamState {
     let digest_key = new_digest_key();
     let ledger = Ledger::new(stream, Some(&checkpoint.ledger), &digest_key);
     let mut checkpoint = checkpoint.clone();
@@ -178,7 +193,10 @@ pub(in crate::replica) fn without_ledger(
     checkpoint.resync = false;
     let voters = checkpoint.voters.len().max(1);
     let state = PrimaryState::new(settings(digest_key, rules, voters), Position::START);
-    (checkpoint, Loaded::empty(state, ledger))
+    StreamState {
+        checkpoint,
+        stored: Loaded::empty(state, ledger),
+    }
 }
 
 fn new_digest_key() -> DigestKey {
@@ -200,35 +218,35 @@ fn loader(stream: &str, checkpoint: &Checkpoint, rules: Rules, earlier: Option<L
     let rules = before
         .and_then(|version| Rules::of(version).ok())
         .unwrap_or(rules);
-    let place = checkpoint.ledger.clone();
+    let extent = checkpoint.ledger.clone();
     let voters = checkpoint.voters.len().max(1);
-    let settings = settings(DigestKey::new(&place.digest_key), rules, voters);
+    let settings = settings(DigestKey::new(&extent.digest_key), rules, voters);
     let position = Position {
         index: checkpoint.index,
         revision: checkpoint.revision,
         compact_revision: checkpoint.compact_revision,
     };
-    let loader = Loader::new(stream, place, settings, position);
+    let loader = Loader::new(stream, extent, settings, position);
     earlier.into_iter().fold(loader, Loader::resuming)
 }
 
 async fn load_once<S: Standby>(
     standby: &mut S,
     stream: &str,
-    place: &LedgerExtent,
+    extent: &LedgerExtent,
     mut loader: Loader,
 ) -> Result<Loaded, LoadError> {
-    let base = reserved::ledger_base(stream, place.generation);
+    let base = reserved::ledger_base(stream, extent.generation);
     let journals = KeyRange::between(
-        reserved::ledger_journal(stream, place.first_journal),
-        reserved::ledger_journal(stream, place.next_journal),
+        reserved::ledger_journal(stream, extent.first_journal),
+        reserved::ledger_journal(stream, extent.next_journal),
     );
-    let group = KeyRange::single(&reserved::ledger_group(stream, place.next_journal));
+    let group = KeyRange::single(&reserved::ledger_group(stream, extent.next_journal));
     // A base has few records, but the journals can be hundreds of thousands.
-    let numbers = (place.first_journal..place.next_journal).step_by(Landmarks::SPACING);
+    let numbers = (extent.first_journal..extent.next_journal).step_by(Landmarks::SPACING);
     let landmarks: Landmarks = numbers
         .take(JOURNAL_LANDMARKS_MAX)
-        .map(|it| reserved::ledger_journal(stream, it))
+        .map(|number| reserved::ledger_journal(stream, number))
         .collect();
     for range in [Some(base), journals, Some(group)].into_iter().flatten() {
         let unread = loader.next_key().map(KeyRange::from);

@@ -69,8 +69,7 @@ fn shared(stream: &str, record: &Bytes, scope: &Scope) -> Result<Option<Overlap>
     if scope.is_shared() && record.scope.mode.is_shared() {
         return Ok(None);
     }
-    let theirs = Scope::new(record.scope);
-    let theirs = theirs.map_err(|why| ContactError::UnreadableScope {
+    let theirs = Scope::new(record.scope).map_err(|why| ContactError::UnreadableScope {
         stream: stream.to_owned(),
         why,
     })?;

@@ -25,7 +25,7 @@ pub struct RecordedState {
     /// The checkpoint's mod revision. At this standby revision, the keys match `state`.
     pub written_at: i64,
     pub state: PrimaryState,
-    /// Of all keys of the primary, even if `state` has only the leased ones.
+    /// The landmarks cover all keys of the primary, even if `state` has only the leased ones.
     pub landmarks: Landmarks,
     ledger: Ledger,
 }

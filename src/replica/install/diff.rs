@@ -1,6 +1,6 @@
 //! Computes the difference between a snapshot and the standby, in parts of bounded size and in key
 //! order. New locks come first, one by one in the order of their creation: with equal create
-//! revisions, a waiter would take itself for the holder. Pure over a [`PageSource`]. Pure.
+//! revisions, a waiter would take itself for the holder. It reads through a [`PageSource`]. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -77,10 +77,11 @@ impl<S: PageSource> Diff<'_, S> {
         }
         let mut digests = vec![Digest::from_bytes(UNREAD); self.contents.keys.len()];
         self.send_locks(&locks, &mut digests, tally, &mut send)?;
-        let mut place = 0;
+        let mut position = 0;
         let live = self.contents.keys.iter();
-        let pairs = live.merge_join_by(self.before.keys(), |live, (key, _)| live.key.cmp(key));
-        let mut pairs = pairs.peekable();
+        let mut pairs = live
+            .merge_join_by(self.before.keys(), |live, (key, _)| live.key.cmp(key))
+            .peekable();
         while pairs.peek().is_some() {
             let mut change = Change::default();
             let mut wanted = Vec::new();
@@ -93,51 +94,53 @@ impl<S: PageSource> Diff<'_, S> {
                         tally.deletes += usize::from(self.scope.contains(key));
                         change.delete(KeyRange::single(&Bytes::copy_from_slice(key)));
                     }
-                    Both(live, (_, old)) if self.is_same(old, &live) => digests[place] = old.digest,
-                    Both(..) | Left(_) if locks.contains(&place) => {}
+                    Both(live, (_, old)) if self.is_same(old, &live) => {
+                        digests[position] = old.digest
+                    }
+                    Both(..) | Left(_) if locks.contains(&position) => {}
                     Both(live, _) | Left(live) => {
                         let value_bytes =
                             usize::try_from(live.value.bytes).unwrap_or(self.bytes_max);
                         bytes += ROW_BYTES + 2 * live.key.len() + value_bytes;
-                        wanted.push((live.value, place));
+                        wanted.push((live.value, position));
                     }
                 }
-                place += usize::from(is_in_snapshot);
+                position += usize::from(is_in_snapshot);
                 if change.deletes.len() + wanted.len() >= OPS_MAX || bytes >= self.bytes_max {
                     break;
                 }
             }
-            tally.compared = place;
+            tally.compared = position;
             self.read(wanted, &mut change, &mut digests, tally)?;
             send(change, self.contents.revision, *tally);
         }
         let unread = Digest::from_bytes(UNREAD);
-        Ok(self.contents.primary_state(settings, |place, _| {
-            digests.get(place).copied().unwrap_or(unread)
+        Ok(self.contents.primary_state(settings, |position, _| {
+            digests.get(position).copied().unwrap_or(unread)
         }))
     }
 
-    /// Their places among the snapshot's keys.
+    /// The positions of the new locks among the snapshot's keys.
     fn new_locks(&self) -> BTreeSet<usize> {
-        let places = self
+        let positions = self
             .contents
             .keys
             .iter()
             .positions(|live| self.is_new_lock(&live));
-        places.take(LOCKS_MAX).collect()
+        positions.take(LOCKS_MAX).collect()
     }
 
     fn send_locks(
         &self,
-        places: &BTreeSet<usize>,
+        positions: &BTreeSet<usize>,
         digests: &mut [Digest],
         tally: &mut InstallCounts,
         send: &mut impl FnMut(Change, Revision, InstallCounts),
     ) -> Result<(), bbolt::BboltError> {
         let mut released = Change::default();
         let mut by_revision = BTreeMap::<Revision, Vec<_>>::new();
-        for &place in places {
-            let Some(live) = self.contents.keys.get(place) else {
+        for &position in positions {
+            let Some(live) = self.contents.keys.get(position) else {
                 continue;
             };
             if self.before.key(live.key).is_some() {
@@ -146,7 +149,7 @@ impl<S: PageSource> Diff<'_, S> {
             by_revision
                 .entry(live.created)
                 .or_default()
-                .push((live.value, place));
+                .push((live.value, position));
         }
         send(released, Revision(0), *tally);
         for (created, wanted) in by_revision {
@@ -157,7 +160,8 @@ impl<S: PageSource> Diff<'_, S> {
         Ok(())
     }
 
-    /// A session that takes a lock again creates the same key again.
+    /// True if the lock was created since the standby's state. A session that takes a lock again
+    /// creates the same key again.
     fn is_new_lock(&self, live: &LiveKey<'_>) -> bool {
         let is_recreated = |old: &KeyMeta| {
             old.created != live.created
@@ -188,8 +192,12 @@ impl<S: PageSource> Diff<'_, S> {
         tally: &mut InstallCounts,
     ) -> Result<(), bbolt::BboltError> {
         let mut values = ValueReader::new(self.source, wanted);
-        while let Some((place, value)) = values.next_value()? {
-            let Some((live, digest)) = self.contents.keys.get(place).zip(digests.get_mut(place))
+        while let Some((position, value)) = values.next_value()? {
+            let Some((live, digest)) = self
+                .contents
+                .keys
+                .get(position)
+                .zip(digests.get_mut(position))
             else {
                 continue;
             };
@@ -212,9 +220,10 @@ impl<S: PageSource> Diff<'_, S> {
 
 /// The primary's create revision, if a part has only locks of one revision.
 pub(super) fn revision_of_locks(part: &Change) -> Option<Revision> {
-    let puts = part.puts.iter();
-    let mut revisions =
-        puts.map(|(key, row)| is_lock_key(key, row.meta.lease).then_some(row.meta.created));
+    let mut revisions = part
+        .puts
+        .iter()
+        .map(|(key, row)| is_lock_key(key, row.meta.lease).then_some(row.meta.created));
     revisions.all_equal_value().ok()?
 }
 

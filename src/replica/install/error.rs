@@ -18,7 +18,7 @@ pub enum InstallError {
     Value(#[from] snapshot::bbolt::BboltError),
     Index {
         /// The index in the leader's message.
-        said: RaftIndex,
+        expected: RaftIndex,
         /// The index in the database.
         found: RaftIndex,
     },
@@ -27,14 +27,14 @@ pub enum InstallError {
         /// The snapshot's revision.
         found: Revision,
         /// The checkpoint's revision.
-        held: Revision,
+        replicated: Revision,
     },
     /// The primary has rewritten a revision that the standby has already replicated.
     Rewritten {
         key: DisplayKey,
         revision: Revision,
         /// The checkpoint's revision.
-        held: Revision,
+        replicated: Revision,
     },
     OlderUsers,
     Write(CommitError),
@@ -48,13 +48,13 @@ impl ToMessage for InstallError {
             Self::Open(error) => message!["cannot open the snapshot: ", error],
             Self::Read(error) => message!["cannot read the snapshot: ", error],
             Self::Value(error) => message!["cannot read a value from the snapshot: ", error],
-            Self::Index { said, found } => message![
-                "the snapshot should be at index {said}, but its database is at {found}: it is \
+            Self::Index { expected, found } => message![
+                "the snapshot should be at index {expected}, but its database is at {found}: it is \
                  damaged or belongs to another cluster"
             ],
-            Self::Older { found, held } => message![
+            Self::Older { found, replicated } => message![
                 "the snapshot is at revision {found}, but the standby has already replicated \
-                 revision {held}: the primary was restored from a backup, or lost entries",
+                 revision {replicated}: the primary was restored from a backup, or lost entries",
                 hint = "to overwrite the standby with the primary's current state, run ",
                 Command::syncer("resync")
             ]
@@ -62,12 +62,12 @@ impl ToMessage for InstallError {
             Self::Rewritten {
                 key,
                 revision,
-                held,
+                replicated,
             } => message![
                 "the snapshot differs from the standby in {key}, written at revision {revision} \
-                 (the standby has replicated up to revision {held}): the primary was restored from \
-                 a backup or from old files. The standby is not modified, because it may have the \
-                 only copy of the lost writes",
+                 (the standby has replicated up to revision {replicated}): the primary was \
+                 restored from a backup or from old files. The standby is not modified, because it \
+                 may have the only copy of the lost writes",
                 hint = "to overwrite the standby with the primary's new history, run ",
                 Command::syncer("resync")
             ]

@@ -16,33 +16,43 @@ use crate::pipeline::scope::Scope;
 use crate::snapshot::bbolt::PageSource;
 use crate::snapshot::{self, Contents, DatabaseError, LiveKey, LiveKeys};
 
-/// The first key of the snapshot that existed at revision `held`, but is missing or different in
-/// `before`, the state at that revision. Only keys in `known` are checked.
+/// A write on which the snapshot and the standby disagree.
+pub(super) struct DivergentWrite {
+    pub(super) key: Bytes,
+    pub(super) revision: Revision,
+}
+
+/// The first key of the snapshot that existed at revision `replicated`, but is missing or different
+/// in `before`, the state at that revision. Only keys in `known` are checked.
 pub(super) fn contradiction(
     snapshot: &LiveKeys,
     digests: &[Digest],
     before: &PrimaryState,
-    held: Revision,
+    replicated: Revision,
     known: &Scope,
-) -> Option<(Bytes, Revision)> {
+) -> Option<DivergentWrite> {
     let mut old = snapshot
         .iter()
         .zip(digests)
-        .filter(|(live, _)| live.created <= held && known.contains(live.key));
+        .filter(|(live, _)| live.created <= replicated && known.contains(live.key));
     let found = old.find(|(live, digest)| {
         let same = before.key(live.key);
-        match live.modified <= held {
-            true => !same.is_some_and(|meta| is_same(meta, live) && meta.digest == **digest),
-            false => same.is_none(),
+        if live.modified <= replicated {
+            !same.is_some_and(|meta| is_same(meta, live) && meta.digest == **digest)
+        } else {
+            same.is_none()
         }
     });
     found.map(|(live, _)| {
-        let revision = if live.modified <= held {
+        let revision = if live.modified <= replicated {
             live.modified
         } else {
             live.created
         };
-        (Bytes::copy_from_slice(live.key), revision)
+        DivergentWrite {
+            key: Bytes::copy_from_slice(live.key),
+            revision,
+        }
     })
 }
 
@@ -53,7 +63,7 @@ pub(super) fn never_written(
     snapshot: &Contents,
     before: &PrimaryState,
     known: &Scope,
-) -> Result<Option<(Bytes, Revision)>, DatabaseError> {
+) -> Result<Option<DivergentWrite>, DatabaseError> {
     // An empty etcd cluster starts at revision 1, which writes no key.
     let history = snapshot.compaction.revision().0.max(1) + 1..=snapshot.revision.0;
     let pairs = merge_join_by(before.keys(), snapshot.keys.iter(), |(key, _), live| {
@@ -65,18 +75,19 @@ pub(super) fn never_written(
         .map(|(key, meta)| (Bytes::copy_from_slice(key), meta.modified))
         .collect();
     if let Some(first) = gone.values().min().copied() {
-        snapshot::revisions(source, Revision(first.0 - 1), |made| {
-            for key in made.keys.keys() {
-                if gone.get(key) == Some(&made.revision) {
+        snapshot::revisions(source, Revision(first.0 - 1), |changes| {
+            for key in changes.keys.keys() {
+                if gone.get(key) == Some(&changes.revision) {
                     gone.remove(key);
                 }
             }
         })?;
     }
-    Ok(gone.pop_first())
+    Ok(gone
+        .pop_first()
+        .map(|(key, revision)| DivergentWrite { key, revision }))
 }
 
 fn is_same(meta: &KeyMeta, live: &LiveKey<'_>) -> bool {
-    let ours = (meta.created, meta.modified, meta.version);
-    ours == (live.created, live.modified, live.version)
+    meta.created == live.created && meta.modified == live.modified && meta.version == live.version
 }

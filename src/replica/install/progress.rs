@@ -56,7 +56,7 @@ impl Progress {
         if done == 0 {
             return None;
         }
-        let each = now.saturating_duration_since(since).as_secs_f64() / done as f64;
-        Duration::try_from_secs_f64(each * rest as f64).ok()
+        let seconds_per_key = now.saturating_duration_since(since).as_secs_f64() / done as f64;
+        Duration::try_from_secs_f64(seconds_per_key * rest as f64).ok()
     }
 }

@@ -11,7 +11,7 @@ use tokio::task::JoinHandle;
 
 use super::diff::{Diff, InstallCounts, remaining_change};
 use super::error::InstallError;
-use super::history_check::{contradiction, never_written};
+use super::history_check::{DivergentWrite, contradiction, never_written};
 use super::replay_history;
 use crate::etcd::ids::{MemberId, RaftIndex, Revision, Term};
 use crate::pipeline::plan::{Update, UpdateOrigin};
@@ -39,8 +39,8 @@ pub(super) struct Baseline {
     pub(super) before: PrimaryState,
     /// The primary revision that the standby has replicated completely, if any.
     pub(super) replicated_revision: Option<Revision>,
-    /// `held` came from this primary's log, so the snapshot's history must agree with the standby
-    /// up to that revision.
+    /// `replicated_revision` came from this primary's log, so the snapshot's history must agree
+    /// with the standby up to that revision.
     pub(super) is_followed: bool,
     /// Users and leases without keys were polled, so they may be newer than the snapshot's.
     pub(super) is_polled: bool,
@@ -52,33 +52,39 @@ pub(super) struct Baseline {
     pub(super) ledger_scope: Arc<Scope>,
 }
 
-pub(super) enum Message {
+pub(super) enum ReaderEvent {
     Contents { keys: usize, revision: Revision },
     Update(Box<Update>, InstallCounts),
-    End(Box<(Update, PrimaryState, InstallCounts)>),
+    End(Box<FinalUpdate>),
+}
+
+/// The update that completes an installation, with the snapshot's state.
+pub(super) struct FinalUpdate {
+    pub(super) update: Update,
+    pub(super) state: PrimaryState,
+    pub(super) tally: InstallCounts,
 }
 
 pub(super) fn start(
     target: &SnapshotFile,
-    known: Baseline,
+    baseline: Baseline,
     settings: ResolverSettings,
     bytes_max: usize,
 ) -> (
     JoinHandle<Result<(), InstallError>>,
-    mpsc::Receiver<Message>,
+    mpsc::Receiver<ReaderEvent>,
 ) {
-    let (messages_in, messages) = mpsc::channel(QUEUE_LEN);
+    let (sender, events) = mpsc::channel(QUEUE_LEN);
     let target = target.clone();
-    let reading = tokio::task::spawn_blocking(move || {
-        read(&target, known, settings, bytes_max, &messages_in)
-    });
-    (reading, messages)
+    let reader =
+        tokio::task::spawn_blocking(move || read(&target, baseline, settings, bytes_max, &sender));
+    (reader, events)
 }
 
 /// A database file whose reads fail once the installation is cancelled.
 struct CancellableFile<'a> {
     file: DbFile,
-    messages: &'a mpsc::Sender<Message>,
+    events: &'a mpsc::Sender<ReaderEvent>,
 }
 
 impl PageSource for CancellableFile<'_> {
@@ -87,7 +93,7 @@ impl PageSource for CancellableFile<'_> {
     }
 
     fn read_exact_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
-        if self.messages.is_closed() {
+        if self.events.is_closed() {
             return Err(io::Error::other("the installation was cancelled"));
         }
         self.file.read_exact_at(buffer, offset)
@@ -97,54 +103,61 @@ impl PageSource for CancellableFile<'_> {
 /// Must run on a blocking thread: it reads files and compares many keys.
 fn read(
     target: &SnapshotFile,
-    mut known: Baseline,
+    mut baseline: Baseline,
     settings: ResolverSettings,
     bytes_max: usize,
-    messages: &mpsc::Sender<Message>,
+    events: &mpsc::Sender<ReaderEvent>,
 ) -> Result<(), InstallError> {
     let file = DbFile::open(&target.path)?;
-    let source = CancellableFile { file, messages };
+    let source = CancellableFile { file, events };
     let mut contents = snapshot::read(&source)?;
-    check(&source, &contents, target, &known)?;
+    check(&source, &contents, target, &baseline)?;
     if contents.is_from_client_api() {
-        contents.auth = known.before.auth().clone();
-    } else if known.is_polled {
-        keep_polled(&mut contents, target, &known)?;
+        contents.auth = baseline.before.auth().clone();
+    } else if baseline.is_polled {
+        keep_polled(&mut contents, target, &baseline)?;
     }
     // Up to etcd 3.4, the database's consistent index does not advance with every entry.
     contents.raft.index = target.index;
     let keys = contents.keys.len();
     let revision = contents.revision;
     // The receiver is dropped when a write to the standby fails, and reports that error itself.
-    let send = |message| messages.blocking_send(message).is_ok();
-    send(Message::Contents { keys, revision });
+    let send = |event| events.blocking_send(event).is_ok();
+    send(ReaderEvent::Contents { keys, revision });
     let at = |revision| Position {
         revision,
         ..Position::START
     };
-    let held = at(known.replicated_revision.unwrap_or_default());
-    let mut last = Update::new(UpdateOrigin::History, held, Change::default());
+    let replicated = at(baseline.replicated_revision.unwrap_or_default());
+    let mut last = Update::new(UpdateOrigin::History, replicated, Change::default());
     let mut tally = InstallCounts::default();
-    let replays = || known.replays.load(Ordering::Relaxed);
-    if replays() && replay_history::has_history_since(&contents, held.revision) {
-        replay_history::replay(&source, &contents, &mut known.before, &mut last, |update| {
-            tally.revisions += 1;
-            send(Message::Update(Box::new(update), tally)) && replays()
-        })?;
+    let replays = || baseline.replays.load(Ordering::Relaxed);
+    if replays() && replay_history::has_history_since(&contents, replicated.revision) {
+        replay_history::replay(
+            &source,
+            &contents,
+            &mut baseline.before,
+            &mut last,
+            |update| {
+                tally.revisions += 1;
+                send(ReaderEvent::Update(Box::new(update), tally)) && replays()
+            },
+        )?;
     }
     let diff = Diff {
         source: &source,
         contents: &contents,
-        before: &known.before,
-        replicated: known.replicated_revision,
-        scope: &known.scope,
+        before: &baseline.before,
+        replicated: baseline.replicated_revision,
+        scope: &baseline.scope,
         bytes_max,
     };
     let state = diff.walk(settings, &mut tally, |change, revision, tally| {
         let update = Update::new(UpdateOrigin::Difference, at(revision), change);
-        send(Message::Update(Box::new(update), tally));
+        send(ReaderEvent::Update(Box::new(update), tally));
     })?;
-    last.change.merge(&remaining_change(&known.before, &state));
+    last.change
+        .merge(&remaining_change(&baseline.before, &state));
     let ids = |members: &[MemberId]| members.iter().map(|id| id.0).collect::<Vec<_>>();
     let end = Update {
         // Keys may have been created and deleted in the skipped revisions.
@@ -157,7 +170,11 @@ fn read(
             last.change,
         )
     };
-    send(Message::End(Box::new((end, state, tally))));
+    send(ReaderEvent::End(Box::new(FinalUpdate {
+        update: end,
+        state,
+        tally,
+    })));
     Ok(())
 }
 
@@ -167,21 +184,22 @@ fn read(
 fn keep_polled(
     contents: &mut Contents,
     target: &SnapshotFile,
-    known: &Baseline,
+    baseline: &Baseline,
 ) -> Result<(), InstallError> {
-    let has_older_users = contents.auth.revision() < known.before.auth().revision();
+    let has_older_users = contents.auth.revision() < baseline.before.auth().revision();
     // With a term, raft replication continues from the snapshot, and needs exactly its state.
     if target.term > Term(0) {
-        return match has_older_users {
-            true => Err(InstallError::OlderUsers),
-            false => Ok(()),
+        return if has_older_users {
+            Err(InstallError::OlderUsers)
+        } else {
+            Ok(())
         };
     }
     if has_older_users {
-        contents.auth = known.before.auth().clone();
+        contents.auth = baseline.before.auth().clone();
     }
-    if known.replicated_revision == Some(contents.revision) {
-        let polled = known.before.leases().map(|(id, lease)| LeaseRecord {
+    if baseline.replicated_revision == Some(contents.revision) {
+        let polled = baseline.before.leases().map(|(id, lease)| LeaseRecord {
             id,
             ttl: lease.ttl(),
             remaining: 0,
@@ -198,39 +216,39 @@ fn check(
     source: &impl PageSource,
     contents: &Contents,
     target: &SnapshotFile,
-    known: &Baseline,
+    baseline: &Baseline,
 ) -> Result<(), InstallError> {
     let found = contents.raft.index;
     // etcd 3.5 and later advance the consistent index with every entry; older versions only with
     // entries that change keys or users.
-    let is_noted = contents.raft.term.is_some();
-    if found > target.index || (is_noted && found != target.index) {
-        let said = target.index;
-        return Err(InstallError::Index { said, found });
+    let has_exact_index = contents.raft.term.is_some();
+    if found > target.index || (has_exact_index && found != target.index) {
+        let expected = target.index;
+        return Err(InstallError::Index { expected, found });
     }
-    let Some(held) = known.replicated_revision else {
+    let Some(replicated) = baseline.replicated_revision else {
         return Ok(());
     };
-    if contents.revision < held {
+    if contents.revision < replicated {
         let found = contents.revision;
-        return Err(InstallError::Older { found, held });
+        return Err(InstallError::Older { found, replicated });
     }
-    if !known.is_followed {
+    if !baseline.is_followed {
         return Ok(());
     }
-    let digests = snapshot::digests(source, &contents.keys, known.before.digest_key())?;
-    let before = &known.before;
-    let scope = &known.ledger_scope;
-    let mut found = contradiction(&contents.keys, &digests, before, held, scope);
+    let digests = snapshot::digests(source, &contents.keys, baseline.before.digest_key())?;
+    let before = &baseline.before;
+    let scope = &baseline.ledger_scope;
+    let mut found = contradiction(&contents.keys, &digests, before, replicated, scope);
     if found.is_none() {
         found = never_written(source, contents, before, scope)?;
     }
     match found {
         None => Ok(()),
-        Some((key, revision)) => Err(InstallError::Rewritten {
+        Some(DivergentWrite { key, revision }) => Err(InstallError::Rewritten {
             key: DisplayKey(key),
             revision,
-            held,
+            replicated,
         }),
     }
 }
@@ -245,11 +263,11 @@ mod tests {
     fn reads_fail_once_the_receiver_is_dropped() {
         let mut written = tempfile::NamedTempFile::new().unwrap();
         written.write_all(&[7; 64]).unwrap();
-        let (messages, receiver) = mpsc::channel(1);
+        let (events, receiver) = mpsc::channel(1);
         let file = DbFile::open(written.path()).unwrap();
         let source = CancellableFile {
             file,
-            messages: &messages,
+            events: &events,
         };
         let mut buffer = [0; 64];
         source.read_exact_at(&mut buffer, 0).unwrap();

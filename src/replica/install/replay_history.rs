@@ -19,14 +19,14 @@ use crate::snapshot::{self, Contents, LiveKey, RevisionChanges};
 /// compacted.
 const GAP_MAX: i64 = 100;
 
-/// Whether the snapshot contains all, or nearly all, revisions after `held`. The missing ones must
-/// not have created a lock, which only a diff can give its own revision.
-pub(super) fn has_history_since(contents: &Contents, held: Revision) -> bool {
+/// Whether the snapshot contains all, or nearly all, revisions after `replicated`. The missing ones
+/// must not have created a lock, which only a diff can give its own revision.
+pub(super) fn has_history_since(contents: &Contents, replicated: Revision) -> bool {
     let compacted = contents.compaction.revision();
     let is_merged_lock = |live: LiveKey<'_>| {
-        held < live.created && live.created < compacted && is_lock_key(live.key, live.lease)
+        replicated < live.created && live.created < compacted && is_lock_key(live.key, live.lease)
     };
-    compacted.0 <= held.0 + GAP_MAX && !contents.keys.iter().any(is_merged_lock)
+    compacted.0 <= replicated.0 + GAP_MAX && !contents.keys.iter().any(is_merged_lock)
 }
 
 /// Applies each revision after that of `last` to `before` and sends it, until `send` returns false.
@@ -41,45 +41,47 @@ pub(super) fn replay<S: PageSource + ?Sized>(
 ) -> Result<(), snapshot::DatabaseError> {
     last.change = new_leases(contents, before);
     before.apply(&last.change);
-    let held = last.position.revision;
+    let replicated = last.position.revision;
     let compacted = contents.compaction.revision();
-    last.is_merged = held < compacted;
-    let gap = last.is_merged.then(|| gap(source, before, held, compacted));
-    let mut goes_on = true;
-    let mut replay = |made: RevisionChanges| {
-        if !goes_on {
+    last.is_merged = replicated < compacted;
+    let gap = last
+        .is_merged
+        .then(|| gap(source, before, replicated, compacted));
+    let mut continues = true;
+    let mut replay = |changes: RevisionChanges| {
+        if !continues {
             return;
         }
-        last.position.revision = made.revision;
-        let change = change(made, before);
+        last.position.revision = changes.revision;
+        let change = change(changes, before);
         before.apply(&change);
         last.change.merge(&change);
         if last.position.revision < contents.revision {
             let empty = Update::new(UpdateOrigin::History, last.position, Change::default());
-            goes_on = send(std::mem::replace(last, empty));
+            continues = send(std::mem::replace(last, empty));
         }
     };
     gap.transpose()?.into_iter().for_each(&mut replay);
-    snapshot::revisions(source, held.max(compacted), replay)
+    snapshot::revisions(source, replicated.max(compacted), replay)
 }
 
-/// The net effect of the revisions after `held` up to `compacted`. A compaction keeps one record of
-/// each key that exists at that revision, so a key without a record was deleted.
+/// The net effect of the revisions after `replicated` up to `compacted`. A compaction keeps one
+/// record of each key that exists at that revision, so a key without a record was deleted.
 fn gap<S: PageSource + ?Sized>(
     source: &S,
     before: &PrimaryState,
-    held: Revision,
+    replicated: Revision,
     compacted: Revision,
 ) -> Result<RevisionChanges, snapshot::DatabaseError> {
     let deleted = before
         .keys()
         .map(|(key, _)| (Bytes::copy_from_slice(key), None));
     let mut keys: BTreeMap<_, _> = deleted.collect();
-    snapshot::revisions(source, Revision(0), |made| {
-        if made.revision <= held {
-            made.keys.keys().for_each(|key| drop(keys.remove(key)));
-        } else if made.revision <= compacted {
-            keys.extend(made.keys);
+    snapshot::revisions(source, Revision(0), |changes| {
+        if changes.revision <= replicated {
+            changes.keys.keys().for_each(|key| drop(keys.remove(key)));
+        } else if changes.revision <= compacted {
+            keys.extend(changes.keys);
         }
     })?;
     Ok(RevisionChanges {
@@ -88,29 +90,29 @@ fn gap<S: PageSource + ?Sized>(
     })
 }
 
-fn change(made: RevisionChanges, before: &PrimaryState) -> Change {
+fn change(changes: RevisionChanges, before: &PrimaryState) -> Change {
     let mut change = Change::default();
-    for (key, kept) in made.keys {
-        let Some(kept) = kept else {
+    for (key, record) in changes.keys {
+        let Some(record) = record else {
             change.delete(KeyRange::single(&key));
             continue;
         };
         // The lease was revoked before the snapshot was taken, so its TTL is unknown. Use the
         // minimum, so that the key still expires if the standby is promoted before the revocation
         // is replayed.
-        if kept.lease != LeaseId(0) && before.lease(kept.lease).is_none() {
+        if record.lease != LeaseId(0) && before.lease(record.lease).is_none() {
             change
                 .leases
-                .insert(kept.lease, Some(DEFAULT_LEASE_TTL_MIN));
+                .insert(record.lease, Some(DEFAULT_LEASE_TTL_MIN));
         }
         let meta = KeyMeta {
-            created: kept.created,
-            modified: kept.modified,
-            version: kept.version,
-            lease: kept.lease,
-            digest: before.digest_key().digest(&kept.value),
+            created: record.created,
+            modified: record.modified,
+            version: record.version,
+            lease: record.lease,
+            digest: before.digest_key().digest(&record.value),
         };
-        let value = Some(Value::Given(kept.value));
+        let value = Some(Value::Given(record.value));
         change.put(key, Row { meta, value });
     }
     change

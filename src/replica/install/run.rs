@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use super::diff::{InstallCounts, revision_of_locks};
 use super::error::InstallError;
 use super::progress::{Progress, Stage};
-use super::reader::{Baseline, Message, SnapshotFile, start};
+use super::reader::{Baseline, FinalUpdate, ReaderEvent, SnapshotFile, start};
 use super::standby_keys::state_from_keys;
 use crate::etcd::ids::{RaftIndex, Revision};
 use crate::ledger::checkpoint::{Basis, Numbering, Phase};
@@ -82,20 +82,24 @@ impl<S: Standby + Auth + Leases> Replica<S> {
             ..Pending::default()
         };
         let bytes_max = self.options.batch_bytes_max;
-        let (reading, mut messages) = start(&target, baseline, settings, bytes_max);
-        let mut is_whole = false;
-        while let Some(message) = messages.recv().await {
-            match message {
-                Message::Contents { keys, revision } => {
+        let (reader, mut events) = start(&target, baseline, settings, bytes_max);
+        let mut is_complete = false;
+        while let Some(event) = events.recv().await {
+            match event {
+                ReaderEvent::Contents { keys, revision } => {
                     pending.revision = revision;
                     self.begin_writing(&target, basis, revision, keys);
                 }
-                Message::Update(update, tally) => {
+                ReaderEvent::Update(update, tally) => {
                     self.install_update(*update, &mut pending).await?;
                     self.publish_install(|progress| progress.tally = tally);
                 }
-                Message::End(end) => {
-                    let (end, state, tally) = *end;
+                ReaderEvent::End(end) => {
+                    let FinalUpdate {
+                        update,
+                        state,
+                        tally,
+                    } = *end;
                     self.replay_chain(&mut pending).await?;
                     self.publish_install(|progress| progress.tally = tally);
                     self.set_state(state);
@@ -104,14 +108,14 @@ impl<S: Standby + Auth + Leases> Replica<S> {
                     if had_auth || self.state().auth().is_used() {
                         self.reconcile_auth().await?;
                     }
-                    self.commit(vec![self.batch(pending.with(end))]).await?;
+                    self.commit(vec![self.batch(pending.with(update))]).await?;
                     self.reset_compactor();
-                    is_whole = true;
+                    is_complete = true;
                 }
             }
         }
-        reading.await.map_err(|_| InstallError::Panicked)??;
-        if !is_whole {
+        reader.await.map_err(|_| InstallError::Panicked)??;
+        if !is_complete {
             return Err(InstallError::Panicked);
         }
         self.aligner.end_backlog();
@@ -158,9 +162,10 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         let by_ledger = self.take_state();
         let scope = Arc::clone(&self.options.scope);
         let source = self.checkpoint.source.traits();
-        let ledger_scope = match source.has_scoped_ledger {
-            true => Arc::clone(&scope),
-            false => Arc::default(),
+        let ledger_scope = if source.has_scoped_ledger {
+            Arc::clone(&scope)
+        } else {
+            Arc::default()
         };
         // A standby that used to be a primary has its checkpoint at the first entry, and has not
         // followed this log.

@@ -41,8 +41,8 @@ impl<S: Standby + Leases> Replica<S> {
                 });
                 let keys: Vec<Bytes> = leased.map(|found| found.key).collect();
                 count += keys.len();
-                for some in keys.chunks(KEYS_MAX) {
-                    self.detach(some, &mut missing).await?;
+                for chunk in keys.chunks(KEYS_MAX) {
+                    self.detach(chunk, &mut missing).await?;
                 }
             }
         }

@@ -89,25 +89,25 @@ impl<S: Standby + Leases> Lock<S> {
     /// requests.
     pub async fn acquire(
         mut standby: S,
-        wanted: &LockRequest,
+        request: &LockRequest,
         stop: &CancellationToken,
         mut show: impl FnMut(WaitsFor),
     ) -> Result<Option<Self>, Fatal> {
-        let lease = lock_lease_id(&wanted.stream);
-        let mut line = LockWaiter::new(wanted.replica);
+        let lease = lock_lease_id(&request.stream);
+        let mut waiter = LockWaiter::new(request.replica);
         let mut others = PortProbe::default();
-        let mut patience = StandbyRetry::default();
-        let mut is_news = wanted.is_first;
+        let mut retry = StandbyRetry::default();
+        let mut should_log = request.is_first;
         loop {
-            let trying = try_acquire(&mut standby, wanted, &mut line, &mut others);
-            let Some(tried) = stop.run_until_cancelled(trying).await else {
+            let attempt = try_acquire(&mut standby, request, &mut waiter, &mut others);
+            let Some(outcome) = stop.run_until_cancelled(attempt).await else {
                 return Ok(None);
             };
-            let wait = match tried {
+            let wait = match outcome {
                 Ok(Ok(held)) => {
                     // Do not log an uncontended reacquisition: an instance that waits for the
                     // primary acquires the lock repeatedly.
-                    if is_news {
+                    if should_log {
                         tracing::info!(event = "lock-acquired", "acquired the lock");
                     }
                     return Ok(Some(Self {
@@ -115,24 +115,24 @@ impl<S: Standby + Leases> Lock<S> {
                         lease,
                         held,
                         holder: Holder {
-                            replica: wanted.replica,
-                            url: wanted.url.clone(),
+                            replica: request.replica,
+                            url: request.url.clone(),
                             since: unix_now(),
                             others: Vec::new(),
                         },
                     }));
                 }
                 Ok(Err(what)) => {
-                    if patience.is_new_message(&what) {
+                    if retry.is_new_message(&what) {
                         tracing::info!("waiting: {what}");
                     }
-                    is_news = true;
+                    should_log = true;
                     show(WaitsFor::Holder(what));
                     POLL_INTERVAL
                 }
                 Err(error) => {
                     let show = |what| show(WaitsFor::Standby(what));
-                    patience.after(error, &mut standby, show)?
+                    retry.after(error, &mut standby, show)?
                 }
             };
             if stop.run_until_cancelled(others.wait(wait)).await.is_none() {
@@ -172,8 +172,8 @@ impl<S: Standby + Leases> Lock<S> {
             // renew it.
             self.held.check(sent)?;
             let lease = [self.lease];
-            let renewing = self.standby.renew(&lease);
-            match timeout_at(self.held.response_deadline(sent), renewing).await {
+            let renewal = self.standby.renew(&lease);
+            match timeout_at(self.held.response_deadline(sent), renewal).await {
                 Ok(Ok(ttls)) => {
                     let ttl = ttls.first().copied().flatten();
                     let ttl = ttl.map(|ttl| Duration::from_secs(ttl.unsigned_abs()));
@@ -217,7 +217,7 @@ impl Lock<EtcdStandby> {
         let lease = self.lease;
         let seconds = i64::try_from(ttl.as_secs()).unwrap_or(i64::MAX);
         let standby = self.standby.cluster();
-        let taking = async {
+        let attempt = async {
             match standby.remaining_ttls(&[lease]).await?.pop().flatten() {
                 Some(left) if has_missed_renewal(left.seconds, left.granted) => {
                     Ok(standby.renew(&[lease]).await?.iter().any(Option::is_some))
@@ -230,7 +230,7 @@ impl Lock<EtcdStandby> {
                 },
             }
         };
-        let taken = timeout_at(sent + ttl, Box::pin(taking)).await;
+        let taken = timeout_at(sent + ttl, attempt).await;
         match taken.unwrap_or_else(|late| Err(Failure::Unknown(late.to_string().into()))) {
             Ok(true) => {
                 self.held = HeldLock::new(sent, ttl);
@@ -249,18 +249,18 @@ impl Lock<EtcdStandby> {
 /// Makes one attempt to acquire the lock. The inner error describes the current holder.
 async fn try_acquire<S: Standby + Leases>(
     standby: &mut S,
-    wanted: &LockRequest,
-    line: &mut LockWaiter,
+    request: &LockRequest,
+    waiter: &mut LockWaiter,
     others: &mut PortProbe,
 ) -> Result<Result<HeldLock, String>, ContactError> {
-    let stream = &wanted.stream;
-    let lease = lock_lease_id(&wanted.stream);
+    let stream = &request.stream;
+    let lease = lock_lease_id(&request.stream);
     let is_free = !standby.is_granted(lease).await.map_err(contact_error)?;
     let stored = read_active_checkpoint(standby, stream).await?;
     let checkpoint = stored.map(|stored| stored.record);
-    let next = line.next(is_free, checkpoint.as_ref());
+    let next = waiter.next(is_free, checkpoint.as_ref());
     let last = checkpoint.and_then(|found| found.holder);
-    let held_by = || match last.as_ref().filter(|last| last.replica != wanted.replica) {
+    let held_by = || match last.as_ref().filter(|last| last.replica != request.replica) {
         Some(holder) => format!("the lock is held {holder}"),
         None => "the lock is held by an instance that has not written yet".to_owned(),
     };
@@ -268,10 +268,10 @@ async fn try_acquire<S: Standby + Leases>(
         WaiterAction::GiveUp => return Err(ContactError::TakenByCommand(stream.clone())),
         WaiterAction::Take => {}
         WaiterAction::Wait => {
-            let has_ended = match wanted.shortcut {
+            let has_ended = match request.shortcut {
                 EarlyTakeover::PeerPorts => {
-                    let seen = others.probe(&urls(last.as_ref(), &wanted.url)).await;
-                    line.has_holder_exited(last.as_ref(), seen)
+                    let seen = others.probe(&urls(last.as_ref(), &request.url)).await;
+                    waiter.has_holder_exited(last.as_ref(), seen)
                 }
                 EarlyTakeover::OwnLockUntil(end) => Instant::now() < end,
                 EarlyTakeover::None => false,
@@ -284,18 +284,18 @@ async fn try_acquire<S: Standby + Leases>(
         }
     }
     let sent = Instant::now();
-    let ttl = i64::try_from(wanted.ttl.as_secs()).unwrap_or(i64::MAX);
+    let ttl = i64::try_from(request.ttl.as_secs()).unwrap_or(i64::MAX);
     match standby.grant(&[(lease, ttl)]).await.pop() {
         Some(Err(Failure::AlreadyDone(_))) => Ok(Err(held_by())),
         Some(Err(failure)) => Err(contact_error(failure)),
-        Some(Ok(())) | None => Ok(Ok(HeldLock::new(sent, wanted.ttl))),
+        Some(Ok(())) | None => Ok(Ok(HeldLock::new(sent, request.ttl))),
     }
 }
 
 /// The peer URLs of the other instances, as recorded by the last holder.
-fn urls(last: Option<&Holder>, ours: &str) -> Vec<String> {
+fn urls(last: Option<&Holder>, own_url: &str) -> Vec<String> {
     let urls = last
         .into_iter()
         .flat_map(|last| [&last.url].into_iter().chain(&last.others));
-    urls.filter(|url| *url != ours).cloned().collect()
+    urls.filter(|url| *url != own_url).cloned().collect()
 }

@@ -21,10 +21,16 @@ const JITTER_MS: u64 = 200;
 pub(super) struct PortProbe {
     /// A connection to the listening instance, and when it was opened. The operating system closes
     /// it however that process exits.
-    open: Option<(TcpStream, Instant)>,
+    open: Option<OpenConnection>,
     /// The earliest time for the next probe, after some instance was unreachable.
     retry_at: Option<Instant>,
     count: usize,
+}
+
+#[derive(Debug)]
+struct OpenConnection {
+    stream: TcpStream,
+    since: Instant,
 }
 
 impl PortProbe {
@@ -41,7 +47,10 @@ impl PortProbe {
         let mut seen = PortState::Closed;
         for connected in join_all(urls.iter().map(|url| connect(url))).await {
             match connected {
-                Ok(open) => self.open = Some((open, Instant::now())),
+                Ok(stream) => {
+                    let since = Instant::now();
+                    self.open = Some(OpenConnection { stream, since });
+                }
                 Err(PortState::Closed) => {}
                 Err(_) => seen = PortState::Unknown,
             }
@@ -58,10 +67,10 @@ impl PortProbe {
     /// Waits for `time`, or until the listening instance closes the connection. A live instance
     /// also closes it after some seconds, or immediately if it has too many connections.
     pub(super) async fn wait(&mut self, time: Duration) {
-        let Some((open, since)) = &mut self.open else {
+        let Some(OpenConnection { stream, since }) = &mut self.open else {
             return sleep(time).await;
         };
-        if timeout(time, open.read_u8()).await.is_ok() {
+        if timeout(time, stream.read_u8()).await.is_ok() {
             sleep_until(*since + time).await;
             self.open = None;
             if self.count > 1 {

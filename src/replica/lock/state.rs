@@ -150,12 +150,12 @@ impl LockWaiter {
         }
         let ours = last.filter(|last| last.replica == self.replica);
         ours.is_some_and(|ours| {
-            let looks = if ours.others.is_empty() {
+            let probes_needed = if ours.others.is_empty() {
                 1
             } else {
                 PROBES_FOR_OWN_LOCK
             };
-            self.closed >= looks
+            self.closed >= probes_needed
         })
     }
 }
@@ -240,9 +240,9 @@ mod tests {
                 ],
             ),
         ];
-        for (name, looks) in cases {
+        for (name, probes_needed) in cases {
             let mut line = LockWaiter::new(us);
-            for (is_free, checkpoint, expected) in *looks {
+            for (is_free, checkpoint, expected) in *probes_needed {
                 assert_eq!(line.next(*is_free, *checkpoint), *expected, "{name}");
             }
         }

@@ -19,12 +19,12 @@ use crate::standby::{lock_lease_id, thaw_lease_id};
 impl<S: Standby> Promoting<S> {
     #[must_use]
     pub fn lease_keeper(&self) -> &LeaseKeeper {
-        &self.kept
+        &self.lease_keeper
     }
 
     /// Takes over leases that were granted before the promotion.
-    pub fn set_lease_keeper(&mut self, kept: LeaseKeeper) {
-        self.kept = kept;
+    pub fn set_lease_keeper(&mut self, lease_keeper: LeaseKeeper) {
+        self.lease_keeper = lease_keeper;
     }
 
     /// A lease's keys on the primary, under their standby names.
@@ -46,16 +46,22 @@ impl<S: Standby> Promoting<S> {
     /// The leased keys that are known to have expired in the standby.
     #[must_use]
     pub fn expired_keys(&self) -> BTreeSet<Bytes> {
-        let lapsed = self.kept.expired().into_iter();
-        let keys = lapsed.flat_map(|lease| self.keys_of(lease));
+        let keys = self
+            .lease_keeper
+            .expired()
+            .into_iter()
+            .flat_map(|lease| self.keys_of(lease));
         keys.chain(self.missing.iter().cloned()).collect()
     }
 
     /// The keys whose leases this process renews, those with the shortest TTL first.
     #[must_use]
     pub fn renewed_keys(&self) -> Vec<Bytes> {
-        let leases = self.kept.leases().into_iter();
-        leases.flat_map(|lease| self.keys_of(lease)).collect()
+        self.lease_keeper
+            .leases()
+            .into_iter()
+            .flat_map(|lease| self.keys_of(lease))
+            .collect()
     }
 
     #[must_use]
@@ -76,17 +82,20 @@ impl<S: Standby> Promoting<S> {
         keys: Vec<(Bytes, LeaseId)>,
     ) -> Result<usize, WriteError> {
         let step = self.record.step;
-        let mut attaching = LeaseAttacher::new(keys);
-        while let Some(puts) = attaching.next_puts() {
-            attaching.handle_result(self.write_step(step, puts).await)?;
+        let mut attacher = LeaseAttacher::new(keys);
+        while let Some(puts) = attacher.next_puts() {
+            attacher.handle_result(self.write_step(step, puts).await)?;
         }
-        Ok(attaching.missing.len())
+        Ok(attacher.missing.len())
     }
 
     /// Detaches the keys from their leases. Returns the number of keys that have already expired.
     pub(super) async fn detach_keys(&mut self) -> Result<usize, WriteError> {
-        let keys = self.keys_of_leases().into_iter();
-        let without = keys.map(|(key, _)| (key, LeaseId(0))).collect();
+        let without = self
+            .keys_of_leases()
+            .into_iter()
+            .map(|(key, _)| (key, LeaseId(0)))
+            .collect();
         self.put_leases(without).await
     }
 }
@@ -119,17 +128,21 @@ impl<S: Standby + Leases> Promoting<S> {
 
     /// Grants each of the primary's leases with its original id and TTL, unless it already exists.
     pub async fn grant_leases(&mut self) -> Result<usize, WriteError> {
-        let wanted = self.state.leases();
-        let wanted: BTreeMap<LeaseId, i64> = wanted.map(|(id, lease)| (id, lease.ttl())).collect();
+        let wanted: BTreeMap<LeaseId, i64> = self
+            .state
+            .leases()
+            .map(|(id, lease)| (id, lease.ttl()))
+            .collect();
         // Grants have no guard, so first verify that no other process has taken over the promotion.
         self.writer.check_fence().await?;
-        let kept = self.kept.clone();
+        let lease_keeper = self.lease_keeper.clone();
         let is_first = self.record.step < PromotionStep::Granted;
         self.retry(async |this| {
-            let others = kept.grant(this.standby(), &wanted).await?;
-            match is_first {
-                true => this.revoke_obsolete_leases(others).await,
-                false => Ok(()),
+            let others = lease_keeper.grant(this.standby(), &wanted).await?;
+            if is_first {
+                this.revoke_obsolete_leases(others).await
+            } else {
+                Ok(())
             }
         })
         .await?;
@@ -150,17 +163,22 @@ impl<S: Standby + Leases> Promoting<S> {
             return Ok(());
         }
         let command = Signal::Promoting.lease(&self.stream);
-        let ours = [
+        let own_leases = [
             lock_lease_id(&self.stream),
             thaw_lease_id(&self.stream),
             command,
         ];
-        let others = others.into_iter().filter(|lease| !ours.contains(lease));
-        let others: Vec<LeaseId> = others.collect();
+        let others: Vec<LeaseId> = others
+            .into_iter()
+            .filter(|lease| !own_leases.contains(lease))
+            .collect();
         let found = self.standby().query_leases(&others).await?;
-        let idle = others.into_iter().zip(found);
-        let idle = idle.filter(|(_, found)| found.is_some_and(|found| !found.has_keys));
-        let idle: Vec<LeaseId> = idle.map(|(lease, _)| lease).collect();
+        let idle: Vec<LeaseId> = others
+            .into_iter()
+            .zip(found)
+            .filter(|(_, found)| found.is_some_and(|found| !found.has_keys))
+            .map(|(lease, _)| lease)
+            .collect();
         self.standby().revoke(&idle).await
     }
 
@@ -168,12 +186,12 @@ impl<S: Standby + Leases> Promoting<S> {
     pub async fn attach_keys(&mut self) -> Result<(), WriteError> {
         self.reclaim_keys().await?;
         // No key is attached yet, so none was lost.
-        self.kept.take_renewed_late();
+        self.lease_keeper.take_renewed_late();
         let keys = self.keys_of_leases();
         let step = self.record.step;
         let mut wait = RetryTimer::new(RETRY_FOR);
-        let mut attaching = LeaseAttacher::new(self.unattached(&keys).await?);
-        while let Some(puts) = attaching.next_puts() {
+        let mut attacher = LeaseAttacher::new(self.unattached(&keys).await?);
+        while let Some(puts) = attacher.next_puts() {
             let written = self.write_step(step, puts).await;
             if let Err(WriteError::Refused(gone @ Failure::LeaseNotFound(_))) = &written
                 && wait
@@ -182,12 +200,12 @@ impl<S: Standby + Leases> Promoting<S> {
             {
                 self.grant_leases().await?;
                 // Keys that were already attached have expired with the lease.
-                attaching = LeaseAttacher::new(keys.clone());
+                attacher = LeaseAttacher::new(keys.clone());
                 continue;
             }
-            attaching.handle_result(written)?;
+            attacher.handle_result(written)?;
         }
-        self.missing = attaching.missing.into_iter().collect();
+        self.missing = attacher.missing.into_iter().collect();
         self.write_step(PromotionStep::Attached, Vec::new()).await
     }
 
@@ -224,20 +242,25 @@ impl<S: Standby + Leases> Promoting<S> {
     /// Renews the leases with a third of their TTL elapsed, so that clients have enough time to
     /// resume their keepalives.
     pub async fn renew_leases(&mut self) -> Result<(), WriteError> {
-        let kept = self.kept.clone();
-        self.retry(async |this| kept.renew(this.standby()).await)
+        let lease_keeper = self.lease_keeper.clone();
+        self.retry(async |this| lease_keeper.renew(this.standby()).await)
             .await?;
         // Once the standby is open, a client may have deleted a key.
-        match self.record.is_open() {
-            true => Ok(()),
-            false => self.find_lost_keys().await,
+        if self.record.is_open() {
+            Ok(())
+        } else {
+            self.find_lost_keys().await
         }
     }
 
     /// Looks up the keys of the leases that were renewed too late.
     async fn find_lost_keys(&mut self) -> Result<(), WriteError> {
-        let late = self.kept.take_renewed_late().into_iter();
-        let keys: Vec<Bytes> = late.flat_map(|lease| self.keys_of(lease)).collect();
+        let keys: Vec<Bytes> = self
+            .lease_keeper
+            .take_renewed_late()
+            .into_iter()
+            .flat_map(|lease| self.keys_of(lease))
+            .collect();
         let found = self.read_leases(keys.clone()).await?;
         let lost = keys.into_iter().filter(|key| !found.contains_key(key));
         self.missing.extend(lost);

@@ -54,12 +54,16 @@ impl RenewalSchedule {
     /// The leases with a third of their TTL elapsed, which is when etcd's client renews. The most
     /// overdue come first.
     fn due(&self, now: Instant) -> Vec<LeaseId> {
-        let all = self.kept.iter().map(|(id, it)| (it.due_at(), it.ttl, *id));
+        let all = self
+            .kept
+            .iter()
+            .map(|(id, renewed)| (renewed.due_at(), renewed.ttl, *id));
         let due = all.filter(|(due_at, ..)| due_at.is_none_or(|due_at| due_at <= now));
         due.sorted_unstable().map(|(_, _, id)| id).collect()
     }
 
-    /// Also false if the primary has since granted the same id with a different TTL.
+    /// True if the lease is kept with this TTL. It is not if the primary has since granted the same
+    /// id with a different TTL.
     fn has(&self, lease: LeaseId, ttl: i64) -> bool {
         let kept = self.kept.get(&lease);
         kept.is_some_and(|kept| kept.ttl.as_secs() == ttl.unsigned_abs())
@@ -72,7 +76,7 @@ impl RenewalSchedule {
     }
 
     /// Records the results of the renewals that were sent and answered at these times.
-    fn renewed(&mut self, leases: &[LeaseId], ttls: &[Option<i64>], [sent, now]: [Instant; 2]) {
+    fn renewed(&mut self, leases: &[LeaseId], ttls: &[Option<i64>], sent: Instant, now: Instant) {
         for (lease, ttl) in leases.iter().zip(ttls) {
             match (ttl, self.kept.get_mut(lease)) {
                 (Some(_), Some(renewed)) => {
@@ -107,8 +111,11 @@ impl LeaseKeeper {
 
     /// The leases being kept alive, those with the shortest TTL first.
     pub(super) fn leases(&self) -> Vec<LeaseId> {
-        let book = self.schedule();
-        let leases = book.kept.iter().sorted_by_key(|(_, renewed)| renewed.ttl);
+        let schedule = self.schedule();
+        let leases = schedule
+            .kept
+            .iter()
+            .sorted_by_key(|(_, renewed)| renewed.ttl);
         leases.map(|(lease, _)| *lease).collect()
     }
 
@@ -123,19 +130,19 @@ impl LeaseKeeper {
 
     /// Starts keeping existing leases alive, whose last renewal time is unknown.
     pub fn adopt(&self, leases: impl IntoIterator<Item = (LeaseId, i64)>) {
-        let mut book = self.schedule();
+        let mut schedule = self.schedule();
         for (lease, ttl) in leases {
-            book.note(lease, ttl, None);
+            schedule.note(lease, ttl, None);
         }
     }
 
     /// The leases of `wanted` that are not kept yet.
     #[must_use]
     pub fn missing(&self, wanted: &BTreeMap<LeaseId, i64>) -> Vec<(LeaseId, i64)> {
-        let book = self.schedule();
+        let schedule = self.schedule();
         let leases = wanted.iter().map(|(lease, ttl)| (*lease, *ttl));
         leases
-            .filter(|(lease, ttl)| !book.has(*lease, *ttl))
+            .filter(|(lease, ttl)| !schedule.has(*lease, *ttl))
             .collect()
     }
 
@@ -188,29 +195,32 @@ impl LeaseKeeper {
         wanted: &BTreeMap<LeaseId, i64>,
     ) -> Result<Option<BTreeSet<LeaseId>>, Failure> {
         let mut is_complete = true;
-        let mut there: BTreeSet<LeaseId> = standby.list_leases().await?.into_iter().collect();
-        let strange: Vec<LeaseId> = {
-            let mut book = self.schedule();
-            book.kept.retain(|lease, _| there.contains(lease));
-            let known = wanted.iter().filter(|(id, _)| there.contains(id));
-            let strange = known.filter(|(id, ttl)| !book.has(**id, **ttl));
-            strange.map(|(id, _)| *id).collect()
+        let mut existing: BTreeSet<LeaseId> = standby.list_leases().await?.into_iter().collect();
+        let unknown: Vec<LeaseId> = {
+            let mut schedule = self.schedule();
+            schedule.kept.retain(|lease, _| existing.contains(lease));
+            let known = wanted.iter().filter(|(id, _)| existing.contains(id));
+            let unknown = known.filter(|(id, ttl)| !schedule.has(**id, **ttl));
+            unknown.map(|(id, _)| *id).collect()
         };
-        for lease in self.adopt_or_revoke(standby, wanted, &strange).await? {
-            there.remove(&lease);
+        for lease in self.adopt_or_revoke(standby, wanted, &unknown).await? {
+            existing.remove(&lease);
         }
         // Leases left by an interrupted command may be about to expire with their keys.
         self.renew(standby).await?;
-        let missing = wanted.iter().filter(|(id, _)| !there.contains(id));
-        let mut missing: Vec<(LeaseId, i64)> = missing.map(|(id, ttl)| (*id, *ttl)).collect();
+        let mut missing: Vec<(LeaseId, i64)> = wanted
+            .iter()
+            .filter(|(id, _)| !existing.contains(id))
+            .map(|(id, ttl)| (*id, *ttl))
+            .collect();
         // Grant the shortest TTLs last, because they expire first.
         missing.sort_by_key(|(id, ttl)| (std::cmp::Reverse(*ttl), *id));
         for part in missing.chunks(GRANTS_AT_ONCE) {
             is_complete &= self.grant_part(standby, part).await?;
             self.renew(standby).await?;
         }
-        there.retain(|lease| !wanted.contains_key(lease));
-        Ok(is_complete.then_some(there))
+        existing.retain(|lease| !wanted.contains_key(lease));
+        Ok(is_complete.then_some(existing))
     }
 
     /// Examines existing leases that have a wanted id but are not being kept. A lease without keys
@@ -221,11 +231,11 @@ impl LeaseKeeper {
         &self,
         standby: &mut S,
         wanted: &BTreeMap<LeaseId, i64>,
-        strange: &[LeaseId],
+        unknown: &[LeaseId],
     ) -> Result<Vec<LeaseId>, Failure> {
-        let found = standby.query_leases(strange).await?;
+        let found = standby.query_leases(unknown).await?;
         let mut ended = Vec::new();
-        for (lease, found) in strange.iter().zip(found) {
+        for (lease, found) in unknown.iter().zip(found) {
             let ttl = wanted.get(lease).copied().unwrap_or_default();
             match found {
                 Some(found) if found.has_keys || found.ttl == ttl => {
@@ -246,7 +256,7 @@ impl LeaseKeeper {
             return Ok(());
         }
         let ttls = standby.renew(&due).await?;
-        self.schedule().renewed(&due, &ttls, [now, Instant::now()]);
+        self.schedule().renewed(&due, &ttls, now, Instant::now());
         Ok(())
     }
 
@@ -269,22 +279,22 @@ mod tests {
     fn leases_are_renewed_after_a_third_of_their_ttl() {
         let now = Instant::now();
         let at = |seconds| now + Duration::from_secs(seconds);
-        let mut book = RenewalSchedule::default();
-        let [short, long, strange] = [1, 2, 3].map(LeaseId);
-        book.note(short, 6, Some(now));
-        book.note(long, 60, Some(now));
-        assert_eq!(book.due(at(1)), []);
-        book.note(strange, 60, None);
-        assert_eq!(book.due(at(2)), [strange, short]);
-        assert_eq!(book.due(at(20)), [strange, short, long]);
-        book.renewed(&[strange, short], &[None, Some(6)], [at(20); 2]);
-        assert_eq!(book.renewed_late, [short].into());
-        assert_eq!(book.due(at(21)), [long]);
-        assert_eq!(book.due(at(22)), [long, short]);
-        book.renewed(&[long, short], &[None, None], [at(22), at(26)]);
+        let mut schedule = RenewalSchedule::default();
+        let [short, long, unknown] = [1, 2, 3].map(LeaseId);
+        schedule.note(short, 6, Some(now));
+        schedule.note(long, 60, Some(now));
+        assert_eq!(schedule.due(at(1)), []);
+        schedule.note(unknown, 60, None);
+        assert_eq!(schedule.due(at(2)), [unknown, short]);
+        assert_eq!(schedule.due(at(20)), [unknown, short, long]);
+        schedule.renewed(&[unknown, short], &[None, Some(6)], at(20), at(20));
+        assert_eq!(schedule.renewed_late, [short].into());
+        assert_eq!(schedule.due(at(21)), [long]);
+        assert_eq!(schedule.due(at(22)), [long, short]);
+        schedule.renewed(&[long, short], &[None, None], at(22), at(26));
         assert_eq!(
-            book.expired,
-            [short, strange].into(),
+            schedule.expired,
+            [short, unknown].into(),
             "the other was revoked"
         );
     }

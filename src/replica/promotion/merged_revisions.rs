@@ -41,7 +41,7 @@ impl<S: Standby> Promoting<S> {
     /// resume.
     pub async fn rewrite_merged_keys(&mut self, seen: i64) -> Result<usize, WriteError> {
         let last = self.record.checkpoint.revision;
-        let watches_go_on = seen == last.0;
+        let can_watches_resume = seen == last.0;
         // Pad past `seen`, so that no key gets a mod revision that a client associates with a lost
         // value.
         let to = if seen - last.0 <= PADDING_MAX {
@@ -53,7 +53,7 @@ impl<S: Standby> Promoting<S> {
         if self.record.checkpoint.merged().is_none() {
             return Ok(0);
         }
-        let finding = self.retry(async |this| {
+        let scan = self.retry(async |this| {
             let expected = Expected {
                 stream: &this.stream,
                 scope: &this.scope,
@@ -66,16 +66,16 @@ impl<S: Standby> Promoting<S> {
         });
         let RevisionDiff {
             keys,
-            with_other_past,
-            misaligned_leased_keys: strayed,
-        } = finding.await?;
+            with_other_history,
+            misaligned_leased_keys,
+        } = scan.await?;
         let count = keys.len();
-        self.record.strayed_keys = strayed.len() as u64;
-        self.lost_locks = strayed;
-        let differing = count as u64 + with_other_past;
+        self.record.strayed_keys = misaligned_leased_keys.len() as u64;
+        self.lost_locks = misaligned_leased_keys;
+        let differing = count as u64 + with_other_history;
         self.record.rewritten_keys = self.record.rewritten_keys.max(differing);
         let keys = keys.into_iter().map(|key| (key, LeaseId(0)));
-        if watches_go_on && count <= ONE_BY_ONE_MAX {
+        if can_watches_resume && count <= ONE_BY_ONE_MAX {
             for key in keys {
                 self.put_leases(vec![key]).await?;
             }
@@ -93,11 +93,11 @@ impl<S: Standby> Promoting<S> {
     ) -> Result<(), WriteError> {
         let step = self.record.step;
         let last = self.record.checkpoint.revision;
-        let mut attaching = LeaseAttacher::new(keys);
-        while let Some(puts) = attaching.next_puts() {
+        let mut attacher = LeaseAttacher::new(keys);
+        while let Some(puts) = attacher.next_puts() {
             let next = at.max(self.writer.written_at().unwrap_or_default()) + 1;
             self.record.checkpoint.note_merged(last, next);
-            attaching.handle_result(self.write_step(step, puts).await)?;
+            attacher.handle_result(self.write_step(step, puts).await)?;
         }
         Ok(())
     }

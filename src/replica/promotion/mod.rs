@@ -59,7 +59,7 @@ pub struct Promoting<S> {
     unreplicated_passwords: BTreeSet<String>,
     scope: Arc<Scope>,
     txn_ops_max: usize,
-    kept: LeaseKeeper,
+    lease_keeper: LeaseKeeper,
     scan: RevisionScan,
     /// The leased keys that were absent when they were to be attached.
     missing: BTreeSet<Bytes>,
@@ -148,7 +148,7 @@ impl<S: Standby> Promoting<S> {
             unreplicated_passwords: ledger.unreplicated_passwords().clone(),
             scope,
             txn_ops_max,
-            kept: LeaseKeeper::default(),
+            lease_keeper: LeaseKeeper::default(),
             scan: RevisionScan::default(),
             missing: BTreeSet::new(),
             lost_locks: Vec::new(),
@@ -244,18 +244,18 @@ impl<S: Standby> Promoting<S> {
             let why = "too many keys to attach to leases".into();
             return Err(WriteError::Refused(Failure::TooManyOps(why)));
         };
-        let writing = self.writer.write(writes, self.record.encode());
-        let written = timeout(WRITE_TIMEOUT, Box::pin(writing)).await;
+        let write = self.writer.write(writes, self.record.encode());
+        let written = timeout(WRITE_TIMEOUT, write).await;
         written.unwrap_or_else(|_| Err(self.timeout_error()))?;
         Ok(())
     }
 
     /// The error for a write that timed out.
     fn timeout_error(&self) -> WriteError {
-        let why = self
-            .writer
-            .blocking_error()
-            .unwrap_or_else(|| "the standby does not respond".into());
+        let why = self.writer.blocking_error().map_or_else(
+            || "the standby does not respond".into(),
+            |failure| failure.message,
+        );
         let message = message![
             "nothing was written within {WRITE_TIMEOUT:?}: ",
             why.without_id()
@@ -354,9 +354,10 @@ impl<S: Standby> Promoting<S> {
     }
 
     fn guard_policy_write(&self) -> Write {
-        let policy = match self.fences_primary || self.record.checkpoint.frozen.is_some() {
-            true => GuardPolicy::Freeze,
-            false => GuardPolicy::Alert,
+        let policy = if self.fences_primary || self.record.checkpoint.frozen.is_some() {
+            GuardPolicy::Freeze
+        } else {
+            GuardPolicy::Alert
         };
         let policy = Bytes::from_static(policy.encode());
         Write::put(reserved::guard_key(&self.stream), policy)
@@ -387,14 +388,14 @@ impl<S: Standby> Promoting<S> {
 }
 
 impl<S: Standby + Auth> Promoting<S> {
-    /// Aborts the promotion and restores the checkpoint, so that replication can resume. `ours` is
-    /// the stream's user, if it has a password. Returns true if a snapshot of the primary is needed
-    /// to restore keys whose leases expired.
+    /// Aborts the promotion and restores the checkpoint, so that replication can resume. `own_user`
+    /// is the stream's user, if it has a password. Returns true if a snapshot of the primary is
+    /// needed to restore keys whose leases expired.
     ///
     /// # Errors
     /// If another process has resumed the promotion, or the standby rejects a request. The
     /// promotion can then be aborted again, or finished.
-    pub async fn abort(mut self, ours: Option<&str>) -> Result<bool, Fatal> {
+    pub async fn abort(mut self, own_user: Option<&str>) -> Result<bool, Fatal> {
         // No instance has written this checkpoint.
         let mut checkpoint = Checkpoint {
             holder: None,
@@ -403,8 +404,8 @@ impl<S: Standby + Auth> Promoting<S> {
         if self.record.step > PromotionStep::Fenced && self.detach_keys().await? > 0 {
             checkpoint.request_resync();
         }
-        if let Some(ours) = ours.filter(|_| !self.scope.is_shared()) {
-            users::restore_stream_user(self.writer.standby(), ours).await?;
+        if let Some(own_user) = own_user.filter(|_| !self.scope.is_shared()) {
+            users::restore_stream_user(self.writer.standby(), own_user).await?;
         }
         // The revision may have been raised and compacted before the record was updated.
         let at = self.writer.written_at().unwrap_or_default();

@@ -82,20 +82,20 @@ impl<S: Standby> Rejoining<S> {
     /// longer exist.
     pub async fn detach(&mut self, leased: Vec<Bytes>) -> Result<Vec<Bytes>, WriteError> {
         let keys = leased.into_iter().map(|key| (key, LeaseId(0))).collect();
-        let mut attaching = LeaseAttacher::new(keys);
-        while let Some(puts) = attaching.next_puts() {
-            attaching.handle_result(self.write_provisional(puts).await)?;
+        let mut attacher = LeaseAttacher::new(keys);
+        while let Some(puts) = attacher.next_puts() {
+            attacher.handle_result(self.write_provisional(puts).await)?;
         }
         if !self.is_cleared {
             self.write_provisional(Vec::new()).await?;
         }
-        Ok(attaching.missing)
+        Ok(attacher.missing)
     }
 
     /// Stores `state` as the ledger, and writes the final checkpoint, which makes the cluster a
     /// standby.
     pub async fn finish(mut self, state: &PrimaryState) -> Result<(), WriteError> {
-        let (records, place) = ledger::initial_ledger(&self.stream, state);
+        let (records, extent) = ledger::initial_ledger(&self.stream, state);
         let mut puts = Vec::new();
         let mut bytes = 0;
         for (key, record) in records {
@@ -106,7 +106,7 @@ impl<S: Standby> Rejoining<S> {
             bytes += record.len();
             puts.push(Write::put(key, record));
         }
-        self.checkpoint.ledger = place;
+        self.checkpoint.ledger = extent;
         let last = self.checkpoint.clone();
         self.write(puts, last).await
     }
@@ -125,17 +125,17 @@ impl<S: Standby> Rejoining<S> {
                     Bytes::from(time.to_string()),
                 ));
             }
-            // Left by an earlier promotion of this cluster.
+            // An earlier promotion of this cluster has left these keys.
             for key in [reserved::open_key, reserved::guard_key] {
                 writes.push(Write::Delete(KeyRange::single(&key(&self.stream))));
             }
         }
-        let doubtful = Checkpoint {
+        let provisional = Checkpoint {
             phase: Phase::BY_CONTENT,
             detaching: Some(LeaseId(0)),
             ..self.checkpoint.clone()
         };
-        self.write(writes, doubtful).await?;
+        self.write(writes, provisional).await?;
         self.is_cleared = true;
         Ok(())
     }

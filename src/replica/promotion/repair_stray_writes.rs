@@ -51,23 +51,32 @@ impl<S: Standby> Promoting<S> {
         let mut strays = Strays::new(Some(file.to_owned()), view.clone());
         let keys = self.find_strays(&mut strays, since, &reading).await?;
         let mut report = StrayReport::default();
-        for some in Vec::from_iter(keys).chunks(KEYS_PER_REPAIR) {
-            let planning = self.retry(async |this| {
-                let standby = this.writer.standby().client();
-                match History::of(standby, &this.stream, &this.scope) {
-                    Some(it) => strays.plan_repair(it, &this.state, primary, some).await,
-                    None => Ok(Vec::new()),
-                }
-            });
-            let writes = planning.await?;
-            let written: Vec<Bytes> = writes.iter().map(|it| it.first_key().clone()).collect();
+        for chunk in Vec::from_iter(keys).chunks(KEYS_PER_REPAIR) {
+            let writes = self
+                .retry(async |this| {
+                    let standby = this.writer.standby().client();
+                    match History::of(standby, &this.stream, &this.scope) {
+                        Some(history) => {
+                            strays
+                                .plan_repair(history, &this.state, primary, chunk)
+                                .await
+                        }
+                        None => Ok(Vec::new()),
+                    }
+                })
+                .await?;
+            let written: Vec<Bytes> = writes
+                .iter()
+                .map(|write| write.first_key().clone())
+                .collect();
             self.write_repairs(writes).await?;
             strays.note_repaired(&written);
-            for key in some.iter().cloned() {
-                match strays.is_blocked() || strays.is_suspect(&key) {
-                    true => report.left.insert(key),
-                    false => report.repaired.insert(key),
-                };
+            for key in chunk.iter().cloned() {
+                if strays.is_blocked() || strays.is_suspect(&key) {
+                    report.left.insert(key);
+                } else {
+                    report.repaired.insert(key);
+                }
             }
         }
         report.save_error = view.borrow().save_error.clone();
@@ -102,7 +111,7 @@ impl<S: Standby> Promoting<S> {
             }
             found
                 .writes
-                .retain(|it| it.matters(&this.scope, &this.state));
+                .retain(|write| write.matters(&this.scope, &this.state));
             strays.add_history(found.writes, reading.now.revision).await;
             keys.extend(strays.keys().cloned());
             Ok(keys)
@@ -169,7 +178,7 @@ impl<S: Standby> Promoting<S> {
         let mut found = history.writes_or_unknown(since, until).await;
         found
             .writes
-            .retain(|it| it.value.is_some() || !is_leased(&it.key));
+            .retain(|write| write.value.is_some() || !is_leased(&write.key));
         keys.extend(found.writes.into_iter().map(|write| write.key));
         if found.is_partial {
             // With a partial scope, other writers are normal, and do not justify reading all keys.

@@ -13,7 +13,7 @@ pub(in crate::replica) struct RevisionDiff {
     pub(in crate::replica) keys: Vec<Bytes>,
     /// The number of unleased keys that have the primary's mod revision, but another create
     /// revision or version. No write can correct those.
-    pub(in crate::replica) with_other_past: u64,
+    pub(in crate::replica) with_other_history: u64,
     /// The leased keys with a different create revision. etcd's locks and elections are ordered by
     /// create revision.
     pub(in crate::replica) misaligned_leased_keys: Vec<Bytes>,
@@ -28,23 +28,22 @@ impl RevisionDiff {
         state: &PrimaryState,
         last: Revision,
     ) -> Self {
-        let mut moved = Self::default();
+        let mut diff = Self::default();
         for (key, copy) in copies {
             let Some(known) = state.key(key) else {
                 continue;
             };
             if state.lease(known.lease).is_some() {
                 let is_misaligned = copy.created != known.created;
-                moved
-                    .misaligned_leased_keys
+                diff.misaligned_leased_keys
                     .extend(is_misaligned.then(|| key.clone()));
             } else if copy.modified <= last && copy.modified != known.modified {
-                moved.keys.extend(scope.to_standby(key));
+                diff.keys.extend(scope.to_standby(key));
             } else if copy.modified <= last {
                 let is_same = (copy.created, copy.version) == (known.created, known.version);
-                moved.with_other_past += u64::from(!is_same);
+                diff.with_other_history += u64::from(!is_same);
             }
         }
-        moved
+        diff
     }
 }

@@ -41,7 +41,7 @@ struct Scanned {
     digest_key: [u8; 32],
     revision: Revision,
     merged: Option<Merged>,
-    /// From before the keys were read.
+    /// The standby's watermark before the keys were read.
     watermark: Option<Watermark>,
     /// The keys that differed, by their names on the primary; `None` if the standby lacked one.
     differing: BTreeMap<Bytes, Option<KeyRevisions>>,
@@ -68,15 +68,19 @@ impl RevisionScan {
             scanned.watermark = Some(history.reading().await?.now);
         }
         let earlier = earlier.filter(|earlier| scanned.continues(earlier));
-        match earlier.and_then(|it| Some((it.keys_to_read(expected)?, it.differing))) {
-            Some((keys, differing)) => {
-                scanned.differing = differing;
-                scanned.read_keys(standby, expected, keys).await?;
-            }
-            None => scanned.read_all(standby, expected).await?,
+        if let Some(earlier) = earlier
+            && let Some(keys) = earlier.keys_to_read(expected)
+        {
+            scanned.differing = earlier.differing;
+            scanned.read_keys(standby, expected, keys).await?;
+        } else {
+            scanned.read_all(standby, expected).await?;
         }
-        let copies = kept.insert(scanned).differing.iter();
-        let copies = copies.filter_map(|(key, copy)| Some((key, (*copy)?)));
+        let copies = kept
+            .insert(scanned)
+            .differing
+            .iter()
+            .filter_map(|(key, copy)| Some((key, (*copy)?)));
         Ok(RevisionDiff::of(
             copies,
             expected.scope,
@@ -125,19 +129,23 @@ impl Scanned {
         Expected { scope, state, .. }: Expected<'_>,
         keys: Vec<Bytes>,
     ) -> Result<(), Failure> {
-        let names = keys.iter().filter_map(|key| scope.to_standby(key));
-        let names = names.collect();
+        let names = keys
+            .iter()
+            .filter_map(|key| scope.to_standby(key))
+            .collect();
         self.differing
             .extend(keys.into_iter().map(|key| (key, None)));
-        let reading = standby.read_each(names, |kv, copy| {
-            if let Some(key) = scope.to_primary(&kv.key) {
-                match state.key(&key).is_some_and(|meta| !is_equal(meta, copy)) {
-                    true => self.differing.insert(key, Some(copy)),
-                    false => self.differing.remove(&key),
-                };
-            }
-        });
-        reading.await
+        standby
+            .read_each(names, |kv, copy| {
+                if let Some(key) = scope.to_primary(&kv.key) {
+                    if state.key(&key).is_some_and(|meta| !is_equal(meta, copy)) {
+                        self.differing.insert(key, Some(copy));
+                    } else {
+                        self.differing.remove(&key);
+                    }
+                }
+            })
+            .await
     }
 
     async fn read_all<S: Standby>(
@@ -154,10 +162,10 @@ impl Scanned {
                 let Some(key) = scope.to_primary(&name) else {
                     return;
                 };
-                while let Some(skipped) = wanted.next_if(|it| *it.0 < *key) {
+                while let Some(skipped) = wanted.next_if(|(next, _)| **next < *key) {
                     differing.extend([missing(skipped)]);
                 }
-                let known = wanted.next_if(|it| *it.0 == *key);
+                let known = wanted.next_if(|(next, _)| **next == *key);
                 if known.is_some_and(|(_, meta)| !is_equal(meta, copy)) {
                     differing.insert(key, Some(copy));
                 }

@@ -49,13 +49,13 @@ pub async fn client_impact(
             locked_out,
         });
     }
-    let moved = revision_diff(standby, stream, recorded, scan).await?;
+    let diff = revision_diff(standby, stream, recorded, scan).await?;
     Ok(ClientImpact {
-        misaligned_leased_keys: Some(moved.misaligned_leased_keys),
+        misaligned_leased_keys: Some(diff.misaligned_leased_keys),
         is_merged: recorded.checkpoint.has_uncompacted_merges()
-            || !moved.keys.is_empty()
-            || moved.with_other_past > 0,
-        rewritten_keys: moved.keys.len(),
+            || !diff.keys.is_empty()
+            || diff.with_other_history > 0,
+        rewritten_keys: diff.keys.len(),
         locked_out,
     })
 }
@@ -118,10 +118,11 @@ async fn check_count(
     for range in scope
         .standby_ranges()
         .iter()
-        .flat_map(|it| landmarks.split(it))
+        .flat_map(|range| landmarks.split(range))
     {
-        let options = over(&range, GetOptions::new());
-        let options = options.with_count_only().with_revision(at);
+        let options = over(&range, GetOptions::new())
+            .with_count_only()
+            .with_revision(at);
         match standby.cluster().get(range.start(), options).await {
             Ok(response) => missing -= response.count(),
             // For example after a compaction, which must not prevent a switchover.

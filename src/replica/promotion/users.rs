@@ -8,16 +8,16 @@ use crate::standby::{Auth, Failure, Standby};
 
 /// The name of the user that replaces the stream's user in a promoted standby.
 #[must_use]
-pub fn promoted_user(ours: &str) -> String {
-    format!("{ours}-promoted")
+pub fn promoted_user(own_user: &str) -> String {
+    format!("{own_user}-promoted")
 }
 
 impl<S: Standby + Auth> Promoting<S> {
     /// Switches to a new user and deletes the stream's user, whose delayed unguarded requests could
     /// otherwise still be applied. Does nothing if auth is disabled, for root, which cannot be
     /// deleted, or for a user without the root role, which cannot manage users.
-    pub async fn change_user(&mut self, ours: &str) -> Result<Option<String>, WriteError> {
-        self.retry(async |this| this.try_change_user(ours).await)
+    pub async fn change_user(&mut self, own_user: &str) -> Result<Option<String>, WriteError> {
+        self.retry(async |this| this.try_change_user(own_user).await)
             .await
     }
 
@@ -27,13 +27,13 @@ impl<S: Standby + Auth> Promoting<S> {
         name.clone_into(&mut self.record.user);
     }
 
-    async fn try_change_user(&mut self, ours: &str) -> Result<Option<String>, Failure> {
+    async fn try_change_user(&mut self, own_user: &str) -> Result<Option<String>, Failure> {
         let standby = self.writer.standby();
-        if self.scope.is_shared() || !is_replaceable(standby, ours).await? {
+        if self.scope.is_shared() || !is_replaceable(standby, own_user).await? {
             return Ok(None);
         }
-        let name = promoted_user(ours);
-        replace_user(standby, ours, &name).await?;
+        let name = promoted_user(own_user);
+        replace_user(standby, own_user, &name).await?;
         self.record.user.clone_from(&name);
         Ok(Some(name))
     }
@@ -72,16 +72,16 @@ impl<S: Standby + Auth> Promoting<S> {
 ///
 /// # Errors
 /// The standby's error. Safe to repeat.
-pub async fn restore_stream_user<S: Auth>(standby: &mut S, ours: &str) -> Result<(), Failure> {
-    if !is_replaceable(standby, ours).await? {
+pub async fn restore_stream_user<S: Auth>(standby: &mut S, own_user: &str) -> Result<(), Failure> {
+    if !is_replaceable(standby, own_user).await? {
         return Ok(());
     }
-    replace_user(standby, &promoted_user(ours), ours).await
+    replace_user(standby, &promoted_user(own_user), own_user).await
 }
 
 /// Whether a promotion replaces the stream's user.
-pub async fn is_replaceable<S: Auth>(standby: &mut S, ours: &str) -> Result<bool, Failure> {
-    if ours == ROOT || !standby.is_auth_enabled().await? {
+pub async fn is_replaceable<S: Auth>(standby: &mut S, own_user: &str) -> Result<bool, Failure> {
+    if own_user == ROOT || !standby.is_auth_enabled().await? {
         return Ok(false);
     }
     // Only the root role may list users.

@@ -16,6 +16,13 @@ use crate::text::{Message, message};
 /// Long enough for a leader election.
 const RETRY_FOR: Duration = Duration::from_secs(10);
 
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct MemberResponse {
+    /// True if the member's history contains the write.
+    is_there: bool,
+    committed: RaftIndex,
+}
+
 /// Queries every member. Fails if none responds, or if two disagree.
 pub(in crate::replica) async fn look_up_write(
     members: Option<&MemberClients>,
@@ -32,12 +39,20 @@ pub(in crate::replica) async fn look_up_write(
             .map(|member| query_member(member, primary, state, &write));
         let (responses, failures): (Vec<_>, Vec<_>) =
             join_all(queries).await.into_iter().partition_result();
-        if !responses.iter().map(|(is_there, _)| is_there).all_equal() {
+        if !responses
+            .iter()
+            .map(|response| response.is_there)
+            .all_equal()
+        {
             let why = "ITS MEMBERS HAVE DIVERGED at this entry, so replace the incorrect \
                        members before a resync";
             return Err(why.into());
         }
-        if let Some((is_there, committed)) = responses.into_iter().min() {
+        if let Some(MemberResponse {
+            is_there,
+            committed,
+        }) = responses.into_iter().min()
+        {
             tracing::info!(%index, is_there, "queried the primary for the outcome of an entry");
             return Ok(Evidence {
                 write,
@@ -60,7 +75,7 @@ async fn query_member(
     primary: ClusterId,
     state: &PrimaryState,
     write: &Change,
-) -> Result<(bool, RaftIndex), Failure> {
+) -> Result<MemberResponse, Failure> {
     // The read is linearizable, so the member has applied the entry.
     let header = member.read_header().await?;
     let revision = state.position().revision.0;
@@ -68,8 +83,10 @@ async fn query_member(
         let why = format!("{} has a different history", member.endpoint());
         return Err(Failure::Refused(why.into()));
     }
-    let puts = write.puts.iter();
-    let puts = puts.map(|(key, row)| (BoundedRange::single(key), Some(row.meta)));
+    let puts = write
+        .puts
+        .iter()
+        .map(|(key, row)| (BoundedRange::single(key), Some(row.meta)));
     let parts = |range| Landmarks::of(state.keys_in(range).map(|(key, _)| key)).split(range);
     let deletes = write
         .deletes
@@ -79,8 +96,9 @@ async fn query_member(
     let mut expected: Vec<_> = puts.chain(deletes).collect();
     let mut is_there = header.revision > revision;
     while is_there && let Some((range, meta)) = expected.pop() {
-        let options = over(&range, GetOptions::new());
-        let options = options.with_revision(revision + 1).with_limit(1);
+        let options = over(&range, GetOptions::new())
+            .with_revision(revision + 1)
+            .with_limit(1);
         let response = member.get_large(range.start(), options).await?;
         let found = response.kvs().first().map(|kv| KeyMeta {
             created: Revision(kv.create_revision()),
@@ -91,6 +109,9 @@ async fn query_member(
         });
         is_there = found == meta;
     }
-    let status = member.try_status();
-    Ok((is_there, RaftIndex(status.await?.raft_index())))
+    let committed = RaftIndex(member.try_status().await?.raft_index());
+    Ok(MemberResponse {
+        is_there,
+        committed,
+    })
 }

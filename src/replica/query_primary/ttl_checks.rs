@@ -26,12 +26,19 @@ const LONGEST_WAIT: Duration = Duration::from_secs(60);
 /// Leases whose TTL the primary may have raised.
 #[derive(Debug)]
 pub(in crate::replica) struct TtlChecks {
-    /// Each lease with its TTL in the ledger, shortest first.
-    leases: BTreeSet<(i64, LeaseId)>,
+    /// The unverified leases, with the shortest TTL first.
+    leases: BTreeSet<RecordedLease>,
     due: Option<Instant>,
     backoff: Backoff,
     /// A mismatch that is waiting for the log to reach [`TtlMismatch::committed`].
-    finding: Option<TtlMismatch>,
+    mismatch: Option<TtlMismatch>,
+}
+
+/// A lease with its TTL in the ledger. Ordered by TTL.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct RecordedLease {
+    ttl: i64,
+    id: LeaseId,
 }
 
 /// A lease whose TTL on the primary differs from the ledger's.
@@ -50,7 +57,7 @@ impl Default for TtlChecks {
             leases: BTreeSet::new(),
             due: None,
             backoff: Backoff::new(FIRST_WAIT, LONGEST_WAIT),
-            finding: None,
+            mismatch: None,
         }
     }
 }
@@ -59,16 +66,17 @@ impl TtlChecks {
     /// Adds newly granted leases. A new grant of an id invalidates a pending mismatch for it.
     pub(in crate::replica) fn add(&mut self, leases: impl IntoIterator<Item = (LeaseId, i64)>) {
         for (id, ttl) in leases {
-            self.finding.take_if(|finding| finding.lease == id);
-            self.leases
-                .extend((ttl < MIN_TTL_UPPER_BOUND).then_some((ttl, id)));
+            self.mismatch.take_if(|mismatch| mismatch.lease == id);
+            if ttl < MIN_TTL_UPPER_BOUND {
+                self.leases.insert(RecordedLease { ttl, id });
+            }
         }
     }
 
     /// When to query next. `None` if there is nothing to query.
     pub(in crate::replica) fn due(&self) -> Option<Instant> {
         self.due
-            .filter(|_| !self.leases.is_empty() && self.finding.is_none())
+            .filter(|_| !self.leases.is_empty() && self.mismatch.is_none())
     }
 
     pub(super) fn clear(&mut self) {
@@ -77,11 +85,11 @@ impl TtlChecks {
 
     /// Queries the lease with the shortest TTL, if a query is due.
     pub(super) async fn query_if_due(&mut self, primary: &MemberClients, state: &PrimaryState) {
-        if self.finding.is_none()
+        if self.mismatch.is_none()
             && self.due.is_none_or(|due| due <= Instant::now())
             && let Some(lease) = self.shortest(|id| state.lease(id).map(Lease::ttl))
         {
-            let query = Box::pin(self.query(primary, lease));
+            let query = self.query(primary, lease);
             if matches!(tokio::time::timeout(QUERY_TIMEOUT, query).await, Ok(Ok(()))) {
                 self.backoff.reset();
                 self.due = Some(Instant::now() + FIRST_WAIT);
@@ -110,10 +118,10 @@ impl TtlChecks {
     }
 
     /// The lease to query, with its TTL. `ttl_of` returns a lease's current TTL in the ledger.
-    fn shortest(&mut self, ttl_of: impl Fn(LeaseId) -> Option<i64>) -> Option<(i64, LeaseId)> {
-        while let Some(&(ttl, id)) = self.leases.first() {
-            if ttl_of(id) == Some(ttl) {
-                return Some((ttl, id));
+    fn shortest(&mut self, ttl_of: impl Fn(LeaseId) -> Option<i64>) -> Option<RecordedLease> {
+        while let Some(&lease) = self.leases.first() {
+            if ttl_of(lease.id) == Some(lease.ttl) {
+                return Some(lease);
             }
             self.leases.pop_first();
         }
@@ -122,31 +130,33 @@ impl TtlChecks {
 
     /// Takes the mismatch, once the log has reached its index without another grant of the lease.
     fn confirmed(&mut self, index: RaftIndex) -> Option<TtlMismatch> {
-        let finding = self.finding.take_if(|finding| finding.committed <= index)?;
-        if finding.granted > finding.recorded {
+        let mismatch = self
+            .mismatch
+            .take_if(|mismatch| mismatch.committed <= index)?;
+        if mismatch.granted > mismatch.recorded {
             self.leases.clear();
         }
-        Some(finding)
+        Some(mismatch)
     }
 
     /// Queries a lease, and records a mismatch if its TTL is not the `recorded` one.
     async fn query(
         &mut self,
         primary: &MemberClients,
-        (recorded, lease): (i64, LeaseId),
+        recorded: RecordedLease,
     ) -> Result<(), Failure> {
-        match primary.granted_ttl(lease).await? {
-            Some(granted) if granted == recorded => self.leases.clear(),
+        match primary.granted_ttl(recorded.id).await? {
+            Some(granted) if granted == recorded.ttl => self.leases.clear(),
             Some(granted) if granted <= MIN_TTL_UPPER_BOUND => {
-                self.finding = Some(TtlMismatch {
-                    lease,
-                    recorded,
+                self.mismatch = Some(TtlMismatch {
+                    lease: recorded.id,
+                    recorded: recorded.ttl,
                     granted,
                     committed: primary.committed().await?,
                 });
             }
             // The lease has expired or was revoked, or its id was granted again.
-            Some(_) | None => drop(self.leases.remove(&(recorded, lease))),
+            Some(_) | None => drop(self.leases.remove(&recorded)),
         }
         Ok(())
     }
@@ -156,40 +166,46 @@ impl TtlChecks {
 mod tests {
     use super::*;
 
-    fn doubts(granted: i64) -> TtlChecks {
-        let mut doubts = TtlChecks::default();
-        doubts.add([(1, 60), (2, 5), (3, 6), (4, 75)].map(|(id, ttl)| (LeaseId(id), ttl)));
-        doubts.finding = Some(TtlMismatch {
+    fn checks(granted: i64) -> TtlChecks {
+        let mut checks = TtlChecks::default();
+        checks.add([(1, 60), (2, 5), (3, 6), (4, 75)].map(|(id, ttl)| (LeaseId(id), ttl)));
+        checks.mismatch = Some(TtlMismatch {
             lease: LeaseId(2),
             recorded: 5,
             granted,
             committed: RaftIndex(9),
         });
-        doubts
+        checks
     }
 
     #[test]
     fn raised_ttl_settles_all_leases_once_the_log_confirms_it() {
         for (granted, left) in [(8, 0), (75, 0), (3, 3)] {
-            let mut doubts = doubts(granted);
-            doubts.add([(LeaseId(4), 3600)]);
-            assert_eq!(doubts.confirmed(RaftIndex(8)), None);
-            let found = doubts.confirmed(RaftIndex(9)).map(|found| found.granted);
-            assert_eq!((found, doubts.leases.len()), (Some(granted), left));
+            let mut checks = checks(granted);
+            checks.add([(LeaseId(4), 3600)]);
+            assert_eq!(checks.confirmed(RaftIndex(8)), None);
+            let found = checks.confirmed(RaftIndex(9)).map(|found| found.granted);
+            assert_eq!((found, checks.leases.len()), (Some(granted), left));
         }
     }
 
     #[test]
     fn mismatch_is_dropped_when_the_lease_is_granted_again() {
-        let mut doubts = doubts(8);
-        doubts.add([(LeaseId(2), 8)]);
-        assert_eq!(doubts.confirmed(RaftIndex(9)), None);
+        let mut checks = checks(8);
+        checks.add([(LeaseId(2), 8)]);
+        assert_eq!(checks.confirmed(RaftIndex(9)), None);
         let ttl_of = |id: LeaseId| {
             [None, Some(60), Some(8), None]
                 .get(id.0 as usize)
                 .copied()?
         };
-        assert_eq!(doubts.shortest(ttl_of), Some((8, LeaseId(2))));
-        assert_eq!(doubts.shortest(|_| None), None);
+        assert_eq!(
+            checks.shortest(ttl_of),
+            Some(RecordedLease {
+                ttl: 8,
+                id: LeaseId(2)
+            })
+        );
+        assert_eq!(checks.shortest(|_| None), None);
     }
 }

@@ -140,7 +140,10 @@ impl<'a> History<'a> {
                     }
                     Err(Interrupted::Failed(failure)) => return Err(failure),
                     // The remaining history is still worth saving.
-                    Err(Interrupted::Compacted(at)) => (from, after) = (at, at.max(after + 1)),
+                    Err(Interrupted::Compacted(at)) => {
+                        from = at;
+                        after = at.max(after + 1);
+                    }
                 }
             }
             Ok(FoundWrites::unknown())
@@ -210,8 +213,7 @@ impl<'a> History<'a> {
     }
 
     async fn orders_progress(self) -> bool {
-        let asking = self.cluster.try_status();
-        match asking.await {
+        match self.cluster.try_status().await {
             Ok(status) => {
                 Version::parse(status.version()).is_some_and(Version::sends_progress_after_events)
             }
@@ -246,7 +248,7 @@ impl<'a> History<'a> {
         self,
         state: &PrimaryState,
         revision: i64,
-        mut each: impl FnMut(Difference),
+        mut visit: impl FnMut(Difference),
     ) -> Result<(), Failure> {
         let landmarks = crate::replica::key_diff::landmarks(self.scope, state);
         for (_, range) in self.scope.parts() {
@@ -255,10 +257,15 @@ impl<'a> History<'a> {
                 let options = over(&request.range, GetOptions::new())
                     .with_limit(request.api_limit())
                     .with_revision(revision);
-                let reading = self.cluster.get_large(request.range.start(), options);
-                let mut response = reading.await?;
-                let page = response.take_kvs().into_iter().map(KeyValue::from);
-                let page: Vec<KeyValue> = page.collect();
+                let mut response = self
+                    .cluster
+                    .get_large(request.range.start(), options)
+                    .await?;
+                let page: Vec<KeyValue> = response
+                    .take_kvs()
+                    .into_iter()
+                    .map(KeyValue::from)
+                    .collect();
                 let last = page.last().filter(|_| response.more());
                 let summary = PageSummary {
                     keys: page.len(),
@@ -267,7 +274,7 @@ impl<'a> History<'a> {
                 };
                 let seen = pager.advance(&request, summary);
                 let differing = differences(self.scope, state, &seen, page);
-                differing.into_iter().for_each(&mut each);
+                differing.into_iter().for_each(&mut visit);
             }
         }
         Ok(())
@@ -314,7 +321,7 @@ async fn read_up_to(
     mut watch: Watch,
     last: i64,
     mut quiet_since: Option<Instant>,
-    mut each: impl FnMut(StrayWrite),
+    mut visit: impl FnMut(StrayWrite),
 ) -> Result<(), Interrupted> {
     let mut reached = 0;
     let mut is_due = true;
@@ -333,7 +340,10 @@ async fn read_up_to(
             Some(WatchMessage::Events(events)) => {
                 quiet_since = quiet_since.map(|_| Instant::now());
                 reached = events.last().map_or(reached, |event| event.mod_revision);
-                events.into_iter().map(StrayWrite::from).for_each(&mut each);
+                events
+                    .into_iter()
+                    .map(StrayWrite::from)
+                    .for_each(&mut visit);
             }
         }
     }
@@ -353,8 +363,9 @@ pub async fn unverified_keys(
         return Ok((BTreeSet::new(), None));
     };
     let reading = history.reading().await?;
-    let found = history.writes_or_unknown(reading.verified(), &reading);
-    let found = found.await;
+    let found = history
+        .writes_or_unknown(reading.verified(), &reading)
+        .await;
     let mut keys: BTreeSet<Bytes> = found.writes.into_iter().map(|write| write.key).collect();
     if found.is_partial {
         let known = read_recorded_state(standby, stream, LedgerParts::Everything).await?;

@@ -15,7 +15,7 @@ use crate::client::{Failure, MemberClients};
 use crate::etcd::range::KeyRange;
 use crate::pipeline::plan::Write;
 use crate::pipeline::resolve::PrimaryState;
-use crate::replica::key_diff::{Difference, KeyMismatch};
+use crate::replica::key_diff::{Difference, ExpectedKey, KeyMismatch};
 use crate::text::Escape as _;
 
 /// Keys per repair step. Batches wait during a step.
@@ -104,7 +104,7 @@ impl Strays {
         let target = path.clone();
         let writes = self.unsaved.clone();
         let saved = tokio::task::spawn_blocking(move || save_file::append(&target, &writes)).await;
-        let saved = saved.unwrap_or_else(|it| Err(it.into()));
+        let saved = saved.unwrap_or_else(|error| Err(error.into()));
         let file = path.display();
         let error = saved.err().map(|error| format!("{file}: {error}"));
         match &error {
@@ -148,8 +148,12 @@ impl Strays {
         if self.is_blocked() {
             return Ok(Vec::new());
         }
-        let seeking = differences.iter();
-        let earlier = join_all(seeking.map(|it| self.earlier_value(history, state, it))).await;
+        let earlier = join_all(
+            differences
+                .iter()
+                .map(|difference| self.earlier_value(history, state, difference)),
+        )
+        .await;
         let mut writes = Vec::new();
         let mut rest = Vec::new();
         for (difference, value) in differences.into_iter().zip(earlier) {
@@ -169,7 +173,7 @@ impl Strays {
         state: &PrimaryState,
         difference: &Difference,
     ) -> Option<Bytes> {
-        let (_, meta) = difference.needs_value()?;
+        let meta = &difference.needs_value()?.meta;
         let mut revisions = self.suspects.revisions_before(&difference.name);
         // An aligned standby wrote the value at the same revision as the primary.
         revisions.push(meta.modified.0);
@@ -208,7 +212,7 @@ pub(in crate::replica) async fn corrections(
     primary: Option<&MemberClients>,
 ) -> Vec<Write> {
     let needed = differences.iter().filter_map(Difference::needs_value);
-    let keys: Vec<_> = needed.map(|(key, _)| key.clone()).collect();
+    let keys: Vec<_> = needed.map(|expected| expected.key.clone()).collect();
     let values = match primary {
         Some(primary) if !keys.is_empty() => primary.values(&keys).await,
         Some(_) | None => Vec::new(),
@@ -219,7 +223,7 @@ pub(in crate::replica) async fn corrections(
             (None, _) => return Some(Write::Delete(KeyRange::single(&difference.name))),
             // Write the value explicitly: the lease may expire and delete the key before this put.
             (Some(_), KeyMismatch::Leased(value)) => value,
-            (Some((_, meta)), KeyMismatch::Nothing | KeyMismatch::OtherValue) => {
+            (Some(ExpectedKey { meta, .. }), KeyMismatch::Nothing | KeyMismatch::OtherValue) => {
                 let value = values.next().flatten();
                 value.filter(|value| state.digest_key().digest(value) == meta.digest)?
             }

@@ -22,8 +22,9 @@ impl<S: Standby + Leases> Replica<S> {
         if let Some(finding) = finding {
             // After a promotion, the clients' writes are not stray.
             if !finding.found.writes.is_empty() {
-                let checking = Box::pin(self.writer.check_fence());
-                stop.run_until_cancelled(checking).await.transpose()?;
+                stop.run_until_cancelled(self.writer.check_fence())
+                    .await
+                    .transpose()?;
             }
             let scope = &self.options.scope;
             let state = self.pipeline.state();
@@ -91,11 +92,17 @@ impl<S: Standby + Leases> Replica<S> {
         let Some(history) = History::of(standby, &self.options.stream, &self.options.scope) else {
             return Ok(keys.len());
         };
-        let planning = self.stray_repair.plan_repair(history, state, primary, keys);
-        let Some(writes) = planning.await else {
+        let Some(writes) = self
+            .stray_repair
+            .plan_repair(history, state, primary, keys)
+            .await
+        else {
             return Ok(keys.len());
         };
-        let repaired: Vec<Bytes> = writes.iter().map(|it| it.first_key().clone()).collect();
+        let repaired: Vec<Bytes> = writes
+            .iter()
+            .map(|write| write.first_key().clone())
+            .collect();
         if !writes.is_empty() {
             self.repair(writes).await?;
         }

@@ -90,8 +90,10 @@ mod tests {
         append(&path, &[StrayWrite::example("b", 0, None)]).unwrap();
 
         let text = std::fs::read_to_string(&path).unwrap();
-        let lines = text.lines().map(|line| serde_json::from_str(line).unwrap());
-        let lines: Vec<Value> = lines.collect();
+        let lines: Vec<Value> = text
+            .lines()
+            .map(|line| serde_json::from_str(line).unwrap())
+            .collect();
         let fields = ["operation", "key", "key_base64", "value_base64", "revision"];
         let shown = |line: &Value| json!(fields.map(|field| &line[field]));
         assert_eq!(shown(&lines[0]), json!(["put", "a\\n", "YQo=", "b25l", 5]));

@@ -22,9 +22,10 @@ use crate::standby::Standby;
 
 /// The interval between attempts to save, and between rounds over keys that could not be repaired.
 const RETRY_EVERY: Duration = Duration::from_secs(2);
-/// A step blocks batches, so it is followed by a pause of this multiple of its duration. The second
-/// factor applies if the step repaired nothing, as when the primary does not respond.
-const PAUSE_FACTORS: [u32; 2] = [2, 10];
+/// A step blocks batches, so it is followed by a pause of this multiple of its duration.
+const PAUSE_FACTOR: u32 = 2;
+/// The pause is longer if the step repaired nothing, as when the primary does not respond.
+const PAUSE_FACTOR_WITHOUT_PROGRESS: u32 = 10;
 /// A promotion needs an unchanging checkpoint until it has loaded the ledger, and then makes the
 /// repairs itself.
 const PAUSE_FOR_PROMOTION: Duration = Duration::from_secs(30);
@@ -201,7 +202,7 @@ impl StrayRepair {
             self.next_step = Instant::now();
         }
         let unstored = self.stored.or(self.verified);
-        self.must_store |= unstored.is_some_and(|it| until.foreign_since(it) > UNSTORED_MAX);
+        self.must_store |= unstored.is_some_and(|since| until.foreign_since(since) > UNSTORED_MAX);
         if found.is_partial {
             self.comparison = Comparison::Needed;
             // With a partial scope, the other client most likely wrote keys outside the scope.
@@ -253,7 +254,11 @@ impl StrayRepair {
 
     /// Schedules the next step, after one that took `count` keys and `left` some unrepaired.
     pub(super) fn pause_after_step(&mut self, began: Instant, count: usize, left: usize) {
-        let factor = PAUSE_FACTORS[usize::from(left >= count)];
+        let factor = if left < count {
+            PAUSE_FACTOR
+        } else {
+            PAUSE_FACTOR_WITHOUT_PROGRESS
+        };
         self.next_step = Instant::now() + began.elapsed() * factor;
     }
 
@@ -278,14 +283,14 @@ impl StrayRepair {
         primary: Option<&MemberClients>,
         keys: &[Bytes],
     ) -> Option<Vec<Write>> {
-        let planned = match self.strays.is_blocked() {
-            true => None,
-            false => self
-                .strays
+        let planned = if self.strays.is_blocked() {
+            None
+        } else {
+            self.strays
                 .plan_repair(history, state, primary, keys)
                 .await
                 .inspect_err(|failure| tracing::warn!(%failure, "cannot read keys to repair them"))
-                .ok(),
+                .ok()
         };
         // Keys that only the audit has found must not be forgotten.
         if planned.is_none() && !keys.iter().all(|key| self.strays.is_suspect(key)) {

@@ -122,9 +122,12 @@ impl Suspects {
     fn add(&mut self, write: &StrayWrite) {
         let first = write.revision;
         let last = write.revision;
-        let span = self.keys.entry(write.key.clone());
-        let span = span.or_insert(Span { first, last });
-        (span.first, span.last) = (span.first.min(first), span.last.max(last));
+        let span = self
+            .keys
+            .entry(write.key.clone())
+            .or_insert(Span { first, last });
+        span.first = span.first.min(first);
+        span.last = span.last.max(last);
     }
 
     pub(super) fn remove(&mut self, key: &[u8]) {
@@ -148,8 +151,10 @@ impl Suspects {
     /// The standby revisions at which the key may still have had the primary's value.
     pub(super) fn revisions_before(&self, key: &[u8]) -> Vec<i64> {
         let span = self.keys.get(key).into_iter();
-        let before = span.flat_map(|span| [span.last - 1, span.first - 1]);
-        let mut before: Vec<i64> = before.filter(|revision| *revision > 0).collect();
+        let mut before: Vec<i64> = span
+            .flat_map(|span| [span.last - 1, span.first - 1])
+            .filter(|revision| *revision > 0)
+            .collect();
         before.dedup();
         before
     }

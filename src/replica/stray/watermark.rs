@@ -63,7 +63,9 @@ impl WatermarkReading {
     /// `seed` or an upgrade, that is the last checkpoint. Later padding then looks like another
     /// client's writes, which costs one read of the history.
     pub(in crate::replica) fn verified(&self) -> Watermark {
-        let stored = self.stored.filter(|it| it.revision <= self.now.revision);
+        let stored = self
+            .stored
+            .filter(|stored| stored.revision <= self.now.revision);
         stored.unwrap_or(match self.checkpoint_at {
             0 => self.now,
             revision => Watermark {

@@ -10,6 +10,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use etcd_client::{Compare, CompareOp};
 
 pub use self::options::StoredOptions;
 pub use self::owners::{StoredOwners, update_owners};
@@ -21,13 +22,27 @@ use crate::etcd::range_set::RangeSet;
 use crate::exit::Fatal;
 use crate::ledger::checkpoint::{Checkpoint, StreamRecord};
 use crate::pipeline::plan::auth::{
-    Names, Neighbours, Owners, Share, Store, Tenant, UserSelection, Version, names_of,
+    Names, Neighbour, Neighbours, Owners, Share, Store, Tenant, UserSelection, Version, names_of,
 };
 use crate::pipeline::reserved;
 use crate::pipeline::resolve::AuthState;
 use crate::pipeline::scope::Scope;
 use crate::replica::ReplicaOptions;
 use crate::standby::shared::{first_key, more_stream_names};
+
+/// A stream's share of the users and roles, and the record of owners that it is based on.
+#[derive(Debug)]
+pub struct TenantShare {
+    pub share: Share,
+    pub stored: StoredOwners,
+}
+
+/// What the records of the other known streams show.
+struct OtherStreams {
+    neighbours: Neighbours,
+    /// The ranges that belong to no stream of this primary.
+    outside: RangeSet,
+}
 
 #[derive(Debug)]
 pub struct Tenancy {
@@ -53,7 +68,7 @@ impl Tenancy {
         let stream = &options.stream;
         let scope = Arc::clone(&options.scope);
         let selection = options.users.unwrap_or_default();
-        Self::with(cluster, stream, (primary, scope, selection))
+        Self::with(cluster, stream, primary, scope, selection)
     }
 
     /// Like [`Self::new`], for a command that has the stream's checkpoint.
@@ -63,21 +78,25 @@ impl Tenancy {
         checkpoint: &Checkpoint,
     ) -> Result<Option<Self>, Fatal> {
         let scope = Arc::new(checkpoint.checked_scope()?);
-        let selection = match scope.is_whole() {
-            true => return Ok(None),
-            false => StoredOptions::read(cluster, stream).await?.users,
-        };
+        if scope.is_whole() {
+            return Ok(None);
+        }
+        let selection = StoredOptions::read(cluster, stream).await?.users;
         Ok(Self::with(
             cluster,
             stream,
-            (checkpoint.primary, scope, selection),
+            checkpoint.primary,
+            scope,
+            selection,
         ))
     }
 
     fn with(
         cluster: &Cluster,
         stream: &str,
-        (primary, scope, selection): (ClusterId, Arc<Scope>, UserSelection),
+        primary: ClusterId,
+        scope: Arc<Scope>,
+        selection: UserSelection,
     ) -> Option<Self> {
         (!scope.is_whole()).then(|| Self {
             cluster: cluster.another_connection(),
@@ -111,7 +130,7 @@ impl Tenancy {
         auth: &AuthState,
         store: &Store,
         own_user: &str,
-    ) -> Result<(Share, StoredOwners), Failure> {
+    ) -> Result<TenantShare, Failure> {
         let stored = StoredOwners::read(&self.cluster).await?;
         let neighbours = self.neighbours_by(&stored.owners).await?;
         let tenant = Tenant {
@@ -126,7 +145,10 @@ impl Tenancy {
             owners: &stored.owners,
             store,
         };
-        Ok((tenant.share(auth), stored))
+        Ok(TenantShare {
+            share: tenant.share(auth),
+            stored,
+        })
     }
 
     pub async fn neighbours(&mut self) -> Result<Neighbours, Failure> {
@@ -138,14 +160,17 @@ impl Tenancy {
         self.known.extend(owners.streams().cloned());
         self.find_new_streams().await?;
         loop {
-            let (mut found, mut outside) = self.read_streams().await?;
-            found.has_residents |=
+            let OtherStreams {
+                mut neighbours,
+                mut outside,
+            } = self.read_streams().await?;
+            neighbours.has_residents |=
                 self.has_residents || self.scope.is_shared() || owners.has_residents(self.primary);
-            let has_key = !found.has_residents
+            let has_key = !neighbours.has_residents
                 && (has_recent_key(&self.cluster, &outside).await?
                     || first_key(&self.cluster, &mut outside).await?.is_some());
             if !has_key {
-                return Ok(found);
+                return Ok(neighbours);
             }
             // The key may belong to a stream that has just started.
             self.has_residents = !self.find_new_streams().await?;
@@ -158,43 +183,48 @@ impl Tenancy {
         Ok(!new.is_empty())
     }
 
-    /// The other known streams, and the ranges that belong to no stream of this primary.
-    async fn read_streams(&self) -> Result<(Neighbours, RangeSet), Failure> {
+    async fn read_streams(&self) -> Result<OtherStreams, Failure> {
         let mut outside = RangeSet::from_iter([KeyRange::from(Bytes::from_static(b"\0"))]);
         outside.remove(&reserved::range());
         let mut remove = |scope: &Scope| {
             scope
                 .standby_ranges()
                 .iter()
-                .for_each(|it| outside.remove(it))
+                .for_each(|range| outside.remove(range))
         };
         remove(&self.scope);
-        let others = self.known.iter().filter(|it| **it != self.stream);
-        let keys = others.map(|it| reserved::checkpoint_key(it)).collect();
-        let mut found = Neighbours::default();
-        let reading = self.cluster.read_each(keys, |kv| {
-            let (Some(name), Ok(record)) = (
-                reserved::stream_of(kv.key()),
-                StreamRecord::decode(kv.value()),
-            ) else {
-                found.has_residents = true;
-                return;
-            };
-            let checkpoint = record.checkpoint();
-            let is_promoted = matches!(record, StreamRecord::Promoted(_));
-            let scope = checkpoint.checked_scope().ok();
-            match scope
-                .filter(|it| !it.is_shared() && !is_promoted && checkpoint.primary == self.primary)
-            {
-                Some(scope) => remove(&scope),
-                None => found.has_residents = true,
-            }
-            found
-                .streams
-                .insert(name.to_owned(), (checkpoint.primary, is_promoted));
-        });
-        reading.await?;
-        Ok((found, outside))
+        let others = self.known.iter().filter(|name| **name != self.stream);
+        let keys = others.map(|name| reserved::checkpoint_key(name)).collect();
+        let mut neighbours = Neighbours::default();
+        self.cluster
+            .read_each(keys, |kv| {
+                let (Some(name), Ok(record)) = (
+                    reserved::stream_of(kv.key()),
+                    StreamRecord::decode(kv.value()),
+                ) else {
+                    neighbours.has_residents = true;
+                    return;
+                };
+                let checkpoint = record.checkpoint();
+                let is_promoted = matches!(record, StreamRecord::Promoted(_));
+                let scope = checkpoint.checked_scope().ok();
+                match scope.filter(|scope| {
+                    !scope.is_shared() && !is_promoted && checkpoint.primary == self.primary
+                }) {
+                    Some(scope) => remove(&scope),
+                    None => neighbours.has_residents = true,
+                }
+                let neighbour = Neighbour {
+                    primary: checkpoint.primary,
+                    is_promoted,
+                };
+                neighbours.streams.insert(name.to_owned(), neighbour);
+            })
+            .await?;
+        Ok(OtherStreams {
+            neighbours,
+            outside,
+        })
     }
 
     pub(super) fn set_guard(&mut self, checkpoint_written_at: i64) {
@@ -207,18 +237,18 @@ impl Tenancy {
         stored: &mut StoredOwners,
         new: Owners,
     ) -> Result<bool, Failure> {
-        let guard = (reserved::checkpoint_key(&self.stream), self.guard);
-        if stored
-            .replace(&self.cluster, new, Some(guard.clone()))
-            .await?
-        {
+        let key = reserved::checkpoint_key(&self.stream);
+        let guard = Compare::mod_revision(key.clone(), CompareOp::Equal, self.guard);
+        if stored.replace(&self.cluster, new, Some(guard)).await? {
             return Ok(true);
         }
-        match self.cluster.read(&guard.0).await?.map(|it| it.mod_revision) == Some(guard.1) {
-            true => Ok(false),
-            false => Err(Failure::Refused(
+        let checkpoint = self.cluster.read(&key).await?;
+        if checkpoint.is_some_and(|checkpoint| checkpoint.mod_revision == self.guard) {
+            Ok(false)
+        } else {
+            Err(Failure::Refused(
                 "another process has taken over the stream".into(),
-            )),
+            ))
         }
     }
 

@@ -32,28 +32,29 @@ impl StoredOwners {
         })
     }
 
-    /// Stores `new`. False if the record has changed, or the key of `guard` was written again.
+    /// Stores `new`. False if the record has changed, or `guard` does not hold.
     pub(super) async fn replace(
         &mut self,
         cluster: &Cluster,
         new: Owners,
-        guard: Option<(Bytes, i64)>,
+        guard: Option<Compare>,
     ) -> Result<bool, Failure> {
         if new == self.owners {
             return Ok(true);
         }
         let key = reserved::owners_key();
-        let write = match new == Owners::default() {
-            true => TxnOp::delete(key.as_ref(), None),
-            false => TxnOp::put(key.as_ref(), serde_json::json!(new).to_string(), None),
+        let write = if new == Owners::default() {
+            TxnOp::delete(key.as_ref(), None)
+        } else {
+            TxnOp::put(key.as_ref(), serde_json::json!(new).to_string(), None)
         };
-        let guards = guard.into_iter().chain([(key, self.mod_revision)]);
-        let guards = guards.map(|(key, at)| Compare::mod_revision(key, CompareOp::Equal, at));
+        let unchanged = Compare::mod_revision(key, CompareOp::Equal, self.mod_revision);
+        let guards = guard.into_iter().chain([unchanged]);
         let txn = Txn::new().when(Vec::from_iter(guards)).and_then([write]);
         let response = cluster.txn(&txn).await?;
         if response.succeeded() {
             self.owners = new;
-            self.mod_revision = response.header().map_or(0, |it| it.revision());
+            self.mod_revision = response.header().map_or(0, |header| header.revision());
         }
         Ok(response.succeeded())
     }

@@ -17,7 +17,8 @@ const REVISIONS: i64 = 200;
 const LARGE_BYTES: i64 = 2 << 20;
 /// A compaction of the latest revision may have removed its events, so the watch may stay silent.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
-/// Otherwise the events are certain, and a slow cluster would suffer the most from the walk.
+/// Without such a compaction the events will arrive. The timeout is long, because a slow cluster
+/// would suffer the most from the walk.
 const EVENTS_WITHIN: Duration = Duration::from_secs(15);
 
 /// True if the latest revisions of a large database have left a key in `ranges`.

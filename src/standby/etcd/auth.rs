@@ -33,9 +33,9 @@ impl EtcdStandby {
             name: name.to_owned(),
             ..etcdpb::AuthenticateRequest::default()
         };
-        let asked: Result<etcdpb::AuthenticateResponse, _> =
+        let response: Result<etcdpb::AuthenticateResponse, _> =
             self.cluster.send(AUTHENTICATE, &request).await;
-        asked.map(drop)
+        response.map(drop)
     }
 }
 
@@ -52,7 +52,7 @@ impl Auth for EtcdStandby {
                 Ok(false)
             }
             Err(Failure::Refused(what)) if what.contains("authentication failed") => Ok(true),
-            asked => asked.map(|()| true),
+            response => response.map(|()| true),
         }
     }
 
@@ -61,7 +61,7 @@ impl Auth for EtcdStandby {
             Err(Failure::Refused(what)) if what.contains("authentication failed") => {
                 Ok(!what.contains("no password user"))
             }
-            asked => asked.map(|()| true),
+            response => response.map(|()| true),
         }
     }
 
@@ -115,27 +115,27 @@ impl Auth for EtcdStandby {
             Ok(connection) => connection,
             Err(failure) => return all(&failure),
         };
-        let mut answers = send_in_waves(calls, |call| self.attempt(&connection, call)).await;
+        let mut responses = send_in_waves(calls, |call| self.attempt(&connection, call)).await;
         if self.cluster.session().is_refused() {
             if let Err(failure) = self.cluster.log_in(&connection).await {
                 return all(&failure);
             }
-            for (call, answer) in calls.iter().zip(&mut answers) {
-                if matches!(answer, Err(Failure::NotApplied(_))) {
-                    *answer = self.attempt(&connection, call).await;
+            for (call, response) in calls.iter().zip(&mut responses) {
+                if matches!(response, Err(Failure::NotApplied(_))) {
+                    *response = self.attempt(&connection, call).await;
                 }
             }
         }
-        for (call, answer) in calls.iter().zip(&mut answers) {
-            *answer = interpret_response(call, std::mem::replace(answer, Ok(())));
-            if *call == AuthCall::Enable && answer.is_ok() {
-                *answer = self.verify_credentials().await;
+        for (call, response) in calls.iter().zip(&mut responses) {
+            *response = interpret_response(call, std::mem::replace(response, Ok(())));
+            if *call == AuthCall::Enable && response.is_ok() {
+                *response = self.verify_credentials().await;
             }
-            if *call == AuthCall::Disable && answer.is_ok() {
+            if *call == AuthCall::Disable && response.is_ok() {
                 self.cluster.session().clear_token();
             }
         }
-        answers
+        responses
     }
 
     fn log_in_as_user(&mut self, name: &str) {
@@ -168,20 +168,20 @@ const STALE_STORE_ERRORS: [&str; 3] = [
 ];
 
 /// Interprets etcd's response to a change.
-fn interpret_response(call: &AuthCall, answer: Result<(), Failure>) -> Result<(), Failure> {
+fn interpret_response(call: &AuthCall, response: Result<(), Failure>) -> Result<(), Failure> {
     let Err(
         failure @ (Failure::Refused(_)
         | Failure::NotApplied(_)
         | Failure::Unknown(_)
         | Failure::ConnectionRejected(_)),
-    ) = &answer
+    ) = &response
     else {
-        return answer;
+        return response;
     };
     let text = failure.reason();
-    let says = |part: &&str| text.contains(*part);
+    let is_reported = |part: &&str| text.contains(*part);
     // These calls require the user or role to exist.
-    let presumes = match call {
+    let is_prerequisite_missing = match call {
         AuthCall::GrantRole { .. }
         | AuthCall::GrantPermission { .. }
         | AuthCall::SetPassword { .. } => text.contains("name not found"),
@@ -194,13 +194,13 @@ fn interpret_response(call: &AuthCall, answer: Result<(), Failure>) -> Result<()
         | AuthCall::DeleteRole { .. }
         | AuthCall::RevokePermission { .. } => false,
     };
-    if presumes || STALE_STORE_ERRORS.iter().any(says) {
+    if is_prerequisite_missing || STALE_STORE_ERRORS.iter().any(is_reported) {
         return Err(Failure::NotApplied(failure.detail()));
     }
-    if ALREADY_APPLIED_ERRORS.iter().any(says) {
+    if ALREADY_APPLIED_ERRORS.iter().any(is_reported) {
         return Ok(());
     }
-    answer
+    response
 }
 
 impl EtcdStandby {
@@ -215,21 +215,25 @@ impl EtcdStandby {
         A: Message + Default + Send + Sync + 'static,
     {
         let connection = self.cluster.connection().await?;
-        let asked = requests.clone().into_iter();
-        let asked = asked.map(|request| self.send_on(&connection, path, request));
-        let asked = stream::iter(asked).buffered(CONCURRENT_READS);
-        let answers: Vec<Result<A, Failure>> = asked.collect().await;
-        let mut found = Vec::with_capacity(answers.len());
-        for (request, answer) in requests.into_iter().zip(answers) {
-            let answer = match answer {
+        let reads = requests
+            .clone()
+            .into_iter()
+            .map(|request| self.send_on(&connection, path, request));
+        let responses: Vec<Result<A, Failure>> = stream::iter(reads)
+            .buffered(CONCURRENT_READS)
+            .collect()
+            .await;
+        let mut found = Vec::with_capacity(responses.len());
+        for (request, response) in requests.into_iter().zip(responses) {
+            let response = match response {
                 Err(Failure::NotApplied(_)) if self.cluster.session().has_user() => {
                     self.cluster.send(path, &request).await
                 }
-                answer => answer,
+                response => response,
             };
-            found.push(match answer {
+            found.push(match response {
                 Err(Failure::Refused(what)) if what.contains("name not found") => None,
-                answer => Some(answer?),
+                response => Some(response?),
             });
         }
         Ok(found)
@@ -245,8 +249,9 @@ impl EtcdStandby {
         Q: Message + Send + Sync + 'static,
         A: Message + Default + Send + Sync + 'static,
     {
-        let response = connection.call(path, request);
-        let response = response.map_err(etcd_client::Error::GRpcStatus);
+        let response = connection
+            .call(path, request)
+            .map_err(etcd_client::Error::GRpcStatus);
         self.cluster.attempt(response.boxed()).await
     }
 
@@ -257,7 +262,7 @@ impl EtcdStandby {
         call: &'a AuthCall,
     ) -> BoxFuture<'a, Result<(), Failure>> {
         Box::pin(async move {
-            let answer: Result<Done, Failure> = match call {
+            let response: Result<Done, Failure> = match call {
                 AuthCall::Enable => self.send_on(to, ENABLE, etcdpb::AuthEnableRequest {}).await,
                 AuthCall::Disable => {
                     let request = etcdpb::AuthDisableRequest {};
@@ -315,7 +320,7 @@ impl EtcdStandby {
                     self.send_on(to, ROLE_REVOKE_PERMISSION, request).await
                 }
             };
-            answer?;
+            response?;
             self.cluster.session().note_users_changed();
             Ok(())
         })
@@ -330,7 +335,7 @@ impl EtcdStandby {
         let password = match first {
             FirstPassword::Random => random_password()?,
             FirstPassword::NoPassword => String::new(),
-            FirstPassword::OwnUser => self.our_password()?,
+            FirstPassword::OwnUser => self.own_password()?,
         };
         Ok(etcdpb::AuthUserAddRequest {
             name: name.to_owned(),
@@ -349,7 +354,7 @@ impl EtcdStandby {
     ) -> Result<etcdpb::AuthUserChangePasswordRequest, Failure> {
         let (password, hashed_password) = match password {
             NewPassword::Random => (random_password()?, String::new()),
-            NewPassword::OwnUser => (self.our_password()?, String::new()),
+            NewPassword::OwnUser => (self.own_password()?, String::new()),
             NewPassword::Clear(clear) => (text(clear.expose())?, String::new()),
             NewPassword::Hash(hash) => (String::new(), base64::encode(hash.expose())),
         };
@@ -363,9 +368,8 @@ impl EtcdStandby {
         })
     }
 
-    fn our_password(&self) -> Result<String, Failure> {
-        let credentials = self.cluster.session().credentials();
-        let credentials = credentials.ok_or_else(|| {
+    fn own_password(&self) -> Result<String, Failure> {
+        let credentials = self.cluster.session().credentials().ok_or_else(|| {
             Failure::Refused("no password is configured for etcd-syncer's user".into())
         })?;
         text(credentials.password.expose())
@@ -373,7 +377,7 @@ impl EtcdStandby {
 
     /// Verifies, right after auth was enabled, that the standby accepts etcd-syncer's credentials.
     async fn verify_credentials(&mut self) -> Result<(), Failure> {
-        let proof = match self.cluster.session().credentials() {
+        let login = match self.cluster.session().credentials() {
             Some(_) => {
                 let connection = self.cluster.connection().await?;
                 self.cluster.log_in(&connection).await.map(drop)
@@ -382,7 +386,7 @@ impl EtcdStandby {
             None if self.cluster.session().certificate_user().is_none() => Ok(()),
             None => self.users().await.map(drop),
         };
-        match proof {
+        match login {
             Err(Failure::Refused(what)) => Err(Failure::Refused(message![
                 "auth was enabled on the standby to match the primary, and etcd-syncer's login \
                  now fails: ",

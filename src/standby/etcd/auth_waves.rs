@@ -24,8 +24,7 @@ pub(super) async fn send_in_waves<'a, C, F: Future<Output = Result<(), Failure>>
     let mut concurrent = 1;
     while results.len() < calls.len() {
         let started = Instant::now();
-        let wave = calls[results.len()..].iter().take(concurrent);
-        let wave = join_all(wave.map(&send)).await;
+        let wave = join_all(calls[results.len()..].iter().take(concurrent).map(&send)).await;
         let is_unanswered = wave
             .iter()
             .any(|result| matches!(result, Err(Failure::Unknown(_))));
@@ -34,9 +33,10 @@ pub(super) async fn send_in_waves<'a, C, F: Future<Output = Result<(), Failure>>
             let unsent = Failure::NotApplied("an earlier change got no response".into());
             results.resize(calls.len(), Err(unsent));
         }
-        concurrent = match started.elapsed() < FAST_WAVE {
-            true => CONCURRENT_MAX.min(2 * concurrent),
-            false => 1,
+        concurrent = if started.elapsed() < FAST_WAVE {
+            CONCURRENT_MAX.min(2 * concurrent)
+        } else {
+            1
         };
     }
     results

@@ -116,7 +116,10 @@ impl EtcdStandby {
     }
 
     fn keys(&self) -> KeyReader<'_> {
-        KeyReader(&self.cluster, self.copies.as_ref())
+        KeyReader {
+            cluster: &self.cluster,
+            copies: self.copies.as_ref(),
+        }
     }
 
     async fn accepts_txn_ops(&self, count: usize) -> Result<bool, Failure> {
@@ -153,7 +156,7 @@ impl Standby for EtcdStandby {
         let owned = copies.owned(&self.cluster, &survey.shadowed).await?;
         survey
             .shadowed
-            .retain(|key| owned.get(key).is_none_or(|(_, owner)| owner.is_stream()));
+            .retain(|key| owned.get(key).is_none_or(|found| found.owner.is_stream()));
         Ok([survey.vacated, survey.shadowed].concat())
     }
 
@@ -162,9 +165,10 @@ impl Standby for EtcdStandby {
     }
 
     fn chain_len_max(&self) -> usize {
-        match self.ordered.is_available() {
-            true => GROUP_LEN_MAX,
-            false => 1,
+        if self.ordered.is_available() {
+            GROUP_LEN_MAX
+        } else {
+            1
         }
     }
 
@@ -203,7 +207,10 @@ impl Standby for EtcdStandby {
         let cluster = Arc::clone(&self.background);
         let copies = self.copies.clone();
         Box::pin(async move {
-            let keys = KeyReader(&cluster, copies.as_ref());
+            let keys = KeyReader {
+                cluster: &cluster,
+                copies: copies.as_ref(),
+            };
             let page = keys.values(&request.range, request.limit).await;
             if page.as_ref().is_err_and(Failure::is_retryable) {
                 cluster.switch_endpoint();
@@ -225,7 +232,7 @@ impl Standby for EtcdStandby {
         keys: Vec<Bytes>,
         visit: impl FnMut(KeyValue, KeyRevisions) + Send,
     ) -> Result<(), Failure> {
-        self.keys().each(keys, visit).await
+        self.keys().visit_keys(keys, visit).await
     }
 
     async fn about(&mut self) -> Result<ClusterHeader, Failure> {
@@ -242,7 +249,7 @@ impl Standby for EtcdStandby {
             let options = up_to(&range, limit - found.len()).with_keys_only();
             let mut response = self.cluster.get(range.start(), options).await?;
             let keys = response.take_kvs().into_iter();
-            found.extend(keys.map(|kv| Bytes::from(kv.into_key_value().0)));
+            found.extend(keys.map(|kv| KeyValue::from(kv).key));
         }
         Ok(found)
     }
@@ -257,10 +264,11 @@ impl Standby for EtcdStandby {
     }
 
     async fn compact(&mut self, revision: i64) -> Result<(), Failure> {
-        let asked = self
+        let response = self
             .cluster
-            .call(|to| async move { to.client.kv_client().compact(revision, None).await });
-        match asked.await {
+            .call(|to| async move { to.client.kv_client().compact(revision, None).await })
+            .await;
+        match response {
             Ok(_) | Err(Failure::AlreadyDone(_)) => Ok(()),
             Err(failure) => Err(failure),
         }

@@ -65,8 +65,9 @@ impl EtcdStandby {
                 }
                 Err(failure) => {
                     let wait = wait.get_or_insert_with(|| RetryTimer::new(RETRY_FOR));
-                    let may_pass = failure.is_retryable();
-                    if !may_pass || !wait.wait_for_retry("the standby", &failure).await {
+                    if !failure.is_retryable()
+                        || !wait.wait_for_retry("the standby", &failure).await
+                    {
                         return Err(self.cluster.fatal("raise the raft index of", &failure));
                     }
                 }
@@ -105,7 +106,7 @@ impl EtcdStandby {
             });
             let mut responses = stream::iter(copies).buffer_unordered(IN_FLIGHT);
             let revision =
-                |response: &PbTxnResponse| response.header.as_ref().map(|it| it.revision);
+                |response: &PbTxnResponse| response.header.as_ref().map(|header| header.revision);
             let mut latest = PbTxnResponse::default();
             while let Some(response) = responses.next().await {
                 let response: PbTxnResponse = response?;

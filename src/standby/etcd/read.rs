@@ -13,7 +13,10 @@ use crate::standby::shared::Copies;
 use crate::standby::{KeyRevisions, KeyValue};
 
 #[derive(Clone, Copy)]
-pub(super) struct KeyReader<'a>(pub(super) &'a Cluster, pub(super) Option<&'a Copies>);
+pub(super) struct KeyReader<'a> {
+    pub(super) cluster: &'a Cluster,
+    pub(super) copies: Option<&'a Copies>,
+}
 
 impl KeyReader<'_> {
     pub(super) async fn values(
@@ -25,14 +28,17 @@ impl KeyReader<'_> {
         let key = stored.start();
         let options = up_to(&stored, limit);
         let mut response = match limit {
-            1 => self.0.get_large(key, options).await?,
-            _ => self.0.get(key, options).await?,
+            1 => self.cluster.get_large(key, options).await?,
+            _ => self.cluster.get(key, options).await?,
         };
-        let found = response.take_kvs().into_iter().map(KeyValue::from);
-        let found = found.map(|kv| KeyValue {
-            key: self.name(range, kv.key),
-            ..kv
-        });
+        let found = response
+            .take_kvs()
+            .into_iter()
+            .map(KeyValue::from)
+            .map(|kv| KeyValue {
+                key: self.name(range, kv.key),
+                ..kv
+            });
         Ok(found.collect())
     }
 
@@ -43,15 +49,16 @@ impl KeyReader<'_> {
     ) -> Result<Vec<(Bytes, KeyRevisions)>, Failure> {
         let stored = self.stored(range);
         let options = up_to(&stored, limit).with_keys_only();
-        let mut response = self.0.get_large(stored.start(), options).await?;
+        let mut response = self.cluster.get_large(stored.start(), options).await?;
         let found = response.take_kvs().into_iter().map(|kv| {
             let revisions = revisions_of(&kv);
-            (self.name(range, kv.into_key_value().0.into()), revisions)
+            let (key, _) = kv.into_key_value();
+            (self.name(range, key.into()), revisions)
         });
         Ok(found.collect())
     }
 
-    pub(super) async fn each(
+    pub(super) async fn visit_keys(
         self,
         keys: Vec<Bytes>,
         mut visit: impl FnMut(KeyValue, KeyRevisions) + Send,
@@ -66,18 +73,18 @@ impl KeyReader<'_> {
             }
         };
         let stored = names.keys().cloned().collect();
-        self.0.read_each(stored, rename).await
+        self.cluster.read_each(stored, rename).await
     }
 
     fn stored(self, range: &BoundedRange) -> BoundedRange {
-        match self.1 {
+        match self.copies {
             Some(copies) => range.renamed(|range| copies.range(range)),
             None => range.clone(),
         }
     }
 
     fn name(self, range: &BoundedRange, stored: Bytes) -> Bytes {
-        match self.1 {
+        match self.copies {
             Some(copies) => copies.original(range, stored),
             None => stored,
         }

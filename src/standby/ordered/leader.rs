@@ -138,8 +138,10 @@ impl Member {
         tls: Option<&Tls>,
         expected: ClusterId,
     ) -> Result<Self, LeaderError> {
-        let asked = HttpCall::get("/members").send_first(tls, url, TIMEOUT, RESPONSE_BYTES_MAX);
-        let (reply, connection) = asked.await.map_err(|error| http_error(url, error))?;
+        let (reply, connection) = HttpCall::get("/members")
+            .send_first(tls, url, TIMEOUT, RESPONSE_BYTES_MAX)
+            .await
+            .map_err(|error| http_error(url, error))?;
         let url = url.to_owned();
         let status = reply.status;
         match handshake::cluster(&reply.headers) {
@@ -185,9 +187,10 @@ impl Member {
             ..HttpCall::get("/leases")
         };
         let reply = self.send(renewal).await?;
-        match reply.status == StatusCode::NOT_FOUND && reply.body.starts_with(b"lease not found") {
-            true => Ok(self),
-            false => Err(LeaderError::Follower { url: self.url }),
+        if reply.status == StatusCode::NOT_FOUND && reply.body.starts_with(b"lease not found") {
+            Ok(self)
+        } else {
+            Err(LeaderError::Follower { url: self.url })
         }
     }
 

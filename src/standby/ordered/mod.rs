@@ -58,6 +58,14 @@ pub(super) struct Sent {
     pub(super) response: PbTxnResponse,
 }
 
+/// A group after its proposal.
+struct ProposedGroup {
+    /// How many transactions are known to have been proposed.
+    proposed: usize,
+    /// The transaction to send through the client API.
+    last: TxnRequest,
+}
+
 impl Sent {
     pub(super) fn revision(&self) -> Result<i64, Failure> {
         let header = self.response.header.as_ref();
@@ -97,7 +105,7 @@ impl OrderedWriter {
     ) -> Result<Sent, Failure> {
         let has_more = later.len() > 0;
         self.leader.take_if(|leader| leader.is_idle());
-        let (proposed, last) = self.propose(first, later).await;
+        let ProposedGroup { proposed, last } = self.propose(first, later).await;
         let response: PbTxnResponse = match cluster.send(TXN, &last).await {
             Ok(response) => response,
             Err(failure) => {
@@ -108,9 +116,10 @@ impl OrderedWriter {
                     failure,
                     Failure::Unknown(_) | Failure::ConnectionRejected(_) | Failure::NoSpace(_)
                 );
-                return Err(match is_refusal && proposed > 0 {
-                    true => Failure::NotApplied(failure.detail()),
-                    false => failure,
+                return Err(if is_refusal && proposed > 0 {
+                    Failure::NotApplied(failure.detail())
+                } else {
+                    failure
                 });
             }
         };
@@ -139,15 +148,18 @@ impl OrderedWriter {
         }
     }
 
-    /// Proposes all but the last transaction of a group. Returns their number and the transaction
-    /// to send through the client API, which is `first` if nothing is known to have been proposed.
+    /// Proposes all but the last transaction of a group. If nothing is known to have been proposed,
+    /// the group consists of `first` alone.
     async fn propose(
         &mut self,
         first: TxnRequest,
         later: impl ExactSizeIterator<Item = TxnRequest> + Send,
-    ) -> (usize, TxnRequest) {
+    ) -> ProposedGroup {
         let Some(leader) = self.leader.as_mut().filter(|_| later.len() > 0) else {
-            return (0, first);
+            return ProposedGroup {
+                proposed: 0,
+                last: first,
+            };
         };
         let mut proposal = Proposal::new(leader.id, &leader.login, fastrand::u64(..REQUEST_IDS));
         let mut last = first.clone();
@@ -165,11 +177,17 @@ impl OrderedWriter {
                 count += 1;
             }
             let Some(message) = proposal.take() else {
-                return (count, last);
+                return ProposedGroup {
+                    proposed: count,
+                    last,
+                };
             };
             if let Err(error) = leader.propose(message).await {
                 self.note_failure(&error);
-                return (0, first);
+                return ProposedGroup {
+                    proposed: 0,
+                    last: first,
+                };
             }
         }
     }

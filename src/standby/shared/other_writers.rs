@@ -49,7 +49,7 @@ impl KeySample {
         let name = |key: &Bytes| {
             let name = String::from_utf8_lossy(key).escaped();
             match name.char_indices().nth(NAME_CHARS_SHOWN) {
-                Some((end, _)) => format!("{}..", name.split_at(end).0),
+                Some((end, _)) => format!("{}..", &name[..end]),
                 None => name,
             }
         };
@@ -140,8 +140,9 @@ impl OtherWriters {
         let mut is_first = true;
         let mut landmarks = Landmarks::unavailable();
         loop {
-            let observing = self.try_observe(cluster, copies, scope, &mut landmarks);
-            let Err(failure) = observing.await;
+            let Err(failure) = self
+                .try_observe(cluster, copies, scope, &mut landmarks)
+                .await;
             if self.counted.send_replace(None).is_some() || std::mem::take(&mut is_first) {
                 tracing::warn!(error = %failure, "cannot watch the shared keys, retrying");
             }
@@ -162,16 +163,18 @@ impl OtherWriters {
         let revision = cluster.read_header().await?.revision;
         let mut watches = Vec::new();
         for range in scope {
-            let opening = cluster.call(|to| async move {
-                let options = WatchOptions::new()
-                    .with_range(range.request_end())
-                    .with_start_revision(revision + 1)
-                    .with_filters([WatchFilterType::NoPut])
-                    .with_fragment();
-                let mut client = to.client.watch_client();
-                client.watch(range.start().as_ref(), Some(options)).await
-            });
-            watches.push(self.collect(opening.await?));
+            let deletions = cluster
+                .call(|to| async move {
+                    let options = WatchOptions::new()
+                        .with_range(range.request_end())
+                        .with_start_revision(revision + 1)
+                        .with_filters([WatchFilterType::NoPut])
+                        .with_fragment();
+                    let mut client = to.client.watch_client();
+                    client.watch(range.start().as_ref(), Some(options)).await
+                })
+                .await?;
+            watches.push(self.collect(deletions));
         }
         let surveys = async {
             loop {

@@ -57,7 +57,10 @@ impl Copies {
             }),
             Write::Delete(range) => Write::Delete(self.range(range)),
         };
-        (write, None)
+        Conditional {
+            write,
+            modified: None,
+        }
     }
 }
 
@@ -165,7 +168,10 @@ impl KeyAndCopy {
             value,
             ..put.clone()
         };
-        Some((Write::Put(put), Some(modified)))
+        Some(Conditional {
+            write: Write::Put(put),
+            modified: Some(modified),
+        })
     }
 
     pub(super) fn delete(&self, key: &Bytes) -> Option<Conditional> {
@@ -173,7 +179,10 @@ impl KeyAndCopy {
             .public
             .as_ref()
             .filter(|_| self.ownership() == Ownership::Owned)?;
-        Some((Write::Delete(KeyRange::single(key)), Some(ours.modified)))
+        Some(Conditional {
+            write: Write::Delete(KeyRange::single(key)),
+            modified: Some(ours.modified),
+        })
     }
 }
 
@@ -200,7 +209,7 @@ mod tests {
                 public: version(public),
                 copy: version(copy),
             };
-            let condition = |op: Option<Conditional>| op.map(|(_, modified)| modified.unwrap());
+            let condition = |op: Option<Conditional>| op.map(|op| op.modified.unwrap());
             let is_ours = public > 0 && public == copy;
             assert_eq!(
                 condition(pair.put(&put, false)),

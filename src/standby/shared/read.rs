@@ -200,9 +200,10 @@ impl Copies {
                     if theirs.ownership() == Ownership::Owned
                         && let Some(OwnedKey { owner, .. }) = owned.get_mut(&key)
                     {
-                        *owner = match lock.iter().any(Option::is_some) {
-                            true => Owner::RunningStream,
-                            false => Owner::StoppedStream(name.clone()),
+                        *owner = if lock.iter().any(Option::is_some) {
+                            Owner::RunningStream
+                        } else {
+                            Owner::StoppedStream(name.clone())
                         };
                     }
                 }
@@ -253,7 +254,7 @@ pub async fn first_key(standby: &Cluster, ranges: &mut RangeSet) -> Result<Optio
         };
         let first = over(&range, GetOptions::new().with_keys_only().with_limit(1));
         match standby.get(range.start(), first).await?.take_kvs().pop() {
-            Some(found) => return Ok(Some(found.into_key_value().0.into())),
+            Some(found) => return Ok(Some(Bytes::copy_from_slice(found.key()))),
             None => ranges.remove(&range),
         }
     }

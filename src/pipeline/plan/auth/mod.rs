@@ -3,7 +3,7 @@
 //! and the passwords in `passwords`, instead of replaying the primary's requests. Pure.
 //!
 //! ```text
-//! AuthState (the primary's), Given (passwords set so far), Store (as the standby reports it)
+//! AuthState (the primary's), KnownPasswords (set so far), Store (as the standby reports it)
 //!    --> Plan: calls in an order that is safe to interrupt, and what cannot be replicated
 //! ```
 //!
@@ -32,7 +32,7 @@ pub use owners::{Owners, Version};
 pub use passwords::KnownPasswords;
 pub use reconcile::{AuthNotReplicated, Plan, ReconcileOptions, StandbyLogin, reconcile};
 pub use selection::{Name, Names, UserSelection, list_of_names, names_of};
-pub use share::{Neighbours, Share, Tenant};
+pub use share::{Neighbour, Neighbours, Share, Tenant};
 pub use standby_store::{Permissions, Store};
 
 use bytes::Bytes;

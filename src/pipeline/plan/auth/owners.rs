@@ -62,11 +62,15 @@ impl Version {
         }
         for (name, role) in auth.roles() {
             parts.extend([b"role", name.as_bytes()]);
-            for it in role.permissions() {
-                let kind = usize::try_from(it.kind)
+            for permission in role.permissions() {
+                let kind = usize::try_from(permission.kind)
                     .ok()
                     .and_then(|at| b"rwb".get(at..=at));
-                parts.extend([kind.unwrap_or_default(), &it.key, &it.range_end]);
+                parts.extend([
+                    kind.unwrap_or_default(),
+                    &permission.key,
+                    &permission.range_end,
+                ]);
             }
         }
         Self {
@@ -87,7 +91,7 @@ impl Entry {
 
     /// True if either stream depends on the other's version.
     pub(super) fn overlaps(&self, other: &Self) -> bool {
-        let is_open = |it: &Self| it.is_all || !it.former.is_empty();
+        let is_open = |entry: &Self| entry.is_all || !entry.former.is_empty();
         is_open(self) || is_open(other) || !self.names.is_disjoint(&other.names)
     }
 }
@@ -106,13 +110,15 @@ impl Owner {
 impl Owners {
     /// The streams that have an entry.
     pub fn streams(&self) -> impl Iterator<Item = &String> {
-        self.primaries.values().flat_map(|it| it.streams.keys())
+        self.primaries
+            .values()
+            .flat_map(|owner| owner.streams.keys())
     }
 
     #[must_use]
     pub fn has_residents(&self, primary: ClusterId) -> bool {
         let owner = self.primaries.get(&primary.to_string());
-        owner.is_some_and(|it| it.has_residents)
+        owner.is_some_and(|owner| owner.has_residents)
     }
 
     /// Leaves the names of a promoted stream to the standby's administrators.

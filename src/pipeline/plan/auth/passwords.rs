@@ -32,16 +32,16 @@ pub(super) enum StandbyPassword {
 
 impl KnownPasswords {
     /// Reconstructs the passwords that earlier instances set, assuming that they brought the
-    /// standby to `state`, which contains only digests. The users in `not_carried` have a random
+    /// standby to `state`, which contains only digests. The users in `unreplicated` have a random
     /// password there.
     #[must_use]
-    pub fn restored(state: &AuthState, not_carried: &BTreeSet<String>) -> Self {
+    pub fn restored(state: &AuthState, unreplicated: &BTreeSet<String>) -> Self {
         let users = state.users().iter();
         Self(
             users
                 .map(|(name, user)| {
-                    let is_carried = !not_carried.contains(name);
-                    (name.clone(), KnownUser::of(user, is_carried))
+                    let is_replicated = !unreplicated.contains(name);
+                    (name.clone(), KnownUser::of(user, is_replicated))
                 })
                 .collect(),
         )
@@ -71,7 +71,7 @@ impl KnownPasswords {
     /// Compares a user with the record that streams share. After a contradiction, or without
     /// `may_log_in`, the user will be created again.
     pub(super) fn compare(&mut self, name: &str, may_log_in: Option<bool>) {
-        match (self.0.get(name).map(|it| it.may_log_in), may_log_in) {
+        match (self.0.get(name).map(|known| known.may_log_in), may_log_in) {
             (None, Some(recorded)) => self.adopt(name, recorded),
             (known, recorded) if known != recorded => drop(self.0.remove(name)),
             _ => {}
@@ -148,14 +148,14 @@ impl KnownPasswords {
 }
 
 impl KnownUser {
-    fn of(user: &User, is_carried: bool) -> Self {
+    fn of(user: &User, is_replicated: bool) -> Self {
         let may_log_in = may_log_in(user);
         let password = match &user.password {
             Password::None => StandbyPassword::Unusable,
             Password::Hash(hash) if hash.expose().is_empty() => StandbyPassword::Unusable,
             _ if !may_log_in || user.password.is_empty_plaintext() => StandbyPassword::Unusable,
             password @ (Password::Hash(_) | Password::Clear(_) | Password::Digest(_)) => {
-                if is_carried {
+                if is_replicated {
                     StandbyPassword::Password(password.clone())
                 } else {
                     StandbyPassword::NotReplicated(password.clone())

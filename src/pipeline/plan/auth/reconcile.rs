@@ -87,10 +87,14 @@ pub fn reconcile(
         draft.role(name, role.permissions());
     }
     // Run each step for all users before the next step, as independent calls may run concurrently.
-    let users = wanted.users().iter();
-    let users = users.filter(|(name, _)| *name != options.own_user);
-    let added = users.clone().map(|(name, user)| draft.add_user(name, user));
-    let added: Vec<bool> = added.collect();
+    let users = wanted
+        .users()
+        .iter()
+        .filter(|(name, _)| *name != options.own_user);
+    let added: Vec<bool> = users
+        .clone()
+        .map(|(name, user)| draft.add_user(name, user))
+        .collect();
     for ((name, user), is_new) in users.clone().zip(added) {
         if may_log_in(user) {
             draft.password(name, user, is_new);

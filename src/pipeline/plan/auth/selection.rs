@@ -61,20 +61,33 @@ pub fn list_of_names(names: &Names) -> String {
     }
 }
 
+pub(super) struct Selection {
+    /// A selected user still lists all of its roles.
+    pub(super) selected: AuthState,
+    /// The roles that are left out although some of their permissions lie in the scope.
+    pub(super) mixed: Names,
+}
+
 impl UserSelection {
-    /// The selected part of `auth`, and the roles that are left out although some of their
-    /// permissions lie in the scope. A selected user still lists all of its roles.
-    pub(super) fn select(self, auth: &AuthState, scope: &Scope) -> (AuthState, Names) {
+    pub(super) fn select(self, auth: &AuthState, scope: &Scope) -> Selection {
         let mut selected = AuthState::new(auth.is_enabled(), auth.revision());
         let mut mixed = Names::new();
         match self {
-            Self::All => return (auth.clone(), mixed),
-            Self::None => return (selected, mixed),
+            Self::All => {
+                return Selection {
+                    selected: auth.clone(),
+                    mixed,
+                };
+            }
+            Self::None => return Selection { selected, mixed },
             Self::Scope => {}
         }
         for (name, role) in auth.roles().iter().filter(|(name, _)| *name != ROOT) {
-            let renamed = role.permissions().iter().map(|it| in_standby(it, scope));
-            let renamed: Vec<_> = renamed.collect();
+            let renamed: Vec<_> = role
+                .permissions()
+                .iter()
+                .map(|permission| in_standby(permission, scope))
+                .collect();
             if renamed.iter().all(Option::is_none) {
                 continue;
             }
@@ -85,19 +98,19 @@ impl UserSelection {
             let sorted = renamed
                 .into_iter()
                 .flatten()
-                .sorted_by_key(|it| it.key.clone());
+                .sorted_by_key(|permission| permission.key.clone());
             selected.insert_role(name.clone(), Role::new(sorted.collect()));
         }
         for (name, user) in auth.users().iter().filter(|(name, _)| *name != ROOT) {
             if user
                 .roles
                 .iter()
-                .any(|it| selected.roles().contains_key(it))
+                .any(|role| selected.roles().contains_key(role))
             {
                 selected.insert_user(name.clone(), user.clone());
             }
         }
-        (selected, mixed)
+        Selection { selected, mixed }
     }
 }
 
@@ -106,11 +119,13 @@ fn in_standby(permission: &Permission, scope: &Scope) -> Option<Vec<Permission>>
     let range = KeyRange::of_request(&permission.key, &permission.range_end)?;
     let mut outside = RangeSet::from_iter([range.clone()]);
     scope.parts().for_each(|(part, _)| outside.remove(part));
-    let renamed = scope.ranges_to_standby(&range).into_iter();
-    let renamed = renamed.map(|range| Permission {
-        kind: permission.kind,
-        key: range.start().clone(),
-        range_end: range.request_end(),
-    });
+    let renamed = scope
+        .ranges_to_standby(&range)
+        .into_iter()
+        .map(|range| Permission {
+            kind: permission.kind,
+            key: range.start().clone(),
+            range_end: range.request_end(),
+        });
     outside.is_empty().then(|| renamed.collect())
 }

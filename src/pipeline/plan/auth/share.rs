@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::owners::{Entry, Owner, Owners, Version};
 use super::passwords::may_log_in;
-use super::selection::{Name, Names, UserSelection, list_of_names, names_of};
+use super::selection::{Name, Names, Selection, UserSelection, list_of_names, names_of};
 use super::{KnownPasswords, ROOT, Store};
 use crate::etcd::ids::ClusterId;
 use crate::pipeline::resolve::{AuthState, User};
@@ -20,11 +20,18 @@ use crate::text::{Message, message};
 /// Whether each user may log in with a password, if that is known.
 type Logins = BTreeMap<String, Option<bool>>;
 
+/// Another stream in the standby.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Neighbour {
+    pub primary: ClusterId,
+    pub is_promoted: bool,
+}
+
 /// Who else uses the standby.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Neighbours {
-    /// The other streams, each with its primary and whether it is promoted.
-    pub streams: BTreeMap<String, (ClusterId, bool)>,
+    /// The other streams, by name.
+    pub streams: BTreeMap<String, Neighbour>,
     /// The standby has keys that no replicating stream of this primary owns.
     pub has_residents: bool,
 }
@@ -71,7 +78,9 @@ pub struct Share {
     existing: Logins,
     /// The users whose current password a sibling has set.
     current: BTreeSet<String>,
-    place: (String, String),
+    /// The keys of this stream's entry in the record of owners.
+    primary: String,
+    stream: String,
 }
 
 impl Tenant<'_> {
@@ -82,14 +91,18 @@ impl Tenant<'_> {
         let version = Version::of(auth);
         let (mut claimed, mut owner) = self.current_record();
         let earlier = owner.streams.remove(self.stream);
-        let (selected, mixed) = self.selection.select(auth, self.scope);
+        let Selection { selected, mixed } = self.selection.select(auth, self.scope);
         let mut names = names_of(&selected);
         names.remove(&Name::User(self.own_user.to_owned()));
-        let others = claimed.primaries.values().flat_map(|it| &it.names);
-        let others: Names = others.cloned().collect();
+        let others: Names = claimed
+            .primaries
+            .values()
+            .flat_map(|other| &other.names)
+            .cloned()
+            .collect();
         if earlier.is_none() {
-            let inherited = self.inherited.iter().filter(|it| self.store.has(it));
-            for name in inherited.filter(|it| !others.contains(it)) {
+            let inherited = self.inherited.iter().filter(|name| self.store.has(name));
+            for name in inherited.filter(|name| !others.contains(name)) {
                 owner.claim(name, auth);
             }
             owner.names.remove(&Name::User(self.own_user.to_owned()));
@@ -116,14 +129,17 @@ impl Tenant<'_> {
         let existing = owner.existing_users(&managed, self.store);
         managed.iter().for_each(|name| owner.claim(name, auth));
         owner.note_creations(&selected, &managed, self.store);
-        let wanted = match is_alone {
-            true => selected,
-            false => self.restrict(&selected, &owner, &managed, &mut kept),
+        let wanted = if is_alone {
+            selected
+        } else {
+            self.restrict(&selected, &owner, &managed, &mut kept)
         };
         let is_current = |name: &&String| {
             let mut siblings = owner.streams.values();
             let name = Name::User((*name).clone());
-            siblings.any(|it| it.is_applied && it.version == version && it.replicates(&name))
+            siblings.any(|sibling| {
+                sibling.is_applied && sibling.version == version && sibling.replicates(&name)
+            })
         };
         let current = existing.keys().filter(is_current).cloned().collect();
         let entry = self.entry(&owner, earlier, names, &unwanted, version);
@@ -138,7 +154,8 @@ impl Tenant<'_> {
             is_behind,
             existing,
             current,
-            place: (key, self.stream.to_owned()),
+            primary: key,
+            stream: self.stream.to_owned(),
         }
     }
 
@@ -146,11 +163,17 @@ impl Tenant<'_> {
     fn current_record(&self) -> (Owners, Owner) {
         let mut others = self.owners.clone();
         let streams = &self.neighbours.streams;
-        let owner = others.primaries.remove(&self.primary.to_string());
-        let mut owner = owner.unwrap_or_default();
-        let has_stream = |id: &String| streams.values().any(|it| it.0.to_string() == *id);
+        let mut owner = others
+            .primaries
+            .remove(&self.primary.to_string())
+            .unwrap_or_default();
+        let has_stream = |id: &String| {
+            streams
+                .values()
+                .any(|stream| stream.primary.to_string() == *id)
+        };
         others.primaries.retain(|id, _| has_stream(id));
-        for (name, (_, is_promoted)) in streams {
+        for (name, Neighbour { is_promoted, .. }) in streams {
             match (is_promoted, owner.streams.get_mut(name)) {
                 (true, _) => owner.release(name),
                 // After an aborted promotion.
@@ -159,7 +182,9 @@ impl Tenant<'_> {
             }
         }
         owner.streams.retain(|name, entry| {
-            let is_sibling = streams.get(name).is_some_and(|it| it.0 == self.primary);
+            let is_sibling = streams
+                .get(name)
+                .is_some_and(|stream| stream.primary == self.primary);
             name == self.stream || is_sibling || entry.is_released
         });
         owner.has_residents |= self.neighbours.has_residents;
@@ -175,16 +200,18 @@ impl Tenant<'_> {
         auth: &AuthState,
     ) -> Names {
         let on_primary = names_of(auth);
-        let is_applied = earlier.is_some_and(|it| it.is_applied);
+        let is_applied = earlier.is_some_and(|entry| entry.is_applied);
         let is_unwanted = |name: &&Name| {
             let mut siblings = owner.streams.values();
-            let was_own = earlier.is_some_and(|it| it.covers(name));
+            let was_own = earlier.is_some_and(|entry| entry.covers(name));
             let is_own = was_own || self.selection == UserSelection::All;
             // After an interruption, only a sibling that is not behind could still create it.
             let is_pending = was_own && !is_applied && !self.store.has(name);
-            let is_left_out = |it: &Entry| is_pending && it.version.revision < auth.revision();
-            !siblings.any(|it| !it.is_released && it.replicates(name) && !is_left_out(it))
-                || (is_own && !on_primary.contains(name))
+            let is_left_out =
+                |sibling: &Entry| is_pending && sibling.version.revision < auth.revision();
+            !siblings.any(|sibling| {
+                !sibling.is_released && sibling.replicates(name) && !is_left_out(sibling)
+            }) || (is_own && !on_primary.contains(name))
         };
         let unselected = owner.names.difference(selected);
         unselected.filter(is_unwanted).cloned().collect()
@@ -192,7 +219,7 @@ impl Tenant<'_> {
 
     /// True if a sibling has written `name` from a state that may be newer.
     fn is_outdated(&self, owner: &Owner, name: &Name, own: Version) -> bool {
-        let mut versions = owner.streams.values().filter(|it| it.covers(name));
+        let mut versions = owner.streams.values().filter(|entry| entry.covers(name));
         versions.any(|Entry { version, .. }| {
             let is_tie = version.revision == own.revision && *version != own;
             version.revision > own.revision || (is_tie && own == self.applied)
@@ -224,13 +251,17 @@ impl Tenant<'_> {
                 continue;
             }
             let held = self.store.users.get(name);
-            let is_allowed = |it: &&String| match *it == ROOT {
-                _ if held.is_some_and(|held| held.contains(*it)) => true,
-                true => may_grant_root,
-                false => wanted.roles().contains_key(*it),
+            let is_allowed = |role: &&String| {
+                if held.is_some_and(|held| held.contains(*role)) {
+                    true
+                } else if *role == ROOT {
+                    may_grant_root
+                } else {
+                    wanted.roles().contains_key(*role)
+                }
             };
             let (roles, withheld): (Vec<_>, Vec<_>) = definition.roles.iter().partition(is_allowed);
-            if is_whole && name != self.own_user && withheld.iter().any(|it| *it == ROOT) {
+            if is_whole && name != self.own_user && withheld.iter().any(|role| *role == ROOT) {
                 kept.insert(role(ROOT));
             }
             let roles = roles.into_iter().cloned().collect();
@@ -254,10 +285,14 @@ impl Tenant<'_> {
         let is_all = self.selection == UserSelection::All;
         // A dropped name stays while a sibling could select it from an older state.
         let mut siblings = owner.streams.values();
-        let is_needed = !is_all && siblings.any(|it| !it.is_released && it.version != version);
+        let is_needed =
+            !is_all && siblings.any(|sibling| !sibling.is_released && sibling.version != version);
         let earlier = earlier.unwrap_or_default();
-        let former = earlier.names.union(&earlier.former).chain(unwanted);
-        let former = former.filter(|it| is_needed && !names.contains(it));
+        let former = earlier
+            .names
+            .union(&earlier.former)
+            .chain(unwanted)
+            .filter(|name| is_needed && !names.contains(name));
         Entry {
             version,
             is_all,
@@ -278,16 +313,17 @@ impl Owner {
     }
 
     fn note_login(&mut self, name: &str, auth: &AuthState) {
-        match auth.users().get(name).is_none_or(may_log_in) {
-            true => self.without_password.remove(name),
-            false => self.without_password.insert(name.to_owned()),
-        };
+        if auth.users().get(name).is_none_or(may_log_in) {
+            self.without_password.remove(name);
+        } else {
+            self.without_password.insert(name.to_owned());
+        }
     }
 
     /// Keeps the record of logins true, wherever the calls that create users are interrupted.
     fn note_creations(&mut self, selected: &AuthState, managed: &Names, store: &Store) {
         let users = selected.users().iter();
-        for (name, wanted) in users.filter(|it| managed.contains(&user(it.0))) {
+        for (name, wanted) in users.filter(|(name, _)| managed.contains(&user(name))) {
             if !store.users.contains_key(name) {
                 self.replaced.remove(name);
                 self.note_login(name, selected);
@@ -299,51 +335,59 @@ impl Owner {
 
     /// True if no stream with the newest state replicates `name`, so that none is creating it.
     fn is_dropped(&self, name: &Name) -> bool {
-        let entries = self.streams.values().filter(|it| it.covers(name));
-        let newest = entries.max_by_key(|it| (it.version.revision, it.replicates(name)));
-        newest.is_some_and(|it| !it.replicates(name))
+        let entries = self.streams.values().filter(|entry| entry.covers(name));
+        let newest = entries.max_by_key(|entry| (entry.version.revision, entry.replicates(name)));
+        newest.is_some_and(|entry| !entry.replicates(name))
     }
 
     fn has_released(&self, name: &Name) -> bool {
-        let mut siblings = self.streams.values();
-        siblings.any(|it| it.is_released && it.names.contains(name))
+        self.streams
+            .values()
+            .any(|sibling| sibling.is_released && sibling.names.contains(name))
     }
 
     fn existing_users(&self, managed: &Names, store: &Store) -> Logins {
         let is_owned = |name: &Name| managed.contains(name) && self.names.contains(name);
-        let users = store.users.keys().filter(|it| is_owned(&user(it)));
-        let login = |it| (!self.replaced.contains(it)).then(|| !self.without_password.contains(it));
-        users.map(|it| (it.clone(), login(it))).collect()
+        let users = store.users.keys().filter(|name| is_owned(&user(name)));
+        let login =
+            |name| (!self.replaced.contains(name)).then(|| !self.without_password.contains(name));
+        users.map(|name| (name.clone(), login(name))).collect()
     }
 }
 
 impl Share {
-    /// Tells `given` about the users that a sibling has written, so that they are not recreated.
-    pub fn inform(&self, given: &mut KnownPasswords) {
+    /// Tells `passwords` about the users that a sibling has written, so that they are not
+    /// recreated.
+    pub fn inform(&self, passwords: &mut KnownPasswords) {
         for (name, may_log_in) in self.existing.iter().filter(|_| self.managed.is_some()) {
             match self.wanted.users().get(name) {
-                Some(user) if self.current.contains(name) => given.assume(name, user),
-                Some(_) | None => given.compare(name, *may_log_in),
+                Some(user) if self.current.contains(name) => passwords.assume(name, user),
+                Some(_) | None => passwords.compare(name, *may_log_in),
             }
         }
     }
 
     #[must_use]
     pub fn manages(&self, name: &Name) -> bool {
-        self.managed.as_ref().is_none_or(|it| it.contains(name))
+        self.managed
+            .as_ref()
+            .is_none_or(|managed| managed.contains(name))
     }
 
     /// The record to store once the standby has the wanted state. `stored` is the current record.
     /// `None` if it needs no change, apart from a version that no other stream depends on.
     #[must_use]
     pub fn settled(&self, stored: &Owners, has_passwords: bool) -> Option<Owners> {
-        let ((primary, stream), mut settled) = (&self.place, self.claimed.clone());
+        let Self {
+            primary, stream, ..
+        } = self;
+        let mut settled = self.claimed.clone();
         let owner = settled.primaries.get_mut(primary)?;
         let wanted = names_of(&self.wanted);
         let is_left = |name: &Name| wanted.contains(name) || !self.manages(name);
         owner.names.retain(is_left);
-        owner.without_password.retain(|it| is_left(&user(it)));
-        owner.replaced.retain(|it| !self.manages(&user(it)));
+        owner.without_password.retain(|name| is_left(&user(name)));
+        owner.replaced.retain(|name| !self.manages(&user(name)));
         for name in self.wanted.users().keys() {
             if owner.names.contains(&user(name)) {
                 owner.note_login(name, &self.wanted);
@@ -351,15 +395,21 @@ impl Share {
         }
         let mut own = owner.streams.remove(stream)?;
         own.is_applied = has_passwords && !self.is_behind;
-        let siblings = || owner.streams.values().filter(|it| !it.is_released);
-        let is_needed = siblings().any(|it| it.overlaps(&own))
-            && !siblings().any(|it| it.is_all && it.version == own.version);
-        let earlier = stored.primaries.get(primary);
-        let earlier = earlier.and_then(|it| it.streams.get(stream));
-        let earlier =
-            earlier.filter(|it| !is_needed && it.version.revision <= own.version.revision);
+        let siblings = || {
+            owner
+                .streams
+                .values()
+                .filter(|sibling| !sibling.is_released)
+        };
+        let is_needed = siblings().any(|sibling| sibling.overlaps(&own))
+            && !siblings().any(|sibling| sibling.is_all && sibling.version == own.version);
+        let earlier = stored
+            .primaries
+            .get(primary)
+            .and_then(|owner| owner.streams.get(stream))
+            .filter(|entry| !is_needed && entry.version.revision <= own.version.revision);
         let version = own.version;
-        own.version = earlier.map_or(version, |it| it.version);
+        own.version = earlier.map_or(version, |entry| entry.version);
         owner.streams.insert(stream.clone(), own);
         if settled == *stored {
             return None;

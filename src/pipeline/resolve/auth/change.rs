@@ -36,7 +36,8 @@ impl AuthChange {
     }
 
     pub(in crate::pipeline::resolve) fn merge(&mut self, later: Self) {
-        (self.enabled, self.revision) = (later.enabled, later.revision);
+        self.enabled = later.enabled;
+        self.revision = later.revision;
         self.toggles |= later.toggles;
         self.users.extend(later.users);
         self.roles.extend(later.roles);
@@ -75,7 +76,8 @@ impl AuthState {
     }
 
     pub(in crate::pipeline::resolve) fn apply(&mut self, change: &AuthChange) {
-        (self.enabled, self.revision) = (change.enabled, change.revision);
+        self.enabled = change.enabled;
+        self.revision = change.revision;
         set(&mut self.users, &change.users);
         set(&mut self.roles, &change.roles);
     }

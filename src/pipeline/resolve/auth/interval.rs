@@ -53,8 +53,8 @@ impl Interval {
     }
 }
 
-pub(super) fn compare(one: &Bytes, two: &Bytes) -> Ordering {
-    (one.is_empty(), one).cmp(&(two.is_empty(), two))
+pub(super) fn compare(left: &Bytes, right: &Bytes) -> Ordering {
+    (left.is_empty(), left).cmp(&(right.is_empty(), right))
 }
 
 /// True if the union of `intervals` covers `wanted`; adjacent intervals join. None of them may be

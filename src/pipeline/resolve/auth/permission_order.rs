@@ -68,8 +68,8 @@ fn sort(permissions: &mut [Permission]) -> BTreeSet<Bytes> {
     permissions
         .iter()
         .zip(&shelled)
-        .filter(|(one, other)| one != other)
-        .map(|(one, _)| one.key.clone())
+        .filter(|(permission, other)| permission != other)
+        .map(|(permission, _)| permission.key.clone())
         .collect()
 }
 

@@ -89,7 +89,8 @@ impl StaleUserTracker {
     }
 
     pub(in crate::pipeline::resolve) fn restore(&mut self, parts: StaleUsers) {
-        (self.kept, self.entries_since_user_write) = (parts, 0);
+        self.kept = parts;
+        self.entries_since_user_write = 0;
         self.changes += 1;
     }
 

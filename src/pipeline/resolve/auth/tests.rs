@@ -98,7 +98,8 @@ proptest! {
         permissions in prop::collection::vec(any_regular(), 0..20),
         (wanted, is_point) in any_regular(),
     ) {
-        let permissions: Vec<_> = permissions.into_iter().map(|(one, _)| one).collect();
+        let permissions: Vec<_> =
+            permissions.into_iter().map(|(permission, _)| permission).collect();
         for ties in [Ties::Right, Ties::ByEnd] {
             let tree = Tree::build(permissions.clone(), ties);
             prop_assert_eq!(

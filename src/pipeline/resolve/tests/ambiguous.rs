@@ -42,7 +42,8 @@ fn follows(release: &str, ops: &[Op]) -> bool {
         primary.resolve(entry).unwrap();
         primary.clone()
     });
-    let (states, values): (Vec<_>, _) = (states.collect(), Values::default());
+    let states: Vec<_> = states.collect();
+    let values = Values::default();
     for (at, entry) in entries.iter().enumerate() {
         let mut evidence = Vec::new();
         let mut is_done = ours.resolve(entry).is_ok();
@@ -89,7 +90,7 @@ fn ambiguous_entry_is_resolved_correctly_or_halts() {
             let repeats_after_grant = history.contains(&all[7])
                 && all[..2]
                     .iter()
-                    .any(|op| history.iter().filter(|it| *it == op).count() > 1);
+                    .any(|op| history.iter().filter(|other| *other == op).count() > 1);
             assert!(
                 follows(release, &history) || has_twin || repeats_after_grant,
                 "{release} {history:?}"

@@ -249,9 +249,9 @@ fn only_the_proposer_checks_top_level_ranges() {
     assert_eq!(resolved.keys(), puts(vec![given("d1", "", 0)]));
     assert_eq!(resolved.disagreement, Some(disagreement()));
 
-    let mut one = Fixture::new();
-    one.state.set_voters(1);
-    let resolved = one.done(ask());
+    let mut one_voter = Fixture::new();
+    one_voter.state.set_voters(1);
+    let resolved = one_voter.done(ask());
     assert_eq!(resolved.outcome, EntryOutcome::None(reason));
     assert_eq!(resolved.disagreement, Some(disagreement()));
 

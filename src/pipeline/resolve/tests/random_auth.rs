@@ -83,9 +83,8 @@ fn grant_permission() -> impl Strategy<Value = Op> {
 fn any_admin_op() -> impl Strategy<Value = Op> {
     prop_oneof![
         1 => Just(Op::AuthEnable),
-        1 => prop::bool::weighted(0.2).prop_map(|is_on| match is_on {
-            true => Op::AuthDisable,
-            false => Op::AuthEnable,
+        1 => prop::bool::weighted(0.2).prop_map(|is_on| {
+            if is_on { Op::AuthDisable } else { Op::AuthEnable }
         }),
         2 => user().prop_map(|name| {
             let request = etcdpb::AuthUserAddRequest { name, ..Default::default() };
@@ -295,7 +294,7 @@ impl Run {
         assert!(!crashes, "a crash went unnoticed: {op:?}");
         assert!(differing.iter().all(|(_, is_known)| *is_known), "{op:?}");
         let disagreement = resolved.disagreement.as_ref();
-        let is_of_former = disagreement.is_some_and(|one| one.cause == Cause::FormerRecord);
+        let is_of_former = disagreement.is_some_and(|found| found.cause == Cause::FormerRecord);
         assert!(is_former || !is_of_former, "{op:?}");
         assert_eq!(
             disagreement.is_some() && !is_of_former,
