@@ -11,20 +11,20 @@ use super::terminal::Screen;
 use crate::client::log_if_slow;
 use crate::command::attach::{
     Added, AttachOptions, Check, CheckOutcome, DetachOptions, FoundLearner, Preflight, Replacement,
-    check_roles, look_for_watch, mark_standby,
+    check_roles, mark_standby, watch_preflight,
 };
 use crate::config::{ClusterConfig, Config, PrimaryArgs, RunArgs, TlsArgs, advertised_url};
-use crate::etcd::command_hints::ConfigFile;
+use crate::etcd::command_hints::{ConfigFile, Connections};
 use crate::etcd::ids::MemberId;
 use crate::exit::{Cause, Exit, Fatal};
 use crate::roles::{Contents, End};
-use crate::text::with_hint_lines;
+use crate::text::message;
 
 /// Options of `attach`: those of `run`, and what to do.
 #[derive(Debug, clap::Args)]
 pub(super) struct Attach {
     #[command(flatten)]
-    verb: ChangeFlags,
+    flags: ChangeFlags,
     #[command(flatten)]
     pub(super) to: ToSite,
     #[command(flatten)]
@@ -35,7 +35,7 @@ pub(super) struct Attach {
 #[derive(Debug, clap::Args)]
 pub(super) struct Detach {
     #[command(flatten)]
-    verb: ChangeFlags,
+    flags: ChangeFlags,
     /// Member ID of the learner, in hexadecimal.
     #[arg(long, value_name = "ID", value_parser = member)]
     member: Option<MemberId>,
@@ -80,48 +80,61 @@ struct Attached<'a> {
     added: Option<Added>,
 }
 
-pub(super) fn attach(args: Attach, file: Option<&ConfigFile>) -> Result<Exit, Fatal> {
+pub(super) fn attach(
+    args: Attach,
+    file: Option<&ConfigFile>,
+    connections: &mut Connections,
+) -> Result<Exit, Fatal> {
     let mut config = args.run.check()?;
-    let checking = log_if_slow("reading the roles of the sites", check_roles(&config));
-    let survey = super::runtime()?
-        .block_on(checking)
-        .map_err(|error| error.completed(&config.connections()))?;
+    *connections = config.connections();
+    let survey = super::runtime()?.block_on(log_if_slow(
+        "reading the roles of the sites",
+        check_roles(&config),
+    ))?;
     config.is_failback = file.is_some_and(|file| file.is_reversed)
         || survey.is_some_and(|survey| survey.contents(End::Source) == Some(Contents::Promoted));
     let Some(peers) = config.source.learner().cloned() else {
         if let Some(client) = &config.primary {
-            return check_watch(&config, client, &args.verb);
+            return check_watch(&config, client, &args.flags);
         }
         return Err(Fatal::new(
             Cause::Usage,
-            "this source needs no learner; hint: start `etcd-syncer run`",
+            message![
+                "this source needs no learner",
+                hint = "start `etcd-syncer run`"
+            ],
         ));
     };
-    let attaching = AttachOptions { config, peers };
-    let (verb, runtime) = (args.verb, super::runtime()?);
-    let mut show = rows(&verb);
-    let looking = Box::pin(attaching.preflight(&mut show));
-    let known = runtime.block_on(log_if_slow("running the checks", looking));
-    let done = runtime.block_on(Box::pin(change(&attaching, &known, &verb)));
-    if verb.json {
-        let added = done.as_ref().ok().cloned().flatten();
-        let checks = &known.checks;
+    let options = AttachOptions { config, peers };
+    let flags = args.flags;
+    let runtime = super::runtime()?;
+    let mut show = check_printer(&flags);
+    let preflight = runtime.block_on(log_if_slow(
+        "running the checks",
+        options.preflight(&mut show),
+    ));
+    let result = runtime.block_on(change(&options, &preflight, &flags));
+    if flags.json {
+        let added = result.as_ref().ok().cloned().flatten();
+        let checks = &preflight.checks;
         print_json(&Attached { checks, added })?;
     }
-    let added = done.map_err(|fatal| fatal.completed(&attaching.config.connections()))?;
-    if !verb.dry_run {
-        runtime.block_on(mark(&attaching.config))?;
+    let added = result?;
+    if !flags.dry_run {
+        runtime.block_on(mark(&options.config))?;
     }
-    let usable = known.member().filter(|_| known.extension.is_none());
+    let usable = preflight.member().filter(|_| preflight.extension.is_none());
     let member = added.map(|added| added.member).or(usable);
-    if let (false, Some(member)) = (verb.json, member) {
-        let restart = match known
+    if !flags.json
+        && let Some(member) = member
+    {
+        let restart = match preflight
             .extension
             .as_ref()
             .and_then(|change| change.replacement)
         {
             // The instances of two sites start over by themselves.
-            _ if attaching.config.standby_site().is_some() => "",
+            _ if options.config.standby_site().is_some() => "",
             Some(Replacement::UpdateMakesVoter) => " RESTART THE OTHER INSTANCES.",
             Some(Replacement::RanWithoutStandby) => " An instance of the old learner now exits.",
             Some(Replacement::AheadOfStandby) | None => "",
@@ -140,12 +153,7 @@ async fn mark(config: &Config) -> Result<(), Fatal> {
     if config.standby_site().is_none() {
         return Ok(());
     }
-    let marked = log_if_slow(
-        "writing the first checkpoint",
-        Box::pin(mark_standby(config)),
-    )
-    .await;
-    marked.map_err(|error| error.completed(&config.connections()))
+    log_if_slow("writing the first checkpoint", mark_standby(config)).await
 }
 
 /// Adds the learner for an old primary that has become the standby, also with `other_urls`. Prints
@@ -166,8 +174,8 @@ pub(super) async fn for_failback(
         .unique()
         .cloned()
         .collect();
-    let attaching = AttachOptions { config, peers };
-    let verb = ChangeFlags {
+    let options = AttachOptions { config, peers };
+    let flags = ChangeFlags {
         dry_run,
         yes: true,
         json: false,
@@ -178,19 +186,19 @@ pub(super) async fn for_failback(
             let _gone = row(check, Screen::default(), &mut io::stderr());
         }
     };
-    let attached = Box::pin(async {
-        let known = Box::pin(attaching.preflight(&mut show)).await;
-        Box::pin(change(&attaching, &known, &verb)).await
-    });
+    let attached = async {
+        let preflight = options.preflight(&mut show).await;
+        change(&options, &preflight, &flags).await
+    };
     log_if_slow("checking the primary for the learner", attached)
         .await
         .map(drop)
 }
 
-fn rows(verb: &ChangeFlags) -> impl FnMut(&Check) {
+fn check_printer(flags: &ChangeFlags) -> impl FnMut(&Check) {
     let screen = Screen::of_stdout();
     move |check: &Check| {
-        if !verb.json {
+        if !flags.json {
             // The terminal may be closed; the exit code still reports the outcome.
             let _gone = row(check, screen, &mut io::stdout());
         }
@@ -198,12 +206,18 @@ fn rows(verb: &ChangeFlags) -> impl FnMut(&Check) {
 }
 
 /// Runs only the checks, because a watch source needs no learner.
-fn check_watch(config: &Config, client: &ClusterConfig, verb: &ChangeFlags) -> Result<Exit, Fatal> {
-    let mut show = rows(verb);
-    let looking = Box::pin(look_for_watch(config, client, &mut show));
+fn check_watch(
+    config: &Config,
+    client: &ClusterConfig,
+    flags: &ChangeFlags,
+) -> Result<Exit, Fatal> {
+    let mut show = check_printer(flags);
     let runtime = super::runtime()?;
-    let checks = &runtime.block_on(log_if_slow("running the checks", looking));
-    if verb.json {
+    let checks = &runtime.block_on(log_if_slow(
+        "running the checks",
+        watch_preflight(config, client, &mut show),
+    ));
+    if flags.json {
         print_json(&Attached {
             checks,
             added: None,
@@ -212,10 +226,10 @@ fn check_watch(config: &Config, client: &ClusterConfig, verb: &ChangeFlags) -> R
     if checks.iter().any(Check::is_error) {
         return Err(Fatal::new(Cause::Failed, "not ready: see the errors above"));
     }
-    if !verb.dry_run {
+    if !flags.dry_run {
         runtime.block_on(mark(config))?;
     }
-    if !verb.json {
+    if !flags.json {
         print_wrapped(
             "\nA watch source needs no learner, so the primary was not changed. Start \
              `etcd-syncer run` with the same options.",
@@ -227,38 +241,42 @@ fn check_watch(config: &Config, client: &ClusterConfig, verb: &ChangeFlags) -> R
 /// Adds the learner, unless a check failed, the learner exists, this is a dry run, or the operator
 /// declines.
 async fn change(
-    attaching: &AttachOptions,
-    known: &Preflight,
-    verb: &ChangeFlags,
+    options: &AttachOptions,
+    preflight: &Preflight,
+    flags: &ChangeFlags,
 ) -> Result<Option<Added>, Fatal> {
     let stop = |why: &str| Err(Fatal::new(Cause::Failed, why));
-    if !known.has_passed() {
+    if !preflight.has_passed() {
         return stop("not attached: see the errors above. Nothing was changed in the primary");
     }
-    if verb.dry_run || (known.member().is_some() && known.extension.is_none()) {
+    if flags.dry_run || (preflight.member().is_some() && preflight.extension.is_none()) {
         return Ok(None);
     }
-    let primary = attaching.config.connections().primary;
-    let cluster = known
+    let primary = options.config.connections().primary;
+    let cluster = preflight
         .cluster()
-        .map(|it| primary.name(it))
+        .map(|id| primary.name(id))
         .unwrap_or_default();
-    let (action, urls) = match &known.extension {
-        Some(it) if it.replacement.is_some() => ("Replace the learner by one with", &it.urls[..]),
-        Some(it) => ("Set the learner's URLs to", &it.urls[..]),
-        None => ("Add a learner with", attaching.learner_urls()),
+    let action = match &preflight.extension {
+        Some(extension) if extension.replacement.is_some() => "Replace the learner by one with",
+        Some(_) => "Set the learner's URLs to",
+        None => "Add a learner with",
+    };
+    let urls = match &preflight.extension {
+        Some(extension) => &extension.urls,
+        None => options.learner_urls(),
     };
     let question = format!("\n{action} {} in the primary {cluster}?", urls.join(","));
-    if !verb.yes {
+    if !flags.yes {
         confirm(
             &question,
             "not attached: nothing was changed in the primary",
         )?;
     }
-    if let Some(extension) = &known.extension {
-        return attaching.extend(known, extension).await.map(Some);
+    if let Some(extension) = &preflight.extension {
+        return options.extend(preflight, extension).await.map(Some);
     }
-    let added = attaching.add(known).await?;
+    let added = options.add(preflight).await?;
     if added.unreached_by.is_empty() {
         return Ok(Some(added));
     }
@@ -267,10 +285,10 @@ async fn change(
         added.member,
         added.unreached_by.join(", ")
     );
-    if !verb.yes && !is_confirmed(&question)? {
+    if !flags.yes && !is_confirmed(&question)? {
         return Ok(Some(added));
     }
-    attaching.remove_added(known, &added).await?;
+    options.remove_added(preflight, &added).await?;
     stop("the learner was added and removed again, because some members did not connect to it")
 }
 
@@ -283,8 +301,8 @@ fn row(check: &Check, screen: Screen, out: &mut impl Write) -> io::Result<()> {
     };
     const INDENT: usize = 26;
     let found = match &check.remedy {
-        Some(remedy) => with_hint_lines(&format!("{}; hint: {remedy}", check.found)),
-        None => with_hint_lines(&check.found),
+        Some(remedy) => message![check.found, hint = remedy].with_hint_lines(),
+        None => check.found.with_hint_lines(),
     };
     let found = screen.wrapped(&found.replace("\n  ", "\n"), INDENT);
     writeln!(out, "{word} {:<16} {found}", label(check))
@@ -300,32 +318,28 @@ fn label(check: &Check) -> &'static str {
     }
 }
 
-pub(super) fn detach(args: Detach) -> Result<Exit, Fatal> {
+pub(super) fn detach(args: Detach, connections: &mut Connections) -> Result<Exit, Fatal> {
     let missing = "--primary-endpoints is missing";
-    let detaching = DetachOptions {
+    let options = DetachOptions {
         primary: args.primary.required(args.tls.min_version, missing)?,
         member: args.member,
         url: args.advertise_peer_url,
     };
-    let (verb, runtime) = (args.verb, super::runtime()?);
-    let looking = Box::pin(detaching.find());
-    let complete = |fatal: Fatal| fatal.completed(&detaching.primary.primary_connections());
-    let found = runtime
-        .block_on(log_if_slow("querying the primary", looking))
-        .map_err(complete)?;
+    let flags = args.flags;
+    let runtime = super::runtime()?;
+    *connections = options.primary.primary_connections();
+    let found = runtime.block_on(log_if_slow("querying the primary", options.find()))?;
     if let Some(found) = &found {
-        if !verb.json {
-            print_wrapped(&described(found))?;
+        if !flags.json {
+            print_wrapped(&describe_learner(found))?;
         }
-        if !verb.dry_run {
-            confirm_removal(found, &verb)?;
-            runtime
-                .block_on(Box::pin(detaching.remove(found)))
-                .map_err(complete)?;
+        if !flags.dry_run {
+            confirm_removal(found, &flags)?;
+            runtime.block_on(options.remove(found))?;
         }
     }
-    let is_removed = found.is_some() && !verb.dry_run;
-    if verb.json {
+    let is_removed = found.is_some() && !flags.dry_run;
+    if flags.json {
         let report = serde_json::json!({ "learner": found, "removed": is_removed });
         print_json(&report)?;
     } else if found.is_none() {
@@ -341,7 +355,7 @@ const REMOVED: &str = "The learner is removed, and its slot is free. The standby
      17.\nTo resume this replication, run `etcd-syncer attach` with the same options, and restart \
      etcd-syncer (--source watch needs neither step).";
 
-fn described(found: &FoundLearner) -> String {
+fn describe_learner(found: &FoundLearner) -> String {
     let state = if found.is_alive {
         "its URL accepts connections, so an instance may still be replicating"
     } else {
@@ -354,16 +368,15 @@ fn described(found: &FoundLearner) -> String {
     )
 }
 
-fn confirm_removal(found: &FoundLearner, verb: &ChangeFlags) -> Result<(), Fatal> {
-    if verb.yes && !found.is_certain {
-        let message = format!(
-            "not removed: no option identifies this learner, so it may belong to another tool; \
-             hint: add --member={}",
-            found.member
-        );
+fn confirm_removal(found: &FoundLearner, flags: &ChangeFlags) -> Result<(), Fatal> {
+    if flags.yes && !found.is_certain {
+        let message = message![
+            "not removed: no option identifies this learner, so it may belong to another tool",
+            hint = format!("add --member={}", found.member)
+        ];
         return Err(Fatal::new(Cause::Failed, message));
     }
-    if !verb.yes {
+    if !flags.yes {
         confirm(
             "Remove it from the primary?",
             "not removed: nothing was changed",
@@ -385,16 +398,31 @@ mod tests {
             "a long finding, ".repeat(8)
         );
         let checks = [
-            ("members", Ok, "passed", None),
-            ("release", Warning, "a risk", Some("its remedy")),
-            ("our URL", Error, "an error; hint: its own remedy", None),
-            ("members reach us", Error, &long, Some("one; hint: another")),
+            ("members", Ok, "passed".into(), None),
+            (
+                "release",
+                Warning,
+                "a risk".into(),
+                Some("its remedy".into()),
+            ),
+            (
+                "our URL",
+                Error,
+                message!["an error", hint = "its own remedy"],
+                None,
+            ),
+            (
+                "members reach us",
+                Error,
+                long.into(),
+                Some(message!["one", hint = "another"]),
+            ),
         ];
         let checks = checks.map(|(what, outcome, found, remedy)| Check {
             what,
             outcome,
-            found: found.into(),
-            remedy: remedy.map(Into::into),
+            found,
+            remedy,
         });
         let rows = checks.map(|check| printed(|out| row(&check, Screen::default(), out)));
         let mut cases = Cases::default();
@@ -409,7 +437,7 @@ mod tests {
                 is_certain: true,
                 is_alive,
             };
-            cases.add(heading, &described(&learner));
+            cases.add(heading, &describe_learner(&learner));
         }
         cases.add("detach: the learner was removed", REMOVED);
         cases.assert("attach");

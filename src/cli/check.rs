@@ -7,13 +7,13 @@ use indicatif::{ProgressBar, ProgressStyle};
 use super::output;
 use crate::client::log_if_slow;
 use crate::command::check::members::{self, Verdict};
-use crate::command::check::{CheckOptions, CheckReport, Differences, Kind};
+use crate::command::check::{CheckOptions, CheckReport, DifferenceGroup, Differences, Kind};
 use crate::config::{self, EnsembleArgs, PrimaryArgs, StandbyArgs, StreamName};
 use crate::etcd::command_hints::{ConnectionFlags, Connections};
 use crate::etcd::plural::pluralize;
 use crate::exit::{Cause, Exit, Fatal};
 use crate::source::zookeeper::control::Request;
-use crate::text::{Command, Escape as _, Message, Side, ToMessage as _, message, with_hint_lines};
+use crate::text::{Command, Escape as _, Message, Side, ToMessage, message};
 
 /// Options of `check`.
 #[derive(Debug, clap::Args)]
@@ -52,7 +52,7 @@ pub(super) struct Args {
 
 const BAR: &str = "{msg} {wide_bar} {pos}/{len} keys, {eta} left [{elapsed}]";
 
-fn usage(message: &str) -> Fatal {
+fn usage(message: impl ToMessage) -> Fatal {
     Fatal::new(Cause::Usage, message)
 }
 
@@ -65,7 +65,7 @@ fn cannot_tell(mut fatal: Fatal) -> Fatal {
     fatal
 }
 
-fn of_zookeeper(args: Args) -> Result<Exit, Fatal> {
+fn check_zookeeper(args: Args) -> Result<Exit, Fatal> {
     if args.quick || args.members || args.max_rate.is_some() {
         return Err(usage(
             "--quick, --members and --max-rate apply only to an etcd primary",
@@ -73,40 +73,46 @@ fn of_zookeeper(args: Args) -> Result<Exit, Fatal> {
     }
     let ensemble = args.zookeeper.check(args.standby.min_version())?;
     let scope = args.zookeeper.scope(&ensemble.chroot)?;
-    let (standby, runtime) = (args.standby.check()?, super::runtime()?);
+    let standby = args.standby.check()?;
+    let runtime = super::runtime()?;
     super::signals_and_logging::warn_of_retired();
     let requests = [
         args.repair.then_some(Request::Compare),
         args.take.then_some(Request::Take),
     ];
     let requests: Vec<Request> = requests.into_iter().flatten().collect();
-    let checking = super::zookeeper::check(
-        (&ensemble, scope),
+    let comparison = super::zookeeper::check(
+        &ensemble,
+        scope,
         &standby,
         &args.stream.name,
         &requests,
         args.json,
     );
     runtime
-        .block_on(log_if_slow("comparing", checking))
+        .block_on(log_if_slow("comparing", comparison))
         .map_err(cannot_tell)
 }
 
-pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
+pub(super) fn main(args: Args, connections: &mut Connections) -> Result<Exit, Fatal> {
     if args.zookeeper.is_given() {
-        return of_zookeeper(args);
+        return check_zookeeper(args);
     }
     if args.take {
-        return Err(usage(
-            "--take needs --zookeeper-servers; hint: for a shared stream from etcd, delete the \
-             other client's key, and the stream then writes its own",
-        ));
+        return Err(usage(message![
+            "--take needs --zookeeper-servers",
+            hint = "for a shared stream from etcd, delete the other client's key, and the stream \
+                    then writes its own"
+        ]));
     }
-    let missing = "--primary-endpoints is missing; hint: set it, or --zookeeper-servers for a \
-         ZooKeeper stream";
+    let missing = message![
+        "--primary-endpoints is missing",
+        hint = "set it, or --zookeeper-servers for a ZooKeeper stream"
+    ];
     let primary = args.primary.required(args.standby.min_version(), missing)?;
     if args.members {
-        return of_members(&primary, args.json);
+        *connections = primary.primary_connections();
+        return check_members(&primary, args.json);
     }
     let options = CheckOptions {
         standby: args.standby.check()?,
@@ -115,10 +121,10 @@ pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
         quick: args.quick,
         bytes_per_second_max: args.max_rate,
     };
-    let connections = options
+    *connections = options
         .standby
         .connections(Some(&options.primary), &options.stream);
-    let cannot_tell = |fatal: Fatal| cannot_tell(fatal).completed(&connections);
+
     let runtime = super::runtime()?;
     // The bar is hidden if standard error is not a terminal.
     let bar = ProgressBar::no_length();
@@ -130,23 +136,24 @@ pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
         bar.set_position(report.keys);
     };
     bar.set_message("comparing");
-    let checking = runtime.block_on(log_if_slow("comparing", options.check(show)));
-    let mut report = checking.map_err(cannot_tell)?;
+    let mut report = runtime
+        .block_on(log_if_slow("comparing", options.check(show)))
+        .map_err(cannot_tell)?;
     if args.repair && report.is_repairable() {
         bar.set_message("repairing and comparing again");
-        let repairing = log_if_slow(
-            "repairing and comparing again",
-            options.repair(report, show),
-        );
-        let repairing = runtime.block_on(repairing);
-        report = repairing.map_err(cannot_tell)?;
+        report = runtime
+            .block_on(log_if_slow(
+                "repairing and comparing again",
+                options.repair(report, show),
+            ))
+            .map_err(cannot_tell)?;
     }
     bar.finish_and_clear();
     for problem in &mut report.ledger {
         *problem = connections.complete(problem);
     }
     output::print(&report, args.json, |report, out| {
-        print(report, &connections, out)
+        print(report, connections, out)
     })?;
     Ok(match (report.is_equal(), &report.not_compared) {
         (true, None) => Exit::Ok,
@@ -155,13 +162,12 @@ pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
     })
 }
 
-fn of_members(primary: &config::ClusterConfig, json: bool) -> Result<Exit, Fatal> {
+fn check_members(primary: &config::ClusterConfig, json: bool) -> Result<Exit, Fatal> {
     let runtime = super::runtime()?;
     let report = runtime.block_on(log_if_slow(
         "comparing the members",
         members::compare(primary),
-    ));
-    let report = report.map_err(|fatal| fatal.completed(&primary.primary_connections()))?;
+    ))?;
     output::print(&report, json, |report, out| {
         print_members(report, &primary.connection_flags, out)
     })?;
@@ -176,30 +182,33 @@ fn remedy(report: &CheckReport) -> Message {
     let resync = Command::syncer("resync");
     if report.needs_snapshot() {
         message![
-            "the differences cannot be repaired without a snapshot; hint: run ",
+            "the differences cannot be repaired without a snapshot",
+            hint = "run ",
             resync,
             " and restart etcd-syncer, which then compares a snapshot of the primary with the \
              standby and writes the differences"
         ]
     } else if report.repaired.is_some() {
         message![
-            "the remaining differences can only be repaired with the primary's values; hint: \
-             start etcd-syncer with --primary-endpoints; hint: if that option is already set or \
-             no instance is running, the primary may have been restored from a backup: promote \
-             the standby, or discard its later writes with ",
+            "the remaining differences can only be repaired with the primary's values",
+            hint = "start etcd-syncer with --primary-endpoints",
+            hint = "if that option is already set or no instance is running, the primary may have \
+                    been restored from a backup: promote the standby, or discard its later writes \
+                    with ",
             resync
         ]
     } else {
-        "the standby does not match the primary; hint: repair it with --repair".into()
+        message![
+            "the standby does not match the primary",
+            hint = "repair it with --repair"
+        ]
     }
 }
 
 fn print(report: &CheckReport, connections: &Connections, out: &mut impl Write) -> io::Result<()> {
-    let (keys, bytes, seconds) = (
-        pluralize(report.keys, "key"),
-        pluralize(report.bytes, "byte"),
-        report.seconds,
-    );
+    let keys = pluralize(report.keys, "key");
+    let bytes = pluralize(report.bytes, "byte");
+    let seconds = report.seconds;
     if let Some(repaired) = &report.repaired {
         print_differences(&repaired.differences, out)?;
         print_all(&repaired.users, out)?;
@@ -234,7 +243,7 @@ fn print(report: &CheckReport, connections: &Connections, out: &mut impl Write) 
         writeln!(
             out,
             "LEASES AND USERS WERE NOT COMPARED: {}",
-            with_hint_lines(why)
+            why.with_hint_lines()
         )?;
     }
     if report.is_equal() {
@@ -244,12 +253,17 @@ fn print(report: &CheckReport, connections: &Connections, out: &mut impl Write) 
         };
         return writeln!(out, "{what}");
     }
-    let remedy = with_hint_lines(&connections.complete(&remedy(report)));
+    let remedy = connections.complete(&remedy(report)).with_hint_lines();
     writeln!(out, "DIFFERENT: {remedy}")
 }
 
 fn print_differences(differences: &Differences, out: &mut impl Write) -> io::Result<()> {
-    for (kind, count, examples) in differences.iter() {
+    for DifferenceGroup {
+        kind,
+        count,
+        examples,
+    } in differences.iter()
+    {
         let kind = match kind {
             Kind::Missing => "missing in the standby",
             Kind::Extra => "only in the standby",
@@ -267,8 +281,8 @@ fn print_differences(differences: &Differences, out: &mut impl Write) -> io::Res
     Ok(())
 }
 
-fn print_all(lines: &[impl std::fmt::Display], out: &mut impl Write) -> io::Result<()> {
-    let mut lines = lines.iter().map(|line| with_hint_lines(&line.to_string()));
+fn print_all(lines: &[impl ToMessage], out: &mut impl Write) -> io::Result<()> {
+    let mut lines = lines.iter().map(|line| line.to_message().with_hint_lines());
     lines.try_for_each(|line| writeln!(out, "{line}"))
 }
 
@@ -307,20 +321,24 @@ fn print_members(
         Verdict::Off(ids) => {
             for id in ids {
                 let remove = Command::etcdctl(Side::Primary, "member remove").arg(id);
-                writeln!(
-                    out,
-                    "MEMBER {id} DIFFERS from the majority of the members\n  hint: do not let it \
-                     become the leader: run {}, delete its data directory, and add it again",
-                    primary.connect(remove).to_message()
-                )?;
+                let verdict = message![
+                    "MEMBER {id} DIFFERS from the majority of the members",
+                    hint = "do not let it become the leader: run ",
+                    primary.connect(remove),
+                    ", delete its data directory, and add it again"
+                ];
+                writeln!(out, "{}", verdict.with_hint_lines())?;
             }
             Ok(())
         }
-        Verdict::Unclear => writeln!(
-            out,
-            "THE MEMBERS DIFFER, and no majority has the same data\n  hint: to find the member \
-             that matches the standby, run `etcd-syncer check` with one member's URL at a time"
-        ),
+        Verdict::Unclear => {
+            let verdict = message![
+                "THE MEMBERS DIFFER, and no majority has the same data",
+                hint = "to find the member that matches the standby, run `etcd-syncer check` with \
+                        one member's URL at a time"
+            ];
+            writeln!(out, "{}", verdict.with_hint_lines())
+        }
     }
 }
 
@@ -354,9 +372,13 @@ mod tests {
             stream: "orders".to_owned(),
             ..Connections::default()
         };
-        let equal = changed(CheckReport::default(), |it| {
-            (it.keys, it.bytes, it.leases, it.seconds) = (30, 900, 1, 0.5);
-            (it.revision, it.latest_revision) = (40, 40);
+        let equal = changed(CheckReport::default(), |report| {
+            report.keys = 30;
+            report.bytes = 900;
+            report.leases = 1;
+            report.seconds = 0.5;
+            report.revision = 40;
+            report.latest_revision = 40;
         });
         let mut cases = Cases::default();
         let mut case = |heading, change: fn(&mut CheckReport)| {
@@ -364,29 +386,33 @@ mod tests {
             cases.add(heading, &printed(|out| print(&report, &connections, out)));
         };
         case("no difference", |_| ());
-        case("the primary is at revision 42", |it| {
-            it.latest_revision = 42
+        case("the primary is at revision 42", |report| {
+            report.latest_revision = 42
         });
-        case("other clients shadow 2 keys", |it| it.shadowed = 2);
-        case("the users cannot be read", |it| {
-            (it.leases, it.not_compared) = (0, Some("the reason; hint: its remedy".to_owned()));
+        case("other clients shadow 2 keys", |report| report.shadowed = 2);
+        case("the users cannot be read", |report| {
+            report.leases = 0;
+            report.not_compared = Some(message!["the reason", hint = "its remedy"]);
         });
-        case("a user differs", |it| it.users = strings(&[USER]));
-        case("the ledger differs", |it| {
-            it.ledger = vec!["a finding".into()]
+        case("a user differs", |report| report.users = strings(&[USER]));
+        case("the ledger differs", |report| {
+            report.ledger = vec!["a finding".into()]
         });
-        case("--repair has added a user", |it| it.repaired = repaired());
-        case("--repair could not add a user", |it| {
-            (it.repaired, it.users) = (repaired(), strings(&[USER]));
+        case("--repair has added a user", |report| {
+            report.repaired = repaired()
         });
-        case("k1 is missing, k2 extra, k3 changed, k4 leased", |it| {
+        case("--repair could not add a user", |report| {
+            report.repaired = repaired();
+            report.users = strings(&[USER]);
+        });
+        case("k1 is missing, k2 extra, k3 changed, k4 leased", |report| {
             let kinds = [Kind::Missing, Kind::Extra, Kind::Value, Kind::Leased];
             for (kind, key) in kinds.into_iter().zip(["k1", "k2", "k3", "k4"]) {
-                it.differences.note(kind, &key.into());
+                report.differences.note(kind, &key.into());
             }
         });
-        case("the ledger differs for k1", |it| {
-            it.differences.note(Kind::Ledger, &"k1".into());
+        case("the ledger differs for k1", |report| {
+            report.differences.note(Kind::Ledger, &"k1".into());
         });
         cases.assert("check");
     }
@@ -409,7 +435,7 @@ mod tests {
                     auth_revision: (!is_3_4).then_some(5),
                     users_digest: is_3_4.then_some(0xd),
                 });
-            let unreachable = (digests.len() < 3).then(|| "member a3 (p3): no response".to_owned());
+            let unreachable = (digests.len() < 3).then(|| "member a3 (p3): no response".into());
             let report = members::MembersReport {
                 revision: 40,
                 members: members.collect(),

@@ -5,7 +5,9 @@ use std::io::{self, Write};
 
 use super::output;
 use super::parse::Sources;
-use crate::config::{self, Direction, FenceArgs, HookArgs, OptionOrigin, RunArgs, Setting};
+use crate::config::{
+    self, Direction, FenceArgs, HookArgs, OptionOrigin, RunArgs, Setting, SiteOption,
+};
 use crate::exit::{Exit, Fatal};
 
 /// Options of `config`.
@@ -57,7 +59,7 @@ pub(super) fn main(sources: &Sources, reverse: Option<&Sources>) -> Result<Exit,
         );
     }
     for settings in report.sites.values_mut() {
-        settings.sort_by(|one, other| one.name.cmp(&other.name));
+        settings.sort_by(|left, right| left.name.cmp(&right.name));
     }
     if sources.options::<Args>()?.json {
         output::print_json(&report)?;
@@ -70,7 +72,7 @@ pub(super) fn main(sources: &Sources, reverse: Option<&Sources>) -> Result<Exit,
 impl Report {
     fn add(&mut self, mut setting: Setting, direction: Option<&Direction>) {
         let mut list = &mut self.settings;
-        if let Some((site, option)) =
+        if let Some(SiteOption { site, option }) =
             direction.and_then(|direction| direction.origin_of(&setting.name))
         {
             setting.name = option.to_owned();

@@ -5,6 +5,7 @@ use std::io::{self, BufRead, IsTerminal, Write};
 
 use super::output::output_error;
 use crate::exit::{Cause, Fatal};
+use crate::text::{ToMessage, message};
 
 /// True if the operator types `yes`. Always false if standard input is not a terminal.
 pub(super) fn is_confirmed(question: &str) -> Result<bool, Fatal> {
@@ -12,20 +13,22 @@ pub(super) fn is_confirmed(question: &str) -> Result<bool, Fatal> {
 }
 
 /// Fails with the message `refusal` unless the operator types `yes`.
-pub(super) fn confirm(question: &str, refusal: &str) -> Result<(), Fatal> {
-    match is_confirmed(question)? {
-        true => Ok(()),
-        false => Err(Fatal::new(Cause::Failed, refusal)),
+pub(super) fn confirm(question: &str, refusal: impl ToMessage) -> Result<(), Fatal> {
+    if is_confirmed(question)? {
+        Ok(())
+    } else {
+        Err(Fatal::new(Cause::Failed, refusal))
     }
 }
 
 fn prompt(question: &str) -> io::Result<bool> {
     let mut out = io::stderr();
     if !io::stdin().is_terminal() {
-        writeln!(
-            out,
-            "cannot prompt for confirmation: standard input is not a terminal\n  hint: pass --yes"
-        )?;
+        let refusal = message![
+            "cannot prompt for confirmation: standard input is not a terminal",
+            hint = "pass --yes"
+        ];
+        writeln!(out, "{}", refusal.with_hint_lines())?;
         return Ok(false);
     }
     write!(out, "{question} Type yes: ")?;

@@ -25,12 +25,15 @@ fn read(path: impl AsRef<Path>) -> String {
 
 /// All files with this extension under these paths, with their contents.
 fn files(paths: &[&str], extension: &str) -> Vec<(PathBuf, String)> {
-    let mut left: Vec<PathBuf> = paths.iter().map(|it| Path::new(ROOT).join(it)).collect();
+    let mut left: Vec<PathBuf> = paths
+        .iter()
+        .map(|path| Path::new(ROOT).join(path))
+        .collect();
     let mut found = Vec::new();
     while let Some(path) = left.pop() {
         if path.is_dir() && !path.ends_with("node_modules") {
             left.extend(path.read_dir().unwrap().map(|entry| entry.unwrap().path()));
-        } else if path.extension().is_some_and(|it| it == extension) {
+        } else if path.extension().is_some_and(|actual| actual == extension) {
             found.push((path.clone(), read(path)));
         }
     }
@@ -43,9 +46,12 @@ fn named(prefix: &str) -> BTreeSet<String> {
     let mut pages = files(&["README.md", "deploy", "docs"], "md");
     pages.retain(|(path, _)| !path.ends_with("docs/development/architecture.md"));
     let is_gap = |c: char| !c.is_ascii_alphanumeric() && c != '_' && c != '-';
-    let words = pages.iter().flat_map(|(_, text)| text.split(is_gap));
-    let words = words.filter(|word| word.starts_with(prefix) && !word.ends_with(['-', '_']));
-    let words: BTreeSet<String> = words.map(str::to_owned).collect();
+    let words: BTreeSet<String> = pages
+        .iter()
+        .flat_map(|(_, text)| text.split(is_gap))
+        .filter(|word| word.starts_with(prefix) && !word.ends_with(['-', '_']))
+        .map(str::to_owned)
+        .collect();
     assert!(!words.is_empty(), "{prefix}");
     words
 }
@@ -59,7 +65,10 @@ fn options(command: &Command) -> Vec<&Arg> {
 fn the_manual_and_the_help_list_every_exit_code() {
     let rows = EXIT_CODES.map(|(code, meaning)| format!("| {code} | {meaning} |\n"));
     let table = format!("| --- |\n{}\n", rows.concat());
-    assert!(read("docs/guides/exit-codes.md").contains(&table), "{table}");
+    assert!(
+        read("docs/guides/troubleshooting.md").contains(&table),
+        "{table}"
+    );
     let source = read("src/exit.rs");
     let arms = source.lines().filter_map(|line| line.split_once(" => "));
     let codes: BTreeSet<u8> = arms
@@ -111,13 +120,15 @@ fn paths_in_pages_and_comments_exist() {
     for (file, text) in [pages, files(&["src", "tests"], "rs")].concat() {
         // A path with a capital letter or an asterisk is a placeholder.
         let is_plain = |c| matches!(c, 'a'..='z' | '0'..='9' | '/' | '.' | '_' | '-');
-        let paths = text.split('`').filter(|span| span.chars().all(is_plain));
-        let paths = paths.filter(|path| {
-            directories
-                .iter()
-                .any(|directory| path.starts_with(directory))
-        });
-        let paths = paths.filter(|path| !Path::new(ROOT).join(path).exists());
+        let paths = text
+            .split('`')
+            .filter(|span| span.chars().all(is_plain))
+            .filter(|path| {
+                directories
+                    .iter()
+                    .any(|directory| path.starts_with(directory))
+            })
+            .filter(|path| !Path::new(ROOT).join(path).exists());
         missing.extend(paths.map(|path| format!("{}: {path}", file.display())));
     }
     assert!(missing.is_empty(), "{missing:#?}");
@@ -134,11 +145,14 @@ const OTHER_OPTIONS: &str = "\
 fn options_and_variables_exist() {
     let program = super::command();
     let options = options(&program);
-    let mut ours: Vec<&str> = options.iter().filter_map(|it| it.get_long()).collect();
+    let mut ours: Vec<&str> = options
+        .iter()
+        .filter_map(|option| option.get_long())
+        .collect();
     ours.extend(
         options
             .iter()
-            .filter_map(|it| it.get_all_aliases())
+            .filter_map(|option| option.get_all_aliases())
             .flatten(),
     );
     let mut unknown = named("--");
@@ -146,15 +160,17 @@ fn options_and_variables_exist() {
         let name = flag.trim_start_matches('-');
         let is_like_ours = ours
             .iter()
-            .any(|it| it.split('-').next() == name.split('-').next());
-        is_like_ours && !ours.contains(&name) && !OTHER_OPTIONS.split(' ').any(|it| it == flag)
+            .any(|known| known.split('-').next() == name.split('-').next());
+        is_like_ours
+            && !ours.contains(&name)
+            && !OTHER_OPTIONS.split(' ').any(|other| other == flag)
     });
     assert!(unknown.is_empty(), "{unknown:?}");
     for variable in named("ETCD_SYNCER_") {
         let mut known = options.iter().filter_map(|option| option.get_env());
         let is_password = read("src/config/login.rs").contains(&format!("\"{variable}\""));
         assert!(
-            is_password || known.any(|it| *it == *variable),
+            is_password || known.any(|name| *name == *variable),
             "{variable}"
         );
     }

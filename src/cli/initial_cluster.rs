@@ -5,24 +5,26 @@ use std::path::Path;
 
 use itertools::Itertools as _;
 
+use crate::command::archive::InitialMember;
 use crate::exit::{Cause, Fatal};
-use crate::text::Command;
+use crate::text::{Command, message};
 use crate::tls::Target;
 
-pub(super) fn member(text: &str) -> Result<(String, String), &'static str> {
+pub(super) fn member(text: &str) -> Result<InitialMember, &'static str> {
     match text.split_once('=') {
-        Some((name, url)) if !name.is_empty() && !url.is_empty() => {
-            Ok((name.to_owned(), url.to_owned()))
-        }
+        Some((name, url)) if !name.is_empty() && !url.is_empty() => Ok(InitialMember {
+            name: name.to_owned(),
+            peer_url: url.to_owned(),
+        }),
         Some(_) | None => Err("expected NAME=URL, such as s1=http://10.1.0.1:2380"),
     }
 }
 
-pub(super) fn check(members: &[(String, String)]) -> Result<(), Fatal> {
-    for (_, url) in members {
+pub(super) fn check(members: &[InitialMember]) -> Result<(), Fatal> {
+    for member in members {
         // The error omits the URL, which may be invalid because it contains a password.
-        Target::parse(url).map_err(|why| {
-            let message = format!("--initial-cluster contains an invalid URL: {why}");
+        Target::parse(&member.peer_url).map_err(|why| {
+            let message = message!["--initial-cluster contains an invalid URL: ", why];
             Fatal::new(Cause::Usage, message)
         })?;
     }
@@ -32,16 +34,16 @@ pub(super) fn check(members: &[(String, String)]) -> Result<(), Fatal> {
 /// One command for each member.
 pub(super) fn restore_commands(
     file: &Path,
-    members: &[(String, String)],
+    members: &[InitialMember],
     token: &str,
 ) -> Vec<Command> {
     let list = members
         .iter()
-        .map(|(name, url)| format!("{name}={url}"))
+        .map(|member| format!("{}={}", member.name, member.peer_url))
         .join(",");
-    let names = members.iter().map(|(name, _)| name).unique();
+    let names = members.iter().map(|member| &member.name).unique();
     let commands = names.map(|name| {
-        let own = members.iter().filter(|(other, _)| other == name);
+        let own = members.iter().filter(|member| member.name == *name);
         Command::etcdutl("snapshot restore")
             .arg(file.display())
             .option("name", name)
@@ -49,7 +51,7 @@ pub(super) fn restore_commands(
             .option("initial-cluster-token", token)
             .option(
                 "initial-advertise-peer-urls",
-                own.map(|(_, url)| url).join(","),
+                own.map(|member| &member.peer_url).join(","),
             )
             .option("data-dir", format!("{name}.etcd"))
     });

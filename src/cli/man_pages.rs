@@ -18,34 +18,41 @@ pub(super) struct Args {
     folder: PathBuf,
 }
 
-/// Examples that follow the one in a command's help: the command, a caption and the command line.
-const MORE_EXAMPLES: &[(&str, &str, &str)] = &[
-    (
-        "promote",
-        "Abort an unfinished failover:",
-        "etcd-syncer promote --config=/etc/etcd-syncer.yaml --abort",
-    ),
-    (
-        "switch",
-        "Switch over to the standby:",
-        "etcd-syncer switch --config=/etc/etcd-syncer.yaml",
-    ),
-    (
-        "switch",
-        "Abort an unfinished switchover:",
-        "etcd-syncer switch --config=/etc/etcd-syncer.yaml --abort",
-    ),
-    (
-        "switch",
-        "Start a failback by making the old primary (10.0.0.1) a standby of the new primary:",
-        "etcd-syncer switch --back --standby-endpoints=http://10.0.0.1:2379 \\
+struct Example {
+    command: &'static str,
+    caption: &'static str,
+    line: &'static str,
+}
+
+/// Examples that follow the one in a command's help.
+const MORE_EXAMPLES: &[Example] = &[
+    Example {
+        command: "promote",
+        caption: "Abort an unfinished failover:",
+        line: "etcd-syncer promote --config=/etc/etcd-syncer.yaml --abort",
+    },
+    Example {
+        command: "switch",
+        caption: "Switch over to the standby:",
+        line: "etcd-syncer switch --config=/etc/etcd-syncer.yaml",
+    },
+    Example {
+        command: "switch",
+        caption: "Abort an unfinished switchover:",
+        line: "etcd-syncer switch --config=/etc/etcd-syncer.yaml --abort",
+    },
+    Example {
+        command: "switch",
+        caption: "Start a failback by making the old primary (10.0.0.1) a standby of the new \
+                  primary:",
+        line: "etcd-syncer switch --back --standby-endpoints=http://10.0.0.1:2379 \\
     --primary-endpoints=http://10.1.0.1:2379",
-    ),
-    (
-        "check",
-        "Repair the differences:",
-        "etcd-syncer check --config=/etc/etcd-syncer.yaml --repair",
-    ),
+    },
+    Example {
+        command: "check",
+        caption: "Repair the differences:",
+        line: "etcd-syncer check --config=/etc/etcd-syncer.yaml --repair",
+    },
 ];
 
 pub(super) fn main(args: &Args) -> Result<Exit, Fatal> {
@@ -74,13 +81,20 @@ fn write_pages(command: &Command, directory: &Path) -> io::Result<()> {
         }
     }
     writeln!(page, ".SH EXAMPLES\n{}", verbatim(help::example(command)))?;
-    for (name, caption, example) in MORE_EXAMPLES {
-        if *name == command.get_name() {
-            writeln!(page, ".PP\n{}\n{}", roff(caption), verbatim(example))?;
+    for example in MORE_EXAMPLES {
+        if example.command == command.get_name() {
+            writeln!(
+                page,
+                ".PP\n{}\n{}",
+                roff(example.caption),
+                verbatim(example.line)
+            )?;
         }
     }
     std::fs::write(directory.join(man.get_filename()), page)?;
-    let mut shown = command.get_subcommands().filter(|it| !it.is_hide_set());
+    let mut shown = command
+        .get_subcommands()
+        .filter(|subcommand| !subcommand.is_hide_set());
     shown.try_for_each(|subcommand| write_pages(subcommand, directory))
 }
 
@@ -113,7 +127,10 @@ mod tests {
             assert!(examples.contains(&command), "{name}: {examples}");
             assert!(!page.contains(".SH EXTRA"), "{name}");
         }
-        for (command, caption, _) in MORE_EXAMPLES {
+        for Example {
+            command, caption, ..
+        } in MORE_EXAMPLES
+        {
             assert!(read(&format!("etcd-syncer-{command}.1")).contains(caption));
         }
         assert!(read("etcd-syncer-run.1").contains("2379 \\e\n    \\-\\-advertise"));

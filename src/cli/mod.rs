@@ -7,6 +7,7 @@ mod attach;
 mod check;
 mod config;
 mod confirm;
+mod default_file;
 #[cfg(test)]
 mod documents_tests;
 mod dump;
@@ -41,6 +42,7 @@ use std::path::{Path, PathBuf};
 use clap::{Command as Definition, CommandFactory as _, Parser, Subcommand};
 
 use crate::config::{Retired, lenient};
+use crate::etcd::command_hints::Connections;
 use crate::exit::{Cause, Exit, Fatal};
 use crate::roles::End;
 
@@ -50,6 +52,8 @@ use crate::roles::End;
 #[command(name = "etcd-syncer", version, max_term_width = 80)]
 struct Cli {
     /// YAML configuration file. Its keys are the option names without the leading dashes.
+    /// [default: /etc/etcd-syncer.yaml, if the command needs a cluster or an archive and none is
+    /// set]
     #[arg(
         long,
         env = "ETCD_SYNCER_CONFIG",
@@ -86,8 +90,11 @@ enum Command {
     Seed(Box<seed::Args>),
     /// Failover: promote the standby after the primary is lost. If the primary is still running,
     /// both clusters can accept writes (split brain).
+    #[command(visible_alias = "failover")]
     Promote(switchover::Promote),
-    /// Switchover: freeze a healthy primary and move its clients to the standby without data loss.
+    /// Switchover: freeze a healthy primary, and promote the standby without data loss. Your load
+    /// balancer or --on-open command then moves the clients.
+    #[command(visible_alias = "switchover")]
     Switch(switchover::Switch),
     /// Make a site the standby of the primary: after a move, or after the site was rebuilt.
     Rejoin(Box<switchover::rejoin::Args>),
@@ -133,11 +140,11 @@ pub fn main() -> Result<Exit, Fatal> {
         return Ok(Exit::Ok);
     };
     let mut reverse = directions.next();
-    let chosen = sites::choose(&given.options.command.direction(), &given.sources);
-    if let (End::Target, Some(reverse)) = (
-        chosen.map_err(|error| given.sources.locate(error))?,
-        &mut reverse,
-    ) {
+    let primary = sites::choose(&given.options.command.direction(), &given.sources)
+        .map_err(|error| given.sources.locate(error))?;
+    if primary == End::Target
+        && let Some(reverse) = &mut reverse
+    {
         std::mem::swap(&mut given, reverse);
     }
     signals_and_logging::note_retired(given.retired);
@@ -180,50 +187,58 @@ impl Command {
 /// The container image has no `/tmp`, and the data directory is sized for a snapshot. `TMPDIR`
 /// takes precedence, and so does `/tmp` if this user cannot write to the data directory.
 fn use_for_temporary_files(data_dir: &Path) {
-    let has_tmpdir = std::env::var_os("TMPDIR").is_some_and(|it| !it.is_empty());
+    let has_tmpdir = std::env::var_os("TMPDIR").is_some_and(|path| !path.is_empty());
     if !has_tmpdir && tempfile::tempfile_in(data_dir).is_ok() {
         let _is_first = tempfile::env::override_temp_dir(data_dir);
     }
 }
 
-/// `reverse` has the options of the other direction, if the sites have names.
+/// Runs a subcommand. `reverse` has the options of the other direction, if the sites have names.
+///
+/// A subcommand sets `connections` once it has validated the options of its clusters. They complete
+/// the commands that its error suggests.
 fn execute(
     command: Command,
     sources: &parse::Sources,
     reverse: Option<&parse::Sources>,
 ) -> Result<Exit, Fatal> {
     let file = sources.config_file.clone();
+    let connections = &mut Connections::default();
     let result = match command {
         Command::Config(_) => return config::main(sources, reverse),
-        Command::Attach(args) => attach::attach(*args, file.as_ref()),
-        Command::Detach(args) => attach::detach(args),
+        Command::Attach(args) => attach::attach(*args, file.as_ref(), connections),
+        Command::Detach(args) => attach::detach(args, connections),
         Command::Run(_) => return run::main(sources, reverse),
         Command::Status(args) => status::main(&args, sources),
-        Command::Replay(args) => replay::main(*args),
-        Command::Seed(args) => seed::main(*args, sources),
-        Command::Promote(args) => switchover::promote(args, file),
-        Command::Switch(args) => switchover::switch(args, file),
-        Command::Rejoin(args) => switchover::rejoin::main(*args),
-        Command::Drill(args) => switchover::drill(args),
-        Command::Check(args) => check::main(*args),
+        Command::Replay(args) => replay::main(*args, connections),
+        Command::Seed(args) => seed::main(*args, sources, connections),
+        Command::Promote(args) => switchover::promote(args, file, connections),
+        Command::Switch(args) => switchover::switch(args, file, connections),
+        Command::Rejoin(args) => switchover::rejoin::main(*args, connections),
+        Command::Drill(args) => switchover::drill(args, connections),
+        Command::Check(args) => check::main(*args, connections),
         Command::AllowDeletions(args) => zookeeper::allow_deletions(args),
-        Command::Resync(args) => resync::main(args, file),
+        Command::Resync(args) => resync::main(args, file, connections),
         Command::Archive(args) => archive::list::main(&args),
         Command::Restore(args) => archive::restore::main(&args, sources.data_dir.as_deref()),
         Command::History(args) => archive::history::main(&args, file),
-        Command::Undo(args) => archive::undo::main(&args),
+        Command::Undo(args) => archive::undo::main(&args, connections),
         Command::Dump(command) => dump::main(&command),
         Command::Version(args) => version::main(&args),
         Command::Completions(args) => version::completions(&args),
         Command::ManPages(args) => man_pages::main(&args),
     };
-    result.map_err(|error| sources.locate(error))
+    result.map_err(|error| sources.locate(error.completed(connections)))
 }
 
 /// The options that a suggested `attach` command has.
 fn attach_options(suggested: &crate::text::Command) -> Result<attach::Attach, Fatal> {
     let parsed = parse::parse::<Cli>(command(), suggested.words().map(Into::into))?;
-    match parsed.into_iter().next().map(|it| it.options.command) {
+    match parsed
+        .into_iter()
+        .next()
+        .map(|parsed| parsed.options.command)
+    {
         Some(Command::Attach(args)) => Ok(*args),
         _ => Err(Fatal::new(
             Cause::Failed,

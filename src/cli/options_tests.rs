@@ -18,7 +18,7 @@ const HEAD: &str = "\
 
 Each command's own options, followed by those that several commands share. An option marked * exists
 only as a flag. Every other can also be [set in the file or the environment](configuration.md). The
-page is generated from `--help`.
+page is generated from `--help-all`.
 ";
 
 /// Options that several commands share, and that the page lists once.
@@ -29,12 +29,12 @@ struct Group {
 
 impl Group {
     fn is_taken_by(&self, command: &Command) -> bool {
-        let is_taken = |option| command.get_arguments().any(|it| is_same(it, option));
+        let is_taken = |option| command.get_arguments().any(|own| is_same(own, option));
         self.options.iter().all(is_taken)
     }
 
     fn contains(&self, option: &Arg) -> bool {
-        self.options.iter().any(|it| is_same(it, option))
+        self.options.iter().any(|own| is_same(own, option))
     }
 
     fn link(&self) -> String {
@@ -43,8 +43,8 @@ impl Group {
     }
 }
 
-fn is_same(one: &Arg, other: &Arg) -> bool {
-    one.get_long() == other.get_long() && one.get_env() == other.get_env()
+fn is_same(option: &Arg, other: &Arg) -> bool {
+    option.get_long() == other.get_long() && option.get_env() == other.get_env()
 }
 
 fn options_of<A: Args>() -> Vec<Arg> {
@@ -56,9 +56,10 @@ fn options_of<A: Args>() -> Vec<Arg> {
 fn groups() -> Vec<Group> {
     let of_run = |headings: &[&str]| {
         let mut options = options_of::<RunArgs>();
-        options.retain(|it| {
-            it.get_help_heading()
-                .is_some_and(|it| headings.contains(&it))
+        options.retain(|option| {
+            option
+                .get_help_heading()
+                .is_some_and(|heading| headings.contains(&heading))
         });
         options
     };
@@ -101,11 +102,14 @@ fn row(text: &mut String, option: &Arg) {
     } else {
         let value_name = option.get_value_names().and_then(<[_]>::first);
         value_name
-            .map_or(option.get_id().as_str(), |it| it.as_str())
+            .map_or(option.get_id().as_str(), |name| name.as_str())
             .to_uppercase()
     };
-    let help = option.get_help().or(option.get_long_help());
-    let help = help.map(ToString::to_string).unwrap_or_default();
+    let help = option
+        .get_help()
+        .or(option.get_long_help())
+        .map(ToString::to_string)
+        .unwrap_or_default();
     let variable = format!(
         "ETCD_SYNCER_{}",
         name.trim_start_matches('-').replace('-', "_")
@@ -114,10 +118,13 @@ fn row(text: &mut String, option: &Arg) {
         assert_eq!(actual.to_str(), Some(&*variable.to_uppercase()));
         ""
     });
-    let defaults = option.get_default_values().iter();
-    let defaults = defaults.filter_map(|value| value.to_str());
-    let defaults = defaults.filter(|value| !value.is_empty() && *value != "false");
-    let defaults: Vec<String> = defaults.map(|value| format!("`{value}`")).collect();
+    let defaults: Vec<String> = option
+        .get_default_values()
+        .iter()
+        .filter_map(|value| value.to_str())
+        .filter(|value| !value.is_empty() && *value != "false")
+        .map(|value| format!("`{value}`"))
+        .collect();
     let mut help = cell(&help);
     if !defaults.is_empty() {
         write!(help, " [default: {}]", defaults.join(", ")).unwrap();
@@ -131,7 +138,9 @@ fn is_retired(option: &Arg) -> bool {
 
 fn table<'a>(text: &mut String, options: impl Iterator<Item = &'a Arg>) {
     let is_listed = |option: &&Arg| {
-        !option.is_hide_set() && option.get_long() != Some("help") && !is_retired(option)
+        !option.is_hide_set()
+            && !matches!(option.get_long(), Some("help" | "help-all"))
+            && !is_retired(option)
     };
     let mut options = options.filter(is_listed).peekable();
     if options.peek().is_some() {
@@ -141,11 +150,17 @@ fn table<'a>(text: &mut String, options: impl Iterator<Item = &'a Arg>) {
 }
 
 fn sections(text: &mut String, prefix: &str, parent: &Command, groups: &[Group]) {
-    for command in parent.get_subcommands().filter(|it| !it.is_hide_set()) {
+    for command in parent
+        .get_subcommands()
+        .filter(|command| !command.is_hide_set())
+    {
         let name = format!("{prefix}{}", command.get_name());
         let about = command.get_about().map(ToString::to_string);
         writeln!(text, "\n### {name}\n\n{}.", about.unwrap_or_default()).unwrap();
-        let taken: Vec<&Group> = groups.iter().filter(|it| it.is_taken_by(command)).collect();
+        let taken: Vec<&Group> = groups
+            .iter()
+            .filter(|group| group.is_taken_by(command))
+            .collect();
         let is_own = |option: &&Arg| !taken.iter().any(|group| group.contains(option));
         table(text, command.get_arguments().filter(is_own));
         if !taken.is_empty() {
@@ -157,7 +172,8 @@ fn sections(text: &mut String, prefix: &str, parent: &Command, groups: &[Group])
 }
 
 fn page() -> String {
-    let (program, groups) = (super::command(), groups());
+    let program = super::command();
+    let groups = groups();
     let mut text = format!("{HEAD}\n## Commands\n\nEvery command accepts:\n");
     table(&mut text, program.get_arguments());
     sections(&mut text, "", &program, &groups);
@@ -167,10 +183,11 @@ fn page() -> String {
         table(&mut text, group.options.iter());
     }
     let options = program.get_subcommands().flat_map(Command::get_arguments);
-    let retired = options
-        .filter(|it| is_retired(it) && !it.is_hide_set())
-        .filter_map(Arg::get_long);
-    let retired: BTreeSet<String> = retired.map(|name| format!("`--{name}`")).collect();
+    let retired: BTreeSet<String> = options
+        .filter(|option| is_retired(option) && !option.is_hide_set())
+        .filter_map(Arg::get_long)
+        .map(|name| format!("`--{name}`"))
+        .collect();
     let retired = Vec::from_iter(retired).join(", ");
     writeln!(
         text,
@@ -182,12 +199,18 @@ fn page() -> String {
 
 #[test]
 fn every_group_is_shared_and_listed_once() {
-    let (program, page) = (super::command(), page());
+    let program = super::command();
+    let page = page();
     let (_, shared) = page.split_once("## Shared options").unwrap();
-    let rows: Vec<&str> = shared.lines().filter(|it| it.starts_with("| `")).collect();
+    let rows: Vec<&str> = shared
+        .lines()
+        .filter(|line| line.starts_with("| `"))
+        .collect();
     assert_eq!(rows.iter().collect::<BTreeSet<_>>().len(), rows.len());
     for group in groups() {
-        let commands = program.get_subcommands().filter(|it| group.is_taken_by(it));
+        let commands = program
+            .get_subcommands()
+            .filter(|command| group.is_taken_by(command));
         assert!(
             !group.options.is_empty() && commands.count() > 1,
             "{}",

@@ -7,17 +7,17 @@ use serde::Serialize;
 use super::terminal::Screen;
 use crate::exit::{Cause, Fatal};
 
-/// Prints a report as JSON, or as text formatted by `words`.
+/// Prints a report as JSON, or as text formatted by `write_text`.
 pub(super) fn print<R: Serialize>(
     report: &R,
     as_json: bool,
-    words: impl FnOnce(&R, &mut Vec<u8>) -> io::Result<()>,
+    write_text: impl FnOnce(&R, &mut Vec<u8>) -> io::Result<()>,
 ) -> Result<(), Fatal> {
     if as_json {
         return print_json(report);
     }
     let mut text = Vec::new();
-    words(report, &mut text).map_err(output_error)?;
+    write_text(report, &mut text).map_err(output_error)?;
     print_wrapped(String::from_utf8_lossy(&text).trim_end())
 }
 

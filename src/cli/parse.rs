@@ -1,7 +1,9 @@
 //! Parses the command line for `cli::main`, and merges in options from the environment and the
 //! configuration file.
 
+use std::error::Error as _;
 use std::ffi::OsString;
+use std::io::{self, IsTerminal as _, Write as _};
 use std::path::{Path, PathBuf};
 
 use clap::builder::Resettable;
@@ -9,10 +11,11 @@ use clap::error::{ContextKind, ContextValue};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command, Parser};
 
-use super::{help, output};
+use super::{default_file, help, output};
 use crate::config::{self, Direction, File, Retired, is_unset};
 use crate::etcd::command_hints::ConfigFile;
 use crate::exit::{Cause, Fatal};
+use crate::text::{Message, message};
 
 /// The options from the command line, the environment and the file.
 pub(super) struct Parsed<P> {
@@ -37,13 +40,12 @@ pub(super) struct Sources {
 /// Returns the options for each direction: two for named sites, and otherwise one. Returns none if
 /// only the help or the version was requested.
 pub(super) fn parse<P: Parser>(
-    mut command: Command,
+    command: Command,
     arguments: impl Iterator<Item = OsString>,
 ) -> Result<Vec<Parsed<P>>, Fatal> {
-    let arguments = without_empty_options(&command, arguments);
-    if arguments.len() < 2 || arguments.iter().any(|argument| argument == "-h") {
-        command = help::summarised(command);
-    }
+    let typed: Vec<OsString> = arguments.collect();
+    let arguments = without_empty_options(&command, typed.iter().cloned());
+    let command = help::as_requested(command, &arguments, io::stdout().is_terminal());
     let read = |command| without_empty_variables(command).try_get_matches_from(&arguments);
     let matches = match read(command.clone()) {
         Ok(matches) => matches,
@@ -52,14 +54,16 @@ pub(super) fn parse<P: Parser>(
     };
     config::check_variables(&command, &matches)?;
     let is_reversed = matches.get_flag("reverse");
-    let data_dir = std::env::var_os("ETCD_SYNCER_DATA_DIR").filter(|it| !it.is_empty());
-    let Some((path, (verb, given))) = matches
-        .get_one::<PathBuf>("config")
-        .zip(matches.subcommand())
-    else {
+    let data_dir = std::env::var_os("ETCD_SYNCER_DATA_DIR").filter(|path| !path.is_empty());
+    let has_empty_options = arguments.len() < typed.len();
+    let path = file_to_read(&command, &matches, has_empty_options);
+    let Some((path, (verb, given))) = path.zip(matches.subcommand()) else {
         if is_reversed {
-            let message = "--reverse needs --config; hint: without a file, exchange the values of \
-                           the --primary-* and --standby-* options";
+            let message = message![
+                "--reverse needs --config",
+                hint = "without a file, exchange the values of the --primary-* and --standby-* \
+                        options"
+            ];
             return Err(Fatal::new(Cause::Usage, message));
         }
         let sources = Sources {
@@ -104,6 +108,28 @@ pub(super) fn parse<P: Parser>(
     directions.collect()
 }
 
+/// An empty option, as in `--standby-endpoints=$UNSET`, was meant for some cluster, so the default
+/// file must not select another.
+fn file_to_read<'a>(
+    program: &Command,
+    matches: &'a ArgMatches,
+    has_empty_options: bool,
+) -> Option<&'a Path> {
+    if let Some(path) = matches.get_one::<PathBuf>("config") {
+        return Some(path);
+    }
+    let path = Path::new(default_file::PATH);
+    let has_variable = |name: &str| std::env::var_os(name).is_some();
+    if has_empty_options
+        || !default_file::is_needed(program, matches, has_variable)
+        || !path.exists()
+    {
+        return None;
+    }
+    let _ignored = writeln!(io::stderr(), "Using {}.", default_file::PATH);
+    Some(path)
+}
+
 impl<P: Parser> Parsed<P> {
     fn new(mut matches: ArgMatches, sources: Sources) -> Result<Self, Fatal> {
         let options = P::from_arg_matches(&matches).map_err(|error| usage_error(&error))?;
@@ -125,8 +151,8 @@ impl Sources {
             command,
             &self.whole_file,
             &self.config_file.clone().unwrap_or_default(),
-        );
-        let command = command.mut_args(|option| option.env(Resettable::Reset));
+        )
+        .mut_args(|option| option.env(Resettable::Reset));
         let matches = command.try_get_matches_from(["file"]);
         let options = matches.and_then(|matches| A::from_arg_matches(&matches));
         options.map_err(|error| file_error(&self.whole_file, error))
@@ -153,10 +179,10 @@ impl Sources {
         match (place, &file.direction) {
             (Some(place), _) => error.with_detail(&place),
             (None, Some(Direction { primary, standby })) if names_role => {
-                error.followed_by(format!(
-                    "; hint: in the file, the primary's options are those of {primary}, and the \
-                 standby's those of {standby}"
-                ))
+                error.with_hint(message![
+                    "in the file, the primary's options are those of {primary}, and the standby's \
+                     those of {standby}"
+                ])
             }
             (None, _) => error,
         }
@@ -178,7 +204,7 @@ fn given_options(command: &Command, given: &ArgMatches) -> Vec<String> {
         source.is_some_and(|source| source != ValueSource::DefaultValue)
     });
     options
-        .filter_map(|it| it.get_long().map(str::to_owned))
+        .filter_map(|option| option.get_long().map(str::to_owned))
         .collect()
 }
 
@@ -187,10 +213,10 @@ pub(super) fn from_file<A: clap::Args>(path: &Path, program: &Command) -> Result
     let known = program.find_subcommand("config").cloned();
     let file = File::read(path, &known.unwrap_or_default())?;
     let Ok([whole_file]) = <[File; 1]>::try_from(file.directions(&[])?) else {
-        let text = format!(
-            "{} names sites; hint: pass it with --config",
-            path.display()
-        );
+        let text = message![
+            format!("{} names sites", path.display()),
+            hint = "pass it with --config"
+        ];
         return Err(Fatal::new(Cause::Usage, text));
     };
     Sources {
@@ -201,13 +227,33 @@ pub(super) fn from_file<A: clap::Args>(path: &Path, program: &Command) -> Result
 }
 
 fn usage_error(error: &clap::Error) -> Fatal {
-    let text = error.render().to_string();
+    with_parser_hints(&error.render().to_string(), error)
+}
+
+/// Converts the `text` that clap has rendered for `error`. A value parser's hints are taken from
+/// the error's source, or for a URL from its context.
+fn with_parser_hints(text: &str, error: &clap::Error) -> Fatal {
     if text.contains("-----BEGIN") {
-        let message = "an argument contains the text of a key or a certificate; hint: pass the \
-                       path of its file instead";
+        let message = message![
+            "an argument contains the text of a key or a certificate",
+            hint = "pass the path of its file instead"
+        ];
         return Fatal::new(Cause::Usage, message);
     }
-    Fatal::new(Cause::Usage, text.trim_start_matches("error: ").trim_end())
+    let text = text.trim_start_matches("error: ").trim_end();
+    let source = error
+        .source()
+        .and_then(|source| source.downcast_ref::<Message>());
+    if let Some(why) = source
+        && let Some((before, after)) = text.rsplit_once(&**why)
+    {
+        return Fatal::new(Cause::Usage, message![before, why, after]);
+    }
+    let fatal = Fatal::new(Cause::Usage, text);
+    if let Some(ContextValue::Strings(hints)) = error.get(ContextKind::Custom) {
+        return hints.iter().fold(fatal, Fatal::with_hint);
+    }
+    fatal
 }
 
 /// Converts an error about a value in the file. The file may contain a misplaced password, so the
@@ -222,10 +268,11 @@ fn file_error(file: &File, mut error: clap::Error) -> Fatal {
         let hidden = ContextValue::String("(not shown)".to_owned());
         error.insert(ContextKind::InvalidValue, hidden);
     }
-    let message = usage_error(&error).message;
-    let without_tips = message.split("\n\n").next().unwrap_or_default();
-    let place = file.locate(without_tips).unwrap_or_default();
-    Fatal::new(Cause::Usage, without_tips).with_detail(&place)
+    let text = error.render().to_string();
+    let without_tips = text.split("\n\n").next().unwrap_or_default();
+    let fatal = with_parser_hints(without_tips, &error);
+    let place = file.locate(&fatal.message).unwrap_or_default();
+    fatal.with_detail(&place)
 }
 
 /// Makes clap ignore environment variables that are set to an empty value.
@@ -250,7 +297,8 @@ fn without_empty_options(
     command: &Command,
     arguments: impl Iterator<Item = OsString>,
 ) -> Vec<OsString> {
-    let (mut command, mut kept) = (command, Vec::new());
+    let mut command = command;
+    let mut kept = Vec::new();
     let mut arguments = arguments.peekable();
     while let Some(argument) = arguments.next() {
         let text = argument.to_str().unwrap_or_default();
@@ -258,14 +306,16 @@ fn without_empty_options(
             Some((name, value)) => (name, Some(value)),
             None => (text, None),
         };
-        let is_it = |option: &&Arg| {
+        let has_name = |option: &&Arg| {
             option
                 .get_long()
                 .is_some_and(|long| name.strip_prefix("--") == Some(long))
         };
-        let option = command.get_arguments().find(is_it);
-        let option = option.filter(|option| option.get_env().is_some());
-        let option = option.filter(|option| option.get_action().takes_values());
+        let option = command
+            .get_arguments()
+            .find(has_name)
+            .filter(|option| option.get_env().is_some())
+            .filter(|option| option.get_action().takes_values());
         let next = arguments.peek().and_then(|next| next.to_str());
         match (option, value.or(next)) {
             (Some(option), Some(given)) if is_unset(option, given) => {
@@ -285,6 +335,38 @@ fn without_empty_options(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn parsed(line: &str) -> Result<Vec<Parsed<crate::cli::Cli>>, Fatal> {
+        parse(crate::cli::command(), line.split(' ').map(OsString::from))
+    }
+
+    #[test]
+    fn the_hint_of_a_value_parser_stays_a_hint() {
+        for (option, hint) in [
+            ("--lock-ttl=5M", "write minutes"),
+            ("--standby-endpoints=http://host", "the usual port"),
+        ] {
+            let error = parsed(&format!("program run {option}")).err().unwrap();
+            let hints = Vec::from_iter(error.message.hints());
+            assert!(hints.len() == 1 && hints[0].starts_with(hint), "{error}");
+        }
+    }
+
+    #[test]
+    fn failover_and_switchover_are_aliases_that_read_the_file() {
+        let mut file = tempfile::NamedTempFile::new().unwrap();
+        writeln!(file, "stream: orders").unwrap();
+        for (alias, name) in [("failover", "promote"), ("switchover", "switch")] {
+            let program = crate::cli::command();
+            assert_eq!(program.find_subcommand(alias).unwrap().get_name(), name);
+            let parsed = parsed(&format!(
+                "program {alias} --config={}",
+                file.path().display()
+            ))
+            .unwrap();
+            assert_eq!(parsed[0].sources.file.value("stream"), Some("orders"));
+        }
+    }
 
     #[test]
     fn option_with_an_empty_value_is_ignored() {

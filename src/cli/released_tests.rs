@@ -37,8 +37,8 @@ fn every_released_option_and_variable_is_still_accepted() {
             let (path, option) = line.split_at(line.find("--").unwrap());
             let path: Vec<&str> = path.split_whitespace().collect();
             let (flag, variable) = option.split_once(' ').unwrap_or((option, ""));
-            let found = find(&command, &path, flag);
-            let found = found.unwrap_or_else(|| panic!("{line:?} of {directory:?} is gone"));
+            let found = find(&command, &path, flag)
+                .unwrap_or_else(|| panic!("{line:?} of {directory:?} is gone"));
             let now = found.get_env().unwrap_or_default();
             assert!(variable.is_empty() || now == variable, "{line:?}: {now:?}");
         }
@@ -51,12 +51,14 @@ fn read(path: &Path) -> (Config, Vec<&'static str>) {
     let run = command.find_subcommand("run").unwrap();
     let file = File::read(path, run).unwrap_or_else(|error| panic!("{error}"));
     let command = command.mut_subcommand("run", |run| file.applied_to(run));
-    let matches = command.try_get_matches_from(["etcd-syncer", "run"]);
-    let matches = matches.unwrap_or_else(|error| panic!("{}: {error}", path.display()));
+    let matches = command
+        .try_get_matches_from(["etcd-syncer", "run"])
+        .unwrap_or_else(|error| panic!("{}: {error}", path.display()));
     let retired = Retired::given(&matches).map(|retired| retired.name);
     let options = RunArgs::from_arg_matches(matches.subcommand().unwrap().1).unwrap();
-    let config = options.check();
-    let config = config.unwrap_or_else(|error| panic!("{}: {error}", path.display()));
+    let config = options
+        .check()
+        .unwrap_or_else(|error| panic!("{}: {error}", path.display()));
     (config, retired.collect())
 }
 

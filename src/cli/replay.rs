@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::output;
 use crate::config::{LogFormat, StandbyArgs, StreamArgs};
-
+use crate::etcd::command_hints::Connections;
 use crate::etcd::ids::{ClusterId, RaftIndex, Revision};
 use crate::etcd::plural::pluralize;
 use crate::etcd::version::Version;
@@ -67,7 +67,7 @@ pub(super) struct Args {
     json: bool,
 }
 
-pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
+pub(super) fn main(args: Args, connections: &mut Connections) -> Result<Exit, Fatal> {
     let from = match args.snapshot {
         Some(file) => ReplayFrom::Snapshot {
             file,
@@ -80,7 +80,7 @@ pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
     if replica.exact_replay_max == ReplayLimit::Auto {
         replica.exact_replay_max = FILES_REPLAY_LIMIT;
     }
-    let connections = standby.connections(None, &replica.stream);
+    *connections = standby.connections(None, &replica.stream);
     let options = files::ReplayOptions {
         from,
         primary_version: args.primary_version,
@@ -92,13 +92,12 @@ pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
         dump_state: args.dump_state,
     };
     super::signals_and_logging::start_log(LogFormat::Text, tracing::Level::INFO, Events::default());
-    let done = super::runtime()?.block_on(async {
+    let report = super::runtime()?.block_on(async {
         let stop = super::signals_and_logging::stop_on_signals(std::future::ready(()))?;
-        let replayed = Box::pin(files::run(standby.open(), options, stop)).await;
-        replayed.map_err(|fatal| fatal.completed(&connections))
+        files::run(standby.open(), options, stop).await
     })?;
     // Converting to a `Value` prints the fields in alphabetical order.
-    output::print(&json!(done), args.json, |_, out| print(&done, out))?;
+    output::print(&json!(report), args.json, |_, out| print(&report, out))?;
     Ok(Exit::Ok)
 }
 
@@ -118,13 +117,16 @@ fn print(report: &ReplayReport, out: &mut impl Write) -> io::Result<()> {
     if let Some(index) = report.installed {
         line("installed", format!("the database at index {index}"))?;
     }
-    let (to, term, revision) = (report.to, report.term, report.revision);
+    let to = report.to;
+    let term = report.term;
+    let revision = report.revision;
     line(
         "to",
         format!("index {to}, term {term}, revision {revision}"),
     )?;
     for (kind, tally) in &report.tallies {
-        let (with, without) = (tally.with_effect, tally.without_effect);
+        let with = tally.with_effect;
+        let without = tally.without_effect;
         line(
             "entries",
             format!("{kind}: {with} with effect, {without} without"),
@@ -156,14 +158,17 @@ fn print_tail(tail: &Tail, out: &mut impl Write) -> io::Result<()> {
     } else {
         "not applied"
     };
-    let (count, member) = (pluralize(tail.count, "entry"), tail.member);
+    let count = pluralize(tail.count, "entry");
+    let member = tail.member;
     writeln!(
         out,
         "undetermined  {count} in the log of member {member}, {done}:"
     )?;
     for entry in &tail.listed {
         let keys = entry.keys.join(", ");
-        let (index, term, kind) = (entry.index, entry.term, entry.kind);
+        let index = entry.index;
+        let term = entry.term;
+        let kind = entry.kind;
         writeln!(out, "  index {index} term {term} {kind} {keys}")?;
     }
     let listed = u64::try_from(tail.listed.len()).unwrap_or(u64::MAX);
@@ -228,20 +233,30 @@ mod tests {
             cases.add(heading, &printed(|out| print(&report, out)));
         };
         case("every entry is known to be committed", |_| ());
-        case("a database first; entry 9 depends on the member", |it| {
-            (it.from, it.installed) = (RaftIndex(0), Some(RaftIndex(4)));
-            it.disagreements = vec![RaftIndex(9)];
+        case(
+            "a database first; entry 9 depends on the member",
+            |report| {
+                report.from = RaftIndex(0);
+                report.installed = Some(RaftIndex(4));
+                report.disagreements = vec![RaftIndex(9)];
+            },
+        );
+        case("entries 11 to 15 are undetermined, and skipped", |report| {
+            report.undetermined = vec![tail(false, 11..=15)];
         });
-        case("entries 11 to 15 are undetermined, and skipped", |it| {
-            it.undetermined = vec![tail(false, 11..=15)];
-        });
-        case("--include-undetermined applies entries 9 and 10", |it| {
-            it.undetermined = vec![tail(true, 9..=10)];
-        });
-        case("--until-revision applies entry 10, but skips 11", |it| {
-            it.stopped_by = Some("the reason".to_owned());
-            it.undetermined = vec![tail(true, 10..=10), tail(false, 11..=11)];
-        });
+        case(
+            "--include-undetermined applies entries 9 and 10",
+            |report| {
+                report.undetermined = vec![tail(true, 9..=10)];
+            },
+        );
+        case(
+            "--until-revision applies entry 10, but skips 11",
+            |report| {
+                report.stopped_by = Some("the reason".to_owned());
+                report.undetermined = vec![tail(true, 10..=10), tail(false, 11..=11)];
+            },
+        );
         cases.assert("replay");
     }
 }

@@ -7,7 +7,7 @@ use super::confirm::confirm;
 use super::output::print_wrapped;
 use crate::client::log_if_slow;
 use crate::config::{StandbyArgs, StreamName};
-use crate::etcd::command_hints::ConfigFile;
+use crate::etcd::command_hints::{ConfigFile, Connections};
 use crate::exit::{Cause, Exit, Fatal};
 use crate::ledger::checkpoint::RecordedLearner;
 use crate::replica::resync::{self, ResyncError};
@@ -25,25 +25,29 @@ pub(super) struct Args {
     yes: bool,
 }
 
-pub(super) fn main(args: Args, file: Option<ConfigFile>) -> Result<Exit, Fatal> {
+pub(super) fn main(
+    args: Args,
+    file: Option<ConfigFile>,
+    connections: &mut Connections,
+) -> Result<Exit, Fatal> {
     let standby = args.standby.check()?;
-    let mut connections = standby.connections(None, &args.stream.name);
+    *connections = standby.connections(None, &args.stream.name);
     connections.config = file;
     // Scripts of earlier releases run without a terminal and without --yes.
     if !args.yes && io::stdin().is_terminal() {
-        let (stream, host) = (&args.stream.name, standby.connection_flags.host());
+        let stream = &args.stream.name;
+        let host = standby.connection_flags.host();
         let question = format!(
             "Stop stream {stream:?} of the standby at {} until the primary sends a snapshot?",
             host.unwrap_or_default()
         );
         confirm(&question, "resync cancelled: nothing was changed")?;
     }
-    let resyncing = resync::resync(standby.open(), &args.stream.name);
-    let done =
-        super::runtime()?.block_on(log_if_slow("marking the stream for a resync", resyncing));
-    let before = done.map_err(|error| Fatal::new(cause(&error), error));
-    let before = before.map_err(|fatal| fatal.completed(&connections))?;
-    let again = match before.member {
+    let request = resync::resync(standby.open(), &args.stream.name);
+    let checkpoint = super::runtime()?
+        .block_on(log_if_slow("marking the stream for a resync", request))
+        .map_err(|error| Fatal::new(cause(&error), error))?;
+    let learner_advice = match checkpoint.member {
         // After `switch --back`, no learner has been added yet.
         RecordedLearner::None => "add the learner to the primary".to_owned(),
         // The checkpoint no longer records the member id.
@@ -54,20 +58,21 @@ pub(super) fn main(args: Args, file: Option<ConfigFile>) -> Result<Exit, Fatal> 
             format!("remove learner {member} from the primary and add it again")
         }
     };
-    let at_once = match before.source.traits().waits_for_snapshots {
-        false => String::new(),
-        true => format!(
+    let snapshot_advice = if checkpoint.source.traits().waits_for_snapshots {
+        format!(
             "\nThe leader sends a snapshot once it has compacted its raft log past the \
              checkpoint. To get a snapshot now, transfer the leadership (`etcdctl \
-             move-leader`), or {again}."
-        ),
+             move-leader`), or {learner_advice}."
+        )
+    } else {
+        String::new()
     };
     let text = format!(
         "Stream {:?} was at index {}, revision {}. It will restart from a snapshot of the \
          primary, and only the differences will be written. Until then, the standby can still \
          be promoted with its current data.\nA running instance of this stream now exits with \
-         code 18: restart it.{at_once}",
-        args.stream.name, before.index, before.revision,
+         code 18: restart it.{snapshot_advice}",
+        args.stream.name, checkpoint.index, checkpoint.revision,
     );
     print_wrapped(&text)?;
     Ok(Exit::Ok)

@@ -10,6 +10,7 @@ use crate::daemon::{Current, board_for};
 use crate::exit::{Exit, Fatal};
 use crate::source::Control;
 use crate::status::Board;
+use crate::text::message;
 
 /// How long the shutdown waits for blocking file operations.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
@@ -56,15 +57,18 @@ pub(super) fn main(sources: &Sources, reverse: Option<&Sources>) -> Result<Exit,
         config.log_level,
         process.events.clone(),
     );
-    let (runtime, log_format) = (super::runtime()?, config.log_format);
-    let ended = runtime.block_on(async {
+    let runtime = super::runtime()?;
+    let log_format = config.log_format;
+    let result = runtime.block_on(async {
         for hook in hook
             .iter()
             .chain(reverse.iter().flat_map(|reverse| &reverse.hook))
         {
             if let Err(error) = check_hook(hook).await {
-                let warning =
-                    format!("a promotion on this host would not move the clients: {error}");
+                let warning = message![
+                    "a promotion on this host would not move the clients: ",
+                    error
+                ];
                 tracing::warn!(event = "hook-cannot-run", "{warning}");
                 process
                     .checks
@@ -73,18 +77,18 @@ pub(super) fn main(sources: &Sources, reverse: Option<&Sources>) -> Result<Exit,
         }
         let current = Current::new(Control::new(board_for(&config, &process)));
         super::snapshot_progress::watch(current.clone());
-        let may_end = crate::daemon::until_safe_to_stop(current.clone());
-        let stop = super::signals_and_logging::stop_on_signals(may_end)?;
+        let safe_to_stop = crate::daemon::until_safe_to_stop(current.clone());
+        let stop = super::signals_and_logging::stop_on_signals(safe_to_stop)?;
         let reverse = reverse.map(|reverse| reverse.config);
-        Box::pin(crate::daemon::run(config, reverse, current, stop)).await
+        crate::daemon::run(config, reverse, current, stop).await
     });
     runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
-    match (ended, log_format) {
+    match (result, log_format) {
         // A collector of JSON lines would drop the one line that explains the exit.
         (Err(Fatal { cause, message, .. }), LogFormat::Json) => {
             tracing::error!(event = message.id(), reason = %message, "exiting");
             Ok(Exit::Stopped(cause))
         }
-        (ended, LogFormat::Json | LogFormat::Text) => ended,
+        (result, LogFormat::Json | LogFormat::Text) => result,
     }
 }

@@ -11,7 +11,8 @@ use super::parse::Sources;
 use super::replay::cluster;
 use super::sites::{Pair, ToSite};
 use crate::client::log_if_slow;
-use crate::command::seed::{From, SeedOptions, SeedReport};
+use crate::command::archive::InitialMember;
+use crate::command::seed::{SeedOptions, SeedReport, SeedSource};
 use crate::config::{
     AUTO, CLIENT_URLS, PEER_URLS, PrimaryArgs, SourceKind, SourceName, StreamName, TlsArgs, Urls,
 };
@@ -20,7 +21,7 @@ use crate::etcd::ids::ClusterId;
 use crate::etcd::plural::pluralize;
 use crate::etcd::url::with_port_offset;
 use crate::exit::{Cause, Exit, Fatal};
-use crate::text::Command;
+use crate::text::{Command, Message, message};
 
 /// Options of `seed`.
 #[derive(Debug, clap::Args)]
@@ -37,7 +38,7 @@ pub(super) struct Args {
     /// Members of the standby in etcd's format, for the printed commands. [default: one member for
     /// each of --standby-peer-urls or --standby-endpoints]
     #[arg(long, value_name = "NAME=URL,..", value_delimiter = ',', value_parser = member)]
-    initial_cluster: Vec<(String, String)>,
+    initial_cluster: Vec<InitialMember>,
     /// Future client URLs of the standby, for the printed commands.
     #[arg(
         long,
@@ -76,7 +77,7 @@ pub(super) struct Args {
 }
 
 /// The standby's members, with placeholders if no option describes them.
-fn members(args: &Args) -> Vec<(String, String)> {
+fn members(args: &Args) -> Vec<InitialMember> {
     if !args.initial_cluster.is_empty() {
         return args.initial_cluster.clone();
     }
@@ -92,7 +93,10 @@ fn members(args: &Args) -> Vec<(String, String)> {
     if urls.is_empty() {
         urls.extend((1..=3).map(|number| format!("http://HOST{number}:2380")));
     }
-    let named = |(number, url)| (format!("s{number}"), url);
+    let named = |(number, url)| InitialMember {
+        name: format!("s{number}"),
+        peer_url: url,
+    };
     (1..).zip(urls).map(named).collect()
 }
 
@@ -103,7 +107,8 @@ fn check_roles(pair: &Pair) -> Result<Command, Fatal> {
         .permit_seed()
         .map_err(|error| error.completed(&pair.connections))?;
     if survey.target.reading.is_err() && survey.unprotected().is_none() {
-        let [source, target] = [&survey.source.name, &survey.target.name];
+        let source = &survey.source.name;
+        let target = &survey.target.name;
         tracing::warn!(
             "{target} cannot be read. If it was ever promoted, make sure that {source} has its \
              writes before you replace its data"
@@ -115,27 +120,32 @@ fn check_roles(pair: &Pair) -> Result<Command, Fatal> {
     }))
 }
 
-pub(super) fn main(args: Args, sources: &Sources) -> Result<Exit, Fatal> {
+pub(super) fn main(
+    args: Args,
+    sources: &Sources,
+    connections: &mut Connections,
+) -> Result<Exit, Fatal> {
     let file = sources.config_file.clone();
     let pair = Pair::of(sources)?;
-    let joining = pair.as_ref().map(check_roles).transpose()?;
+    let join_command = pair.as_ref().map(check_roles).transpose()?;
     let members = members(&args);
-    let no_cluster = || Fatal::new(Cause::Usage, NO_CLUSTER);
+    let no_cluster = || Fatal::new(Cause::Usage, missing_cluster_id());
     let from = match args.from {
-        Some(file) => From::Saved {
+        Some(file) => SeedSource::Saved {
             file,
             cluster: args.primary_cluster_id.ok_or_else(no_cluster)?,
         },
         None => {
-            let primary = args.primary.required(args.tls.min_version, NO_SOURCE)?;
-            From::Primary(Box::new(primary))
+            let primary = args
+                .primary
+                .required(args.tls.min_version, missing_source())?;
+            SeedSource::Primary(Box::new(primary))
         }
     };
     initial_cluster::check(&args.initial_cluster)?;
-    let connections = match &from {
-        From::Primary(primary) => primary.primary_connections(),
-        From::Saved { .. } => Connections::default(),
-    };
+    if let SeedSource::Primary(primary) = &from {
+        *connections = primary.primary_connections();
+    }
     let options = SeedOptions {
         site: sources
             .file
@@ -148,9 +158,10 @@ pub(super) fn main(args: Args, sources: &Sources) -> Result<Exit, Fatal> {
         output: args.output,
         overwrite: args.force,
     };
-    let seeding = log_if_slow("copying the primary's database", Box::pin(options.seed()));
-    let report = super::runtime()?.block_on(seeding);
-    let report = report.map_err(|fatal| fatal.completed(&connections))?;
+    let report = super::runtime()?.block_on(log_if_slow(
+        "copying the primary's database",
+        options.seed(),
+    ))?;
     let mut next = NextSteps::of(
         &report,
         options.source,
@@ -166,21 +177,30 @@ pub(super) fn main(args: Args, sources: &Sources) -> Result<Exit, Fatal> {
             standby,
             stream: options.stream,
             config: file,
-            ..connections
+            ..connections.clone()
         };
-        next.has_sites = joining.is_some();
-        next.attach = joining.or_else(|| Some(configured.connect(Command::syncer("attach"))));
+        next.has_sites = join_command.is_some();
+        next.attach = join_command.or_else(|| Some(configured.connect(Command::syncer("attach"))));
         next.run = configured.connect(Command::syncer("run"));
     }
     output::print(&next, args.json, print)?;
     Ok(Exit::Ok)
 }
 
-const NO_SOURCE: &str =
-    "--primary-endpoints is missing; hint: set it, or pass a saved snapshot with --from";
-const NO_CLUSTER: &str = "a saved snapshot does not contain its cluster ID; hint: set \
-     --primary-cluster-id to the cluster_id in the header of `etcdctl endpoint status -w json`, \
-     in hexadecimal";
+fn missing_source() -> Message {
+    message![
+        "--primary-endpoints is missing",
+        hint = "set it, or pass a saved snapshot with --from"
+    ]
+}
+
+fn missing_cluster_id() -> Message {
+    message![
+        "a saved snapshot does not contain its cluster ID",
+        hint = "set --primary-cluster-id to the cluster_id in the header of `etcdctl endpoint \
+                status -w json`, in hexadecimal"
+    ]
+}
 
 /// The report on the written file, and the commands that turn the file into a running standby.
 #[derive(serde::Serialize)]
@@ -202,7 +222,7 @@ impl<'a> NextSteps<'a> {
     fn of(
         report: &'a SeedReport,
         source: SourceKind,
-        members: &[(String, String)],
+        members: &[InitialMember],
         primary: ConnectionFlags,
     ) -> Self {
         // etcd derives the cluster id from the token, so it must differ from the primary's and
@@ -213,8 +233,11 @@ impl<'a> NextSteps<'a> {
             .iter()
             .any(|url| url.starts_with("https:"));
         let scheme = if is_tls { "https" } else { "http" };
-        let peer_urls = members.iter().unique_by(|(name, _)| name);
-        let peer_urls = peer_urls.map(|(_, url)| url).join(",");
+        let peer_urls = members
+            .iter()
+            .unique_by(|member| &member.name)
+            .map(|member| &member.peer_url)
+            .join(",");
         let endpoints = report.primary_endpoints.join(",");
         let run = if source.needs_learner() {
             Command::syncer("run")
@@ -261,12 +284,11 @@ fn print(next: &NextSteps<'_>, out: &mut impl Write) -> io::Result<()> {
         report.revision,
         report.index,
     )?;
-    let limit = match next.has_sites {
-        true => "Give them the primary's --max-request-bytes",
-        false => {
-            "If the primary has the default request limit, start them with \
-             --max-request-bytes=3211264, because each write also carries a checkpoint"
-        }
+    let limit = if next.has_sites {
+        "Give them the primary's --max-request-bytes"
+    } else {
+        "If the primary has the default request limit, start them with \
+         --max-request-bytes=3211264, because each write also carries a checkpoint"
     };
     writeln!(
         out,
@@ -320,8 +342,8 @@ mod tests {
     #[test]
     fn report_of_a_seed() {
         let members = ["a=http://a:2380", "b=http://b:2380"].map(|text| member(text).unwrap());
-        let tls = changed(report(), |it| {
-            it.primary_peer_urls = strings(&["https://p:2380"])
+        let tls = changed(report(), |report| {
+            report.primary_peer_urls = strings(&["https://p:2380"])
         });
         let mut cases = Cases::default();
         for (heading, report, source) in [

@@ -20,34 +20,34 @@ use crate::exit::{Cause, Fatal};
 use crate::status::Events;
 
 /// Returns a token that SIGTERM or SIGINT cancels. After the signal, the cancellation waits until
-/// `may_end` completes or a second signal arrives.
+/// `safe_to_stop` completes or a second signal arrives.
 pub(super) fn stop_on_signals(
-    may_end: impl Future<Output = ()> + Send + 'static,
+    safe_to_stop: impl Future<Output = ()> + Send + 'static,
 ) -> Result<CancellationToken, Fatal> {
     let stop = CancellationToken::new();
-    let signals = |error: std::io::Error| {
+    let install_error = |error: std::io::Error| {
         Fatal::new(
             Cause::Failed,
             format!("cannot install signal handlers: {error}"),
         )
     };
-    let mut terminate = signal(SignalKind::terminate()).map_err(signals)?;
-    let mut interrupt = signal(SignalKind::interrupt()).map_err(signals)?;
-    let stopping = stop.clone();
-    let mut told = async move || {
+    let mut terminate = signal(SignalKind::terminate()).map_err(install_error)?;
+    let mut interrupt = signal(SignalKind::interrupt()).map_err(install_error)?;
+    let trigger = stop.clone();
+    let mut next_signal = async move || {
         tokio::select! {
             _ = terminate.recv() => {}
             _ = interrupt.recv() => {}
         }
     };
     tokio::spawn(async move {
-        told().await;
+        next_signal().await;
         tracing::info!("received a signal: shutting down");
         tokio::select! {
-            () = may_end => {}
-            () = told() => tracing::warn!("received a second signal: exiting immediately"),
+            () = safe_to_stop => {}
+            () = next_signal() => tracing::warn!("received a second signal: exiting immediately"),
         }
-        stopping.cancel();
+        trigger.cancel();
     });
     Ok(stop)
 }
@@ -55,15 +55,15 @@ pub(super) fn stop_on_signals(
 /// Sets up minimal logging to standard error, without timestamps, so that an interactive command
 /// can report what it is waiting for. Does nothing if logging is already set up.
 pub(super) fn start_minimal_log() {
-    let chosen = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new("warn"));
-    let words = tracing_subscriber::fmt::layer()
+    let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new("warn"));
+    let log = tracing_subscriber::fmt::layer()
         .fmt_fields(WithoutEventId)
         .with_ansi(false)
         .with_level(false)
         .with_target(false)
         .without_time()
         .with_writer(std::io::stderr);
-    let registry = tracing_subscriber::registry().with(words.with_filter(chosen));
+    let registry = tracing_subscriber::registry().with(log.with_filter(filter));
     let _has_log = registry.try_init();
 }
 
@@ -94,7 +94,7 @@ pub(super) fn note_retired(given: Vec<&'static Retired>) {
 /// Starts logging to standard error, filtered by `RUST_LOG` or else by `level`. Every line of level
 /// info or above is also recorded in `events`, for the status page.
 pub(super) fn start_log(format: LogFormat, level: tracing::Level, events: Events) {
-    let chosen = EnvFilter::try_from_default_env().unwrap_or_else(|_| {
+    let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| {
         EnvFilter::new(format!(
             "{},etcd_syncer={level},object_store=error",
             level.min(tracing::Level::INFO)
@@ -106,9 +106,9 @@ pub(super) fn start_log(format: LogFormat, level: tracing::Level, events: Events
     let registry = tracing_subscriber::registry().with(events.with_filter(LevelFilter::INFO));
     match format {
         LogFormat::Text => registry
-            .with(log.with_target(false).with_filter(chosen))
+            .with(log.with_target(false).with_filter(filter))
             .init(),
-        LogFormat::Json => registry.with(log.json().with_filter(chosen)).init(),
+        LogFormat::Json => registry.with(log.json().with_filter(filter)).init(),
     }
     let commit = commit().unwrap_or("unknown");
     tracing::info!(version = VERSION, commit, "etcd-syncer");

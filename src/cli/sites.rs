@@ -7,7 +7,7 @@ use crate::config::{Direction, PrimaryArgs, StandbyArgs, StreamName};
 use crate::etcd::command_hints::Connections;
 use crate::exit::{Cause, Fatal};
 use crate::roles::{Contents, End, Survey};
-use crate::text::{Escape as _, message};
+use crate::text::{Escape as _, Message, message};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct ToSite {
@@ -82,13 +82,13 @@ impl Pair {
 
 /// The end of the direction in `sources` that is to be the command's primary.
 pub(super) fn choose(wanted: &Wanted<'_>, sources: &Sources) -> Result<End, Fatal> {
-    let usage = |text: String| Err(Fatal::new(Cause::Usage, text));
+    let usage = |text: Message| Err(Fatal::new(Cause::Usage, text));
     let Some(Direction { primary, standby }) = &sources.file.direction else {
         if let Wanted::To(_) = wanted {
-            return usage(
-                "no sites are configured; hint: pass a file that has `sites:` with --config"
-                    .to_owned(),
-            );
+            return usage(message![
+                "no sites are configured",
+                hint = "pass a file that has `sites:` with --config"
+            ]);
         }
         return Ok(End::Source);
     };
@@ -97,15 +97,16 @@ pub(super) fn choose(wanted: &Wanted<'_>, sources: &Sources) -> Result<End, Fata
         Wanted::To(site) if site == standby => return Ok(End::Source),
         Wanted::To(site) if site == primary => return Ok(End::Target),
         Wanted::To(site) => {
-            return usage(format!(
-                "there is no site {}; hint: name {primary} or {standby}",
-                site.in_quotes()
-            ));
+            return usage(message![
+                format!("there is no site {}", site.in_quotes()),
+                hint = "name {primary} or {standby}"
+            ]);
         }
         Wanted::Missing => {
-            return usage(format!(
-                "--to is missing; hint: pass --to={primary} or --to={standby}"
-            ));
+            return usage(message![
+                "--to is missing",
+                hint = "pass --to={primary} or --to={standby}"
+            ]);
         }
         Wanted::ToStandby => |survey| {
             let has_standby = |end: &End| {

@@ -25,7 +25,7 @@ use crate::client::log_if_slow;
 use crate::command::switchover::drill::DrillOptions;
 use crate::command::switchover::{self, Clusters, Handover, MoveKind, RecoveryOptions};
 use crate::config::{self, ArchiveUrl, FenceArgs, HookArgs, PrimaryArgs, StandbyArgs, StreamName};
-use crate::etcd::command_hints::ConfigFile;
+use crate::etcd::command_hints::{ConfigFile, Connections};
 use crate::exit::{Cause, Exit, Fatal};
 
 /// The options that `promote` and `switch` share.
@@ -145,6 +145,14 @@ pub(super) struct Drill {
 }
 
 impl Common {
+    fn connections(&self, clusters: &Clusters, file: Option<ConfigFile>) -> Connections {
+        Connections {
+            config: file,
+            is_for_all_streams: self.all_streams,
+            ..clusters.connections()
+        }
+    }
+
     fn direction(&self) -> Wanted<'_> {
         self.to.or(if self.abort {
             Wanted::ToStandby
@@ -156,9 +164,10 @@ impl Common {
 
 impl Promote {
     pub(super) fn direction(&self) -> Wanted<'_> {
-        match self.forget {
-            true => self.common.to.or(Wanted::ToPrimary),
-            false => self.common.direction(),
+        if self.forget {
+            self.common.to.or(Wanted::ToPrimary)
+        } else {
+            self.common.direction()
         }
     }
 }
@@ -169,7 +178,7 @@ impl Switch {
     }
 }
 
-pub(super) fn drill(args: Drill) -> Result<Exit, Fatal> {
+pub(super) fn drill(args: Drill, connections: &mut Connections) -> Result<Exit, Fatal> {
     let options = Clusters {
         force: true,
         ..Clusters::of_standby(args.standby.check()?, args.stream.name)
@@ -178,27 +187,33 @@ pub(super) fn drill(args: Drill) -> Result<Exit, Fatal> {
         etcd_dir: args.etcd_dir,
         dir: args.dir.unwrap_or_else(tempfile::env::temp_dir),
     };
-    let drilling = switchover::drill(&options, &drill_options, printer(args.verbose));
-    let drilling = log_if_slow("running the drill", drilling);
+    *connections = options.connections();
+    let drill = log_if_slow(
+        "running the drill",
+        switchover::drill(&options, &drill_options, printer(args.verbose)),
+    );
     let report = super::runtime()?.block_on(async {
         let stop = super::signals_and_logging::stop_on_signals(std::future::ready(()))?;
-        let drilled = stop.run_until_cancelled(Box::pin(drilling)).await;
+        let result = stop.run_until_cancelled(drill).await;
         let interrupted = "interrupted: the copy was deleted, and nothing was changed";
-        drilled.unwrap_or_else(|| Err(Fatal::new(Cause::Failed, interrupted)))
-    });
-    let report = report.map_err(|fatal| fatal.completed(&options.connections()))?;
+        result.unwrap_or_else(|| Err(Fatal::new(Cause::Failed, interrupted)))
+    })?;
     output::print(&report, args.json, report_text::print_drill)?;
     Ok(Exit::Ok)
 }
 
-pub(super) fn promote(args: Promote, file: Option<ConfigFile>) -> Result<Exit, Fatal> {
+pub(super) fn promote(
+    args: Promote,
+    file: Option<ConfigFile>,
+    connections: &mut Connections,
+) -> Result<Exit, Fatal> {
     if args.forget {
         let options = Clusters {
             force: args.force,
             ..options(&args.common)?
         };
-        let forgotten = forget(&args.common, &options);
-        return forgotten.map_err(|fatal| fatal.completed(&options.connections()));
+        *connections = options.connections();
+        return forget(&args.common, &options);
     }
     let mut options = Clusters {
         recovery: RecoveryOptions {
@@ -210,25 +225,32 @@ pub(super) fn promote(args: Promote, file: Option<ConfigFile>) -> Result<Exit, F
         ..options(&args.common)?
     };
     options.handover.fences_primary = args.fence.fence_primary;
+    *connections = args.common.connections(&options, file);
     if args.as_is {
-        return as_is::main(&args.common.dialogue, options, file);
+        return as_is::main(&args.common.dialogue, options, connections);
     }
-    run(&args.common, options, (MoveKind::Failover, None), file)
+    run(&args.common, options, connections, MoveKind::Failover, None)
 }
 
-pub(super) fn switch(args: Switch, file: Option<ConfigFile>) -> Result<Exit, Fatal> {
+pub(super) fn switch(
+    args: Switch,
+    file: Option<ConfigFile>,
+    connections: &mut Connections,
+) -> Result<Exit, Fatal> {
     if args.back {
-        return back::main(&args, file);
+        return back::main(&args, file, connections);
     }
     let options = Clusters {
         force: true,
         ..options(&args.common)?
     };
+    *connections = args.common.connections(&options, file);
     run(
         &args.common,
         options,
-        (MoveKind::Switchover, args.hold),
-        file,
+        connections,
+        MoveKind::Switchover,
+        args.hold,
     )
 }
 
@@ -248,7 +270,7 @@ fn forget(args: &Common, options: &Clusters) -> Result<Exit, Fatal> {
     let runtime = super::runtime()?;
     runtime.block_on(log_if_slow(
         "checking the promotion, and for clients on the old primary",
-        Box::pin(switchover::check_forget(options, args.all_streams)),
+        switchover::check_forget(options, args.all_streams),
     ))?;
     let host = options.standby.connection_flags.host().unwrap_or_default();
     let what = match options.standby.site() {
@@ -266,10 +288,7 @@ fn forget(args: &Common, options: &Clusters) -> Result<Exit, Fatal> {
         );
         confirm(&question, "nothing was removed")?;
     }
-    let forgetting = switchover::forget(options, args.all_streams, printer(args.dialogue.verbose));
-    runtime.block_on(log_if_slow(
-        "removing etcd-syncer's keys and user",
-        forgetting,
-    ))?;
+    let removal = switchover::forget(options, args.all_streams, printer(args.dialogue.verbose));
+    runtime.block_on(log_if_slow("removing etcd-syncer's keys and user", removal))?;
     Ok(Exit::Ok)
 }

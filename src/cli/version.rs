@@ -32,21 +32,21 @@ pub(super) fn commit() -> Option<&'static str> {
 }
 
 #[derive(serde::Serialize)]
-struct Known {
+struct Versions {
     version: &'static str,
     commit: Option<&'static str>,
     /// For each minor version of etcd, the latest patch version whose rules are known.
     etcd: Vec<String>,
 }
 
-fn known() -> Known {
+fn known() -> Versions {
     let lines = (0..).map(|minor| Version::new(3, minor, 0));
     // Minor versions outside the supported range have no known patch version.
     let known = lines
         .map(Version::last_known)
         .skip_while(Option::is_none)
         .map_while(|known| known);
-    Known {
+    Versions {
         version: VERSION,
         commit: commit(),
         etcd: known.map(|known| known.to_string()).collect(),

@@ -16,12 +16,12 @@ use crate::exit::{Cause, Exit, Fatal};
 use crate::pipeline::scope::Scope;
 use crate::source::zookeeper::check::{Finding, compare};
 use crate::source::zookeeper::control::{Request, scope_of};
-use crate::text::{Escape as _, with_hint_lines};
+use crate::text::{Escape as _, Message, message};
 use crate::zookeeper::Ensemble;
 
 /// The lag that still counts as in sync.
-const PATIENCE: Duration = Duration::from_secs(5);
-const REPAIR_PATIENCE: Duration = Duration::from_secs(30);
+const LAG_MAX: Duration = Duration::from_secs(5);
+const REPAIR_LAG_MAX: Duration = Duration::from_secs(30);
 const KEYS_SHOWN: usize = 10;
 
 #[derive(Debug, clap::Args)]
@@ -37,7 +37,8 @@ pub(super) struct AllowDeletions {
 
 pub(super) fn allow_deletions(args: AllowDeletions) -> Result<Exit, Fatal> {
     let standby = args.standby.check()?;
-    let (runtime, stream) = (super::runtime()?, &args.stream.name);
+    let runtime = super::runtime()?;
+    let stream = &args.stream.name;
     let standby = runtime.block_on(log_if_slow("connecting", standby.connect(Role::STANDBY)))?;
     runtime
         .block_on(scope_of(&standby, stream))?
@@ -45,11 +46,11 @@ pub(super) fn allow_deletions(args: AllowDeletions) -> Result<Exit, Fatal> {
     if !args.yes {
         let state = runtime.block_on(describe(&standby, stream))?;
         let question = format!("{state}.\nDelete every key whose node is missing?");
-        confirm::confirm(&question, &format!("nothing was changed; {state}"))?;
+        confirm::confirm(&question, message!["nothing was changed; ", state])?;
     }
     output::print_wrapped(&runtime.block_on(async {
         let stop = super::signals_and_logging::stop_on_signals(async {})?;
-        Box::pin(Request::AllowDeletions.send(&standby, stream, &stop)).await
+        Request::AllowDeletions.send(&standby, stream, &stop).await
     })?)?;
     Ok(Exit::Ok)
 }
@@ -57,14 +58,18 @@ pub(super) fn allow_deletions(args: AllowDeletions) -> Result<Exit, Fatal> {
 fn no_stream() -> Fatal {
     Fatal::new(
         Cause::Failed,
-        "the standby has no stream from ZooKeeper; hint: start one first",
+        message![
+            "the standby has no stream from ZooKeeper",
+            hint = "start one first"
+        ],
     )
 }
 
-async fn describe(standby: &Cluster, stream: &str) -> Result<String, Fatal> {
-    let state =
-        Box::pin(Request::Describe.send(standby, stream, &CancellationToken::new())).await?;
-    Ok(format!("stream {stream:?}: {state}"))
+async fn describe(standby: &Cluster, stream: &str) -> Result<Message, Fatal> {
+    let state = Request::Describe
+        .send(standby, stream, &CancellationToken::new())
+        .await?;
+    Ok(message!["stream {stream:?}: ", state])
 }
 
 #[derive(Debug, serde::Serialize)]
@@ -78,7 +83,7 @@ struct Report {
     /// True if the stream does not exist yet.
     is_preview: bool,
     /// The state of the running instance, if keys differ.
-    process: Option<String>,
+    process: Option<Message>,
 }
 
 impl Report {
@@ -86,43 +91,52 @@ impl Report {
         self.keys.keys().any(|finding| finding.is_difference())
     }
 
-    fn verdict(&self) -> (Exit, &'static str) {
+    fn exit(&self) -> Exit {
         if self.has_differences() {
-            let text = match self.is_preview {
-                true => "DIFFERENT: the initial copy will write the missing keys",
-                false => {
-                    "DIFFERENT: the standby does not match ZooKeeper; hint: run \
-                     `etcd-syncer status`, and if the stream is in sync, use --repair"
-                }
-            };
-            (Exit::Negative, text)
-        } else if self.keys.contains_key(&Finding::Unreadable) {
-            (
-                Exit::Unknown,
-                "NOT ALL NODES WERE COMPARED; hint: check --zookeeper-user and its password",
-            )
-        } else if self.nodes == 0 {
-            (
-                Exit::Unknown,
-                "NO NODE WAS FOUND; hint: check --zookeeper-prefix and the chroot",
-            )
-        } else if self.keys.contains_key(&Finding::Shadowed) {
-            (Exit::Ok, "equal, except for the keys of other clients")
+            Exit::Negative
+        } else if self.keys.contains_key(&Finding::Unreadable) || self.nodes == 0 {
+            Exit::Unknown
         } else {
-            (Exit::Ok, "equal")
+            Exit::Ok
+        }
+    }
+
+    fn verdict(&self) -> Message {
+        if self.has_differences() && self.is_preview {
+            "DIFFERENT: the initial copy will write the missing keys".into()
+        } else if self.has_differences() {
+            message![
+                "DIFFERENT: the standby does not match ZooKeeper",
+                hint = "run `etcd-syncer status`, and if the stream is in sync, use --repair"
+            ]
+        } else if self.keys.contains_key(&Finding::Unreadable) {
+            message![
+                "NOT ALL NODES WERE COMPARED",
+                hint = "check --zookeeper-user and its password"
+            ]
+        } else if self.nodes == 0 {
+            message![
+                "NO NODE WAS FOUND",
+                hint = "check --zookeeper-prefix and the chroot"
+            ]
+        } else if self.keys.contains_key(&Finding::Shadowed) {
+            "equal, except for the keys of other clients".into()
+        } else {
+            "equal".into()
         }
     }
 }
 
 /// Sends the repair requests, if any, and then compares the ZooKeeper tree with the standby.
 pub(super) async fn check(
-    (ensemble, given): (&Ensemble, Scope),
+    ensemble: &Ensemble,
+    given: Scope,
     standby: &ClusterConfig,
     stream: &str,
     requests: &[Request],
     as_json: bool,
 ) -> Result<Exit, Fatal> {
-    let began = Instant::now();
+    let started = Instant::now();
     let standby = standby.connect(Role::STANDBY).await?;
     let stored = scope_of(&standby, stream).await?;
     match &stored {
@@ -132,24 +146,27 @@ pub(super) async fn check(
         }
         Some(_) | None => {}
     }
-    let (begun, scope) = (stored.is_some().then_some(stream), stored.unwrap_or(given));
+    let existing_stream = stored.is_some().then_some(stream);
+    let scope = stored.unwrap_or(given);
     for request in requests {
-        Box::pin(request.send(&standby, stream, &CancellationToken::new())).await?;
+        request
+            .send(&standby, stream, &CancellationToken::new())
+            .await?;
     }
-    let patience = if requests.is_empty() {
-        PATIENCE
+    let lag_max = if requests.is_empty() {
+        LAG_MAX
     } else {
-        REPAIR_PATIENCE
+        REPAIR_LAG_MAX
     };
-    let found = Box::pin(compare(ensemble, &standby, (begun, &scope), patience)).await?;
+    let found = compare(ensemble, &standby, existing_stream, &scope, lag_max).await?;
     let mut report = Report {
         scope: scope.prefixes().to_string(),
         nodes: found.nodes,
         zxid: found.zxid,
         keys: BTreeMap::new(),
-        is_preview: begun.is_none(),
+        is_preview: existing_stream.is_none(),
         process: None,
-        seconds: began.elapsed().as_secs_f64(),
+        seconds: started.elapsed().as_secs_f64(),
     };
     for (key, finding) in found.findings {
         let key = String::from_utf8_lossy(&key).into_owned();
@@ -159,11 +176,11 @@ pub(super) async fn check(
         report.process = Some(
             describe(&standby, stream)
                 .await
-                .unwrap_or_else(|it| it.to_string()),
+                .unwrap_or_else(|error| error.message),
         );
     }
     output::print(&report, as_json, print)?;
-    Ok(report.verdict().0)
+    Ok(report.exit())
 }
 
 fn print(report: &Report, out: &mut impl Write) -> io::Result<()> {
@@ -203,9 +220,9 @@ fn print(report: &Report, out: &mut impl Write) -> io::Result<()> {
         )?;
     }
     if let Some(state) = &report.process {
-        writeln!(out, "{}", with_hint_lines(state))?;
+        writeln!(out, "{}", state.with_hint_lines())?;
     }
-    writeln!(out, "{}", with_hint_lines(report.verdict().1))
+    writeln!(out, "{}", report.verdict().with_hint_lines())
 }
 
 #[cfg(test)]
@@ -222,7 +239,7 @@ mod tests {
             zxid: 0x1_0000_002a,
             keys: findings
                 .iter()
-                .map(|&(it, count)| (it, keys(count)))
+                .map(|&(finding, count)| (finding, keys(count)))
                 .collect(),
             seconds: 0.5,
             is_preview: false,
@@ -235,7 +252,7 @@ mod tests {
         use Finding::{Extra, Foreign, Leftover, Missing, Shadowed, Unreadable, Value};
         let mut cases = Cases::default();
         let mut case = |heading: &str, report: Report| {
-            let heading = format!("{heading} (exit code {})", report.verdict().0.code());
+            let heading = format!("{heading} (exit code {})", report.exit().code());
             cases.add(&heading, &printed(|out| print(&report, out)));
         };
         case("no difference", report(&[]));
@@ -253,7 +270,7 @@ mod tests {
             },
         );
         let mut different = report(&[(Missing, KEYS_SHOWN + 1), (Extra, 1), (Value, 2)]);
-        different.process = Some("the instance's state; hint: its remedy".to_owned());
+        different.process = Some(message!["the instance's state", hint = "its remedy"]);
         case("11 keys are missing, 1 is extra, 2 differ", different);
         let mut preview = report(&[]);
         preview

@@ -7,8 +7,9 @@ use super::units::{period, size};
 use super::values::required;
 use crate::archive::write::Settings;
 use crate::archive::{Clock, Location, Store};
+use crate::text::{Message, ToMessage as _};
 
-/// Which archive is meant.
+/// The option that selects an archive.
 #[derive(Clone, Debug, clap::Args)]
 #[command(next_help_heading = "Archive")]
 pub struct ArchiveUrl {
@@ -44,9 +45,9 @@ pub(super) struct ArchiveArgs {
 }
 
 /// Rejects 0s, which other tools read as "forever".
-fn retention(text: &str) -> Result<Duration, String> {
-    let retention = Some(period(text)?).filter(|it| it.as_secs() >= 10);
-    retention.ok_or_else(|| "must be at least 10s".to_owned())
+fn retention(text: &str) -> Result<Duration, Message> {
+    let retention = Some(period(text)?).filter(|period| period.as_secs() >= 10);
+    retention.ok_or_else(|| "must be at least 10s".into())
 }
 
 impl ArchiveUrl {
@@ -57,10 +58,10 @@ impl ArchiveUrl {
 
     /// Parses the URL here and not in clap, whose error would quote a secret in it.
     pub fn open(self, stream: &str) -> Result<Store, ConfigError> {
-        let location = Location::parse(&required("archive", self.archive)?).map_err(str::to_owned);
-        location
-            .and_then(|it| Store::open(&it, stream))
-            .map_err(ConfigError::Archive)
+        let url = required("archive", self.archive)?;
+        let location =
+            Location::parse(&url).map_err(|why| ConfigError::Archive(why.to_message()))?;
+        Store::open(&location, stream).map_err(|why| ConfigError::Archive(why.to_message()))
     }
 }
 

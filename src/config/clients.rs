@@ -20,9 +20,10 @@ use crate::exit::{Cause, Fatal};
 use crate::pipeline::plan::auth::StandbyLogin;
 use crate::replica::promoted_user;
 use crate::standby::{EtcdStandby, PeerPort};
+use crate::text::ToMessage;
 use crate::tls::{Link, MinVersion, Tls, TlsSettings};
 
-/// The standby, as every subcommand that writes to it is told of it.
+/// The options for connecting to the standby.
 #[derive(Clone, Debug, clap::Args)]
 #[command(next_help_heading = "Standby")]
 pub struct StandbyArgs {
@@ -105,7 +106,7 @@ pub struct StandbyArgs {
     tls: TlsArgs,
 }
 
-/// What holds for every link.
+/// The TLS option that applies to all connections.
 #[derive(Clone, Copy, Debug, clap::Args)]
 pub struct TlsArgs {
     /// Minimum TLS version for all connections.
@@ -207,15 +208,17 @@ impl ClusterConfig {
     /// The connection options for suggested commands about a stream into this standby.
     #[must_use]
     pub fn connections(&self, primary: Option<&Self>, stream: &str) -> Connections {
-        Connections {
-            standby: self.connection_flags.clone(),
-            primary: primary
-                .map(|it| it.connection_flags.clone())
-                .unwrap_or_default(),
-            stream: stream.to_owned(),
-            is_for_all_streams: false,
-            peer_urls: "URL".to_owned(),
-            config: None,
+        connections(Some(self), primary, stream)
+    }
+
+    /// The same settings, for the user that replaces the stream's user in a promotion.
+    #[must_use]
+    pub fn as_promoted_user(&self) -> Self {
+        let user = promoted_user(&self.user);
+        Self {
+            session: self.session.as_user(&user),
+            user,
+            ..self.clone()
         }
     }
 
@@ -223,19 +226,19 @@ impl ClusterConfig {
     #[must_use]
     pub fn starting_at(&self, endpoint: &str) -> Self {
         let mut config = self.clone();
-        let position = self.endpoints.iter().position(|it| it == endpoint);
+        let position = self.endpoints.iter().position(|url| url == endpoint);
         config.endpoints.rotate_left(position.unwrap_or_default());
         config
     }
 
-    /// Creates a client that retries requests for up to `patience`. Does not connect yet.
+    /// Creates a client that retries requests for up to `retry_timeout`. Does not connect yet.
     #[must_use]
-    pub fn cluster(&self, role: Role, patience: Duration) -> Cluster {
+    pub fn cluster(&self, role: Role, retry_timeout: Duration) -> Cluster {
         let options = ClusterOptions {
             role,
             endpoints: self.endpoints.clone(),
             timeout: self.timeout,
-            retry_timeout: patience,
+            retry_timeout,
             needs_leader: true,
         };
         Cluster::new(options, self.session.clone())
@@ -262,6 +265,23 @@ impl ClusterConfig {
     }
 }
 
+/// The connection options for suggested commands about a stream, with a placeholder for the
+/// learner's peer URLs.
+pub(super) fn connections(
+    standby: Option<&ClusterConfig>,
+    primary: Option<&ClusterConfig>,
+    stream: &str,
+) -> Connections {
+    let flags = |cluster: &ClusterConfig| cluster.connection_flags.clone();
+    Connections {
+        standby: standby.map(flags).unwrap_or_default(),
+        primary: primary.map(flags).unwrap_or_default(),
+        stream: stream.to_owned(),
+        peer_urls: "URL".to_owned(),
+        ..Connections::default()
+    }
+}
+
 impl StandbyArgs {
     /// Validates the options, and reads the files that they specify.
     pub fn check(self) -> Result<ClusterConfig, ConfigError> {
@@ -277,13 +297,15 @@ impl StandbyArgs {
 
     fn check_given(self) -> Result<ClusterConfig, ConfigError> {
         let endpoints = self.standby_endpoints.concat();
-        let name = self.standby_server_name.iter();
-        let name = name.map(|name| format!("--standby-server-name={name}"));
-        let more = name.chain(self.peers.options()).collect();
+        let name = self
+            .standby_server_name
+            .iter()
+            .map(|name| format!("--standby-server-name={name}"));
+        let extra_options = name.chain(self.peers.options()).collect();
         let client = ClientOptions {
             endpoints,
-            more,
-            protection: TlsOptions {
+            extra_options,
+            tls_options: TlsOptions {
                 link: Link::Standby,
                 cert: self.standby_cert,
                 key: self.standby_key,
@@ -299,12 +321,13 @@ impl StandbyArgs {
         };
         let mut client = client.check()?;
         client.connection_flags.site = self.standby_site;
-        let for_discovery = (
-            client.cluster(Role::STANDBY, Duration::ZERO),
-            &client.connection_flags,
-        );
+        let for_discovery = client.cluster(Role::STANDBY, Duration::ZERO);
         client.has_ordered_writes_off = self.peers.is_off();
-        client.peer_port = self.peers.check(for_discovery, self.tls.min_version)?;
+        client.peer_port = self.peers.check(
+            for_discovery,
+            &client.connection_flags,
+            self.tls.min_version,
+        )?;
         Ok(client)
     }
 
@@ -323,13 +346,13 @@ impl PrimaryArgs {
             return Ok(None);
         }
         let name = self.primary_server_name.iter();
-        let more = name
+        let extra_options = name
             .map(|name| format!("--primary-server-name={name}"))
             .collect();
         let client = ClientOptions {
             endpoints,
-            more,
-            protection: TlsOptions {
+            extra_options,
+            tls_options: TlsOptions {
                 link: Link::Primary,
                 cert: self.primary_cert,
                 key: self.primary_key,
@@ -354,7 +377,11 @@ impl PrimaryArgs {
 
     /// Like `check`, for a command that needs the primary. `missing` is the error message if no
     /// endpoint is set.
-    pub fn required(self, min_version: MinVersion, missing: &str) -> Result<ClusterConfig, Fatal> {
+    pub fn required(
+        self,
+        min_version: MinVersion,
+        missing: impl ToMessage,
+    ) -> Result<ClusterConfig, Fatal> {
         let client = self.check(min_version)?;
         client.ok_or_else(|| Fatal::new(Cause::Usage, missing))
     }
@@ -369,8 +396,8 @@ const RETRY_FOR: Duration = Duration::from_secs(10);
 struct ClientOptions {
     endpoints: Vec<String>,
     /// Additional options for [`ConnectionFlags::extra_options`].
-    more: Vec<String>,
-    protection: TlsOptions,
+    extra_options: Vec<String>,
+    tls_options: TlsOptions,
     server_name: Option<String>,
     user: Option<String>,
     password_file: Option<PathBuf>,
@@ -381,10 +408,13 @@ struct ClientOptions {
 impl ClientOptions {
     fn check(self) -> Result<ClusterConfig, ConfigError> {
         // As in etcdctl, a bare HOST:PORT uses TLS if any TLS option is set.
-        let scheme = self.protection.given().map_or("http", |_| "https");
-        let complete = |url: String| match url.contains("://") {
-            true => url,
-            false => format!("{scheme}://{url}"),
+        let scheme = self.tls_options.given().map_or("http", |_| "https");
+        let complete = |url: String| {
+            if url.contains("://") {
+                url
+            } else {
+                format!("{scheme}://{url}")
+            }
         };
         let endpoints: Vec<String> = self.endpoints.into_iter().map(complete).collect();
         let TlsOptions {
@@ -393,27 +423,31 @@ impl ClientOptions {
             trusted_ca,
             skip_verify,
             ..
-        } = &self.protection;
+        } = &self.tls_options;
         let files = [("cacert", trusted_ca), ("cert", cert), ("key", key)];
         let files = files.map(|(option, file)| Some((option, absolute(file.as_ref()?))));
-        let mut reached = ConnectionFlags {
+        let mut connection_flags = ConnectionFlags {
             endpoints: endpoints.clone(),
             files: files.into_iter().flatten().collect(),
             skips_verify: *skip_verify,
             user: None,
             password_file: self.password_file.as_deref().map(absolute),
-            extra_options: self.more,
+            extra_options: self.extra_options,
             site: None,
         };
-        let protected = endpoints.iter().find(|url| url.starts_with("https:"));
-        let tls = self.protection.load(protected, |settings| TlsSettings {
+        let tls_url = endpoints.iter().find(|url| url.starts_with("https:"));
+        let tls = self.tls_options.load(tls_url, |settings| TlsSettings {
             server_name: self.server_name,
             ..settings
         })?;
         let certified = tls.as_ref().and_then(Tls::common_name);
-        let (user, access) = login::user(self.user, self.password.is_some(), certified)?;
-        reached.user = self.password.is_some().then(|| user.clone());
-        let former = self.password.as_ref().and_then(|it| it.with_bom.clone());
+        let login::User { name: user, access } =
+            login::user(self.user, self.password.is_some(), certified)?;
+        connection_flags.user = self.password.is_some().then(|| user.clone());
+        let former_password = self
+            .password
+            .as_ref()
+            .and_then(|password| password.with_bom.clone());
         let credentials = self.password.map(|password| Credentials {
             name: user.clone(),
             password: password.secret,
@@ -423,10 +457,10 @@ impl ClientOptions {
             user,
             access,
             session: AuthSession::new(credentials)
-                .with_fallback_password(former)
+                .with_fallback_password(former_password)
                 .with_tls(tls),
             timeout: self.timeout,
-            connection_flags: reached,
+            connection_flags,
             peer_port: None,
             has_ordered_writes_off: false,
         })

@@ -18,13 +18,13 @@ use super::sites::{self, Direction};
 use super::source::SourceKind;
 use super::values::absolute;
 use super::{encoding, reverse};
-use crate::text::Side;
+use crate::text::{Message, Side, message};
 use crate::tls::shown_path as shown;
 
 /// The options in a configuration file. The default value stands for no file.
 #[derive(Clone, Debug, Default)]
 pub struct File {
-    path: PathBuf,
+    pub(super) path: PathBuf,
     entries: Vec<Entry>,
     /// Set if the options were translated from `sites`.
     pub direction: Option<Direction>,
@@ -47,7 +47,7 @@ impl File {
             place: shown(path),
             source,
         })?;
-        let text = encoding::decode(&bytes).map_err(|error| error.to_string());
+        let text = encoding::decode(&bytes);
         let path = path.to_owned();
         match text.and_then(|text| parse(&text, known)) {
             Ok(entries) => Ok(Self {
@@ -67,13 +67,16 @@ impl File {
         let has_other_login = is_set("ETCD_SYNCER_STANDBY_USER")
             || overridden
                 .iter()
-                .any(|it| reverse::LOGIN_OPTIONS.contains(&it.as_str()));
+                .any(|name| reverse::LOGIN_OPTIONS.contains(&name.as_str()));
         let exchanges_passwords =
             !has_other_login && reverse::has_one_user_name(|name| self.value(name));
         let defaults = reverse::defaults(|name| self.value(name));
         self.entries.retain(|entry| !entry.values.is_empty());
         for Entry { name, values, .. } in &mut self.entries {
-            *values = values.iter().map(|it| reverse::value(name, it)).collect();
+            *values = values
+                .iter()
+                .map(|value| reverse::value(name, value))
+                .collect();
             *name = reverse::name(name, exchanges_passwords).to_owned();
         }
         for (name, value) in defaults {
@@ -104,35 +107,38 @@ impl File {
         else {
             return Ok(vec![self]);
         };
-        let invalid = |entry: &Entry, why: &str| ConfigError::Parse {
+        let invalid = |entry: &Entry, why: Message| ConfigError::Parse {
             path: self.path.clone(),
-            why: format!("line {}: {why}", entry.line),
+            why: message![format!("line {}: ", entry.line), why],
         };
-        let [one, other] = &sites.children[..] else {
-            return Err(invalid(&sites, sites::SHAPE));
+        let [first, second] = &sites.children[..] else {
+            return Err(invalid(&sites, sites::wrong_shape()));
         };
         for entry in self
             .entries
             .iter()
             .filter(|entry| !entry.values.is_empty() && entry.values != ["false"])
         {
-            sites::check_in_file(&entry.name).map_err(|why| invalid(entry, &why))?;
+            sites::check_in_file(&entry.name).map_err(|why| invalid(entry, why))?;
         }
         sites::check_overrides(overridden).map_err(ConfigError::NotWithSites)?;
-        for site in [one, other] {
+        for site in [first, second] {
             if !site
                 .children
                 .iter()
                 .any(|entry| entry.name == "endpoints" && !entry.values.is_empty())
             {
-                let why = format!(
-                    "site {} has no endpoints; hint: list its client URLs",
-                    site.name
-                );
-                return Err(invalid(site, &why));
+                let why = message![
+                    format!("site {} has no endpoints", site.name),
+                    hint = "list its client URLs"
+                ];
+                return Err(invalid(site, why));
             }
         }
-        Ok(vec![self.directed(one, other), self.directed(other, one)])
+        Ok(vec![
+            self.directed(first, second),
+            self.directed(second, first),
+        ])
     }
 
     fn directed(&self, primary: &Entry, standby: &Entry) -> Self {
@@ -192,10 +198,10 @@ impl File {
         entries.find(|entry| is_named(option, &entry.name) && !entry.values.is_empty())
     }
 
-    /// The file and the line that set an option.
-    pub(super) fn place_of(&self, option: &Arg) -> Option<(&Path, u64)> {
+    /// The line that sets an option.
+    pub(super) fn line_of(&self, option: &Arg) -> Option<u64> {
         let entry = self.entry(option).filter(|entry| entry.line > 0)?;
-        Some((&*self.path, entry.line))
+        Some(entry.line)
     }
 
     /// Returns a line for an error message, with the file and line of the first option that the
@@ -207,7 +213,7 @@ impl File {
         let mut entries = self.entries.iter();
         let Entry {
             name, line, values, ..
-        } = entries.find(|it| named == Some(&it.name) && it.line > 0)?;
+        } = entries.find(|entry| named == Some(&entry.name) && entry.line > 0)?;
         let state = if values.is_empty() {
             "has no value"
         } else {

@@ -42,19 +42,20 @@ pub fn settings(
     config: Option<&Config>,
 ) -> Vec<Setting> {
     let setting = |option: &Arg| {
-        let (name, variable) = (option.get_long()?, option.get_env()?);
+        let name = option.get_long()?;
+        let variable = option.get_env()?;
         let derived = config.and_then(|config| derived(config, name));
         let source = match (
             matches.value_source(option.get_id().as_str()),
-            file.place_of(option),
+            file.line_of(option),
         ) {
             (None, _) if derived.is_none() => return None,
             (Some(ValueSource::CommandLine), _) => OptionOrigin::Flag,
             (Some(ValueSource::EnvVariable), _) => OptionOrigin::Environment {
                 variable: variable.display().to_string(),
             },
-            (_, Some((file, line))) => OptionOrigin::File {
-                file: file.display().to_string(),
+            (_, Some(line)) => OptionOrigin::File {
+                file: file.path.display().to_string(),
                 line,
             },
             (_, None) if is_for_zookeeper(option) && !matches.contains_id("zookeeper_servers") => {
@@ -70,7 +71,9 @@ pub fn settings(
     };
     let mut settings: Vec<Setting> = run.get_arguments().filter_map(setting).collect();
     for PasswordSource { name, variable } in PASSWORDS {
-        let has_file = settings.iter().any(|it| it.name == format!("{name}-file"));
+        let has_file = settings
+            .iter()
+            .any(|setting| setting.name == format!("{name}-file"));
         if is_set(variable) && !has_file {
             let variable = variable.to_owned();
             settings.push(Setting {
@@ -138,21 +141,21 @@ fn parsed(option: &Arg, matches: &ArgMatches) -> Option<String> {
         ReplayLimit::Auto => "auto".to_owned(),
         ReplayLimit::Fixed(fixed) => time(fixed),
     };
-    let texts = each(matches, id, time)
-        .or_else(|| each(matches, id, limit))
-        .or_else(|| each(matches, id, |urls: &Urls| urls.join(",")))
-        .or_else(|| each(matches, id, |listen: &Listen| listen.url.clone()))
-        .or_else(|| each(matches, id, String::clone))
-        .or_else(|| each(matches, id, usize::to_string))
-        .or_else(|| each(matches, id, u64::to_string))
-        .or_else(|| each(matches, id, bool::to_string));
-    let mut texts = texts.unwrap_or_else(|| typed.collect());
+    let mut texts = format_values(matches, id, time)
+        .or_else(|| format_values(matches, id, limit))
+        .or_else(|| format_values(matches, id, |urls: &Urls| urls.join(",")))
+        .or_else(|| format_values(matches, id, |listen: &Listen| listen.url.clone()))
+        .or_else(|| format_values(matches, id, String::clone))
+        .or_else(|| format_values(matches, id, usize::to_string))
+        .or_else(|| format_values(matches, id, u64::to_string))
+        .or_else(|| format_values(matches, id, bool::to_string))
+        .unwrap_or_else(|| typed.collect());
     texts.retain(|text| !text.is_empty());
     Some(texts.join(","))
 }
 
 /// Formats each value of an option. Returns `None` if the values are not of type `T`.
-fn each<T: Clone + Send + Sync + 'static>(
+fn format_values<T: Clone + Send + Sync + 'static>(
     matches: &ArgMatches,
     id: &str,
     show: impl Fn(&T) -> String,

@@ -3,14 +3,10 @@
 
 use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE};
 
-#[derive(Debug, thiserror::Error)]
-#[error("line {line}: not valid UTF-8; hint: save the file as UTF-8")]
-pub(super) struct NotText {
-    line: usize,
-}
+use crate::text::{Message, message};
 
 /// Decodes UTF-8 or UTF-16, and removes a byte-order mark if there is one.
-pub(super) fn decode(bytes: &[u8]) -> Result<String, NotText> {
+pub(super) fn decode(bytes: &[u8]) -> Result<String, Message> {
     let without_bom: &Encoding = match bytes {
         [1..=127, 0, ..] => UTF_16LE,
         [0, 1..=127, ..] => UTF_16BE,
@@ -19,7 +15,10 @@ pub(super) fn decode(bytes: &[u8]) -> Result<String, NotText> {
     let (text, _, is_malformed) = without_bom.decode(bytes);
     let is_wrong = |c| c == '\0' || is_malformed && c == char::REPLACEMENT_CHARACTER;
     match text.lines().position(|line| line.contains(is_wrong)) {
-        Some(index) => Err(NotText { line: index + 1 }),
+        Some(index) => Err(message![
+            format!("line {}: not valid UTF-8", index + 1),
+            hint = "save the file as UTF-8"
+        ]),
         None => Ok(text.into_owned()),
     }
 }

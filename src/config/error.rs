@@ -5,87 +5,147 @@ use std::path::PathBuf;
 
 use crate::exit::{Cause, Fatal};
 use crate::pipeline::scope;
+use crate::text::{Message, ToMessage, message};
 use crate::tls;
 
 /// An invalid configuration.
 #[derive(Debug, thiserror::Error)]
+#[error("{}", self.to_message())]
 pub enum ConfigError {
     /// A required option is not set.
-    #[error(
-        "--{0} is missing; hint: set it as a flag, as {1} in the environment, or in the --config \
-         file"
-    )]
-    Missing(&'static str, String),
-    #[error("the variable {name} matches no option; hint: did you mean {meant}? If not, unset it")]
-    Misspelt { name: String, meant: String },
+    Missing {
+        option: &'static str,
+        variable: String,
+    },
+    Misspelt {
+        name: String,
+        meant: String,
+    },
     /// An option has an invalid value.
-    #[error("--{option} {value:?}: {why}")]
     Value {
         /// The option's name, without the leading dashes.
         option: &'static str,
         value: String,
         /// The reason, and the expected form.
-        why: &'static str,
+        why: Message,
     },
-    #[error("--{0} is for an etcd primary and cannot be used with --zookeeper-servers; hint: {1}")]
-    NotForZooKeeper(&'static str, &'static str),
-    /// TLS options are set for a connection that has no `https://` URL.
-    #[error(
-        "{0} is set, but none of the URLs that it applies to starts with https://, so \
-         connections would not be encrypted; hint: use https:// in the URLs, or remove the \
-         option"
-    )]
+    NotForZooKeeper {
+        option: &'static str,
+        remedy: &'static str,
+    },
+    /// This TLS option is set for a connection that has no `https://` URL.
     PlainUrls(&'static str),
-    #[error("{0} needs {1} too")]
-    TlsNeeds(String, &'static str),
-    #[error(
-        "{url} needs {trusted_ca}; hint: set it to the CA that signed the server's certificate, \
-         or skip certificate verification with {skip_verify} (insecure)"
-    )]
+    /// An option or a URL is incomplete without another option.
+    Needs {
+        given: String,
+        needed: &'static str,
+    },
     NoTrustedCa {
         url: String,
         trusted_ca: &'static str,
         skip_verify: &'static str,
     },
-    #[error(transparent)]
     Tls(#[from] tls::FilesError),
-    #[error(
-        "the user is set to {given:?}, but without a password etcd-syncer authenticates by a \
-         certificate whose common name is {certified:?}; hint: use that name, or set a password"
-    )]
-    OtherUser { given: String, certified: String },
-    #[error("{0}")]
-    NotWithSites(String),
-    #[error("--archive: {0}")]
-    Archive(String),
+    OtherUser {
+        given: String,
+        certified: String,
+    },
+    NotWithSites(Message),
+    Archive(Message),
     /// The prefix options are inconsistent.
-    #[error(transparent)]
     Scope(#[from] scope::ScopeError),
     /// The configuration file cannot be read.
-    #[error("cannot read the configuration {place}: {source}")]
     Read {
         /// The path, in a form that is safe to print.
         place: String,
         source: std::io::Error,
     },
     /// A password is unreadable or invalid.
-    #[error("cannot use the password in {place}: {why}")]
     Password {
         /// The file or the environment variable.
         place: String,
-        why: String,
+        why: Message,
     },
     /// The configuration file is malformed.
-    #[error("cannot read the configuration {}: {why}", path.display())]
     Parse {
         path: PathBuf,
         /// The position and the kind of the error.
-        why: String,
+        why: Message,
     },
+}
+
+impl ConfigError {
+    pub(super) fn invalid(option: &'static str, value: &str, why: impl ToMessage) -> Self {
+        Self::Value {
+            option,
+            value: value.to_owned(),
+            why: why.to_message(),
+        }
+    }
+
+    pub(super) fn needs(given: &str, needed: &'static str) -> Self {
+        Self::Needs {
+            given: given.to_owned(),
+            needed,
+        }
+    }
+}
+
+impl ToMessage for ConfigError {
+    fn to_message(&self) -> Message {
+        match self {
+            Self::Missing { option, variable } => message![
+                "--{option} is missing",
+                hint =
+                    "set it as a flag, as {variable} in the environment, or in the --config file"
+            ],
+            Self::Misspelt { name, meant } => message![
+                "the variable {name} matches no option",
+                hint = "did you mean {meant}? If not, unset it"
+            ],
+            Self::Value { option, value, why } => message!["--{option} {value:?}: ", why],
+            Self::NotForZooKeeper { option, remedy } => message![
+                "--{option} is for an etcd primary and cannot be used with --zookeeper-servers",
+                hint = remedy
+            ],
+            Self::PlainUrls(option) => message![
+                "{option} is set, but none of the URLs that it applies to starts with https://, so \
+                 connections would not be encrypted",
+                hint = "use https:// in the URLs, or remove the option"
+            ],
+            Self::Needs { given, needed } => message!["{given} needs {needed} too"],
+            Self::NoTrustedCa {
+                url,
+                trusted_ca,
+                skip_verify,
+            } => message![
+                "{url} needs {trusted_ca}",
+                hint = "set it to the CA that signed the server's certificate, or skip certificate \
+                        verification with {skip_verify} (insecure)"
+            ],
+            Self::Tls(error) => error.to_message(),
+            Self::OtherUser { given, certified } => message![
+                "the user is set to {given:?}, but without a password etcd-syncer authenticates by \
+                 a certificate whose common name is {certified:?}",
+                hint = "use that name, or set a password"
+            ],
+            Self::NotWithSites(why) => why.clone(),
+            Self::Archive(why) => message!["--archive: ", why],
+            Self::Scope(error) => error.to_message(),
+            Self::Read { place, source } => {
+                message!["cannot read the configuration {place}: ", source]
+            }
+            Self::Password { place, why } => message!["cannot use the password in {place}: ", why],
+            Self::Parse { path, why } => {
+                let path = path.display();
+                message!["cannot read the configuration {path}: ", why]
+            }
+        }
+    }
 }
 
 impl From<ConfigError> for Fatal {
     fn from(error: ConfigError) -> Self {
-        Self::new(Cause::Usage, error.to_string())
+        Self::new(Cause::Usage, error)
     }
 }

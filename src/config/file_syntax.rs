@@ -13,6 +13,7 @@ use super::misspelled_names::nearest;
 use super::sites;
 use super::url::Urls;
 use super::values::is_unset;
+use crate::text::{Message, message};
 
 #[derive(Clone, Debug)]
 pub(super) struct Entry {
@@ -45,9 +46,9 @@ pub(super) fn option<'a>(command: &'a Command, name: &str) -> Option<&'a Arg> {
     options.find(|option| is_named(option, name))
 }
 
-pub(super) fn parse(text: &str, options: &Command) -> Result<Vec<Entry>, String> {
+pub(super) fn parse(text: &str, options: &Command) -> Result<Vec<Entry>, Message> {
     let refusal = &Cell::new(None);
-    let shape = &Cell::new(EXPECTED);
+    let shape = &Cell::new(wrong_syntax());
     let read = serde_saphyr::with_deserializer_from_str(text, |yaml| {
         yaml.deserialize_map(Entries {
             options,
@@ -57,54 +58,88 @@ pub(super) fn parse(text: &str, options: &Command) -> Result<Vec<Entry>, String>
         })
     });
     read.map_err(|error| {
-        let at = error.location().map_or(1, |location| location.line());
-        let (number, why) = refusal
+        let Mistake { line, why } = refusal
             .take()
-            .or_else(|| Some((at, repetition(&error)?)))
-            .unwrap_or_else(|| {
-                // The parser reports a tab at the value on the previous line.
-                let mut near = (1..)
-                    .zip(text.lines())
-                    .filter(|(number, _)| (at..=at + 1).contains(number));
-                let found = near.find_map(|(number, line)| Some((number, typing_error(line)?)));
-                let (number, why) = found.unwrap_or((at, shape.get()));
-                (number, why.to_owned())
-            });
-        format!("line {number}: {why}")
+            .unwrap_or_else(|| explain(&error, text, shape.take()));
+        message!["line {line}: ", why]
     })
 }
 
-/// Replaces the parser's own message, which would quote the file.
-const EXPECTED: &str = "expected a line of the form `name-of-option: value`; hint: do not indent \
-     the line, put a space after the colon, and write the value as a comma-separated string or \
-     a list of strings";
-const TYPE_AGAIN: &str =
-    "found a no-break space or an invisible character; hint: type the line again";
+struct Mistake {
+    line: u64,
+    why: Message,
+}
 
-fn repetition(error: &serde_saphyr::Error) -> Option<String> {
+/// Explains a syntax error. `expected_shape` is the explanation if no other is found.
+fn explain(error: &serde_saphyr::Error, text: &str, expected_shape: Message) -> Mistake {
+    let line = error.location().map_or(1, |location| location.line());
+    if let Some(why) = repetition(error) {
+        return Mistake { line, why };
+    }
+    // The parser reports a tab at the value on the previous line.
+    (1..)
+        .zip(text.lines())
+        .filter(|(number, _)| (line..=line + 1).contains(number))
+        .find_map(|(line, text)| typing_error(text).map(|why| Mistake { line, why }))
+        .unwrap_or(Mistake {
+            line,
+            why: expected_shape,
+        })
+}
+
+/// Replaces the parser's own message, which would quote the file.
+fn wrong_syntax() -> Message {
+    message![
+        "expected a line of the form `name-of-option: value`",
+        hint = "do not indent the line, put a space after the colon, and write the value as a \
+                comma-separated string or a list of strings"
+    ]
+}
+
+fn invisible_character() -> Message {
+    message![
+        "found a no-break space or an invisible character",
+        hint = "type the line again"
+    ]
+}
+
+fn repetition(error: &serde_saphyr::Error) -> Option<Message> {
     use serde_saphyr::Error::{DuplicateMappingKey, MultipleDocuments};
     let error = error.without_snippet();
     // The key is safe to print: if it were not an option, its first use would have been rejected.
     if let DuplicateMappingKey { key, .. } = error {
-        return Some(format!(
-            "{} is set twice; hint: remove one of the lines",
-            key.as_ref()?
-        ));
+        return Some(message![
+            format!("{} is set twice", key.as_ref()?),
+            hint = "remove one of the lines"
+        ]);
     }
-    matches!(error, MultipleDocuments { .. })
-        .then(|| "found a second YAML document; hint: remove the `---` before it".to_owned())
+    matches!(error, MultipleDocuments { .. }).then(|| {
+        message![
+            "found a second YAML document",
+            hint = "remove the `---` before it"
+        ]
+    })
 }
 
 /// Explains the causes of syntax errors that are hard to see.
-fn typing_error(line: &str) -> Option<&'static str> {
+fn typing_error(line: &str) -> Option<Message> {
     if line.trim_start_matches(' ').starts_with('\t') {
-        Some("the line is indented with a tab; hint: indent with spaces")
+        Some(message![
+            "the line is indented with a tab",
+            hint = "indent with spaces"
+        ])
     } else if line.contains(INVISIBLE) {
-        Some(TYPE_AGAIN)
+        Some(invisible_character())
     } else if line.starts_with('`') {
-        Some("found the fence of a Markdown code block; hint: remove the line")
+        Some(message![
+            "found the fence of a Markdown code block",
+            hint = "remove the line"
+        ])
     } else if line.contains(" [") && line.contains("]:") {
-        Some("YAML reads a value that starts with [ as a list; hint: put the value in quotes")
+        Some(message![
+            "YAML reads a value that starts with [ as a list",
+            hint = "put the value in quotes"
+        ])
     } else {
         None
     }
@@ -118,10 +153,10 @@ const CURLY_QUOTES: [char; 5] = ['\u{201c}', '\u{201d}', '\u{201e}', '\u{2018}',
 struct Entries<'a> {
     level: Level,
     /// The explanation of a syntax error at the current position.
-    shape: &'a Cell<&'static str>,
+    shape: &'a Cell<Message>,
     options: &'a Command,
     /// The line and the reason, if the YAML is well-formed but an entry is invalid.
-    refusal: &'a Cell<Option<(u64, String)>>,
+    refusal: &'a Cell<Option<Mistake>>,
 }
 
 impl<'de> DeserializeSeed<'de> for Entries<'_> {
@@ -141,7 +176,7 @@ impl Entries<'_> {
         }
     }
 
-    fn option(&self, name: &str) -> Result<&Arg, String> {
+    fn option(&self, name: &str) -> Result<&Arg, Message> {
         if self.level == Level::Options {
             return option(self.options, name).ok_or_else(|| no_option(self.options, name));
         }
@@ -162,17 +197,18 @@ impl<'de> Visitor<'de> for Entries<'_> {
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
         let mut entries = Vec::new();
         while let Some(key) = map.next_key::<Spanned<String>>()? {
-            let (name, line) = (key.value, key.referenced.line());
+            let name = key.value;
+            let line = key.referenced.line();
             let refuse = |why| {
-                self.refusal.set(Some((line, why)));
+                self.refusal.set(Some(Mistake { line, why }));
                 de::Error::custom("refused")
             };
             if let Some(level) = self.level_below(&name) {
                 sites::check_name(&name).map_err(refuse)?;
-                self.shape.set(sites::SYNTAX);
+                self.shape.set(sites::wrong_syntax());
                 let children = map.next_value_seed(Self { level, ..self })?;
                 if self.level == Level::Options {
-                    self.shape.set(EXPECTED);
+                    self.shape.set(wrong_syntax());
                 }
                 entries.push(Entry {
                     name,
@@ -185,17 +221,19 @@ impl<'de> Visitor<'de> for Entries<'_> {
             let follows_one_site = entries
                 .last()
                 .is_some_and(|last: &Entry| last.children.len() == 1);
-            let hint = if follows_one_site {
-                "; hint: indent both sites' names alike"
-            } else {
-                ""
-            };
-            let option = self.option(&name).map_err(|why| refuse(why + hint))?;
+            let option = self.option(&name).map_err(|why| {
+                if follows_one_site {
+                    refuse(why.with_hint("indent both sites' names alike"))
+                } else {
+                    refuse(why)
+                }
+            })?;
             let mut values = map.next_value_seed(Values(option))?;
             if values.iter().any(|value| value.starts_with(CURLY_QUOTES)) {
-                return Err(refuse(format!(
-                    "{name} has curly quotes; hint: use straight quotes"
-                )));
+                return Err(refuse(message![
+                    "{name} has curly quotes",
+                    hint = "use straight quotes"
+                ]));
             }
             if values.iter().all(|value| is_unset(option, value)) {
                 values.clear();
@@ -213,28 +251,32 @@ impl<'de> Visitor<'de> for Entries<'_> {
 
 /// The error for an unknown key. The key is quoted only if it resembles an option, because anything
 /// else may be a password.
-fn no_option(options: &Command, name: &str) -> String {
+fn no_option(options: &Command, name: &str) -> Message {
     if name.contains(INVISIBLE) {
-        return TYPE_AGAIN.to_owned();
+        return invisible_character();
     }
     if sites::flat_names(name).next().is_some() {
-        return format!("unknown option {name}; hint: indent it below a site's name");
+        return message![
+            "unknown option {name}",
+            hint = "indent it below a site's name"
+        ];
     }
-    let ours = || {
+    let known_names = || {
         let settable = options
             .get_arguments()
             .filter(|option| option.get_env().is_some());
         settable.filter_map(Arg::get_long).chain([sites::KEY])
     };
-    if let Some(meant) = nearest(name, ours()) {
-        return format!("unknown option {name}; hint: did you mean {meant}?");
+    if let Some(meant) = nearest(name, known_names()) {
+        return message!["unknown option {name}", hint = "did you mean {meant}?"];
     }
-    let is_like_ours = ours().any(|option| option.split('-').next() == name.split('-').next())
+    let resembles_option = known_names()
+        .any(|option| option.split('-').next() == name.split('-').next())
         && name.chars().all(|c| c.is_ascii_lowercase() || c == '-');
-    if is_like_ours {
-        format!("unknown option {name}")
+    if resembles_option {
+        message!["unknown option {name}"]
     } else {
-        "unknown option (name not shown)".to_owned()
+        "unknown option (name not shown)".into()
     }
 }
 

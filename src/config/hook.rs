@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::period;
+use crate::text::Message;
 
 #[derive(Clone, Debug, clap::Args)]
 #[command(next_help_heading = "Moving clients")]
@@ -44,7 +45,7 @@ pub struct Hook {
 impl HookArgs {
     #[must_use]
     pub fn hook(&self) -> Option<Hook> {
-        let command = self.on_open.clone().filter(|it| !it.is_empty());
+        let command = self.on_open.clone().filter(|command| !command.is_empty());
         command.map(|command| Hook {
             command,
             timeout: self.on_open_timeout,
@@ -52,10 +53,11 @@ impl HookArgs {
     }
 }
 
-fn time_limit(text: &str) -> Result<Duration, String> {
-    let limit = period(text).map_err(|error| error.to_string())?;
-    match limit.is_zero() {
-        true => Err("must be greater than zero, such as 30s".to_owned()),
-        false => Ok(limit),
+fn time_limit(text: &str) -> Result<Duration, Message> {
+    let limit = period(text)?;
+    if limit.is_zero() {
+        Err("must be greater than zero, such as 30s".into())
+    } else {
+        Ok(limit)
     }
 }

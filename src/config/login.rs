@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use super::{ConfigError, encoding};
 use crate::etcd::secret::Secret;
 use crate::pipeline::plan::auth::StandbyLogin;
+use crate::text::{ToMessage, message};
 
 /// The longest password that bcrypt accepts.
 const PASSWORD_BYTES_MAX: usize = 72;
@@ -43,6 +44,12 @@ pub(super) struct Password {
     pub(super) with_bom: Option<Secret>,
 }
 
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct User {
+    pub(super) name: String,
+    pub(super) access: StandbyLogin,
+}
+
 /// The default name of etcd-syncer's user.
 pub(super) const USER: &str = "etcd-syncer";
 
@@ -52,7 +59,7 @@ pub(super) fn user(
     given: Option<String>,
     has_password: bool,
     certified: Option<String>,
-) -> Result<(String, StandbyLogin), ConfigError> {
+) -> Result<User, ConfigError> {
     let access = match (has_password, &certified) {
         (true, _) => StandbyLogin::Password,
         (false, Some(_)) => StandbyLogin::Certificate,
@@ -64,9 +71,18 @@ pub(super) fn user(
         {
             Err(ConfigError::OtherUser { given, certified })
         }
-        (Some(given), _) => Ok((given, access)),
-        (None, Some(certified)) if access == StandbyLogin::Certificate => Ok((certified, access)),
-        (None, _) => Ok((USER.to_owned(), access)),
+        (Some(given), _) => Ok(User {
+            name: given,
+            access,
+        }),
+        (None, Some(certified)) if access == StandbyLogin::Certificate => Ok(User {
+            name: certified,
+            access,
+        }),
+        (None, _) => Ok(User {
+            name: USER.to_owned(),
+            access,
+        }),
     }
 }
 
@@ -101,7 +117,10 @@ fn from_file(path: &Path, name: &str) -> Result<Password, ConfigError> {
     if !path.exists()
         && let Err(error) = &read
     {
-        let why = format!("{error}; hint: pass the path of a file that contains only the password");
+        let why = message![
+            "{error}",
+            hint = "pass the path of a file that contains only the password"
+        ];
         return Err(unusable(&format!("the file of --{name}-file"), why));
     }
     let place = path.display().to_string();
@@ -128,7 +147,8 @@ fn checked(text: &str, has_bom: bool, place: &str) -> Result<Password, ConfigErr
     Err(unusable(place, why))
 }
 
-fn unusable(place: &str, why: impl ToString) -> ConfigError {
-    let (place, why) = (place.to_owned(), why.to_string());
+fn unusable(place: &str, why: impl ToMessage) -> ConfigError {
+    let place = place.to_owned();
+    let why = why.to_message();
     ConfigError::Password { place, why }
 }

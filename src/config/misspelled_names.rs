@@ -40,7 +40,7 @@ fn variable(option: &Arg) -> Option<&str> {
 fn known_variables(program: &Command) -> impl Iterator<Item = &str> {
     let commands = program.get_subcommands().chain([program]);
     let options = commands.flat_map(Command::get_arguments);
-    let passwords = PASSWORDS.map(|it| it.variable);
+    let passwords = PASSWORDS.map(|password| password.variable);
     options.filter_map(variable).chain(passwords)
 }
 

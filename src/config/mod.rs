@@ -42,7 +42,7 @@ pub use hook::{FenceArgs, Hook, HookArgs};
 pub use misspelled_names::{check_variables, unknown_variables};
 pub use primary_peers::{PeerArgs, RaftSettings};
 pub use retired::Retired;
-pub use sites::Direction;
+pub use sites::{Direction, SiteOption};
 use source::SourceArgs;
 pub use source::{SourceConfig, SourceKind, SourceName, WatchSettings};
 pub use stream::{StreamArgs, StreamName};
@@ -55,7 +55,7 @@ pub use url::{
     STATUS as STATUS_URL, Urls,
 };
 use values::choice;
-pub use values::{is_unset, lenient};
+pub use values::{is_unset, lenient, variable};
 pub use zookeeper::{EnsembleArgs, ZooKeeperSettings};
 
 use crate::etcd::command_hints::Connections;
@@ -79,7 +79,7 @@ pub struct RunArgs {
     #[command(flatten)]
     source: SourceName,
     #[command(flatten)]
-    watching: WatchSettings,
+    watch: WatchSettings,
     #[command(flatten)]
     process: ProcessArgs,
     #[command(flatten)]
@@ -318,7 +318,7 @@ impl Config {
         } else {
             return Ok(self);
         };
-        Err(ConfigError::Archive(why.to_owned()))
+        Err(ConfigError::Archive(why.into()))
     }
 
     /// The URL that identifies this instance in checkpoints and on the status page: its peer URL,
@@ -344,9 +344,10 @@ impl Config {
         if !self.advertise_status.is_empty() {
             return self.advertise_status.clone();
         }
-        vec![match self.listen_status.ip().is_unspecified() {
-            true => self.status_on_host_name(),
-            false => self.listen_status.to_string(),
+        vec![if self.listen_status.ip().is_unspecified() {
+            self.status_on_host_name()
+        } else {
+            self.listen_status.to_string()
         }]
     }
 
@@ -360,17 +361,13 @@ impl Config {
     /// The connection options for the commands that messages suggest.
     #[must_use]
     pub fn connections(&self) -> Connections {
-        let flags = |cluster: &Option<ClusterConfig>| {
-            let flags = cluster.as_ref().map(|cluster| &cluster.connection_flags);
-            flags.cloned().unwrap_or_default()
-        };
         Connections {
-            standby: flags(&self.standby),
-            primary: flags(&self.primary),
-            stream: self.replica.stream.clone(),
-            is_for_all_streams: false,
             peer_urls: self.learner_urls(),
-            config: None,
+            ..clients::connections(
+                self.standby.as_ref(),
+                self.primary.as_ref(),
+                &self.replica.stream,
+            )
         }
     }
 
@@ -404,9 +401,10 @@ impl RunArgs {
     /// Validates all options, and reads the files that they specify.
     pub fn check(self) -> Result<Config, ConfigError> {
         let min_version = self.standby.min_version();
-        let standby = match self.archive.is_given() {
-            true => self.standby.check_optional()?,
-            false => Some(self.standby.check()?),
+        let standby = if self.archive.is_given() {
+            self.standby.check_optional()?
+        } else {
+            Some(self.standby.check()?)
         };
         let process = self.process;
         let mut replica = replica::ReplicaOptions {
@@ -428,7 +426,7 @@ impl RunArgs {
         let sources = SourceArgs {
             kind: self.source.source,
             peers: self.peers,
-            watch: self.watching,
+            watch: self.watch,
             zookeeper: self.zookeeper,
         };
         let source = sources.check(primary.as_ref(), &process, &mut replica.scope, min_version)?;

@@ -149,7 +149,7 @@ impl PeerArgs {
             .listen_peer_url
             .or_else(|| url::listen_url_for(&advertise));
         let listen = required("listen-peer-url", listen)?;
-        let protection = TlsOptions {
+        let tls_options = TlsOptions {
             link: Link::Peer,
             cert: self.peer_cert_file,
             key: self.peer_key_file,
@@ -157,13 +157,16 @@ impl PeerArgs {
             skip_verify: self.peer_insecure_skip_tls_verify,
             min_version,
         };
-        let listens = listen.is_tls.then_some(&listen.url);
-        let protected = given.iter().chain([&advertise]);
-        let protected = protected.filter(|url| url.starts_with("https:"));
-        let protected = protected.chain(listens).next();
-        let files = primary.map(|it| &it.connection_flags);
-        let protection = protection.or_files_of(files, protected.is_some());
-        let tls = protection.load(protected, |settings| TlsSettings {
+        let tls_listen_url = listen.is_tls.then_some(&listen.url);
+        let tls_url = given
+            .iter()
+            .chain([&advertise])
+            .filter(|url| url.starts_with("https:"))
+            .chain(tls_listen_url)
+            .next();
+        let files = primary.map(|primary| &primary.connection_flags);
+        let tls_options = tls_options.or_files_of(files, tls_url.is_some());
+        let tls = tls_options.load(tls_url, |settings| TlsSettings {
             revoked: self.peer_crl_file,
             allowed_names: self.peer_cert_allowed_cn.into_iter().flatten().collect(),
             allowed_hosts: self
@@ -172,13 +175,13 @@ impl PeerArgs {
                 .flatten()
                 .collect(),
             verifies_client_address: self.peer_verify_client_san,
-            advertised_host: Target::parse(&advertise).ok().map(|ours| ours.host),
+            advertised_host: Target::parse(&advertise).ok().map(|target| target.host),
             ..settings
         })?;
         let learner_urls = [vec![advertise.clone()], self.replica_peer_urls.concat()];
         Ok(RaftSettings {
             learner_urls: learner_urls.into_iter().flatten().unique().collect(),
-            urls: match client.map(|it| it.cluster(Role::PRIMARY, Duration::ZERO)) {
+            urls: match client.map(|primary| primary.cluster(Role::PRIMARY, Duration::ZERO)) {
                 Some(client) => PeerUrls::discovered(client, advertise.starts_with("https:")),
                 None => PeerUrls::configured(given),
             },

@@ -65,10 +65,10 @@ impl Retired {
     pub fn added_to(command: Command) -> Command {
         command.mut_subcommands(|subcommand| {
             let name = subcommand.get_name().to_owned();
-            let had = ALL
+            let retired = ALL
                 .iter()
-                .filter(|it| it.subcommands.contains(&name.as_str()));
-            had.fold(subcommand, |subcommand, it| subcommand.arg(it.option()))
+                .filter(|retired| retired.subcommands.contains(&name.as_str()));
+            subcommand.args(retired.map(Self::option))
         })
     }
 
@@ -90,13 +90,15 @@ impl Retired {
             .help(format!("No longer has any effect: {}", self.reason))
             .help_heading(HEADING);
         // Variables and files are shared with `run`, where an option of this name may be in use.
-        let option = match self.subcommands.contains(&"run") {
-            true => option.env(variable(self.name)),
-            false => option.hide(true),
+        let option = if self.subcommands.contains(&"run") {
+            option.env(variable(self.name))
+        } else {
+            option.hide(true)
         };
-        match SWITCHES.contains(&self.name) {
-            true => option.num_args(0..=1).require_equals(true),
-            false => option,
+        if SWITCHES.contains(&self.name) {
+            option.num_args(0..=1).require_equals(true)
+        } else {
+            option
         }
     }
 }

@@ -61,11 +61,16 @@ pub(super) fn has_one_user_name<'a>(original: impl Fn(&str) -> Option<&'a str>) 
 }
 
 pub(super) fn name(option: &str, exchanges_passwords: bool) -> &str {
-    let mut pairs = PAIRS
-        .iter()
-        .chain(exchanges_passwords.then_some(&PASSWORD_FILES))
-        .flat_map(|&(one, other)| [(one, other), (other, one)]);
-    pairs.find(|it| it.0 == option).map_or(option, |it| it.1)
+    let password_files = exchanges_passwords.then_some(PASSWORD_FILES);
+    for (of_primary, of_standby) in PAIRS.into_iter().chain(password_files) {
+        if option == of_primary {
+            return of_standby;
+        }
+        if option == of_standby {
+            return of_primary;
+        }
+    }
+    option
 }
 
 pub(super) fn value(option: &str, value: &str) -> String {
@@ -76,8 +81,10 @@ pub(super) fn value(option: &str, value: &str) -> String {
         return value.to_owned();
     }
     let shifted = |address| with_port_offset(address, PORT_OFFSET);
-    let addresses = value.split([',', ';', ' ']).filter(|it| !it.is_empty());
-    let addresses = addresses.map(|it| shifted(it).unwrap_or_else(|| it.to_owned()));
+    let addresses = value
+        .split([',', ';', ' '])
+        .filter(|address| !address.is_empty())
+        .map(|address| shifted(address).unwrap_or_else(|| address.to_owned()));
     addresses.collect::<Vec<_>>().join(" ")
 }
 
@@ -106,8 +113,11 @@ mod tests {
 
     #[test]
     fn clusters_are_exchanged_and_logins_are_not() {
-        for (one, other) in PAIRS {
-            assert_eq!((name(one, false), name(other, false)), (other, one));
+        for (primary, standby) in PAIRS {
+            assert_eq!(
+                (name(primary, false), name(standby, false)),
+                (standby, primary)
+            );
         }
         for same in ["primary-user", "standby-password-file", "stream"] {
             assert_eq!(name(same, false), same);

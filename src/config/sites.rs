@@ -6,17 +6,12 @@ use super::login::{PRIMARY_PASSWORD, STANDBY_PASSWORD};
 use super::misspelled_names::{is_set, nearest};
 use super::{AfterPromotion, Config, ConfigError, OnNewHistory};
 use crate::etcd::command_hints::{ConfigFile, NamedSite, SITE_CLIENT_OPTIONS, SITE_PEER_OPTIONS};
-use crate::text::Side;
+use crate::text::{Message, Side, message};
 
 pub(super) const KEY: &str = "sites";
-pub(super) const SHAPE: &str = "sites needs exactly two names, each with its options; hint: indent \
-    `NAME:` below `sites:`, and `endpoints: URL,..` further below each name";
-pub(super) const SYNTAX: &str = "sites needs exactly two names, each with lines of the form \
-    `option: value`; hint: indent the names alike and their options further, and put a space after \
-    the colon";
 const NAME_BYTES_MAX: usize = 63;
 
-/// They restrict the connections of the primary's members.
+/// These options restrict the connections of the primary's members.
 const LEARNER_OPTIONS: [&str; 3] = [
     "peer-cert-allowed-cn",
     "peer-cert-allowed-hostname",
@@ -38,6 +33,13 @@ const NEED_FIXED_DIRECTION: [&str; 6] = [
 pub struct Direction {
     pub primary: String,
     pub standby: String,
+}
+
+/// An option as it stands below a site's name.
+#[derive(Debug)]
+pub struct SiteOption<'a> {
+    pub site: &'a str,
+    pub option: &'static str,
 }
 
 impl Direction {
@@ -62,22 +64,20 @@ impl Direction {
 
     /// The site and its option behind a flat name.
     #[must_use]
-    pub fn origin_of(&self, flat: &str) -> Option<(&str, &'static str)> {
+    pub fn origin_of(&self, flat: &str) -> Option<SiteOption<'_>> {
         let option = site_option_of(flat)?;
         let is_of_primary = flat_name(option, Side::Primary).as_deref() == Some(flat);
-        Some((
-            if is_of_primary {
-                &self.primary
-            } else {
-                &self.standby
-            },
-            option,
-        ))
+        let site = if is_of_primary {
+            &self.primary
+        } else {
+            &self.standby
+        };
+        Some(SiteOption { site, option })
     }
 
     pub(super) fn key_of(&self, flat: &str) -> String {
         self.origin_of(flat)
-            .map_or(flat.to_owned(), |(site, option)| {
+            .map_or(flat.to_owned(), |SiteOption { site, option }| {
                 format!("{option} of {site}")
             })
     }
@@ -118,75 +118,98 @@ fn site_option_of(flat: &str) -> Option<&'static str> {
     options().find(|option| flat_names(option).any(|name| name == flat))
 }
 
+pub(super) fn wrong_shape() -> Message {
+    message![
+        "sites needs exactly two names, each with its options",
+        hint = "indent `NAME:` below `sites:`, and `endpoints: URL,..` further below each name"
+    ]
+}
+
+pub(super) fn wrong_syntax() -> Message {
+    message![
+        "sites needs exactly two names, each with lines of the form `option: value`",
+        hint = "indent the names alike and their options further, and put a space after the colon"
+    ]
+}
+
 /// The name becomes an argument, a label and a part of printed commands.
-pub(super) fn check_name(name: &str) -> Result<(), String> {
+pub(super) fn check_name(name: &str) -> Result<(), Message> {
     if options().any(|option| option == name) {
-        return Err(SHAPE.to_owned());
+        return Err(wrong_shape());
     }
     let is_plain = |character: char| character.is_ascii_alphanumeric() || "-_.".contains(character);
     let starts_well = name.starts_with(|first: char| first.is_ascii_alphanumeric());
-    match starts_well && name.len() <= NAME_BYTES_MAX && name.chars().all(is_plain) {
-        true => Ok(()),
-        false => Err(format!(
-            "invalid name of a site; hint: use up to {NAME_BYTES_MAX} ASCII letters, digits, dots, \
-             dashes and underscores"
-        )),
+    if starts_well && name.len() <= NAME_BYTES_MAX && name.chars().all(is_plain) {
+        Ok(())
+    } else {
+        Err(message![
+            "invalid name of a site",
+            hint = "use up to {NAME_BYTES_MAX} ASCII letters, digits, dots, dashes and underscores"
+        ])
     }
 }
 
 /// The error for an unknown key of a site. `is_general` is true for an option of the program.
-pub(super) fn no_option(name: &str, is_general: bool) -> String {
+pub(super) fn no_option(name: &str, is_general: bool) -> Message {
     match site_option_of(name).or_else(|| nearest(name, options())) {
-        Some(meant) => format!("a site has no option {name}; hint: did you mean {meant}?"),
-        None if is_general => format!("{name} applies to both sites; hint: do not indent it"),
-        None => format!(
-            "unknown option of a site (name not shown); hint: indent both sites' names alike; \
-             hint: the options are {}",
-            itertools::join(options(), ", ")
-        ),
+        Some(meant) => message![
+            "a site has no option {name}",
+            hint = "did you mean {meant}?"
+        ],
+        None if is_general => message!["{name} applies to both sites", hint = "do not indent it"],
+        None => message![
+            "unknown option of a site (name not shown)",
+            hint = "indent both sites' names alike",
+            hint = format!("the options are {}", itertools::join(options(), ", "))
+        ],
     }
 }
 
 /// Checks an option that stands beside `sites`.
-pub(super) fn check_in_file(name: &str) -> Result<(), String> {
+pub(super) fn check_in_file(name: &str) -> Result<(), Message> {
     if let Some(option) = site_option_of(name) {
-        return Err(format!(
-            "{name} cannot be combined with sites, whose roles change; hint: set {option} below the \
-             site's name"
-        ));
+        return Err(message![
+            "{name} cannot be combined with sites, whose roles change",
+            hint = "set {option} below the site's name"
+        ]);
     }
-    match NEED_FIXED_DIRECTION.contains(&name) {
-        true => Err(format!(
-            "{name} cannot be combined with sites; hint: remove it, or use the options primary-* and \
-             standby-* instead of sites"
-        )),
-        false => Ok(()),
+    if NEED_FIXED_DIRECTION.contains(&name) {
+        Err(message![
+            "{name} cannot be combined with sites",
+            hint = "remove it, or use the options primary-* and standby-* instead of sites"
+        ])
+    } else {
+        Ok(())
     }
 }
 
 /// Checks the flags and variables. One command has one direction, so it may replace the hook.
-pub(super) fn check_overrides(overridden: &[String]) -> Result<(), String> {
+pub(super) fn check_overrides(overridden: &[String]) -> Result<(), Message> {
     for variable in [
         PRIMARY_PASSWORD.variable,
         STANDBY_PASSWORD.variable,
         "ETCD_SYNCER_ON_OPEN",
     ] {
         if is_set(variable) {
-            return Err(format!(
-                "{variable} cannot be combined with sites, whose roles change; hint: unset it, and \
-                 set password-file or on-open below the site's name"
-            ));
+            return Err(message![
+                "{variable} cannot be combined with sites, whose roles change",
+                hint = "unset it, and set password-file or on-open below the site's name"
+            ]);
         }
     }
     for name in overridden.iter().filter(|name| *name != HOOK) {
         if ["reverse", "back"].contains(&name.as_str()) {
-            return Err(format!(
-                "--{name} is not needed with sites; hint: name the site with --to, or use the \
-                 command rejoin"
-            ));
+            return Err(message![
+                "--{name} is not needed with sites",
+                hint = "name the site with --to, or use the command rejoin"
+            ]);
         }
         check_in_file(name).map_err(|why| {
-            format!("--{why}; hint: to work without the file, unset ETCD_SYNCER_CONFIG")
+            message![
+                "--",
+                why,
+                hint = "to work without the file, unset ETCD_SYNCER_CONFIG"
+            ]
         })?;
     }
     Ok(())
@@ -200,8 +223,9 @@ impl Config {
             Some(_) if self.on_new_history == OnNewHistory::Copy => "--on-new-history=copy",
             Some(_) | None => return Ok(self),
         };
-        Err(ConfigError::NotWithSites(format!(
-            "{option} cannot be combined with sites; hint: remove it"
-        )))
+        Err(ConfigError::NotWithSites(message![
+            "{option} cannot be combined with sites",
+            hint = "remove it"
+        ]))
     }
 }

@@ -116,10 +116,13 @@ impl SourceArgs {
                     process.on_new_history == OnNewHistory::Copy,
                 ),
             ];
+            let etcd_option = for_etcd
+                .into_iter()
+                .find_map(|(option, is_set)| is_set.then_some(option));
             let bytes_max = process.receive_bytes_max;
             let settings = self
                 .zookeeper
-                .check(&for_etcd, scope, min_version, bytes_max)?;
+                .check(etcd_option, scope, min_version, bytes_max)?;
             return Ok(SourceConfig::ZooKeeper(settings));
         }
         match self.kind {
@@ -127,7 +130,7 @@ impl SourceArgs {
             SourceKind::Watch if process.capture.is_some() => Err(ConfigError::Value {
                 option: "source",
                 value: self.kind.name().to_owned(),
-                why: "this source has no raft log for --capture to record",
+                why: "this source has no raft log for --capture to record".into(),
             }),
             SourceKind::Watch => {
                 let primary = required("primary-endpoints", primary.cloned())?;

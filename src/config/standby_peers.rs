@@ -79,38 +79,42 @@ impl StandbyPeerArgs {
     /// These options as arguments for a suggested command.
     pub(super) fn options(&self) -> Vec<String> {
         let urls = self.standby_peer_urls.concat().join(",");
-        let urls = (!urls.is_empty()).then(|| format!("--standby-peer-urls={urls}"));
+        let mut options = Vec::new();
+        if !urls.is_empty() {
+            options.push(format!("--standby-peer-urls={urls}"));
+        }
         let files = [
             ("cert", &self.standby_peer_cert_file),
             ("key", &self.standby_peer_key_file),
             ("trusted-ca", &self.standby_peer_trusted_ca_file),
             ("crl", &self.standby_peer_crl_file),
         ];
-        let files = files.into_iter().filter_map(|(name, file)| {
-            let file = absolute(file.as_ref()?);
-            Some(format!("--standby-peer-{name}-file={}", file.display()))
-        });
-        let skips = self.standby_peer_insecure_skip_tls_verify;
-        let skips = skips.then(|| "--standby-peer-insecure-skip-tls-verify".to_owned());
-        let off = self.is_off().then(|| "--ordered-writes=off".to_owned());
-        urls.into_iter()
-            .chain(files)
-            .chain(skips)
-            .chain(off)
-            .collect()
+        for (name, file) in files {
+            if let Some(file) = file.as_deref().map(absolute) {
+                options.push(format!("--standby-peer-{name}-file={}", file.display()));
+            }
+        }
+        if self.standby_peer_insecure_skip_tls_verify {
+            options.push("--standby-peer-insecure-skip-tls-verify".to_owned());
+        }
+        if self.is_off() {
+            options.push("--ordered-writes=off".to_owned());
+        }
+        options
     }
 
     /// Validates the options. Returns `None` if no peer URL is set, or ordered writes are off.
     pub(super) fn check(
         self,
-        (client, flags): (Cluster, &ConnectionFlags),
+        client: Cluster,
+        flags: &ConnectionFlags,
         min_version: MinVersion,
     ) -> Result<Option<PeerPort>, ConfigError> {
         if self.is_off() {
             return Ok(None);
         }
         let urls = self.standby_peer_urls.concat();
-        let protection = TlsOptions {
+        let tls_options = TlsOptions {
             link: Link::StandbyPeer,
             cert: self.standby_peer_cert_file,
             key: self.standby_peer_key_file,
@@ -119,22 +123,21 @@ impl StandbyPeerArgs {
             min_version,
         };
         if urls.is_empty() {
-            let needs_urls =
-                |option: &str| ConfigError::TlsNeeds(option.to_owned(), "--standby-peer-urls");
-            return protection.given().map(needs_urls).map_or(Ok(None), Err);
+            let needs_urls = |option: &str| ConfigError::needs(option, "--standby-peer-urls");
+            return tls_options.given().map(needs_urls).map_or(Ok(None), Err);
         }
         let urls = url::unless_auto("standby-peer-urls", urls)?;
         // Discovered URLs use TLS if the client URLs do, or if a peer option asks for it.
-        let asked = protection
+        let tls_option = tls_options
             .given()
             .filter(|_| urls.is_none())
             .map(str::to_owned);
         let mut given = urls.as_ref().unwrap_or(&flags.endpoints).iter();
-        let protected = given
+        let tls_url = given
             .find(|url| url.starts_with("https:"))
-            .or(asked.as_ref());
-        let protection = protection.or_files_of(Some(flags), protected.is_some());
-        let tls = protection.load(protected, |settings| TlsSettings {
+            .or(tls_option.as_ref());
+        let tls_options = tls_options.or_files_of(Some(flags), tls_url.is_some());
+        let tls = tls_options.load(tls_url, |settings| TlsSettings {
             revoked: self.standby_peer_crl_file,
             ..settings
         })?;

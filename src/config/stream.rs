@@ -11,8 +11,9 @@ use crate::pipeline::plan::CompactionPolicy;
 use crate::pipeline::plan::auth::{StandbyLogin, UserSelection};
 use crate::pipeline::scope::{self, Mode, Prefixes, Scope};
 use crate::replica::{self, ReplayLimit, RevisionMode};
+use crate::text::Message;
 
-/// Which replication is meant.
+/// The option that selects a stream.
 #[derive(Clone, Debug, clap::Args)]
 #[command(next_help_heading = "Scope")]
 pub struct StreamName {
@@ -28,7 +29,7 @@ pub struct StreamName {
     pub name: String,
 }
 
-/// What `run` and `replay` must be told alike to do the same.
+/// The options on which `run` and `replay` must agree to write the same standby.
 #[derive(Clone, Debug, clap::Args)]
 #[command(next_help_heading = "Scope")]
 pub struct StreamArgs {
@@ -151,10 +152,11 @@ pub struct StreamArgs {
     exact_replay_max: ReplayLimit,
 }
 
-fn replay_limit(text: &str) -> Result<ReplayLimit, String> {
-    match text.trim().eq_ignore_ascii_case("auto") {
-        true => Ok(ReplayLimit::Auto),
-        false => period(text).map(ReplayLimit::Fixed),
+fn replay_limit(text: &str) -> Result<ReplayLimit, Message> {
+    if text.trim().eq_ignore_ascii_case("auto") {
+        Ok(ReplayLimit::Auto)
+    } else {
+        period(text).map(ReplayLimit::Fixed)
     }
 }
 
@@ -183,24 +185,24 @@ impl StreamArgs {
         self,
         standby: Option<&ClusterConfig>,
     ) -> Result<replica::ReplicaOptions, ConfigError> {
-        let (include, exclude) = (&self.include_prefix, &self.exclude_prefix);
+        let include = &self.include_prefix;
+        let exclude = &self.exclude_prefix;
         let prefixes = scope::parse(include, exclude, &self.rewrite_prefix)
-            .map_err(|(option, value, why)| ConfigError::Value { option, value, why })?;
+            .map_err(|(option, value, why)| ConfigError::invalid(option, &value, why))?;
         let mode = if self.shared {
             Mode::Shared
         } else {
             Mode::Exclusive
         };
         let scope = Scope::new(Prefixes { mode, ..prefixes })?;
-        let invalid = match self.users {
-            UserSelection::Scope if self.shared => Some(("scope", "--shared replicates no users")),
-            UserSelection::Scope if scope.is_whole() => Some(("scope", NEEDS_PREFIXES)),
-            UserSelection::None if scope.is_whole() => Some(("none", NEEDS_PREFIXES)),
-            UserSelection::All | UserSelection::Scope | UserSelection::None => None,
-        };
-        if let Some((value, why)) = invalid {
-            let (option, value) = ("users", value.to_owned());
-            return Err(ConfigError::Value { option, value, why });
+        let invalid = |value, why| Err(ConfigError::invalid("users", value, why));
+        match self.users {
+            UserSelection::Scope if self.shared => {
+                return invalid("scope", "--shared replicates no users");
+            }
+            UserSelection::Scope if scope.is_whole() => return invalid("scope", NEEDS_PREFIXES),
+            UserSelection::None if scope.is_whole() => return invalid("none", NEEDS_PREFIXES),
+            UserSelection::All | UserSelection::Scope | UserSelection::None => {}
         }
         Ok(replica::ReplicaOptions {
             scope: Arc::new(scope),

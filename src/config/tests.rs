@@ -19,8 +19,9 @@ const NEEDED: [&str; 4] = [
 
 fn parse(command: Command, args: &[&str]) -> Result<Config, String> {
     let args = std::iter::once(&"run").chain(args);
-    let matches = command.try_get_matches_from(args);
-    let matches = matches.map_err(|error| error.to_string())?;
+    let matches = command
+        .try_get_matches_from(args)
+        .map_err(|error| error.to_string())?;
     let args = RunArgs::from_arg_matches(&matches).map_err(|error| error.to_string())?;
     args.check().map_err(|error| error.to_string())
 }
@@ -77,8 +78,11 @@ fn omitted_options_have_defaults() {
 #[test]
 fn shipped_file_is_valid_and_matches_the_defaults() {
     let shipped = Path::new(env!("CARGO_MANIFEST_DIR")).join("deploy/etcd-syncer.yaml");
-    let shipped = File::read(&shipped, &command()).unwrap();
-    let shipped = shipped.directions(&[]).unwrap().remove(0);
+    let shipped = File::read(&shipped, &command())
+        .unwrap()
+        .directions(&[])
+        .unwrap()
+        .remove(0);
     let config = parse(shipped.applied_to(command()), &[]).unwrap();
     let plain = with(&["--data-dir=/var/lib/etcd-syncer"]).unwrap();
     assert_eq!(
@@ -283,8 +287,8 @@ fn a_password_comes_from_a_file_and_is_not_shown() {
         &format!("--primary-password-file={file}"),
         "--primary-endpoints=a:1",
         "--primary-user=root",
-    ]);
-    let config = config.unwrap();
+    ])
+    .unwrap();
     assert!(!format!("{config:?}").contains("pass word"));
     let password = bytes::Bytes::from("pass word");
     let ours = Some(("etcd-syncer".to_owned(), password.clone()));
@@ -318,10 +322,16 @@ fn invalid_password_is_rejected_and_not_shown() {
 #[test]
 fn user_is_the_certificate_common_name_without_a_password() {
     let user = |given: Option<&str>, has_password, certified: Option<&str>| {
-        let (given, certified) = (given.map(str::to_owned), certified.map(str::to_owned));
+        let given = given.map(str::to_owned);
+        let certified = certified.map(str::to_owned);
         login::user(given, has_password, certified).map_err(|error| error.to_string())
     };
-    let named = |name: &str, access| Ok((name.to_owned(), access));
+    let named = |name: &str, access| {
+        Ok(login::User {
+            name: name.to_owned(),
+            access,
+        })
+    };
     let by_certificate = named("cn", StandbyLogin::Certificate);
     assert_eq!(user(None, false, Some("cn")), by_certificate);
     assert_eq!(user(Some("cn"), false, Some("cn")), by_certificate);
@@ -350,8 +360,8 @@ fn file_does_not_set_an_unrelated_option_with_the_same_name() {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(file.path(), "data-dir: /ours\nstream: x\n").unwrap();
     let file = File::read(file.path(), &command()).unwrap();
-    let other = StreamName::augment_args(Command::new("promote"));
-    let other = other.arg(clap::Arg::new("data_dir").long("data-dir"));
+    let other = StreamName::augment_args(Command::new("promote"))
+        .arg(clap::Arg::new("data_dir").long("data-dir"));
     let matches = file.applied_to(other).get_matches_from(["promote"]);
     assert_eq!(matches.get_one::<String>("data_dir"), None);
     assert_eq!(matches.get_one::<String>("name").unwrap(), "x");

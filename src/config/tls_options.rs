@@ -24,7 +24,7 @@ impl TlsOptions {
         let Some(client) = client.filter(|_| is_tls && self.given().is_none()) else {
             return self;
         };
-        let file = |name| Some(client.files.iter().find(|it| it.0 == name)?.1.clone());
+        let file = |name| client.file(name).map(PathBuf::from);
         Self {
             cert: file("cert"),
             key: file("key"),
@@ -54,10 +54,10 @@ impl TlsOptions {
             (Some(cert), Some(key)) => Some(KeyPairPaths { cert, key }),
             (None, None) => None,
             (Some(_), None) => {
-                return Err(ConfigError::TlsNeeds(options.cert.to_owned(), options.key));
+                return Err(ConfigError::needs(options.cert, options.key));
             }
             (None, Some(_)) => {
-                return Err(ConfigError::TlsNeeds(options.key.to_owned(), options.cert));
+                return Err(ConfigError::needs(options.key, options.cert));
             }
         };
         if self.link != Link::Status && self.trusted_ca.is_none() && !self.skip_verify {
@@ -69,7 +69,7 @@ impl TlsOptions {
         }
         let is_server = matches!(self.link, Link::Peer | Link::Status);
         if is_server && pair.is_none() && !self.skip_verify {
-            return Err(ConfigError::TlsNeeds(url.to_owned(), options.cert));
+            return Err(ConfigError::needs(url, options.cert));
         }
         let settings = TlsSettings {
             pair,

@@ -6,6 +6,7 @@ use std::num::{IntErrorKind, ParseIntError};
 use std::time::Duration;
 
 use crate::etcd::plural::pluralize;
+use crate::text::Message;
 
 const TOO_LARGE: &str = "the value is too large";
 const DAY: Duration = Duration::from_hours(24);
@@ -60,30 +61,30 @@ fn number(text: &str) -> Result<u64, ParseIntError> {
     u64::from_str_radix(digits, base)
 }
 
-fn duration(text: &str, days_max: u32) -> Result<Duration, String> {
+fn duration(text: &str, days_max: u32) -> Result<Duration, Message> {
     let parsed = crate::text::parse_duration(text)?;
     if parsed > DAY * days_max {
-        return Err(format!("must be at most {}", pluralize(days_max, "day")));
+        return Err(format!("must be at most {}", pluralize(days_max, "day")).into());
     }
     Ok(parsed)
 }
 
 /// Parses a duration from zero to one year.
-pub fn period(text: &str) -> Result<Duration, String> {
+pub fn period(text: &str) -> Result<Duration, Message> {
     duration(text, 366)
 }
 
-pub(super) fn timeout(text: &str) -> Result<Duration, String> {
+pub(super) fn timeout(text: &str) -> Result<Duration, Message> {
     match duration(text, 1)? {
-        Duration::ZERO => Err("must be greater than zero".to_owned()),
+        Duration::ZERO => Err("must be greater than zero".into()),
         timeout => Ok(timeout),
     }
 }
 
 /// etcd's lease TTLs are whole seconds, and with default settings the minimum is two seconds.
-pub(super) fn lock_ttl(text: &str) -> Result<Duration, String> {
+pub(super) fn lock_ttl(text: &str) -> Result<Duration, Message> {
     match duration(text, 1)?.as_secs() {
-        0 | 1 => Err("must be at least 2s".to_owned()),
+        0 | 1 => Err("must be at least 2s".into()),
         seconds => Ok(Duration::from_secs(seconds)),
     }
 }

@@ -6,16 +6,18 @@ use std::ffi::OsStr;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use clap::builder::TypedValueParser;
-use clap::error::ErrorKind;
+use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, Command};
 
 use super::ConfigError;
 use crate::etcd::url::canonical;
+use crate::text::{Message, ToMessage as _, message};
 use crate::tls::{Target, UrlError};
 
 /// A clap value parser that formats its own errors, because clap's would quote the value.
+/// The hints of an error travel in its [`ContextKind::Custom`].
 #[derive(Clone, Copy, Debug)]
-pub struct Url<T>(fn(&str) -> Result<T, String>);
+pub struct Url<T>(fn(&str) -> Result<T, Message>);
 
 /// The URLs in one comma-separated item: none, one, or several separated by whitespace or
 /// semicolons.
@@ -33,9 +35,12 @@ pub(super) struct Listen {
 pub const AUTO: &str = "auto";
 
 /// Peer URLs of a cluster's members, or [`AUTO`].
-pub const PEER: Url<Urls> = Url(|text| match text.trim().eq_ignore_ascii_case(AUTO) {
-    true => Ok(vec![AUTO.to_owned()]),
-    false => listed(text, |url| with_port(url, PEER_PORT)),
+pub const PEER: Url<Urls> = Url(|text| {
+    if text.trim().eq_ignore_ascii_case(AUTO) {
+        Ok(vec![AUTO.to_owned()])
+    } else {
+        listed(text, |url| with_port(url, PEER_PORT))
+    }
 });
 /// The peer URL at which the members reach this instance.
 pub const ADVERTISED: Url<String> = Url(advertised_url);
@@ -62,10 +67,14 @@ impl<T: Clone + Send + Sync + 'static> TypedValueParser for Url<T> {
         let text = value.to_str().unwrap_or_default();
         (self.0)(text).map_err(|why| {
             let option = option.map(ToString::to_string).unwrap_or_default();
-            let value = plain(text).map(|text| format!(" '{text}'"));
-            let value = value.unwrap_or_default();
-            let message = format!("invalid value{value} for '{option}': {why}\n");
-            clap::Error::raw(ErrorKind::ValueValidation, message).with_cmd(command)
+            let value = plain(text)
+                .map(|text| format!(" '{text}'"))
+                .unwrap_or_default();
+            let text = format!("invalid value{value} for '{option}': {}\n", why.cause());
+            let hints = why.hints().map(|hint| hint.to_string()).collect();
+            let mut error = clap::Error::raw(ErrorKind::ValueValidation, text).with_cmd(command);
+            error.insert(ContextKind::Custom, ContextValue::Strings(hints));
+            error
         })
     }
 }
@@ -89,10 +98,10 @@ const PEER_PORT: u16 = 2380;
 const OUR_PEER_PORT: u16 = 2390;
 const STATUS_PORT: u16 = 2391;
 
-fn listed(text: &str, read: fn(&str) -> Result<String, String>) -> Result<Urls, String> {
+fn listed(text: &str, read: fn(&str) -> Result<String, Message>) -> Result<Urls, Message> {
     // Check this before splitting, because a password may contain a space.
     if text.contains('@') {
-        return Err(UrlError::Login.to_string());
+        return Err(UrlError::Login.to_message());
     }
     let urls = text.split(|c: char| c.is_whitespace() || c == ';');
     urls.filter(|url| !url.is_empty()).map(read).collect()
@@ -100,24 +109,26 @@ fn listed(text: &str, read: fn(&str) -> Result<String, String>) -> Result<Urls, 
 
 /// Returns the canonical form of a URL, which must specify its port. Only `https://HOST` may omit
 /// it: load balancers serve etcd on port 443, and earlier releases accepted that form.
-fn with_port(url: &str, usual: u16) -> Result<String, String> {
+fn with_port(url: &str, usual: u16) -> Result<String, Message> {
     let url = canonical(&bracketed(url.trim().trim_end_matches('/'), usual)?);
-    let target = Target::parse(&url).map_err(|why| why.to_string())?;
+    let target = Target::parse(&url).map_err(|why| why.to_message())?;
     let authority = target.authority();
     let has_port = !authority.ends_with(']') && authority.contains(':');
     if !has_port && !target.is_tls {
-        return Err(format!(
-            "the URL needs a port; hint: the usual port is :{usual} (write :{} if you mean that \
-             port)",
-            target.port
-        ));
+        return Err(message![
+            "the URL needs a port",
+            hint = format!(
+                "the usual port is :{usual} (write :{} if you mean that port)",
+                target.port
+            )
+        ]);
     }
     Ok(url)
 }
 
 /// Adds brackets around an IPv6 address. A Kubernetes manifest cannot add them, because it has one
 /// template for both address families: `https://$(NODE_ADDRESS):2390`.
-fn bracketed(url: &str, usual: u16) -> Result<String, String> {
+fn bracketed(url: &str, usual: u16) -> Result<String, Message> {
     let Some((scheme, authority)) = url.split_once("://") else {
         return Ok(url.to_owned());
     };
@@ -128,30 +139,30 @@ fn bracketed(url: &str, usual: u16) -> Result<String, String> {
         Some((host, port)) if is_ipv6(host) && is_port(port) => {
             Ok(format!("{scheme}://[{host}]:{port}"))
         }
-        _ if is_ipv6(authority) => Err(format!(
+        _ if is_ipv6(authority) => Err(message![
             "expected an IPv6 address in brackets, followed by a port: [fd00::1]:{usual}"
-        )),
+        ]),
         _ => Ok(url.to_owned()),
     }
 }
 
-fn advertised_url(url: &str) -> Result<String, String> {
+fn advertised_url(url: &str) -> Result<String, Message> {
     let url = with_port(url, OUR_PEER_PORT)?;
-    let host = Target::parse(&url).map_err(|why| why.to_string())?.host;
+    let host = Target::parse(&url).map_err(|why| why.to_message())?.host;
     let address: Option<IpAddr> = host.parse().ok();
     if address.is_some_and(|address| address.is_unspecified()) {
-        return Err(format!(
-            "{host} is not an address that members can connect to; hint: specify the host or \
-             address at which the primary's members reach this instance"
-        ));
+        return Err(message![
+            "{host} is not an address that members can connect to",
+            hint = "specify the host or address at which the primary's members reach this instance"
+        ]);
     }
     Ok(url)
 }
 
 /// The host must be an IP address, as in etcd.
-fn listen_url(url: &str) -> Result<Listen, String> {
+fn listen_url(url: &str) -> Result<Listen, Message> {
     let url = with_port(url, OUR_PEER_PORT)?;
-    let target = Target::parse(&url).map_err(|why| why.to_string())?;
+    let target = Target::parse(&url).map_err(|why| why.to_message())?;
     let address = target.authority().replace("localhost:", "127.0.0.1:");
     let address = address.parse().map_err(|_| {
         "the host must be an IP address and the port a number: http://0.0.0.0:2390".to_owned()
@@ -181,18 +192,20 @@ pub(super) fn listen_url_for(advertised: &str) -> Option<Listen> {
 
 /// The peer URLs of an option; `None` for [`AUTO`].
 pub(super) fn unless_auto(option: &'static str, urls: Urls) -> Result<Option<Urls>, ConfigError> {
-    match urls.iter().any(|url| url == AUTO) {
-        false => Ok(Some(urls)),
-        true if urls.len() == 1 => Ok(None),
-        true => Err(ConfigError::Value {
-            option,
-            value: AUTO.to_owned(),
-            why: "cannot be combined with URLs",
-        }),
+    if !urls.iter().any(|url| url == AUTO) {
+        return Ok(Some(urls));
     }
+    if urls.len() > 1 {
+        return Err(ConfigError::invalid(
+            option,
+            AUTO,
+            "cannot be combined with URLs",
+        ));
+    }
+    Ok(None)
 }
 
-fn client_url(text: &str) -> Result<String, String> {
+fn client_url(text: &str) -> Result<String, Message> {
     if text.contains("://") {
         return with_port(text, CLIENT_PORT);
     }
@@ -200,17 +213,17 @@ fn client_url(text: &str) -> Result<String, String> {
     Ok(url.trim_start_matches("http://").to_owned())
 }
 
-fn socket_address(text: &str) -> Result<SocketAddr, String> {
+fn socket_address(text: &str) -> Result<SocketAddr, Message> {
     let parsed = text.trim().replace("localhost:", "127.0.0.1:").parse();
-    parsed.map_err(|_| "expected IP:PORT, such as 127.0.0.1:2391".to_owned())
+    parsed.map_err(|_| "expected IP:PORT, such as 127.0.0.1:2391".into())
 }
 
-fn status_address(text: &str) -> Result<String, String> {
+fn status_address(text: &str) -> Result<String, Message> {
     let url = bracketed(&format!("http://{text}"), STATUS_PORT)?;
     let text = url.strip_prefix("http://").unwrap_or(&url);
     match Target::parse(&url) {
         Ok(target) if target.authority() == text => Ok(text.to_owned()),
-        _ => Err("expected HOST:PORT, such as 127.0.0.1:2391".to_owned()),
+        _ => Err("expected HOST:PORT, such as 127.0.0.1:2391".into()),
     }
 }
 

@@ -9,6 +9,7 @@ use clap::builder::{PathBufValueParser, PossibleValuesParser, TypedValueParser};
 use clap::{Arg, Command};
 
 use super::{ConfigError, Urls};
+use crate::text::{Message, message};
 use crate::tls::MinVersion;
 
 /// A path for a suggested command, which may run in another directory. It stays relative only if
@@ -22,7 +23,10 @@ pub(super) fn absolute(path: &Path) -> PathBuf {
 pub(super) const REQUIRED: &str = "Required";
 
 pub(super) fn required<T>(option: &'static str, given: Option<T>) -> Result<T, ConfigError> {
-    given.ok_or_else(|| ConfigError::Missing(option, variable(option)))
+    given.ok_or_else(|| ConfigError::Missing {
+        option,
+        variable: variable(option),
+    })
 }
 
 /// Parses one item of a comma-separated list. An empty item yields `None`.
@@ -42,7 +46,8 @@ pub(super) fn required_list(
 pub(super) const VARIABLE_PREFIX: &str = "ETCD_SYNCER_";
 
 /// The name of an option's environment variable.
-pub(super) fn variable(option: &str) -> String {
+#[must_use]
+pub fn variable(option: &str) -> String {
     let name = option.replace('-', "_").to_uppercase();
     format!("{VARIABLE_PREFIX}{name}")
 }
@@ -111,11 +116,15 @@ fn switch(text: &str) -> Result<bool, &'static str> {
 }
 
 /// A shell expands `~` neither in a configuration file nor after `--option=`.
-fn expand_home(path: PathBuf) -> Result<PathBuf, &'static str> {
+fn expand_home(path: PathBuf) -> Result<PathBuf, Message> {
     let Ok(rest) = path.strip_prefix("~") else {
         return Ok(path);
     };
-    let home = std::env::home_dir()
-        .ok_or("this user has no home directory; hint: specify the full path")?;
+    let home = std::env::home_dir().ok_or_else(|| {
+        message![
+            "this user has no home directory",
+            hint = "specify the full path"
+        ]
+    })?;
     Ok(home.join(rest))
 }

@@ -13,6 +13,7 @@ use super::tls_options::TlsOptions;
 use super::units::period;
 use crate::etcd::secret::Credentials;
 use crate::pipeline::scope::{Mode, Prefixes, Scope};
+use crate::text::message;
 use crate::tls::{self, Link, MinVersion, Target};
 use crate::zookeeper::Ensemble;
 use crate::zookeeper::path;
@@ -119,20 +120,18 @@ pub struct ZooKeeperSettings {
 }
 
 impl ZooKeeperArgs {
-    /// Validates the options, and replaces `scope` with the ZooKeeper scope. `for_etcd` lists the
-    /// options that apply only to an etcd primary, and whether each is set.
+    /// Validates the options, and replaces `scope` with the ZooKeeper scope. `etcd_option` is an
+    /// option that is set although it applies only to an etcd primary.
     pub(super) fn check(
         self,
-        for_etcd: &[(&'static str, bool)],
+        etcd_option: Option<&'static str>,
         scope: &mut Arc<Scope>,
         min_version: MinVersion,
         receive_bytes_max: usize,
     ) -> Result<ZooKeeperSettings, ConfigError> {
-        if let Some((option, _)) = for_etcd.iter().find(|(_, is_given)| *is_given) {
-            return Err(ConfigError::NotForZooKeeper(
-                option,
-                "run a separate instance with its own --stream for each source",
-            ));
+        if let Some(option) = etcd_option {
+            let remedy = "run a separate instance with its own --stream for each source";
+            return Err(ConfigError::NotForZooKeeper { option, remedy });
         }
         let Prefixes {
             include,
@@ -154,7 +153,7 @@ impl ZooKeeperArgs {
             ),
         ] {
             if count > 0 {
-                return Err(ConfigError::NotForZooKeeper(option, remedy));
+                return Err(ConfigError::NotForZooKeeper { option, remedy });
             }
         }
         let mut ensemble = self.ensemble.check(min_version)?;
@@ -176,7 +175,7 @@ impl EnsembleArgs {
     }
 
     pub fn check(&self, min_version: MinVersion) -> Result<Ensemble, ConfigError> {
-        let protection = TlsOptions {
+        let tls_options = TlsOptions {
             link: Link::ZooKeeper,
             cert: self.zookeeper_cert.clone(),
             key: self.zookeeper_key.clone(),
@@ -184,15 +183,19 @@ impl EnsembleArgs {
             skip_verify: self.zookeeper_insecure_skip_tls_verify,
             min_version,
         };
-        let protected = protection.given().map(|_| "ZooKeeper".to_owned());
-        let (servers, chroot) = servers(&self.zookeeper_servers, protected.is_some())?;
-        let tls = protection.load(protected.as_ref(), |settings| tls::TlsSettings {
+        let tls_subject = tls_options.given().map(|_| "ZooKeeper".to_owned());
+        let ConnectString { servers, chroot } =
+            parse_connect_string(&self.zookeeper_servers, tls_subject.is_some())?;
+        let tls = tls_options.load(tls_subject.as_ref(), |settings| tls::TlsSettings {
             server_name: self.zookeeper_server_name.clone(),
             ..settings
         })?;
         let password = login::password(self.zookeeper_password_file.clone(), ZOOKEEPER_PASSWORD)?;
-        let needs = |given: &str, other| Err(ConfigError::TlsNeeds(given.to_owned(), other));
-        let login = match (self.zookeeper_user.clone(), password.map(|it| it.secret)) {
+        let needs = |given: &str, other| Err(ConfigError::needs(given, other));
+        let login = match (
+            self.zookeeper_user.clone(),
+            password.map(|password| password.secret),
+        ) {
             (Some(name), Some(password)) => Some(Credentials { name, password }),
             (Some(_), None) => return needs("--zookeeper-user", "--zookeeper-password-file"),
             (None, Some(_)) => return needs("a password for ZooKeeper", "--zookeeper-user"),
@@ -216,16 +219,19 @@ impl EnsembleArgs {
         let is_below =
             |roots: &[Bytes], node: &Bytes| roots.iter().any(|root| path::is_within(root, node));
         if include.is_empty() {
-            return Err(wrong(
+            return Err(ConfigError::invalid(
                 "zookeeper-prefix",
                 "",
-                "no node is specified; hint: specify a node, or / for all nodes",
+                message![
+                    "no node is specified",
+                    hint = "specify a node, or / for all nodes"
+                ],
             ));
         }
         if let Some(root) = include.iter().find(|root| is_below(&exclude, root)) {
             let why = "the node is excluded by --zookeeper-exclude-prefix (/dubbo/config by \
-                 default), or is internal to ZooKeeper";
-            return Err(wrong(
+                       default), or is internal to ZooKeeper";
+            return Err(ConfigError::invalid(
                 "zookeeper-prefix",
                 &String::from_utf8_lossy(root),
                 why,
@@ -241,11 +247,6 @@ impl EnsembleArgs {
     }
 }
 
-fn wrong(option: &'static str, value: &str, why: &'static str) -> ConfigError {
-    let value = value.to_owned();
-    ConfigError::Value { option, value, why }
-}
-
 fn listed(texts: &[String]) -> impl Iterator<Item = &str> {
     texts
         .iter()
@@ -254,36 +255,49 @@ fn listed(texts: &[String]) -> impl Iterator<Item = &str> {
 }
 
 fn paths(option: &'static str, texts: &[String]) -> Result<Vec<Bytes>, ConfigError> {
-    let parse = |text| path::parse(text).map_err(|why| wrong(option, text, why));
+    let parse = |text| path::parse(text).map_err(|why| ConfigError::invalid(option, text, why));
     listed(texts).map(parse).collect()
 }
 
-/// Parses a ZooKeeper connect string into the servers and the chroot.
-fn servers(texts: &[String], is_tls: bool) -> Result<(Vec<Target>, Bytes), ConfigError> {
+#[derive(Debug)]
+struct ConnectString {
+    servers: Vec<Target>,
+    chroot: Bytes,
+}
+
+fn parse_connect_string(texts: &[String], is_tls: bool) -> Result<ConnectString, ConfigError> {
     const FORM: &str =
         "expected HOST:PORT,HOST:PORT without a scheme, and a chroot only at the end";
-    let wrong = |text: &str, why| wrong("zookeeper-servers", text, why);
+    const OPTION: &str = "zookeeper-servers";
     let all = listed(texts).collect::<Vec<_>>().join(",");
     if all.contains(['@', '?']) {
-        let why = "expected only a list of servers; hint: pass credentials with --zookeeper-user \
-             and --zookeeper-password-file";
-        return Err(wrong("(not shown)", why));
+        let why = message![
+            "expected only a list of servers",
+            hint = "pass credentials with --zookeeper-user and --zookeeper-password-file"
+        ];
+        return Err(ConfigError::invalid(OPTION, "(not shown)", why));
     }
     let (hosts, chroot) = all.split_at(all.find('/').unwrap_or(all.len()));
     let chroot = match chroot {
         "" | "/" => Bytes::new(),
-        _ if chroot.starts_with("//") || chroot.contains(',') => return Err(wrong(&all, FORM)),
-        _ => path::parse(chroot).map_err(|why| wrong(chroot, why))?,
+        _ if chroot.starts_with("//") || chroot.contains(',') => {
+            return Err(ConfigError::invalid(OPTION, &all, FORM));
+        }
+        _ => path::parse(chroot).map_err(|why| ConfigError::invalid(OPTION, chroot, why))?,
     };
     let scheme = if is_tls { "https" } else { "http" };
     let servers = hosts.split(',').map(|host| {
-        let url = match host.contains(':') && !host.ends_with(']') {
-            true => format!("{scheme}://{host}"),
-            false => format!("{scheme}://{host}:{PORT}"),
+        let url = if host.contains(':') && !host.ends_with(']') {
+            format!("{scheme}://{host}")
+        } else {
+            format!("{scheme}://{host}:{PORT}")
         };
-        Target::parse(&url).map_err(|_| wrong(host, FORM))
+        Target::parse(&url).map_err(|_| ConfigError::invalid(OPTION, host, FORM))
     });
-    Ok((servers.collect::<Result<_, _>>()?, chroot))
+    Ok(ConnectString {
+        servers: servers.collect::<Result<_, _>>()?,
+        chroot,
+    })
 }
 
 #[cfg(test)]
@@ -293,13 +307,13 @@ mod tests {
     #[test]
     fn connect_strings_are_read() {
         let read = |text: &str| {
-            servers(
+            parse_connect_string(
                 &text.split(',').map(str::to_owned).collect::<Vec<_>>(),
                 false,
             )
         };
-        let (found, chroot) = read("a, b:1,[::1]/prod/").unwrap();
-        let found: Vec<_> = found.iter().map(Target::authority).collect();
+        let ConnectString { servers, chroot } = read("a, b:1,[::1]/prod/").unwrap();
+        let found: Vec<_> = servers.iter().map(Target::authority).collect();
         assert_eq!(
             (found, chroot),
             (vec!["a:2181", "b:1", "[::1]:2181"], "/prod".into())

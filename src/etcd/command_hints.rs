@@ -1,7 +1,7 @@
 //! Adds this deployment's connection options to the etcdctl and etcd-syncer commands that messages
 //! suggest, so that an operator can paste them. Pure.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use super::ids::{ClusterId, MemberId};
 use super::member::Member;
@@ -86,15 +86,15 @@ impl ConfigFile {
                 .next()
                 .map(str::to_owned)
         };
-        let names: Vec<String> = options.iter().filter_map(|it| name(it)).collect();
+        let names: Vec<String> = options.iter().filter_map(|option| name(option)).collect();
         // A user without a password file shows that the command needs the password's variable.
         let needs_variable = |name: &str| {
             let side = name.strip_suffix("user");
             side.is_some_and(|side| !names.contains(&format!("{side}password-file")))
         };
         options.retain(|option| {
-            name(option).is_some_and(|it| {
-                it == "all-streams" || self.overridden.contains(&it) || needs_variable(&it)
+            name(option).is_some_and(|name| {
+                name == "all-streams" || self.overridden.contains(&name) || needs_variable(&name)
             })
         });
         options.push(format!("--config={}", self.path.display()));
@@ -107,6 +107,13 @@ impl ConfigFile {
 }
 
 impl ConnectionFlags {
+    /// The path that an option of etcdctl, such as `cacert`, is set to.
+    #[must_use]
+    pub fn file(&self, option: &str) -> Option<&Path> {
+        let (_, path) = self.files.iter().find(|(name, _)| *name == option)?;
+        Some(path)
+    }
+
     /// The site's name, or else the host and port of the first endpoint.
     #[must_use]
     pub fn host(&self) -> Option<String> {
@@ -147,12 +154,12 @@ impl ConnectionFlags {
     #[must_use]
     pub fn set_urls(
         &self,
-        release: Option<Version>,
+        version: Option<Version>,
         id: MemberId,
         stream: &str,
         urls: &str,
     ) -> Message {
-        if !release.is_some_and(update_keeps_learner) {
+        if !version.is_some_and(update_keeps_learner) {
             return self.add_again(id, stream, urls);
         }
         let update = Command::etcdctl(Side::Primary, "member update").arg(id);
@@ -163,14 +170,14 @@ impl ConnectionFlags {
     #[must_use]
     pub fn add_urls(
         &self,
-        release: Option<Version>,
+        version: Option<Version>,
         learner: &Member,
         stream: &str,
         urls: &str,
     ) -> Message {
         let all = format!("{},{urls}", learner.peer_urls.join(","));
-        let steps = self.set_urls(release, learner.id, stream, &all);
-        if release.is_some_and(update_keeps_learner) {
+        let steps = self.set_urls(version, learner.id, stream, &all);
+        if version.is_some_and(update_keeps_learner) {
             return steps;
         }
         message![
@@ -191,7 +198,7 @@ impl ConnectionFlags {
     #[must_use]
     pub fn connect_as(&self, user: Option<&str>, etcdctl: Command) -> Command {
         let mut options = self.options("");
-        let user = user.filter(|_| self.user.is_some());
+        let user = user.filter(|_| self.user.is_some() || etcdctl.needs_root());
         options.extend(user.map(|user| format!("--user={user}")));
         etcdctl.connected(options)
     }
@@ -199,8 +206,10 @@ impl ConnectionFlags {
     /// etcd-syncer's login options and other options that follow those for endpoints and TLS.
     fn login(&self, side: &str) -> Vec<String> {
         let user = self.user.iter().map(|user| format!("--{side}user={user}"));
-        let file = self.password_file.iter();
-        let file = file.map(|file| format!("--{side}password-file={}", file.display()));
+        let file = self
+            .password_file
+            .iter()
+            .map(|file| format!("--{side}password-file={}", file.display()));
         user.chain(file)
             .chain(self.extra_options.iter().cloned())
             .collect()
@@ -208,9 +217,10 @@ impl ConnectionFlags {
 
     /// The options for endpoints and TLS. A placeholder stands in for unknown endpoints.
     fn options(&self, side: &str) -> Vec<String> {
-        let endpoints = match self.endpoints.is_empty() {
-            true => "URL".to_owned(),
-            false => self.endpoints.join(","),
+        let endpoints = if self.endpoints.is_empty() {
+            "URL".to_owned()
+        } else {
+            self.endpoints.join(",")
         };
         let mut options = vec![format!("--{side}endpoints={endpoints}")];
         let files = self.files.iter();
@@ -266,26 +276,23 @@ impl Connections {
     #[must_use]
     pub fn connect(&self, command: Command) -> Command {
         let primary = || {
-            let (primary, side) = (&self.primary, "primary-");
-            [primary.options(side), primary.login(side)].concat()
+            [
+                self.primary.options("primary-"),
+                self.primary.login("primary-"),
+            ]
+            .concat()
         };
         let stream = || {
-            let (standby, name) = (&self.standby, format!("--stream={}", self.stream));
-            let (options, login) = (standby.options("standby-"), standby.login("standby-"));
-            [options, vec![name], login].concat()
+            let mut options = self.standby.options("standby-");
+            options.push(format!("--stream={}", self.stream));
+            options.extend(self.standby.login("standby-"));
+            options
         };
         match command.target() {
             _ if *self == Self::default() => command,
             None => command,
             Some(Target::Cluster(Side::Primary)) => self.primary.connect(command),
             Some(Target::Cluster(Side::Standby)) => self.standby.connect(command),
-            Some(Target::AsRoot(side)) => {
-                let cluster = match side {
-                    Side::Primary => &self.primary,
-                    Side::Standby => &self.standby,
-                };
-                command.connected([cluster.options(""), vec!["--user=root".to_owned()]].concat())
-            }
             Some(Target::NewLearner) => self.primary.add_learner(&self.stream, &self.peer_urls),
             Some(Target::Primary) => self.with_options(command, primary()),
             Some(Target::Stream) => self.with_options(command, stream()),
@@ -325,8 +332,10 @@ impl Connections {
         let is_connection =
             |name: &String| name.starts_with("primary-") || name.starts_with("standby-");
         let mut reversed = self.clone();
-        let file = reversed.config.as_mut();
-        let file = file.filter(|it| !it.overridden.iter().any(is_connection))?;
+        let file = reversed
+            .config
+            .as_mut()
+            .filter(|file| !file.overridden.iter().any(is_connection))?;
         file.is_reversed = !file.is_reversed;
         let command = reversed.connect(Command::syncer("switch --back"));
         Some(command).filter(|_| !self.is_for_all_streams && !self.primary.endpoints.is_empty())
@@ -336,10 +345,10 @@ impl Connections {
 /// True if `member update` keeps a learner a learner. Other etcd versions turn it into a voter when
 /// its URLs change.
 #[must_use]
-pub fn update_keeps_learner(release: Version) -> bool {
-    match release.major_minor() {
-        (3, 5) => release.patch >= 31,
-        (3, 6) => release.patch >= 12,
+pub fn update_keeps_learner(version: Version) -> bool {
+    match version.major_minor() {
+        (3, 5) => version.patch >= 31,
+        (3, 6) => version.patch >= 12,
         line => line >= (3, 7),
     }
 }
@@ -423,19 +432,19 @@ mod tests {
                 ..connections()
             };
             let promote = connections.connect(Command::syncer("promote --fence-primary"));
-            let back = connections.failback().map(|it| format!("; {it}"));
+            let back = connections.failback().map(|command| format!("; {command}"));
             format!("{promote}{}", back.unwrap_or_default()).replace("etcd-syncer ", "")
         };
         assert_eq!(
-            with(|it| it.decides_fencing = true),
+            with(|file| file.decides_fencing = true),
             "promote --config=/c; switch --back --config=/c --reverse"
         );
         assert_eq!(
-            with(|it| it.is_reversed = true),
+            with(|file| file.is_reversed = true),
             "promote --fence-primary --config=/c --reverse; switch --back --config=/c"
         );
         assert_eq!(
-            with(|it| it.overridden = vec!["standby-user".into(), "yes".into()]),
+            with(|file| file.overridden = vec!["standby-user".into(), "yes".into()]),
             "promote --fence-primary --standby-user=us --config=/c"
         );
     }

@@ -18,8 +18,6 @@ pub enum Side {
 pub enum Target {
     /// etcdctl's options for one cluster.
     Cluster(Side),
-    /// Like `Cluster`, but logs in as root, because etcd-syncer's own user lacks the permission.
-    AsRoot(Side),
     /// etcdctl's options for the primary, and the name and peer URLs of the learner.
     NewLearner,
     /// The `--primary-*` options.
@@ -37,6 +35,7 @@ pub struct Command {
     program: &'static str,
     args: Vec<String>,
     target: Option<Target>,
+    needs_root: bool,
 }
 
 impl Command {
@@ -45,6 +44,7 @@ impl Command {
             program,
             args: words.split(' ').map(str::to_owned).collect(),
             target,
+            needs_root: false,
         }
     }
 
@@ -102,19 +102,23 @@ impl Command {
         }
         let has_direction =
             ["attach", "promote", "seed", "switch"].contains(&self.args[0].as_str());
-        match has_direction && !has("--to=") {
-            true => self.option("to", site),
-            false => self,
+        if has_direction && !has("--to=") {
+            self.option("to", site)
+        } else {
+            self
         }
     }
 
     /// Makes an etcdctl command log in as root, even if etcd-syncer logs in with a certificate.
     #[must_use]
     pub fn as_root(mut self) -> Self {
-        if let Some(Target::Cluster(side)) = self.target {
-            self.target = Some(Target::AsRoot(side));
-        }
+        self.needs_root = true;
         self
+    }
+
+    #[must_use]
+    pub fn needs_root(&self) -> bool {
+        self.needs_root
     }
 
     #[must_use]
@@ -162,7 +166,7 @@ impl Command {
     #[must_use]
     pub fn connected(mut self, options: Vec<String>) -> Self {
         let at = match self.target.take() {
-            Some(Target::Cluster(_) | Target::AsRoot(_) | Target::NewLearner) => 0,
+            Some(Target::Cluster(_) | Target::NewLearner) => 0,
             Some(Target::Primary | Target::Stream | Target::StreamAndPrimary) | None => {
                 self.args.len()
             }
@@ -178,12 +182,8 @@ impl fmt::Display for Command {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let args = self.args.iter().map(|arg| quoted(arg));
         let placeholder = match self.target {
-            Some(Target::Cluster(Side::Standby) | Target::AsRoot(Side::Standby)) => {
-                " --endpoints=STANDBY"
-            }
-            Some(Target::Cluster(_) | Target::AsRoot(_) | Target::NewLearner) => {
-                " --endpoints=PRIMARY"
-            }
+            Some(Target::Cluster(Side::Standby)) => " --endpoints=STANDBY",
+            Some(Target::Cluster(_) | Target::NewLearner) => " --endpoints=PRIMARY",
             Some(Target::Primary | Target::Stream | Target::StreamAndPrimary) | None => "",
         };
         write!(f, "{}{placeholder} {}", self.program, args.format(" "))

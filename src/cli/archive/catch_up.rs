@@ -10,7 +10,6 @@ use crate::archive::{Head, Range};
 use crate::client::{Cluster, log_if_slow};
 use crate::etcd::plural::pluralize;
 use crate::exit::Fatal;
-use crate::text::without_hints;
 
 const RESPONSE_WITHIN: Duration = Duration::from_secs(3);
 /// Twice the time within which a write is stored.
@@ -30,8 +29,11 @@ pub(super) async fn open(args: &ReaderArgs, primary: Option<&Cluster>) -> Result
     };
     match committed {
         Ok(committed) => {
-            let waiting = Box::pin(wait(args, committed));
-            log_if_slow("waiting for the archive to have the latest writes", waiting).await
+            log_if_slow(
+                "waiting for the archive to have the latest writes",
+                wait(args, committed),
+            )
+            .await
         }
         Err(why) => Ok(Opened {
             reader: args.open().await?,
@@ -43,14 +45,14 @@ pub(super) async fn open(args: &ReaderArgs, primary: Option<&Cluster>) -> Result
 }
 
 async fn committed(primary: &Cluster) -> Result<Head, String> {
-    let patience = RESPONSE_WITHIN * u32::try_from(primary.endpoints().len()).unwrap_or(1);
+    let time_limit = RESPONSE_WITHIN * u32::try_from(primary.endpoints().len()).unwrap_or(1);
     match log_if_slow(
         "connecting to the primary",
-        timeout(patience, Box::pin(Head::read(primary))),
+        timeout(time_limit, Head::read(primary)),
     )
     .await
     {
-        Ok(response) => response.map_err(|error| without_hints(&error.message).to_string()),
+        Ok(response) => response.map_err(|error| error.message.cause().to_string()),
         Err(_) => Err("the primary does not respond".to_owned()),
     }
 }
@@ -91,11 +93,12 @@ async fn wait(args: &ReaderArgs, committed: Head) -> Result<Opened, Fatal> {
 }
 
 fn distance(range: &Range<'_>, head: Head) -> String {
-    match range.timeline().is_watch() {
-        true => pluralize(
+    if range.timeline().is_watch() {
+        pluralize(
             head.revision.0.abs_diff(range.revision_bound().0),
             "revision",
-        ),
-        false => pluralize(range.last.distance_to(head.index), "log entry"),
+        )
+    } else {
+        pluralize(range.last.distance_to(head.index), "log entry")
     }
 }

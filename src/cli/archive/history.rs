@@ -95,7 +95,7 @@ impl Listing {
             let unusual = deletions
                 .unusual
                 .iter()
-                .map(|it| it.activity.clone())
+                .map(|deletion| deletion.activity.clone())
                 .collect_vec();
             lines = table("The largest bursts of updates", &self.updates.largest());
             lines.extend(table("Deletions", &unusual));
@@ -119,12 +119,13 @@ impl Listing {
             .map(|range| range.until)
             .unwrap_or_default();
         let count = pluralize(self.revisions, "revision");
-        print_wrapped(&match is_summary {
-            true => format!(
+        print_wrapped(&if is_summary {
+            format!(
                 "Summarised {count} from {from} to {until}. To list each change, select fewer \
                  keys or a shorter time, or pass --json."
-            ),
-            false => format!("Listed {count} from {from} to {until}."),
+            )
+        } else {
+            format!("Listed {count} from {from} to {until}.")
         })?;
         if self.watched == 0 {
             return Ok(());
@@ -143,16 +144,16 @@ pub(in crate::cli) fn main(args: &Args, file: Option<ConfigFile>) -> Result<Exit
     let Opened { reader, doubt } = runtime.block_on(async {
         let cluster = primary
             .as_ref()
-            .map(|it| it.cluster(Role::PRIMARY, Duration::ZERO));
-        Box::pin(catch_up::open(&args.reader, cluster.as_ref())).await
+            .map(|primary| primary.cluster(Role::PRIMARY, Duration::ZERO));
+        catch_up::open(&args.reader, cluster.as_ref()).await
     })?;
     let mut listing = Listing {
         since: args.since,
         as_json: args.reader.json,
         ..Listing::default()
     };
-    let reading = Box::pin(history(&reader, &selection, args.since, &mut listing));
-    let problems = runtime.block_on(with_progress(&reader, reading))?;
+    let scan = history(&reader, &selection, args.since, &mut listing);
+    let problems = runtime.block_on(with_progress(&reader, scan))?;
     if !args.reader.json {
         let deletions = Deletions::of(&listing.removals, args.since);
         let vanished = listing.vanished.clone();
@@ -160,20 +161,21 @@ pub(in crate::cli) fn main(args: &Args, file: Option<ConfigFile>) -> Result<Exit
         let connections = Connections {
             config: file,
             ..primary
-                .map(|it| it.primary_connections())
+                .map(|primary| primary.primary_connections())
                 .unwrap_or_default()
         };
-        match selection.is_everything() {
-            true => print_wrapped(
+        if selection.is_everything() {
+            print_wrapped(
                 "With --prefix or --pattern, this command also prints how to undo a deletion.",
-            )?,
-            false => Advice {
+            )?
+        } else {
+            Advice {
                 keys: &args.keys,
                 args: &args.reader,
                 reader: &reader,
                 connections,
             }
-            .print(&deletions, &vanished)?,
+            .print(&deletions, &vanished)?
         }
     }
     if let Some(doubt) = doubt {
@@ -183,7 +185,7 @@ pub(in crate::cli) fn main(args: &Args, file: Option<ConfigFile>) -> Result<Exit
 }
 
 fn report_unlisted(reader: &Reader, since: Timestamp, problems: &[Message]) -> Exit {
-    for gap in reader.catalog.gaps().iter().filter(|it| it.until > since) {
+    for gap in reader.catalog.gaps().iter().filter(|gap| gap.until > since) {
         tracing::warn!(
             "changes from {} to {} are not listed: the archive has a gap",
             gap.from,

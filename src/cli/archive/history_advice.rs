@@ -72,8 +72,9 @@ impl Advice<'_> {
         };
         let open = earlier
             .iter()
-            .filter(|deletion| deletion.activity.missing + deletion.replaced > 0);
-        let open = open.chain([last]).collect_vec();
+            .filter(|deletion| deletion.activity.missing + deletion.replaced > 0)
+            .chain([last])
+            .collect_vec();
         let shown = most_important(&open, COMMANDS_MAX, |deletion| deletion.activity.missing);
         if open.len() > 1 {
             print_wrapped(&format!(
@@ -233,11 +234,12 @@ impl Advice<'_> {
         if is_needed("stream") {
             undo = undo.option("stream", &args.stream.name);
         }
-        match connections.primary.endpoints.is_empty() {
-            true => connections
+        if connections.primary.endpoints.is_empty() {
+            connections
                 .connect(undo)
-                .option("primary-endpoints", "PRIMARY"),
-            false => connections.connect(undo),
+                .option("primary-endpoints", "PRIMARY")
+        } else {
+            connections.connect(undo)
         }
     }
 }

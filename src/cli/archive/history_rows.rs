@@ -10,7 +10,7 @@ use crate::command::archive::history::Activity;
 use crate::etcd::plural::pluralize;
 use crate::text::Escape as _;
 
-/// Of each revision's keys. JSON has all of them.
+/// The limit for each revision. JSON has all keys.
 const KEYS_SHOWN: usize = 5;
 const ROWS_SHOWN: usize = 20;
 
@@ -39,14 +39,16 @@ pub(super) fn write_json(changes: &KeyChanges, out: &mut impl Write) -> io::Resu
 pub(super) fn lines(changes: &KeyChanges) -> Vec<String> {
     let late = if changes.is_late { " or earlier" } else { "" };
     let start = format!("{}{late}  revision {}", changes.time, changes.revision);
-    let by = match changes.user.is_empty() {
-        true => String::new(),
-        false => format!("  by {}", changes.user.in_quotes()),
+    let by = if changes.user.is_empty() {
+        String::new()
+    } else {
+        format!("  by {}", changes.user.in_quotes())
     };
     let shown = changes.keys.iter().take(KEYS_SHOWN).map(|change| {
-        let action = match change.adds_mark() {
-            true => "marked for deletion",
-            false => action(change, changes.request),
+        let action = if change.adds_mark() {
+            "marked for deletion"
+        } else {
+            action(change, changes.request)
         };
         format!("{start}  {action}  {}{by}", change.key.in_quotes())
     });
@@ -93,8 +95,10 @@ pub(super) fn table(title: &str, rows: &[Activity]) -> Vec<String> {
     let width = |column: usize| cells.iter().map(|row| row[column].len()).max().unwrap_or(0);
     let mut lines = vec![format!("{title}:")];
     for row in &cells {
-        let padded = row.iter().enumerate();
-        let mut padded = padded.map(|(column, cell)| format!("{cell:0$}", width(column)));
+        let mut padded = row
+            .iter()
+            .enumerate()
+            .map(|(column, cell)| format!("{cell:0$}", width(column)));
         lines.push(padded.join("  ").trim_end().to_owned());
     }
     if rows.len() > shown.len() {

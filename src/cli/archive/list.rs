@@ -14,7 +14,7 @@ use crate::cli::output;
 use crate::etcd::ids::Revision;
 use crate::etcd::plural::pluralize;
 use crate::exit::{Exit, Fatal};
-use crate::text::{Message, with_hint_lines};
+use crate::text::Message;
 
 /// An idle primary's archive advances twice in this time.
 const CURRENT_WITHIN: Duration = Duration::from_secs(75);
@@ -58,7 +58,7 @@ struct Row {
 
 impl Row {
     fn of(range: &Range<'_>, catalog: &Catalog) -> Self {
-        let bases = range.bases.iter().map(|it| it.bytes);
+        let bases = range.bases.iter().map(|base| base.bytes);
         Self {
             timeline: range.first.timeline,
             feed: range.timeline().feed,
@@ -69,7 +69,9 @@ impl Row {
             first_revision: range.first.content.revision,
             bases: range.bases.len(),
             entries: range.first.content.index.distance_to(range.last),
-            bytes: bases.chain(range.segments.iter().map(|it| it.bytes)).sum(),
+            bytes: bases
+                .chain(range.segments.iter().map(|segment| segment.bytes))
+                .sum(),
         }
     }
 }
@@ -89,10 +91,12 @@ pub(in crate::cli) fn main(args: &Args) -> Result<Exit, Fatal> {
         gaps: reader.catalog.gaps(),
         problems: args
             .verify
-            .then(|| runtime.block_on(with_progress(&reader, Box::pin(verify(&reader))))),
+            .then(|| runtime.block_on(with_progress(&reader, verify(&reader)))),
     };
     output::print(&listing, args.reader.json, print)?;
-    let has_problems = listing.problems.is_some_and(|it| !it.is_empty());
+    let has_problems = listing
+        .problems
+        .is_some_and(|problems| !problems.is_empty());
     Ok(if has_problems {
         Exit::Negative
     } else {
@@ -100,42 +104,53 @@ pub(in crate::cli) fn main(args: &Args) -> Result<Exit, Fatal> {
     })
 }
 
+/// A restorable range or a gap. The order of the fields sorts the listing by time.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Period {
+    from: Timestamp,
+    until: Timestamp,
+    text: String,
+}
+
+fn describe_range(range: &Row) -> String {
+    let bases = pluralize(range.bases, "base");
+    let entries = match range.feed {
+        Feed::Log => pluralize(range.entries, "entry"),
+        Feed::Events => pluralize(range.entries, "watched revision"),
+    };
+    let link = if range.group == range.timeline {
+        range
+            .predecessor
+            .map(|timeline| format!(", follows {timeline}"))
+    } else {
+        Some(format!(", same history as {}", range.group))
+    };
+    format!(
+        "restorable  {} to {}\n            timeline {}{}\n            from revision {}: \
+         {bases}, {entries}, {}",
+        range.from,
+        range.until,
+        range.timeline,
+        link.unwrap_or_default(),
+        range.first_revision,
+        HumanBytes(range.bytes)
+    )
+}
+
 fn print(listing: &Listing, out: &mut impl Write) -> io::Result<()> {
-    let gaps = listing.gaps.iter();
-    let gaps = gaps.map(|it| {
-        (
-            (it.from, it.until),
-            format!("GAP         {} to {}", it.from, it.until),
-        )
+    let gaps = listing.gaps.iter().map(|gap| Period {
+        from: gap.from,
+        until: gap.until,
+        text: format!("GAP         {} to {}", gap.from, gap.until),
     });
-    let ranges = listing.ranges.iter().map(|it| {
-        let bases = pluralize(it.bases, "base");
-        let entries = match it.feed {
-            Feed::Log => pluralize(it.entries, "entry"),
-            Feed::Events => pluralize(it.entries, "watched revision"),
-        };
-        let link = match it.group == it.timeline {
-            true => it
-                .predecessor
-                .map(|timeline| format!(", follows {timeline}")),
-            false => Some(format!(", same history as {}", it.group)),
-        };
-        let text = format!(
-            "restorable  {} to {}\n            timeline {}{}\n            from revision {}: \
-             {bases}, {entries}, {}",
-            it.from,
-            it.until,
-            it.timeline,
-            link.unwrap_or_default(),
-            it.first_revision,
-            HumanBytes(it.bytes)
-        );
-        ((it.from, it.until), text)
+    let ranges = listing.ranges.iter().map(|range| Period {
+        from: range.from,
+        until: range.until,
+        text: describe_range(range),
     });
-    ranges
-        .chain(gaps)
-        .sorted()
-        .try_for_each(|it| writeln!(out, "{}", it.1))?;
+    for period in ranges.chain(gaps).sorted() {
+        writeln!(out, "{}", period.text)?;
+    }
     if let Some(time) = listing.stopped_at {
         writeln!(out, "GAP         {time} to now")?;
     }
@@ -150,15 +165,15 @@ fn print(listing: &Listing, out: &mut impl Write) -> io::Result<()> {
     match listing.problems.as_deref() {
         None => Ok(()),
         Some([]) => {
-            let compared: usize = listing.ranges.iter().map(|it| it.bases - 1).sum();
+            let compared: usize = listing.ranges.iter().map(|range| range.bases - 1).sum();
 
             writeln!(
                 out,
                 "\nVerified: every range restores. Bases compared with the log: {compared}."
             )
         }
-        Some(all) => all
+        Some(problems) => problems
             .iter()
-            .try_for_each(|it| writeln!(out, "\nERROR: {}", with_hint_lines(it))),
+            .try_for_each(|problem| writeln!(out, "\nERROR: {}", problem.with_hint_lines())),
     }
 }

@@ -30,8 +30,11 @@ pub(in crate::cli) struct ReaderArgs {
 impl ReaderArgs {
     pub(super) async fn open(&self) -> Result<Reader, Fatal> {
         let store = self.url.clone().open(&self.stream.name)?;
-        let opening = Box::pin(Reader::open(store, self.timeline, self.primary_version));
-        log_if_slow("listing the archive", opening).await
+        log_if_slow(
+            "listing the archive",
+            Reader::open(store, self.timeline, self.primary_version),
+        )
+        .await
     }
 }
 
@@ -47,7 +50,9 @@ pub(in crate::cli) struct TargetArgs {
 
 impl TargetArgs {
     pub(super) fn target(&self) -> Option<Target> {
-        let revision = self.until_revision.map(|it| Target::Revision(Revision(it)));
+        let revision = self
+            .until_revision
+            .map(|number| Target::Revision(Revision(number)));
         revision.or(self.until_time.map(Target::Time))
     }
 }
@@ -56,8 +61,8 @@ pub(super) fn warn_if_incomplete(at: &Reached, out: &mut impl Write) -> io::Resu
     if at.is_time_ambiguous {
         writeln!(
             out,
-            "WARNING: the clock of etcd-syncer's host was set back, so this state may be earlier or \
-             later than that time. --until-revision is exact."
+            "WARNING: the clock of etcd-syncer's host was set back, so this state may be earlier \
+             or later than that time. --until-revision is exact."
         )?;
     } else if let Some(time) = at.complete_until {
         writeln!(

@@ -36,8 +36,8 @@ async fn report(progress: Arc<Progress>) {
     {
         let bar = ProgressBar::new(total)
             .with_style(style)
-            .with_elapsed(SHOWN_AFTER);
-        let bar = bar.with_finish(ProgressFinish::AndClear);
+            .with_elapsed(SHOWN_AFTER)
+            .with_finish(ProgressFinish::AndClear);
         while !bar.is_hidden() {
             bar.set_position(done());
             sleep(DRAW_EVERY).await;

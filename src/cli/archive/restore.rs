@@ -10,10 +10,10 @@ use crate::archive::write::spooled_after;
 use crate::archive::{Target, Timestamp};
 use crate::cli::initial_cluster::{self, restore_commands};
 use crate::cli::output;
-use crate::command::archive::{Restored, restore};
+use crate::command::archive::{InitialMember, Restored, restore};
 use crate::etcd::plural::pluralize;
 use crate::exit::{Exit, Fatal};
-use crate::text::Command;
+use crate::text::{Command, message};
 
 /// Options of `restore`.
 #[derive(Debug, clap::Args)]
@@ -28,7 +28,7 @@ pub(in crate::cli) struct Args {
         value_delimiter = ',',
         value_parser = initial_cluster::member
     )]
-    initial_cluster: Vec<(String, String)>,
+    initial_cluster: Vec<InitialMember>,
     /// Overwrite the file if it exists.
     #[arg(long)]
     force: bool,
@@ -49,7 +49,8 @@ struct Report<'a> {
 
 pub(in crate::cli) fn main(args: &Args, data_dir: Option<&Path>) -> Result<Exit, Fatal> {
     initial_cluster::check(&args.initial_cluster)?;
-    let (runtime, file) = (crate::cli::runtime()?, &args.output);
+    let runtime = crate::cli::runtime()?;
+    let file = &args.output;
     let reader = runtime.block_on(args.reader.open())?;
     let target = args.target.target().unwrap_or(Target::Latest);
     let restored = runtime.block_on(with_progress(
@@ -59,9 +60,10 @@ pub(in crate::cli) fn main(args: &Args, data_dir: Option<&Path>) -> Result<Exit,
     if let Some(data_dir) = data_dir.filter(|_| target == Target::Latest) {
         warn_of_spool(data_dir, &restored.at);
     }
-    let members = match args.initial_cluster.is_empty() {
-        true => &restored.members,
-        false => &args.initial_cluster,
+    let members = if args.initial_cluster.is_empty() {
+        &restored.members
+    } else {
+        &args.initial_cluster
     };
     // Another token gives another cluster ID, which keeps surviving members out.
     let token = format!("restored-{}", Timestamp::now().0);
@@ -84,11 +86,15 @@ pub(in crate::cli) fn main(args: &Args, data_dir: Option<&Path>) -> Result<Exit,
 fn warn_of_spool(data_dir: &Path, restored: &Reached) {
     let shown = data_dir.display();
     match spooled_after(data_dir, restored) {
-        Ok(count @ 1..) => tracing::warn!(
-            "WARNING: the file lacks {} that {shown} has not uploaded yet; hint: run the instance \
-             until its status shows no pending upload, and restore again",
-            pluralize(count, "entry")
-        ),
+        Ok(count @ 1..) => {
+            let entries = pluralize(count, "entry");
+            let warning = message![
+                "the file lacks {entries} that {shown} has not uploaded yet",
+                hint =
+                    "run the instance until its status shows no pending upload, and restore again"
+            ];
+            tracing::warn!("WARNING: {warning}");
+        }
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
             tracing::warn!("cannot check {shown} for pending uploads: {error}");
         }
@@ -126,7 +132,7 @@ fn print(report: &Report<'_>, out: &mut impl Write) -> io::Result<()> {
     report
         .restore
         .iter()
-        .try_for_each(|it| writeln!(out, "    {it}"))?;
+        .try_for_each(|command| writeln!(out, "    {command}"))?;
     writeln!(
         out,
         "\nThe new cluster is not archived until you stop, attach and start etcd-syncer."

@@ -12,11 +12,12 @@ use crate::command::archive::undo::{
     check_space, descends,
 };
 use crate::config::{ClusterConfig, PrimaryArgs, StandbyArgs};
+use crate::etcd::command_hints::Connections;
 use crate::etcd::ids::ClusterId;
 use crate::etcd::plural::pluralize;
 use crate::etcd::revision_range::RevisionRange;
 use crate::exit::{Cause, Exit, Fatal};
-use crate::text::Escape as _;
+use crate::text::{Escape as _, Message, message};
 
 /// Options of `undo`.
 #[derive(Debug, clap::Args)]
@@ -61,9 +62,13 @@ pub(in crate::cli) struct Args {
     standby: StandbyArgs,
 }
 
-const INCOMPLETE: &str = "undo needs --prefix or --pattern, and one of --deletions, --changes, \
-                          --until-time and --until-revision; hint: `etcd-syncer history \
-                          --prefix=P` prints the complete command";
+fn missing_selection() -> Message {
+    message![
+        "undo needs --prefix or --pattern, and one of --deletions, --changes, --until-time and \
+         --until-revision",
+        hint = "`etcd-syncer history --prefix=P` prints the complete command"
+    ]
+}
 
 impl Args {
     fn overwrite(&self) -> Overwrite {
@@ -89,16 +94,18 @@ impl Args {
     }
 }
 
-pub(in crate::cli) fn main(args: &Args) -> Result<Exit, Fatal> {
+pub(in crate::cli) fn main(args: &Args, connections: &mut Connections) -> Result<Exit, Fatal> {
     let selection = args.keys.selection()?;
-    let extent = args.extent().filter(|_| !selection.is_everything());
-    let extent = extent.ok_or_else(|| Fatal::new(Cause::Usage, INCOMPLETE))?;
+    let extent = args
+        .extent()
+        .filter(|_| !selection.is_everything())
+        .ok_or_else(|| Fatal::new(Cause::Usage, missing_selection()))?;
     let primary = args
         .primary
         .clone()
         .required(args.standby.min_version(), "--primary-endpoints is missing")?;
-    let result = crate::cli::runtime()?.block_on(Box::pin(run(args, &primary, &selection, extent)));
-    result.map_err(|error| error.completed(&primary.primary_connections()))
+    *connections = primary.primary_connections();
+    crate::cli::runtime()?.block_on(run(args, &primary, &selection, extent))
 }
 
 async fn run(
@@ -113,13 +120,13 @@ async fn run(
         .map_err(|failure| cluster.fatal("read", &failure))?
         .cluster;
     let name = primary.connection_flags.name(id);
-    Box::pin(check_standby(args, primary, id)).await?;
+    check_standby(args, primary, id).await?;
     let reader = open(args, &cluster, extent).await?;
-    let mut undo = with_progress(&reader, Box::pin(Undo::plan(&reader, selection, extent))).await?;
+    let mut undo = with_progress(&reader, Undo::plan(&reader, selection, extent)).await?;
 
     let stream = &args.reader.stream.name;
     let mut values = args.show_values.then(CurrentValues::new);
-    let previewing = async {
+    let preview = async {
         if !check_is_primary(&undo, &cluster, stream).await? {
             check_is_archived(&reader, id, &name, args.force)?;
         }
@@ -131,7 +138,7 @@ async fn run(
         .await?;
         descends(&undo, &reader, &cluster, id, stream).await
     };
-    let is_related = log_if_slow("reading the keys", Box::pin(previewing)).await?;
+    let is_related = log_if_slow("reading the keys", preview).await?;
     let report = Report {
         extent,
         values,
@@ -151,7 +158,7 @@ async fn run(
         tracing::warn!("WARNING: the free space is unknown, because no member reports a quota");
     }
     if !is_final {
-        Box::pin(confirm_and_write(args, &mut undo, &cluster, &name, &report)).await?;
+        confirm_and_write(args, &mut undo, &cluster, &name, &report).await?;
     }
     let is_complete = undo.count(UndoState::Conflict) == 0 && undo.errors.is_empty();
     Ok(if is_complete {
@@ -181,7 +188,7 @@ async fn confirm_and_write(
     }
     undo.items
         .retain(|item| report.as_json || item.state.is_pending());
-    let applied = log_if_slow("writing the keys", Box::pin(undo.apply(cluster))).await;
+    let applied = log_if_slow("writing the keys", undo.apply(cluster)).await;
     undo.items
         .retain(|item| report.as_json || !item.state.is_pending());
     report.print_result(undo)?;
@@ -229,15 +236,16 @@ fn check_is_archived(
     if latest == Some(id) || is_forced {
         return Ok(());
     }
-    let text = format!(
-        "{name} is not the archived cluster, and this user cannot read whether it is a standby; \
-         hint: check --primary-endpoints; hint: if the clients do use this cluster, pass --force"
-    );
+    let text = message![
+        "{name} is not the archived cluster, and this user cannot read whether it is a standby",
+        hint = "check --primary-endpoints",
+        hint = "if the clients do use this cluster, pass --force"
+    ];
     Err(Fatal::new(Cause::Failed, text).with_id("not-the-primary"))
 }
 
 /// A key may have been restored, and then deleted on purpose, where the archive does not show it.
-/// A person decides that at the prompt, and a script with an option.
+/// An operator decides that at the prompt, and a script with an option.
 fn check_later_changes(undo: &Undo, args: &Args) -> Result<(), Fatal> {
     let Some(reason) = undo
         .unseen
@@ -246,12 +254,18 @@ fn check_later_changes(undo: &Undo, args: &Args) -> Result<(), Fatal> {
     else {
         return Ok(());
     };
-    let finding = format!("the missing keys may have been deleted again on purpose: {reason}");
+    let finding = message![
+        "the missing keys may have been deleted again on purpose: ",
+        reason
+    ];
     if !args.yes || args.dry_run || args.force || args.overwrite {
         tracing::warn!("WARNING: {finding}");
         return Ok(());
     }
-    let text = format!("{finding}; hint: check the preview, and pass --force to restore them");
+    let text = message![
+        finding,
+        hint = "check the preview, and pass --force to restore them"
+    ];
     Err(Fatal::new(Cause::Failed, text).with_id("later-changes-unknown"))
 }
 
@@ -259,12 +273,15 @@ fn check_start(undo: &Undo) -> Result<(), Fatal> {
     let Some(key) = undo.starts_too_late_for() else {
         return Ok(());
     };
-    let text = format!(
-        "{} was already marked for deletion at revision {}, so Kubernetes would delete it again; \
-         hint: start earlier: `etcd-syncer history --prefix=P` prints the range",
-        key.in_quotes(),
-        undo.at.revision
-    );
+    let text = message![
+        format!(
+            "{} was already marked for deletion at revision {}, so Kubernetes would delete it \
+             again",
+            key.in_quotes(),
+            undo.at.revision
+        ),
+        hint = "start earlier: `etcd-syncer history --prefix=P` prints the range"
+    ];
     Err(Fatal::new(Cause::Failed, text).with_id("marked-for-deletion"))
 }
 
@@ -276,10 +293,13 @@ fn check_unrelated(undo: &Undo, name: &str, is_forced: bool) -> Result<(), Fatal
         tracing::warn!("WARNING: {finding}");
         return Ok(());
     }
-    let text = format!(
-        "{finding}, and {} would be overwritten; hint: check --primary-endpoints and --archive; \
-         hint: if both are right, pass --missing-only or --force",
-        pluralize(overwritten, "key")
-    );
+    let text = message![
+        format!(
+            "{finding}, and {} would be overwritten",
+            pluralize(overwritten, "key")
+        ),
+        hint = "check --primary-endpoints and --archive",
+        hint = "if both are right, pass --missing-only or --force"
+    ];
     Err(Fatal::new(Cause::Failed, text).with_id("unrelated-cluster"))
 }

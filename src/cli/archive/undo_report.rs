@@ -21,7 +21,7 @@ use crate::etcd::revision_range::RevisionRange;
 use crate::exit::Fatal;
 use crate::text::{Escape as _, printable};
 
-/// Of each list. JSON has all keys, and whole values.
+/// The limit for each list. JSON has all keys, and whole values.
 const KEYS_SHOWN: usize = 20;
 const DIFF_LINES_SHOWN: usize = 40;
 const LINE_CHARACTERS_MAX: usize = 120;
@@ -47,11 +47,11 @@ struct Json<'a> {
     values: BTreeMap<String, JsonValues>,
 }
 
-/// In base64.
+/// The values of a key, in base64.
 #[derive(Serialize)]
 struct JsonValues {
     old: Option<String>,
-    /// At the preview.
+    /// The value at the time of the preview.
     current: Option<String>,
 }
 
@@ -90,9 +90,10 @@ impl Report {
     }
 
     pub(super) fn print_result(&self, undo: &Undo) -> Result<(), Fatal> {
-        match self.as_json {
-            true => self.print_json(undo),
-            false => print_keys(undo, None),
+        if self.as_json {
+            self.print_json(undo)
+        } else {
+            print_keys(undo, None)
         }
     }
 

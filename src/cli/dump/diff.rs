@@ -10,7 +10,7 @@ use super::Stop;
 use super::items::{self, Database, Fields, HIDDEN, Item, Show};
 use crate::pipeline::resolve::{Digest, DigestKey};
 use crate::snapshot::{self, LiveKey};
-use crate::text::printable;
+use crate::text::{ToMessage as _, printable};
 
 /// Options of `dump diff`.
 #[derive(Debug, clap::Args)]
@@ -33,7 +33,8 @@ pub(in crate::cli) struct Args {
 
 pub(super) fn dump(args: &Args, out: &mut impl Write) -> Result<(), Stop> {
     let read = |path| Database::read(path, args.skip_hash_check).map_err(Stop::CannotTell);
-    let [first, second] = [read(&args.first)?, read(&args.second)?];
+    let first = read(&args.first)?;
+    let second = read(&args.second)?;
     let mut lines = Lines {
         out,
         as_json: args.json,
@@ -52,8 +53,8 @@ fn compare_items(
     lines: &mut Lines<'_, impl Write>,
 ) -> Result<(), Stop> {
     let mut both: BTreeMap<(&str, String), [Option<Item>; 2]> = BTreeMap::new();
-    for (side, opened) in [first, second].into_iter().enumerate() {
-        for item in items::items(&opened.contents) {
+    for (side, database) in [first, second].into_iter().enumerate() {
+        for item in items::items(&database.contents) {
             let sides = both.entry((item.kind, item.name.clone())).or_default();
             sides[side] = Some(item);
         }
@@ -77,13 +78,15 @@ fn compare_keys(
     lines: &mut Lines<'_, impl Write>,
 ) -> Result<(), Stop> {
     let key = DigestKey::new(&std::array::from_fn(|_| fastrand::u8(..)));
-    let [left, right] = [Side::of(first, &key)?, Side::of(second, &key)?];
-    let [ours, theirs] =
-        [&left, &right].map(|side| side.opened.contents.keys.iter().zip(&side.digests));
-    for pair in itertools::merge_join_by(ours, theirs, |(a, _), (b, _)| a.key.cmp(b.key)) {
+    let left = Side::of(first, &key)?;
+    let right = Side::of(second, &key)?;
+    let [left_keys, right_keys] =
+        [&left, &right].map(|side| side.database.contents.keys.iter().zip(&side.digests));
+    for pair in itertools::merge_join_by(left_keys, right_keys, |(a, _), (b, _)| a.key.cmp(b.key)) {
         let (a, b) = pair.left_and_right();
-        let ((a, our_value), (b, their_value)) = (a.unzip(), b.unzip());
-        let values_differ = our_value != their_value;
+        let (a, left_digest) = a.unzip();
+        let (b, right_digest) = b.unzip();
+        let values_differ = left_digest != right_digest;
         if let (Some(a), Some(b)) = (&a, &b)
             && !values_differ
             && is_same(a, b)
@@ -100,22 +103,22 @@ fn compare_keys(
 
 /// True if the revisions, the version and the lease are equal.
 fn is_same(a: &LiveKey<'_>, b: &LiveKey<'_>) -> bool {
-    let known = |key: &LiveKey<'_>| (key.created, key.modified, key.version, key.lease);
-    known(a) == known(b)
+    let metadata = |key: &LiveKey<'_>| (key.created, key.modified, key.version, key.lease);
+    metadata(a) == metadata(b)
 }
 
 /// One of the two databases.
 struct Side<'a> {
-    opened: &'a Database,
+    database: &'a Database,
     digests: Vec<Digest>,
 }
 
 impl<'a> Side<'a> {
-    fn of(opened: &'a Database, key: &DigestKey) -> Result<Self, Stop> {
-        let digests = snapshot::digests(&opened.file, &opened.contents.keys, key);
+    fn of(database: &'a Database, key: &DigestKey) -> Result<Self, Stop> {
+        let digests = snapshot::digests(&database.file, &database.contents.keys, key);
         Ok(Self {
-            opened,
-            digests: digests.map_err(|error| Stop::CannotTell(error.to_string().into()))?,
+            database,
+            digests: digests.map_err(|error| Stop::CannotTell(error.to_message()))?,
         })
     }
 
@@ -126,8 +129,8 @@ impl<'a> Side<'a> {
         };
         let mut shown = items::key(&key);
         let value = if show.values {
-            let value = snapshot::value(&self.opened.file, key.value);
-            items::text(&value.map_err(|error| Stop::CannotTell(error.to_string().into()))?)
+            let value = snapshot::value(&self.database.file, key.value);
+            items::text(&value.map_err(|error| Stop::CannotTell(error.to_message()))?)
         } else {
             HIDDEN.to_owned()
         };
@@ -187,7 +190,7 @@ impl<W: Write> Lines<'_, W> {
                 (Some(a), Some(b)) => write!(self.out, " {field}={a} -> {b}")?,
                 (Some(a), None) if is_both => write!(self.out, " {field}={a} -> none")?,
                 (None, Some(b)) if is_both => write!(self.out, " {field}=none -> {b}")?,
-                (Some(one), None) | (None, Some(one)) => write!(self.out, " {field}={one}")?,
+                (Some(value), None) | (None, Some(value)) => write!(self.out, " {field}={value}")?,
                 (None, None) => {}
             }
         }
@@ -202,12 +205,12 @@ impl<W: Write> Lines<'_, W> {
         } else if self.totals.is_empty() {
             writeln!(self.out, "no difference")?;
         } else {
-            let each = self
+            let totals: Vec<String> = self
                 .totals
                 .iter()
-                .map(|(kind, count)| format!("{kind} {count}"));
-            let each: Vec<String> = each.collect();
-            writeln!(self.out, "differences: {}", each.join(", "))?;
+                .map(|(kind, count)| format!("{kind} {count}"))
+                .collect();
+            writeln!(self.out, "differences: {}", totals.join(", "))?;
         }
         if self.totals.is_empty() {
             Ok(())

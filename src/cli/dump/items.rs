@@ -9,11 +9,10 @@ use serde_json::{Map, Value, json};
 use crate::etcd::ids::{LeaseId, MemberId};
 use crate::etcd::member::Member;
 use crate::etcd::secret::Secret;
-use crate::exit::with_causes;
 use crate::pipeline::resolve::{Login, Password, Permission, User};
 use crate::snapshot::bbolt::BboltError;
 use crate::snapshot::{self, Contents, DbFile, FileForm, LiveKey};
-use crate::text::{Escape as _, Message};
+use crate::text::{Escape as _, Message, message};
 
 /// What may be shown.
 #[derive(Clone, Copy, Debug, Default, clap::Args)]
@@ -60,7 +59,7 @@ impl Database {
         };
         let file = DbFile::open(&path).map_err(|error| error.describe())?;
         let failed = |error: snapshot::DatabaseError| {
-            let text = Message::plain(format!("{}: {}", path.display(), with_causes(&error)));
+            let text = message![format!("{}: ", path.display()), error];
             if let snapshot::DatabaseError::Bbolt(BboltError::Truncated { .. }) = error {
                 return text.with_id("database-truncated");
             }
@@ -91,7 +90,10 @@ pub(super) fn fields(value: Value) -> Fields {
     let Value::Object(fields) = value else {
         return Fields::new();
     };
-    fields.into_iter().filter(|(_, v)| !v.is_null()).collect()
+    fields
+        .into_iter()
+        .filter(|(_, value)| !value.is_null())
+        .collect()
 }
 
 impl Item {
@@ -125,8 +127,8 @@ pub(super) fn items(contents: &Contents) -> Vec<Item> {
     items.extend(contents.cluster.members.iter().map(member));
     let removed = contents.cluster.removed.iter();
     items.extend(removed.map(|id| Item::new("removed", id, Value::Null)));
-    for (name, held) in contents.auth.users() {
-        items.push(user(name, held));
+    for (name, account) in contents.auth.users() {
+        items.push(user(name, account));
     }
     for (name, role) in contents.auth.roles() {
         let permissions: Vec<Value> = role.permissions().iter().map(permission).collect();

@@ -11,7 +11,7 @@ mod wal_entries;
 use std::io::{BufWriter, Write};
 
 use crate::exit::{Cause, Exit, Fatal};
-use crate::text::Message;
+use crate::text::{Message, ToMessage};
 
 /// What to dump.
 #[derive(Debug, clap::Subcommand)]
@@ -64,8 +64,8 @@ enum Stop {
 }
 
 impl Stop {
-    fn input(error: impl ToString) -> Self {
-        Self::Input(Message::plain(error))
+    fn input(error: impl ToMessage) -> Self {
+        Self::Input(error.to_message())
     }
 }
 

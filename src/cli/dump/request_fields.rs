@@ -68,34 +68,38 @@ impl Show {
             | Op::DowngradeVersionTest => Fields::new(),
             Op::ConfChange(change) => conf_change(change),
             Op::V2 { method, path, .. } => fields(json!({"method": method, "path": path})),
-            Op::Range(r) => keys(&r.key, &r.range_end),
+            Op::Range(request) => keys(&request.key, &request.range_end),
             Op::Put(put) => self.put(put),
-            Op::DeleteRange(r) => keys(&r.key, &r.range_end),
+            Op::DeleteRange(request) => keys(&request.key, &request.range_end),
             Op::Txn(txn) => self.txn(txn),
-            Op::Compaction(r) => fields(json!({"revision": r.revision})),
-            Op::LeaseGrant(r) => filled([("lease", lease(r.id)), ("ttl", r.ttl.into())]),
-            Op::LeaseRevoke(r) => filled([("lease", lease(r.id))]),
-            Op::LeaseCheckpoint(r) => {
-                let each = r.checkpoints.iter().map(
-                    |noted| json!({"lease": lease(noted.id), "remaining_ttl": noted.remaining_ttl}),
-                );
-                fields(json!({"checkpoints": each.collect::<Vec<_>>()}))
+            Op::Compaction(request) => fields(json!({"revision": request.revision})),
+            Op::LeaseGrant(request) => {
+                filled([("lease", lease(request.id)), ("ttl", request.ttl.into())])
             }
-            Op::Alarm(r) => fields(json!({
-                "action": numbered(&["get", "activate", "deactivate"], r.action),
-                "alarm": numbered(&["none", "no_space", "corrupt"], r.alarm),
-                "member": member(r.member_id),
+            Op::LeaseRevoke(request) => filled([("lease", lease(request.id))]),
+            Op::LeaseCheckpoint(request) => {
+                let checkpoints = request.checkpoints.iter().map(
+                    |entry| json!({"lease": lease(entry.id), "remaining_ttl": entry.remaining_ttl}),
+                );
+                fields(json!({"checkpoints": checkpoints.collect::<Vec<_>>()}))
+            }
+            Op::Alarm(request) => fields(json!({
+                "action": numbered(&["get", "activate", "deactivate"], request.action),
+                "alarm": numbered(&["none", "no_space", "corrupt"], request.alarm),
+                "member": member(request.member_id),
             })),
-            Op::ClusterVersionSet(r) => fields(json!({"version": r.ver})),
-            Op::ClusterMemberAttrSet(r) => {
-                let attributes = r.member_attributes.clone().unwrap_or_default();
+            Op::ClusterVersionSet(request) => fields(json!({"version": request.ver})),
+            Op::ClusterMemberAttrSet(request) => {
+                let attributes = request.member_attributes.clone().unwrap_or_default();
                 fields(json!({
-                    "member": member(r.member_id),
+                    "member": member(request.member_id),
                     "name": attributes.name,
                     "client_urls": attributes.client_urls,
                 }))
             }
-            Op::DowngradeInfoSet(r) => fields(json!({"enabled": r.enabled, "version": r.ver})),
+            Op::DowngradeInfoSet(request) => {
+                fields(json!({"enabled": request.enabled, "version": request.ver}))
+            }
             Op::Authenticate(_)
             | Op::AuthUserAdd(_)
             | Op::AuthUserDelete(_)
@@ -120,38 +124,46 @@ impl Show {
             (false, _) => HIDDEN.into(),
         };
         match op {
-            Op::Authenticate(r) => filled([
-                ("name", r.name.as_str().into()),
-                ("password", secret(&r.password)),
-                ("simple_token", secret(&r.simple_token)),
+            Op::Authenticate(request) => filled([
+                ("name", request.name.as_str().into()),
+                ("password", secret(&request.password)),
+                ("simple_token", secret(&request.simple_token)),
             ]),
-            Op::AuthUserAdd(r) => filled([
-                ("name", r.name.as_str().into()),
-                ("password", secret(&r.password)),
-                ("hashed_password", secret(&r.hashed_password)),
+            Op::AuthUserAdd(request) => filled([
+                ("name", request.name.as_str().into()),
+                ("password", secret(&request.password)),
+                ("hashed_password", secret(&request.hashed_password)),
                 (
                     "no_password",
-                    r.options.as_ref().is_some_and(|o| o.no_password).into(),
+                    request
+                        .options
+                        .as_ref()
+                        .is_some_and(|options| options.no_password)
+                        .into(),
                 ),
             ]),
-            Op::AuthUserChangePassword(r) => filled([
-                ("name", r.name.as_str().into()),
-                ("password", secret(&r.password)),
-                ("hashed_password", secret(&r.hashed_password)),
+            Op::AuthUserChangePassword(request) => filled([
+                ("name", request.name.as_str().into()),
+                ("password", secret(&request.password)),
+                ("hashed_password", secret(&request.hashed_password)),
             ]),
-            Op::AuthUserDelete(r) => fields(json!({"name": r.name})),
-            Op::AuthUserGrantRole(r) => fields(json!({"user": r.user, "role": r.role})),
-            Op::AuthUserRevokeRole(r) => fields(json!({"user": r.name, "role": r.role})),
-            Op::AuthRoleAdd(r) => fields(json!({"role": r.name})),
-            Op::AuthRoleDelete(r) => fields(json!({"role": r.role})),
-            Op::AuthRoleGrantPermission(r) => {
-                let mut shown = r.perm.as_ref().map(permission).unwrap_or_default();
-                shown.insert("role".to_owned(), r.name.as_str().into());
+            Op::AuthUserDelete(request) => fields(json!({"name": request.name})),
+            Op::AuthUserGrantRole(request) => {
+                fields(json!({"user": request.user, "role": request.role}))
+            }
+            Op::AuthUserRevokeRole(request) => {
+                fields(json!({"user": request.name, "role": request.role}))
+            }
+            Op::AuthRoleAdd(request) => fields(json!({"role": request.name})),
+            Op::AuthRoleDelete(request) => fields(json!({"role": request.role})),
+            Op::AuthRoleGrantPermission(request) => {
+                let mut shown = request.perm.as_ref().map(permission).unwrap_or_default();
+                shown.insert("role".to_owned(), request.name.as_str().into());
                 shown
             }
-            Op::AuthRoleRevokePermission(r) => {
-                let mut shown = keys(&r.key, &r.range_end);
-                shown.insert("role".to_owned(), r.role.as_str().into());
+            Op::AuthRoleRevokePermission(request) => {
+                let mut shown = keys(&request.key, &request.range_end);
+                shown.insert("role".to_owned(), request.role.as_str().into());
                 shown
             }
             _ => Fields::new(),
@@ -191,10 +203,12 @@ impl Show {
     fn request_op(self, op: &RequestOp) -> Value {
         match &op.request {
             None => json!({}),
-            Some(Request::RequestRange(r)) => json!({"range": keys(&r.key, &r.range_end)}),
+            Some(Request::RequestRange(request)) => {
+                json!({"range": keys(&request.key, &request.range_end)})
+            }
             Some(Request::RequestPut(put)) => json!({"put": self.put(put)}),
-            Some(Request::RequestDeleteRange(r)) => {
-                json!({"delete_range": keys(&r.key, &r.range_end)})
+            Some(Request::RequestDeleteRange(request)) => {
+                json!({"delete_range": keys(&request.key, &request.range_end)})
             }
             // The decoder has limited the nesting depth.
             Some(Request::RequestTxn(txn)) => json!({"txn": self.txn(txn)}),
@@ -238,7 +252,9 @@ fn conf_change(change: &ConfChange) -> Fields {
     if let Ok(context) = serde_json::from_slice::<Fields>(&change.context) {
         let wanted = ["name", "peerURLs", "clientURLs", "isLearner", "isPromote"];
         let named = context.into_iter();
-        shown.extend(named.filter(|(name, v)| wanted.contains(&name.as_str()) && !v.is_null()));
+        shown.extend(
+            named.filter(|(name, value)| wanted.contains(&name.as_str()) && !value.is_null()),
+        );
     }
     shown
 }

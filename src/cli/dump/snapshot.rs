@@ -27,18 +27,17 @@ pub(in crate::cli) struct Args {
 }
 
 pub(super) fn dump(args: &Args, out: &mut impl Write) -> Result<(), Stop> {
-    let opened = Database::read(&args.path, args.skip_hash_check).map_err(Stop::Input)?;
-    let contents = &opened.contents;
+    let database = Database::read(&args.path, args.skip_hash_check).map_err(Stop::Input)?;
+    let contents = &database.contents;
     let mut print = |kind: &str, name: &str, shown: Fields| line(out, args.json, kind, name, shown);
-    print("file", "", file(&opened, args.skip_hash_check))?;
+    print("file", "", file(&database, args.skip_hash_check))?;
     for item in items::items(contents) {
         print(item.kind, &item.name, item.shown(args.show))?;
     }
     for key in contents.keys.iter() {
         let mut shown = items::key(&key);
         if args.show.values {
-            let value = snapshot::value(&opened.file, key.value);
-            let value = value.map_err(Stop::input)?;
+            let value = snapshot::value(&database.file, key.value).map_err(Stop::input)?;
             shown.insert("value".to_owned(), items::text(&value).into());
         }
         print("key", &items::text(key.key), shown)?;
@@ -47,17 +46,17 @@ pub(super) fn dump(args: &Args, out: &mut impl Write) -> Result<(), Stop> {
 }
 
 /// The fields that describe the file itself.
-fn file(opened: &Database, hash_was_skipped: bool) -> Fields {
-    let meta = &opened.contents.database;
-    let size = snapshot::bbolt::PageSource::size(&opened.file);
-    let after = opened.form.content_bytes(size) - meta.database_bytes();
-    let hash = match opened.form {
+fn file(database: &Database, hash_was_skipped: bool) -> Fields {
+    let meta = &database.contents.database;
+    let size = snapshot::bbolt::PageSource::size(&database.file);
+    let after = database.form.content_bytes(size) - meta.database_bytes();
+    let hash = match database.form {
         FileForm::Plain => "none",
         FileForm::Saved if hash_was_skipped => "not checked",
         FileForm::Saved => "matches",
     };
     items::fields(json!({
-        "path": opened.path.display().to_string(),
+        "path": database.path.display().to_string(),
         "sha256": hash,
         "page_bytes": meta.page_bytes,
         "pages": meta.high_water,

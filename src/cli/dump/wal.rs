@@ -18,7 +18,7 @@ use crate::pipeline::resolve::{
 use crate::snapshot;
 use crate::source::files::offline::{self, ComparedKeys, OfflineResolver};
 use crate::source::raft::learner::{Membership, conf_state_to_raft};
-use crate::text::{Message, message};
+use crate::text::{Message, ToMessage as _, message};
 
 /// Options of `dump wal`.
 #[derive(Debug, clap::Args)]
@@ -28,7 +28,7 @@ pub(in crate::cli) struct Args {
     dir: PathBuf,
     /// Evaluate the effect of each entry as this etcd version (such as 3.5.33) applies it, starting
     /// from the first entry or from --state. A captured log records the version.
-    #[arg(long, value_name = "VERSION", value_parser = parse_version)]
+    #[arg(long, value_name = "VERSION", value_parser = crate::cli::replay::version)]
     etcd_version: Option<Version>,
     /// Evaluate the entries that follow this database: a saved snapshot, a database file, or the
     /// data directory of a stopped member.
@@ -42,7 +42,7 @@ pub(super) fn dump(args: &Args, out: &mut impl Write) -> Result<(), Stop> {
     let wal = wal::locate(&args.dir).and_then(Wal::open);
     let wal = wal.map_err(|error| {
         if let wal::WalError::NoFiles { .. } = error {
-            return Stop::Input(Message::plain(error).with_id("no-wal"));
+            return Stop::Input(error.to_message().with_id("no-wal"));
         }
         Stop::input(error)
     })?;
@@ -53,10 +53,10 @@ pub(super) fn dump(args: &Args, out: &mut impl Write) -> Result<(), Stop> {
             writeln!(out, "{name:<13} {value}")?;
         }
     }
-    let release_of = |index| args.etcd_version.or_else(|| wal.etcd_version_at(index));
-    let mut release = release_of(wal.first());
-    let effects = match release {
-        Some(release) => effects(&wal, args, rules(release)?)?,
+    let version_at = |index| args.etcd_version.or_else(|| wal.etcd_version_at(index));
+    let mut version = version_at(wal.first());
+    let effects = match version {
+        Some(version) => effects(&wal, args, rules(version)?)?,
         None if args.state.is_some() => {
             return Err(Stop::Usage("--state needs --etcd-version".into()));
         }
@@ -66,10 +66,12 @@ pub(super) fn dump(args: &Args, out: &mut impl Write) -> Result<(), Stop> {
     let mut membership = membership(&wal);
     for entry in wal.all_entries() {
         let entry = Committed::from(entry.map_err(Stop::input)?);
-        let now = release_of(entry.index);
-        if let (Some(now), Some(effects)) = (now.filter(|_| now != release), lines.effects()) {
-            effects.set_rules(rules(now)?);
-            release = Some(now);
+        let current = version_at(entry.index);
+        if let (Some(current), Some(effects)) =
+            (current.filter(|_| current != version), lines.effects())
+        {
+            effects.set_rules(rules(current)?);
+            version = Some(current);
         }
         lines.entry(entry, &mut membership)?;
     }
@@ -87,12 +89,8 @@ pub(super) fn dump(args: &Args, out: &mut impl Write) -> Result<(), Stop> {
     }
 }
 
-fn parse_version(text: &str) -> Result<Version, String> {
-    Version::parse(text).ok_or_else(|| "expected an etcd version, such as 3.5.33".to_owned())
-}
-
-fn rules(release: Version) -> Result<Rules, Stop> {
-    Rules::of(release).map_err(|error| Stop::Usage(Message::plain(error)))
+fn rules(version: Version) -> Result<Rules, Stop> {
+    Rules::of(version).map_err(|error| Stop::Usage(error.to_message()))
 }
 
 /// The membership before the first entry, as far as the log records it.
@@ -112,10 +110,13 @@ fn effects(
 ) -> Result<Option<OfflineResolver>, Stop> {
     let first = wal.first();
     let restored = offline::restored_at(wal).map_err(Stop::input)?;
-    if let (None, Some(restored)) = (&args.state, restored) {
+    if args.state.is_none()
+        && let Some(restored) = restored
+    {
         let why = message![
             "the member was restored from a snapshot, whose data is not in the log before entry \
-             {restored}; hint: pass that snapshot or the member's database with --state"
+             {restored}",
+            hint = "pass that snapshot or the member's database with --state"
         ];
         return Err(Stop::Usage(why.with_id("restored-member-needs-state")));
     }
@@ -137,17 +138,18 @@ fn effects(
         if args.etcd_version.is_none() {
             return Ok(None);
         }
-        let why = format!(
-            "the log starts at entry {first}, so the effects of its entries cannot be evaluated; \
-             hint: pass a database that reaches that entry with --state"
-        );
-        return Err(Stop::Usage(why.into()));
+        let why = message![
+            "the log starts at entry {first}, so the effects of its entries cannot be evaluated",
+            hint = "pass a database that reaches that entry with --state"
+        ];
+        return Err(Stop::Usage(why));
     };
     let effects = from_database(path, settings, compared).map_err(Stop::Input)?;
-    let held = effects.state().position().index;
-    if held.next() < first {
+    let state_index = effects.state().position().index;
+    if state_index.next() < first {
         let why = format!(
-            "--state {}: the database ends at entry {held}, but the log starts at entry {first}",
+            "--state {}: the database ends at entry {state_index}, but the log starts at entry \
+             {first}",
             path.display()
         );
         return Err(Stop::Usage(why.into()));
@@ -161,7 +163,8 @@ fn from_database(
     compared: ComparedKeys,
 ) -> Result<OfflineResolver, Message> {
     let Database { file, contents, .. } = Database::read(path, false)?;
-    let failed = |error: snapshot::bbolt::BboltError| format!("{}: {error}", path.display());
+    let failed =
+        |error: snapshot::bbolt::BboltError| message![format!("{}: ", path.display()), error];
     settings.voters = match &contents.raft.conf_state {
         Some(state) => state.voters.len(),
         None => {
@@ -169,14 +172,16 @@ fn from_database(
             members.filter(|member| !member.is_learner).count().max(1)
         }
     };
-    let digests = snapshot::digests(&file, &contents.keys, &settings.digest_key);
-    let digests = digests.map_err(failed)?;
+    let digests = snapshot::digests(&file, &contents.keys, &settings.digest_key).map_err(failed)?;
     let missing = settings.digest_key.digest(&[]);
     let state = contents.primary_state(settings, |place, _| {
         digests.get(place).copied().unwrap_or(missing)
     });
-    let kept = contents.keys.iter();
-    let kept: Vec<_> = kept.filter(|key| compared.contains(key.key)).collect();
+    let kept: Vec<_> = contents
+        .keys
+        .iter()
+        .filter(|key| compared.contains(key.key))
+        .collect();
     let mut effects = OfflineResolver::new(state, compared);
     for key in kept {
         let value = snapshot::value(&file, key.value).map_err(failed)?;
@@ -204,8 +209,8 @@ fn summary(wal: &Wal<Directory>) -> Vec<(&'static str, Value)> {
         ("overwritten", wal.overwritten().into()),
         ("undetermined", state.commit.distance_to(last).into()),
     ];
-    if let Some(release) = wal.etcd_version_at(last) {
-        summary.push(("etcd_version", release.to_string().into()));
+    if let Some(version) = wal.etcd_version_at(last) {
+        summary.push(("etcd_version", version.to_string().into()));
     }
     if let Some(start) = wal.start() {
         let snapshot = json!({"index": start.index.0, "term": start.term.0});

@@ -39,8 +39,14 @@ pub(super) struct Lines<'a, W> {
     effects: Option<OfflineResolver>,
     /// The last index that is known to be committed.
     commit_index: RaftIndex,
-    /// For each kind of entry: the total count, and the count of those that had an effect.
-    totals: BTreeMap<&'static str, (u64, u64)>,
+    /// The counts for each kind of entry.
+    totals: BTreeMap<&'static str, Total>,
+}
+
+#[derive(Debug, Default)]
+struct Total {
+    count: u64,
+    with_effect: u64,
 }
 
 impl<'a, W: Write> Lines<'a, W> {
@@ -48,13 +54,13 @@ impl<'a, W: Write> Lines<'a, W> {
         out: &'a mut W,
         options: &'a Listing,
         effects: Option<OfflineResolver>,
-        known: RaftIndex,
+        commit_index: RaftIndex,
     ) -> Self {
         Self {
             out,
             options,
             effects,
-            commit_index: known,
+            commit_index,
             totals: BTreeMap::new(),
         }
     }
@@ -89,14 +95,15 @@ impl<'a, W: Write> Lines<'a, W> {
         };
         // An entry that cannot be decoded is already marked as unreadable above.
         if let Ok(entry) = offline::with_members(membership, committed.clone())
-            && let (Some(members), Some(effects)) = (entry.members, &mut self.effects)
+            && let Some(members) = entry.members
+            && let Some(effects) = &mut self.effects
         {
             effects.set_voters(members.voters.len());
         }
         let had_effect = line.get("effect").is_some_and(Value::is_object);
         let total = self.totals.entry(kind).or_default();
-        total.0 += 1;
-        total.1 += u64::from(had_effect);
+        total.count += 1;
+        total.with_effect += u64::from(had_effect);
         if committed.index > self.commit_index {
             line.insert("undetermined".to_owned(), true.into());
         }
@@ -137,7 +144,8 @@ impl<'a, W: Write> Lines<'a, W> {
     }
 
     fn print(&mut self, committed: &Committed, kind: &str, line: Fields) -> Result<(), Stop> {
-        let (index, term) = (committed.index.0, committed.term.0);
+        let index = committed.index.0;
+        let term = committed.term.0;
         if self.options.json {
             let mut all = line;
             all.retain(|_, value| !value.is_null());
@@ -165,22 +173,25 @@ impl<'a, W: Write> Lines<'a, W> {
 
     /// Prints the number of entries of each kind.
     pub(super) fn finish(self) -> Result<(), Stop> {
-        let knows = self.effects.is_some();
+        let has_effects = self.effects.is_some();
         if self.options.json {
-            let totals = self.totals.iter().map(|(kind, (count, with_effect))| {
-                let mut total = json!({"entries": count});
-                if knows {
-                    total["with_effect"] = (*with_effect).into();
-                }
-                ((*kind).to_owned(), total)
-            });
-            let totals: Fields = totals.collect();
+            let totals: Fields = self
+                .totals
+                .iter()
+                .map(|(kind, Total { count, with_effect })| {
+                    let mut total = json!({"entries": count});
+                    if has_effects {
+                        total["with_effect"] = (*with_effect).into();
+                    }
+                    ((*kind).to_owned(), total)
+                })
+                .collect();
             writeln!(self.out, "{}", json!({"totals": totals}))?;
             return Ok(());
         }
-        for (kind, (count, with_effect)) in &self.totals {
+        for (kind, Total { count, with_effect }) in &self.totals {
             write!(self.out, "total {kind}: {count}")?;
-            if knows {
+            if has_effects {
                 write!(self.out, ", {with_effect} with effect")?;
             }
             writeln!(self.out)?;
@@ -196,13 +207,21 @@ fn effect(resolved: &Resolved) -> Value {
     }
     let mut shown = Fields::new();
     shown.insert("revision".to_owned(), resolved.revision.0.into());
-    let puts = resolved.change.puts.keys();
-    let puts: Vec<Value> = puts.map(|key| text(key).into()).collect();
+    let puts: Vec<Value> = resolved
+        .change
+        .puts
+        .keys()
+        .map(|key| text(key).into())
+        .collect();
     if !puts.is_empty() {
         shown.insert("puts".to_owned(), puts.into());
     }
-    let deletes = resolved.change.deletes.iter();
-    let deletes: Vec<Value> = deletes.map(request_fields::range).collect();
+    let deletes: Vec<Value> = resolved
+        .change
+        .deletes
+        .iter()
+        .map(request_fields::range)
+        .collect();
     if !deletes.is_empty() {
         shown.insert("deletes".to_owned(), deletes.into());
     }

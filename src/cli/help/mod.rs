@@ -1,14 +1,18 @@
-//! Builds the two forms of help: `-h` fits on one screen, and `--help` lists everything. The
-//! submodule contains the short texts for `-h`.
+//! Builds the three forms of help: `-h` fits on one screen, `--help` has the everyday options, and
+//! `--help-all` lists everything, as the manual pages do.
 
+mod everyday;
+mod groups;
 mod summaries;
+
+use std::ffi::OsString;
 
 use clap::{Arg, ArgAction, Command};
 
 use super::PROCESS;
 use summaries::Summary;
 
-/// `docs/guides/exit-codes.md` has the same table.
+/// `docs/guides/troubleshooting.md` has the same table.
 pub(super) const EXIT_CODES: [(u8, &str); 17] = [
     (0, "success, or stopped by SIGTERM or SIGINT"),
     (
@@ -56,6 +60,26 @@ pub(super) fn added_to(program: Command) -> Command {
     full(program).after_help(format!("Exit codes:\n{}", codes.join("\n")))
 }
 
+/// Shortens the full help to the form that the arguments ask for.
+pub(super) fn as_requested(program: Command, arguments: &[OsString], is_terminal: bool) -> Command {
+    let has = |word: &str| arguments.iter().any(|argument| argument == word);
+    if arguments.len() < 2 || has("-h") {
+        return one_screen(program);
+    }
+    let asks_for_help = has("--help") || arguments.get(1).is_some_and(|word| word == "help");
+    if asks_for_help && !has("--help-all") {
+        return everyday::of(program, is_terminal);
+    }
+    program
+}
+
+fn one_screen(program: Command) -> Command {
+    let commands = groups::compact();
+    summarised(program).help_template(format!(
+        "{{about}}\n{{usage-heading}} {{usage}}\n\n{commands}{{after-help}}"
+    ))
+}
+
 /// The main example of a command.
 pub(super) fn example(command: &Command) -> &'static str {
     Summary::of(command).example
@@ -76,6 +100,11 @@ fn full(command: Command) -> Command {
         .action(ArgAction::Help)
         .help("Print help (-h prints a summary)")
         .help_heading(heading);
+    let help_all = Arg::new("help-all")
+        .long("help-all")
+        .action(ArgAction::Help)
+        .help("Print the complete help, including tuning and rarely needed options")
+        .help_heading(heading);
     command
         .mut_args(|option| {
             let is_own = option.get_env().is_none() && !option.is_global_set()
@@ -90,27 +119,18 @@ fn full(command: Command) -> Command {
         })
         .after_help(format!("Example:\n  {}", summary.example))
         .disable_help_flag(true)
-        .arg(help)
+        .args([help, help_all])
         .mut_subcommands(full)
 }
 
 /// Replaces the help of `command` and its subcommands with the one-screen summary.
-pub(super) fn summarised(command: Command) -> Command {
+fn summarised(command: Command) -> Command {
     let Summary {
         about,
         options,
         example,
         ..
     } = Summary::of(&command);
-    let is_minor = [
-        "allow-deletions",
-        "completions",
-        "dump",
-        "man-pages",
-        "resync",
-        "version",
-    ]
-    .contains(&command.get_name());
     command
         .mut_args(|option| {
             let has_value = option.get_action().takes_values() || option.get_env().is_some();
@@ -127,8 +147,9 @@ pub(super) fn summarised(command: Command) -> Command {
             }
         })
         .about(about)
-        .hide(is_minor)
-        .after_help(format!("Example:\n  {example}\nMore with --help."))
+        .after_help(format!(
+            "Example:\n  {example}\nMore with --help, such as --config and --reverse."
+        ))
         .help_template("{about}\n{usage-heading} {usage}\n\n{all-args}{after-help}")
         .disable_version_flag(true)
         .disable_help_subcommand(true)
@@ -140,7 +161,8 @@ mod tests {
     use super::*;
 
     fn check(command: &mut Command) {
-        let (name, summary) = (command.get_name().to_owned(), Summary::of(command));
+        let name = command.get_name().to_owned();
+        let summary = Summary::of(command);
         assert_eq!(summary.command, name, "it has no summary");
         let text = command.render_help().to_string();
         assert!(text.lines().count() <= 24, "{text}");
@@ -154,9 +176,91 @@ mod tests {
 
     #[test]
     fn each_summary_is_one_screen_with_an_example() {
-        let mut program = summarised(crate::cli::command()).term_width(80);
+        let mut program = one_screen(crate::cli::command()).term_width(80);
         program.build();
         check(&mut program);
+    }
+
+    fn printed(line: &str, is_terminal: bool) -> String {
+        let arguments: Vec<OsString> = ["etcd-syncer"]
+            .into_iter()
+            .chain(line.split(' '))
+            .map(OsString::from)
+            .collect();
+        let program = as_requested(
+            crate::cli::command().term_width(80),
+            &arguments,
+            is_terminal,
+        );
+        let help = program.try_get_matches_from(arguments).unwrap_err();
+        assert!(!help.use_stderr(), "{help}");
+        let text = help.to_string();
+        assert!(text.lines().all(|line| line.len() <= 80), "{text}");
+        text
+    }
+
+    #[test]
+    fn commands_are_grouped_and_exit_codes_are_in_the_complete_help() {
+        for line in ["-h", "--help", "help"] {
+            let text = printed(line, true);
+            let places = ["\nSet up", "\nObserve", "\nMove", "\nRecover"]
+                .map(|title| text.find(title).expect(&text));
+            assert!(places.is_sorted(), "{text}");
+            assert!(
+                !text.contains("Exit codes:") && !text.contains("ZooKeeper"),
+                "{text}"
+            );
+        }
+        assert!(printed("--help-all", true).contains("Exit codes:"));
+    }
+
+    #[test]
+    fn everyday_help_leaves_out_what_is_rare_or_does_not_apply() {
+        for (command, shown, left_out) in [
+            ("run", "--log-level", "--zookeeper-servers"),
+            ("run", "--archive", "--capture"),
+            ("run", "--stream", "--batch-ops-max"),
+            ("replay", "--snapshot", "--dump-state"),
+            ("attach", "--dry-run", "--log-level"),
+            ("rejoin", "--config", "--primary-endpoints"),
+            ("status", "--json", "--standby-peer-urls"),
+            ("dump wal", "--json", "--config"),
+        ] {
+            let text = printed(&format!("{command} --help"), true);
+            assert!(text.contains(shown) && !text.contains(left_out), "{text}");
+            assert!(printed(&format!("{command} --help-all"), true).contains(left_out));
+        }
+        let text = printed("failover --help", true);
+        let places =
+            ["--on-open <", "--standby-endpoints <"].map(|option| text.find(option).unwrap());
+        assert!(places.is_sorted(), "{text}");
+    }
+
+    #[test]
+    fn a_script_finds_every_option_and_variable_in_the_help() {
+        for command in crate::cli::command().get_subcommands() {
+            let name = command.get_name();
+            let text = printed(&format!("{name} --help"), false);
+            let options = command
+                .get_arguments()
+                .filter(|option| !option.is_hide_set())
+                .filter_map(Arg::get_long);
+            for option in options {
+                assert!(text.contains(&format!(" --{option}")), "{name} --{option}");
+            }
+            let complete = printed(&format!("{name} --help-all"), false);
+            let words = |text: &str| {
+                Vec::from_iter(
+                    text.split(|letter: char| !letter.is_ascii_uppercase() && letter != '_')
+                        .filter(|word| word.starts_with("ETCD_SYNCER_"))
+                        .map(str::to_owned),
+                )
+            };
+            let listed = words(&text);
+            for variable in words(&complete) {
+                assert!(listed.contains(&variable), "{name}: {variable}");
+            }
+        }
     }
 
     #[test]
@@ -165,7 +269,7 @@ mod tests {
             let promote = program.find_subcommand_mut("promote").unwrap();
             let text = promote.render_help().to_string();
             let places =
-                ["--accept-loss", "--standby-endpoints <"].map(|it| text.find(it).unwrap());
+                ["--accept-loss", "--standby-endpoints <"].map(|option| text.find(option).unwrap());
             assert!(places.is_sorted(), "{text}");
         }
     }

@@ -15,15 +15,20 @@ pub(super) struct Summary {
 
 impl Summary {
     pub(super) fn of(command: &Command) -> &'static Self {
-        let mut all = SUBCOMMANDS.iter();
-        let own = all.find(|summary| summary.command == command.get_name());
-        own.unwrap_or(&PROGRAM)
+        Self::named(command.get_name())
+    }
+
+    pub(super) fn named(name: &str) -> &'static Self {
+        SUBCOMMANDS
+            .iter()
+            .find(|summary| summary.command == name)
+            .unwrap_or(&PROGRAM)
     }
 }
 
 const DRY_RUN: Brief = ("dry-run", "Run the checks, but change nothing");
 const YES: Brief = ("yes", "Do not prompt for confirmation");
-const ON_OPEN: (&str, &str) = ("on-open", "Command that moves the clients");
+const ON_OPEN: Brief = ("on-open", "Your command that moves the clients");
 const ABORT: Brief = ("abort", "Abort an unfinished attempt");
 const TO_STANDBY: Brief = ("to", "Site that becomes the standby");
 const TO_PRIMARY: Brief = ("to", "Site that becomes the primary");
@@ -169,7 +174,7 @@ const SUBCOMMANDS: &[Summary] = &[
     },
     Summary {
         command: "switch",
-        about: "Switchover: move clients without data loss",
+        about: "Switchover: promote the standby without data loss",
         options: &[
             TO_PRIMARY,
             DRY_RUN,

@@ -2,6 +2,7 @@
 //! streams of one or more standbys. For each view, one submodule collects the data and one formats
 //! it.
 
+mod headline;
 mod instance_fetch;
 mod instance_text;
 mod overview_fetch;
@@ -14,8 +15,8 @@ use std::time::Duration;
 
 use clap::parser::ValueSource;
 use futures_util::future::join_all;
-use instance_fetch::StatusClient;
-use overview_fetch::Standby;
+use instance_fetch::{Response, StatusClient};
+use overview_fetch::{ExpectedStream, Standby};
 use serde_json::json;
 
 use super::output::{ignore_broken_pipe, output_error};
@@ -26,7 +27,7 @@ use crate::client::log_if_slow;
 use crate::config::{PrimaryArgs, STATUS_ADDRESS, STATUS_URL, StandbyArgs, StreamName};
 use crate::exit::{Exit, Fatal};
 use crate::status::{Page, SitePage};
-use crate::text::with_hint_lines;
+use crate::text::message;
 
 /// Options of `status`.
 #[derive(Debug, clap::Args)]
@@ -90,11 +91,11 @@ impl Address {
     /// The address at which to query the instance on the host named `host`.
     fn of_instance(&self, has_tls: bool, host: &str) -> &str {
         let listen = self.listen_status.parse::<SocketAddr>();
-        let has_no_name = has_tls && listen.is_ok_and(|it| it.ip().is_unspecified());
+        let has_no_name = has_tls && listen.is_ok_and(|address| address.ip().is_unspecified());
         let label = |name: &str| name.split(['.', ':']).next().map(str::to_owned);
         let mut advertised = self.advertise_status.iter();
-        let own = advertised.find(|it| label(it) == label(host));
-        let own = own
+        let own = advertised
+            .find(|address| label(address) == label(host))
             .or(self.advertise_status.first())
             .filter(|_| has_no_name);
         own.unwrap_or(&self.listen_status)
@@ -118,25 +119,35 @@ enum View {
     Files(Vec<Standby>),
 }
 
+struct Rendered {
+    text: String,
+    exit: Exit,
+}
+
 const REFRESH: Duration = Duration::from_secs(1);
 const INSTANCE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The ANSI sequence that moves the cursor to the top left and clears the screen.
 const CLEAR: &str = "\x1b[H\x1b[J";
 
 pub(super) fn main(args: &Args, sources: &Sources) -> Result<Exit, Fatal> {
-    let (view, client) = (view(args, sources)?, StatusClient::new(args)?);
-    let (runtime, mut out) = (super::runtime()?, io::stdout());
+    let view = view(args, sources)?;
+    let client = StatusClient::new(args)?;
+    let runtime = super::runtime()?;
+    let mut out = io::stdout();
     loop {
-        let rendered = runtime.block_on(Box::pin(render(args, &view, &client)));
+        let rendered = runtime.block_on(render(args, &view, &client));
         if !args.watch {
             if rendered.is_err() && !args.json {
                 runtime.block_on(print_roles(sources))?;
             }
-            let (text, exit) = rendered?;
+            let Rendered { text, exit } = rendered?;
             ignore_broken_pipe(writeln!(out, "{text}"))?;
             return Ok(exit);
         }
-        let text = rendered.map_or_else(|fatal| with_hint_lines(&fatal.message), |(text, _)| text);
+        let text = rendered.map_or_else(
+            |fatal| fatal.message.with_hint_lines(),
+            |rendered| rendered.text,
+        );
         let clear = if out.is_terminal() { CLEAR } else { "" };
         let written = writeln!(out, "{clear}{text}");
         if written.is_err() {
@@ -152,17 +163,21 @@ async fn print_roles(sources: &Sources) -> Result<(), Fatal> {
         Ok(None) => return Ok(()),
         Ok(Some(pair)) => {
             let survey = pair.survey().await;
-            let advice = with_hint_lines(&pair.connections.complete(&survey.advice()));
-            let headline = match survey.has_split_brain() {
-                true => "SPLIT BRAIN: both clusters accept writes, and ",
-                false => "",
+            let advice = pair
+                .connections
+                .complete(&survey.advice())
+                .with_hint_lines();
+            let headline = if survey.has_split_brain() {
+                "SPLIT BRAIN: both clusters accept writes, and "
+            } else {
+                ""
             };
             format!(
                 "{headline}{advice}\n\n{}\n",
                 super::site_table::of(&SitePage::both(&survey))
             )
         }
-        Err(error) => with_hint_lines(&format!("cannot read the roles: {error}")),
+        Err(error) => message!["cannot read the roles: ", error].with_hint_lines(),
     };
     ignore_broken_pipe(writeln!(io::stdout(), "{text}"))
 }
@@ -190,11 +205,14 @@ fn standbys_of(files: &[PathBuf]) -> Result<Vec<Standby>, Fatal> {
         let config = file.standby.check().map_err(|error| {
             Fatal::from(error).with_detail(&format!(" (in {})", path.display()))
         })?;
-        let is_same = |it: &&mut Standby| {
-            let mut endpoints = it.endpoints().iter();
+        let is_same = |standby: &&mut Standby| {
+            let mut endpoints = standby.endpoints().iter();
             endpoints.any(|url| config.endpoints.contains(url))
         };
-        let stream = (file.stream.name, file.address.listen_status);
+        let stream = ExpectedStream {
+            name: file.stream.name,
+            status_address: file.address.listen_status,
+        };
         if let Some(standby) = standbys.iter_mut().find(is_same) {
             standby.expected.push(stream);
         } else {
@@ -206,29 +224,38 @@ fn standbys_of(files: &[PathBuf]) -> Result<Vec<Standby>, Fatal> {
     Ok(standbys)
 }
 
-/// The text to print, and the exit code.
-async fn render(args: &Args, view: &View, client: &StatusClient) -> Result<(String, Exit), Fatal> {
-    let (screen, address) = (Screen::of_stdout(), &args.address.listen_status);
+async fn render(args: &Args, view: &View, client: &StatusClient) -> Result<Rendered, Fatal> {
+    let screen = Screen::of_stdout();
+    let address = &args.address.listen_status;
     match view {
         View::Instance => {
-            let (system, has_tls) = (rustix::system::uname(), args.cacert.is_some());
+            let system = rustix::system::uname();
+            let has_tls = args.cacert.is_some();
             let host = system.nodename().to_string_lossy();
             let address = args.address.of_instance(has_tls, &host);
-            let (body, page) = client.fetch(address, INSTANCE_TIMEOUT).await?;
-            let text = match args.json {
-                true => String::from_utf8_lossy(&body).into_owned(),
-                false => instance_text::of(&page, screen),
+            let Response { body, page } = client.fetch(address, INSTANCE_TIMEOUT).await?;
+            let text = if args.json {
+                String::from_utf8_lossy(&body).into_owned()
+            } else {
+                instance_text::of(&page, screen)
             };
-            Ok((text, exit(&page)))
+            Ok(Rendered {
+                text,
+                exit: exit(&page),
+            })
         }
         View::Standby(standby) => {
-            let reading = Box::pin(standby.overview(client, address));
-            let overview = log_if_slow("reading the streams", reading).await?;
-            let text = match args.json {
-                true => pretty(&overview)?,
-                false => overview.table(screen),
+            let overview =
+                log_if_slow("reading the streams", standby.overview(client, address)).await?;
+            let text = if args.json {
+                pretty(&overview)?
+            } else {
+                overview.table(screen)
             };
-            Ok((text, overview.exit()))
+            Ok(Rendered {
+                text,
+                exit: overview.exit(),
+            })
         }
         View::Files(standbys) => render_standbys(args, standbys, client).await,
     }
@@ -239,11 +266,15 @@ async fn render_standbys(
     args: &Args,
     standbys: &[Standby],
     client: &StatusClient,
-) -> Result<(String, Exit), Fatal> {
+) -> Result<Rendered, Fatal> {
     let address = &args.address.listen_status;
-    let reading = standbys.iter().map(|it| it.overview(client, address));
-    let overviews = log_if_slow("reading the streams", join_all(reading.map(Box::pin))).await;
-    let (mut tables, mut objects, mut exits) = (Vec::new(), Vec::new(), Vec::new());
+    let queries = standbys
+        .iter()
+        .map(|standby| standby.overview(client, address));
+    let overviews = log_if_slow("reading the streams", join_all(queries)).await;
+    let mut tables = Vec::new();
+    let mut objects = Vec::new();
+    let mut exits = Vec::new();
     for (standby, overview) in standbys.iter().zip(overviews) {
         match overview {
             Ok(overview) => {
@@ -252,17 +283,21 @@ async fn render_standbys(
                 objects.push(json!(overview));
             }
             Err(error) => {
-                tables.push(with_hint_lines(&error.message));
+                tables.push(error.message.with_hint_lines());
                 exits.push(Exit::Unknown);
                 objects.push(json!({"endpoints": standby.endpoints(), "error": error.message}));
             }
         }
     }
-    let text = match args.json {
-        true => pretty(&json!({ "standbys": objects }))?,
-        false => tables.join("\n\n"),
+    let text = if args.json {
+        pretty(&json!({ "standbys": objects }))?
+    } else {
+        tables.join("\n\n")
     };
-    Ok((text, exits.into_iter().fold(Exit::Ok, Exit::or_worse)))
+    Ok(Rendered {
+        text,
+        exit: exits.into_iter().fold(Exit::Ok, Exit::or_worse),
+    })
 }
 
 fn pretty(value: &impl serde::Serialize) -> Result<String, Fatal> {

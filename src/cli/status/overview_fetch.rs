@@ -13,8 +13,8 @@ use crate::client::{Cluster, ClusterHeader, Failure, Role};
 use crate::config::ClusterConfig;
 use crate::etcd::url::canonical;
 use crate::exit::{Cause, Fatal};
-use crate::replica::promoted_user;
 use crate::status::{Page, PhaseName, StoredStream, stored_streams};
+use crate::text::{Message, message};
 
 /// How long the primary or an instance may take to respond. One dead host must not delay the table.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(1_500);
@@ -29,16 +29,28 @@ pub(super) struct Standby {
     /// The same cluster, as the user that a promotion creates in place of the stream's.
     promoted: Cluster,
     primary: Option<Cluster>,
-    /// The names and status addresses of the streams from configuration files.
-    pub(super) expected: Vec<(String, String)>,
+    pub(super) expected: Vec<ExpectedStream>,
+}
+
+/// A stream that a configuration file describes.
+pub(super) struct ExpectedStream {
+    pub(super) name: String,
+    pub(super) status_address: String,
+}
+
+/// The client whose login the standby has accepted.
+struct Connected<'a> {
+    cluster: &'a Cluster,
+    header: ClusterHeader,
 }
 
 impl Standby {
     pub(super) fn new(standby: &ClusterConfig, primary: Option<&ClusterConfig>) -> Self {
-        let cluster = standby.cluster(Role::STANDBY, Duration::ZERO);
         Self {
-            promoted: cluster.as_user(&promoted_user(&standby.user)),
-            cluster,
+            cluster: standby.cluster(Role::STANDBY, Duration::ZERO),
+            promoted: standby
+                .as_promoted_user()
+                .cluster(Role::STANDBY, Duration::ZERO),
             primary: primary.map(|primary| primary.cluster(Role::PRIMARY, Duration::ZERO)),
             expected: Vec::new(),
         }
@@ -60,26 +72,32 @@ impl Standby {
         };
         // Read the primary before the checkpoints, so that later writes do not count as lag.
         let (connected, primary) = tokio::join!(self.connect(), self.primary_header());
-        let (cluster, header) = connected.map_err(failed)?;
+        let Connected { cluster, header } = connected.map_err(failed)?;
         let standby = header.cluster.to_string();
         let stored = stored_streams(cluster).await.map_err(failed)?;
-        let expected = self.expected.iter().map(|(name, _)| name.clone());
-        let missing = expected.filter(|name| stored.iter().all(|it| it.name != *name));
+        let expected = self.expected.iter().map(|stream| stream.name.clone());
+        let missing = expected.filter(|name| stored.iter().all(|stream| stream.name != *name));
         let missing_streams = missing.collect();
-        let streams = stream::iter(stored).map(async |stored| {
-            let lag = revisions_behind(&stored, &primary);
-            let configured = self.expected.iter().find(|(name, _)| *name == stored.name);
-            let address = configured.map_or(address, |(_, address)| address);
-            let writer = find_active(client, &stored, address, &standby).await;
-            Stream {
-                lag_unknown: lag.as_ref().err().cloned(),
-                lag_revisions: lag.ok(),
-                writer_unknown: writer.as_ref().err().cloned(),
-                writer: writer.ok(),
-                stored,
-            }
-        });
-        let mut streams: Vec<_> = streams.buffer_unordered(CONCURRENT_STREAMS).collect().await;
+        let mut streams: Vec<_> = stream::iter(stored)
+            .map(async |stored| {
+                let lag = revisions_behind(&stored, &primary);
+                let configured = self
+                    .expected
+                    .iter()
+                    .find(|stream| stream.name == stored.name);
+                let address = configured.map_or(address, |stream| &stream.status_address);
+                let writer = find_active(client, &stored, address, &standby).await;
+                Stream {
+                    lag_unknown: lag.as_ref().err().cloned(),
+                    lag_revisions: lag.ok(),
+                    writer_unknown: writer.as_ref().err().cloned(),
+                    writer: writer.ok(),
+                    stored,
+                }
+            })
+            .buffer_unordered(CONCURRENT_STREAMS)
+            .collect()
+            .await;
         streams.sort_by(|a, b| a.stored.name.cmp(&b.stored.name));
         Ok(Overview {
             streams,
@@ -88,40 +106,46 @@ impl Standby {
         })
     }
 
-    async fn connect(&self) -> Result<(&Cluster, ClusterHeader), Failure> {
+    async fn connect(&self) -> Result<Connected<'_>, Failure> {
         match self.cluster.find_reachable_endpoint().await {
-            Ok(header) => Ok((&self.cluster, header)),
+            Ok(header) => Ok(Connected {
+                cluster: &self.cluster,
+                header,
+            }),
             Err(failure @ Failure::Refused(_)) => {
                 let header = self.promoted.find_reachable_endpoint().await;
-                Ok((&self.promoted, header.map_err(|_| failure)?))
+                Ok(Connected {
+                    cluster: &self.promoted,
+                    header: header.map_err(|_| failure)?,
+                })
             }
             Err(failure) => Err(failure),
         }
     }
 
-    async fn primary_header(&self) -> Result<ClusterHeader, String> {
+    async fn primary_header(&self) -> Result<ClusterHeader, Message> {
         let primary = self.primary.as_ref();
         let primary = primary.ok_or("the primary is queried only with --primary-endpoints")?;
         let found = timeout(RESPONSE_TIMEOUT, primary.find_reachable_endpoint()).await;
         let found = found.map_err(|_| "the primary does not respond")?;
-        found.map_err(|failure| primary.fatal("query", &failure).to_string())
+        found.map_err(|failure| primary.fatal("query", &failure).message)
     }
 }
 
 fn revisions_behind(
     stream: &StoredStream,
-    primary: &Result<ClusterHeader, String>,
-) -> Result<i64, String> {
+    primary: &Result<ClusterHeader, Message>,
+) -> Result<i64, Message> {
     let checkpoint = stream
         .checkpoint
         .as_ref()
         .ok_or("the checkpoint is unreadable")?;
     if let Some(foreign) = checkpoint.foreign_primary {
-        return Err(format!("{} has no revisions", foreign.name));
+        return Err(format!("{} has no revisions", foreign.name).into());
     }
-    let primary = primary.as_ref()?;
+    let primary = primary.as_ref().map_err(Message::clone)?;
     if primary.cluster.to_string() != checkpoint.primary_cluster_id {
-        return Err("--primary-endpoints belong to another cluster".to_owned());
+        return Err("--primary-endpoints belong to another cluster".into());
     }
     Ok(primary.revision.saturating_sub(checkpoint.revision).max(0))
 }
@@ -130,11 +154,17 @@ fn revisions_behind(
 /// host of each known instance. A previous version publishes no address, and an idle aligned stream
 /// publishes a takeover only with its next write.
 fn guesses(stream: &StoredStream, given: &str) -> BTreeSet<String> {
-    let known = stream.status_addresses.iter().map(String::as_str);
-    let known: Vec<&str> = known.chain([given]).collect();
+    let known: Vec<&str> = stream
+        .status_addresses
+        .iter()
+        .map(String::as_str)
+        .chain([given])
+        .collect();
     let mut addresses = BTreeSet::from([given.to_owned()]);
-    let authorities = stream.replicas.iter();
-    let authorities = authorities.filter_map(|it| it.url.split_once("://")?.1.rsplit_once(':'));
+    let authorities = stream.replicas.iter().filter_map(|instance| {
+        let (_, authority) = instance.url.split_once("://")?;
+        authority.rsplit_once(':')
+    });
     for (host, _) in authorities {
         let ports = known.iter().filter_map(|address| address.rsplit_once(':'));
         addresses.extend(ports.map(|(_, port)| format!("{host}:{port}")));
@@ -149,27 +179,34 @@ async fn find_active(
     stream: &StoredStream,
     given: &str,
     standby: &str,
-) -> Result<WriterStatus, String> {
+) -> Result<WriterStatus, Message> {
     if !stream.is_locked {
-        return Err("no instance is running".to_owned());
+        return Err("no instance is running".into());
     }
-    let published = stream.status_addresses.iter().cloned();
-    let published = published.map(|address| (address, Duration::ZERO));
+    let published = stream
+        .status_addresses
+        .iter()
+        .cloned()
+        .map(|address| (address, Duration::ZERO));
     let delay = GUESS_AFTER * u32::from(!stream.status_addresses.is_empty());
     let guessed = guesses(stream, given)
         .into_iter()
         .map(|address| (address, delay));
-    let queries = published.chain(guessed).map(async |(address, delay)| {
-        tokio::time::sleep(delay).await;
-        let page = client
-            .fetch(&address, RESPONSE_TIMEOUT.saturating_sub(delay))
-            .await;
-        (address, page.map(|(_, page)| page))
-    });
-    let mut queries: FuturesUnordered<_> = queries.collect();
-    let first = stream.status_addresses.first();
-    let first = first.map_or(given, String::as_str);
-    let mut found = Err(format!("the active instance is not at {first}"));
+    let mut queries: FuturesUnordered<_> = published
+        .chain(guessed)
+        .map(async |(address, delay)| {
+            tokio::time::sleep(delay).await;
+            let page = client
+                .fetch(&address, RESPONSE_TIMEOUT.saturating_sub(delay))
+                .await;
+            (address, page.map(|response| response.page))
+        })
+        .collect();
+    let first = stream
+        .status_addresses
+        .first()
+        .map_or(given, String::as_str);
+    let mut found = Err(message!["the active instance is not at {first}"]);
     while let Some((address, page)) = queries.next().await {
         match page {
             Ok(page) if page.stream != stream.name => {}
@@ -184,7 +221,7 @@ async fn find_active(
             {
                 found = Ok(writer_status(page, address));
             }
-            Err(error) if address == first && found.is_err() => found = Err(error.to_string()),
+            Err(error) if address == first && found.is_err() => found = Err(error.message),
             Ok(_) | Err(_) => {}
         }
     }
@@ -196,7 +233,7 @@ fn writer_status(page: Page, address: String) -> WriterStatus {
     WriterStatus {
         url: canonical(&page.url),
         status_address: address,
-        not_in_sync: page.not_in_sync.map(|why| why.to_string()),
+        not_in_sync: page.not_in_sync,
         lag_entries: lag.map(|lag| lag.entries),
         check: page.check,
     }

@@ -8,7 +8,7 @@ use crate::cli::terminal::Screen;
 use crate::etcd::plural::pluralize;
 use crate::exit::Exit;
 use crate::status::{CheckPage, StoredState, StoredStream};
-use crate::text::{printable, without_hints};
+use crate::text::{Message, printable};
 
 #[derive(Serialize)]
 pub(super) struct Overview {
@@ -25,10 +25,10 @@ pub(super) struct Stream {
     /// The number of revisions by which the primary is ahead of the checkpoint.
     pub(super) lag_revisions: Option<i64>,
     /// The reason why the lag is unknown.
-    pub(super) lag_unknown: Option<String>,
+    pub(super) lag_unknown: Option<Message>,
     pub(super) writer: Option<WriterStatus>,
     /// The reason why the active instance could not be queried.
-    pub(super) writer_unknown: Option<String>,
+    pub(super) writer_unknown: Option<Message>,
 }
 
 /// The status reported by the active instance.
@@ -36,7 +36,7 @@ pub(super) struct Stream {
 pub(super) struct WriterStatus {
     pub(super) url: String,
     pub(super) status_address: String,
-    pub(super) not_in_sync: Option<String>,
+    pub(super) not_in_sync: Option<Message>,
     pub(super) lag_entries: Option<u64>,
     pub(super) check: Option<CheckPage>,
 }
@@ -52,6 +52,11 @@ enum InSync {
 
 const HEADINGS: [&str; 6] = ["STREAM", "IN SYNC", "LAG", "INSTANCES", "ADDRESS", "DETAIL"];
 const NONE: &str = "-";
+
+struct Verdict<'a> {
+    in_sync: InSync,
+    detail: &'a str,
+}
 
 struct Row {
     in_sync: InSync,
@@ -149,37 +154,49 @@ impl Overview {
 impl Stream {
     /// Only the active instance can verify that a stream is in sync. A held lock proves nothing,
     /// because a halted instance holds it too.
-    fn in_sync(&self) -> (InSync, &str) {
-        let no_writer = self.writer_unknown.as_deref().unwrap_or_default();
-        match (self.stored.state, &self.writer, &self.stored.error) {
-            (StoredState::Promoted, ..) => (InSync::Promoted, "promoted"),
-            (StoredState::Promoting, ..) => (InSync::No, "a promotion has started, not finished"),
-            (_, Some(writer), _) => match &writer.not_in_sync {
-                Some(why) => (InSync::No, why),
-                None => (InSync::Yes, ""),
-            },
-            (_, None, error) if !self.stored.is_locked => {
-                (InSync::No, error.as_deref().unwrap_or(no_writer))
+    fn verdict(&self) -> Verdict<'_> {
+        let error = self
+            .stored
+            .error
+            .as_ref()
+            .or(self.writer_unknown.as_ref())
+            .map_or("", Message::cause);
+        let verdict = |in_sync, detail| Verdict { in_sync, detail };
+        match (self.stored.state, &self.writer) {
+            (StoredState::Promoted, _) => verdict(InSync::Promoted, "promoted"),
+            (StoredState::Promoting, _) => {
+                verdict(InSync::No, "a promotion has started, not finished")
             }
-            (StoredState::Installing, None, _) => (InSync::No, "a snapshot is being installed"),
-            (_, None, error) => (InSync::Unknown, error.as_deref().unwrap_or(no_writer)),
+            (_, Some(writer)) => match &writer.not_in_sync {
+                Some(why) => verdict(InSync::No, why.cause()),
+                None => verdict(InSync::Yes, ""),
+            },
+            (_, None) if !self.stored.is_locked => verdict(InSync::No, error),
+            (StoredState::Installing, None) => verdict(InSync::No, "a snapshot is being installed"),
+            (_, None) => verdict(InSync::Unknown, error),
         }
     }
 
     fn row(&self) -> Row {
-        let (in_sync, detail) = self.in_sync();
-        let address = self.writer.as_ref().map(|it| it.status_address.as_str());
-        let (lag, instances) = match in_sync {
-            InSync::Promoted => (NONE.to_owned(), NONE.to_owned()),
-            InSync::Yes | InSync::Unknown | InSync::No => (self.lag(), self.instances()),
+        let Verdict { in_sync, detail } = self.verdict();
+        let address = self
+            .writer
+            .as_ref()
+            .map(|writer| writer.status_address.as_str());
+        let unless_promoted = |cell| {
+            if in_sync == InSync::Promoted {
+                NONE.to_owned()
+            } else {
+                cell
+            }
         };
         let cells = [
             &self.stored.name,
             &in_sync.cell(),
-            &lag,
-            &instances,
+            &unless_promoted(self.lag()),
+            &unless_promoted(self.instances()),
             address.unwrap_or(NONE),
-            without_hints(detail),
+            detail,
         ];
         Row {
             in_sync,
@@ -210,6 +227,7 @@ impl Stream {
 mod tests {
     use super::*;
     use crate::cli::wording::{Cases, changed, strings};
+    use crate::text::message;
 
     /// A stream whose active instance reports that it is in sync.
     fn stream(name: &str, change: impl FnOnce(&mut Stream)) -> Stream {
@@ -240,16 +258,19 @@ mod tests {
 
     /// A stream for which no instance responds.
     fn silent(name: &str, state: StoredState, is_locked: bool) -> Stream {
-        stream(name, |it| {
-            (it.stored.state, it.stored.is_locked) = (state, is_locked);
+        stream(name, |stream| {
+            stream.stored.state = state;
+            stream.stored.is_locked = is_locked;
             let why = if is_locked {
                 "no response"
             } else {
                 "no instance is running"
             };
-            (it.writer, it.writer_unknown) = (None, Some(why.to_owned()));
+            stream.writer = None;
+            stream.writer_unknown = Some(why.into());
             if state == StoredState::Unreadable {
-                (it.stored.error, it.lag_revisions) = (Some("a newer format".to_owned()), None);
+                stream.stored.error = Some("a newer format".into());
+                stream.lag_revisions = None;
             }
         })
     }
@@ -267,7 +288,7 @@ mod tests {
             let heading = format!("{heading} (exit code {})", overview.exit().code());
             cases.add(&heading, &overview.table(Screen::default()));
         };
-        let in_sync = || stream("with-a-passive", |it| it.stored.waiting = 1);
+        let in_sync = || stream("with-a-passive", |stream| stream.stored.waiting = 1);
         let promoted = || silent("promoted", Promoted, false);
         case("no stream", Vec::new(), &[]);
         case("only a promoted stream", vec![promoted()], &[]);
@@ -278,9 +299,9 @@ mod tests {
             silent("locked-unreadable", Unreadable, true),
         ];
         case("instances hold the lock, but do not respond", unknown, &[]);
-        let halted = stream("halted", |it| {
-            let writer = it.writer.as_mut().unwrap();
-            writer.not_in_sync = Some("halted: \u{1b}[2J; hint: omitted".to_owned());
+        let halted = stream("halted", |stream| {
+            let writer = stream.writer.as_mut().unwrap();
+            writer.not_in_sync = Some(message!["halted: \u{1b}[2J", hint = "omitted"]);
             writer.lag_entries = None;
         });
         let failing = vec![

@@ -11,37 +11,29 @@ use crate::cli::confirm::confirm;
 use crate::cli::output::{self, output_error};
 use crate::cli::site_table;
 use crate::command::switchover::{AsIs, Clusters};
-use crate::etcd::command_hints::{ConfigFile, Connections};
+use crate::etcd::command_hints::Connections;
 use crate::exit::{Exit, Fatal};
 use crate::roles::{End, Roles};
 use crate::status::SitePage;
-use crate::text::without_hints;
 
 pub(super) fn main(
     args: &Dialogue,
     clusters: Clusters,
-    file: Option<ConfigFile>,
+    connections: &Connections,
 ) -> Result<Exit, Fatal> {
-    let connections = Connections {
-        config: file,
-        ..clusters.connections()
-    };
-    choose(args, clusters, &connections).map_err(|error| error.completed(&connections))
-}
-
-fn choose(args: &Dialogue, clusters: Clusters, connections: &Connections) -> Result<Exit, Fatal> {
     let runtime = crate::cli::runtime()?;
     let plan = runtime.block_on(AsIs::check(clusters))?;
     let chosen = plan.survey.target.name.clone();
     let other = &plan.survey.source.name;
     let sites = SitePage::both(&plan.survey);
-    let effect = match plan.survey.roles() == Roles::Protected(End::Target) {
-        true => format!("{chosen} is already the primary, so only its on-open command is run."),
-        false => format!(
+    let effect = if plan.survey.roles() == Roles::Protected(End::Target) {
+        format!("{chosen} is already the primary, so only its on-open command is run.")
+    } else {
+        format!(
             "WARNING: nothing is copied, so the writes that only {other} has ARE LOST to the \
              clients. Restart every client that has used {other}.{}",
             describe_archive(runtime.block_on(plan.later_state_in_archive()), &chosen)
-        ),
+        )
     };
     writeln!(io::stderr(), "{}\n\n{effect}", site_table::of(&sites)).map_err(output_error)?;
     if args.dry_run {
@@ -57,9 +49,7 @@ fn choose(args: &Dialogue, clusters: Clusters, connections: &Connections) -> Res
             "cancelled: nothing was changed",
         )?;
     }
-    let report = runtime.block_on(unless_interrupted(Box::pin(
-        plan.execute(printer(args.verbose)),
-    )))?;
+    let report = runtime.block_on(unless_interrupted(plan.execute(printer(args.verbose))))?;
     output::print(&report, args.json, |report, out| {
         writeln!(
             out,
@@ -84,7 +74,7 @@ fn describe_archive(later_state: Result<Option<Timestamp>, Fatal>, chosen: &str)
         ),
         Err(error) => format!(
             "\nThe archive may have those writes, but cannot be read: {}",
-            without_hints(&error.message)
+            error.message.cause()
         ),
     }
 }

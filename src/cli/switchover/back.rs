@@ -20,13 +20,19 @@ use crate::text::{Command, Escape as _, ToMessage as _, message, printable};
 /// The number of keys shown for each kind of change, except in a dry run. `--json` lists all.
 const SHOWN: usize = 10;
 
-pub(super) fn main(switch: &Switch, file: Option<ConfigFile>) -> Result<Exit, Fatal> {
+pub(super) fn main(
+    switch: &Switch,
+    file: Option<ConfigFile>,
+    connections: &mut Connections,
+) -> Result<Exit, Fatal> {
     let args = &switch.common;
     let min_version = args.standby.min_version();
     let primary = args.primary.clone().check(min_version)?;
     let missing = || {
-        let message = "--primary-endpoints is missing; hint: pass the client URLs of the cluster \
-                       that clients use now";
+        let message = message![
+            "--primary-endpoints is missing",
+            hint = "pass the client URLs of the cluster that clients use now"
+        ];
         Fatal::new(Cause::Usage, message)
     };
     let mut options = RejoinOptions::new(
@@ -36,22 +42,22 @@ pub(super) fn main(switch: &Switch, file: Option<ConfigFile>) -> Result<Exit, Fa
         switch.dir.clone(),
     );
     options.force = switch.force;
-    let connections = Connections {
+    *connections = Connections {
         config: file,
         ..options
             .standby
             .connections(Some(&options.primary), &options.stream)
     };
-    rejoin(options, args, &connections).map_err(|fatal| fatal.completed(&connections))
+    rejoin(options, args, connections)
 }
 
 fn rejoin(options: RejoinOptions, args: &Common, connections: &Connections) -> Result<Exit, Fatal> {
     let runtime = crate::cli::runtime()?;
-    let plan = runtime.block_on(Box::pin(Failback::check(options, args.all_streams)))?;
+    let plan = runtime.block_on(Failback::check(options, args.all_streams))?;
     if !confirm_plan(&plan, &args.dialogue, args.all_streams, connections)? {
         return Ok(Exit::Ok);
     }
-    let reports = runtime.block_on(Box::pin(plan.execute(printer(args.dialogue.verbose))))?;
+    let reports = runtime.block_on(plan.execute(printer(args.dialogue.verbose)))?;
     let mut texts = Vec::new();
     for report in &reports {
         let mut text = Vec::new();
@@ -93,8 +99,8 @@ pub(super) fn confirm_plan(
         return Ok(false);
     }
     if !args.yes && plan.has_work() {
-        let [old, new] =
-            [&connections.standby, &connections.primary].map(|it| it.host().unwrap_or_default());
+        let old = connections.standby.host().unwrap_or_default();
+        let new = connections.primary.host().unwrap_or_default();
         confirm(
             &format!("Overwrite the cluster at {old}, and make it the standby of {new}?"),
             "failback cancelled: nothing was changed",
@@ -111,12 +117,11 @@ fn finish(args: &Common, connections: &Connections) -> Result<Exit, Fatal> {
         Some(file) if file.is_reversed => {
             let options =
                 crate::cli::attach_options(&connections.connect(Command::syncer("attach --yes")))?;
-            let attaching = crate::cli::attach::for_failback(options.run.check()?, &[], false);
+            let attachment = crate::cli::attach::for_failback(options.run.check()?, &[], false);
             crate::cli::runtime()?
-                .block_on(attaching)
+                .block_on(attachment)
                 .map_err(|error| {
-                    error
-                        .followed_by("; hint: the old primary is a standby; run this command again")
+                    error.with_hint("the old primary is a standby; run this command again")
                 })?;
             message!["start ", command("run")]
         }
@@ -144,9 +149,10 @@ fn finish(args: &Common, connections: &Connections) -> Result<Exit, Fatal> {
 }
 
 fn one_or_all(is_all: bool, mut reports: Vec<Value>) -> Value {
-    match is_all {
-        true => json!({ "streams": reports }),
-        false => reports.pop().unwrap_or_default(),
+    if is_all {
+        json!({ "streams": reports })
+    } else {
+        reports.pop().unwrap_or_default()
     }
 }
 
@@ -175,11 +181,10 @@ fn describe(
     shown: usize,
     out: &mut impl Write,
 ) -> io::Result<()> {
-    let (old, new) = (
-        connections.standby.name(found.old),
-        connections.primary.name(found.new),
-    );
-    let (old_revision, new_revision) = (found.old_revision, found.new_revision);
+    let old = connections.standby.name(found.old);
+    let new = connections.primary.name(found.new);
+    let old_revision = found.old_revision;
+    let new_revision = found.new_revision;
     row(
         out,
         "Standby",
@@ -213,10 +218,11 @@ fn describe(
         (users, "user or role change"),
     ] {
         if !names.is_empty() {
-            let some: Vec<&str> = names.iter().take(shown).map(String::as_str).collect();
+            let examples: Vec<&str> = names.iter().take(shown).map(String::as_str).collect();
             let more = if names.len() > shown { ", .." } else { "" };
-            let (count, some) = (pluralize(names.len(), what), printable(&some.join(", ")));
-            row(out, "", format!("{count}: {some}{more}"))?;
+            let count = pluralize(names.len(), what);
+            let examples = printable(&examples.join(", "));
+            row(out, "", format!("{count}: {examples}{more}"))?;
         }
     }
     if *expired > 0 {

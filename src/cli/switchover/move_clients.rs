@@ -17,7 +17,7 @@ use crate::cli::signals_and_logging::stop_on_signals;
 use crate::command::switchover::{
     self, Clusters, Forecast, Move, MoveKind, Preflight, PromotionReport, Streams, list_of_streams,
 };
-use crate::etcd::command_hints::{ConfigFile, Connections};
+use crate::etcd::command_hints::Connections;
 use crate::etcd::plural::pluralize;
 use crate::exit::{Cause, Exit, Fatal};
 use crate::text::{Command, message};
@@ -26,7 +26,7 @@ use crate::text::{Command, message};
 #[derive(Serialize)]
 struct Json<'a, T> {
     #[serde(flatten)]
-    one: Option<&'a T>,
+    single: Option<&'a T>,
     #[serde(skip_serializing_if = "Option::is_none")]
     streams: Option<&'a [T]>,
     /// The streams that still write to the standby.
@@ -42,23 +42,10 @@ struct StreamForecast<'a> {
 
 fn json<'a, T>(args: &Common, streams: &'a Streams, reports: &'a [T]) -> Json<'a, T> {
     Json {
-        one: reports.first().filter(|_| !args.all_streams),
+        single: reports.first().filter(|_| !args.all_streams),
         streams: args.all_streams.then_some(reports),
         other_streams: &streams.others,
     }
-}
-
-/// `hold` is the value of `switch --hold`.
-pub(super) fn run(
-    args: &Common,
-    options: Clusters,
-    (kind, hold): (MoveKind, Option<Duration>),
-    file: Option<ConfigFile>,
-) -> Result<Exit, Fatal> {
-    let mut connections = options.connections();
-    (connections.config, connections.is_for_all_streams) = (file, args.all_streams);
-    check_and_execute(args, (options, &connections), kind, hold)
-        .map_err(|fatal| fatal.completed(&connections))
 }
 
 /// Each stream has several connections.
@@ -73,9 +60,11 @@ fn allow_many_connections() {
     }
 }
 
-fn check_and_execute(
+/// `hold` is the value of `switch --hold`.
+pub(super) fn run(
     args: &Common,
-    (options, connections): (Clusters, &Connections),
+    options: Clusters,
+    connections: &Connections,
     kind: MoveKind,
     hold: Option<Duration>,
 ) -> Result<Exit, Fatal> {
@@ -84,49 +73,56 @@ fn check_and_execute(
         allow_many_connections();
     }
     if args.abort {
-        let aborting = Move::abort(
+        let rollback = Move::abort(
             options,
             kind,
             args.all_streams,
             printer(args.dialogue.verbose),
         );
-        return runtime.block_on(Box::pin(aborting)).map(|()| Exit::Ok);
+        return runtime.block_on(rollback).map(|()| Exit::Ok);
     }
-    let plan = runtime.block_on(Box::pin(Move::check(options, kind, args.all_streams)))?;
-    let (streams, checks) = (&plan.streams, &plan.checks);
+    let plan = runtime.block_on(Move::check(options, kind, args.all_streams))?;
+    let streams = &plan.streams;
+    let checks = &plan.checks;
     print_summary(args, streams, checks, kind).map_err(output_error)?;
     warn_of_forward_hook(args, connections);
     if args.dialogue.dry_run {
         return finish_dry_run(args, streams, checks);
     }
     if !args.dialogue.yes {
-        let (verb, name) = match kind {
-            MoveKind::Failover => ("Fail over", "failover"),
-            MoveKind::Switchover => ("Switch over", "switchover"),
+        let verb = match kind {
+            MoveKind::Failover => "Fail over",
+            MoveKind::Switchover => "Switch over",
+        };
+        let name = match kind {
+            MoveKind::Failover => "failover",
+            MoveKind::Switchover => "switchover",
         };
         let host = connections.standby.host().unwrap_or_default();
         let refusal = format!("{name} cancelled: nothing was changed");
         confirm(&format!("{verb} to the standby at {host}?"), &refusal)?;
     }
     let signal = runtime.block_on(plan.announce());
-    let moving = Box::pin(execute(args, connections.failback(), &plan, hold));
-    let moved = match args.hook.hook() {
-        None => runtime.block_on(moving),
-        Some(_) => runtime.block_on(unless_interrupted(moving)),
+    let execution = execute(args, connections.failback(), &plan, hold);
+    let result = match args.hook.hook() {
+        None => runtime.block_on(execution),
+        Some(_) => runtime.block_on(unless_interrupted(execution)),
     };
     runtime.block_on(signal.end());
-    moved
+    result
 }
 
 /// The hook runs in its own process group, which a signal to this command does not reach.
 pub(super) async fn unless_interrupted<T>(
-    moving: impl Future<Output = Result<T, Fatal>>,
+    execution: impl Future<Output = Result<T, Fatal>>,
 ) -> Result<T, Fatal> {
     let stop = stop_on_signals(std::future::ready(()))?;
-    let interrupted = "interrupted, and the --on-open command was killed if it was running; hint: \
-                       run this command again";
-    let moved = stop.run_until_cancelled(moving).await;
-    moved.unwrap_or_else(|| Err(Fatal::new(Cause::Failed, interrupted)))
+    let interrupted = message![
+        "interrupted, and the --on-open command was killed if it was running",
+        hint = "run this command again"
+    ];
+    let result = stop.run_until_cancelled(execution).await;
+    result.unwrap_or_else(|| Err(Fatal::new(Cause::Failed, interrupted)))
 }
 
 /// `--reverse` exchanges the clusters, but cannot exchange what a script does with them.
@@ -148,7 +144,8 @@ fn print_summary(
     checks: &[Preflight],
     kind: MoveKind,
 ) -> io::Result<()> {
-    let (mut texts, mut err) = (Vec::new(), io::stderr());
+    let mut texts = Vec::new();
+    let mut err = io::stderr();
     for (clusters, check) in streams.selected.iter().zip(checks) {
         let summary = Summary {
             assessment: &check.assessment,
@@ -182,13 +179,18 @@ fn finish_dry_run(args: &Common, streams: &Streams, checks: &[Preflight]) -> Res
     if args.dialogue.json {
         output::print_json(&json(args, streams, &forecasts))?;
     }
-    let is_checked =
-        |it: &Preflight| it.forecast.is_primary_checked || it.assessment.promotion.is_some();
-    let has_warnings = checks.iter().any(|it| !it.forecast.caveats.is_empty());
-    let verdict = match checks.iter().all(is_checked) {
-        true if has_warnings => "nothing was changed. Read the warnings above first.",
-        true => "all checks passed, and nothing was changed.",
-        false => "nothing was changed. Make sure that no client can write to the primary.",
+    let is_checked = |check: &Preflight| {
+        check.forecast.is_primary_checked || check.assessment.promotion.is_some()
+    };
+    let has_warnings = checks
+        .iter()
+        .any(|check| !check.forecast.caveats.is_empty());
+    let verdict = if !checks.iter().all(is_checked) {
+        "nothing was changed. Make sure that no client can write to the primary."
+    } else if has_warnings {
+        "nothing was changed. Read the warnings above first."
+    } else {
+        "all checks passed, and nothing was changed."
     };
     writeln!(io::stderr(), "Dry run: {verdict}").map_err(output_error)?;
     Ok(Exit::Ok)
@@ -198,21 +200,28 @@ async fn execute(
     args: &Common,
     failback: Option<Command>,
     plan: &Move,
-    held: Option<Duration>,
+    hold_for: Option<Duration>,
 ) -> Result<Exit, Fatal> {
     let progress = RefCell::new(SharedProgress::new(args.dialogue.verbose, args.all_streams));
-    let moving = plan.execute(|stream, step| progress.borrow_mut().show(stream, step));
-    let (streams, reports) = (&plan.streams, several::with_common_figures(moving.await?));
+    let execution = plan.execute(|stream, step| progress.borrow_mut().show(stream, step));
+    let streams = &plan.streams;
+    let reports = several::with_common_figures(execution.await?);
     output::print(
         &json(args, streams, &reports),
         args.dialogue.json,
         |_, out| print_result(args, failback.as_ref(), streams, &reports, out),
     )?;
-    if let Some(time) = held {
-        Box::pin(hold(streams, time)).await?;
+    if let Some(time) = hold_for {
+        hold(streams, time).await?;
     }
-    let site = streams.selected.first().and_then(|it| it.standby.site());
-    exit_after_hook(reports.into_iter().find_map(|it| it.on_open?.error), site)
+    let site = streams
+        .selected
+        .first()
+        .and_then(|clusters| clusters.standby.site());
+    exit_after_hook(
+        reports.into_iter().find_map(|report| report.on_open?.error),
+        site,
+    )
 }
 
 /// With named sites, `switch` can only be repeated while the old primary runs, which the hook may
@@ -226,8 +235,8 @@ pub(super) fn exit_after_hook(error: Option<String>, site: Option<&str>) -> Resu
         None => "this command again".into(),
     };
     let message = message![
-        "the standby accepts writes, but --on-open {error}; hint: move the clients manually, or \
-         run ",
+        "the standby accepts writes, but --on-open {error}",
+        hint = "move the clients manually, or run ",
         repetition,
         " to repeat --on-open"
     ];
@@ -244,12 +253,14 @@ fn print_result(
     let standby = streams
         .selected
         .first()
-        .map(|it| &it.standby.connection_flags);
-    let standby = standby.cloned().unwrap_or_default();
-    report_text::print_headline(reports, &standby, streams.warning().as_deref(), out)?;
+        .map(|clusters| &clusters.standby.connection_flags)
+        .cloned()
+        .unwrap_or_default();
+    report_text::print_headline(reports, &standby, streams.warning().as_ref(), out)?;
     let mut texts = Vec::new();
     for (clusters, report) in streams.selected.iter().zip(reports) {
-        let (mut text, flags) = (Vec::new(), &clusters.standby.connection_flags);
+        let mut text = Vec::new();
+        let flags = &clusters.standby.connection_flags;
         report_text::print_outcome(report, flags, failback, args.dialogue.verbose, &mut text)?;
         texts.push((report.stream.as_str(), text));
     }
@@ -261,8 +272,8 @@ async fn hold(streams: &Streams, time: Duration) -> Result<(), Fatal> {
     // Continue even if the terminal is closed.
     let text = humantime::format_duration(time);
     let _gone = writeln!(err, "\nRenewing leases for {text}: move the clients now.");
-    let holding = streams.check(async |clusters| switchover::hold_leases(clusters, time).await);
-    let left = holding.await?.into_iter().max().unwrap_or_default();
+    let renewal = streams.check(async |clusters| switchover::hold_leases(clusters, time).await);
+    let left = renewal.await?.into_iter().max().unwrap_or_default();
     let _gone = writeln!(err, "Stopped renewing {}.", pluralize(left, "lease"));
     Ok(())
 }

@@ -6,7 +6,7 @@ use std::io::{self, Write};
 use tokio::time::Instant;
 
 use crate::command::switchover::step_timings::{FinishedStep, StepKind};
-use crate::text::{Escape as _, Message, with_hint_lines};
+use crate::text::{Escape as _, message};
 
 /// An internal step is printed if nothing was printed for this many seconds. A slow step logs
 /// after 3 s, so a series of steps is never silent for more than 5 s.
@@ -35,9 +35,10 @@ impl Progress {
             StepKind::Detail | StepKind::Progress => "",
             StepKind::Warning => "WARNING: ",
         };
-        let what = match self.is_verbose {
-            true => Message::plain(&step.what).with_id(step.id).to_lines(),
-            false => with_hint_lines(&step.what),
+        let what = if self.is_verbose {
+            step.what.clone().with_id(step.id).to_lines()
+        } else {
+            step.what.with_hint_lines()
         };
         let seconds = std::mem::take(&mut self.seconds);
         writeln!(out, "{seconds:>7.2} s  {prefix}{what}")
@@ -47,15 +48,23 @@ impl Progress {
 /// The progress of all streams of a command.
 pub(super) struct SharedProgress {
     progress: Progress,
-    /// With `--all-streams`: when the last step was shown, and the steps shown so far.
-    several: Option<(Instant, BTreeSet<String>)>,
+    /// Set with `--all-streams`.
+    several: Option<ShownSteps>,
+}
+
+struct ShownSteps {
+    last_at: Instant,
+    texts: BTreeSet<String>,
 }
 
 impl SharedProgress {
     pub(super) fn new(is_verbose: bool, has_several: bool) -> Self {
         Self {
             progress: Progress::new(is_verbose),
-            several: has_several.then(|| (Instant::now(), BTreeSet::new())),
+            several: has_several.then(|| ShownSteps {
+                last_at: Instant::now(),
+                texts: BTreeSet::new(),
+            }),
         }
     }
 
@@ -63,16 +72,16 @@ impl SharedProgress {
     /// Steps that differ only in their figures count as the same, except for warnings.
     pub(super) fn show(&mut self, stream: &str, step: &FinishedStep) {
         let mut step = step.clone();
-        if let Some((since, shown)) = &mut self.several {
+        if let Some(shown) = &mut self.several {
             let key = match step.kind {
-                StepKind::Warning => step.what.clone(),
+                StepKind::Warning => step.what.to_string(),
                 StepKind::Detail | StepKind::Progress => step.what.replace(char::is_numeric, ""),
             };
-            if !shown.insert(key) {
+            if !shown.texts.insert(key) {
                 step.kind = StepKind::Detail;
             }
-            step.what = format!("stream {}: {}", stream.in_quotes(), step.what);
-            step.seconds = std::mem::replace(since, Instant::now())
+            step.what = message!["stream ", stream.in_quotes(), ": ", step.what];
+            step.seconds = std::mem::replace(&mut shown.last_at, Instant::now())
                 .elapsed()
                 .as_secs_f64();
         }

@@ -10,6 +10,7 @@ use crate::cli::{attach, output};
 use crate::client::{Role, log_if_slow};
 use crate::command::switchover::back::{Failback, RejoinOptions, RejoinReport};
 use crate::config::{Config, RunArgs};
+use crate::etcd::command_hints::Connections;
 use crate::etcd::url::canonical;
 use crate::exit::{Cause, Exit, Fatal};
 use crate::text::Command;
@@ -42,16 +43,16 @@ struct Report {
     is_replicating: bool,
 }
 
-pub(in crate::cli) fn main(args: Args) -> Result<Exit, Fatal> {
+pub(in crate::cli) fn main(args: Args, connections: &mut Connections) -> Result<Exit, Fatal> {
     let config = args.run.check()?;
-    let (Some(standby), Some(primary)) = (config.standby.clone(), config.primary.clone()) else {
+    let Some((standby, primary)) = config.standby.clone().zip(config.primary.clone()) else {
         return Err(Fatal::new(Cause::Usage, "a site has no endpoints"));
     };
     let mut options = RejoinOptions::new(standby, primary, config.replica.stream.clone(), args.dir);
     options.force = args.force;
     options.scope = config.replica.scope.prefixes().clone();
+    *connections = config.connections();
     rejoin(&options, &config, &args.dialogue)
-        .map_err(|error| error.completed(&config.connections()))
 }
 
 fn rejoin(options: &RejoinOptions, config: &Config, args: &Dialogue) -> Result<Exit, Fatal> {
@@ -81,8 +82,8 @@ fn rejoin(options: &RejoinOptions, config: &Config, args: &Dialogue) -> Result<E
         .pop()
         .unwrap_or_default();
     let mut knows_all_instances = true;
-    let starting = runtime.block_on(async {
-        knows_all_instances = Box::pin(move_learner(options, config)).await?;
+    let result = runtime.block_on(async {
+        knows_all_instances = move_learner(options, config).await?;
         log_if_slow("ending the guard", options.finish(&rejoined)).await?;
         log_if_slow(
             "waiting for an instance to replicate",
@@ -90,8 +91,8 @@ fn rejoin(options: &RejoinOptions, config: &Config, args: &Dialogue) -> Result<E
         )
         .await
     });
-    let is_replicating = starting
-        .map_err(|error| error.followed_by("; hint: to continue, run this command again"))?;
+    let is_replicating =
+        result.map_err(|error| error.with_hint("to continue, run this command again"))?;
     output::print(
         &Report {
             rejoined,
@@ -104,12 +105,13 @@ fn rejoin(options: &RejoinOptions, config: &Config, args: &Dialogue) -> Result<E
                 let attach = connections.complete(&Command::syncer("attach"));
                 writeln!(out, "{OTHER_INSTANCES} {attach}")?;
             }
-            match is_replicating {
-                true => writeln!(out, "Replication is running."),
-                false => writeln!(
+            if is_replicating {
+                writeln!(out, "Replication is running.")
+            } else {
+                writeln!(
                     out,
                     "WARNING: NO INSTANCE REPLICATES YET. Start the service, or check its status."
-                ),
+                )
             }
         },
     )?;
@@ -133,7 +135,7 @@ async fn move_learner(options: &RejoinOptions, config: &Config) -> Result<bool, 
     });
     let urls = match old {
         Some(old) => old.peer_urls.clone(),
-        None => Box::pin(options.recorded_instances()).await?,
+        None => options.recorded_instances().await?,
     };
     // A list without this instance is from before the instances were moved.
     let is_current = urls

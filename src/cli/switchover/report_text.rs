@@ -7,9 +7,7 @@ use crate::command::switchover::{
 };
 use crate::etcd::command_hints::ConnectionFlags;
 use crate::etcd::plural::pluralize;
-use crate::text::{
-    Command, Escape as _, Side, ToMessage as _, message, printable, with_hint_lines,
-};
+use crate::text::{Command, Escape as _, Message, Side, ToMessage, message, printable};
 
 const MOVE_CLIENTS: &str = "point clients at this cluster";
 const RESTART_CLIENTS: &str = "RESTART EVERY CLIENT, and only then point it at this cluster";
@@ -36,7 +34,7 @@ const NOT_GUARDED: &str = "the old primary is no longer guarded";
 pub(super) fn print_headline(
     reports: &[PromotionReport],
     standby: &ConnectionFlags,
-    others: Option<&str>,
+    others: Option<&Message>,
     out: &mut impl Write,
 ) -> io::Result<()> {
     let Some(first) = reports.first() else {
@@ -59,7 +57,7 @@ pub(super) fn print_headline(
         out,
         "\nOnly the keys of {names} were promoted in cluster {cluster}: {contents}."
     )?;
-    writeln!(out, "WARNING: {}", with_hint_lines(others))
+    writeln!(out, "WARNING: {}", others.with_hint_lines())
 }
 
 /// Prints everything below the headline: the data loss, the warnings and the next steps.
@@ -77,7 +75,11 @@ pub(super) fn print_outcome(
     writeln!(out, "Next steps:")?;
     if report.clients.needs_restart() {
         writeln!(out, "- {RESTART_CLIENTS}")?;
-    } else if report.on_open.as_ref().is_none_or(|it| it.error.is_some()) {
+    } else if report
+        .on_open
+        .as_ref()
+        .is_none_or(|hook| hook.error.is_some())
+    {
         writeln!(out, "- {MOVE_CLIENTS}")?;
     }
     let lines: &[&str] = match (report.is_planned, report.is_primary_fenced) {
@@ -130,7 +132,9 @@ pub(super) fn print_drill(report: &PromotionReport, out: &mut Vec<u8>) -> io::Re
 }
 
 fn contents(report: &PromotionReport) -> String {
-    let (primary, revision, index) = (report.primary, report.revision, report.index);
+    let primary = report.primary;
+    let revision = report.revision;
+    let index = report.index;
     // As in a cluster that was chosen with `--as-is`.
     if index == 0 && revision <= 1 {
         return "nothing that was replicated from the old primary".to_owned();
@@ -173,7 +177,8 @@ fn print_warnings(
     cluster: &ConnectionFlags,
     out: &mut impl Write,
 ) -> io::Result<()> {
-    let mut warn = |text: &str| writeln!(out, "WARNING: {}", with_hint_lines(text));
+    let mut warn =
+        |text: &dyn ToMessage| writeln!(out, "WARNING: {}", text.to_message().with_hint_lines());
     if report.leases.missing > 0 {
         let keys = pluralize(report.leases.missing, "key");
         warn(&format!(
@@ -198,7 +203,8 @@ fn print_warnings(
     if report.is_open_to_anybody {
         warn(&message![
             "AUTH IS DISABLED in this cluster, although the primary had it enabled, so any client \
-             can write; hint: create the missing users, including root, then run ",
+             can write",
+            hint = "create the missing users, including root, then run ",
             etcdctl("user passwd root"),
             " and ",
             etcdctl("auth enable")
@@ -208,15 +214,18 @@ fn print_warnings(
         .iter()
         .filter(|user| Some(*user) != report.user.as_ref())
     {
-        let change = etcdctl("user passwd").names([user]).to_message();
+        let change = etcdctl("user passwd").names([user]);
         let user = user.in_quotes();
-        warn(&format!(
-            "user {user} needs a new password; hint: run {change}"
-        ))?;
+        warn(&message![
+            "user {user} needs a new password",
+            hint = "run ",
+            change
+        ])?;
     }
     for alarm in &report.alarms {
         warn(&message![
-            "ALARM {alarm}; hint: free space if the member is full, or else replace it, then run ",
+            "ALARM {alarm}",
+            hint = "free space if the member is full, or else replace it, then run ",
             etcdctl("alarm disarm")
         ])?;
     }

@@ -2,40 +2,57 @@
 
 use crate::command::switchover::{PromotionReport, list_of_streams};
 
+struct Line<'a> {
+    text: String,
+    /// The streams whose output has this line.
+    streams: Vec<&'a str>,
+}
+
 /// Prints each distinct line once. A line that only some streams have ends with their names.
 pub(super) fn merge<'a>(texts: impl IntoIterator<Item = (&'a str, Vec<u8>)>) -> String {
-    let (mut lines, mut count) = (Vec::<(String, Vec<&str>)>::new(), 0);
+    let mut lines = Vec::<Line<'_>>::new();
+    let mut count = 0;
     for (stream, text) in texts {
         count += 1;
         let mut next = 0;
         for line in String::from_utf8_lossy(&text).lines() {
             let mut later = lines.iter_mut().enumerate().skip(next);
-            if let Some((place, (_, streams))) = later.find(|(_, (known, _))| known == line) {
-                streams.push(stream);
+            if let Some((place, known)) = later.find(|(_, known)| known.text == line) {
+                known.streams.push(stream);
                 next = place + 1;
             } else {
-                lines.insert(next, (line.to_owned(), vec![stream]));
+                lines.insert(
+                    next,
+                    Line {
+                        text: line.to_owned(),
+                        streams: vec![stream],
+                    },
+                );
                 next += 1;
             }
         }
     }
-    let lines = lines
-        .into_iter()
-        .map(|(line, streams)| match streams.len() == count {
-            true => line + "\n",
-            false => format!("{line} [{}]\n", list_of_streams(&streams)),
-        });
+    let lines = lines.into_iter().map(|Line { text, streams }| {
+        if streams.len() == count {
+            text + "\n"
+        } else {
+            format!("{text} [{}]\n", list_of_streams(&streams))
+        }
+    });
     lines.collect()
 }
 
 /// Gives every report the figures that apply to the whole standby.
 pub(super) fn with_common_figures(mut reports: Vec<PromotionReport>) -> Vec<PromotionReport> {
-    let seconds = reports.iter().filter_map(|it| it.seconds_without_writes);
-    let seconds = seconds.reduce(f64::max);
-    let cancelled = reports.iter().filter_map(|it| it.told_up_to).max();
-    let hook = reports.iter().find_map(|it| it.on_open.clone());
+    let seconds = reports
+        .iter()
+        .filter_map(|report| report.seconds_without_writes)
+        .reduce(f64::max);
+    let cancelled = reports.iter().filter_map(|report| report.told_up_to).max();
+    let hook = reports.iter().find_map(|report| report.on_open.clone());
     for report in &mut reports {
-        (report.seconds_without_writes, report.told_up_to) = (seconds, cancelled);
+        report.seconds_without_writes = seconds;
+        report.told_up_to = cancelled;
         report.on_open.clone_from(&hook);
     }
     reports

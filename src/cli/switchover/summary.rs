@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use crate::command::primary_status::{MemberResponse, QueriedMember};
 use crate::command::switchover::{
-    Assessment, Forecast, Handover, RecoveryOptions, UNGUARDED_WARNING, replay_unfinished,
+    Assessment, Forecast, Handover, RecoveryOptions, replay_unfinished, unguarded_warning,
 };
 use crate::etcd::command_hints::Connections;
 use crate::etcd::plural::pluralize;
 use crate::ledger::checkpoint::{Promotion, PromotionStep};
 use crate::replica::unix_now;
 use crate::status::{Doubt, Proof, Writability};
-use crate::text::{Escape as _, by_cause, printable, with_hint_lines};
+use crate::text::{Escape as _, Message, ToMessage as _, by_cause, message, printable};
 
 pub(super) struct Summary<'a> {
     pub(super) assessment: &'a Assessment,
@@ -54,7 +54,7 @@ impl Summary<'_> {
             row(out, "On open", printable(&hook.command))?;
         }
         for warning in self.warnings() {
-            writeln!(out, "WARNING: {}", with_hint_lines(&warning))?;
+            writeln!(out, "WARNING: {}", warning.with_hint_lines())?;
         }
         Ok(())
     }
@@ -65,32 +65,35 @@ impl Summary<'_> {
         if self.is_one_of_several {
             row(out, "Standby", cluster)?;
             return match &self.assessment.promotion {
-                Some((promotion, _)) if promotion.is_open() => row(out, "", "already promoted"),
+                Some(stored) if stored.record.is_open() => row(out, "", "already promoted"),
                 Some(_) => row(out, "", "promotion not finished"),
                 None => Ok(()),
             };
         }
-        let index = match self.is_detailed && checkpoint.source.traits().has_raft_index {
-            true => format!("index {}, ", checkpoint.index),
-            false => String::new(),
+        let index = if self.is_detailed && checkpoint.source.traits().has_raft_index {
+            format!("index {}, ", checkpoint.index)
+        } else {
+            String::new()
         };
-        let (revision, written) = (checkpoint.revision, ago(checkpoint.time));
-        let text = match checkpoint.is_rejoining() {
-            true => format!(
+        let revision = checkpoint.revision;
+        let written = ago(checkpoint.time);
+        let text = if checkpoint.is_rejoining() {
+            format!(
                 "{cluster} has NOT FINISHED ITS REJOIN, and may lack EVERY WRITE since it was \
                  last the primary"
-            ),
-            false => format!(
-                "{cluster}, replicated up to revision {revision} ({index}last write {written})"
-            ),
+            )
+        } else {
+            format!("{cluster}, replicated up to revision {revision} ({index}last write {written})")
         };
         row(out, "Standby", text)?;
-        let Some((promotion, _)) = &self.assessment.promotion else {
+        let Some(stored) = &self.assessment.promotion else {
             return Ok(());
         };
-        let state = match promotion.is_open() {
-            true => "is complete: the standby is open for clients",
-            false => "is not finished",
+        let promotion = &stored.record;
+        let state = if promotion.is_open() {
+            "is complete: the standby is open for clients"
+        } else {
+            "is not finished"
         };
         row(
             out,
@@ -135,13 +138,13 @@ impl Summary<'_> {
             .filter_map(|QueriedMember { endpoint, response }| {
                 let text = match response {
                     Ok(member) if member.status.is_some() && !self.is_detailed => return None,
-                    Ok(member) => describe_member(member),
-                    Err(error) => error.to_string(),
+                    Ok(member) => describe_member(member).into(),
+                    Err(error) => error.to_message(),
                 };
                 Some((endpoint.as_str(), text))
             });
-        for (endpoints, text) in by_cause(members) {
-            row(out, "", format!("{endpoints}: {text}"))?;
+        for shared in by_cause(members) {
+            row(out, "", format!("{}: {}", shared.urls, shared.error))?;
         }
         Ok(())
     }
@@ -154,12 +157,14 @@ impl Summary<'_> {
             ..
         } = self.assessment;
         if checkpoint.frozen.is_some() || (self.is_switchover && promotion.is_none()) {
-            let is_granted = |it: &Promotion| it.step > PromotionStep::Fenced;
+            let is_granted = |promotion: &Promotion| promotion.step > PromotionStep::Fenced;
             return match promotion {
-                _ if self.forecast.caveats.iter().any(|it| it.is_loss) => {
+                _ if self.forecast.caveats.iter().any(|caveat| caveat.is_loss) => {
                     "the keys in the warnings below"
                 }
-                Some((it, _)) if is_granted(it) => "only keys whose leases have expired since",
+                Some(stored) if is_granted(&stored.record) => {
+                    "only keys whose leases have expired since"
+                }
                 Some(_) | None => "none",
             }
             .to_owned();
@@ -185,7 +190,9 @@ impl Summary<'_> {
                 "none that a surviving member knows of: at least {} will be recovered first, from \
                  its database of {} bytes (to skip this, pass --accept-loss)",
                 pluralize(missing, "entry"),
-                primary.furthest().map_or(0, |(_, it)| it.database_bytes)
+                primary
+                    .furthest()
+                    .map_or(0, |member| member.status.database_bytes)
             ),
             None if primary.responses().any(refuses_login) => {
                 "unknown: a member rejects the login, and none accepts a password without a \
@@ -254,7 +261,7 @@ impl Summary<'_> {
         Ok(())
     }
 
-    fn warnings(&self) -> Vec<String> {
+    fn warnings(&self) -> Vec<Message> {
         let primary = &self.assessment.primary;
         let is_frozen_later = self.is_switchover || self.handover.fences_primary;
         let split_brain = match primary.writability() {
@@ -271,14 +278,18 @@ impl Summary<'_> {
             ),
             Writability::Writable | Writability::Unable(_) => None,
         };
-        let caveats = self.forecast.caveats.iter().map(|it| it.text.clone());
+        let caveats = self
+            .forecast
+            .caveats
+            .iter()
+            .map(|caveat| caveat.text.clone());
         let locked_out = self.locked_out.iter().map(|user| {
             let user = user.in_quotes();
-            format!("user {user} cannot log in to the standby until it gets a new password")
+            message!["user {user} cannot log in to the standby until it gets a new password"]
         });
         let unguarded =
-            (self.assessment.is_unguarded && !self.is_switchover).then_some(UNGUARDED_WARNING);
-        let split_brain = split_brain.into_iter().chain(unguarded).map(str::to_owned);
+            (self.assessment.is_unguarded && !self.is_switchover).then(unguarded_warning);
+        let split_brain = split_brain.into_iter().map(Message::plain).chain(unguarded);
         split_brain.chain(caveats).chain(locked_out).collect()
     }
 }

@@ -21,8 +21,9 @@ use crate::ledger::checkpoint::{
     Basis, Checkpoint, Phase, Promotion, PromotionStep, RecordedSource,
 };
 use crate::pipeline::scope::Scope;
-use crate::replica::unix_now;
+use crate::replica::{StoredRecord, unix_now};
 use crate::standby::Guard;
+use crate::text::message;
 
 const PRIMARY: ClusterId = ClusterId(0xa);
 const FREEZE: MemberId = MemberId(0xf);
@@ -70,15 +71,18 @@ fn without_quorum(ahead: u8) -> Response {
 }
 
 fn down() -> Response {
-    Err(QueryError::Silent("no response".to_owned()))
+    Err(QueryError::Silent("no response".into()))
 }
 
 fn failover(members: &[Response]) -> Input {
-    let members = members.iter().cloned().zip(1..);
-    let members = members.map(|(response, number)| QueriedMember {
-        endpoint: format!("http://p{number}"),
-        response,
-    });
+    let members = members
+        .iter()
+        .cloned()
+        .zip(1..)
+        .map(|(response, number)| QueriedMember {
+            endpoint: format!("http://p{number}"),
+            response,
+        });
     let assessment = Assessment {
         chosen_at: 0,
         repeats_blindly: false,
@@ -135,7 +139,10 @@ impl Input {
             strayed_keys: 0,
             rewritten_keys: 0,
         };
-        self.assessment.promotion = Some((promotion, Guard::WrittenAt(4)));
+        self.assessment.promotion = Some(StoredRecord {
+            record: promotion,
+            guard: Guard::WrittenAt(4),
+        });
         self.clients = None;
         self
     }
@@ -145,9 +152,9 @@ impl Input {
     }
 
     fn text(self) -> String {
-        let connections = changed(Connections::default(), |it| {
-            it.standby.endpoints = vec!["http://s1".to_owned()];
-            it.stream = "default".to_owned();
+        let connections = changed(Connections::default(), |connections| {
+            connections.standby.endpoints = vec!["http://s1".to_owned()];
+            connections.stream = "default".to_owned();
         });
         let summary = Summary {
             assessment: &self.assessment,
@@ -179,14 +186,14 @@ fn summary_of_a_failover() {
     case("no member responds", failover(&[down()]));
     let equal = || failover(&[without_quorum(0), down()]);
     case("a survivor without quorum is not ahead", equal());
-    let watched = equal().with(|it| {
-        it.assessment.checkpoint.source = RecordedSource::Watch(None);
-        it.is_detailed = true;
+    let watched = equal().with(|input| {
+        input.assessment.checkpoint.source = RecordedSource::Watch(None);
+        input.is_detailed = true;
     });
     case("the same for a watch source, with --dry-run", watched);
     let ahead = || failover(&[without_quorum(3)]);
     case("a survivor is 3 entries ahead", ahead());
-    let accepted = ahead().with(|it| it.recovery.accepts_loss = true);
+    let accepted = ahead().with(|input| input.recovery.accepts_loss = true);
     case("the same with --accept-loss", accepted);
     let no_login = Ok(MemberResponse {
         status: None,
@@ -196,23 +203,24 @@ fn summary_of_a_failover() {
     case("a survivor refuses the login", failover(&[no_login]));
     let live = || failover(&[healthy(1)]);
     case("--force: the primary is healthy, 1 entry ahead", live());
-    let fenced = live().with(|it| it.handover.fences_primary = true);
+    let fenced = live().with(|input| input.handover.fences_primary = true);
     case("the same with --fence-primary", fenced);
-    let frozen = failover(&[member(0, true, &[FREEZE])]).with(|it| {
-        it.assessment.checkpoint.frozen = Some(FREEZE);
-        it.assessment.are_survivors_frozen = true;
-        (it.clients, it.is_detailed) = (Some(ClientImpact::Same), true);
+    let frozen = failover(&[member(0, true, &[FREEZE])]).with(|input| {
+        input.assessment.checkpoint.frozen = Some(FREEZE);
+        input.assessment.are_survivors_frozen = true;
+        input.clients = Some(ClientImpact::Same);
+        input.is_detailed = true;
     });
     case("the standby has replicated a freeze; --dry-run", frozen);
-    let from_files = failover(&[]).with(|it| {
-        it.recovery.data_dirs = vec!["/mnt/etcd".into()];
-        it.assessment.checkpoint.time = 0;
+    let from_files = failover(&[]).with(|input| {
+        input.recovery.data_dirs = vec!["/mnt/etcd".into()];
+        input.assessment.checkpoint.time = 0;
     });
     case("--data-dir; the checkpoint has no time", from_files);
-    let behind = || failover(&[]).with(|it| it.assessment.checkpoint.backlog = 70);
+    let behind = || failover(&[]).with(|input| input.assessment.checkpoint.backlog = 70);
     case("the checkpoint records a backlog of 70 entries", behind());
-    let installing = behind().with(|it| {
-        it.assessment.checkpoint.phase = Phase::Installing {
+    let installing = behind().with(|input| {
+        input.assessment.checkpoint.phase = Phase::Installing {
             index: RaftIndex(80),
             term: Term(2),
             basis: Basis::Revisions,
@@ -232,17 +240,18 @@ fn summary_of_a_switchover() {
     let mut cases = Cases::default();
     cases.add("a healthy primary", &switchover(Same).text());
     for clients in [Same, SameButLocks, Merged, MergedButLocks, Ahead, Below] {
-        let input = switchover(clients).with(|it| it.is_detailed = true);
+        let input = switchover(clients).with(|input| input.is_detailed = true);
         cases.add(&format!("--dry-run, impact {clients:?}"), &input.text());
     }
-    let warned = switchover(Same).with(|it| {
-        it.handover.on_open = Some(Hook {
+    let warned = switchover(Same).with(|input| {
+        input.handover.on_open = Some(Hook {
             command: "move-clients \u{1b}[2J".to_owned(),
             timeout: Duration::from_secs(60),
         });
-        it.locked_out.insert("alice".to_owned());
-        let (subject, text) = ("keys", "a caveat; hint: its remedy".to_owned());
-        it.caveats.push(Caveat::new(subject, text));
+        input.locked_out.insert("alice".to_owned());
+        let subject = "keys";
+        let text = message!["a caveat", hint = "its remedy"];
+        input.caveats.push(Caveat::new(subject, text));
     });
     let heading = "--on-open with a control character, a caveat, a password is not replicated";
     cases.add(heading, &warned.text());
@@ -255,7 +264,7 @@ fn summary_of_a_switchover() {
         ("open", switchover(Same).resumed(PromotionStep::Open)),
     ];
     let texts = streams.map(|(stream, input)| {
-        let text = input.with(|it| it.is_one_of_several = true).text();
+        let text = input.with(|input| input.is_one_of_several = true).text();
         (stream, text.into_bytes())
     });
     let heading = "--all-streams: each stream is named after its state";
@@ -274,7 +283,7 @@ fn internal_steps_are_printed_only_if_verbose_or_slow() {
     ];
     let steps = steps.map(|(what, seconds, kind)| FinishedStep {
         id: "step",
-        what: what.to_owned(),
+        what: what.into(),
         seconds,
         kind,
     });

@@ -98,39 +98,54 @@ fn result_of_a_failover() {
     let mut cases = Cases::default();
     let mut case = variants_of(failover(), &mut cases);
     case("the primary was not checked; impact Below", &|_| ());
-    case("no survivor is ahead; impact Ahead", &|it| {
-        (it.is_primary_checked, it.missing_at_least) = (true, Some(0));
-        (it.clients, it.told_up_to) = (ClientImpact::Ahead, Some(5_038));
+    case("no survivor is ahead; impact Ahead", &|report| {
+        report.is_primary_checked = true;
+        report.missing_at_least = Some(0);
+        report.clients = ClientImpact::Ahead;
+        report.told_up_to = Some(5_038);
     });
-    case("3 entries are lost; impact Beyond; fenced", &|it| {
-        (it.is_primary_checked, it.missing_at_least) = (true, Some(3));
-        (it.clients, it.told_up_to) = (ClientImpact::Beyond, Some(5_038));
-        it.is_primary_fenced = true;
+    case("3 entries are lost; impact Beyond; fenced", &|report| {
+        report.is_primary_checked = true;
+        report.missing_at_least = Some(3);
+        report.clients = ClientImpact::Beyond;
+        report.told_up_to = Some(5_038);
+        report.is_primary_fenced = true;
     });
-    case("a part of the keys leaves a running primary", &|it| {
-        it.is_primary_needed = true;
+    case("a part of the keys leaves a running primary", &|report| {
+        report.is_primary_needed = true;
     });
-    case("auth is enabled; alice has no password; an alarm", &|it| {
-        (it.has_auth, it.user) = (true, Some("etcd-syncer-promoted".to_owned()));
-        it.users_without_password = strings(&["alice"]);
-        it.alarms = strings(&["Nospace on member 7"]);
+    case(
+        "auth is enabled; alice has no password; an alarm",
+        &|report| {
+            report.has_auth = true;
+            report.user = Some("etcd-syncer-promoted".to_owned());
+            report.users_without_password = strings(&["alice"]);
+            report.alarms = strings(&["Nospace on member 7"]);
+        },
+    );
+    case("auth is enabled; root has no password", &|report| {
+        report.has_auth = true;
+        report.user = Some("etcd-syncer-promoted".to_owned());
+        report.users_without_password = strings(&["root"]);
     });
-    case("auth is enabled; root has no password", &|it| {
-        (it.has_auth, it.user) = (true, Some("etcd-syncer-promoted".to_owned()));
-        it.users_without_password = strings(&["root"]);
-    });
-    case("auth could not be enabled; alice has no password", &|it| {
-        (it.has_auth, it.is_open_to_anybody) = (true, true);
-        it.users_without_password = strings(&["alice"]);
-    });
-    case("--standby-cert names bob, who has role reader", &|it| {
-        let (name, roles) = ("bob".to_owned(), strings(&["reader"]));
-        it.elevated_user = Some(ElevatedUser { name, roles });
+    case(
+        "auth could not be enabled; alice has no password",
+        &|report| {
+            report.has_auth = true;
+            report.is_open_to_anybody = true;
+            report.users_without_password = strings(&["alice"]);
+        },
+    );
+    case("--standby-cert names bob, who has role reader", &|report| {
+        let name = "bob".to_owned();
+        let roles = strings(&["reader"]);
+        report.elevated_user = Some(ElevatedUser { name, roles });
     });
     drop(case);
-    let copy = changed(failover(), |it| {
-        (it.clients, it.told_up_to) = (ClientImpact::Beyond, Some(5_038));
-        it.leases.missing = 1;
+    let copy = changed(failover(), |report| {
+        report.clients = ClientImpact::Beyond;
+        report.told_up_to = Some(5_038);
+        report.leases.missing = 1;
     });
     let drill = printed(|out| report_text::print_drill(&copy, out));
     cases.add("drill: impact Beyond; 1 leased key has expired", &drill);
@@ -143,8 +158,9 @@ fn result_of_a_switchover() {
     let mut cases = Cases::default();
     let mut case = variants_of(switchover(), &mut cases);
     case("impact Same, without leases and auth", &|_| ());
-    case("impact Same, with leases and auth", &|it| {
-        (it.has_leases, it.has_auth) = (true, true);
+    case("impact Same, with leases and auth", &|report| {
+        report.has_leases = true;
+        report.has_auth = true;
     });
     for (clients, cancelled) in [
         (SameButLocks, None),
@@ -154,37 +170,48 @@ fn result_of_a_switchover() {
         (Below, None),
     ] {
         let heading = format!("impact {clients:?}; watches are cancelled up to {cancelled:?}");
-        case(&heading, &|it| {
-            (it.clients, it.told_up_to) = (clients, cancelled);
+        case(&heading, &|report| {
+            report.clients = clients;
+            report.told_up_to = cancelled;
         });
     }
-    case("2 leased keys have expired", &|it| it.leases.missing = 2);
-    case("no stream replicates some keys", &|it| {
-        it.lost_keys = strings(&["NO STREAM REPLICATES 1 key (/red/k)"]);
+    case("2 leased keys have expired", &|report| {
+        report.leases.missing = 2
     });
-    case("an earlier command opened a standby with leases", &|it| {
-        (it.are_keys_checked, it.seconds_without_writes) = (false, None);
+    case("no stream replicates some keys", &|report| {
+        report.lost_keys = vec!["NO STREAM REPLICATES 1 key (/red/k)".into()];
     });
-    case("repeated after the guard was released", &|it| {
-        (it.is_primary_fenced, it.seconds_without_writes) = (false, None);
+    case(
+        "an earlier command opened a standby with leases",
+        &|report| {
+            report.are_keys_checked = false;
+            report.seconds_without_writes = None;
+        },
+    );
+    case("repeated after the guard was released", &|report| {
+        report.is_primary_fenced = false;
+        report.seconds_without_writes = None;
     });
-    case("--on-open succeeded, with a control character", &|it| {
-        it.on_open = hook(None, "moved\n\u{1b}[2Jdone\n");
+    case("--on-open succeeded, with a control character", &|report| {
+        report.on_open = hook(None, "moved\n\u{1b}[2Jdone\n");
     });
-    case("--on-open failed", &|it| {
-        it.on_open = hook(Some("failed with exit status: 1"), "no such host\n");
+    case("--on-open failed", &|report| {
+        report.on_open = hook(Some("failed with exit status: 1"), "no such host\n");
     });
     drop(case);
     let verbose = result(&["--verbose"], vec![switchover()], &[]);
     cases.add("--verbose", &verbose);
     let partial = result(&[], vec![switchover()], &["orders"]);
     cases.add("stream orders was not promoted", &partial);
-    let first = changed(switchover(), |it| {
-        (it.stream, it.on_open) = ("first".to_owned(), hook(None, ""));
+    let first = changed(switchover(), |report| {
+        report.stream = "first".to_owned();
+        report.on_open = hook(None, "");
     });
-    let second = changed(switchover(), |it| {
-        (it.stream, it.seconds_without_writes) = ("second".to_owned(), Some(0.7));
-        (it.has_leases, it.leases.missing) = (true, 1);
+    let second = changed(switchover(), |report| {
+        report.stream = "second".to_owned();
+        report.seconds_without_writes = Some(0.7);
+        report.has_leases = true;
+        report.leases.missing = 1;
     });
     cases.add(
         "--all-streams: first took 0.2 s and ran --on-open; second took 0.7 s and lost a key",

@@ -1,0 +1,95 @@
+//! Decides whether a command without `--config` reads the installed configuration file. It does so
+//! only where it would otherwise fail, so that no working command line changes its meaning. Pure.
+
+use clap::parser::ValueSource;
+use clap::{Arg, ArgMatches, Command};
+
+use crate::config::variable;
+
+pub(super) const PATH: &str = "/etc/etcd-syncer.yaml";
+
+/// The options that select what a command works on.
+const SELECTORS: [&str; 8] = [
+    "config",
+    "primary-endpoints",
+    "primary-peer-urls",
+    "standby-endpoints",
+    "standby-peer-urls",
+    "zookeeper-servers",
+    "archive",
+    "from",
+];
+
+/// True if the subcommand needs a cluster or an archive, and nothing selects one. `has_variable`
+/// is true for an empty variable too, so `ETCD_SYNCER_CONFIG=` turns the default off.
+pub(super) fn is_needed(
+    program: &Command,
+    matches: &ArgMatches,
+    has_variable: impl Fn(&str) -> bool,
+) -> bool {
+    let Some((name, given)) = matches.subcommand() else {
+        return false;
+    };
+    // Plain `status` queries the local instance, and needs no option.
+    if name == "status" && !given.get_flag("all_streams") {
+        return false;
+    }
+    let selectors: Vec<&Arg> = program
+        .find_subcommand(name)
+        .into_iter()
+        .flat_map(Command::get_arguments)
+        .filter(|option| {
+            option
+                .get_long()
+                .is_some_and(|name| SELECTORS.contains(&name))
+        })
+        .collect();
+    let is_passed = |option: &&Arg| {
+        given.value_source(option.get_id().as_str()) == Some(ValueSource::CommandLine)
+    };
+    !selectors.is_empty()
+        && !selectors.iter().any(is_passed)
+        && !SELECTORS.iter().any(|name| has_variable(&variable(name)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn reads_default(line: &str, variable: &str) -> bool {
+        let program = crate::cli::command();
+        let words = ["program"].into_iter().chain(line.split(' '));
+        let matches = program.clone().try_get_matches_from(words).unwrap();
+        is_needed(&program, &matches, |name| name == variable)
+    }
+
+    #[test]
+    fn a_command_that_would_fail_reads_the_file() {
+        for line in [
+            "run",
+            "failover --to=berlin",
+            "restore out.db",
+            "status --all-streams",
+        ] {
+            assert!(reads_default(line, "ETCD_SYNCER_STREAM"), "{line}");
+        }
+    }
+
+    #[test]
+    fn a_command_that_selects_its_data_or_needs_none_does_not() {
+        for line in [
+            "status",
+            "version",
+            "dump wal dir",
+            "seed --from=saved.db out.db",
+            "archive --archive=file:///a",
+            "promote --standby-endpoints=host:1",
+            "promote --primary-endpoints=host:1",
+        ] {
+            assert!(!reads_default(line, ""), "{line}");
+        }
+        for variable in ["ETCD_SYNCER_CONFIG", "ETCD_SYNCER_STANDBY_ENDPOINTS"] {
+            assert!(!reads_default("promote", variable), "{variable}");
+        }
+    }
+}

@@ -1,0 +1,92 @@
+//! Formats the first line of an instance's status: the verdict, the direction and the lag. Pure.
+
+use std::time::Duration;
+
+use indicatif::HumanDuration;
+
+use crate::cli::terminal::Screen;
+use crate::status::{Page, PhaseName, Severity, State};
+use crate::text::printable;
+
+pub(super) fn of(page: &Page, screen: Screen) -> String {
+    let text = match details(page) {
+        Some(details) => format!("{}: {details}", verdict(page)),
+        None => verdict(page).to_owned(),
+    };
+    let text = screen.wrapped(&printable(&text), 0);
+    match page.verdict.severity {
+        Severity::Good => screen.good(&text),
+        Severity::Calm | Severity::Busy => screen.warning(&text),
+        Severity::Bad => screen.bad(&text),
+    }
+}
+
+/// An instance of an earlier version sends no headline.
+fn verdict(page: &Page) -> &str {
+    if !page.verdict.headline.is_empty() {
+        &page.verdict.headline
+    } else if page.not_in_sync.is_none() {
+        State::InSync.headline()
+    } else if page.phase == PhaseName::Waiting {
+        State::Unknown.headline()
+    } else {
+        "Not in sync"
+    }
+}
+
+/// `None` if the roles are in doubt, so that any direction could be wrong.
+fn details(page: &Page) -> Option<String> {
+    let state = page.verdict.state;
+    if matches!(state, State::SplitBrain | State::RolesUndecided) {
+        return None;
+    }
+    let primary = primary_name(page);
+    let standby = page
+        .standby_host
+        .as_deref()
+        .or(page.standby_cluster_id.as_deref())
+        .unwrap_or("standby");
+    if state == State::Promoted || page.phase == PhaseName::Promoted {
+        if page.sites.is_empty() {
+            return Some(format!("replication from {primary} to {standby} has ended"));
+        }
+        let site = page.sites.iter().find(|site| site.role == "primary")?;
+        return Some(format!("{} is the primary", site.name));
+    }
+    if let Some(archive) = page.only_archive() {
+        return Some(format!("{primary} → {}", archive.url));
+    }
+    // Only an instance that writes the standby measures the lag.
+    if matches!(page.phase, PhaseName::Waiting | PhaseName::Promoting) {
+        return Some(format!("{primary} → {standby}"));
+    }
+    Some(format!("{primary} → {standby}, lag {}", lag(page)))
+}
+
+fn primary_name(page: &Page) -> &str {
+    // A source without revisions is no etcd cluster, and its cluster ID is a constant.
+    if !page.source.traits().has_revisions {
+        return &page.source.name;
+    }
+    page.primary_host
+        .as_deref()
+        .or(page.primary_cluster_id.as_deref())
+        .unwrap_or("primary")
+}
+
+fn lag(page: &Page) -> String {
+    match page.lag.as_ref().filter(|lag| lag.unknown.is_none()) {
+        None => "unknown".to_owned(),
+        Some(lag) if lag.entries == 0 && lag.seconds <= 0.0 => "0 s".to_owned(),
+        Some(lag) => time(lag.seconds),
+    }
+}
+
+/// Formats seconds as a human-readable duration.
+pub(super) fn time(seconds: f64) -> String {
+    let time = Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX);
+    if time < Duration::from_secs(2) {
+        return format!("{seconds:.1} s");
+    }
+    HumanDuration(time).to_string()
+}
