@@ -25,7 +25,7 @@ use super::codec::{self, Frame, StreamDecoder};
 use super::handshake::{self, DialResponse, Identity};
 use super::inbound::Inbound;
 use super::member_link::{MemberLink, StreamKind};
-use super::state::TransportState;
+use super::state::{Sender, TransportState};
 use super::stats::Channel;
 use super::version::Version;
 use crate::exit::with_causes;
@@ -76,10 +76,10 @@ enum DialOutcome {
 
 impl Dialer {
     async fn run(&mut self) {
-        while let Some((identity, version)) = self.joined().await {
-            let begun = Instant::now();
+        while let Some(Sender { identity, version }) = self.joined().await {
+            let started = Instant::now();
             let pause = match self.dial(identity, version).await {
-                DialOutcome::Streamed if begun.elapsed() >= STREAM_TIME_MIN => {
+                DialOutcome::Streamed if started.elapsed() >= STREAM_TIME_MIN => {
                     self.failures = 0;
                     jittered(DIAL_INTERVAL)
                 }
@@ -95,12 +95,15 @@ impl Dialer {
     }
 
     /// Waits until the identity and the version to advertise are known.
-    async fn joined(&self) -> Option<(Identity, Version)> {
+    async fn joined(&self) -> Option<Sender> {
         let mut identity = self.shared.identity.subscribe();
         let mut versions = self.shared.versions.subscribe();
         let identity = (*identity.wait_for(Option::is_some).await.ok()?)?;
         let versions = (*versions.wait_for(Option::is_some).await.ok()?)?;
-        Some((identity, versions.server))
+        Some(Sender {
+            identity,
+            version: versions.server,
+        })
     }
 
     async fn dial(&mut self, identity: Identity, version: Version) -> DialOutcome {
@@ -126,24 +129,28 @@ impl Dialer {
         {
             return self.stream(exchange, identity).await;
         }
-        let read = timeout(
+        let reply = timeout(
             config.response_timeout,
             exchange.read(handshake::REFUSAL_BYTES_MAX),
         )
         .await;
-        let body = read.ok().and_then(Result::ok).map(|reply| reply.body);
-        let body = body.unwrap_or_default();
-        let answer = handshake::classify_dial_response(status, &headers, &body, identity);
-        self.handle_refusal(answer).await
+        let body = reply
+            .ok()
+            .and_then(Result::ok)
+            .map(|reply| reply.body)
+            .unwrap_or_default();
+        let response = handshake::classify_dial_response(status, &headers, &body, identity);
+        self.handle_refusal(response).await
     }
 
     async fn stream(&mut self, mut exchange: Exchange, identity: Identity) -> DialOutcome {
         self.reported = None;
         tracing::debug!(member = %self.link.id, kind = self.kind.name(), "raft stream opened");
-        let up = Streaming::begin(self);
+        let streaming = Streaming::begin(self);
         let read = self.read(exchange.response.body_mut(), identity).await;
-        drop(up);
-        let (member, kind) = (self.link.id, self.kind.name());
+        drop(streaming);
+        let member = self.link.id;
+        let kind = self.kind.name();
         match read {
             Ok(why) => tracing::debug!(%member, kind, why, "raft stream closed"),
             Err(error) if self.shared.report_unknown(member, &error).await => {
@@ -168,7 +175,8 @@ impl Dialer {
         body: &mut Incoming,
         identity: Identity,
     ) -> Result<&'static str, codec::CodecError> {
-        let (member, limit_bytes) = (self.link.id, self.shared.config.frame_bytes_max);
+        let member = self.link.id;
+        let limit_bytes = self.shared.config.frame_bytes_max;
         let (mut decoder, channel) = match self.kind {
             StreamKind::MsgApp => (
                 StreamDecoder::msgapp(member, identity.us, limit_bytes),
@@ -177,14 +185,14 @@ impl Dialer {
             StreamKind::Message => (StreamDecoder::message(limit_bytes), Channel::Message),
         };
         loop {
-            let asked = Instant::now();
+            let read_started = Instant::now();
             let frame = match timeout(self.shared.config.stream_idle_timeout, body.frame()).await {
                 Err(_) => return Ok("idle timeout"),
                 Ok(None) => return Ok("closed by the member"),
                 Ok(Some(Err(_))) => return Ok("connection lost"),
                 Ok(Some(Ok(frame))) => frame,
             };
-            if asked.elapsed() >= CLOSED_AFTER {
+            if read_started.elapsed() >= CLOSED_AFTER {
                 return Ok("closed by the member while this instance was stalled");
             }
             let Ok(chunk) = frame.into_data() else {
@@ -202,21 +210,22 @@ impl Dialer {
         }
     }
 
-    async fn handle_refusal(&mut self, answer: DialResponse) -> DialOutcome {
-        let (member, kind) = (self.link.id, self.kind.name());
-        let is_news = self.reported.replace(answer) != Some(answer);
-        if is_news && answer != DialResponse::NotKnownYet {
-            tracing::warn!(%member, kind, ?answer, "a member rejected a raft stream");
+    async fn handle_refusal(&mut self, response: DialResponse) -> DialOutcome {
+        let member = self.link.id;
+        let kind = self.kind.name();
+        let is_new = self.reported.replace(response) != Some(response);
+        if is_new && response != DialResponse::NotKnownYet {
+            tracing::warn!(%member, kind, answer = ?response, "a member rejected a raft stream");
         }
-        match answer {
+        match response {
             DialResponse::Removed => {
-                if is_news {
+                if is_new {
                     self.shared.note_removed(member).await;
                 }
                 DialOutcome::Removed
             }
             DialResponse::ClusterMismatch { theirs } => {
-                if is_news {
+                if is_new {
                     let report = Inbound::ClusterMismatch { at: member, theirs };
                     self.shared.notify_learner(report).await;
                 }
@@ -237,7 +246,8 @@ impl Dialer {
     fn note_failure(&mut self, error: &(dyn std::error::Error + 'static)) {
         self.link.next_url();
         self.reported = None;
-        let (member, kind) = (self.link.id, self.kind.name());
+        let member = self.link.id;
+        let kind = self.kind.name();
         let error = with_causes(error).to_string();
         if self.failures == 0 && self.kind == StreamKind::Message {
             tracing::warn!(%member, error, "cannot reach a member of the primary");

@@ -129,11 +129,16 @@ struct MemberState {
     /// An acknowledgement that was refused because it exceeded `last_index`, kept for a retry.
     deferred_ack: Option<Message>,
     contexts: VecDeque<Bytes>,
-    rejected: Option<(Rejection, Instant)>,
+    last_rejection: Option<SentRejection>,
 }
 
-/// Term, index and reject hint.
-type Rejection = (u64, u64, u64);
+#[derive(Debug)]
+struct SentRejection {
+    term: u64,
+    index: u64,
+    reject_hint: u64,
+    sent_at: Instant,
+}
 
 impl Filter {
     #[must_use]
@@ -165,17 +170,17 @@ impl Filter {
     /// directory can be missing entries that it had in the same term, and acknowledging those
     /// crashes it (rule H19).
     pub fn forget_log(&mut self, member: MemberId) {
-        if let Some(heard) = self.members.get_mut(&member) {
-            heard.last_index = 0;
-            heard.deferred_ack = None;
+        if let Some(state) = self.members.get_mut(&member) {
+            state.last_index = 0;
+            state.deferred_ack = None;
         }
     }
 
     /// Returns the deferred acknowledgement once `member` has shown that it has the entry.
     pub fn take_deferred_ack(&mut self, member: MemberId) -> Option<Message> {
-        let heard = self.members.get_mut(&member)?;
-        let shown = heard.last_index;
-        heard.deferred_ack.take_if(|early| early.index <= shown)
+        let state = self.members.get_mut(&member)?;
+        let shown = state.last_index;
+        state.deferred_ack.take_if(|ack| ack.index <= shown)
     }
 
     /// Records an append, heartbeat or snapshot message from `peer`.
@@ -215,21 +220,21 @@ impl Filter {
             return Err(Refused::Shape);
         }
         self.check_term(message.term)?;
-        let heard = self.members.entry(to).or_default();
+        let state = self.members.entry(to).or_default();
         if message.reject {
-            return heard.check_reject(now, message);
+            return state.check_reject(now, message);
         }
         let index = RaftIndex(message.index);
         if index > self.durable && !self.is_voter {
             let durable = self.durable;
             return Err(Refused::NotDurable { index, durable });
         }
-        if message.index > heard.last_index {
-            let shown = RaftIndex(heard.last_index);
-            heard.deferred_ack = Some(message.clone());
+        if message.index > state.last_index {
+            let shown = RaftIndex(state.last_index);
+            state.deferred_ack = Some(message.clone());
             return Err(Refused::BeyondLeaderLog { index, shown });
         }
-        heard.deferred_ack = None;
+        state.deferred_ack = None;
         Ok(())
     }
 
@@ -238,8 +243,13 @@ impl Filter {
             return Err(Refused::Shape);
         }
         self.check_term(message.term)?;
-        let was_sent =
-            |heard: &MemberState| heard.contexts.iter().rev().any(|c| *c == message.context);
+        let was_sent = |state: &MemberState| {
+            state
+                .contexts
+                .iter()
+                .rev()
+                .any(|sent| *sent == message.context)
+        };
         let is_echo = message.context.is_empty() || self.members.get(&to).is_some_and(was_sent);
         is_echo.then_some(()).ok_or(Refused::Context)
     }
@@ -285,15 +295,21 @@ impl MemberState {
     }
 
     fn check_reject(&mut self, now: Instant, message: &Message) -> Result<(), Refused> {
-        let rejection = (message.term, message.index, message.reject_hint);
-        if let Some((last, at)) = self.rejected
-            && last == rejection
-            && now.saturating_duration_since(at) < REJECT_INTERVAL
+        if let Some(last) = &self.last_rejection
+            && last.term == message.term
+            && last.index == message.index
+            && last.reject_hint == message.reject_hint
+            && now.saturating_duration_since(last.sent_at) < REJECT_INTERVAL
         {
             let index = RaftIndex(message.index);
             return Err(Refused::RepeatedReject { index });
         }
-        self.rejected = Some((rejection, now));
+        self.last_rejection = Some(SentRejection {
+            term: message.term,
+            index: message.index,
+            reject_hint: message.reject_hint,
+            sent_at: now,
+        });
         Ok(())
     }
 }

@@ -44,7 +44,8 @@ fn check(filter: &mut Filter, message: &Message) -> Result<(), Refused> {
 fn nothing_is_sent_before_a_message_from_a_leader() {
     let mut filter = Filter::new(US);
     let got = check(&mut filter, &outgoing(MessageKind::HeartbeatResp, 1, 0));
-    let (term, highest) = (Term(1), Term(0));
+    let term = Term(1);
+    let highest = Term(0);
     assert_eq!(got, Err(Refused::Term { term, highest }));
 }
 

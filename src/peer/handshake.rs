@@ -145,9 +145,9 @@ pub fn check_request(
 ) -> Result<(), HeaderRefusal> {
     let server = version_header(headers, &SERVER_VERSION)?;
     let min_cluster = version_header(headers, &MIN_CLUSTER_VERSION)?;
-    let reaches_us = server.major_minor() >= version::OLDEST_CLUSTER.major_minor();
-    let takes_us = min_cluster.major_minor() <= version.major_minor();
-    if !(reaches_us && takes_us) {
+    let is_sender_supported = server.major_minor() >= version::OLDEST_CLUSTER.major_minor();
+    let is_learner_supported = min_cluster.major_minor() <= version.major_minor();
+    if !(is_sender_supported && is_learner_supported) {
         return Err(HeaderRefusal::IncompatibleVersion);
     }
     if text(headers, &CLUSTER_ID) != Some(identity.cluster.to_string().as_str()) {
@@ -212,17 +212,17 @@ pub fn classify_dial_response(
     identity: Identity,
 ) -> DialResponse {
     let theirs = cluster(headers);
-    let says = |wanted: &str| body.trim_ascii() == wanted.as_bytes();
+    let body_is = |wanted: &str| body.trim_ascii() == wanted.as_bytes();
     match status {
         StatusCode::OK => DialResponse::Streaming,
         StatusCode::GONE if theirs == Some(identity.cluster) => DialResponse::Removed,
         StatusCode::GONE if theirs.is_some() => DialResponse::ClusterMismatch { theirs },
-        StatusCode::NOT_FOUND if says(texts::SENDER_NOT_FOUND) => DialResponse::NotKnownYet,
-        StatusCode::PRECONDITION_FAILED if says(texts::CLUSTER_MISMATCH) => {
+        StatusCode::NOT_FOUND if body_is(texts::SENDER_NOT_FOUND) => DialResponse::NotKnownYet,
+        StatusCode::PRECONDITION_FAILED if body_is(texts::CLUSTER_MISMATCH) => {
             DialResponse::ClusterMismatch { theirs }
         }
-        StatusCode::PRECONDITION_FAILED if says(texts::TO_MISMATCH) => DialResponse::ToMismatch,
-        StatusCode::PRECONDITION_FAILED if says(texts::INCOMPATIBLE_VERSION) => {
+        StatusCode::PRECONDITION_FAILED if body_is(texts::TO_MISMATCH) => DialResponse::ToMismatch,
+        StatusCode::PRECONDITION_FAILED if body_is(texts::INCOMPATIBLE_VERSION) => {
             DialResponse::IncompatibleVersion
         }
         other => DialResponse::Unexpected(other),

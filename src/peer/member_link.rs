@@ -53,7 +53,7 @@ pub(crate) struct MemberLink {
     /// One permit per snapshot request in progress. A leader has one such request, and possibly an
     /// older one: etcd does not cancel the request when it loses leadership.
     pub(super) snapshots: Semaphore,
-    pauses: Mutex<SnapshotBackoff>,
+    snapshot_backoff: Mutex<SnapshotBackoff>,
     /// Whether each stream dialled by the learner is connected, indexed by [`StreamKind`].
     dialled: [AtomicBool; 2],
     /// The send queues of the streams dialled by the member, indexed by [`StreamKind`].
@@ -72,7 +72,7 @@ impl MemberLink {
             ended: CancellationToken::new(),
             is_dialled: AtomicBool::new(false),
             snapshots: Semaphore::new(SNAPSHOT_REQUESTS_MAX),
-            pauses: Mutex::default(),
+            snapshot_backoff: Mutex::default(),
             dialled: Default::default(),
             served: Mutex::default(),
             posts,
@@ -100,8 +100,8 @@ impl MemberLink {
         lock(&self.served)[kind as usize] = None;
     }
 
-    pub(super) fn pauses(&self) -> MutexGuard<'_, SnapshotBackoff> {
-        lock(&self.pauses)
+    pub(super) fn snapshot_backoff(&self) -> MutexGuard<'_, SnapshotBackoff> {
+        lock(&self.snapshot_backoff)
     }
 
     pub(super) fn is_served(&self, kind: StreamKind) -> bool {

@@ -46,8 +46,8 @@ pub enum JoinError {
     NotDiscovered(Message),
     NoAnswer(Causes),
     DifferentClusters {
-        one_url: String,
-        one: ClusterId,
+        first_url: String,
+        first: ClusterId,
         other_url: String,
         other: ClusterId,
     },
@@ -61,7 +61,7 @@ pub enum JoinError {
         found: Box<Enrollment>,
     },
     Ambiguous {
-        one: MemberId,
+        first: MemberId,
         other: MemberId,
         url: String,
     },
@@ -76,12 +76,13 @@ impl ToMessage for JoinError {
             Self::NoAnswer(causes) => message!["no member of the primary responds: ", causes]
                 .with_id("primary-unreachable"),
             Self::DifferentClusters {
-                one_url,
-                one,
+                first_url,
+                first,
                 other_url,
                 other,
             } => message![
-                "{one_url} belongs to cluster {one}, but {other_url} belongs to cluster {other}",
+                "{first_url} belongs to cluster {first}, but {other_url} belongs to cluster \
+                 {other}",
                 hint = "specify the peer URLs of one cluster only"
             ]
             .with_id("peer-urls-of-two-clusters"),
@@ -100,8 +101,8 @@ impl ToMessage for JoinError {
                 ]
                 .with_id("learner-is-voter")
             }
-            Self::Ambiguous { one, other, url } => message![
-                "members {one} and {other} both have the URL {url}",
+            Self::Ambiguous { first, other, url } => message![
+                "members {first} and {other} both have the URL {url}",
                 hint = "remove the wrong member"
             ],
         }
@@ -110,13 +111,19 @@ impl ToMessage for JoinError {
 
 /// The error for each URL that was tried.
 #[derive(Debug)]
-pub struct Causes(pub Vec<(String, FetchError)>);
+pub struct Causes(pub Vec<FailedUrl>);
+
+#[derive(Debug)]
+pub struct FailedUrl {
+    pub url: String,
+    pub error: FetchError,
+}
 
 impl Causes {
     /// True if a running member has rejected the connection.
     #[must_use]
     pub fn has_rejection(&self) -> bool {
-        self.0.iter().any(|(_, error)| {
+        self.0.iter().any(|FailedUrl { error, .. }| {
             matches!(error, FetchError::Http(HttpError::Connect(why)) if why.is_rejection())
                 || is_caused_by_rejection(error)
         })
@@ -128,7 +135,7 @@ impl ToMessage for Causes {
         join_by_cause(
             self.0
                 .iter()
-                .map(|(url, error)| (url.as_str(), error.with_causes())),
+                .map(|FailedUrl { url, error }| (url.as_str(), error.with_causes())),
         )
     }
 }
@@ -146,21 +153,26 @@ pub async fn find_self(
     if primary_peer_urls.is_empty() {
         return Err(JoinError::NoUrls);
     }
-    let asked = primary_peer_urls.iter().map(|url| async move {
-        let listing = fetch_members(tls, url, limit).await;
-        (url.clone(), listing)
-    });
-    let mut asked: FuturesUnordered<_> = asked.collect();
-    let (mut answers, mut deadline) = (Vec::new(), Instant::now() + limit * 2);
-    while let Ok(Some(answer)) = timeout_at(deadline, asked.next()).await {
+    let mut requests: FuturesUnordered<_> = primary_peer_urls
+        .iter()
+        .map(|url| async move {
+            Response {
+                url: url.clone(),
+                listing: fetch_members(tls, url, limit).await,
+            }
+        })
+        .collect();
+    let mut responses = Vec::new();
+    let mut deadline = Instant::now() + limit * 2;
+    while let Ok(Some(response)) = timeout_at(deadline, requests.next()).await {
         let lists_us =
             |listing: &MemberListing| matches!(find_in(listing, advertised_url), Ok(Some(_)));
-        if answer.1.as_ref().is_ok_and(lists_us) {
+        if response.listing.as_ref().is_ok_and(lists_us) {
             deadline = deadline.min(Instant::now() + GRACE);
         }
-        answers.push(answer);
+        responses.push(response);
     }
-    let (mut lookup, url) = evaluate_responses(answers, advertised_url)?;
+    let Evaluation { mut lookup, url } = evaluate_responses(responses, advertised_url)?;
     if let Lookup::Found(found) = &mut lookup {
         found.versions = fetch_version(tls, &url, limit).await.ok();
     }
@@ -171,29 +183,41 @@ pub async fn find_self(
 /// otherwise delay the lookup until the timeout.
 const GRACE: Duration = Duration::from_secs(1);
 
-type Responses = Vec<(String, Result<MemberListing, FetchError>)>;
+struct Response {
+    url: String,
+    listing: Result<MemberListing, FetchError>,
+}
 
-/// Also returns the URL whose response was used.
+#[derive(Debug)]
+struct Evaluation {
+    lookup: Lookup,
+    /// The URL whose response was used.
+    url: String,
+}
+
 fn evaluate_responses(
-    answers: Responses,
+    responses: Vec<Response>,
     advertised_url: &str,
-) -> Result<(Lookup, String), JoinError> {
+) -> Result<Evaluation, JoinError> {
     let mut listings = Vec::new();
     let mut causes = Vec::new();
-    for (url, answer) in answers {
-        match answer {
+    for Response { url, listing } in responses {
+        match listing {
             Ok(listing) => listings.push((url, listing)),
-            Err(error) => causes.push((url, error)),
+            Err(error) => causes.push(FailedUrl { url, error }),
         }
     }
     let Some((first_url, first)) = listings.first() else {
         return Err(JoinError::NoAnswer(Causes(causes)));
     };
     let cluster = first.cluster;
-    if let Some((other_url, other)) = listings.iter().find(|(_, l)| l.cluster != cluster) {
+    if let Some((other_url, other)) = listings
+        .iter()
+        .find(|(_, listing)| listing.cluster != cluster)
+    {
         return Err(JoinError::DifferentClusters {
-            one_url: first_url.clone(),
-            one: cluster,
+            first_url: first_url.clone(),
+            first: cluster,
             other_url: other_url.clone(),
             other: other.cluster,
         });
@@ -206,14 +230,21 @@ fn evaluate_responses(
                 versions: None,
             };
             if !us.is_learner {
-                let (url, found) = (trimmed(advertised_url).to_owned(), Box::new(found));
+                let url = trimmed(advertised_url).to_owned();
+                let found = Box::new(found);
                 return Err(JoinError::Voter { url, found });
             }
-            return Ok((Lookup::Found(found), url.clone()));
+            return Ok(Evaluation {
+                lookup: Lookup::Found(found),
+                url: url.clone(),
+            });
         }
     }
     let members = first.members.clone();
-    Ok((Lookup::NotListed { cluster, members }, first_url.clone()))
+    Ok(Evaluation {
+        lookup: Lookup::NotListed { cluster, members },
+        url: first_url.clone(),
+    })
 }
 
 fn find_in<'a>(
@@ -221,17 +252,17 @@ fn find_in<'a>(
     advertised_url: &str,
 ) -> Result<Option<&'a Member>, JoinError> {
     let url = trimmed(advertised_url);
-    let mut ours = listing
+    let mut matching = listing
         .members
         .iter()
         .filter(|member| member.has_peer_url(url));
-    let Some(us) = ours.next() else {
+    let Some(us) = matching.next() else {
         return Ok(None);
     };
     let url = url.to_owned();
-    if let Some(other) = ours.next() {
+    if let Some(other) = matching.next() {
         return Err(JoinError::Ambiguous {
-            one: us.id,
+            first: us.id,
             other: other.id,
             url,
         });
@@ -261,29 +292,31 @@ mod tests {
         }
     }
 
-    fn answer(
-        url: &str,
-        cluster: u64,
-        members: &[Member],
-    ) -> (String, Result<MemberListing, FetchError>) {
+    fn response(url: &str, cluster: u64, members: &[Member]) -> Response {
         let cluster = ClusterId(cluster);
         let members = members.to_vec();
-        (url.into(), Ok(MemberListing { cluster, members }))
+        Response {
+            url: url.into(),
+            listing: Ok(MemberListing { cluster, members }),
+        }
     }
 
-    fn silent(url: &str) -> (String, Result<MemberListing, FetchError>) {
-        (url.into(), Err(FetchError::NoCluster))
+    fn silent(url: &str) -> Response {
+        Response {
+            url: url.into(),
+            listing: Err(FetchError::NoCluster),
+        }
     }
 
     #[test]
     fn learner_is_found_by_its_advertised_url() {
         let listed = [member(1, "http://a", false), member(2, "http://us", true)];
-        let answers = vec![
+        let responses = vec![
             silent("x"),
-            answer("y", 5, &listed[..1]),
-            answer("z", 5, &listed),
+            response("y", 5, &listed[..1]),
+            response("z", 5, &listed),
         ];
-        let (lookup, url) = evaluate_responses(answers, "http://us/").unwrap();
+        let Evaluation { lookup, url } = evaluate_responses(responses, "http://us/").unwrap();
         assert_eq!(url, "z");
         let Lookup::Found(found) = lookup else {
             panic!("{lookup:?}");
@@ -299,7 +332,8 @@ mod tests {
     #[test]
     fn missing_learner_is_reported_as_not_listed() {
         let listed = [member(1, "http://a", false)];
-        let (lookup, _) = evaluate_responses(vec![answer("y", 5, &listed)], "http://us").unwrap();
+        let Evaluation { lookup, .. } =
+            evaluate_responses(vec![response("y", 5, &listed)], "http://us").unwrap();
         let members = listed.to_vec();
         assert_eq!(
             lookup,
@@ -312,18 +346,18 @@ mod tests {
 
     #[test]
     fn invalid_member_lists_are_errors() {
-        let voter = vec![answer("y", 5, &[member(2, "http://us", false)])];
-        let twice = vec![answer(
+        let voter = vec![response("y", 5, &[member(2, "http://us", false)])];
+        let twice = vec![response(
             "y",
             5,
             &[member(2, "http://us", true), member(3, "http://us/", true)],
         )];
-        let two_clusters = vec![answer("y", 5, &[]), answer("z", 6, &[])];
+        let two_clusters = vec![response("y", 5, &[]), response("z", 6, &[])];
         let mut running = member(2, "http://us", false);
         running.name = "m2".into();
         let cases = [
             (
-                vec![answer("y", 5, &[running])],
+                vec![response("y", 5, &[running])],
                 "http://us is the URL of m2, a running member of the primary; hint: use a \
                  separate peer URL for etcd-syncer",
             ),
@@ -347,8 +381,8 @@ mod tests {
                  cluster id",
             ),
         ];
-        for (answers, wanted) in cases {
-            let error = evaluate_responses(answers, "http://us").unwrap_err();
+        for (responses, wanted) in cases {
+            let error = evaluate_responses(responses, "http://us").unwrap_err();
             assert_eq!(error.to_string(), wanted);
         }
     }

@@ -33,7 +33,10 @@ use crate::etcd::member::Member;
 pub(super) async fn run(shared: Arc<TransportState>) {
     let mut joined = shared.identity.subscribe();
     loop {
-        let identity = joined.wait_for(Option::is_some).await.map(|i| *i);
+        let identity = joined
+            .wait_for(Option::is_some)
+            .await
+            .map(|identity| *identity);
         let Ok(Some(identity)) = identity else {
             return;
         };
@@ -43,7 +46,7 @@ pub(super) async fn run(shared: Arc<TransportState>) {
             identity,
             versions: BTreeMap::new(),
             foreign_cluster: None,
-            listed: RemovalDetector::default(),
+            removal: RemovalDetector::default(),
         };
         tokio::select! {
             never = poll.run() => match never {},
@@ -62,34 +65,42 @@ struct Poll {
     versions: BTreeMap<MemberId, Versions>,
     /// The last foreign cluster id that was reported, to suppress repeats.
     foreign_cluster: Option<ClusterId>,
-    listed: RemovalDetector,
+    removal: RemovalDetector,
 }
 
 /// Detects that the primary no longer lists the learner. Pure; the time is an argument.
 #[derive(Debug, Default)]
 struct RemovalDetector {
     /// Members that have listed the learner at some point.
-    by: BTreeSet<MemberId>,
+    listed_by: BTreeSet<MemberId>,
     /// Since when no responding member has listed the learner.
-    left_out: Option<Instant>,
+    omitted_since: Option<Instant>,
 }
 
 /// Long enough for a restarted member to replay its log.
 const GONE_AFTER: Duration = Duration::from_secs(10);
 
 impl RemovalDetector {
-    /// Records one poll: the members in `by` list the learner, those in `not_by` responded without
-    /// it. Once the learner counts as removed, returns a member that stopped listing it. A primary
+    /// Records one poll.
+    ///
+    /// Once the learner counts as removed, returns a member that stopped listing it. A primary
     /// restored from a backup gives no other signal: it does not know the id, so it never responds
     /// with 410.
-    fn note(&mut self, now: Instant, by: &[MemberId], not_by: &[MemberId]) -> Option<MemberId> {
-        self.by.extend(by);
-        let former = not_by.iter().find(|member| self.by.contains(member));
-        let Some(former) = former.filter(|_| by.is_empty()) else {
-            self.left_out = None;
+    fn note(
+        &mut self,
+        now: Instant,
+        listed_by: &[MemberId],
+        omitted_by: &[MemberId],
+    ) -> Option<MemberId> {
+        self.listed_by.extend(listed_by);
+        let former = omitted_by
+            .iter()
+            .find(|member| self.listed_by.contains(member));
+        let Some(former) = former.filter(|_| listed_by.is_empty()) else {
+            self.omitted_since = None;
             return None;
         };
-        let since = *self.left_out.get_or_insert(now);
+        let since = *self.omitted_since.get_or_insert(now);
         (now.duration_since(since) >= GONE_AFTER).then_some(*former)
     }
 }
@@ -103,15 +114,22 @@ impl Poll {
                 _ = ticks.tick() => {}
                 () = self.shared.refresh.notified() => {}
             }
-            self.once().await;
+            self.poll_all().await;
         }
     }
 
-    async fn once(&mut self) {
+    async fn poll_all(&mut self) {
         let links = self.shared.links();
-        let answers = join_all(links.iter().map(|link| poll_member(&self.shared, link))).await;
-        let (mut listings, mut by, mut not_by) = (Vec::new(), Vec::new(), Vec::new());
-        for (member, listing, versions) in answers {
+        let responses = join_all(links.iter().map(|link| poll_member(&self.shared, link))).await;
+        let mut listings = Vec::new();
+        let mut listed_by = Vec::new();
+        let mut omitted_by = Vec::new();
+        for MemberResponse {
+            member,
+            listing,
+            versions,
+        } in responses
+        {
             if let Some(versions) = versions {
                 self.versions.insert(member, versions);
             }
@@ -121,23 +139,23 @@ impl Poll {
                 }
                 // Every cluster has members, so an empty list is meaningless.
                 Some(listing) if listing.members.is_empty() => {}
-                Some(listing) if self.is_in(&listing.members) => {
+                Some(listing) if self.lists_learner(&listing.members) => {
                     if is_voter(self.identity.us, &listing.members) {
                         self.shared.set_voter();
                     }
-                    by.push(member);
+                    listed_by.push(member);
                     listings.push(listing.members);
                 }
-                Some(_) => not_by.push(member),
+                Some(_) => omitted_by.push(member),
                 None => {}
             }
         }
-        let answering = by.iter().chain(&not_by).copied().collect();
-        self.shared.reachable_members.send_replace(answering);
-        let gone = self.listed.note(Instant::now(), &by, &not_by);
+        let reachable = listed_by.iter().chain(&omitted_by).copied().collect();
+        self.shared.reachable_members.send_replace(reachable);
+        let removed_by = self.removal.note(Instant::now(), &listed_by, &omitted_by);
         // Before joining, there is no learner to notify.
-        if let Some(by) = gone.filter(|_| *self.shared.is_active.borrow()) {
-            self.shared.note_removed(by).await;
+        if let Some(witness) = removed_by.filter(|_| *self.shared.is_active.borrow()) {
+            self.shared.note_removed(witness).await;
         }
         if let Some(roster) = merge(listings) {
             self.shared.set_roster(self.identity.us, roster);
@@ -147,46 +165,62 @@ impl Poll {
 
     async fn report_foreign_cluster(&mut self, at: MemberId, theirs: ClusterId) {
         self.versions.remove(&at);
-        let is_news = self.foreign_cluster.replace(theirs) != Some(theirs);
-        if is_news && *self.shared.is_active.borrow() {
+        let is_new = self.foreign_cluster.replace(theirs) != Some(theirs);
+        if is_new && *self.shared.is_active.borrow() {
             let theirs = Some(theirs);
             let report = Inbound::ClusterMismatch { at, theirs };
             self.shared.notify_learner(report).await;
         }
     }
 
-    fn is_in(&self, members: &[Member]) -> bool {
+    fn lists_learner(&self, members: &[Member]) -> bool {
         members.iter().any(|member| member.id == self.identity.us)
     }
 
     /// Records the voters' versions, and advertises the lowest as the learner's own (rule H11).
     fn update_versions(&mut self) {
-        let smallest = {
+        let lowest = {
             let roster = self.shared.roster.borrow();
             let is_voter = |id: &MemberId| {
-                roster
-                    .iter()
-                    .any(|m| m.id == *id && !m.is_learner && m.id != self.identity.us)
+                roster.iter().any(|member| {
+                    member.id == *id && !member.is_learner && member.id != self.identity.us
+                })
             };
             self.versions.retain(|id, _| is_voter(id));
-            self.versions.values().min_by_key(|v| v.server).copied()
+            self.versions
+                .values()
+                .min_by_key(|versions| versions.server)
+                .copied()
         };
-        let releases: BTreeSet<_> = self.versions.values().map(|v| v.server).collect();
-        self.shared.voter_versions.send_replace(releases);
-        if smallest.is_some() {
-            self.shared.versions.send_replace(smallest);
+        let running: BTreeSet<_> = self
+            .versions
+            .values()
+            .map(|versions| versions.server)
+            .collect();
+        self.shared.voter_versions.send_replace(running);
+        if lowest.is_some() {
+            self.shared.versions.send_replace(lowest);
         }
     }
 }
 
-async fn poll_member(
-    shared: &TransportState,
-    link: &Arc<MemberLink>,
-) -> (MemberId, Option<MemberListing>, Option<Versions>) {
+/// A field is `None` if its request has failed.
+struct MemberResponse {
+    member: MemberId,
+    listing: Option<MemberListing>,
+    versions: Option<Versions>,
+}
+
+async fn poll_member(shared: &TransportState, link: &Arc<MemberLink>) -> MemberResponse {
     let Some(url) = link.url() else {
-        return (link.id, None, None);
+        return MemberResponse {
+            member: link.id,
+            listing: None,
+            versions: None,
+        };
     };
-    let (tls, limit) = (shared.config.tls.as_ref(), shared.config.response_timeout);
+    let tls = shared.config.tls.as_ref();
+    let limit = shared.config.response_timeout;
     let (listing, versions) = tokio::join!(
         fetch_members(tls, &url, limit),
         fetch_version(tls, &url, limit),
@@ -194,7 +228,11 @@ async fn poll_member(
     if listing.is_err() && versions.is_err() {
         link.next_url();
     }
-    (link.id, listing.ok(), versions.ok())
+    MemberResponse {
+        member: link.id,
+        listing: listing.ok(),
+        versions: versions.ok(),
+    }
 }
 
 /// The union of the lists; the first record of each member wins.
@@ -222,11 +260,13 @@ mod tests {
 
     #[test]
     fn learner_counts_as_removed_after_being_unlisted_for_10_s() {
-        let (a, b, c) = (MemberId(1), MemberId(2), MemberId(3));
+        let a = MemberId(1);
+        let b = MemberId(2);
+        let c = MemberId(3);
         let start = Instant::now();
-        let mut listed = RemovalDetector::default();
-        let mut note = |second, by: &[_], not_by: &[_]| {
-            listed.note(start + Duration::from_secs(second), by, not_by)
+        let mut removal = RemovalDetector::default();
+        let mut note = |second, listed_by: &[_], omitted_by: &[_]| {
+            removal.note(start + Duration::from_secs(second), listed_by, omitted_by)
         };
         // A member that has not applied the addition yet, even if no other member responds.
         assert_eq!(note(0, &[a, b], &[c]), None);
@@ -248,7 +288,9 @@ mod tests {
 
     #[tokio::test]
     async fn merged_list_is_the_union_of_all_lists() {
-        let (a, b, c) = (member(1, "a"), member(2, "b"), member(3, "c"));
+        let a = member(1, "a");
+        let b = member(2, "b");
+        let c = member(3, "c");
         assert!(merge(Vec::new()).is_none());
         let lists = vec![vec![a.clone(), c.clone()], vec![a.clone(), b.clone()]];
         assert_eq!(merge(lists).unwrap(), [a.clone(), b.clone(), c]);

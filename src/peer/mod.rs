@@ -57,5 +57,6 @@ pub use filter::Refused;
 pub use handshake::Identity;
 pub use inbound::Inbound;
 pub use snapshot::ReceivedSnapshot;
+pub use state::PreJoinSender;
 pub use stats::Stats;
 pub use transport::{MemberStreams, Transport};

@@ -12,7 +12,7 @@ use tokio::sync::mpsc;
 
 use super::handshake::{self, REFUSAL_BYTES_MAX};
 use super::member_link::MemberLink;
-use super::state::TransportState;
+use super::state::{Sender, TransportState};
 use crate::exit::with_causes;
 
 pub(super) async fn run(
@@ -30,10 +30,11 @@ pub(super) async fn run(
 
 /// Returns whether the member accepted the message. Only 204 means success.
 async fn post(shared: &TransportState, link: &MemberLink, message: Bytes) -> bool {
-    let (Some((identity, version)), Some(url)) = (shared.joined(), link.url()) else {
+    let (Some(Sender { identity, version }), Some(url)) = (shared.joined(), link.url()) else {
         return false;
     };
-    let (tls, limit) = (shared.config.tls.as_ref(), shared.config.response_timeout);
+    let tls = shared.config.tls.as_ref();
+    let limit = shared.config.response_timeout;
     let call = handshake::post(identity, version, message);
     match call.send(tls, &url, limit, REFUSAL_BYTES_MAX).await {
         Ok(reply) if reply.status == StatusCode::NO_CONTENT => true,

@@ -62,21 +62,22 @@ impl ReachabilityProbe<'_> {
     pub async fn request_callback(
         &self,
         member: MemberId,
-        at: &str,
-        release: Version,
+        member_url: &str,
+        version: Version,
     ) -> Result<(), FetchError> {
         let caller = self.sender();
-        let question = Message {
+        let pre_vote = Message {
             r#type: MessageKind::PreVote.number(),
             to: member.0,
             from: caller.us.0,
             term: FIRST_TERM,
             ..Message::default()
         };
-        let mut call = handshake::post(caller, release, question.encode_to_vec().into());
-        let url = HeaderValue::from_str(self.url).map_err(|e| HttpError::Header(e.into()))?;
+        let mut call = handshake::post(caller, version, pre_vote.encode_to_vec().into());
+        let url =
+            HeaderValue::from_str(self.url).map_err(|error| HttpError::Header(error.into()))?;
         call.headers.insert(PEER_URLS, url);
-        let reply = self.send(at, call).await?;
+        let reply = self.send(member_url, call).await?;
         if reply.status != StatusCode::NO_CONTENT {
             let text = String::from_utf8_lossy(&reply.body).trim().to_owned();
             let status = reply.status;
@@ -85,10 +86,10 @@ impl ReachabilityProbe<'_> {
         Ok(())
     }
 
-    /// Connects to the URL from this host, with `visitor` as the sender id.
-    pub async fn connect_to_self(&self, visitor: MemberId) -> Result<(), FetchError> {
+    /// Connects to the URL from this host.
+    pub async fn connect_to_self(&self, sender_id: MemberId) -> Result<(), FetchError> {
         let caller = Identity {
-            us: visitor,
+            us: sender_id,
             ..self.sender()
         };
         let mut call = HttpCall::get("/version");
@@ -107,8 +108,9 @@ impl ReachabilityProbe<'_> {
     }
 
     async fn send(&self, url: &str, call: HttpCall) -> Result<Reply, FetchError> {
-        let sending = call.send(self.tls, url, self.limit, handshake::REFUSAL_BYTES_MAX);
-        Ok(sending.await?)
+        Ok(call
+            .send(self.tls, url, self.limit, handshake::REFUSAL_BYTES_MAX)
+            .await?)
     }
 }
 

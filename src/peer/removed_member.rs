@@ -31,10 +31,10 @@ pub async fn query_member_history(
     former: MemberId,
     limit: Duration,
 ) -> Option<MemberHistory> {
-    let others = joined.members.iter().filter(|member| !member.is_learner);
-    for member in others {
+    let voters = joined.members.iter().filter(|member| !member.is_learner);
+    for member in voters {
         for url in &member.peer_urls {
-            match query_one_member(tls, joined, (member.id, url), former, limit).await {
+            match query_one_member(tls, joined, member.id, url, former, limit).await {
                 Ok(Some(known)) => return Some(known),
                 Ok(None) => {}
                 Err(error) => tracing::debug!(%url, %error, "cannot look up a former member"),
@@ -47,7 +47,8 @@ pub async fn query_member_history(
 async fn query_one_member(
     tls: Option<&Tls>,
     joined: &Enrollment,
-    (member, url): (MemberId, &str),
+    member: MemberId,
+    url: &str,
     former: MemberId,
     limit: Duration,
 ) -> Result<Option<MemberHistory>, member_queries::FetchError> {
@@ -65,20 +66,29 @@ async fn query_one_member(
     let Some(versions) = joined.versions else {
         return Ok(None);
     };
-    let asking = Identity {
+    let former_identity = Identity {
         us: former,
         cluster,
     };
-    let call = handshake::dial(asking, versions.server, StreamKind::Message, member);
+    let call = handshake::dial(
+        former_identity,
+        versions.server,
+        StreamKind::Message,
+        member,
+    );
     let exchange = call.open(tls, url, limit).await?;
     if exchange.response.status().is_success() {
         return Ok(Some(MemberHistory::Present));
     }
     let reply = exchange.read(handshake::REFUSAL_BYTES_MAX).await?;
-    let answer =
-        handshake::classify_dial_response(reply.status, &reply.headers, &reply.body, asking);
-    if answer == DialResponse::Removed {
+    let response = handshake::classify_dial_response(
+        reply.status,
+        &reply.headers,
+        &reply.body,
+        former_identity,
+    );
+    if response == DialResponse::Removed {
         return Ok(Some(MemberHistory::Removed));
     }
-    Ok((answer == DialResponse::NotKnownYet).then_some(MemberHistory::Never))
+    Ok((response == DialResponse::NotKnownYet).then_some(MemberHistory::Never))
 }

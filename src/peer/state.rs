@@ -28,6 +28,20 @@ use crate::etcd::pb::raftpb::Message;
 const SENDER_IDS_MAX: usize = 256;
 const PRE_JOIN_SENDERS_MAX: usize = 32;
 
+/// How the learner presents itself in the headers of its requests and responses.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Sender {
+    pub(super) identity: Identity,
+    pub(super) version: Version,
+}
+
+/// A member that has connected before the learner joined, according to unverified headers.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct PreJoinSender {
+    pub cluster: ClusterId,
+    pub url: String,
+}
+
 #[derive(Debug)]
 pub(super) struct TransportState {
     pub(super) config: Arc<TransportConfig>,
@@ -56,9 +70,8 @@ pub(super) struct TransportState {
     pub(super) refresh: Notify,
     /// One permit per byte of the request bodies being read.
     pub(super) body_memory: Semaphore,
-    visitors: Mutex<BTreeMap<MemberId, Instant>>,
-    /// The cluster ids and peer URLs in the headers of requests received before joining.
-    callers: Mutex<BTreeSet<(ClusterId, String)>>,
+    last_request_times: Mutex<BTreeMap<MemberId, Instant>>,
+    pre_join_senders: Mutex<BTreeSet<PreJoinSender>>,
     links: Mutex<BTreeMap<MemberId, Arc<MemberLink>>>,
     filter: Mutex<Filter>,
 }
@@ -82,8 +95,8 @@ impl TransportState {
             reachable_members: watch::Sender::default(),
             was_contacted: AtomicBool::new(false),
             refresh: Notify::new(),
-            visitors: Mutex::default(),
-            callers: Mutex::default(),
+            last_request_times: Mutex::default(),
+            pre_join_senders: Mutex::default(),
             links: Mutex::default(),
             filter: Mutex::new(Filter::new(MemberId(0))),
         }
@@ -94,34 +107,39 @@ impl TransportState {
     }
 
     /// The learner's identity and the etcd version that it advertises, once both are known.
-    pub(super) fn joined(&self) -> Option<(Identity, Version)> {
-        Some((self.identity()?, (*self.versions.borrow())?.server))
+    pub(super) fn joined(&self) -> Option<Sender> {
+        let identity = self.identity()?;
+        let version = (*self.versions.borrow())?.server;
+        Some(Sender { identity, version })
     }
 
-    pub(super) fn visitors(&self) -> MutexGuard<'_, BTreeMap<MemberId, Instant>> {
-        lock(&self.visitors)
+    pub(super) fn last_request_times(&self) -> MutexGuard<'_, BTreeMap<MemberId, Instant>> {
+        lock(&self.last_request_times)
     }
 
     /// `from` comes from a request header and is not verified.
     pub(super) fn record_request(&self, from: MemberId) {
-        let mut visitors = self.visitors();
-        if visitors.len() >= SENDER_IDS_MAX {
-            visitors.clear();
+        let mut last_request_times = self.last_request_times();
+        if last_request_times.len() >= SENDER_IDS_MAX {
+            last_request_times.clear();
         }
-        visitors.insert(from, Instant::now());
+        last_request_times.insert(from, Instant::now());
     }
 
-    pub(super) fn callers(&self) -> MutexGuard<'_, BTreeSet<(ClusterId, String)>> {
-        lock(&self.callers)
+    pub(super) fn pre_join_senders(&self) -> MutexGuard<'_, BTreeSet<PreJoinSender>> {
+        lock(&self.pre_join_senders)
     }
 
     /// Both values come from request headers and are not verified.
     pub(super) fn record_pre_join_sender(&self, cluster: ClusterId, url: &str) {
-        let mut callers = self.callers();
-        if callers.len() >= PRE_JOIN_SENDERS_MAX {
-            callers.clear();
+        let mut pre_join_senders = self.pre_join_senders();
+        if pre_join_senders.len() >= PRE_JOIN_SENDERS_MAX {
+            pre_join_senders.clear();
         }
-        callers.insert((cluster, url.to_owned()));
+        pre_join_senders.insert(PreJoinSender {
+            cluster,
+            url: url.to_owned(),
+        });
     }
 
     pub(super) fn filter(&self) -> MutexGuard<'_, Filter> {
@@ -148,12 +166,12 @@ impl TransportState {
     fn reconcile(&self, us: MemberId, members: &[Member]) {
         let mut links = lock(&self.links);
         links.retain(|id, link| {
-            let stays = members.iter().any(|member| member.id == *id);
-            if !stays {
+            let is_listed = members.iter().any(|member| member.id == *id);
+            if !is_listed {
                 link.ended.cancel();
                 self.filter().forget(*id);
             }
-            stays
+            is_listed
         });
         for member in members.iter().filter(|member| member.id != us) {
             links
@@ -237,11 +255,11 @@ impl TransportState {
     /// Acknowledges a leader's message on the learner's behalf.
     pub(super) fn acknowledge(&self, us: MemberId, kind: MessageKind, message: &Message) {
         let is_past = Term(message.term) < self.filter().highest_term();
-        let answer = voter_acks::acknowledge(us, kind, message).filter(|_| !is_past);
-        let (Some(answer), Some(link)) = (answer, self.link(MemberId(message.from))) else {
+        let response = voter_acks::acknowledge(us, kind, message).filter(|_| !is_past);
+        let (Some(response), Some(link)) = (response, self.link(MemberId(message.from))) else {
             return;
         };
-        if let Err(refused) = self.send_by(&link, &answer) {
+        if let Err(refused) = self.send_by(&link, &response) {
             tracing::debug!(member = %link.id, %refused, "cannot send an acknowledgement");
         }
     }
@@ -284,8 +302,8 @@ impl TransportState {
     /// Sends the acknowledgement that the filter deferred, if the member has since shown that it
     /// has the entry. Returns whether one was sent.
     pub(super) fn send_deferred_ack(&self, to: MemberId) -> bool {
-        let early = self.filter().take_deferred_ack(to);
-        early.is_some_and(|early| self.send(to, &early).is_ok())
+        let ack = self.filter().take_deferred_ack(to);
+        ack.is_some_and(|ack| self.send(to, &ack).is_ok())
     }
 
     fn try_send(&self, to: MemberId, message: &Message) -> Result<(), Refused> {
@@ -296,7 +314,7 @@ impl TransportState {
             return Err(Refused::Muted);
         }
         let link = self.link(to).ok_or(Refused::UnknownMember { to })?;
-        if link.pauses().current(Instant::now()).is_some() {
+        if link.snapshot_backoff().current(Instant::now()).is_some() {
             return Err(Refused::Paused { to });
         }
         self.send_by(&link, message)

@@ -18,11 +18,11 @@ use super::inbound::Inbound;
 use super::member_link::{MemberLink, StreamKind};
 use super::member_queries::fetch_version;
 use super::snapshot::{TransferProgress, spool};
-use super::state::TransportState;
+use super::state::{PreJoinSender, TransportState};
 use super::stats::Stats;
 use super::version::{Version, Versions};
 use super::{dial, member_poll, post, server};
-use crate::etcd::ids::{ClusterId, MemberId, RaftIndex};
+use crate::etcd::ids::{MemberId, RaftIndex};
 use crate::etcd::member::Member;
 use crate::etcd::pb::raftpb::Message;
 use crate::tls::HttpServer;
@@ -69,8 +69,8 @@ impl Transport {
         let shared = Arc::clone(&self.shared);
         let service = service_fn(move |request| server::respond(Arc::clone(&shared), request));
         tasks.spawn(port.serve(service, tasks.clone(), ended.clone()));
-        let polling = member_poll::run(Arc::clone(&self.shared));
-        tasks.spawn(ended.clone().run_until_cancelled_owned(polling));
+        let poll_task = member_poll::run(Arc::clone(&self.shared));
+        tasks.spawn(ended.clone().run_until_cancelled_owned(poll_task));
         ended.run_until_cancelled(self.start_links(&tasks)).await;
         for link in self.shared.links() {
             link.ended.cancel();
@@ -80,10 +80,10 @@ impl Transport {
     }
 
     async fn clear_spool(&self) {
-        let Some(folder) = self.shared.config.spool.clone() else {
+        let Some(directory) = self.shared.config.spool.clone() else {
             return;
         };
-        match tokio::task::spawn_blocking(move || spool::clear(&folder)).await {
+        match tokio::task::spawn_blocking(move || spool::clear(&directory)).await {
             Ok(Ok(0)) | Err(_) => {}
             Ok(Ok(count)) => {
                 tracing::debug!(count, "removed snapshot files left by an earlier run");
@@ -108,8 +108,8 @@ impl Transport {
                     }
                 }
                 if let Some(queue) = link.take_post_queue() {
-                    let posting = post::run(Arc::clone(&self.shared), Arc::clone(&link), queue);
-                    tasks.spawn(link.ended.clone().run_until_cancelled_owned(posting));
+                    let post_task = post::run(Arc::clone(&self.shared), Arc::clone(&link), queue);
+                    tasks.spawn(link.ended.clone().run_until_cancelled_owned(post_task));
                 }
             }
             // Cannot fail: both senders live as long as the transport.
@@ -133,8 +133,8 @@ impl Transport {
             return;
         }
         let replace = |known: &mut Option<_>| known.replace(identity) != Some(identity);
-        let is_news = self.shared.identity.send_if_modified(replace);
-        if is_news {
+        let has_changed = self.shared.identity.send_if_modified(replace);
+        if has_changed {
             self.shared.reset_for_member(identity.us);
         }
         if versions.is_some() {
@@ -149,8 +149,8 @@ impl Transport {
     /// If called twice: the identity never changes after joining.
     pub fn join(&self, identity: Identity, members: Vec<Member>, versions: Option<Versions>) {
         self.set_identity(identity, members, versions);
-        let before = self.shared.is_active.send_replace(true);
-        assert!(!before, "joined before");
+        let was_active = self.shared.is_active.send_replace(true);
+        assert!(!was_active, "joined before");
     }
 
     /// Whether the primary's member list or log shows this member as a voter. etcd cannot demote a
@@ -230,7 +230,8 @@ impl Transport {
     pub async fn version_of(&self, member: MemberId) -> Option<Version> {
         let url = self.shared.link(member)?.url()?;
         let config = &self.shared.config;
-        let (tls, limit) = (config.tls.as_ref(), config.response_timeout);
+        let tls = config.tls.as_ref();
+        let limit = config.response_timeout;
         let versions = fetch_version(tls, &url, limit).await.ok()?;
         Some(versions.server)
     }
@@ -291,24 +292,24 @@ impl Transport {
     /// The cluster id and peer URL of each member that connected before `join`, taken from request
     /// headers and not verified.
     #[must_use]
-    pub fn pre_join_senders(&self) -> Vec<(ClusterId, String)> {
-        self.shared.callers().iter().cloned().collect()
+    pub fn pre_join_senders(&self) -> Vec<PreJoinSender> {
+        self.shared.pre_join_senders().iter().cloned().collect()
     }
 
     /// The time of the last request per sender id. The ids are not verified.
     #[must_use]
     pub fn last_request_times(&self) -> BTreeMap<MemberId, Instant> {
-        self.shared.visitors().clone()
+        self.shared.last_request_times().clone()
     }
 
     #[must_use]
     pub fn streams(&self) -> Vec<MemberStreams> {
-        let of = |link: Arc<MemberLink>| MemberStreams {
+        let streams_of = |link: Arc<MemberLink>| MemberStreams {
             member: link.id,
             msgapp_dialled: link.is_dialled(StreamKind::MsgApp),
             message_dialled: link.is_dialled(StreamKind::Message),
             message_served: link.is_served(StreamKind::Message),
         };
-        self.shared.links().into_iter().map(of).collect()
+        self.shared.links().into_iter().map(streams_of).collect()
     }
 }

@@ -27,8 +27,9 @@ use crate::etcd::pb::raftpb::Message;
 /// turns a learner into a voter: immediately in the member list, and in raft after a later restart
 /// (`membership/cluster.go` UpdateRaftAttributes).
 pub(super) fn is_voter(us: MemberId, members: &[Member]) -> bool {
-    let mut members = members.iter();
-    members.any(|member| member.id == us && !member.is_learner)
+    members
+        .iter()
+        .any(|member| member.id == us && !member.is_learner)
 }
 
 /// Builds the response that acknowledges a leader's message in full.
@@ -115,16 +116,19 @@ mod tests {
             }),
             ..Message::default()
         };
-        for (kind, entries, answers, index) in [
+        for (kind, entries, response_kind, index) in [
             (MessageKind::App, [].as_slice(), MessageKind::AppResp, 7),
             (MessageKind::App, &[8, 9], MessageKind::AppResp, 9),
             (MessageKind::Snap, &[], MessageKind::AppResp, 20),
             (MessageKind::Heartbeat, &[], MessageKind::HeartbeatResp, 0),
         ] {
-            let answer = acknowledge(us, kind, &message(entries)).unwrap();
-            assert_eq!((answer.r#type, answer.index), (answers.number(), index));
-            assert_eq!((answer.to, answer.from, answer.term), (1, 9, 4));
-            assert_eq!(answer.context.is_empty(), kind != MessageKind::Heartbeat);
+            let response = acknowledge(us, kind, &message(entries)).unwrap();
+            assert_eq!(
+                (response.r#type, response.index),
+                (response_kind.number(), index)
+            );
+            assert_eq!((response.to, response.from, response.term), (1, 9, 4));
+            assert_eq!(response.context.is_empty(), kind != MessageKind::Heartbeat);
         }
         for kind in [MessageKind::Vote, MessageKind::PreVote, MessageKind::Prop] {
             assert_eq!(acknowledge(us, kind, &message(&[])), None);

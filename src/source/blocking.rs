@@ -4,8 +4,9 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 
 /// Unlike tokio's function, also works on the single thread that a paused clock requires.
 pub(super) fn block_in_place<T>(work: impl FnOnce() -> T) -> T {
-    match Handle::current().runtime_flavor() == RuntimeFlavor::MultiThread {
-        true => tokio::task::block_in_place(work),
-        false => work(),
+    if Handle::current().runtime_flavor() == RuntimeFlavor::MultiThread {
+        tokio::task::block_in_place(work)
+    } else {
+        work()
     }
 }

@@ -23,7 +23,6 @@ use std::sync::Arc;
 use async_trait::async_trait;
 
 pub use context::Context;
-pub use context::Context as Environment;
 pub use control::Control;
 pub use interface::{Identity, NewHistory, OpenSource, Outcome, Primary, Session, Source, Stop};
 pub use phase::Event;
@@ -42,10 +41,12 @@ impl OpenSource for Configured {
             SourceConfig::Raft(peers) => {
                 Arc::new(raft::RaftSource::bind(context, peers, is_first).await?)
             }
-            SourceConfig::Watch(primary, it) => {
-                Arc::new(watch::WatchSource::new(context, primary, *it))
+            SourceConfig::Watch(primary, settings) => {
+                Arc::new(watch::WatchSource::new(context, primary, *settings))
             }
-            SourceConfig::ZooKeeper(it) => Arc::new(zookeeper::ZooKeeperSource::new(it)),
+            SourceConfig::ZooKeeper(settings) => {
+                Arc::new(zookeeper::ZooKeeperSource::new(settings))
+            }
         })
     }
 }

@@ -68,17 +68,21 @@ mod tests {
         for history in repeat_n(events, 4).multi_cartesian_product() {
             let step = |phase, event: &Event| after(&phase, event.clone()).unwrap_or(phase);
             let phase = history.iter().fold(Phase::starting(), step);
-            let mut runs = history.split(|it| matches!(it, Event::Restarted));
+            let mut runs = history.split(|event| matches!(event, Event::Restarted));
             let run = runs.next_back().unwrap();
             let began = run
                 .iter()
-                .position(|it| matches!(it, Event::PromotionBegan));
+                .position(|event| matches!(event, Event::PromotionBegan));
             let is_expected = match (began.map(|at| &run[at..]), run.last()) {
-                (Some(since), _) if since.iter().any(|it| matches!(it, Event::StandbyOpened)) => {
+                (Some(since), _)
+                    if since
+                        .iter()
+                        .any(|event| matches!(event, Event::StandbyOpened)) =>
+                {
                     phase == Phase::Promoted
                 }
                 (Some(_), _) => phase == Phase::Promoting,
-                _ if run.iter().any(|it| matches!(it, Event::Halted(_))) => {
+                _ if run.iter().any(|event| matches!(event, Event::Halted(_))) => {
                     matches!(phase, Phase::Halted(_))
                 }
                 (None, Some(Event::Streams)) => phase == Phase::Streaming,

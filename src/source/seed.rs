@@ -46,19 +46,30 @@ async fn copy(
     Ok(DatabaseOrigin::of(primary.id))
 }
 
+pub(crate) struct StartingPoint {
+    pub(crate) source: RecordedSource,
+    pub(crate) term: Term,
+}
+
 /// The source and the term for the first checkpoint. Raises the index in `contents` to the lowest
 /// from which the source can resume.
 pub(crate) fn starting_point(
     kind: SourceKind,
     origin: &DatabaseOrigin,
     contents: &mut Contents,
-) -> Result<(RecordedSource, Term), Fatal> {
+) -> Result<StartingPoint, Fatal> {
     Ok(match kind {
-        SourceKind::Raft => (RecordedSource::Raft, origin.term_of(&contents.raft)?),
+        SourceKind::Raft => StartingPoint {
+            source: RecordedSource::Raft,
+            term: origin.term_of(&contents.raft)?,
+        },
         SourceKind::Watch => {
             contents.raft.index = contents.raft.index.max(watch::FIRST_INDEX);
             let lead = contents.raft.index.0.cast_signed() - contents.revision.0;
-            (RecordedSource::Watch(Some(lead)), Term(0))
+            StartingPoint {
+                source: RecordedSource::Watch(Some(lead)),
+                term: Term(0),
+            }
         }
     })
 }

@@ -139,8 +139,8 @@ impl Request {
     }
 
     /// `watch` sets a one-shot watch, which fires at the next change.
-    pub fn read(aspect: NodePart, path: &[u8], watch: bool) -> Self {
-        Self::new(aspect.op()).bytes(path).flag(watch)
+    pub fn read(part: NodePart, path: &[u8], watch: bool) -> Self {
+        Self::new(part.op()).bytes(path).flag(watch)
     }
 
     pub fn sync() -> Self {
@@ -187,15 +187,24 @@ fn length(bytes: usize) -> i32 {
 /// connection.
 pub(super) fn connect(zxid: i64, timeout: Duration) -> Vec<u8> {
     let millis = i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX);
-    let (version, session, password, read_only) = (0, 0, [0; 16], false);
-    let record = Request::new(0).int(version).long(zxid).int(millis);
-    let record = record.long(session).bytes(&password).flag(read_only);
+    let version = 0;
+    let session = 0;
+    let password = [0; 16];
+    let read_only = false;
+    let record = Request::new(0)
+        .int(version)
+        .long(zxid)
+        .int(millis)
+        .long(session)
+        .bytes(&password)
+        .flag(read_only);
     Request::new(0).bytes(&record.body).body
 }
 
 /// Decodes the connect response, and returns the session timeout that the server grants.
 pub(super) fn connected(mut frame: Bytes) -> Result<Duration, BadResponse> {
-    let (version, millis) = (frame.try_get_i32()?, frame.try_get_i32()?);
+    let version = frame.try_get_i32()?;
+    let millis = frame.try_get_i32()?;
     match u64::try_from(millis) {
         Ok(millis @ 1..) if version == 0 => Ok(Duration::from_millis(millis)),
         Ok(_) | Err(_) => Err(BadResponse::Malformed),
@@ -209,10 +218,11 @@ pub(super) fn frame(buffer: &mut BytesMut, bytes_max: usize) -> Result<Option<By
     };
     let size = usize::try_from(i32::from_be_bytes(*head)).map_err(|_| BadResponse::Malformed)?;
     if size > bytes_max {
-        return Err(match bytes_max > HANDSHAKE_BYTES_MAX {
-            true => BadResponse::TooLarge(size),
+        return Err(if bytes_max > HANDSHAKE_BYTES_MAX {
+            BadResponse::TooLarge(size)
+        } else {
             // The server speaks another protocol, whose first bytes are not a length.
-            false => BadResponse::Malformed,
+            BadResponse::Malformed
         });
     }
     let end = 4 + size;
@@ -236,7 +246,31 @@ impl NodePart {
 }
 
 /// A pending read, or an event that requires that read.
-pub type Read = (NodePart, Bytes);
+///
+/// Reads of data sort before reads of children, which the mirror relies on.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Read {
+    pub part: NodePart,
+    pub path: Bytes,
+}
+
+impl Read {
+    #[must_use]
+    pub fn data(path: Bytes) -> Self {
+        Self {
+            part: NodePart::Data,
+            path,
+        }
+    }
+
+    #[must_use]
+    pub fn children(path: Bytes) -> Self {
+        Self {
+            part: NodePart::Children,
+            path,
+        }
+    }
+}
 
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Znode {
@@ -268,16 +302,20 @@ impl ReadOutcome {
         }
     }
 
-    fn decode(aspect: NodePart, body: &mut Bytes) -> Result<Self, BadResponse> {
-        if aspect == NodePart::Children {
+    fn decode(part: NodePart, body: &mut Bytes) -> Result<Self, BadResponse> {
+        if part == NodePart::Children {
             let names = (0..body.try_get_i32()?).map(|_| buffer(body));
             return names.collect::<Result<_, _>>().map(Self::Children);
         }
         let data = buffer(body)?;
-        let (czxid, mzxid) = (body.try_get_i64()?, body.try_get_i64()?);
-        let (ctime, _mtime_and_versions) = (body.try_get_i64()?, take(body, 20)?);
-        let (owner, _data_length) = (body.try_get_i64()?, body.try_get_i32()?);
-        let (children, _pzxid) = (body.try_get_i32()?, body.try_get_i64()?);
+        let czxid = body.try_get_i64()?;
+        let mzxid = body.try_get_i64()?;
+        let ctime = body.try_get_i64()?;
+        let _mtime_and_versions = take(body, 20)?;
+        let owner = body.try_get_i64()?;
+        let _data_length = body.try_get_i32()?;
+        let children = body.try_get_i32()?;
+        let _pzxid = body.try_get_i64()?;
         Ok(Self::Node(Znode {
             data,
             czxid,
@@ -317,9 +355,9 @@ impl Reply {
     }
 
     /// Decodes the reply to a single read.
-    pub fn outcome(mut self, aspect: NodePart) -> Result<ReadOutcome, BadResponse> {
+    pub fn outcome(mut self, part: NodePart) -> Result<ReadOutcome, BadResponse> {
         match self.code {
-            0 => ReadOutcome::decode(aspect, &mut self.body),
+            0 => ReadOutcome::decode(part, &mut self.body),
             code => ReadOutcome::failed(code),
         }
     }
@@ -327,11 +365,13 @@ impl Reply {
     /// Decodes the reply to a `multiRead`.
     pub(super) fn outcomes(self, reads: &[Read]) -> Result<Vec<ReadOutcome>, BadResponse> {
         let body = &mut self.success()?.body;
-        let outcomes = reads.iter().map(|(aspect, _)| {
-            let (op, done, _code) = (body.try_get_i32()?, body.try_get_u8()?, body.try_get_i32()?);
+        let outcomes = reads.iter().map(|Read { part, .. }| {
+            let op = body.try_get_i32()?;
+            let done = body.try_get_u8()?;
+            let _code = body.try_get_i32()?;
             match (op, done) {
                 (FAILED, 0) => ReadOutcome::failed(body.try_get_i32()?),
-                (_, 0) if op == aspect.op() => ReadOutcome::decode(*aspect, body),
+                (_, 0) if op == part.op() => ReadOutcome::decode(*part, body),
                 _ => Err(BadResponse::Malformed),
             }
         });
@@ -348,16 +388,15 @@ pub(super) enum Incoming {
 
 impl Incoming {
     pub(super) fn decode(mut body: Bytes) -> Result<Self, BadResponse> {
-        let (xid, zxid, code) = (
-            body.try_get_i32()?,
-            body.try_get_i64()?,
-            body.try_get_i32()?,
-        );
+        let xid = body.try_get_i32()?;
+        let zxid = body.try_get_i64()?;
+        let code = body.try_get_i32()?;
         match xid {
             PING_XID => Ok(Self::Pong),
             EVENT_XID => {
-                let (kind, _state) = (body.try_get_i32()?, body.try_get_i32()?);
-                let aspect = match kind {
+                let kind = body.try_get_i32()?;
+                let _state = body.try_get_i32()?;
+                let part = match kind {
                     // Created, deleted, data changed.
                     1..=3 => NodePart::Data,
                     4 => NodePart::Children,
@@ -365,7 +404,7 @@ impl Incoming {
                 };
                 // A slice would keep the whole receive buffer alive.
                 let path = Bytes::copy_from_slice(&buffer(&mut body)?);
-                Ok(Self::Event((aspect, path)))
+                Ok(Self::Event(Read { part, path }))
             }
             _ => Ok(Self::Reply(Reply {
                 xid,
@@ -382,7 +421,7 @@ mod tests {
     use super::*;
 
     fn outcomes(frame: &[u8]) -> Result<Vec<ReadOutcome>, BadResponse> {
-        let reads = [NodePart::Data, NodePart::Children].map(|aspect| (aspect, Bytes::new()));
+        let reads = [Read::data(Bytes::new()), Read::children(Bytes::new())];
         match Incoming::decode(Bytes::copy_from_slice(frame))? {
             Incoming::Reply(reply) => reply.outcomes(&reads),
             Incoming::Event(_) | Incoming::Pong => panic!("not a reply"),

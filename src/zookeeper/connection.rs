@@ -102,12 +102,12 @@ impl Connection {
         frame_bytes_max: usize,
     ) -> Result<Self, Disconnect> {
         let mut buffer = BytesMut::new();
-        let handshake = Box::pin(async {
+        let handshake = async {
             let mut stream = Stream::connect(server, tls, None).await?;
             send(&mut stream, &codec::connect(zxid, SESSION_TIMEOUT)).await?;
             let frame = next_frame(&mut stream, &mut buffer, HANDSHAKE_BYTES_MAX).await?;
             Ok::<_, Disconnect>((stream, codec::connected(frame)?))
-        });
+        };
         let (stream, granted) = within(CONNECT_TIMEOUT, handshake).await??;
         let (requests, outgoing) = mpsc::unbounded_channel();
         let (incoming, replies) = mpsc::unbounded_channel();
@@ -131,7 +131,8 @@ impl Connection {
 
     /// Sends the requests together and waits for their replies. Not cancel safe.
     pub async fn call_all(&mut self, requests: &[Request]) -> Result<Vec<Reply>, Disconnect> {
-        let (mut frames, mut xids) = (Vec::new(), Vec::new());
+        let mut frames = Vec::new();
+        let mut xids = Vec::new();
         for request in requests {
             self.xid = self.xid.checked_add(1).unwrap_or(1);
             xids.push(request.encode(self.xid, &mut frames));
@@ -140,8 +141,9 @@ impl Connection {
         let _failed = self.requests.send(frames);
         let mut replies = Vec::new();
         for xid in xids {
-            let reply = within(REPLY_TIMEOUT, self.replies.recv()).await?;
-            let reply = reply.ok_or(Disconnect::Closed)??;
+            let reply = within(REPLY_TIMEOUT, self.replies.recv())
+                .await?
+                .ok_or(Disconnect::Closed)??;
             if reply.xid != xid {
                 return Err(BadResponse::Malformed.into());
             }
@@ -166,8 +168,8 @@ impl Connection {
         let mut events = self.events.subscribe();
         tokio::select! {
             _ = events.wait_for(|events| !events.reads.is_empty()) => Ok(()),
-            unasked = self.replies.recv() => {
-                unasked.ok_or(Disconnect::Closed)??;
+            unsolicited = self.replies.recv() => {
+                unsolicited.ok_or(Disconnect::Closed)??;
                 Err(BadResponse::Malformed.into())
             }
         }
@@ -175,8 +177,9 @@ impl Connection {
 }
 
 async fn within<T>(time: Duration, work: impl Future<Output = T>) -> Result<T, Disconnect> {
-    let done = timeout(time, work).await;
-    done.map_err(|_| Disconnect::Silent(time))
+    timeout(time, work)
+        .await
+        .map_err(|_| Disconnect::Silent(time))
 }
 
 async fn send(writer: &mut (impl AsyncWrite + Unpin), frames: &[u8]) -> io::Result<()> {
@@ -218,7 +221,7 @@ async fn receive_all(
                 return Err(Disconnect::Overflow);
             }
             Incoming::Event(read) => events.send_modify(|events| {
-                let bytes = EVENT_BYTES + read.1.len();
+                let bytes = EVENT_BYTES + read.path.len();
                 if events.reads.insert(read) {
                     events.bytes += bytes;
                 }

@@ -107,10 +107,12 @@ impl Ensemble {
         };
         for root in roots {
             let request = Request::add_watch(&path::absolute(&self.chroot, root));
-            let reply = timeout(ADD_WATCH_TIMEOUT, session.connection.call(request)).await;
-            let reply = reply.ok().transpose()?;
+            let reply = timeout(ADD_WATCH_TIMEOUT, session.connection.call(request))
+                .await
+                .ok()
+                .transpose()?;
             let Some(reply) =
-                reply.filter(|it| ![UNIMPLEMENTED, MARSHALLING_ERROR].contains(&it.code))
+                reply.filter(|reply| ![UNIMPLEMENTED, MARSHALLING_ERROR].contains(&reply.code))
             else {
                 // A server may close the connection after an unknown request type.
                 session.connection = self.log_in(server, zxid).await?;
@@ -139,24 +141,24 @@ impl ZooKeeperSession {
             return Ok(Vec::new());
         }
         let is_one_shot = self.watches == Watches::OneShot;
-        let request = |(aspect, path): &Read| {
-            Request::read(*aspect, &path::absolute(&self.chroot, path), is_one_shot)
+        let request = |Read { part, path }: &Read| {
+            Request::read(*part, &path::absolute(&self.chroot, path), is_one_shot)
         };
-        let parts = reads.chunks(if is_one_shot { 1 } else { MULTI_READ_MAX });
-        let requests = parts.clone().map(|part| match part {
+        let chunks = reads.chunks(if is_one_shot { 1 } else { MULTI_READ_MAX });
+        let requests = chunks.clone().map(|chunk| match chunk {
             [read] if is_one_shot => request(read),
-            _ => Request::multi_read(part.iter().map(request)),
+            _ => Request::multi_read(chunk.iter().map(request)),
         });
         let replies = self
             .connection
             .call_all(&requests.collect::<Vec<_>>())
             .await?;
         let mut outcomes = Vec::with_capacity(reads.len());
-        for (reply, part) in replies.into_iter().zip(parts) {
+        for (reply, chunk) in replies.into_iter().zip(chunks) {
             self.zxid = self.zxid.max(reply.zxid);
-            match part {
-                [(aspect, _)] if is_one_shot => outcomes.push(reply.outcome(*aspect)?),
-                _ => outcomes.extend(reply.outcomes(part)?),
+            match chunk {
+                [read] if is_one_shot => outcomes.push(reply.outcome(read.part)?),
+                _ => outcomes.extend(reply.outcomes(chunk)?),
             }
         }
         Ok(outcomes)
@@ -165,7 +167,12 @@ impl ZooKeeperSession {
     /// Drains the collected events, as the reads that they require.
     pub fn take_events(&mut self) -> Vec<Read> {
         let events = self.connection.take_events().into_iter();
-        let relative = |(aspect, path)| Some((aspect, path::relative(&self.chroot, &path)?));
+        let relative = |event: Read| {
+            Some(Read {
+                part: event.part,
+                path: path::relative(&self.chroot, &event.path)?,
+            })
+        };
         events.filter_map(relative).collect()
     }
 

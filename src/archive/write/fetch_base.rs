@@ -34,7 +34,7 @@ pub trait SnapshotMember: Send + Sync {
 #[derive(Clone, Copy, Debug)]
 pub struct Applied {
     pub index: RaftIndex,
-    /// At or after `index`.
+    /// The revision is read after `index`, so it may belong to a later entry.
     pub revision: Revision,
     pub database_bytes: u64,
 }
@@ -46,11 +46,17 @@ pub(super) struct Snapshot {
     pub(super) time: Timestamp,
 }
 
-/// What makes a snapshot a base.
+/// The place in the archive that a snapshot gets as a base.
 pub(super) struct Description {
     pub(super) timeline: Timeline,
     pub(super) is_first: bool,
     pub(super) seam: Option<Seam>,
+}
+
+/// A base before it is compressed.
+struct DescribedBase {
+    base: Base,
+    backlog: Vec<StoredSegment>,
 }
 
 pub(super) struct Fetched {
@@ -94,8 +100,9 @@ impl Snapshot {
     ) -> Result<Fetched, Fatal> {
         let compressed = scratch.create().map_err(|error| scratch.failed(&error))?;
         let scratch = scratch.clone();
-        let preparing = tokio::task::spawn_blocking(move || {
-            let (base, backlog) = description.of(&self).map_err(unreadable)?;
+        let task = tokio::task::spawn_blocking(move || {
+            let DescribedBase { base, backlog } =
+                description.apply_to(&self).map_err(unreadable)?;
             let stored = compress(&self.file, compressed).and_then(|file| {
                 let bytes = file.metadata()?.len();
                 let base = Object::new(description.timeline, base, hash(&file)?, bytes);
@@ -107,7 +114,7 @@ impl Snapshot {
             });
             stored.map_err(|error| scratch.failed(&error))
         });
-        preparing.await.map_err(|_| Fatal::panicked())?
+        task.await.map_err(|_| Fatal::panicked())?
     }
 }
 
@@ -116,7 +123,7 @@ fn unreadable(error: impl ToMessage) -> Fatal {
 }
 
 impl Description {
-    fn of(&self, snapshot: &Snapshot) -> io::Result<(Base, Vec<StoredSegment>)> {
+    fn apply_to(&self, snapshot: &Snapshot) -> io::Result<DescribedBase> {
         let invalid = |error: DatabaseError| io::Error::other(error.to_message());
         let database = DbFile::of(snapshot.file.try_clone()?)?;
         if snapshot::check_hash(&database).map_err(invalid)? != FileForm::Saved {
@@ -144,7 +151,7 @@ impl Description {
             Some(seam) => seam.close(&mut base, &database, &contents)?,
             None => Vec::new(),
         };
-        Ok((base, backlog))
+        Ok(DescribedBase { base, backlog })
     }
 }
 
@@ -157,7 +164,8 @@ fn compress(mut saved: &File, compressed: BufWriter<ScratchFile>) -> io::Result<
 
 fn hash(mut compressed: &File) -> io::Result<u64> {
     compressed.rewind()?;
-    let (mut reader, mut hash) = (BufReader::with_capacity(1 << 20, compressed), Xxh3::new());
+    let mut reader = BufReader::with_capacity(1 << 20, compressed);
+    let mut hash = Xxh3::new();
     while let bytes @ 1.. = reader.fill_buf()?.len() {
         hash.update(reader.buffer());
         reader.consume(bytes);

@@ -55,6 +55,11 @@ impl Head {
     }
 }
 
+struct Candidate {
+    member: Cluster,
+    is_leader: bool,
+}
+
 /// A member that may send a snapshot or serve a watch: a follower if there is one, to spare the
 /// leader. Successive attempts try each member in turn.
 pub async fn choose_member(primary: &Cluster, attempt: usize) -> Result<Cluster, Fatal> {
@@ -63,13 +68,17 @@ pub async fn choose_member(primary: &Cluster, attempt: usize) -> Result<Cluster,
         let status = member.status().await?;
         let is_leader = status
             .header()
-            .is_some_and(|it| it.member_id() == status.leader());
-        Ok::<_, Fatal>((is_leader, member))
+            .is_some_and(|header| header.member_id() == status.leader());
+        Ok::<_, Fatal>(Candidate { member, is_leader })
     });
     let mut members = join_all(members).await;
-    members.sort_by_key(|it| it.as_ref().map_or(2, |it| u8::from(it.0)));
+    members.sort_by_key(|candidate| match candidate {
+        Ok(follower) if !follower.is_leader => 0,
+        Ok(_leader) => 1,
+        Err(_unreachable) => 2,
+    });
     let reachable = members.iter().flatten().count();
-    let (_, member) = members.swap_remove(attempt % reachable.max(1))?;
+    let member = members.swap_remove(attempt % reachable.max(1))?.member;
     match member.root_denial().await {
         Some(denial) => Err(member.fatal("take a snapshot of", &denial)),
         None => Ok(member),

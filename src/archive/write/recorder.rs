@@ -18,8 +18,6 @@ use crate::etcd::log_position::LogPosition;
 use crate::etcd::pb::{archivepb, raftpb};
 use crate::pipeline::{CommittedEntry, VersionRange};
 
-pub type LogEnd = LogPosition;
-
 /// Where a log comes from.
 pub struct LogSource {
     pub timeline: Timeline,
@@ -27,7 +25,7 @@ pub struct LogSource {
     pub snapshots: Arc<dyn Snapshots>,
 }
 
-/// The archiver knows of the log for as long as this exists.
+/// The archiver treats the log as being recorded until the recorder is dropped.
 #[derive(Debug)]
 pub struct Recorder {
     archiver: Arc<Archiver>,
@@ -66,7 +64,7 @@ impl Recorder {
     }
 
     pub fn append(&mut self, entries: &[CommittedEntry]) {
-        for run in entries.split_inclusive(|it| it.members.is_some()) {
+        for run in entries.split_inclusive(|entry| entry.members.is_some()) {
             self.write(run, Timestamp(0));
         }
     }
@@ -115,7 +113,8 @@ impl Recorder {
         let Some(CommittedEntry { entry, members }) = run.last() else {
             return;
         };
-        (end.index, end.term) = (entry.index, entry.term);
+        end.index = entry.index;
+        end.term = entry.term;
         end.fingerprint = Some(Fingerprint::of(&entry.data));
         if let Some(members) = members {
             end.members = members.into();
@@ -124,7 +123,7 @@ impl Recorder {
 }
 
 impl Drop for Recorder {
-    /// An instance that takes over continues from the last entry.
+    /// Uploads at once, so that an instance that takes over can continue from the last entry.
     fn drop(&mut self) {
         self.archiver.upload_now.notify_one();
     }

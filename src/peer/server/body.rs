@@ -27,7 +27,7 @@ pub(super) const BODY_TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) struct BodyBuffer<'a> {
     pub(super) bytes: BytesMut,
     memory: &'a Semaphore,
-    held: Option<SemaphorePermit<'a>>,
+    permits: Option<SemaphorePermit<'a>>,
 }
 
 impl<'a> BodyBuffer<'a> {
@@ -35,27 +35,29 @@ impl<'a> BodyBuffer<'a> {
         Self {
             bytes: BytesMut::new(),
             memory,
-            held: None,
+            permits: None,
         }
     }
 
-    fn push(&mut self, piece: &[u8]) -> Result<(), BodyError> {
-        let count = u32::try_from(piece.len()).map_err(|_| BodyError::NoRoom)?;
-        let permit = self.memory.try_acquire_many(count);
-        let permit = permit.map_err(|_| BodyError::NoRoom)?;
-        match &mut self.held {
-            Some(held) => held.merge(permit),
-            None => self.held = Some(permit),
+    fn push(&mut self, chunk: &[u8]) -> Result<(), BodyError> {
+        let count = u32::try_from(chunk.len()).map_err(|_| BodyError::NoRoom)?;
+        let permit = self
+            .memory
+            .try_acquire_many(count)
+            .map_err(|_| BodyError::NoRoom)?;
+        match &mut self.permits {
+            Some(permits) => permits.merge(permit),
+            None => self.permits = Some(permit),
         }
-        self.bytes.extend_from_slice(piece);
+        self.bytes.extend_from_slice(chunk);
         Ok(())
     }
 
     /// Reads `length` bytes. Any that arrive beyond them stay in the buffer.
     pub(super) async fn read(&mut self, body: &mut Incoming, length: usize) -> Option<Bytes> {
         while self.bytes.len() < length {
-            let piece = next_chunk(body, CHUNK_TIMEOUT).await.ok()??;
-            self.push(&piece).ok()?;
+            let chunk = next_chunk(body, CHUNK_TIMEOUT).await.ok()??;
+            self.push(&chunk).ok()?;
         }
         Some(self.bytes.split_to(length).freeze())
     }
@@ -70,11 +72,11 @@ impl<'a> BodyBuffer<'a> {
             return Err(BodyError::TooLong);
         }
         let read = async {
-            while let Some(piece) = next_chunk(&mut body, CHUNK_TIMEOUT).await? {
-                if self.bytes.len().saturating_add(piece.len()) > limit_bytes {
+            while let Some(chunk) = next_chunk(&mut body, CHUNK_TIMEOUT).await? {
+                if self.bytes.len().saturating_add(chunk.len()) > limit_bytes {
                     return Err(BodyError::TooLong);
                 }
-                self.push(&piece)?;
+                self.push(&chunk)?;
             }
             Ok(self.bytes.split().freeze())
         };
@@ -89,8 +91,8 @@ pub(super) async fn next_chunk(
 ) -> Result<Option<Bytes>, BodyError> {
     let timed_out = |_| BodyError::TimedOut;
     while let Some(frame) = timeout(wait, body.frame()).await.map_err(timed_out)? {
-        if let Ok(piece) = frame.map_err(|_| BodyError::Broken)?.into_data() {
-            return Ok(Some(piece));
+        if let Ok(chunk) = frame.map_err(|_| BodyError::Broken)?.into_data() {
+            return Ok(Some(chunk));
         }
     }
     Ok(None)

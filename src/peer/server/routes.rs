@@ -38,7 +38,7 @@ use crate::peer::codec;
 use crate::peer::handshake::{self, Identity, texts};
 use crate::peer::member_link::StreamKind;
 use crate::peer::reachability::MEMBERS_UNKNOWN;
-use crate::peer::state::TransportState;
+use crate::peer::state::{Sender, TransportState};
 use crate::peer::stats::Channel;
 use crate::peer::version::Version;
 
@@ -49,14 +49,13 @@ pub(in crate::peer) async fn route(
     if let Some(from) = handshake::sender(request.headers()) {
         shared.record_request(from);
     }
-    if let (false, Some(cluster)) = (
-        *shared.is_active.borrow(),
-        handshake::cluster(request.headers()),
-    ) {
+    if !*shared.is_active.borrow()
+        && let Some(cluster) = handshake::cluster(request.headers())
+    {
         handshake::peer_urls(request.headers())
             .for_each(|url| shared.record_pre_join_sender(cluster, url));
     }
-    let answer = match request.uri().path() {
+    let response = match request.uri().path() {
         "/raft" | "/raft/snapshot" => post(&shared, request).await?,
         "/raft/probing" => probing(),
         "/version" => get_only(&request).unwrap_or_else(|| version(&shared)),
@@ -67,12 +66,13 @@ pub(in crate::peer) async fn route(
             None => PeerResponse::not_found(),
         },
     };
-    Ok(answer.into_response())
+    Ok(response.into_response())
 }
 
 /// Handles a member's dial of one of its two streams.
 fn stream(shared: &Arc<TransportState>, request: &Request<Incoming>, rest: &str) -> PeerResponse {
-    let Some((identity, version)) = shared.joined().filter(|_| *shared.is_active.borrow()) else {
+    let Some(Sender { identity, version }) = shared.joined().filter(|_| *shared.is_active.borrow())
+    else {
         return PeerResponse::not_joined();
     };
     let headers = handshake::response_headers(identity, version);
@@ -122,18 +122,18 @@ async fn post(
         return Ok(PeerResponse::method_not_allowed("POST"));
     }
     let accepts = *shared.is_active.borrow() || shared.acks_for_learner();
-    let Some((identity, version)) = shared.joined().filter(|_| accepts) else {
+    let Some(Sender { identity, version }) = shared.joined().filter(|_| accepts) else {
         return Ok(PeerResponse::not_joined());
     };
     let checked = handshake::check_request(&head.headers, identity, version);
     let link = handshake::sender(&head.headers).and_then(|from| shared.link(from));
-    let answer = match (checked, link, head.uri.path()) {
+    let response = match (checked, link, head.uri.path()) {
         (Err(refusal), ..) => PeerResponse::refusal(refusal),
         (Ok(()), None, _) => PeerResponse::text(SafeStatus::NOT_FOUND, texts::SENDER_NOT_FOUND),
         (Ok(()), Some(link), "/raft") => read_posted(shared, body, identity, link.id).await,
         (Ok(()), Some(link), _) => snapshot_request::handle(shared, body, identity, &link).await?,
     };
-    Ok(answer.with(handshake::response_headers(identity, version)))
+    Ok(response.with(handshake::response_headers(identity, version)))
 }
 
 /// Handles `POST /raft`, which a member uses while the learner has not dialled its streams.

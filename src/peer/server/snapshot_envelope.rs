@@ -78,9 +78,14 @@ pub(super) async fn read(
 }
 
 /// Returns `None` unless the message is a valid `MsgSnap` from that member to the learner.
-fn open(mut message: Message, rest: BytesMut, us: Identity, from: MemberId) -> Option<Envelope> {
+fn open(
+    mut message: Message,
+    rest: BytesMut,
+    identity: Identity,
+    from: MemberId,
+) -> Option<Envelope> {
     let is_snapshot = message.r#type == MessageKind::Snap.number();
-    let is_ours = message.to == us.us.0 && message.from == from.0;
+    let is_ours = message.to == identity.us.0 && message.from == from.0;
     let snapshot = message.snapshot.as_mut()?;
     snapshot.data = Bytes::new();
     let metadata = snapshot.metadata.as_ref()?;
@@ -91,8 +96,8 @@ fn open(mut message: Message, rest: BytesMut, us: Identity, from: MemberId) -> O
         snapshot_term: Term(metadata.term),
     };
     let terms_fit = offer.snapshot_term > Term(0) && offer.snapshot_term <= offer.term;
-    let sound = is_snapshot && is_ours && terms_fit && offer.index > RaftIndex(0);
-    sound.then_some(Envelope {
+    let is_valid = is_snapshot && is_ours && terms_fit && offer.index > RaftIndex(0);
+    is_valid.then_some(Envelope {
         offer,
         message,
         rest,

@@ -54,7 +54,7 @@ use crate::text::{Message, ToMessage, message};
 const PROGRESS_BYTES_MIN: u64 = 64 << 10;
 
 /// The usual upper bound on the size of a body chunk.
-const PIECE_BYTES: usize = 64 << 10;
+const CHUNK_BYTES: usize = 64 << 10;
 
 pub(super) async fn handle(
     shared: &TransportState,
@@ -88,7 +88,8 @@ pub(super) async fn handle(
         shared.acknowledge(identity.us, MessageKind::Snap, &envelope.message);
         return Err(AbortConnection);
     }
-    let (from, index) = (link.id, envelope.offer.index);
+    let from = link.id;
+    let index = envelope.offer.index;
     if shared.send_deferred_ack(from) {
         tracing::debug!(%from, %index, "rejected a snapshot: an earlier one is already installed");
         return Err(AbortConnection);
@@ -145,8 +146,8 @@ async fn wait_for_backoff(
         if shared.acks_for_learner() {
             return Ok(());
         }
-        let pause = link.pauses().current(Instant::now());
-        let (until, is_cut) = match (muted_since, pause) {
+        let pause = link.snapshot_backoff().current(Instant::now());
+        let (until, must_abort) = match (muted_since, pause) {
             (Some(since), _) => (since + hold, true),
             (None, None) => return Ok(()),
             (None, Some(pause)) => {
@@ -160,7 +161,7 @@ async fn wait_for_backoff(
                 _ = muted.changed() => false,
             }
         };
-        if until_ended(link, waited).await? && is_cut {
+        if until_ended(link, waited).await? && must_abort {
             return Err(AbortConnection);
         }
     }
@@ -278,12 +279,14 @@ async fn receive(
     };
     let mut writer = SpoolWriter::begin(spool, transfer.name());
     let mut meter = RateMeter::new(Instant::now());
-    let (mut bytes, mut piece_bytes) = (0, block.len());
-    let (mut period_start, mut bytes_before) = (Instant::now(), 0);
+    let mut bytes = 0;
+    let mut chunk_bytes = block.len();
+    let mut period_start = Instant::now();
+    let mut bytes_before = 0;
     loop {
-        shared.stats.bytes(Channel::Snapshot).add(piece_bytes);
-        bytes += piece_bytes as u64;
-        let rate = meter.note(Instant::now(), piece_bytes as u64);
+        shared.stats.bytes(Channel::Snapshot).add(chunk_bytes);
+        bytes += chunk_bytes as u64;
+        let rate = meter.note(Instant::now(), chunk_bytes as u64);
         transfer.advance(bytes, rate);
         if bytes > limit_bytes {
             return Err(TransferError::TooLarge { limit_bytes });
@@ -291,10 +294,10 @@ async fn receive(
         if block.len() >= BLOCK_BYTES {
             writer.write(block.freeze()).await?;
             // Leave room for the last chunk to overshoot the block size.
-            block = BytesMut::with_capacity(BLOCK_BYTES + PIECE_BYTES);
+            block = BytesMut::with_capacity(BLOCK_BYTES + CHUNK_BYTES);
         }
-        let piece = match next_chunk(&mut body, within).await {
-            Ok(Some(piece)) => piece,
+        let chunk = match next_chunk(&mut body, within).await {
+            Ok(Some(chunk)) => chunk,
             Ok(None) if bytes == 0 => return Err(TransferError::Empty),
             Ok(None) => break,
             Err(BodyError::TimedOut) => return Err(TransferError::Slow { bytes, within }),
@@ -306,10 +309,11 @@ async fn receive(
             if bytes - bytes_before < PROGRESS_BYTES_MIN {
                 return Err(TransferError::Slow { bytes, within });
             }
-            (period_start, bytes_before) = (Instant::now(), bytes);
+            period_start = Instant::now();
+            bytes_before = bytes;
         }
-        piece_bytes = piece.len();
-        block.extend_from_slice(&piece);
+        chunk_bytes = chunk.len();
+        block.extend_from_slice(&chunk);
     }
     if !block.is_empty() {
         writer.write(block.freeze()).await?;

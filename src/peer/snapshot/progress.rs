@@ -1,5 +1,5 @@
-//! The phases, cancellation reasons and rate of a snapshot transfer, as shown by status. Pure; the
-//! time is an argument. Pure.
+//! The phases, cancellation reasons and rate of a snapshot transfer, as shown by status. The time
+//! is an argument. Pure.
 
 use std::time::Duration;
 

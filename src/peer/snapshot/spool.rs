@@ -30,14 +30,14 @@ pub(crate) const BLOCK_BYTES: usize = 1 << 20;
 const BLOCKS_MAX: usize = 8;
 
 const PARTIAL: &str = "part";
-const WHOLE: &str = "db";
+const COMPLETE: &str = "db";
 
 #[derive(Debug, thiserror::Error)]
 #[error("{}", self.to_message())]
 pub(crate) enum SpoolError {
     NoDirectory,
     NoSpace {
-        folder: PathBuf,
+        directory: PathBuf,
         free_bytes: u64,
         free_bytes_min: u64,
         written_bytes: u64,
@@ -55,7 +55,7 @@ impl ToMessage for SpoolError {
         match self {
             Self::NoDirectory => message!["no snapshot directory is configured"],
             Self::NoSpace {
-                folder,
+                directory,
                 free_bytes,
                 free_bytes_min,
                 written_bytes,
@@ -63,7 +63,7 @@ impl ToMessage for SpoolError {
                 format!(
                     "the disk of {} is full: {free_bytes} bytes are free after {written_bytes} \
                      were written, and {free_bytes_min} must remain free",
-                    folder.display()
+                    directory.display()
                 ),
                 hint = "free enough space there for the primary's whole database"
             ],
@@ -92,10 +92,12 @@ pub(crate) struct SpoolName {
 }
 
 impl SpoolName {
-    fn path(self, folder: &Path, ending: &str) -> PathBuf {
+    fn path(self, directory: &Path, extension: &str) -> PathBuf {
         let Self { offer, number } = self;
-        let (term, index, from) = (offer.term, offer.index, offer.from);
-        folder.join(format!("{term}-{index}-{from}-{number}.{ending}"))
+        let term = offer.term;
+        let index = offer.index;
+        let from = offer.from;
+        directory.join(format!("{term}-{index}-{from}-{number}.{extension}"))
     }
 
     /// Whether `path` has the name of a spool file, from any run of etcd-syncer.
@@ -103,16 +105,15 @@ impl SpoolName {
         let is_number =
             |part: &str| !part.is_empty() && part.chars().all(|c| c.is_ascii_hexdigit());
         let is_ours = |stem: &str| stem.split('-').count() == 4 && stem.split('-').all(is_number);
-        let ending = path.extension().and_then(|ending| ending.to_str());
+        let extension = path.extension().and_then(|extension| extension.to_str());
         let stem = path.file_stem().and_then(|stem| stem.to_str());
-        matches!(ending, Some(PARTIAL | WHOLE)) && stem.is_some_and(is_ours)
+        matches!(extension, Some(PARTIAL | COMPLETE)) && stem.is_some_and(is_ours)
     }
 }
 
 /// Readable by the owner only: the spool contains the primary's data and password hashes.
-fn create_private_dir(folder: &Path) -> Result<(), SpoolError> {
-    let made = service_files::create_private_directory(folder);
-    made.map_err(io_error("create", folder))
+fn create_private_dir(directory: &Path) -> Result<(), SpoolError> {
+    service_files::create_private_directory(directory).map_err(io_error("create", directory))
 }
 
 fn options() -> OpenOptions {
@@ -122,11 +123,11 @@ fn options() -> OpenOptions {
 }
 
 /// Removes spool files left by an earlier run, and returns their number.
-pub(crate) fn clear(folder: &Path) -> Result<usize, SpoolError> {
+pub(crate) fn clear(directory: &Path) -> Result<usize, SpoolError> {
     let mut count = 0;
-    create_private_dir(folder)?;
-    for entry in fs::read_dir(folder).map_err(io_error("list", folder))? {
-        let path = entry.map_err(io_error("list", folder))?.path();
+    create_private_dir(directory)?;
+    for entry in fs::read_dir(directory).map_err(io_error("list", directory))? {
+        let path = entry.map_err(io_error("list", directory))?.path();
         if SpoolName::is_spool_file(&path) {
             fs::remove_file(&path).map_err(io_error("remove", &path))?;
             count += 1;
@@ -228,21 +229,22 @@ fn write(
     name: SpoolName,
     queue: mpsc::Receiver<Block>,
 ) -> Result<SpoolFile, SpoolError> {
-    let folder = &spool.dir;
-    create_private_dir(folder)?;
+    let directory = &spool.dir;
+    create_private_dir(directory)?;
     check_space(spool, 0)?;
-    let path = name.path(folder, PARTIAL);
+    let path = name.path(directory, PARTIAL);
     let file = options().open(&path).map_err(io_error("create", &path))?;
     let mut spooled = SpoolFile { path, bytes: 0 };
     write_blocks(spool, &file, &mut spooled, queue)?;
     file.sync_all().map_err(io_error("sync", &spooled.path))?;
     drop(file);
-    let whole = name.path(folder, WHOLE);
+    let whole = name.path(directory, COMPLETE);
     fs::rename(&spooled.path, &whole).map_err(io_error("rename", &spooled.path))?;
     spooled.path = whole;
     // The rename is durable only after the directory is synced.
-    let synced = File::open(folder).and_then(|folder| folder.sync_all());
-    synced.map_err(io_error("sync", folder))?;
+    File::open(directory)
+        .and_then(|directory| directory.sync_all())
+        .map_err(io_error("sync", directory))?;
     Ok(spooled)
 }
 
@@ -274,7 +276,7 @@ fn write_error(spool: &Spool, spooled: &SpoolFile, error: io::Error) -> SpoolErr
         return io_error("write", &spooled.path)(error);
     }
     SpoolError::NoSpace {
-        folder: spool.dir.clone(),
+        directory: spool.dir.clone(),
         free_bytes: 0,
         free_bytes_min: spool.free_bytes_min,
         written_bytes: spooled.bytes,
@@ -283,15 +285,15 @@ fn write_error(spool: &Spool, spooled: &SpoolFile, error: io::Error) -> SpoolErr
 
 /// Called for each block, because the leader does not send the size of the database.
 fn check_space(spool: &Spool, written_bytes: u64) -> Result<(), SpoolError> {
-    let folder = &spool.dir;
-    let disk = rustix::fs::statvfs(folder)
-        .map_err(|error| io_error("check the free space of", folder)(error.into()))?;
+    let directory = &spool.dir;
+    let disk = rustix::fs::statvfs(directory)
+        .map_err(|error| io_error("check the free space of", directory)(error.into()))?;
     let free_bytes = disk.f_bavail.saturating_mul(disk.f_frsize);
     if free_bytes >= spool.free_bytes_min {
         return Ok(());
     }
     Err(SpoolError::NoSpace {
-        folder: folder.clone(),
+        directory: directory.clone(),
         free_bytes,
         free_bytes_min: spool.free_bytes_min,
         written_bytes,
@@ -315,9 +317,9 @@ mod tests {
         number: 3,
     };
 
-    fn spool(folder: &Path) -> Spool {
+    fn spool(directory: &Path) -> Spool {
         Spool {
-            dir: folder.join("spool"),
+            dir: directory.join("spool"),
             free_bytes_min: 0,
         }
     }
@@ -339,8 +341,8 @@ mod tests {
 
     #[tokio::test]
     async fn file_is_renamed_when_complete_and_removed_on_drop() {
-        let folder = tempfile::tempdir().unwrap();
-        let spool = spool(folder.path());
+        let directory = tempfile::tempdir().unwrap();
+        let spool = spool(directory.path());
         let mut writer = SpoolWriter::begin(spool.clone(), NAME);
         writer.write(Bytes::from_static(b"one ")).await.unwrap();
         until(|| spool.dir.exists() && !names(&spool).is_empty()).await;
@@ -361,8 +363,8 @@ mod tests {
 
     #[tokio::test]
     async fn unfinished_file_is_removed() {
-        let folder = tempfile::tempdir().unwrap();
-        let spool = spool(folder.path());
+        let directory = tempfile::tempdir().unwrap();
+        let spool = spool(directory.path());
         let mut writer = SpoolWriter::begin(spool.clone(), NAME);
         writer.write(Bytes::from_static(b"one")).await.unwrap();
         until(|| spool.dir.exists() && !names(&spool).is_empty()).await;
@@ -372,10 +374,10 @@ mod tests {
 
     #[tokio::test]
     async fn low_disk_space_is_reported_before_writing() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let spool = Spool {
             free_bytes_min: u64::MAX,
-            ..spool(folder.path())
+            ..spool(directory.path())
         };
         let error = SpoolWriter::begin(spool.clone(), NAME)
             .finish()
@@ -388,8 +390,8 @@ mod tests {
 
     #[test]
     fn enospc_is_reported_as_a_full_disk() {
-        let folder = tempfile::tempdir().unwrap();
-        let spool = spool(folder.path());
+        let directory = tempfile::tempdir().unwrap();
+        let spool = spool(directory.path());
         fs::create_dir(&spool.dir).unwrap();
         let full = File::options().write(true).open("/dev/full").unwrap();
         let path = spool.dir.join("x.part");
@@ -407,8 +409,8 @@ mod tests {
 
     #[tokio::test]
     async fn spool_path_that_is_not_a_directory_is_reported() {
-        let folder = tempfile::tempdir().unwrap();
-        let spool = spool(folder.path());
+        let directory = tempfile::tempdir().unwrap();
+        let spool = spool(directory.path());
         fs::write(&spool.dir, "a file").unwrap();
         let mut writer = SpoolWriter::begin(spool, NAME);
         let error = loop {
@@ -425,8 +427,8 @@ mod tests {
 
     #[test]
     fn clear_removes_only_spool_files() {
-        let folder = tempfile::tempdir().unwrap();
-        let spool = spool(folder.path());
+        let directory = tempfile::tempdir().unwrap();
+        let spool = spool(directory.path());
         assert_eq!(clear(&spool.dir).unwrap(), 0);
         for name in [
             "5-1000-535b-3.part",

@@ -26,20 +26,28 @@ pub(crate) enum OfferRefused {
     SecondLeader { other: MemberId },
 }
 
-/// The highest term received from a leader, and the latest transfer.
 #[derive(Debug, Default)]
-pub(in crate::peer) struct Transfers(Mutex<(Term, Option<Arc<Transfer>>)>);
+pub(in crate::peer) struct Transfers(Mutex<Latest>);
+
+#[derive(Debug, Default)]
+struct Latest {
+    /// The highest term received from a leader.
+    term: Term,
+    transfer: Option<Arc<Transfer>>,
+}
 
 impl Transfers {
     pub(crate) fn latest(&self) -> Option<Arc<Transfer>> {
-        lock(&self.0).1.clone()
+        lock(&self.0).transfer.clone()
     }
 
     pub(crate) fn note_term(&self, term: Term) {
-        let (newest, latest) = &mut *lock(&self.0);
-        if term > *newest {
-            *newest = term;
-            if let Some(stale) = latest.as_ref().filter(|latest| latest.offer.term < term) {
+        let mut latest = lock(&self.0);
+        if term > latest.term {
+            latest.term = term;
+            if let Some(stale) = &latest.transfer
+                && stale.offer.term < term
+            {
                 stale.cancel(Cancelled::NewerTerm(term));
             }
         }
@@ -52,12 +60,13 @@ impl Transfers {
         link: &Arc<MemberLink>,
         offer: SnapshotOffer,
     ) -> Result<Arc<Transfer>, OfferRefused> {
-        let (newest, ref mut latest) = *lock(&self.0);
+        let mut latest = lock(&self.0);
+        let newest = latest.term;
         let term = offer.term;
         if term < newest {
             return Err(OfferRefused::Stale { term, newest });
         }
-        if let Some(previous) = latest {
+        if let Some(previous) = &latest.transfer {
             let other = previous.offer.from;
             let is_open = previous.state.borrow().is_open();
             if is_open && previous.offer.term == term && other != offer.from {
@@ -75,7 +84,10 @@ impl Transfers {
         };
         let transfer = Arc::new(Transfer {
             offer,
-            number: latest.as_ref().map_or(0, |previous| previous.number + 1),
+            number: latest
+                .transfer
+                .as_ref()
+                .map_or(0, |previous| previous.number + 1),
             state: watch::Sender::new(TransferState {
                 progress,
                 cancelled: None,
@@ -86,7 +98,7 @@ impl Transfers {
             stats: Arc::clone(stats),
         });
         stats.snapshots_begun.increment();
-        Ok(Arc::clone(latest.insert(transfer)))
+        Ok(Arc::clone(latest.transfer.insert(transfer)))
     }
 }
 
@@ -191,7 +203,7 @@ impl Transfer {
     }
 
     pub(crate) fn installed(&self) {
-        self.link.pauses().reset();
+        self.link.snapshot_backoff().reset();
         self.stats.snapshots_installed.increment();
         self.enter(TransferPhase::Installed);
     }
@@ -226,6 +238,9 @@ impl Transfer {
 
 /// Starts withholding responses from a member, and returns when the backoff ends.
 pub(crate) fn start_backoff(config: &TransportConfig, link: &MemberLink) -> Instant {
-    let (min, max) = (config.snapshot_retry_min, config.snapshot_retry_max);
-    link.pauses().begin(Instant::now(), min, max).until
+    let min = config.snapshot_retry_min;
+    let max = config.snapshot_retry_max;
+    link.snapshot_backoff()
+        .begin(Instant::now(), min, max)
+        .until
 }

@@ -39,7 +39,8 @@ fn guess_version(cluster: Option<&str>) -> Result<Version, Fatal> {
         ];
         return Err(Fatal::new(Cause::Usage, message).with_id("etcd-version-unknown"));
     };
-    let (major, minor) = (version.major, version.minor);
+    let major = version.major;
+    let minor = version.minor;
     let message = message![
         "the primary ran etcd {major}.{minor}, but its files do not record the patch version: \
          assuming {version}",

@@ -17,14 +17,20 @@ use crate::pipeline::{ApplyRules, CommittedEntry};
 pub(super) struct FileFeed {
     entries: mpsc::UnboundedSender<Vec<CommittedEntry>>,
     durable: watch::Receiver<RaftIndex>,
-    judge: watch::Sender<Result<ApplyRules, UnknownVersion>>,
+    apply_rules: watch::Sender<Result<ApplyRules, UnknownVersion>>,
     until: Option<RaftIndex>,
     /// Entries that are read but not yet sent.
     ready: Vec<CommittedEntry>,
     ready_bytes: usize,
-    /// The last index and the size of each chunk that is sent but not yet durable.
-    in_flight: VecDeque<(RaftIndex, usize)>,
+    /// The chunks that are sent but not yet durable.
+    in_flight: VecDeque<SentChunk>,
     in_flight_bytes: usize,
+}
+
+#[derive(Debug)]
+struct SentChunk {
+    last: RaftIndex,
+    bytes: usize,
 }
 
 /// The replica has stopped, and reports the reason itself.
@@ -41,13 +47,13 @@ impl FileFeed {
     pub(super) fn new(
         entries: mpsc::UnboundedSender<Vec<CommittedEntry>>,
         durable: watch::Receiver<RaftIndex>,
-        judge: watch::Sender<Result<ApplyRules, UnknownVersion>>,
+        apply_rules: watch::Sender<Result<ApplyRules, UnknownVersion>>,
         until: Option<RaftIndex>,
     ) -> Self {
         Self {
             entries,
             durable,
-            judge,
+            apply_rules,
             until,
             ready: Vec::new(),
             ready_bytes: 0,
@@ -62,7 +68,7 @@ impl FileFeed {
         source: &ReplayFiles,
         checkpoint: &Checkpoint,
     ) -> Result<(), Fatal> {
-        let mut release = source.last_version();
+        let mut version = source.last_version();
         for entry in source.entries(checkpoint)? {
             let entry = entry?;
             let index = entry.entry.index;
@@ -70,7 +76,7 @@ impl FileFeed {
                 break;
             }
             if let Some(changed) = source.version_at(index)
-                && release != Some(changed)
+                && version != Some(changed)
             {
                 // Earlier entries must be applied under the earlier rules.
                 if self.flush(0).is_err() {
@@ -78,8 +84,8 @@ impl FileFeed {
                 }
                 let rules =
                     Rules::of(changed).map_err(|error| Fatal::new(Cause::CannotResume, error))?;
-                let _before = self.judge.send_replace(Ok(ApplyRules::Fixed(rules)));
-                release = Some(changed);
+                let _before = self.apply_rules.send_replace(Ok(ApplyRules::Fixed(rules)));
+                version = Some(changed);
             }
             self.ready_bytes += entry.entry.data.len() + ENTRY_BYTES;
             self.ready.push(entry);
@@ -99,11 +105,11 @@ impl FileFeed {
         if let Some(last) = ready.last().map(|entry| entry.entry.index) {
             let bytes = std::mem::take(&mut self.ready_bytes);
             self.entries.send(ready).map_err(|_| ReplicaStopped)?;
-            self.in_flight.push_back((last, bytes));
+            self.in_flight.push_back(SentChunk { last, bytes });
             self.in_flight_bytes += bytes;
         }
         while self.in_flight_bytes > bytes_max
-            && let Some((last, bytes)) = self.in_flight.pop_front()
+            && let Some(SentChunk { last, bytes }) = self.in_flight.pop_front()
         {
             let reached = self.durable.wait_for(|durable| *durable >= last);
             Handle::current()

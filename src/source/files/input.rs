@@ -127,13 +127,16 @@ impl ReplayFiles {
         if let Some(saved) = &self.saved {
             return Ok(saved.contents.cluster.version.clone());
         }
-        let newest = self.dirs().iter().filter_map(MemberDir::database);
-        let newest = newest.max_by_key(|database| database.position.index);
+        let newest = self
+            .dirs()
+            .iter()
+            .filter_map(MemberDir::database)
+            .max_by_key(|database| database.position.index);
         let Some(database) = newest else {
             return Ok(None);
         };
-        let cluster = snapshot::cluster(&database.file);
-        let cluster = cluster.map_err(|error| unreadable(&database.path, &error))?;
+        let cluster = snapshot::cluster(&database.file)
+            .map_err(|error| unreadable(&database.path, &error))?;
         Ok(cluster.version)
     }
 
@@ -165,30 +168,32 @@ impl ReplayFiles {
     /// The undetermined entries beyond the standby's checkpoint.
     pub(super) fn undetermined(
         &self,
-        held: &Checkpoint,
+        checkpoint: &Checkpoint,
     ) -> Result<Vec<PendingTail>, RecoveryError> {
         let Some(recovery) = &self.recovery else {
             return Ok(Vec::new());
         };
-        let mut dirs = self.dirs().iter();
-        let selected = dirs.find(|dir| Some(dir.member()) == self.applied_tail);
+        let selected = self
+            .dirs()
+            .iter()
+            .find(|dir| Some(dir.member()) == self.applied_tail);
         let mut tails = Vec::new();
         for tail in &self.tails {
-            let first = tail.first.max(held.index.next());
+            let first = tail.first.max(checkpoint.index.next());
             if tail.last < first {
                 continue;
             }
-            let mut shown = PendingTail::new(tail.member);
+            let mut pending = PendingTail::new(tail.member);
             for entry in recovery.tail(Undetermined { first, ..*tail })? {
                 let entry = entry?;
                 // An entry of an earlier term cannot follow the checkpoint.
-                if entry.term >= held.term {
+                if entry.term >= checkpoint.term {
                     // Other members' logs may share a prefix with the selected one.
                     let term = selected.and_then(|dir| dir.wal().term_of(entry.index));
-                    shown.push(&entry, term == Some(entry.term));
+                    pending.push(&entry, term == Some(entry.term));
                 }
             }
-            tails.push(shown);
+            tails.push(pending);
         }
         Ok(tails)
     }
@@ -241,7 +246,7 @@ pub(super) fn unreadable(path: &Path, error: &snapshot::DatabaseError) -> Fatal 
 impl From<RecoveryError> for Fatal {
     fn from(error: RecoveryError) -> Self {
         use RecoveryError as E;
-        let exit = match &error {
+        let cause = match &error {
             E::NoDirectory => Cause::Usage,
             E::OtherCluster { .. } => Cause::ClusterMismatch,
             E::HistoryConflict { .. }
@@ -263,6 +268,6 @@ impl From<RecoveryError> for Fatal {
             | E::NoMembers { .. }
             | E::Membership(_) => Cause::Failed,
         };
-        Self::new(exit, error)
+        Self::new(cause, error)
     }
 }

@@ -30,7 +30,7 @@ use crate::exit::{Cause, Fatal};
 use crate::pipeline;
 use crate::pipeline::ApplyRules;
 use crate::pipeline::resolve::Rules;
-use crate::replica::{self, Claimable, Replica, ReplicaStatus, dump_state};
+use crate::replica::{self, Claimable, ClaimedPrimary, Replica, ReplicaStatus, dump_state};
 use crate::source::blocking::block_in_place;
 use crate::standby::EtcdStandby;
 use crate::text::{ToMessage, message};
@@ -84,45 +84,56 @@ pub async fn run(
     let primary = source.cluster(options.primary_cluster)?;
     let rules = etcd_version::rules(&source)?;
     let replica = options.replica.clone();
-    let searching = Claimable::inspect(standby, replica, (primary, rules), &stop, |_| {});
-    let found = searching.await?.ok_or_else(stopped)?;
-    let planned = || ReplayPlan::of(&source, found.checkpoint(), found.is_first(), &options);
-    let plan = block_in_place(planned)?;
+    let claimed = ClaimedPrimary {
+        cluster: primary,
+        rules,
+    };
+    let found = Claimable::inspect(standby, replica, claimed, &stop, |_| {})
+        .await?
+        .ok_or_else(stopped)?;
+    let plan =
+        block_in_place(|| ReplayPlan::of(&source, found.checkpoint(), found.is_first(), &options))?;
     let tails = block_in_place(|| source.undetermined(&plan.checkpoint))?;
-    let (primary, from) = (found.checkpoint().primary, found.checkpoint().index);
-    let shown = ReplicaStatus::default();
-    let taking = found.take(shown.clone(), &stop);
-    let mut replica = taking.await?.ok_or_else(stopped)?;
+    let primary = found.checkpoint().primary;
+    let from = found.checkpoint().index;
+    let status = ReplicaStatus::default();
+    let mut replica = found
+        .take(status.clone(), &stop)
+        .await?
+        .ok_or_else(stopped)?;
     let installed = plan.install.as_ref().map(|target| target.index);
     if let Some(target) = plan.install {
         tracing::info!(index = %target.index, "installing {}", target.path.display());
         let is_watched = replica.checkpoint().is_from_watch();
-        let installing = Box::pin(replica.install(target, rules));
-        let done = stop.run_until_cancelled(installing).await;
+        let installation = replica.install(target, rules);
+        let done = stop.run_until_cancelled(installation).await;
         done.ok_or_else(stopped)?.map_err(|error| {
             let fatal = Fatal::new(error.halt().cause, &error);
-            match is_watched && error.is_new_history() {
-                true => fatal.with_hint(NAMESPACE_HINT),
-                false => fatal,
+            if is_watched && error.is_new_history() {
+                fatal.with_hint(NAMESPACE_HINT)
+            } else {
+                fatal
             }
         })?;
     }
     replica.stop_after_revision(options.until_revision);
-    let applying = apply_entries(source, &mut replica, rules, options.until_index, &stop);
-    let stopped_by = applying.await?;
+    let stopped_by = apply_entries(source, &mut replica, rules, options.until_index, &stop).await?;
     if let Some(path) = &options.dump_state {
         dump_state::write(path, replica.state())?;
     }
-    let (at, view) = (replica.checkpoint(), shown.follow.borrow());
-    let undetermined = tails.into_iter().flat_map(|tail| tail.split_at(at.index));
+    let checkpoint = replica.checkpoint();
+    let view = status.follow.borrow();
+    let undetermined = tails
+        .into_iter()
+        .flat_map(|tail| tail.split_at(checkpoint.index));
     Ok(ReplayReport {
         stream: options.replica.stream,
         primary,
         from,
         installed,
-        to: at.index,
-        term: at.term,
-        revision: at.revision,
+        to: checkpoint.index,
+        term: checkpoint.term,
+        revision: checkpoint.revision,
         tallies: view.tallies.iter().copied().collect(),
         batches: view.batches,
         disagreements: view.disagreements.clone(),
@@ -152,28 +163,32 @@ async fn apply_entries(
     let checkpoint = replica.checkpoint().clone();
     let (entries_in, entries) = mpsc::unbounded_channel();
     let (durable_in, durable) = watch::channel(checkpoint.index);
-    let (judge_in, judge) = watch::channel(Ok(ApplyRules::Fixed(rules)));
-    let feed = FileFeed::new(entries_in, durable, judge_in, until);
-    let feeding = tokio::task::spawn_blocking(move || feed.run(&source, &checkpoint));
+    let (rules_sender, apply_rules) = watch::channel(Ok(ApplyRules::Fixed(rules)));
+    let feed = FileFeed::new(entries_in, durable, rules_sender, until);
+    let feed_task = tokio::task::spawn_blocking(move || feed.run(&source, &checkpoint));
     let input = replica::Input {
         entries,
         durable: durable_in,
         primary: None,
-        judge,
+        apply_rules,
         hurry: None,
     };
     let end = replica.follow(input, stop).await;
-    let fed = feeding.await;
-    let fed =
-        fed.map_err(|_| Fatal::new(Cause::Failed, "the task that reads the files panicked"))?;
-    let at = replica.checkpoint();
-    let failed = |exit, reason: &dyn ToMessage| {
-        let (index, revision) = (at.index, at.revision);
+    let feed_result = feed_task
+        .await
+        .map_err(|_| Fatal::new(Cause::Failed, "the task that reads the files panicked"))?;
+    let checkpoint = replica.checkpoint();
+    let failed = |cause, reason: &dyn ToMessage| {
+        let index = checkpoint.index;
+        let revision = checkpoint.revision;
         let place = format!("the standby is at index {index}, revision {revision}");
-        Fatal::new(exit, message!["replay stopped ({place}): ", reason])
+        Fatal::new(
+            cause,
+            message!["replay stopped ({place}): ", reason].without_id(),
+        )
     };
     match &end {
-        replica::FollowEnd::Closed => match fed {
+        replica::FollowEnd::Closed => match feed_result {
             Ok(()) => Ok(None),
             Err(fatal) => Err(failed(fatal.cause, &fatal)),
         },
@@ -186,8 +201,9 @@ async fn apply_entries(
         | replica::FollowEnd::Version(_)
         | replica::FollowEnd::Write(_)
         | replica::FollowEnd::TooLarge { .. } => {
-            let halt = end.halt();
-            let halt = halt.ok_or_else(|| failed(Cause::Failed, &stopped()))?;
+            let halt = end
+                .halt()
+                .ok_or_else(|| failed(Cause::Failed, &stopped()))?;
             Err(failed(halt.cause, &halt.reason))
         }
     }

@@ -11,7 +11,7 @@ use crate::exit::{Cause, Fatal};
 use crate::ledger::checkpoint::{Checkpoint, Phase};
 use crate::replica::install::SnapshotFile;
 use crate::snapshot::{self, Contents, DbFile};
-use crate::source::files::offline::{MemberDir, RecoveryError};
+use crate::source::files::offline::{LocatedDatabase, MemberDir, RecoveryError};
 use crate::text::{Command, message};
 
 #[derive(Debug)]
@@ -34,88 +34,89 @@ impl ReplayPlan {
     /// Also checks that the entries are available. Writes nothing.
     pub(super) fn of(
         source: &ReplayFiles,
-        held: &Checkpoint,
+        stored: &Checkpoint,
         is_first: bool,
         options: &ReplayOptions,
     ) -> Result<Self, Fatal> {
-        check_until(held, options)?;
+        check_until(stored, options)?;
         let database = source.database(options)?;
-        if held.is_from_watch() && !held.is_by_content() {
-            let database = database.filter(|database| database.contents.revision >= held.revision);
-            let database = database.ok_or_else(|| watch_checkpoint_error(held))?;
-            check_history(&database, held)?;
-            return Self::installing(source, &database, held);
+        if stored.is_from_watch() && !stored.is_by_content() {
+            let database = database
+                .filter(|database| database.contents.revision >= stored.revision)
+                .ok_or_else(|| watch_checkpoint_error(stored))?;
+            check_history(&database, stored)?;
+            return Self::installing(source, &database, stored);
         }
         // Only a database can repair a standby whose installation was interrupted.
-        let is_between = held.phase != Phase::Streaming;
+        let is_interrupted = stored.phase != Phase::Streaming;
         let is_usable = |database: &Installable<'_>| {
             let index = database.contents.raft.index;
-            let is_newer = index > held.index || (is_between && index == held.index);
-            is_first || held.is_by_content() || is_newer
+            let is_newer = index > stored.index || (is_interrupted && index == stored.index);
+            is_first || stored.is_by_content() || is_newer
         };
         let usable = database.filter(is_usable);
         // A standby that must be compared by content may be of any history.
-        if !is_first && !held.is_by_content() {
+        if !is_first && !stored.is_by_content() {
             let settled = Checkpoint {
                 phase: Phase::Streaming,
-                ..held.clone()
+                ..stored.clone()
             };
-            let reaches = source.log_continues_from(&settled)?;
-            if reaches && !is_between {
-                return Self::continuing(source, held);
+            let log_continues = source.log_continues_from(&settled)?;
+            if log_continues && !is_interrupted {
+                return Self::continuing(source, stored);
             }
         }
         let Some(database) = usable else {
-            if is_between {
-                return Err(interrupted_install_error(held));
+            if is_interrupted {
+                return Err(interrupted_install_error(stored));
             }
-            return Self::continuing(source, held);
+            return Self::continuing(source, stored);
         };
-        Self::installing(source, &database, held)
+        Self::installing(source, &database, stored)
     }
 
     fn installing(
         source: &ReplayFiles,
         database: &Installable<'_>,
-        held: &Checkpoint,
+        stored: &Checkpoint,
     ) -> Result<Self, Fatal> {
         let target = source.target(database)?;
-        let then = Checkpoint {
+        let installed = Checkpoint {
             index: target.index,
             term: target.term,
             fingerprint: None,
             revision: database.contents.revision,
             compact_revision: database.contents.compaction.revision(),
             phase: Phase::Streaming,
-            ..held.clone()
+            ..stored.clone()
         };
-        if !held.is_by_content() && then.revision < held.revision {
-            return Err(older_database_error(&database.path, &then, held));
+        if !stored.is_by_content() && installed.revision < stored.revision {
+            return Err(older_database_error(&database.path, &installed, stored));
         }
-        drop(source.entries(&then)?);
+        drop(source.entries(&installed)?);
         Ok(Self {
             install: Some(target),
-            checkpoint: then,
+            checkpoint: installed,
         })
     }
 
-    fn continuing(source: &ReplayFiles, held: &Checkpoint) -> Result<Self, Fatal> {
-        drop(source.entries(held)?);
+    fn continuing(source: &ReplayFiles, stored: &Checkpoint) -> Result<Self, Fatal> {
+        drop(source.entries(stored)?);
         Ok(Self {
             install: None,
-            checkpoint: held.clone(),
+            checkpoint: stored.clone(),
         })
     }
 }
 
 /// Fails if the database may be from a restored primary. The keys alone may not reveal that: a
 /// compaction hides that the database never had the standby's keys.
-fn check_history(database: &Installable<'_>, held: &Checkpoint) -> Result<(), Fatal> {
+fn check_history(database: &Installable<'_>, stored: &Checkpoint) -> Result<(), Fatal> {
     let Contents { raft, revision, .. } = &database.contents;
     // Before etcd 3.5, a database does not record the index of every entry.
     let is_other = match raft.term {
-        Some(_) => held.is_other_history(raft.index, *revision),
-        None => held.is_marked_diverged(),
+        Some(_) => stored.is_other_history(raft.index, *revision),
+        None => stored.is_marked_diverged(),
     };
     if !is_other {
         return Ok(());
@@ -130,8 +131,8 @@ fn check_history(database: &Installable<'_>, held: &Checkpoint) -> Result<(), Fa
     Err(Fatal::new(Cause::CannotResume, message))
 }
 
-fn watch_checkpoint_error(held: &Checkpoint) -> Fatal {
-    let revision = held.revision;
+fn watch_checkpoint_error(stored: &Checkpoint) -> Fatal {
+    let revision = stored.revision;
     let message = message![
         "the standby was written by --source watch, so it has no raft log position, and no \
          database in these files is as new as its revision {revision}",
@@ -144,8 +145,8 @@ fn watch_checkpoint_error(held: &Checkpoint) -> Fatal {
     Fatal::new(Cause::CannotResume, message)
 }
 
-fn interrupted_install_error(held: &Checkpoint) -> Fatal {
-    let index = held.index;
+fn interrupted_install_error(stored: &Checkpoint) -> Fatal {
+    let index = stored.index;
     let message = message![
         RecoveryError::Installing,
         hint = "the database must be at entry {index} or later, and not beyond --until-index or \
@@ -154,11 +155,14 @@ fn interrupted_install_error(held: &Checkpoint) -> Fatal {
     Fatal::new(Cause::CannotResume, message).with_id("installation-unfinished")
 }
 
-fn older_database_error(path: &Path, then: &Checkpoint, held: &Checkpoint) -> Fatal {
-    let (path, found, held) = (path.display(), then.revision, held.revision);
+fn older_database_error(path: &Path, installed: &Checkpoint, stored: &Checkpoint) -> Fatal {
+    let path = path.display();
+    let found = installed.revision;
+    let stored = stored.revision;
     let message = message![
         "{path}: the database is at revision {found}, but the standby has already replicated \
-         revision {held} of this primary: the primary was restored from a backup, or lost entries",
+         revision {stored} of this primary: the primary was restored from a backup, or lost \
+         entries",
         hint = "run ",
         Command::syncer("resync"),
         " to allow the standby to be overwritten with this database"
@@ -167,23 +171,23 @@ fn older_database_error(path: &Path, then: &Checkpoint, held: &Checkpoint) -> Fa
 }
 
 /// A replay cannot roll the standby back.
-fn check_until(held: &Checkpoint, options: &ReplayOptions) -> Result<(), Fatal> {
+fn check_until(stored: &Checkpoint, options: &ReplayOptions) -> Result<(), Fatal> {
     let index = options
         .until_index
-        .filter(|until| *until < held.index && !held.is_from_watch());
+        .filter(|until| *until < stored.index && !stored.is_from_watch());
     let revision = options
         .until_revision
-        .filter(|until| *until < held.revision && held.index > RaftIndex(0));
-    let named = match (index, revision) {
+        .filter(|until| *until < stored.revision && stored.index > RaftIndex(0));
+    let option = match (index, revision) {
         (Some(index), _) => format!("--until-index {index}"),
         (None, Some(revision)) => format!("--until-revision {revision}"),
         (None, None) => return Ok(()),
     };
     let message = message![
         format!(
-            "{named}: the standby is already at index {}, revision {}, and replay cannot roll it \
+            "{option}: the standby is already at index {}, revision {}, and replay cannot roll it \
              back",
-            held.index, held.revision
+            stored.index, stored.revision
         ),
         hint = "replay into an empty standby"
     ];
@@ -221,11 +225,11 @@ impl ReplayFiles {
         let Some(recovery) = &self.recovery else {
             return Ok(None);
         };
-        let Some((dir, database)) = recovery.database(until) else {
+        let Some(LocatedDatabase { dir, database }) = recovery.database(until) else {
             return Ok(None);
         };
-        let contents = snapshot::read(&database.file);
-        let contents = contents.map_err(|error| unreadable(&database.path, &error))?;
+        let contents =
+            snapshot::read(&database.file).map_err(|error| unreadable(&database.path, &error))?;
         // If the database is too new, the log alone may still reach back far enough.
         Ok((!is_beyond(&contents)).then(|| Installable {
             path: database.path.clone(),
@@ -236,13 +240,13 @@ impl ReplayFiles {
 
     /// True if the log continues from the standby's checkpoint; false if a database is needed to
     /// close the gap.
-    fn log_continues_from(&self, held: &Checkpoint) -> Result<bool, Fatal> {
+    fn log_continues_from(&self, stored: &Checkpoint) -> Result<bool, Fatal> {
         let saved = self.saved.as_ref();
-        let has_nothing_newer = saved.is_none_or(|saved| saved.contents.raft.index <= held.index);
+        let has_nothing_newer = saved.is_none_or(|saved| saved.contents.raft.index <= stored.index);
         let Some(recovery) = &self.recovery else {
             return Ok(has_nothing_newer);
         };
-        match recovery.entries_after(held) {
+        match recovery.entries_after(stored) {
             Ok(_) => Ok(true),
             Err(RecoveryError::NothingNew { .. }) => Ok(has_nothing_newer),
             Err(RecoveryError::NotHeld { .. } | RecoveryError::Restored { .. }) => Ok(false),
@@ -261,8 +265,10 @@ impl ReplayFiles {
         // The file may have been deleted or locked meanwhile.
         DbFile::open(path).map_err(RecoveryError::from)?;
         let mut dirs = dir.iter().copied().chain(self.dirs());
-        let term = contents.raft.term;
-        let term = term.or_else(|| dirs.find_map(|dir| dir.wal().term_of(index)));
+        let term = contents
+            .raft
+            .term
+            .or_else(|| dirs.find_map(|dir| dir.wal().term_of(index)));
         let term = term.ok_or_else(|| {
             let message = message![
                 format!(

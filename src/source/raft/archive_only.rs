@@ -35,7 +35,8 @@ fn not_configured() -> Fatal {
 impl ActiveLearner<'_> {
     pub(super) async fn archive(
         &self,
-        (cluster, member): (ClusterId, MemberId),
+        cluster: ClusterId,
+        member: MemberId,
         inbox: mpsc::Receiver<Inbound>,
     ) -> Result<Stop, Stop> {
         let archiver = self
@@ -44,18 +45,19 @@ impl ActiveLearner<'_> {
             .archiver
             .get()
             .ok_or_else(not_configured)?;
-        let finding = self
+        let position = self
             .context
-            .unless_stopped(Box::pin(self.find_position(archiver, member)));
-        let position = finding.await.ok_or(Stop::Cancelled)??;
+            .unless_stopped(self.find_position(archiver, member))
+            .await
+            .ok_or(Stop::Cancelled)??;
         let start = Some(position.end.clone());
         let (learner, mut channels) = self.new_learner(member, position.end.index, start, inbox)?;
         let stop_learner = CancellationToken::new();
         let learner = tokio::spawn(learner.run(stop_learner.clone()));
         self.context.control.report(Event::Streams);
-        let spooling = Box::pin(self.spool_deliveries(archiver, cluster, position, &mut channels));
+        let spool_loop = self.spool_deliveries(archiver, cluster, position, &mut channels);
         let spooled = tokio::select! {
-            done = spooling => done,
+            done = spool_loop => done,
             never = self.abort_stalling_transfers() => match never {},
         };
         stop_learner.cancel();
@@ -86,7 +88,8 @@ impl ActiveLearner<'_> {
         archiver: &Archiver,
         member: MemberId,
     ) -> Result<Position, Fatal> {
-        if let Some(saved) = Position::load(&archiver.directory)?.filter(|it| it.learner == member)
+        if let Some(saved) =
+            Position::load(&archiver.directory)?.filter(|saved| saved.learner == member)
         {
             return Ok(saved);
         }
@@ -97,9 +100,9 @@ impl ActiveLearner<'_> {
             .as_ref()
             .ok_or_else(not_configured)?;
         loop {
-            let asking =
+            let query =
                 async { Position::current(&primary.connect(Role::PRIMARY).await?, member).await };
-            match asking.await {
+            match query.await {
                 Ok(position) => return position.save(&archiver.directory).await.map(|()| position),
                 Err(error) => self.context.cannot_join(&error.message),
             }
@@ -115,20 +118,23 @@ impl ActiveLearner<'_> {
         mut position: Position,
         channels: &mut LearnerChannels,
     ) -> Result<(), Fatal> {
-        let (mut tap, mut synced) = (self.tap_at(cluster, &position)?, 0);
+        let mut tap = self.tap_at(cluster, &position)?;
+        let mut synced = 0;
         while let Some(Some(first)) = self
             .context
             .unless_stopped(channels.deliveries.recv())
             .await
         {
-            let (mut next, mut snapshot) = (Some(first), None);
+            let mut next = Some(first);
+            let mut snapshot = None;
             while let Some(delivery) = next {
                 match delivery {
                     Delivery::Entries(entries) => tap.recorder().append(&entries),
                     // The log continues after a gap, which makes the archive take a base.
                     Delivery::Snapshot { at, installed, .. } => {
                         position.end = at;
-                        (tap, snapshot) = (self.tap_at(cluster, &position)?, Some(installed));
+                        tap = self.tap_at(cluster, &position)?;
+                        snapshot = Some(installed);
                     }
                     Delivery::LogFromStart(_) => {
                         return Err(Fatal::new(
@@ -155,8 +161,10 @@ impl ActiveLearner<'_> {
 
     fn tap_at(&self, cluster: ClusterId, at: &Position) -> Result<ArchiveTap, Fatal> {
         let timeline = Timeline::new(cluster, at.learner, &at.history.to_be_bytes());
-        let versions = at.versions.iter().filter_map(|it| Version::parse(it));
-        let versions = versions
+        let versions = at
+            .versions
+            .iter()
+            .filter_map(|version| Version::parse(version))
             .map(VersionRange::exactly)
             .reduce(VersionRange::union);
         self.tap(timeline, at.learner, at.end.clone(), versions)

@@ -23,7 +23,7 @@ const FILE: &str = "position.json";
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Position {
     pub(super) learner: MemberId,
-    /// Random; determines the timeline.
+    /// A random number that determines the timeline.
     pub(super) history: u64,
     pub(super) end: LogPosition,
     /// The lowest and the highest etcd version of the members, once known.
@@ -66,15 +66,16 @@ pub(super) async fn delete_when_superseded(
 
 impl Position {
     pub(super) fn load(directory: &Path) -> Result<Option<Self>, Fatal> {
-        match fs::read(directory.join(FILE)).and_then(|it| Ok(serde_json::from_slice(&it)?)) {
+        match fs::read(directory.join(FILE)).and_then(|json| Ok(serde_json::from_slice(&json)?)) {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
             read => read.map(Some).map_err(|error| unusable(directory, &error)),
         }
     }
 
     pub(super) async fn save(&self, directory: &Path) -> Result<(), Fatal> {
-        let (position, owned) = (self.clone(), directory.to_owned());
-        let saving = tokio::task::spawn_blocking(move || {
+        let position = self.clone();
+        let owned = directory.to_owned();
+        let task = tokio::task::spawn_blocking(move || {
             let partial = owned.join(FILE).with_extension("new");
             let mut file = File::create(&partial)?;
             service_files::hand_over(&partial)?;
@@ -83,8 +84,7 @@ impl Position {
             fs::rename(partial, owned.join(FILE))?;
             File::open(owned)?.sync_all()
         });
-        saving
-            .await
+        task.await
             .map_err(|_| Fatal::panicked())?
             .map_err(|error| unusable(directory, &error))
     }
@@ -108,7 +108,8 @@ impl Position {
     /// Starts a timeline at a member's last applied entry, so that the leader sends no snapshot.
     /// That entry is at or after everything that an earlier process has acknowledged.
     pub(super) async fn current(member: &Cluster, learner: MemberId) -> Result<Self, Fatal> {
-        let (before, members) = (member.status().await?, member.member_list().await?);
+        let before = member.status().await?;
+        let members = member.member_list().await?;
         // A linearizable read, after which the member has applied an entry of the current term.
         member.revision().await?;
         let index = RaftIndex(member.status().await?.raft_applied_index());
@@ -119,7 +120,7 @@ impl Position {
                 "the primary's leader or members are changing",
             ));
         }
-        if !members.iter().any(|it| it.id == learner) {
+        if !members.iter().any(|member| member.id == learner) {
             let text = message![
                 "the cluster at --primary-endpoints does not have this learner",
                 hint = "specify URLs of one cluster only"

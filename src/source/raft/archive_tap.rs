@@ -22,7 +22,7 @@ const CONFIRM_EVERY: Duration = Duration::from_millis(500);
 /// Archives one unbroken run of entries.
 pub(super) struct ArchiveTap {
     recorder: Arc<Mutex<Recorder>>,
-    _confirming: AbortOnDropHandle<()>,
+    _confirm_task: AbortOnDropHandle<()>,
 }
 
 fn lock(recorder: &Mutex<Recorder>) -> MutexGuard<'_, Recorder> {
@@ -49,21 +49,21 @@ impl ActiveLearner<'_> {
         self.tap(timeline, learner, end, checkpoint.etcd_versions)
     }
 
-    /// `None` without `--archive`. The members ran the versions `before` at `end`.
+    /// Returns `None` without `--archive`. The members ran `versions_at_end` at the entry `end`.
     pub(super) fn tap(
         &self,
         timeline: Timeline,
         learner: MemberId,
         end: LogPosition,
-        before: Option<VersionRange>,
+        versions_at_end: Option<VersionRange>,
     ) -> Option<ArchiveTap> {
-        let (control, primary) = (
-            Arc::clone(&self.context.control),
-            self.context.config.primary.clone()?,
-        );
+        let control = Arc::clone(&self.context.control);
+        let primary = self.context.config.primary.clone()?;
         let archiver = Arc::clone(control.archiver.get()?);
-        let versions = before.into_iter().chain(running(&self.transport));
-        let versions = versions.reduce(VersionRange::union)?;
+        let versions = versions_at_end
+            .into_iter()
+            .chain(running(&self.transport))
+            .reduce(VersionRange::union)?;
         let board = Arc::clone(self.context.board());
         let connect = Box::new(move || {
             control
@@ -77,17 +77,17 @@ impl ActiveLearner<'_> {
             snapshots: Arc::new(LivePrimary { connect, identity }),
         };
         let recorder = Arc::new(Mutex::new(Recorder::new(archiver, source, end, versions)));
-        let confirming = keep_confirming(Arc::clone(&recorder), board, self.transport.clone());
-        let _confirming = AbortOnDropHandle::new(tokio::spawn(confirming));
+        let confirm_loop = keep_confirming(Arc::clone(&recorder), board, self.transport.clone());
+        let _confirm_task = AbortOnDropHandle::new(tokio::spawn(confirm_loop));
         Some(ArchiveTap {
             recorder,
-            _confirming,
+            _confirm_task,
         })
     }
 }
 
 fn running(transport: &Transport) -> Option<VersionRange> {
-    let at_join = transport.versions().map(|it| it.server);
+    let at_join = transport.versions().map(|versions| versions.server);
     let versions = transport.voter_versions().into_iter().chain(at_join);
     versions
         .map(VersionRange::exactly)
@@ -99,12 +99,13 @@ async fn keep_confirming(recorder: Arc<Mutex<Recorder>>, board: Arc<Board>, tran
     loop {
         tokio::time::sleep(CONFIRM_EVERY).await;
         awaited = awaited.or_else(|| current_commit_index(&board));
-        let (running, mut recorder) = (running(&transport), lock(&recorder));
+        let running = running(&transport);
+        let mut recorder = lock(&recorder);
         let running = running.unwrap_or(recorder.versions);
-        match awaited.take_if(|it| it.1 <= recorder.end.index) {
-            Some((time, _)) => {
+        match awaited.take_if(|commit| commit.index <= recorder.end.index) {
+            Some(commit) => {
                 recorder.versions = running;
-                recorder.confirm(time);
+                recorder.confirm(commit.heard_at);
             }
             // An earlier version may have applied the entries that are still to come.
             None => recorder.versions = recorder.versions.union(running),
@@ -112,15 +113,23 @@ async fn keep_confirming(recorder: Arc<Mutex<Recorder>>, board: Arc<Board>, tran
     }
 }
 
+struct CommitIndex {
+    index: RaftIndex,
+    heard_at: Instant,
+}
+
 /// The primary's commit index with its time, if the leader has just been heard.
-fn current_commit_index(board: &Board) -> Option<(Instant, RaftIndex)> {
+fn current_commit_index(board: &Board) -> Option<CommitIndex> {
     let learner = board.learner.borrow().clone();
     let (since, heard) = learner.following_since.zip(learner.last_heard)?;
     // A learner that waits for its standby gets heartbeats, but no new commit index.
     let is_receiving = board.replica.write_error.borrow().is_none()
         && learner
             .behind_since
-            .is_none_or(|it| it.elapsed() < 4 * CONFIRM_EVERY);
+            .is_none_or(|since| since.elapsed() < 4 * CONFIRM_EVERY);
     let is_current = heard >= since + COMMIT_INDEX_KNOWN_AFTER && heard.elapsed() < CONFIRM_EVERY;
-    (is_receiving && is_current).then(|| (heard, RaftIndex(board.committed())))
+    (is_receiving && is_current).then(|| CommitIndex {
+        index: RaftIndex(board.committed()),
+        heard_at: heard,
+    })
 }

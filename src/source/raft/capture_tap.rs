@@ -47,8 +47,8 @@ impl ActiveLearner<'_> {
     ) {
         if let Some(capture) = &mut state.capture {
             // The lowest etcd version among the primary's voters, whose rules apply to the entries.
-            let release = self.transport.versions().map(|versions| versions.server);
-            capture.write(entries, release).await;
+            let version = self.transport.versions().map(|versions| versions.server);
+            capture.write(entries, version).await;
         }
     }
 }

@@ -7,10 +7,9 @@ use crate::client::MemberClients;
 use crate::config::ClusterConfig;
 use crate::etcd::ids::ClusterId;
 use crate::etcd::url::is_as_secure;
-use crate::ledger::checkpoint::Checkpoint;
 use crate::peer::Transport;
 use crate::peer::member_lookup::{self, Enrollment, Lookup};
-use crate::pipeline::reserved;
+use crate::replica::find_checkpoint;
 use crate::text::message;
 
 impl ActiveLearner<'_> {
@@ -18,25 +17,31 @@ impl ActiveLearner<'_> {
     /// URLs. Only members of the checkpoint's primary are accepted, so a new stream never follows
     /// an incoming connection.
     pub(super) async fn find_through_inbound_peers(&self) -> Option<Enrollment> {
-        let mut callers = self.transport.pre_join_senders();
+        let mut senders = self.transport.pre_join_senders();
         let mut known = self.peers.urls.known();
         if known.is_empty() {
             known.push(self.peers.advertise.clone());
         }
-        callers.retain(|(_, url)| is_as_secure(url, &known));
-        if callers.is_empty() {
+        senders.retain(|sender| is_as_secure(&sender.url, &known));
+        if senders.is_empty() {
             return None;
         }
         let standby = self.context.config.standby.as_ref()?.open_without_retries();
         standby.cluster().find_reachable_endpoint().await.ok()?;
-        let key = reserved::checkpoint_key(&self.context.config.replica.stream);
+        let stream = &self.context.config.replica.stream;
         // Errors are ignored, as the next attempt follows within seconds.
-        let stored = standby.cluster().read(&key).await.ok()??;
-        let primary = Checkpoint::decode(&stored.value).ok()?.primary;
-        let urls = callers.into_iter().filter(|(of, _)| *of == primary);
-        let urls: Vec<String> = urls.map(|(_, url)| url).collect();
-        let (tls, ours) = (self.peers.tls.as_ref(), &self.peers.advertise);
-        let found = match member_lookup::find_self(tls, &urls, ours, JOIN_TIMEOUT).await {
+        let primary = find_checkpoint(standby.cluster(), stream)
+            .await
+            .ok()??
+            .primary;
+        let urls: Vec<String> = senders
+            .into_iter()
+            .filter(|sender| sender.cluster == primary)
+            .map(|sender| sender.url)
+            .collect();
+        let tls = self.peers.tls.as_ref();
+        let own_url = &self.peers.advertise;
+        let found = match member_lookup::find_self(tls, &urls, own_url, JOIN_TIMEOUT).await {
             Ok(Lookup::Found(found)) => found,
             Err(member_lookup::JoinError::Voter { found, .. }) => *found,
             Ok(Lookup::NotListed { .. }) | Err(_) => return None,
@@ -77,7 +82,10 @@ pub(super) async fn client_urls(
 
 /// The voters' client URLs in the member list, except those that would give up TLS.
 pub(super) fn advertised_urls(transport: &Transport, configured: &ClusterConfig) -> Vec<String> {
-    let voters = transport.members().into_iter().filter(|it| !it.is_learner);
+    let voters = transport
+        .members()
+        .into_iter()
+        .filter(|member| !member.is_learner);
     let urls = voters.flat_map(|member| member.client_urls);
     urls.filter(|url| is_as_secure(url, &configured.endpoints))
         .collect()

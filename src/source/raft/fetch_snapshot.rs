@@ -43,8 +43,15 @@ pub(crate) struct DatabaseOrigin {
 #[derive(Clone, Debug)]
 struct MemberMetadata {
     members: Vec<Member>,
-    /// The term of every entry in the snapshot from this index on. `None` if the term increased.
-    term: Option<(RaftIndex, Term)>,
+    /// `None` if the term has increased during the snapshot.
+    term: Option<KnownTerm>,
+}
+
+/// The term of every entry in a snapshot from the index `first` on.
+#[derive(Clone, Copy, Debug)]
+struct KnownTerm {
+    first: RaftIndex,
+    term: Term,
 }
 
 struct MemberStatus {
@@ -68,12 +75,12 @@ const REFUSALS: [&str; 3] = [
     "invalid user ID or password",
 ];
 
-/// Fetches a snapshot from the first member that serves one. `ours` is a key that etcd-syncer may
-/// write in the primary, which on etcd 3.4 avoids waiting for a client's write.
+/// Fetches a snapshot from the first member that serves one. `own_key` is a key that etcd-syncer
+/// may write in the primary, which on etcd 3.4 avoids waiting for a client's write.
 pub(crate) async fn fetch(
     primary: &ClusterConfig,
     file: &File,
-    ours: Option<&Bytes>,
+    own_key: Option<&Bytes>,
 ) -> Result<DatabaseOrigin, Fatal> {
     let mut causes = Vec::new();
     for endpoint in &primary.endpoints {
@@ -81,7 +88,7 @@ pub(crate) async fn fetch(
             endpoints: vec![endpoint.clone()],
             ..primary.clone()
         };
-        match fetch_from(&member, file, ours).await {
+        match fetch_from(&member, file, own_key).await {
             Ok(origin) => return Ok(origin),
             Err(fatal) => causes.push(fatal.message),
         }
@@ -102,10 +109,9 @@ pub async fn fetch_target(
     primary: &ClusterConfig,
     file: &File,
     path: &Path,
-    ours: Option<&Bytes>,
+    own_key: Option<&Bytes>,
 ) -> Result<SnapshotFile, Fatal> {
-    let fetching = fetch(primary, file, ours);
-    let origin = fetching.await?;
+    let origin = fetch(primary, file, own_key).await?;
     let unreadable = |error: &dyn ToMessage| {
         let message = message!["cannot read the primary's database: ", error];
         Fatal::new(Cause::Failed, message)
@@ -118,11 +124,11 @@ pub async fn fetch_target(
 async fn fetch_from(
     member: &ClusterConfig,
     file: &File,
-    ours: Option<&Bytes>,
+    own_key: Option<&Bytes>,
 ) -> Result<DatabaseOrigin, Fatal> {
     let cluster = member.connect(Role::PRIMARY).await?;
     let before = MemberStatus::of(&cluster).await?;
-    wait_for_write(&cluster, ours).await?;
+    wait_for_write(&cluster, own_key).await?;
     let copy = truncated(file).map_err(|error| {
         let message = format!("cannot write the primary's snapshot to a file: {error}");
         Fatal::new(Cause::Failed, message)
@@ -131,7 +137,7 @@ async fn fetch_from(
     // Log in again: the auth token may have expired during the transfer.
     let cluster = member.connect(Role::PRIMARY).await?;
     let after = MemberStatus::of(&cluster).await?;
-    if (before.member, &before.members) != (after.member, &after.members) {
+    if before.member != after.member || before.members != after.members {
         let message = message![
             "the primary's membership changed during the snapshot",
             hint = "run the command again"
@@ -139,12 +145,19 @@ async fn fetch_from(
         return Err(Fatal::new(Cause::Failed, message));
     }
     let [term, ..] = before.terms;
-    let is_one = before.terms.iter().chain(&after.terms).all(|t| *t == term);
+    let is_same_term = before
+        .terms
+        .iter()
+        .chain(&after.terms)
+        .all(|other| *other == term);
     Ok(DatabaseOrigin {
         cluster: before.cluster,
         metadata: Some(MemberMetadata {
             members: before.members,
-            term: is_one.then_some((before.applied, term)),
+            term: is_same_term.then_some(KnownTerm {
+                first: before.applied,
+                term,
+            }),
         }),
     })
 }
@@ -157,19 +170,20 @@ fn truncated(file: &File) -> io::Result<File> {
     Ok(copy)
 }
 
-/// On etcd 3.4, writes the key `ours`, or else waits a limited time for a client to write a key.
-async fn wait_for_write(cluster: &Cluster, ours: Option<&Bytes>) -> Result<(), Fatal> {
+/// On etcd 3.4, writes the key `own_key`, or else waits a limited time for a client to write a key.
+async fn wait_for_write(cluster: &Cluster, own_key: Option<&Bytes>) -> Result<(), Fatal> {
     let status = cluster.status().await?;
     if !status.version().starts_with("3.4.") {
         return Ok(());
     }
-    if let Some(key) = ours {
+    if let Some(key) = own_key {
         let put = Txn::new().and_then([TxnOp::put(key.as_ref(), "", None)]);
         let written = cluster.txn(&put).await.map(drop);
         return written.map_err(|failure| cluster.fatal("write to", &failure));
     }
     let revision = |status: &StatusResponse| status.header().map(ResponseHeader::revision);
-    let (first, began) = (revision(&status), Instant::now());
+    let first = revision(&status);
+    let began = Instant::now();
     while began.elapsed() < WRITTEN_WITHIN {
         if revision(&cluster.status().await?) != first {
             break;
@@ -204,10 +218,9 @@ impl MemberStatus {
 impl DatabaseOrigin {
     /// The origin of a saved snapshot, of which only the cluster id is known.
     pub(crate) fn of(cluster: ClusterId) -> Self {
-        let around = None;
         Self {
             cluster,
-            metadata: around,
+            metadata: None,
         }
     }
 
@@ -217,8 +230,8 @@ impl DatabaseOrigin {
             return Ok(term);
         }
         let index = raft.index;
-        let known = self.metadata.as_ref().map(|around| around.term);
-        if let Some(Some((first, term))) = known
+        let known = self.metadata.as_ref().map(|metadata| metadata.term);
+        if let Some(Some(KnownTerm { first, term })) = known
             && index >= first
         {
             return Ok(term);
@@ -262,8 +275,10 @@ impl DatabaseOrigin {
     }
 
     pub(crate) fn voters<'a>(&'a self, contents: &'a Contents) -> impl Iterator<Item = &'a Member> {
-        let around = self.metadata.as_ref().map(|around| &around.members);
-        let members = around.unwrap_or(&contents.cluster.members).iter();
-        members.filter(|member| !member.is_learner)
+        let reported = self.metadata.as_ref().map(|metadata| &metadata.members);
+        reported
+            .unwrap_or(&contents.cluster.members)
+            .iter()
+            .filter(|member| !member.is_learner)
     }
 }

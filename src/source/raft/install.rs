@@ -50,7 +50,9 @@ impl ActiveLearner<'_> {
         loop {
             tokio::time::sleep(PROBE_EVERY).await;
             let transfer = self.transport.snapshot_progress();
-            let Some(transfer) = transfer.filter(|it| it.phase == TransferPhase::Receiving) else {
+            let Some(transfer) =
+                transfer.filter(|transfer| transfer.phase == TransferPhase::Receiving)
+            else {
                 seen.clear();
                 continue;
             };
@@ -86,10 +88,10 @@ impl ActiveLearner<'_> {
             ];
             return Err(Fatal::new(Cause::CannotResume, message));
         };
-        let what = "fetching a snapshot to resume from a checkpoint of --source watch (on etcd \
+        let step = "fetching a snapshot to resume from a checkpoint of --source watch (on etcd \
                     3.4, this waits for the next write to the primary)";
-        tracing::info!("{what}");
-        self.context.contacting(what);
+        tracing::info!("{step}");
+        self.context.contacting(step);
         let watched = WatchedPrimary::discover(primary, &config.replica.scope).await?;
         watched.expect_history_of(replica.checkpoint());
         watched.check_history().await?;
@@ -101,8 +103,10 @@ impl ActiveLearner<'_> {
         })?;
         let target = fetch_target(primary, file.as_file(), file.path(), None).await?;
         self.context.control.report(Event::InstallsSnapshot);
-        let installed = replica.install(target, rules).await;
-        installed.map_err(|error| Fatal::new(error.halt().cause, error))
+        replica
+            .install(target, rules)
+            .await
+            .map_err(|error| Fatal::new(error.halt().cause, error))
     }
 
     /// Waits for a snapshot, because an installation was interrupted or `resync` has requested one.
@@ -113,11 +117,11 @@ impl ActiveLearner<'_> {
             hint = "to get a snapshot now, remove this learner from the primary and add it again"
         ];
         tracing::warn!("{message}");
-        let what = message![
+        let step = message![
             "waiting for a snapshot of the primary",
             hint = "if none arrives, remove the learner, add it again, and restart etcd-syncer"
         ];
-        self.context.control.report(Event::WaitsForSnapshot(what));
+        self.context.control.report(Event::WaitsForSnapshot(step));
         self.context
             .unless_stopped(channels.deliveries.recv())
             .await?
@@ -140,8 +144,11 @@ impl ActiveLearner<'_> {
             voters: at.members.voters,
             learners: at.members.learners,
         };
-        let judge = state.judge.borrow().clone();
-        let rules = judge.and_then(|judge| judge.rules());
+        let rules = state
+            .apply_rules
+            .borrow()
+            .clone()
+            .and_then(|current| current.rules());
         let rules = match rules {
             Ok(rules) => rules,
             Err(error) => return Break(Stop::Halt(Halt::new(Cause::Halted, &error))),
@@ -161,13 +168,14 @@ impl ActiveLearner<'_> {
             unfinished_snapshot::discard(&self.context.config.data_dir).await;
             return Continue(());
         };
-        Break(match error.is_new_history() {
-            true => Stop::NewHistory(NewHistory {
+        Break(if error.is_new_history() {
+            Stop::NewHistory(NewHistory {
                 evidence: error.to_string(),
                 halt: error.halt(),
                 needs_restart: true,
-            }),
-            false => Stop::Halt(error.halt()),
+            })
+        } else {
+            Stop::Halt(error.halt())
         })
     }
 
@@ -179,7 +187,7 @@ impl ActiveLearner<'_> {
     ) -> ControlFlow<Stop> {
         match self
             .context
-            .unless_stopped(Box::pin(replica.reset_to_log_start()))
+            .unless_stopped(replica.reset_to_log_start())
             .await
         {
             Some(Ok(())) => Continue(()),

@@ -56,7 +56,7 @@ pub(super) async fn connections(config: &Config, transport: &Transport) -> Conne
     let us = members.iter().find(|member| Some(member.id) == us);
     Connections {
         peer_urls: us.map_or(config.learner_urls(), |us| us.peer_urls.join(",")),
-        primary: reached(config, &members).await,
+        primary: primary_connection_flags(config, &members).await,
         ..config.connections()
     }
 }
@@ -73,14 +73,14 @@ impl ActiveLearner<'_> {
     pub(super) async fn join(&self) -> Result<Option<Enrollment>, Fatal> {
         let mut backoff = Backoff::new(FIRST_WAIT, LONGEST_WAIT);
         loop {
-            let looking = Box::pin(look_up_and_publish(self.peers, self.context.board()));
-            let Some(lookup) = self.context.unless_stopped(looking).await else {
+            let request = look_up_and_publish(self.peers, self.context.board());
+            let Some(lookup) = self.context.unless_stopped(request).await else {
                 return Ok(None);
             };
             if let Err(JoinError::NoAnswer(_) | JoinError::NotDiscovered(_)) = &lookup
                 && let Some(Some(found)) = self
                     .context
-                    .unless_stopped(Box::pin(self.find_through_inbound_peers()))
+                    .unless_stopped(self.find_through_inbound_peers())
                     .await
             {
                 return Ok(Some(found));
@@ -109,14 +109,14 @@ impl ActiveLearner<'_> {
                             }
                         }
                     };
-                    match self.context.unless_stopped(Box::pin(advice)).await {
+                    match self.context.unless_stopped(advice).await {
                         Some(advice) => advice,
                         None => return Ok(None),
                     }
                 }
                 Err(JoinError::Voter { found, .. }) => return Ok(Some(*found)),
                 Err(error) => match join_cause(&error) {
-                    Some(exit) => return Err(Fatal::new(exit, error)),
+                    Some(cause) => return Err(Fatal::new(cause, error)),
                     None => error.to_message(),
                 },
             };
@@ -174,7 +174,7 @@ async fn how_to_add(
         stream: &config.replica.stream,
         version,
         is_waiting,
-        primary: &reached(config, members).await,
+        primary: &primary_connection_flags(config, members).await,
     };
     not_listed.to_message()
 }
@@ -191,20 +191,24 @@ pub(super) async fn why_cannot_take_over(config: &Config, peers: &RaftSettings) 
 }
 
 /// How an operator reaches the primary to change its members.
-pub(super) async fn reached(config: &Config, members: &[Member]) -> ConnectionFlags {
+pub(super) async fn primary_connection_flags(
+    config: &Config,
+    members: &[Member],
+) -> ConnectionFlags {
     let known = config.primary.as_ref();
-    let mut reached = known.map_or_else(ConnectionFlags::default, |known| {
+    let mut flags = known.map_or_else(ConnectionFlags::default, |known| {
         known.connection_flags.clone()
     });
-    if reached.endpoints.is_empty() {
+    if flags.endpoints.is_empty() {
         let urls = members.iter().flat_map(|member| &member.client_urls);
-        reached.endpoints = urls.cloned().collect();
+        flags.endpoints = urls.cloned().collect();
     }
-    let session = known.map(|known| known.session.clone());
-    let session = session.unwrap_or_else(|| AuthSession::new(None));
-    let members = MemberClients::new(reached.endpoints.clone(), &session);
-    reached.user = members.requires_password().await.then(|| "root".to_owned());
-    reached
+    let session = known
+        .map(|known| known.session.clone())
+        .unwrap_or_else(|| AuthSession::new(None));
+    let members = MemberClients::new(flags.endpoints.clone(), &session);
+    flags.user = members.requires_password().await.then(|| "root".to_owned());
+    flags
 }
 
 /// Replaces a refused login to the standby with a clearer error, if the standby is the primary.
@@ -241,16 +245,17 @@ fn join_cause(error: &JoinError) -> Option<Cause> {
         JoinError::NoAnswer(causes) => causes
             .0
             .iter()
-            .all(|(_, cause)| !matches!(cause, member_queries::FetchError::Http(_)))
+            .all(|failed| !matches!(failed.error, member_queries::FetchError::Http(_)))
             .then_some(Cause::NotAPeer),
     }
 }
 
 /// Finds the learner with this instance's advertised URL.
 pub(crate) async fn look_up(peers: &RaftSettings) -> Result<Lookup, JoinError> {
-    let (tls, ours) = (peers.tls.as_ref(), &peers.advertise);
+    let tls = peers.tls.as_ref();
+    let own_url = &peers.advertise;
     let urls = peers.urls.get().await.map_err(JoinError::NotDiscovered)?;
-    let found = member_lookup::find_self(tls, &urls, ours, JOIN_TIMEOUT).await;
+    let found = member_lookup::find_self(tls, &urls, own_url, JOIN_TIMEOUT).await;
     // The members may have been replaced. The next attempt uses the new ones.
     if found.is_err()
         && let Err(error) = peers.urls.refresh().await
@@ -267,17 +272,19 @@ async fn look_up_and_publish(peers: &RaftSettings, board: &Board) -> Result<Look
             Reach::Rejecting(causes.to_message())
         }
         Err(JoinError::NoAnswer(causes)) => Reach::Silent(causes.to_message()),
-        Err(JoinError::NotDiscovered(why)) => Reach::Silent(why.clone()),
+        Err(JoinError::NotDiscovered(why)) => Reach::Silent(why.clone().without_id()),
         Ok(_) | Err(_) => Reach::Serving,
     };
-    board.checks.send_modify(|it| it.primary_peers = reach);
+    board
+        .checks
+        .send_modify(|checks| checks.primary_peers = reach);
     found
 }
 
 /// The error for a standby endpoint that is a client URL of one of the primary's members.
 fn same_cluster(config: &Config, primary: ClusterId, members: &[Member]) -> Option<Fatal> {
-    let theirs = members.iter().flat_map(|member| &member.client_urls);
+    let client_urls = members.iter().flat_map(|member| &member.client_urls);
     let same = ContactError::SameCluster(primary);
-    first_shared(&config.standby.as_ref()?.endpoints, theirs)
+    first_shared(&config.standby.as_ref()?.endpoints, client_urls)
         .map(|_| Fatal::new(Cause::SameCluster, same))
 }

@@ -27,24 +27,27 @@ pub(super) struct NotListed<'a> {
 
 impl ToMessage for NotListed<'_> {
     fn to_message(&self) -> Message {
-        let (cluster, url, stream) = (self.cluster, self.url, self.stream);
+        let cluster = self.cluster;
+        let url = self.url;
+        let stream = self.stream;
         let mut advice = message!["no member of the primary {cluster} has the peer URL {url}"];
         let Some(learner) = self.members.iter().find(|member| member.is_learner) else {
             let add = self.primary.add_learner(stream, self.learner_urls);
             return message![advice, hint = "add the learner with ", add]
                 .with_id("learner-not-added");
         };
-        let (id, urls) = (learner.id, learner.peer_urls.join(",").escaped());
+        let id = learner.id;
+        let urls = learner.peer_urls.join(",").escaped();
         advice.push(&format!(
             ", and learner {id} with {urls} occupies the learner slot"
         ));
         let host = url.rsplit_once(':').map_or(url, |(host, _)| host);
-        let listened = format!("{host}:{}", self.listen_port);
-        if learner.peer_urls.contains(&listened) {
+        let listen_url = format!("{host}:{}", self.listen_port);
+        if learner.peer_urls.contains(&listen_url) {
             advice.push(&message![
                 hint = "this instance listens on the learner's port, so set \
-                        --advertise-peer-url={listened} and restart, unless the advertised port is \
-                        forwarded to it"
+                        --advertise-peer-url={listen_url} and restart, unless the advertised port \
+                        is forwarded to it"
             ]);
         }
         if !self.is_waiting {

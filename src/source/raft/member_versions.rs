@@ -65,48 +65,50 @@ impl PrimaryVersion {
     }
 
     /// Queries a member's version whenever it becomes unknown, until the replica drops the receiver
-    /// of `judge`.
+    /// of `apply_rules`.
     pub(super) async fn follow(
         self,
-        asking: VersionQuery,
+        version_query: VersionQuery,
         mut unknown: watch::Receiver<BTreeMap<MemberId, PendingVersion>>,
-        judge: watch::Sender<Result<ApplyRules, UnknownVersion>>,
+        apply_rules: watch::Sender<Result<ApplyRules, UnknownVersion>>,
     ) {
-        let (mut seen, mut known) = (self.initial_versions(), BTreeSet::from([self.version]));
-        let (mut asked, mut questions) = (BTreeMap::new(), FuturesUnordered::new());
+        let mut seen = self.initial_versions();
+        let mut known = BTreeSet::from([self.version]);
+        let mut queried_starts = BTreeMap::new();
+        let mut queries = FuturesUnordered::new();
         let mut ticks = interval(PERIOD);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             tokio::select! {
-                () = judge.closed() => return,
+                () = apply_rules.closed() => return,
                 Ok(()) = unknown.changed() => {
                     for (member, started) in unknown.borrow_and_update().iter() {
-                        if asked.insert(*member, started.at) != Some(started.at) {
-                            questions.push(asking.clone().query(*member, *started));
+                        if queried_starts.insert(*member, started.at) != Some(started.at) {
+                            queries.push(version_query.clone().query(*member, *started));
                         }
                     }
                     continue;
                 }
-                Some(answer) = questions.next() => {
-                    seen.responses.push(answer);
+                Some(response) = queries.next() => {
+                    seen.responses.push(response);
                     if seen.responses.len() > RESPONSES_MAX {
                         seen.responses.remove(0);
                     }
                 }
                 _ = ticks.tick() => {
-                    let releases = asking.transport.voter_versions();
-                    let ends = releases.first().zip(releases.last());
-                    let Some((lowest, highest)) = ends.filter(|_| releases != known) else {
+                    let current = version_query.transport.voter_versions();
+                    let ends = current.first().zip(current.last());
+                    let Some((lowest, highest)) = ends.filter(|_| current != known) else {
                         continue;
                     };
-                    log_version_change(&known, &releases);
+                    log_version_change(&known, &current);
                     warn_if_newer(*highest);
                     seen.running = VersionRange { lowest: *lowest, highest: *highest };
-                    known = releases;
+                    known = current;
                 }
             }
             let unknown = check_rules_known(&seen).err();
-            let _before = judge.send_replace(
+            let _before = apply_rules.send_replace(
                 unknown.map_or_else(|| Ok(ApplyRules::ByMemberVersions(seen.clone())), Err),
             );
         }
@@ -115,9 +117,9 @@ impl PrimaryVersion {
 
 /// Fails if a currently running version has no known rules.
 fn check_rules_known(seen: &MemberVersions) -> Result<(), UnknownVersion> {
-    let answered = seen.responses.last().and_then(|answer| answer.runs);
+    let reported = seen.responses.last().and_then(|response| response.runs);
     let running = [seen.running.lowest, seen.running.highest];
-    let mut all = running.into_iter().chain(answered);
+    let mut all = running.into_iter().chain(reported);
     all.try_for_each(|version| Rules::of(version).map(drop))
 }
 
@@ -125,12 +127,12 @@ impl VersionQuery {
     /// True if the primary has kept running under another leader while the member was unresponsive.
     /// The other members then define the result of each entry. A member that comes back logs a new
     /// start.
-    fn has_other_leader(&self, member: MemberId, asked: Instant) -> bool {
+    fn has_other_leader(&self, member: MemberId, queried_at: Instant) -> bool {
         let learner = self.learner.borrow();
         learner.leader.is_some_and(|leader| leader != member)
             && learner
                 .last_heard
-                .is_some_and(|heard| heard > asked + GONE_AFTER / 2)
+                .is_some_and(|heard| heard > queried_at + GONE_AFTER / 2)
     }
 
     /// Queries a member's version until it is confirmed, or the member counts as gone.
@@ -140,9 +142,10 @@ impl VersionQuery {
         let _stopped = heard.map(drop);
         let before = started.before.filter(|span| span.lowest == span.highest);
         let mut last = before.map(|span| span.lowest);
-        let (began, mut is_told) = (Instant::now(), false);
+        let began = Instant::now();
+        let mut has_warned = false;
         loop {
-            let asked_at = self.learner.borrow().leader_commit.max(started.at);
+            let commit_index = self.learner.borrow().leader_commit.max(started.at);
             let runs = self.transport.version_of(member).await;
             let is_gone = runs.is_none() && began.elapsed() > GONE_AFTER;
             let is_outvoted = !started.is_logged || self.has_other_leader(member, began);
@@ -150,10 +153,10 @@ impl VersionQuery {
                 return VersionResponse {
                     member,
                     runs,
-                    queried_at: asked_at,
+                    queried_at: commit_index,
                 };
             }
-            if is_gone && !std::mem::replace(&mut is_told, true) {
+            if is_gone && !std::mem::replace(&mut has_warned, true) {
                 tracing::warn!(
                     %member,
                     "a member has started but does not report its etcd version; entries whose \
@@ -171,9 +174,10 @@ impl VersionQuery {
     }
 }
 
-fn log_version_change(before: &BTreeSet<Version>, releases: &BTreeSet<Version>) {
-    let (from, to) = (before.iter().join(", "), releases.iter().join(", "));
-    if releases.len() > 1 {
+fn log_version_change(before: &BTreeSet<Version>, current: &BTreeSet<Version>) {
+    let from = before.iter().join(", ");
+    let to = current.iter().join(", ");
+    if current.len() > 1 {
         tracing::warn!(
             event = "mixed-versions",
             from,

@@ -81,7 +81,8 @@ impl PeerListener {
                 let listener = socket.listen(BACKLOG)?;
                 let tls = peers.tls.clone().filter(|_| peers.listens_with_tls);
                 let port = HttpServer::new("--listen-peer-url", listener, tls, CONNECTIONS_MAX);
-                let (transport, closed) = (transport.clone(), self.closed.clone());
+                let transport = transport.clone();
+                let closed = self.closed.clone();
                 tokio::spawn(async move { transport.run(Arc::new(port), closed).await })
             }
         };

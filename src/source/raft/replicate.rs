@@ -46,10 +46,10 @@ impl ActiveLearner<'_> {
         let learner = tokio::spawn(learner.run(stop_learner.clone()));
         let data_dir = &self.context.config.data_dir;
         let cleanup = delete_when_superseded(data_dir, state.member, channels.durable.subscribe());
-        let publishing = self.publish_other_instances(state.member);
+        let instance_updates = self.publish_other_instances(state.member);
         let stop = tokio::select! {
             never = cleanup => match never {},
-            never = publishing => match never {},
+            never = instance_updates => match never {},
             stop = self.write_deliveries(state, replica, &mut channels) => stop?,
             never = self.publish_commit_index() => match never {},
             never = self.abort_stalling_transfers() => match never {},
@@ -100,14 +100,13 @@ impl ActiveLearner<'_> {
             covered: self.context.board().replica.covered.subscribe(),
             view: self.context.board().learner.clone(),
         };
-        let (limit, transport) = (
-            self.context.config.receive_bytes_max,
-            self.transport.clone(),
-        );
+        let limit = self.context.config.receive_bytes_max;
+        let transport = self.transport.clone();
         let mut learner = Learner::new(member, limit, transport, channels);
         if let Some(start) = start {
-            let following = learner.follow(start);
-            following.map_err(|error| Fatal::new(Cause::Failed, error))?;
+            learner
+                .follow(start)
+                .map_err(|error| Fatal::new(Cause::Failed, error))?;
         }
         let channels = LearnerChannels {
             deliveries,
@@ -138,8 +137,8 @@ impl ActiveLearner<'_> {
                     at,
                     installed,
                 }) => {
-                    let installing = self.install(state, replica, database, at, channels);
-                    (installing.await, installed)
+                    let result = self.install(state, replica, database, at, channels).await;
+                    (result, installed)
                 }
                 Some(Delivery::LogFromStart(installed)) => {
                     (self.clear_standby(replica).await, installed)
@@ -168,29 +167,31 @@ impl ActiveLearner<'_> {
             entries,
             durable: channels.durable.clone(),
             primary: self.context.primary_members(),
-            judge: state.judge.clone(),
+            apply_rules: state.apply_rules.clone(),
             hurry: Some(Arc::clone(&flush)),
         };
         self.context.control.report(Event::Streams);
         let stop = CancellationToken::new();
-        let mut following = Box::pin(replica.follow(input, &stop));
-        let (mut delivery, mut end, mut diverged) = (None, None, None);
+        let mut writer = Box::pin(replica.follow(input, &stop));
+        let mut delivery = None;
+        let mut end = None;
+        let mut diverged = None;
         tokio::select! {
             () = self.context.stop.cancelled() => {}
             halt = self.wait_for_divergence() => diverged = Some(halt),
             () = self.request_flushes(&flush) => {}
-            ended = &mut following => end = Some(ended),
+            ended = &mut writer => end = Some(ended),
             next = self.forward_entries(state, tap, &mut channels.deliveries, entries_in) => {
                 delivery = next;
                 // The replica writes the earlier entries, and then finds its input closed.
-                end = self.context.unless_stopped(&mut following).await;
+                end = self.context.unless_stopped(&mut writer).await;
             }
         }
         // The replica finishes only the batch in flight. The next process receives the rest again.
         stop.cancel();
         let end = match end {
             Some(end) => end,
-            None => following.as_mut().await,
+            None => writer.as_mut().await,
         };
         if let (replica::FollowEnd::Closed, Some(delivery)) = (&end, delivery) {
             return Ok(Continue(delivery));
@@ -226,13 +227,11 @@ impl ActiveLearner<'_> {
 
     /// Publishes the primary's commit index to the replica, once that index is known.
     async fn publish_commit_index(&self) -> Infallible {
-        let (board, current_from) = (
-            self.context.board(),
-            &self.context.control.replica.current_from,
-        );
+        let board = self.context.board();
+        let current_from = &self.context.control.replica.current_from;
         loop {
-            let is_polled =
-                (board.proof.borrow().as_ref()).is_some_and(|it| it.committed.is_some());
+            let is_polled = (board.proof.borrow().as_ref())
+                .is_some_and(|verifier| verifier.committed.is_some());
             let times = {
                 let learner = board.learner.borrow();
                 learner.following_since.zip(learner.last_heard)

@@ -24,27 +24,34 @@ impl ActiveLearner<'_> {
         joined: &Enrollment,
         checkpoint: &Checkpoint,
     ) -> Result<Option<source::NewHistory>, Stop> {
-        let (us, index) = (joined.identity.us, checkpoint.index);
+        let us = joined.identity.us;
+        let index = checkpoint.index;
         let is_empty = index == RaftIndex(0) && checkpoint.phase == checkpoint::Phase::Streaming;
         if is_empty || checkpoint.is_by_content() {
             return Ok(None);
         }
-        let why = match checkpoint.member {
+        let evidence = match checkpoint.member {
             // A stream that was replayed from files has no member id.
             RecordedLearner::None => None,
-            RecordedLearner::Member(before) if before == us => None,
-            RecordedLearner::Member(before) => {
-                let querying = self.query_former_member(joined, before);
-                let history = self.context.unless_stopped(querying).await;
-                let history = history.ok_or(Stop::Cancelled)?;
+            RecordedLearner::Member(former) if former == us => None,
+            RecordedLearner::Member(former) => {
+                let query = self.query_former_member(joined, former);
+                let history = self
+                    .context
+                    .unless_stopped(query)
+                    .await
+                    .ok_or(Stop::Cancelled)?;
                 self.context.contacting("contacting the standby");
-                learner::check_member_history(us, (before, index), history)
+                learner::check_member_history(us, former, index, history)
             }
             RecordedLearner::Diverged => Some(NewHistory::FoundBefore { index }),
         };
-        Ok(why.map(|why| source::NewHistory {
-            evidence: why.to_string(),
-            halt: Halt::new(Cause::ForeignCheckpoint, &learner::LearnerError::from(why)),
+        Ok(evidence.map(|evidence| source::NewHistory {
+            evidence: evidence.to_string(),
+            halt: Halt::new(
+                Cause::ForeignCheckpoint,
+                &learner::LearnerError::from(evidence),
+            ),
             needs_restart: false,
         }))
     }
@@ -59,10 +66,10 @@ impl ActiveLearner<'_> {
                 return known;
             }
             // Another instance may be able to reach members that know the former member id.
-            let what = "checking whether the primary still has the standby's history";
+            let step = "checking whether the primary still has the standby's history";
             self.context
                 .control
-                .report(Event::WaitsForPrimary(what.into()));
+                .report(Event::WaitsForPrimary(step.into()));
             tokio::time::sleep(backoff.next_wait()).await;
         }
     }

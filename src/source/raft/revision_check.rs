@@ -36,18 +36,20 @@ pub(super) async fn watch(
     transport: Transport,
     control: Arc<Control>,
 ) {
-    let (board, discovered) = (control.board(), &control.discovered_endpoints);
+    let board = control.board();
+    let discovered = &control.discovered_endpoints;
     let mut members = MemberClients::new(client.endpoints.clone(), &client.session);
-    let mut searched: Option<Instant> = None;
+    let mut searched_at: Option<Instant> = None;
     let mut ticks = tokio::time::interval(PERIOD);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let (mut history, mut phase) = (board.replica.history.subscribe(), control.phase());
+    let mut history = board.replica.history.subscribe();
+    let mut phase = control.phase();
     let mut proof = RevisionVerifier::default();
     loop {
         ticks.tick().await;
         publish_members(&transport, &client, primary, &control);
-        let held = history.borrow().last();
-        let asked = Instant::now();
+        let durable = history.borrow().last();
+        let queried_at = Instant::now();
         let readings = match read_status(&members, primary, board).await {
             Ok(readings) => readings,
             Err(denied) => {
@@ -62,8 +64,8 @@ pub(super) async fn watch(
                 continue;
             }
         };
-        if readings.is_empty() && searched.is_none_or(|at| at.elapsed() > SEARCH_EVERY) {
-            searched = Some(Instant::now());
+        if readings.is_empty() && searched_at.is_none_or(|at| at.elapsed() > SEARCH_EVERY) {
+            searched_at = Some(Instant::now());
             let found = discover_urls::client_urls(&transport, &client, primary).await;
             if let Some(urls) = found.filter(|urls| *urls != *discovered.borrow()) {
                 warn_of_outdated_endpoints(&urls);
@@ -73,24 +75,24 @@ pub(super) async fn watch(
                 continue;
             }
         }
-        if let Some(head) = readings.iter().map(|one| one.second.revision).max() {
+        if let Some(head) = readings.iter().map(|reading| reading.second.revision).max() {
             control.replica.primary_revision.send_replace(head);
         }
         let committed = readings.iter().map(|reading| reading.second.committed);
         if let Some(committed) = committed.max() {
             // Entries that the standby is still missing after the wait are compared in a later
             // round.
-            let follows = history.wait_for(|history| history.last() >= committed);
-            let _late = tokio::time::timeout(PERIOD, follows).await;
+            let caught_up = history.wait_for(|history| history.last() >= committed);
+            let _late = tokio::time::timeout(PERIOD, caught_up).await;
         }
         if phase.has_changed().unwrap_or_default() {
             phase.mark_unchanged();
             // Earlier results do not apply to the state that a snapshot has installed.
             proof = RevisionVerifier::default();
         }
-        if asked.elapsed() <= ROUND_MAX {
+        if queried_at.elapsed() <= ROUND_MAX {
             let followed = board.replica.history.borrow();
-            proof.note(Instant::now(), (&*followed, held), &readings);
+            proof.note(Instant::now(), &followed, durable, &readings);
         }
         board.proof.send_replace(Some(proof.clone()));
     }
@@ -120,7 +122,9 @@ async fn read_status(
     board: &Board,
 ) -> Result<Vec<StatusReading>, Failure> {
     let (result, rejection) = match members.read(primary).await {
-        Err(failure) if failure.is_login_rejected() => (Ok(Vec::new()), Some(failure.detail())),
+        Err(failure) if failure.is_login_rejected() => {
+            (Ok(Vec::new()), Some(failure.detail().without_id()))
+        }
         Ok(readings) if !readings.is_empty() => (Ok(readings), members.rejected_password_warning()),
         result => (result, None),
     };

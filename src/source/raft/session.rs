@@ -26,7 +26,7 @@ const SILENCE_MAX: Duration = Duration::from_millis(700);
 pub(super) struct RaftSession<'a> {
     learner: ActiveLearner<'a>,
     joined: Enrollment,
-    release: PrimaryVersion,
+    version: PrimaryVersion,
     inbox: Option<mpsc::Receiver<Inbound>>,
     /// Tasks that continue during a halt.
     tasks: JoinSet<()>,
@@ -42,17 +42,18 @@ impl<'a> RaftSession<'a> {
         transport.set_identity(joined.identity, joined.members.clone(), joined.versions);
         // From now on, the contact with the leader shows whether the peer URLs respond.
         let checks = &learner.context.board().checks;
-        checks.send_modify(|it| it.primary_peers = Reach::Unchecked);
+        checks.send_modify(|checks| checks.primary_peers = Reach::Unchecked);
         learner.stay_if_voter(&joined).await?;
-        let (primary, member) = (joined.identity.cluster, joined.identity.us);
+        let primary = joined.identity.cluster;
+        let member = joined.identity.us;
         tracing::info!(cluster = %primary, %member, "joined the primary");
         learner.context.board().joined.send_replace(Some(Joined {
             primary,
             member,
             transport: transport.clone(),
         }));
-        let release = match PrimaryVersion::of(&joined) {
-            Ok(release) => release,
+        let version = match PrimaryVersion::of(&joined) {
+            Ok(version) => version,
             // The process must keep running, because the archive's watch needs no rules.
             Err(unknown) if learner.context.config.archive.is_some() => {
                 return Err(Stop::Halt(Halt::new(Cause::Halted, &unknown)));
@@ -63,7 +64,7 @@ impl<'a> RaftSession<'a> {
         Ok(Self {
             learner,
             joined,
-            release,
+            version,
             inbox: Some(inbox),
             tasks: JoinSet::new(),
         })
@@ -71,28 +72,30 @@ impl<'a> RaftSession<'a> {
 
     /// Connects the transport to the members, and starts checking their revisions and versions.
     fn start_tasks(&mut self) -> ReplicationState {
-        let (joined, context, transport) =
-            (&self.joined, self.learner.context, &self.learner.transport);
+        let joined = &self.joined;
+        let context = self.learner.context;
+        let transport = &self.learner.transport;
         if let Some(client) = context.config.primary.clone() {
-            let (transport, control) = (transport.clone(), Arc::clone(&context.control));
+            let transport = transport.clone();
+            let control = Arc::clone(&context.control);
             let primary = joined.identity.cluster;
             self.tasks
                 .spawn(revision_check::watch(client, primary, transport, control));
         }
-        let (judge_in, judge) = watch::channel(Ok(ApplyRules::ByMemberVersions(
-            self.release.initial_versions(),
+        let (rules_sender, apply_rules) = watch::channel(Ok(ApplyRules::ByMemberVersions(
+            self.version.initial_versions(),
         )));
         transport.join(joined.identity, joined.members.clone(), joined.versions);
         let unknown = context.board().replica.unknown_versions.subscribe();
-        let asking = VersionQuery {
+        let version_query = VersionQuery {
             transport: transport.clone(),
             learner: context.board().learner.subscribe(),
         };
         self.tasks
-            .spawn(self.release.follow(asking, unknown, judge_in));
+            .spawn(self.version.follow(version_query, unknown, rules_sender));
         ReplicationState {
             member: joined.identity.us,
-            judge,
+            apply_rules,
             capture: None,
         }
     }
@@ -100,8 +103,8 @@ impl<'a> RaftSession<'a> {
     async fn run(&mut self, replica: &mut Replica<EtcdStandby>) -> Result<Stop, Stop> {
         let inbox = self.inbox.take().ok_or(Stop::Yield)?;
         if replica.checkpoint().is_from_watch() {
-            let converting = Box::pin(self.learner.convert_from_watch(replica, self.release.rules));
-            let converted = self.learner.context.unless_stopped(converting).await;
+            let conversion = self.learner.convert_from_watch(replica, self.version.rules);
+            let converted = self.learner.context.unless_stopped(conversion).await;
             converted.ok_or(Stop::Cancelled)??;
         }
         // The member may have been promoted while the standby was being claimed.
@@ -122,7 +125,7 @@ impl Session for RaftSession<'_> {
         Primary {
             cluster: identity.cluster,
             member: Some(identity.us),
-            rules: self.release.rules,
+            rules: self.version.rules,
             sees_all_revisions: true,
             other_instances: self
                 .learner
@@ -148,8 +151,10 @@ impl Session for RaftSession<'_> {
         self.learner
             .transport
             .join(*identity, members.clone(), *versions);
-        let archiving = self.learner.archive((identity.cluster, identity.us), inbox);
-        let (Ok(stop) | Err(stop)) = archiving.await;
+        let (Ok(stop) | Err(stop)) = self
+            .learner
+            .archive(identity.cluster, identity.us, inbox)
+            .await;
         stop
     }
 

@@ -50,7 +50,7 @@ impl Checkpoint {
 /// The state that exists once the standby is claimed.
 pub(super) struct ReplicationState {
     pub(super) member: MemberId,
-    pub(super) judge: watch::Receiver<Result<ApplyRules, UnknownVersion>>,
+    pub(super) apply_rules: watch::Receiver<Result<ApplyRules, UnknownVersion>>,
     /// Records the entries for `--capture`. Starts when the log is first followed.
     pub(super) capture: Option<Capture>,
 }

@@ -47,8 +47,9 @@ impl RaftSource {
     ) -> Result<Self, Fatal> {
         // With sites, each change of direction starts again, while `rejoin` may test the port.
         let is_first = is_first && context.config.standby_site().is_none();
-        let listener = PeerListener::bind(peers.listen, !is_first).await;
-        let listener = listener.map_err(|error| cannot_listen(peers, &error))?;
+        let listener = PeerListener::bind(peers.listen, !is_first)
+            .await
+            .map_err(|error| cannot_listen(peers, &error))?;
         let (transport, inbox) = Transport::new(peer::TransportConfig {
             tls: peers.tls.clone(),
             spool: Some(context.config.data_dir.join("spool")),
@@ -66,8 +67,9 @@ impl RaftSource {
                 primary,
             ))
         });
-        let removing = tokio::spawn({
-            let (context, transport) = (context.clone(), transport.clone());
+        let removal_task = tokio::spawn({
+            let context = context.clone();
+            let transport = transport.clone();
             async move {
                 voter_removal::remove_when_voter(&context.config, context.board(), &transport).await
             }
@@ -79,7 +81,7 @@ impl RaftSource {
             transport,
             listener,
             inbox: Mutex::new(Some(inbox)),
-            voter_removal: AbortOnDropHandle::new(removing),
+            voter_removal: AbortOnDropHandle::new(removal_task),
             _log_retention_poll: log_retention_poll.map(AbortOnDropHandle::new),
         })
     }
@@ -91,12 +93,13 @@ impl RaftSource {
     /// Opens the port while the standby cannot report who holds the lock, or while the primary
     /// counts this member as a voter. Returns if another instance then turns out to hold the lock.
     async fn open_without_lock(&self) {
-        let (mut phase, mut is_voter) = (self.context.control.phase(), self.transport.is_voter());
+        let mut phase = self.context.control.phase();
+        let mut is_voter = self.transport.is_voter();
         let is_held = |phase: &Phase| matches!(phase, Phase::Waiting(_));
         let is_unknown = |phase: &Phase| matches!(phase, Phase::Contacting(_));
         // `self` keeps both senders alive, so every wait here ends with a value.
         tokio::select! {
-            waits = phase.wait_for(is_unknown) => drop(waits),
+            unknown = phase.wait_for(is_unknown) => drop(unknown),
             voter = is_voter.wait_for(|is_voter| *is_voter) => drop(voter),
         }
         if is_held(&self.context.board().phase.borrow()) {
@@ -115,16 +118,16 @@ impl RaftSource {
         let board = self.context.board();
         let mut phase = self.context.control.phase();
         loop {
-            let waits = phase.wait_for(|phase| matches!(phase, Phase::Waiting(_)));
             // `self` keeps the sender alive, so the wait ends with a phase.
-            drop(waits.await);
-            let barred = join::why_cannot_take_over(&self.context.config, &self.peers).await;
-            if let Some(why) = &barred
+            let is_waiting = |phase: &Phase| matches!(phase, Phase::Waiting(_));
+            drop(phase.wait_for(is_waiting).await);
+            let blocker = join::why_cannot_take_over(&self.context.config, &self.peers).await;
+            if let Some(why) = &blocker
                 && board.takeover_blocker.borrow().is_none()
             {
                 tracing::warn!("this passive instance would be unable to take over: {why}");
             }
-            board.takeover_blocker.send_replace(barred);
+            board.takeover_blocker.send_replace(blocker);
             sleep(CHECK_URL_EVERY).await;
         }
     }
@@ -161,11 +164,11 @@ impl Source for RaftSource {
     }
 
     async fn stand_by(&self) {
-        let identifying =
+        let identity_updates =
             join::keep_identity_current(&self.peers, &self.transport, self.context.board());
         tokio::select! {
             never = self.check_could_take_over() => match never {},
-            never = identifying => match never {},
+            never = identity_updates => match never {},
             () = self.open_without_lock() => {}
         }
     }
@@ -188,13 +191,9 @@ impl Source for RaftSource {
         let was_active = self.inbox.lock().await.is_none();
         let outcome = match outcome {
             Ok(Outcome::LockLost | Outcome::Yielded) if was_active && self.is_voter() => {
-                let staying = voter_removal::acknowledge_until_removed(
-                    config,
-                    control,
-                    &self.transport,
-                    stop,
-                );
-                staying.await.map(Outcome::Ended)
+                voter_removal::acknowledge_until_removed(config, control, &self.transport, stop)
+                    .await
+                    .map(Outcome::Ended)
             }
             Err(fatal) if !was_active => {
                 Err(join::explain_refusal(config, &self.peers, fatal).await)

@@ -11,9 +11,9 @@ use crate::etcd::member::Member;
 pub(super) fn has_quorum_without(
     us: MemberId,
     members: &[Member],
-    answering: &BTreeSet<MemberId>,
+    reachable: &BTreeSet<MemberId>,
 ) -> bool {
-    let (up, down) = count_other_voters(us, members, answering);
+    let OtherVoters { up, down } = count_other_voters(us, members, reachable);
     up > down
 }
 
@@ -21,24 +21,32 @@ pub(super) fn has_quorum_without(
 pub(super) fn is_needed_for_quorum(
     us: MemberId,
     members: &[Member],
-    answering: &BTreeSet<MemberId>,
+    reachable: &BTreeSet<MemberId>,
 ) -> bool {
-    let (up, down) = count_other_voters(us, members, answering);
+    let OtherVoters { up, down } = count_other_voters(us, members, reachable);
     let all = up + down + 1;
     up == all / 2
 }
 
-/// Counts the other voters that are reachable and unreachable.
+/// How many of the other voters are reachable and unreachable.
+struct OtherVoters {
+    up: usize,
+    down: usize,
+}
+
 fn count_other_voters(
     us: MemberId,
     members: &[Member],
-    answering: &BTreeSet<MemberId>,
-) -> (usize, usize) {
+    reachable: &BTreeSet<MemberId>,
+) -> OtherVoters {
     let voters = members
         .iter()
         .filter(|member| !member.is_learner && member.id != us);
-    let (up, down): (Vec<_>, Vec<_>) = voters.partition(|member| answering.contains(&member.id));
-    (up.len(), down.len())
+    let (up, down): (Vec<_>, Vec<_>) = voters.partition(|member| reachable.contains(&member.id));
+    OtherVoters {
+        up: up.len(),
+        down: down.len(),
+    }
 }
 
 #[cfg(test)]
@@ -72,8 +80,8 @@ mod tests {
             (4, 2, false),
             (5, 3, true),
         ] {
-            let answering = (1..=up).map(MemberId).collect();
-            let found = has_quorum_without(US, &voters(others), &answering);
+            let reachable = (1..=up).map(MemberId).collect();
+            let found = has_quorum_without(US, &voters(others), &reachable);
             assert_eq!(found, can, "{up} of {others}");
         }
     }
@@ -85,9 +93,9 @@ mod tests {
             let all = others + 1;
             let majority = all / 2 + 1;
             for up in 0..=others {
-                let answering = (1..=up).map(MemberId).collect();
+                let reachable = (1..=up).map(MemberId).collect();
                 let needed = up < majority && up + 1 >= majority;
-                let found = is_needed_for_quorum(US, &voters, &answering);
+                let found = is_needed_for_quorum(US, &voters, &reachable);
                 assert_eq!(found, needed, "{up} of {others}");
             }
         }

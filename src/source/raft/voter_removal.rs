@@ -46,7 +46,7 @@ pub(super) async fn remove_when_voter(
             continue;
         };
         let connections = join::connections(config, transport).await;
-        let by_hand = connections.complete(&message![
+        let commands = connections.complete(&message![
             Command::etcdctl(Side::Primary, "member remove").arg(us),
             ", then ",
             Command::add_learner()
@@ -55,22 +55,22 @@ pub(super) async fn remove_when_voter(
             "the primary counts this learner as a voter: an operator or a tool such as k3s \
              promoted it or changed its URLs; etcd-syncer never votes, so the member must be \
              removed",
-            hint = "run {by_hand}"
+            hint = "run {commands}"
         ];
         tracing::error!(event = "counted-as-voter", member = %us, "{message}");
         sleep(GRACE).await;
-        let mut said = Message::default();
+        let mut last_logged = Message::default();
         while let Err(why) = remove(config, transport, us).await {
-            if why != said {
+            if why != last_logged {
                 let message = message![
                     "cannot remove this voter from the primary, retrying",
-                    hint = "before any member of the primary is restarted, run {by_hand}",
+                    hint = "before any member of the primary is restarted, run {commands}",
                     hint = "if that also times out, the primary has no leader and accepts no \
                             writes: start the members that are down, or start its only member once \
                             with --force-new-cluster (runbook promoted-to-voter)"
                 ];
                 tracing::error!(member = %us, reason = &*why, "{message}");
-                said = why;
+                last_logged = why;
             }
             sleep(RETRY_EVERY).await;
         }
@@ -123,8 +123,8 @@ async fn remove(config: &Config, transport: &Transport, us: MemberId) -> Result<
     for endpoint in primary.endpoints() {
         // A member may be restarting, or have no leader.
         let member = primary.member(endpoint);
-        let asked = Box::pin(member.remove_member(us));
-        let error = match timeout(REMOVE_TIMEOUT, asked).await {
+        let request = member.remove_member(us);
+        let error = match timeout(REMOVE_TIMEOUT, request).await {
             Ok(Ok(())) => return Ok(()),
             Ok(Err(error)) => error.to_message(),
             Err(_) => message!["no response within {REMOVE_TIMEOUT:?}"],

@@ -10,14 +10,14 @@ use crate::config::ClusterConfig;
 use crate::exit::Fatal;
 use crate::pipeline::scope::Scope;
 
-/// Has the cluster's current endpoints.
+/// Returns the client settings with the cluster's current endpoints.
 pub(super) type CurrentConfig = Arc<dyn Fn() -> ClusterConfig + Send + Sync>;
 
 pub(super) fn connect(config: &CurrentConfig) -> Cluster {
     config().cluster(Role::PRIMARY, Duration::ZERO)
 }
 
-/// Prefers a follower. `attempt` counts the consecutive failures.
+/// Connects to a follower if there is one. `attempt` counts the consecutive failures.
 pub(super) async fn discover(
     config: &CurrentConfig,
     attempt: usize,

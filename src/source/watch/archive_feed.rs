@@ -98,16 +98,16 @@ async fn resumable(
         position.timeline.cluster == primary.id
             && (0..=CATCH_UP_MAX).contains(&(head.0 - position.revision.0))
     });
-    let expect = |lead| {
+    let expect_lead = |lead| {
         primary
             .progress
             .send_modify(|progress| progress.index_lead = lead)
     };
-    expect(position.and_then(|position| position.index_lead));
+    expect_lead(position.and_then(|position| position.index_lead));
     match primary.check_history().await {
         Ok(()) => Ok(position.map(|position| position.revision)),
         Err(Interruption::NewHistory(_)) => {
-            expect(None);
+            expect_lead(None);
             primary.check_history().await.map(|()| None)
         }
         Err(other) => Err(other),
@@ -118,7 +118,7 @@ async fn resumable(
 #[derive(Clone, Copy)]
 struct Reading {
     revision: Revision,
-    asked: Instant,
+    queried_at: Instant,
 }
 
 struct Events {
@@ -131,7 +131,7 @@ struct Events {
     leases: LeaseQueries,
     /// True directly after a confirmation, which shows that the member's leases are current.
     is_confirmed: bool,
-    _reading: AbortOnDropHandle<()>,
+    _read_task: AbortOnDropHandle<()>,
 }
 
 impl Events {
@@ -146,7 +146,7 @@ impl Events {
             readings,
             awaited: None,
             is_confirmed: false,
-            _reading: AbortOnDropHandle::new(reading),
+            _read_task: AbortOnDropHandle::new(reading),
         }
     }
 }
@@ -155,9 +155,12 @@ impl Events {
 async fn keep_reading(primary: WatchedPrimary, readings: watch::Sender<Option<Reading>>) {
     loop {
         sleep(READ_HEAD_EVERY).await;
-        let asked = Instant::now();
+        let queried_at = Instant::now();
         if let Ok(revision) = primary.head().await {
-            readings.send_replace(Some(Reading { revision, asked }));
+            readings.send_replace(Some(Reading {
+                revision,
+                queried_at,
+            }));
         }
     }
 }
@@ -176,7 +179,7 @@ impl EventStream for Events {
                 .take_if(|reading| reading.revision <= self.delivered)
             {
                 self.is_confirmed = true;
-                return Ok(Delivery::Complete(reading.asked));
+                return Ok(Delivery::Complete(reading.queried_at));
             }
             tokio::select! {
                 biased;
@@ -188,14 +191,14 @@ impl EventStream for Events {
         };
         let last = revisions
             .last()
-            .map_or(self.delivered, |revised| revised.revision);
+            .map_or(self.delivered, |group| group.revision);
         self.delivered = last;
         self.primary.progress.send_modify(|progress| {
             progress.note_durable(last);
         });
         let events = revisions
             .into_iter()
-            .flat_map(|revised| revised.events)
+            .flat_map(|group| group.events)
             .collect_vec();
         let leases = self.leases.of_events(&events).await;
         Ok(Delivery::Revisions { events, leases })

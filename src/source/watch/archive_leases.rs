@@ -24,7 +24,7 @@ const POLL_EVERY: Duration = Duration::from_secs(2);
 const PAUSE_PER_LEASE: Duration = Duration::from_millis(1);
 const TTLS_PER_POLL_MAX: usize = 5_000;
 const READS_AT_ONCE: usize = 16;
-/// Events wait meanwhile.
+/// Limits a query, during which no event is delivered.
 const RESPONSE_WITHIN: Duration = Duration::from_secs(5);
 
 pub(super) struct LeaseQueries {
@@ -56,7 +56,7 @@ impl LeaseQueries {
         if let Some(known) = &mut self.known {
             known.extend(&attached);
         }
-        let detached = in_time(self.leases_of_deleted_keys(events)).await;
+        let detached = with_timeout(self.leases_of_deleted_keys(events)).await;
         let detached = self.or_start_over(detached);
         for id in &detached {
             self.recent.remove(id);
@@ -67,7 +67,7 @@ impl LeaseQueries {
             .iter()
             .copied()
             .filter(|id| !self.recent.contains_key(id));
-        let read = in_time(self.read_ttls(unknown.collect())).await;
+        let read = with_timeout(self.read_ttls(unknown.collect())).await;
         let read = self.or_start_over(read);
         self.recent.extend(read);
         let ttls = ids.iter().filter_map(|id| self.recent.get_key_value(id));
@@ -84,7 +84,7 @@ impl LeaseQueries {
         if Instant::now() < self.poll_at {
             return None;
         }
-        let polled = in_time(self.poll()).await;
+        let polled = with_timeout(self.poll()).await;
         let count = self.known.as_ref().map_or(0, BTreeSet::len);
         let count = u32::try_from(count).unwrap_or(u32::MAX);
         self.poll_at = Instant::now() + POLL_EVERY + PAUSE_PER_LEASE * count;
@@ -165,9 +165,7 @@ fn to_records<'a>(ttls: impl Iterator<Item = (&'a LeaseId, &'a i64)>) -> Vec<Lea
         .collect()
 }
 
-async fn in_time<T>(query: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
-    let silent = |_| Failure::Unknown(message!["no response within {RESPONSE_WITHIN:?}"]);
-    timeout(RESPONSE_WITHIN, Box::pin(query))
-        .await
-        .map_err(silent)?
+async fn with_timeout<T>(query: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+    let timed_out = |_| Failure::Unknown(message!["no response within {RESPONSE_WITHIN:?}"]);
+    timeout(RESPONSE_WITHIN, query).await.map_err(timed_out)?
 }

@@ -64,8 +64,11 @@ impl Polls {
         let polled_at = Instant::now();
         let before = self.last_index(&primary).await?;
         if self.current_at != Some(before) {
-            let read = self.poller.read(&primary, &self.auth).await;
-            let auth = read.map_err(|failure| primary.cluster.fatal("poll", &failure))?;
+            let auth = self
+                .poller
+                .read(&primary, &self.auth)
+                .await
+                .map_err(|failure| primary.cluster.fatal("poll", &failure))?;
             let after = self.last_index(&primary).await?;
             let is_only_entry = after <= before.next();
             self.current_at = (self.poller.is_complete && is_only_entry).then_some(after);
@@ -73,7 +76,7 @@ impl Polls {
         }
         if self.poller.is_complete {
             self.complete_at = Some(polled_at);
-        } else if let Some(why) = &self.poller.failed {
+        } else if let Some(why) = &self.poller.snapshot_error {
             return Err(Fatal::new(Cause::Failed, why.clone()));
         }
         let lagging = || {

@@ -47,32 +47,32 @@ impl ArchivedUpdates {
             }
             for (revision, events) in by_revision(&record.events) {
                 let events = events.to_vec();
-                let revised = RevisionEvents { revision, events };
+                let group = RevisionEvents { revision, events };
                 let reached = self.mirror.revision();
                 if revision == reached && !self.is_same_history {
-                    self.is_same_history = self.mirror.matches_last_revision(&revised, scope);
+                    self.is_same_history = self.mirror.matches_last_revision(&group, scope);
                 } else if revision.0 == reached.0 + 1 && self.is_same_history {
-                    updates.push(self.advance(&revised, &leases));
+                    updates.push(self.advance(&group, &leases));
                 }
             }
         }
         updates
     }
 
-    fn advance(&mut self, revised: &RevisionEvents, leases: &RecordedLeases) -> Update {
+    fn advance(&mut self, group: &RevisionEvents, leases: &RecordedLeases) -> Update {
         let mut ttls = Ttls::new();
-        for id in revised.events.iter().map(|event| LeaseId(event.lease)) {
+        for id in group.events.iter().map(|event| LeaseId(event.lease)) {
             if let Some(&ttl) = leases.ttls.get(&id).or(self.leases.get(&id)) {
                 self.leases.insert(id, ttl);
                 ttls.insert(id, Some(ttl));
             }
         }
         let lease_of = |key: &[u8]| Some(self.mirror.keys.get(key)?.lease);
-        if let Some(ended) = leases.ended_by(&revised.events, lease_of) {
+        if let Some(ended) = leases.ended_by(&group.events, lease_of) {
             self.leases.remove(&ended);
             ttls.insert(ended, None);
         }
-        self.mirror.advance(revised, &ttls, true)
+        self.mirror.advance(group, &ttls, true)
     }
 
     /// The updates of the leases without keys, after the last revision.

@@ -34,12 +34,12 @@ impl WatchSession<'_> {
     ) -> Infallible {
         let mut is_polling = false;
         loop {
-            let responding = async {
+            let attempt = async {
                 was_raft = was_raft && self.announce(&mut standby).await?;
                 is_polling = self.respond_to_poll(&mut standby, is_polling).await?;
                 Ok::<_, Failure>(())
             };
-            if let Err(failure) = responding.await {
+            if let Err(failure) = attempt.await {
                 // The replica reports a failing standby.
                 tracing::debug!(%failure, "cannot poll for operator commands, retrying");
                 standby.try_another_endpoint();
@@ -66,7 +66,8 @@ impl WatchSession<'_> {
         standby: &mut EtcdStandby,
         is_polling: bool,
     ) -> Result<bool, Failure> {
-        let (stream, progress) = (&self.context.config.replica.stream, &self.primary.progress);
+        let stream = &self.context.config.replica.stream;
+        let progress = &self.primary.progress;
         if !is_polling {
             let is_requested = Signal::Poll.is_raised(standby, stream).await?;
             let awaited_until = is_requested.then(|| Instant::now() + AWAITED_FOR);

@@ -62,7 +62,8 @@ pub(super) async fn follow_members(configured: ClusterConfig, control: Arc<Contr
     }
 }
 
-/// False for members that are only down: an operator may have chosen them on purpose.
+/// Members that are only down do not count as replaced: an operator may have chosen them on
+/// purpose.
 fn replaces(urls: &[String], endpoints: &[String]) -> bool {
     let has_left = endpoints.iter().any(|url| !urls.contains(url));
     has_left && urls.iter().any(|url| !endpoints.contains(url))
@@ -72,12 +73,16 @@ fn replaces(urls: &[String], endpoints: &[String]) -> bool {
 async fn read(cluster: &Cluster) -> Result<Option<MemberUrls>, Failure> {
     let mut result = Ok(None);
     for _ in cluster.endpoints() {
-        let asked =
+        let request =
             cluster.call(|to| async move { to.client.cluster_client().member_list().await });
-        result = asked.await.map(|response| {
-            let voters = response.members().iter().filter(|it| !it.is_learner());
-            let urls = voters.flat_map(|member| member.client_urls());
-            let urls = urls.filter(|url| is_as_secure(url, cluster.endpoints()));
+        result = request.await.map(|response| {
+            let voters = response
+                .members()
+                .iter()
+                .filter(|member| !member.is_learner());
+            let urls = voters
+                .flat_map(|member| member.client_urls())
+                .filter(|url| is_as_secure(url, cluster.endpoints()));
             Some(MemberUrls {
                 cluster: ClusterId(response.header()?.cluster_id()),
                 urls: urls.cloned().collect(),

@@ -39,11 +39,13 @@ pub enum Interruption {
     },
 }
 
+/// The identifier of a failed request is dropped, because it would replace the one by which scripts
+/// know an interruption in the status.
 impl ToMessage for Interruption {
     fn to_message(&self) -> Message {
         match self {
             Self::Unreachable(why) => {
-                message!["the primary does not respond at --primary-endpoints: ", why]
+                message!["the primary does not respond at --primary-endpoints: ", why].without_id()
             }
             Self::NoWatch(why) => message![
                 "the primary serves reads, but a watch does not open (",
@@ -53,9 +55,11 @@ impl ToMessage for Interruption {
                         own URLs"
             ]
             .with_id("watch-not-opened"),
-            Self::Refused(why) => message!["the primary rejected a request: ", why],
+            Self::Refused(why) => message!["the primary rejected a request: ", why].without_id(),
             Self::File(why) => message!["cannot copy the primary to a file: ", why],
-            Self::Snapshot(why) => message!["cannot get a snapshot of the primary: ", why],
+            Self::Snapshot(why) => {
+                message!["cannot get a snapshot of the primary: ", why].without_id()
+            }
             Self::Namespace(why) => message![
                 "--primary-endpoints exposes only part of the cluster's keys, as grpc-proxy does \
                  with --namespace: ",
@@ -175,7 +179,8 @@ impl RevisionSequence {
                     next: revision,
                 });
             }
-            (self.last, self.repeats) = (revision, false);
+            self.last = revision;
+            self.repeats = false;
             revisions.push(RevisionEvents {
                 revision,
                 events: events.collect(),
@@ -187,7 +192,8 @@ impl RevisionSequence {
     /// Records that the watched prefix has no further event up to `revision`.
     pub(super) fn skip_to(&mut self, revision: Revision) -> Option<RevisionEvents> {
         (!self.is_dense && revision > self.last).then(|| {
-            (self.last, self.repeats) = (revision, false);
+            self.last = revision;
+            self.repeats = false;
             RevisionEvents {
                 revision,
                 events: Vec::new(),
@@ -216,7 +222,7 @@ mod tests {
         }
         Ok(all
             .iter()
-            .map(|one| (one.revision.0, one.events.len()))
+            .map(|group| (group.revision.0, group.events.len()))
             .collect())
     }
 

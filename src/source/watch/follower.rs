@@ -103,10 +103,13 @@ impl<'a> Follower<'a> {
     }
 
     fn forward(&self, updates: Vec<Update>) {
-        let (progress, deferred) = (&self.primary.progress, self.idle().range());
+        let progress = &self.primary.progress;
+        let deferred = self.idle().range();
         progress.send_modify(|progress| {
-            if let (Some((_, last)), None) = (progress.deferred, deferred) {
-                progress.released = last;
+            if let Some(previous) = progress.deferred
+                && deferred.is_none()
+            {
+                progress.released = previous.last;
             }
             progress.deferred = deferred;
         });
@@ -124,10 +127,8 @@ impl<'a> Follower<'a> {
     }
 
     async fn watch(&self, mut reader: Option<Reader>) -> Interruption {
-        let (progress, mut backoff) = (
-            &self.primary.progress,
-            Backoff::new(FIRST_WAIT, LONGEST_WAIT),
-        );
+        let progress = &self.primary.progress;
+        let mut backoff = Backoff::new(FIRST_WAIT, LONGEST_WAIT);
         let mut last_gap = None;
         loop {
             let Err(end) = self.session(reader.take()).await;
@@ -141,7 +142,8 @@ impl<'a> Follower<'a> {
             progress.send_modify(|progress| {
                 progress.interruptions += u64::from(progress.error.is_none());
                 progress.gaps += u64::from(is_gap);
-                (progress.verified, progress.error) = (None, Some(end.to_message()));
+                progress.verified = None;
+                progress.error = Some(end.to_message());
             });
             match end {
                 Interruption::BufferFull => {
@@ -177,8 +179,10 @@ impl<'a> Follower<'a> {
 
     /// Opens one watch and processes its events until it fails.
     async fn session(&self, reader: Option<Reader>) -> Result<Infallible, Interruption> {
-        let (primary, held, asked) = (self.primary, self.mirror().revision(), Instant::now());
-        let mut reader = reader.filter(|reader| reader.start <= held);
+        let primary = self.primary;
+        let replicated = self.mirror().revision();
+        let queried_at = Instant::now();
+        let mut reader = reader.filter(|reader| reader.start <= replicated);
         let head = primary.head().await;
         if head.is_err() {
             // The watch that was open during a copy may have buffered the last revisions of a lost
@@ -188,11 +192,11 @@ impl<'a> Follower<'a> {
             }
         }
         let head = head?;
-        if head < held {
+        if head < replicated {
             return Err(Interruption::NewHistory(
                 message![
                     "the primary is at revision {head}, but the standby has replicated revision \
-                     {held}"
+                     {replicated}"
                 ]
                 .with_id("history-lower-revision"),
             ));
@@ -200,16 +204,16 @@ impl<'a> Follower<'a> {
         primary.check_history().await?;
         primary
             .progress
-            .send_modify(|progress| progress.note_head(head, asked));
+            .send_modify(|progress| progress.note_head(head, queried_at));
         let mut reader = match reader {
             Some(reader) => reader,
-            None => self.resume(held, head).await?,
+            None => self.resume(replicated, head).await?,
         };
         primary
             .progress
             .send_modify(|progress| progress.error = None);
         tracing::info!(
-            revision = %held,
+            revision = %replicated,
             endpoint = primary.cluster.endpoint(),
             "watching the primary"
         );
@@ -233,15 +237,16 @@ impl<'a> Follower<'a> {
 
     /// Opens a watch at the mirror's revision, and verifies that the resent events of that revision
     /// match the mirror.
-    async fn resume(&self, held: Revision, head: Revision) -> Result<Reader, Interruption> {
-        let (primary, behind) = (self.primary, head.0 - held.0);
+    async fn resume(&self, replicated: Revision, head: Revision) -> Result<Reader, Interruption> {
+        let primary = self.primary;
+        let behind = head.0 - replicated.0;
         if behind.unsigned_abs() > self.options.catch_up_max as u64 {
             return Err(Interruption::NeedsCopy(message![
                 "the standby is {behind} revisions behind, more than --watch-catch-up-max"
             ]));
         }
         // No key is known yet, so a count or an audit would walk all keys in one request.
-        if held.0 <= 1 && behind > 0 && primary.is_large().await? {
+        if replicated.0 <= 1 && behind > 0 && primary.is_large().await? {
             let why = "the standby is empty, and the primary's database is not small";
             return Err(Interruption::NeedsCopy(why.into()));
         }
@@ -262,16 +267,18 @@ impl<'a> Follower<'a> {
         }
         // A compaction at a revision drops that revision's deletions, and a watched prefix may have
         // no event there. Audit all keys instead.
-        let previous = Revision(held.0 - 1);
+        let previous = Revision(replicated.0 - 1);
         if !primary.sees_all_keys() || !primary.has_revision(previous).await? {
             self.audit_all(primary).await?;
-            return Reader::open(primary, Some(held)).await;
+            return Reader::open(primary, Some(replicated)).await;
         }
-        let mut reader = Reader::open(primary, Some(held)).await?;
+        let mut reader = Reader::open(primary, Some(replicated)).await?;
         let revisions = timeout(RESEND_TIMEOUT, reader.take())
             .await
             .unwrap_or(Ok(Vec::new()))?;
-        let repeated = revisions.first().filter(|first| first.revision == held);
+        let repeated = revisions
+            .first()
+            .filter(|first| first.revision == replicated);
         let is_same = repeated.map(|repeated| {
             self.mirror()
                 .matches_last_revision(repeated, &primary.scope)
@@ -282,32 +289,34 @@ impl<'a> Follower<'a> {
         }
         if is_same.is_none() {
             drop(reader);
-            primary.check_visible(held, usize::MAX).await?;
+            primary.check_visible(replicated, usize::MAX).await?;
         }
         Err(
-            match is_same.is_some() && primary.has_revision(previous).await? {
-                true => Interruption::NewHistory(
-                    message!["revision {held} has different events on the primary"]
+            if is_same.is_some() && primary.has_revision(previous).await? {
+                Interruption::NewHistory(
+                    message!["revision {replicated} has different events on the primary"]
                         .with_id("history-other-events"),
-                ),
-                false => Interruption::NeedsCopy(message![
-                    "the primary no longer has the events of revision {held}"
-                ]),
+                )
+            } else {
+                Interruption::NeedsCopy(message![
+                    "the primary no longer has the events of revision {replicated}"
+                ])
             },
         )
     }
 
     async fn accept(&self, mut revisions: Vec<RevisionEvents>) {
-        let held = self.mirror().revision();
-        revisions.retain(|revised| revised.revision > held);
+        let replicated = self.mirror().revision();
+        revisions.retain(|group| group.revision > replicated);
         let ttls = self.ttls(&revisions).await;
         let sees_all_keys = self.primary.sees_all_keys();
         let advance = |events| self.mirror().advance(events, &ttls, sees_all_keys);
         let updates = revisions.iter().map(advance).collect();
         let bytes = revisions.iter().map(RevisionEvents::bytes).sum();
-        let updates = match self.primary.progress.borrow().may_defer {
-            true => self.idle().push(updates, bytes, Instant::now()),
-            false => self.idle().release(updates),
+        let updates = if self.primary.progress.borrow().may_defer {
+            self.idle().push(updates, bytes, Instant::now())
+        } else {
+            self.idle().release(updates)
         };
         self.forward(updates);
     }

@@ -49,7 +49,6 @@ pub struct CompletedCopy {
 pub struct CopyAttempt<'a> {
     /// Directory for temporary files. Needs space for a second copy of the live keys.
     pub temp_dir: &'a Path,
-    /// The standby's revision.
     pub standby_revision: Revision,
     /// Fall back to range reads on any failed snapshot, not only on a denied one.
     pub is_last: bool,
@@ -67,10 +66,9 @@ impl WatchedPrimary {
         let reader = self.watch_from_now().await?;
         let why = match self.snapshot(file, attempt).await? {
             Ok(()) => {
-                let no_snapshot = None;
                 return Ok(CompletedCopy {
                     reader,
-                    no_snapshot,
+                    no_snapshot: None,
                 });
             }
             Err(SnapshotError::Refused(why)) => why,
@@ -88,7 +86,7 @@ impl WatchedPrimary {
             bytes: 0,
             bytes_max: self.snapshot_bytes_max,
         };
-        let (revision, slots) = self.read_pages(&mut reader, &mut spool).await?;
+        let SpooledKeys { revision, slots } = self.read_pages(&mut reader, &mut spool).await?;
         let ttls = self.ttls_of(&slots).await?;
         (attempt.on_received)();
         file.set_len(0)?;
@@ -150,8 +148,8 @@ impl WatchedPrimary {
         &self,
         reader: &mut Reader,
         spool: &mut Spool,
-    ) -> Result<(Revision, Vec<Slot>), Interruption> {
-        let mut overlay = PageMerge::new(reader.start);
+    ) -> Result<SpooledKeys, Interruption> {
+        let mut merge = PageMerge::new(reader.start);
         let landmarks = self.landmarks.borrow().clone();
         let mut pager = Pager::new(self.range.clone(), PAGE_SIZE, landmarks);
         loop {
@@ -176,20 +174,23 @@ impl WatchedPrimary {
                     continues_after: last.map(|(key, _)| key.as_ref()),
                 };
                 pager.advance(&request, summary);
-                overlay.add_page(
+                merge.add_page(
                     Revision(page.header().map_or(0, ResponseHeader::revision)),
                     slots,
                 );
                 if !reader.has_more() {
                     continue;
                 }
-            } else if let Some(revision) = overlay.revision() {
-                return Ok((revision, overlay.into_records()));
+            } else if let Some(revision) = merge.revision() {
+                return Ok(SpooledKeys {
+                    revision,
+                    slots: merge.into_records(),
+                });
             }
-            for revised in reader.take().await? {
-                overlay.add_events(revised.revision, spool.store(revised.events.into_iter())?);
+            for group in reader.take().await? {
+                merge.add_events(group.revision, spool.store(group.events.into_iter())?);
                 self.progress
-                    .send_modify(|progress| progress.free_up_to(revised.revision));
+                    .send_modify(|progress| progress.free_up_to(group.revision));
             }
         }
     }
@@ -235,6 +236,12 @@ struct Spool {
     file: BufWriter<File>,
     bytes: u64,
     bytes_max: u64,
+}
+
+/// All keys of the primary at one revision.
+struct SpooledKeys {
+    revision: Revision,
+    slots: Vec<Slot>,
 }
 
 /// The location of one record in the spool.

@@ -10,6 +10,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::Progress;
+use super::shared_state::DeferredRevisions;
 use crate::etcd::ids::Revision;
 use crate::pipeline::plan::Update;
 use crate::pipeline::scope::Scope;
@@ -47,10 +48,12 @@ impl IdleScope {
 
     /// Adds watched revisions of `bytes` in all. Returns the updates to write now.
     pub(super) fn push(&mut self, updates: Vec<Update>, bytes: usize, now: Instant) -> Vec<Update> {
-        let has_writes = updates.iter().any(|it| it.change.has_writes(&self.scope));
+        let has_writes = updates
+            .iter()
+            .any(|update| update.change.has_writes(&self.scope));
         self.deferred.extend(updates);
         self.bytes += bytes;
-        let revisions = self.range().map_or(0, |(from, to)| to.0 - from.0);
+        let revisions = self.range().map_or(0, |range| range.last.0 - range.after.0);
         if has_writes || self.bytes > BYTES_MAX || revisions > self.revisions_max {
             return self.release(Vec::new());
         }
@@ -63,14 +66,18 @@ impl IdleScope {
     /// Returns the deferred updates, followed by `later`.
     pub(super) fn release(&mut self, later: Vec<Update>) -> Vec<Update> {
         self.deferred.extend(later);
-        self.released = self.range().map_or(self.released, |(_, to)| to);
-        (self.since, self.bytes) = (None, 0);
+        self.released = self.range().map_or(self.released, |range| range.last);
+        self.since = None;
+        self.bytes = 0;
         std::mem::take(&mut self.deferred)
     }
 
-    /// The last released revision and the last deferred one. The scope has the same keys at both.
-    pub(super) fn range(&self) -> Option<(Revision, Revision)> {
-        Some((self.released, self.deferred.last()?.position.revision))
+    /// Returns `None` if no update is deferred.
+    pub(super) fn range(&self) -> Option<DeferredRevisions> {
+        Some(DeferredRevisions {
+            after: self.released,
+            last: self.deferred.last()?.position.revision,
+        })
     }
 
     /// True if the deferred updates must be written now.
@@ -115,15 +122,32 @@ mod tests {
 
     #[test]
     fn a_write_in_scope_releases_the_deferred_updates_in_order() {
-        let (mut idle, now) = (idle_scope(50_000), Instant::now());
+        let mut idle = idle_scope(50_000);
+        let now = Instant::now();
         assert!(idle.push(delete("/b/1", 11), 1, now).is_empty());
         assert!(idle.push(delete("/b/2", 12), 1, now).is_empty());
-        assert_eq!(idle.range(), Some((Revision(10), Revision(12))));
+        assert_eq!(
+            idle.range(),
+            Some(DeferredRevisions {
+                after: Revision(10),
+                last: Revision(12)
+            })
+        );
         let released = idle.push(delete("/a/1", 13), 1, now).into_iter();
-        assert!(released.map(|it| it.position.revision.0).eq(11..=13));
+        assert!(
+            released
+                .map(|update| update.position.revision.0)
+                .eq(11..=13)
+        );
         assert_eq!(idle.range(), None);
         assert!(idle.push(delete("/b/3", 14), 1, now).is_empty());
-        assert_eq!(idle.range(), Some((Revision(13), Revision(14))));
+        assert_eq!(
+            idle.range(),
+            Some(DeferredRevisions {
+                after: Revision(13),
+                last: Revision(14)
+            })
+        );
     }
 
     #[test]
@@ -143,19 +167,22 @@ mod tests {
 
     #[test]
     fn updates_are_due_when_old_or_needed() {
-        let (mut idle, start) = (idle_scope(50_000), Instant::now());
+        let mut idle = idle_scope(50_000);
+        let start = Instant::now();
         idle.push(delete("/b/1", 11), 1, start);
         let is_due = |seconds, change: &dyn Fn(&mut Progress)| {
-            let (mut progress, now) = (Progress::default(), start + Duration::from_secs(seconds));
+            let mut progress = Progress::default();
+            let now = start + Duration::from_secs(seconds);
             progress.last_contact = Some(now);
             change(&mut progress);
             idle.is_due(&progress, now)
         };
         assert!(!is_due(30, &|_| ()) && is_due(31, &|_| ()));
-        assert!(is_due(0, &|it| it.is_frozen = true));
-        assert!(is_due(0, &|it| it.error = Some("closed".into())));
-        assert!(is_due(3, &|it| it.last_contact = Some(start)));
-        assert!(is_due(0, &|it| it.awaited_until = Some(start + AGE_MAX)));
-        assert!(!is_due(1, &|it| it.awaited_until = Some(start)));
+        assert!(is_due(0, &|progress| progress.is_frozen = true));
+        assert!(is_due(0, &|progress| progress.error = Some("closed".into())));
+        assert!(is_due(3, &|progress| progress.last_contact = Some(start)));
+        assert!(is_due(0, &|progress| progress.awaited_until =
+            Some(start + AGE_MAX)));
+        assert!(!is_due(1, &|progress| progress.awaited_until = Some(start)));
     }
 }

@@ -54,7 +54,7 @@ pub(super) fn possibly_keyless(
     revisions: &[RevisionEvents],
 ) -> Vec<LeaseId> {
     let mut lost = BTreeMap::<LeaseId, usize>::new();
-    for event in revisions.iter().flat_map(|revised| &revised.events) {
+    for event in revisions.iter().flat_map(|group| &group.events) {
         lost.entry(LeaseId(event.lease)).or_default();
         if let Some(known) = keys
             .get(&event.key)
@@ -72,17 +72,19 @@ pub(super) fn possibly_keyless(
 #[must_use]
 pub fn to_poll(known: &KnownLeases, listed: &[LeaseId]) -> Vec<LeaseId> {
     let mut unknown: BTreeSet<LeaseId> = listed.iter().copied().collect();
-    let (mut asked, mut keyless) = (Vec::new(), Vec::new());
+    let mut to_query = Vec::new();
+    let mut keyless = Vec::new();
     for (&id, lease) in known {
-        let (is_listed, has_keys) = (unknown.remove(&id), lease.keys > 0);
+        let is_listed = unknown.remove(&id);
+        let has_keys = lease.keys > 0;
         if lease.ttl == UNKNOWN_TTL || !(is_listed || has_keys) {
-            asked.push(id);
+            to_query.push(id);
         } else if !has_keys {
             keyless.push(id);
         }
     }
-    asked.extend(keyless.into_iter().take(KEYLESS_MAX).chain(unknown));
-    asked
+    to_query.extend(keyless.into_iter().take(KEYLESS_MAX).chain(unknown));
+    to_query
 }
 
 /// Returns the changes that a poll has found. A lease with keys is removed only by the events that

@@ -126,14 +126,14 @@ impl Mirror {
 
     /// True if the resent events of the last revision match the mirror. Keys out of scope may be
     /// missing from the mirror, because the user may have lacked permission to read them earlier.
-    pub(super) fn matches_last_revision(&self, revised: &RevisionEvents, scope: &Scope) -> bool {
+    pub(super) fn matches_last_revision(&self, group: &RevisionEvents, scope: &Scope) -> bool {
         let change = self.net_effect(
-            revised
+            group
                 .events
                 .iter()
                 .filter(|event| scope.contains(&event.key)),
         );
-        let is_same = [UNSEEN, revised.fingerprint()].contains(&self.fingerprint);
+        let is_same = [UNSEEN, group.fingerprint()].contains(&self.fingerprint);
         is_same
             && change
                 .deletes
@@ -150,11 +150,11 @@ impl Mirror {
     /// leases that `possibly_keyless` returned.
     pub(super) fn advance(
         &mut self,
-        revised: &RevisionEvents,
+        group: &RevisionEvents,
         ttls: &Ttls,
         sees_all_keys: bool,
     ) -> Update {
-        let mut change = self.net_effect(&revised.events);
+        let mut change = self.net_effect(&group.events);
         for id in change.puts.values().map(|row| row.meta.lease) {
             if id.0 != 0 && is_keyless(&self.leases, id) {
                 let known = self.leases.get(&id).map(|lease| lease.ttl);
@@ -164,7 +164,7 @@ impl Mirror {
                     .extend((known != Some(ttl)).then_some((id, Some(ttl))));
             }
         }
-        let previous = revised
+        let previous = group
             .events
             .iter()
             .filter_map(|event| self.keys.get(&event.key));
@@ -172,9 +172,9 @@ impl Mirror {
             .map(|meta| meta.lease)
             .filter(|id| ttls.get(id) == Some(&None))
             .collect();
-        let is_merged = revised.revision.0 != self.revision().0 + 1;
+        let is_merged = group.revision.0 != self.revision().0 + 1;
         self.keyless.restore_position(Position {
-            revision: revised.revision,
+            revision: group.revision,
             ..self.position()
         });
         let puts = change.puts.iter();
@@ -182,7 +182,7 @@ impl Mirror {
             .map(|(key, row)| (key.clone(), row.meta.digest))
             .collect();
         self.fingerprint = if sees_all_keys {
-            revised.fingerprint()
+            group.fingerprint()
         } else {
             UNSEEN
         };
@@ -286,7 +286,7 @@ mod tests {
     }
 
     /// A revision that creates a key with `LEASE`, or deletes the key.
-    fn revised(revision: i64, key: &'static str, value: Option<&'static str>) -> RevisionEvents {
+    fn group(revision: i64, key: &'static str, value: Option<&'static str>) -> RevisionEvents {
         let deletion = KeyValue {
             key: key.into(),
             mod_revision: revision,
@@ -311,11 +311,11 @@ mod tests {
     #[test]
     fn other_events_in_the_last_revision_are_not_recognised() {
         let mut mirror = mirror();
-        mirror.advance(&revised(2, "a", Some("v")), &Ttls::new(), true);
-        assert!(mirror.matches_last_revision(&revised(2, "a", Some("v")), &Scope::all()));
+        mirror.advance(&group(2, "a", Some("v")), &Ttls::new(), true);
+        assert!(mirror.matches_last_revision(&group(2, "a", Some("v")), &Scope::all()));
         for (key, value) in [("a", Some("w")), ("a", None), ("b", Some("v")), ("b", None)] {
             assert!(
-                !mirror.matches_last_revision(&revised(2, key, value), &Scope::all()),
+                !mirror.matches_last_revision(&group(2, key, value), &Scope::all()),
                 "{key} {value:?}"
             );
         }
@@ -328,11 +328,11 @@ mod tests {
         for seed in 0..50 {
             let rng = &mut fastrand::Rng::with_seed(seed);
             let mut state = empty();
-            state.apply(&mirror().net_effect(&revised(1, "a", Some("v")).events));
+            state.apply(&mirror().net_effect(&group(1, "a", Some("v")).events));
             let mut mirror = Mirror::new(&state, None);
             for revision in 2..100 {
                 let key = ["a", "b", "c", "d"][rng.usize(..4)];
-                let mut next = revised(revision, key, rng.bool().then_some("v"));
+                let mut next = group(revision, key, rng.bool().then_some("v"));
                 next.events[0].lease *= rng.i64(0..3);
                 let ttls = Ttls::from([(LEASE, rng.bool().then_some(5))]);
                 let poll = mirror.update(change_from_poll(&mirror.leases, ttls.clone()));
@@ -360,36 +360,32 @@ mod tests {
     #[test]
     fn an_id_that_is_granted_again_gets_its_new_ttl() {
         let mut mirror = mirror();
-        mirror.advance(
-            &revised(2, "a", Some("v")),
-            &[(LEASE, Some(10))].into(),
-            true,
-        );
+        mirror.advance(&group(2, "a", Some("v")), &[(LEASE, Some(10))].into(), true);
         assert_eq!(
-            possibly_keyless(&mirror.keys, &mirror.leases, &[revised(3, "b", Some("v"))]),
+            possibly_keyless(&mirror.keys, &mirror.leases, &[group(3, "b", Some("v"))]),
             []
         );
-        let again = [revised(3, "a", None), revised(4, "a", Some("v"))];
+        let again = [group(3, "a", None), group(4, "a", Some("v"))];
         assert_eq!(
             possibly_keyless(&mirror.keys, &mirror.leases, &again),
             [LEASE]
         );
-        for revised in &again {
-            mirror.advance(revised, &[(LEASE, Some(20))].into(), true);
+        for group in &again {
+            mirror.advance(group, &[(LEASE, Some(20))].into(), true);
         }
         assert_eq!(mirror.leases[&LEASE].ttl, 20);
         assert!(
             change_from_poll(&mirror.leases, [(LEASE, Some(10))].into()).is_empty(),
             "a late answer"
         );
-        let ended = mirror.advance(&revised(5, "a", None), &[(LEASE, None)].into(), true);
+        let ended = mirror.advance(&group(5, "a", None), &[(LEASE, None)].into(), true);
         assert_eq!(ended.change.leases, [(LEASE, None)].into());
     }
 
     #[test]
     fn an_unknown_ttl_is_queried_again() {
         let mut mirror = mirror();
-        mirror.advance(&revised(2, "a", Some("v")), &Ttls::new(), true);
+        mirror.advance(&group(2, "a", Some("v")), &Ttls::new(), true);
         assert_eq!(to_poll(&mirror.leases, &[LEASE]), [LEASE]);
         assert!(
             change_from_poll(&mirror.leases, [(LEASE, None)].into()).is_empty(),

@@ -19,23 +19,30 @@ use crate::text::{ToMessage as _, message};
 
 const SAMPLE_KEYS: i64 = 16;
 
+struct Sample {
+    count: i64,
+    first: Vec<KeyValue>,
+}
+
 /// Counts the keys in `parts`, and reads the first ones.
 async fn sample(
     cluster: &Cluster,
     parts: &[BoundedRange],
     options: GetOptions,
-) -> Result<(i64, Vec<KeyValue>), Failure> {
-    let (mut count, mut first) = (0, Vec::new());
+) -> Result<Sample, Failure> {
+    let mut count = 0;
+    let mut first = Vec::new();
     for part in parts {
-        let options = match first.is_empty() {
-            true => options.clone().with_keys_only().with_limit(SAMPLE_KEYS),
-            false => options.clone().with_count_only(),
+        let options = if first.is_empty() {
+            options.clone().with_keys_only().with_limit(SAMPLE_KEYS)
+        } else {
+            options.clone().with_count_only()
         };
         let mut read = cluster.get_large(part.start(), over(part, options)).await?;
         count += read.count();
         first.append(&mut read.take_kvs());
     }
-    Ok((count, first))
+    Ok(Sample { count, first })
 }
 
 /// Compares a snapshot with reads at the snapshot's revision. That revision may be compacted by
@@ -49,14 +56,15 @@ pub(super) async fn verify(
         let found = contents.keys.find(read.key());
         found.is_some_and(|key| key.created.0 == read.create_revision())
     };
-    let (revision, keys) = (contents.revision, contents.keys.len());
-    let parts = Landmarks::of(contents.keys.iter().map(|it| it.key)).split(&all_keys());
+    let revision = contents.revision;
+    let keys = contents.keys.len();
+    let parts = Landmarks::of(contents.keys.iter().map(|live| live.key)).split(&all_keys());
     let at_revision = options.clone().with_revision(revision.0);
-    let (count, first) = match sample(cluster, &parts, at_revision).await {
+    let Sample { count, first } = match sample(cluster, &parts, at_revision).await {
         Ok(read) => read,
         Err(failure) => {
             let current = sample(cluster, &parts, options).await;
-            if current.is_ok_and(|(_, first)| first.iter().any(is_contained)) {
+            if current.is_ok_and(|sample| sample.first.iter().any(is_contained)) {
                 return Ok(());
             }
             let why = message![
@@ -69,21 +77,21 @@ pub(super) async fn verify(
     if usize::try_from(count) == Ok(keys) && first.iter().all(is_contained) {
         return Ok(());
     }
-    Err(match first.iter().any(is_contained) {
-        true => Interruption::Snapshot(message![
+    Err(if first.iter().any(is_contained) {
+        Interruption::Snapshot(message![
             "the snapshot's {keys} keys at revision {revision} differ from the {count} that a \
              range read returns"
-        ]),
-        false => {
-            Interruption::Namespace("a snapshot and a range read return different keys".into())
-        }
+        ])
+    } else {
+        Interruption::Namespace("a snapshot and a range read return different keys".into())
     })
 }
 
 /// Verifies a saved snapshot with a serializable read, as its member may have no quorum.
 pub async fn verify_saved(member: &Cluster, file: &File) -> Result<(), Interruption> {
-    let contents = contents_of(file).await;
-    let contents = contents.map_err(|why| Interruption::Snapshot(why.to_message()))?;
+    let contents = contents_of(file)
+        .await
+        .map_err(|why| Interruption::Snapshot(why.to_message()))?;
     verify(member, GetOptions::new().with_serializable(), &contents).await
 }
 

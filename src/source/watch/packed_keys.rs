@@ -60,7 +60,7 @@ impl PackedKeys {
 
     pub(super) fn get(&self, key: &[u8]) -> Option<KeyState> {
         let (base, chunk) = self.chunk_of(key)?;
-        find(base, chunk, key).1
+        find(base, chunk, key).state
     }
 
     /// The keys in `range`, ascending.
@@ -77,7 +77,7 @@ impl PackedKeys {
     /// Sets a key, or removes it if `state` is `None`. Returns the previous state.
     pub(super) fn set(&mut self, key: &[u8], state: Option<KeyState>) -> Option<KeyState> {
         let (base, chunk) = self.chunk_of(key).unwrap_or_default();
-        let (place, old) = find(base, chunk, key);
+        let Slot { place, state: old } = find(base, chunk, key);
         let mut bytes = Vec::with_capacity(chunk.len() + key.len() + 64);
         bytes.extend(&chunk[..place.start]);
         if let Some(state) = state {
@@ -110,7 +110,8 @@ impl PackedKeys {
         let Some((base, _)) = keys.first() else {
             return;
         };
-        let (base, mut bytes) = (base.as_ref(), Vec::new());
+        let base = base.as_ref();
+        let mut bytes = Vec::new();
         for (key, state) in keys {
             encode(base, key.as_ref(), *state, &mut bytes);
         }
@@ -118,19 +119,31 @@ impl PackedKeys {
     }
 }
 
-/// Returns the byte range and state of a key's entry in a chunk, or the empty range at which to
-/// insert the key.
-fn find(base: &[u8], chunk: &[u8], key: &[u8]) -> (Range<usize>, Option<KeyState>) {
+struct Slot {
+    /// The bytes of a key's entry in a chunk, or the empty range at which to insert the key.
+    place: Range<usize>,
+    state: Option<KeyState>,
+}
+
+fn find(base: &[u8], chunk: &[u8], key: &[u8]) -> Slot {
     let mut at = 0;
     for entry in entries(base, chunk) {
         let (head, tail) = key.split_at(entry.prefix.len().min(key.len()));
         match (entry.prefix, entry.suffix).cmp(&(head, tail)) {
             Ordering::Less => at = entry.end,
-            Ordering::Equal => return (at..entry.end, Some(entry.state())),
+            Ordering::Equal => {
+                return Slot {
+                    place: at..entry.end,
+                    state: Some(entry.state()),
+                };
+            }
             Ordering::Greater => break,
         }
     }
-    (at..at, None)
+    Slot {
+        place: at..at,
+        state: None,
+    }
 }
 
 struct Entry<'a> {
@@ -200,7 +213,8 @@ fn entries<'a>(base: &'a [u8], chunk: &'a [u8]) -> impl Iterator<Item = Entry<'a
 }
 
 fn take_varint(bytes: &mut &[u8]) -> u64 {
-    let (mut number, mut shift) = (0, 0);
+    let mut number = 0;
+    let mut shift = 0;
     while let Some(&byte) = bytes.split_off_first() {
         number |= u64::from(byte & 0x7f) << shift;
         if byte < 0x80 {
@@ -218,8 +232,9 @@ mod tests {
     use super::*;
 
     fn key(rng: &mut Rng) -> Vec<u8> {
-        let tail = (0..rng.usize(1..6)).map(|_| [0, 1, b'a', 0xff][rng.usize(..4)]);
-        let tail = tail.collect_vec();
+        let tail = (0..rng.usize(1..6))
+            .map(|_| [0, 1, b'a', 0xff][rng.usize(..4)])
+            .collect_vec();
         [vec![b'a'; 200 * rng.usize(..2)], tail].concat()
     }
 
@@ -243,7 +258,7 @@ mod tests {
             let sorted = model.iter().map(|(key, state)| (key.as_slice(), *state));
             let mut packed = PackedKeys::from_sorted(sorted);
             for step in 0..3_000 {
-                let (key, other) = (key(rng), key(rng));
+                let [key, other] = std::array::from_fn(|_| key(rng));
                 let new = (rng.u8(..4) > 0).then(|| state(rng));
                 let old = match new {
                     Some(new) => model.insert(key.clone(), new),
@@ -282,8 +297,11 @@ mod tests {
                 let key = format!("/registry/pods/default/pod-{number:010}");
                 packed.set(key.as_bytes(), Some(state));
             }
-            let chunks = packed.chunks.iter();
-            let bytes: usize = chunks.map(|(base, all)| 32 + base.len() + all.len()).sum();
+            let bytes: usize = packed
+                .chunks
+                .iter()
+                .map(|(base, all)| 32 + base.len() + all.len())
+                .sum();
             assert!(bytes < 20 * packed.len(), "{bytes}");
         }
     }

@@ -52,20 +52,21 @@ impl Follower<'_> {
 
     async fn user_loop(&self, users: &mut UserPoller) -> Result<Infallible, Interruption> {
         let primary = self.primary.with_own_connection();
-        let is_asked = || primary.progress.borrow().is_poll_requested;
+        let is_requested = || primary.progress.borrow().is_poll_requested;
         loop {
-            let was_asked = is_asked();
+            let was_requested = is_requested();
             let polled = self.poll_users(&primary, users).await;
-            if was_asked && polled.is_ok() {
+            if was_requested && polled.is_ok() {
                 primary
                     .progress
                     .send_modify(|progress| progress.is_poll_requested = false);
             }
-            let (has_failed, since) = (polled.is_err(), Instant::now());
+            let has_failed = polled.is_err();
+            let since = Instant::now();
             let pause = self
                 .publish_poll(&primary, polled, |progress| &mut progress.users)?
                 .max(users.pause);
-            while since.elapsed() < pause && (has_failed || !is_asked()) {
+            while since.elapsed() < pause && (has_failed || !is_requested()) {
                 sleep(RECHECK_INTERVAL).await;
             }
         }
@@ -73,13 +74,15 @@ impl Follower<'_> {
 
     async fn key_loop(&self) -> Result<Infallible, Interruption> {
         let primary = self.primary.with_own_connection();
-        let (mut rest, mut began) = (Some(primary.range.clone()), Instant::now());
+        let mut rest = Some(primary.range.clone());
+        let mut began = Instant::now();
         loop {
             let polled = self.poll_keys(&primary).await;
             let next = Instant::now()
                 + self.publish_poll(&primary, polled, |progress| &mut progress.keys)?;
             if rest.is_none() && began.elapsed() > AUDIT_EVERY {
-                (rest, began) = (Some(primary.range.clone()), Instant::now());
+                rest = Some(primary.range.clone());
+                began = Instant::now();
             }
             while let Some(range) = rest.clone().filter(|_| Instant::now() < next) {
                 match self.audit(&primary, &range).await {
@@ -102,7 +105,7 @@ impl Follower<'_> {
         &self,
         primary: &WatchedPrimary,
         polled: PollResult,
-        place: fn(&mut Progress) -> &mut Poll,
+        field: fn(&mut Progress) -> &mut Poll,
     ) -> Result<Duration, Interruption> {
         let (poll, pause) = match polled {
             Ok(warning) => (Poll::Done(warning), self.options.poll_every),
@@ -116,11 +119,11 @@ impl Follower<'_> {
         };
         primary.progress.send_modify(|progress| {
             if let Poll::Done(Some(warning)) = &poll
-                && !matches!(place(progress), Poll::Done(Some(_)))
+                && !matches!(field(progress), Poll::Done(Some(_)))
             {
                 tracing::warn!("{warning}");
             }
-            *place(progress) = poll;
+            *field(progress) = poll;
         });
         Ok(pause)
     }
@@ -136,8 +139,8 @@ impl Follower<'_> {
     async fn send_polled(&self, change: impl FnOnce(&Mirror) -> Change) {
         self.wait_until_verified().await;
         self.send(|mirror| {
-            let parts = split_change(change(mirror)).into_iter();
-            parts
+            split_change(change(mirror))
+                .into_iter()
                 .filter(|part| !part.is_empty())
                 .map(|part| mirror.update(part))
                 .collect()
@@ -151,8 +154,8 @@ impl Follower<'_> {
             Err(Failure::Refused(_)) => (Vec::new(), Some(NOT_LISTED.into())),
             listed => (listed?, None),
         };
-        let asked = leases::to_poll(&self.mirror().leases, &listed);
-        let ttls = primary.cluster.granted_ttls(asked).await?;
+        let to_query = leases::to_poll(&self.mirror().leases, &listed);
+        let ttls = primary.cluster.granted_ttls(to_query).await?;
         self.send_polled(|mirror| leases::change_from_poll(&mirror.leases, ttls))
             .await;
         Ok(warning)
@@ -189,17 +192,17 @@ impl Follower<'_> {
         &self,
         primary: &WatchedPrimary,
     ) -> Result<bool, Interruption> {
-        let (revision, ours) = {
+        let (revision, mirrored) = {
             let mirror = self.mirror();
             primary.landmarks.send_replace(mirror.keys.landmarks());
             (mirror.revision(), mirror.keys.len())
         };
         match primary.count_at(revision).await? {
-            Some(theirs) if theirs != ours => Err(Interruption::NeedsCopy(message![
-                "the primary's key count at revision {revision} is {theirs}, but the replication \
-                 metadata has {ours}"
+            Some(on_primary) if on_primary != mirrored => Err(Interruption::NeedsCopy(message![
+                "the primary's key count at revision {revision} is {on_primary}, but the \
+                 replication metadata has {mirrored}"
             ])),
-            theirs => Ok(theirs.is_some()),
+            on_primary => Ok(on_primary.is_some()),
         }
     }
 
@@ -225,36 +228,40 @@ impl Follower<'_> {
         primary: &WatchedPrimary,
         range: &KeyRange,
     ) -> Result<Option<KeyRange>, Interruption> {
-        let (revision, mut ours) = {
+        let (revision, mut mirrored) = {
             let mirror = self.mirror();
-            let keys = mirror.keys.range(range).take(AUDIT_PAGE_KEYS + 1);
-            let keys = keys.map(|(key, meta)| {
-                (
-                    Bytes::from(key),
-                    [meta.created.0, meta.modified.0, meta.version],
-                )
-            });
+            let keys = mirror
+                .keys
+                .range(range)
+                .take(AUDIT_PAGE_KEYS + 1)
+                .map(|(key, meta)| {
+                    (
+                        Bytes::from(key),
+                        [meta.created.0, meta.modified.0, meta.version],
+                    )
+                });
             (mirror.revision(), keys.collect::<Vec<_>>())
         };
-        let next = ours.drain(ours.len().min(AUDIT_PAGE_KEYS)..).next();
+        let next = mirrored.drain(mirrored.len().min(AUDIT_PAGE_KEYS)..).next();
         let (page, rest) = BoundedRange::before(range, next.map(|(key, _)| key));
         let options = GetOptions::new()
             .with_keys_only()
             .with_limit(AUDIT_PAGE_KEYS as i64 + 1);
-        let Some(theirs) = primary.read_at(&page, revision, options).await? else {
+        let Some(on_primary) = primary.read_at(&page, revision, options).await? else {
             return Ok(Some(range.clone()));
         };
-        let theirs = theirs.kvs().iter().map(|kv| {
+        let on_primary = on_primary.kvs().iter().map(|kv| {
             (
                 kv.key(),
                 [kv.create_revision(), kv.mod_revision(), kv.version()],
             )
         });
-        match theirs.eq(ours.iter().map(|(key, fields)| (key.as_ref(), *fields))) {
-            true => Ok(rest),
-            false => Err(Interruption::NeedsCopy(message![
+        if on_primary.eq(mirrored.iter().map(|(key, fields)| (key.as_ref(), *fields))) {
+            Ok(rest)
+        } else {
+            Err(Interruption::NeedsCopy(message![
                 "the primary's keys at revision {revision} differ from the replication metadata"
-            ])),
+            ]))
         }
     }
 }

@@ -44,6 +44,24 @@ pub struct WatchedPrimary {
     pub(super) landmarks: watch::Sender<Landmarks>,
 }
 
+pub(super) struct MemberHead {
+    pub(super) member: MemberId,
+    pub(super) revision: Revision,
+}
+
+pub(super) struct OpenedWatch {
+    pub(super) watch: Watch,
+    /// The primary's revision when the watch was opened.
+    pub(super) head: Revision,
+}
+
+struct RangeSummary {
+    /// The number of keys in the range.
+    count: usize,
+    /// Whether the request returned any key.
+    has_keys: bool,
+}
+
 impl WatchedPrimary {
     /// Tries each endpoint once, and determines which keys the user may read.
     pub async fn discover(client: &ClusterConfig, scope: &Scope) -> Result<Self, Interruption> {
@@ -55,19 +73,12 @@ impl WatchedPrimary {
                 found = readable_range(&cluster, scope).await;
             }
         }
-        let range = found.map_err(|failure| match failure.is_permission_denied() {
-            true => Interruption::Refused(message![
-                format!(
-                    "user {:?} has no permission to read a single range that covers all keys in \
-                     scope ({})",
-                    client.user,
-                    scope.prefixes()
-                ),
-                hint = "grant one of the user's roles permission to read all keys",
-                hint = "or skip the seed and run one stream per readable prefix, each with its own \
-                        --include-prefix"
-            ]),
-            false => failure.into(),
+        let range = found.map_err(|failure| {
+            if failure.is_permission_denied() {
+                Interruption::Refused(no_readable_range(&client.user, scope))
+            } else {
+                failure.into()
+            }
         })?;
         Ok(Self {
             id: cluster.read_header_via_key(range.start()).await?.cluster,
@@ -128,22 +139,26 @@ impl WatchedPrimary {
 
     /// Returns the primary's current revision, from a linearizable read.
     pub async fn head(&self) -> Result<Revision, Interruption> {
-        Ok(self.head_with_member().await?.1)
+        Ok(self.head_with_member().await?.revision)
     }
 
     /// Like `head`, but also returns the responding member. That member has every entry committed
     /// before the call.
-    pub(super) async fn head_with_member(&self) -> Result<(MemberId, Revision), Interruption> {
-        let counted = GetOptions::new().with_count_only();
-        let response = self.cluster.get(self.range.start(), counted).await?;
+    pub(super) async fn head_with_member(&self) -> Result<MemberHead, Interruption> {
+        let count_only = GetOptions::new().with_count_only();
+        let response = self.cluster.get(self.range.start(), count_only).await?;
         let Some(header) = response.header() else {
             return Err(Interruption::Unreachable("a response has no header".into()));
         };
-        let (found, expected) = (ClusterId(header.cluster_id()), self.id);
+        let found = ClusterId(header.cluster_id());
+        let expected = self.id;
         if found != expected {
             return Err(Interruption::OtherCluster { found, expected });
         }
-        Ok((member_of(Some(header)), Revision(header.revision())))
+        Ok(MemberHead {
+            member: member_of(Some(header)),
+            revision: Revision(header.revision()),
+        })
     }
 
     /// Polls for a freeze, which produces no event. Also keeps the lag up to date while no watch is
@@ -152,7 +167,7 @@ impl WatchedPrimary {
         let primary = self.with_own_connection();
         loop {
             tokio::time::sleep(CONTACT_EVERY).await;
-            let asked = Instant::now();
+            let queried_at = Instant::now();
             let (Ok(head), Ok(status)) = tokio::join!(primary.head(), primary.status()) else {
                 // The watch reports an unreachable primary.
                 primary.cluster.switch_endpoint();
@@ -164,7 +179,7 @@ impl WatchedPrimary {
                 .filter_map(|error| parse_alarm(error));
             let is_frozen = alarms.any(|(member, _)| freeze::is_member(member));
             self.progress.send_modify(|progress| {
-                progress.note_head(head, asked);
+                progress.note_head(head, queried_at);
                 progress.is_frozen = is_frozen;
             });
         }
@@ -173,19 +188,19 @@ impl WatchedPrimary {
     /// True if the primary may have too many keys for one request, and a snapshot can list them.
     pub(super) async fn is_large(&self) -> Result<bool, Failure> {
         let status = self.status().await?.filter(|_| self.sees_all_keys());
-        Ok(status.is_some_and(|it| it.raft_used_db_size() > SMALL_DATABASE_BYTES))
+        Ok(status.is_some_and(|status| status.raft_used_db_size() > SMALL_DATABASE_BYTES))
     }
 
     /// Checks that a watch can be opened, and returns the revision at which it opened.
     pub async fn try_watch(&self) -> Result<Revision, Interruption> {
-        Ok(self.open_watch(None).await?.1)
+        Ok(self.open_watch(None).await?.head)
     }
 
     /// Distinguishes a watch that fails to open from a primary that does not respond at all.
     pub(super) async fn open_watch(
         &self,
         from: Option<Revision>,
-    ) -> Result<(Watch, Revision), Interruption> {
+    ) -> Result<OpenedWatch, Interruption> {
         match self
             .cluster
             .watch(&self.range, from)
@@ -195,7 +210,7 @@ impl WatchedPrimary {
             Err(Interruption::Unreachable(why)) if self.head().await.is_ok() => {
                 Err(Interruption::NoWatch(why))
             }
-            opened => opened,
+            opened => opened.map(|(watch, head)| OpenedWatch { watch, head }),
         }
     }
 
@@ -209,19 +224,19 @@ impl WatchedPrimary {
         let options = over(range, options).with_revision(revision.0);
         match self.cluster.get_large(range.start(), options).await {
             Err(Failure::AlreadyDone(_)) => Ok(None),
-            answer => answer.map(Some),
+            response => response.map(Some),
         }
     }
 
-    /// Sends the request for each part of `range`. Returns the number of keys in the range, and
-    /// whether any was returned; `None` if the revision is compacted.
+    /// Sends the request for each part of `range`. Returns `None` if the revision is compacted.
     async fn read_parts_at(
         &self,
         range: &KeyRange,
         revision: Revision,
         options: GetOptions,
-    ) -> Result<Option<(usize, bool)>, Failure> {
-        let (mut count, mut has_keys) = (0, false);
+    ) -> Result<Option<RangeSummary>, Failure> {
+        let mut count = 0;
+        let mut has_keys = false;
         let parts = self.landmarks.borrow().split(range);
         for part in parts {
             let Some(response) = self.read_at(&part, revision, options.clone()).await? else {
@@ -230,7 +245,7 @@ impl WatchedPrimary {
             count += usize::try_from(response.count()).unwrap_or_default();
             has_keys |= !response.kvs().is_empty();
         }
-        Ok(Some((count, has_keys)))
+        Ok(Some(RangeSummary { count, has_keys }))
     }
 
     /// Whether no watched key was written or deleted between revision `earlier`, which had `count`
@@ -241,10 +256,12 @@ impl WatchedPrimary {
         earlier: Revision,
         count: usize,
     ) -> Result<Option<bool>, Failure> {
-        let newer = GetOptions::new().with_keys_only().with_limit(1);
-        let newer = newer.with_min_mod_revision(earlier.0 + 1);
+        let newer = GetOptions::new()
+            .with_keys_only()
+            .with_limit(1)
+            .with_min_mod_revision(earlier.0 + 1);
         let now = self.read_parts_at(&self.range, revision, newer).await?;
-        Ok(now.map(|(keys, has_newer)| !has_newer && keys == count))
+        Ok(now.map(|newer| !newer.has_keys && newer.count == count))
     }
 
     /// Returns the number of watched keys, or `None` if the revision is compacted.
@@ -259,39 +276,49 @@ impl WatchedPrimary {
     ) -> Result<Option<usize>, Failure> {
         let options = GetOptions::new().with_count_only();
         let read = self.read_parts_at(range, revision, options).await?;
-        Ok(read.map(|(count, _)| count))
+        Ok(read.map(|summary| summary.count))
     }
 
     pub(super) async fn has_revision(&self, revision: Revision) -> Result<bool, Failure> {
-        let (key, counted) = (
-            BoundedRange::single(self.range.start()),
-            GetOptions::new().with_count_only(),
-        );
-        Ok(revision.0 > 0 && self.read_at(&key, revision, counted).await?.is_some())
+        let key = BoundedRange::single(self.range.start());
+        let count_only = GetOptions::new().with_count_only();
+        Ok(revision.0 > 0 && self.read_at(&key, revision, count_only).await?.is_some())
     }
 
-    /// Finds the compact revision by binary search between `known` and `held`. Only a watch from a
-    /// past revision would report it directly, and that makes the member read its whole history if
-    /// nothing is compacted.
+    /// Finds the compact revision by binary search between `known` and `replicated`. Only a watch
+    /// from a past revision would report it directly, and that makes the member read its whole
+    /// history if nothing is compacted.
     pub(super) async fn compact_revision(
         &self,
         known: Revision,
-        held: Revision,
+        replicated: Revision,
     ) -> Result<Revision, Failure> {
-        let (mut gone, mut kept) = (known.0.max(1), held.0);
-        if self.has_revision(Revision(gone)).await? {
+        let mut compacted = known.0.max(1);
+        let mut available = replicated.0;
+        if self.has_revision(Revision(compacted)).await? {
             return Ok(known);
         }
-        while kept - gone > 1 {
-            let middle = gone.midpoint(kept);
+        while available - compacted > 1 {
+            let middle = compacted.midpoint(available);
             if self.has_revision(Revision(middle)).await? {
-                kept = middle;
+                available = middle;
             } else {
-                gone = middle;
+                compacted = middle;
             }
         }
-        Ok(Revision(kept))
+        Ok(Revision(available))
     }
+}
+
+fn no_readable_range(user: &str, scope: &Scope) -> Message {
+    let prefixes = scope.prefixes();
+    message![
+        "user {user:?} has no permission to read a single range that covers all keys in scope \
+         ({prefixes})",
+        hint = "grant one of the user's roles permission to read all keys",
+        hint = "or skip the seed and run one stream per readable prefix, each with its own \
+                --include-prefix"
+    ]
 }
 
 pub(super) fn member_of(header: Option<&ResponseHeader>) -> MemberId {
@@ -301,8 +328,9 @@ pub(super) fn member_of(header: Option<&ResponseHeader>) -> MemberId {
 /// etcd checks the permission first, and then rejects a future revision without walking the range.
 /// The read is linearizable, because grpc-proxy serves others from a cache that all users share.
 async fn try_reading(cluster: &Cluster, range: &KeyRange) -> Result<(), Failure> {
-    let options = over(&BoundedRange::unchecked(range.clone()), GetOptions::new());
-    let options = options.with_count_only().with_revision(i64::MAX);
+    let options = over(&BoundedRange::unchecked(range.clone()), GetOptions::new())
+        .with_count_only()
+        .with_revision(i64::MAX);
     match cluster.get(range.start(), options).await {
         Err(failure) if !failure.reason().contains("is a future revision") => Err(failure),
         Ok(_) | Err(_) => Ok(()),

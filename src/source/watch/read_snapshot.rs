@@ -24,12 +24,11 @@ async fn verify_and_read<T: Send + 'static>(
     read: fn(&DbFile) -> Result<T, DatabaseError>,
 ) -> Result<T, SnapshotError> {
     let database = DbFile::of(file.try_clone()?)?;
-    let reading = spawn_blocking(move || {
+    let task = spawn_blocking(move || {
         snapshot::check_hash(&database)?;
         read(&database)
     });
-    let read = reading
-        .await
-        .map_err(|error| SnapshotError::Failed(Message::plain(error)))?;
-    read.map_err(|error| SnapshotError::Failed(error.to_message()))
+    task.await
+        .map_err(|error| SnapshotError::Failed(Message::plain(error)))?
+        .map_err(|error| SnapshotError::Failed(error.to_message()))
 }

@@ -57,7 +57,7 @@ impl WatchSession<'_> {
     /// Returns when members were found at other URLs than those of this session.
     async fn until_members_replaced(&self) {
         let mut discovered = self.context.control.discovered_endpoints.subscribe();
-        // `self.cx` keeps the sender.
+        // `self.context` keeps the sender.
         drop(discovered.wait_for(|urls| self.has_new_url(urls)).await);
     }
 
@@ -87,15 +87,17 @@ impl WatchSession<'_> {
         replica: &mut Replica<EtcdStandby>,
     ) -> ControlFlow<Stop, Infallible> {
         let mut users = UserPoller::new(self.context.config.data_dir.clone());
-        let (mut reader, mut backoff) = (None, Backoff::new(FIRST_WAIT, COMPARE_WAIT_MAX));
+        let mut reader = None;
+        let mut backoff = Backoff::new(FIRST_WAIT, COMPARE_WAIT_MAX);
         loop {
             let began = Instant::now();
             replica.record_source(RecordedSource::Watch(
                 self.primary.progress.borrow().index_lead,
             ));
-            let why = match replica.checkpoint().phase == checkpoint::Phase::Streaming {
-                true => self.follow(replica, reader, &mut users).await?,
-                false => "a comparison was requested, or an earlier one did not finish".into(),
+            let why = if replica.checkpoint().phase == checkpoint::Phase::Streaming {
+                self.follow(replica, reader, &mut users).await?
+            } else {
+                "a comparison was requested, or an earlier one did not finish".into()
             };
             if began.elapsed() > COMPARE_WAIT_MAX {
                 backoff.reset();
@@ -110,10 +112,10 @@ impl WatchSession<'_> {
                 progress.released = Revision(0);
                 progress.verified = None;
             });
-            let comparing = Box::pin(self.compare(replica, why, backoff.next_wait()));
+            let comparison = self.compare(replica, why, backoff.next_wait());
             reader = Some(
                 self.context
-                    .unless_stopped(comparing)
+                    .unless_stopped(comparison)
                     .await
                     .unwrap_or(Break(Stop::Cancelled))?,
             );
@@ -134,25 +136,25 @@ impl WatchSession<'_> {
         let scope = Arc::clone(&self.context.config.replica.scope);
         let idle = IdleScope::new(scope, mirror.revision(), self.settings.catch_up_max);
         let follower = Follower::new(&self.primary, self.settings, mirror, idle, updates);
-        let (_judging, judge) = watch::channel(Ok(ApplyRules::Fixed(Rules::newest())));
+        let (_rules_sender, apply_rules) = watch::channel(Ok(ApplyRules::Fixed(Rules::newest())));
         let input = Input {
             entries,
             durable: watch::Sender::default(),
             primary: self.context.primary_members(),
-            judge,
+            apply_rules,
             hurry: Some(Arc::clone(&self.flush)),
         };
         self.context.control.report(Event::Streams);
-        let mut following = Box::pin(replica.follow(input, &self.context.stop));
+        let mut writer = Box::pin(replica.follow(input, &self.context.stop));
         let (end, interruption) = tokio::select! {
-            end = &mut following => (end, None),
+            end = &mut writer => (end, None),
             why = follower.run(reader, users) => {
                 let error = Some(why.to_message());
                 self.primary.progress.send_modify(|progress| progress.error = error);
-                (following.await, Some(why))
+                (writer.await, Some(why))
             }
             () = self.until_members_replaced() => {
-                let end = following.await;
+                let end = writer.await;
                 if matches!(end, FollowEnd::Closed) {
                     return Break(Stop::Reconnect);
                 }
@@ -184,19 +186,18 @@ impl WatchSession<'_> {
         mut why: Message,
         mut wait: Duration,
     ) -> ControlFlow<Stop, Reader> {
-        let (control, data_dir) = (&self.context.control, &self.context.config.data_dir);
-        let (index, mut backoff) = (
-            replica.checkpoint().index,
-            Backoff::new(FIRST_WAIT, COMPARE_WAIT_MAX),
-        );
-        let (replicated, mut failed_snapshots) = (replica.checkpoint().revision, 0);
+        let control = &self.context.control;
+        let data_dir = &self.context.config.data_dir;
+        let index = replica.checkpoint().index;
+        let mut backoff = Backoff::new(FIRST_WAIT, COMPARE_WAIT_MAX);
+        let replicated = replica.checkpoint().revision;
+        let mut failed_snapshots = 0;
         let (_file, reader, target) = loop {
-            control.report(Event::WaitsForSnapshot(message![
-                "copying the primary: ",
-                why
-            ]));
+            control.report(Event::WaitsForSnapshot(
+                message!["copying the primary: ", why].without_id(),
+            ));
             sleep(wait).await;
-            let copying = async {
+            let copy = async {
                 let file = snapshot_file::create(data_dir)?;
                 let attempt = CopyAttempt {
                     temp_dir: data_dir,
@@ -216,7 +217,7 @@ impl WatchSession<'_> {
                 let target = target(file.path(), index)?;
                 Ok::<_, Interruption>((file, copied.reader, target))
             };
-            match copying.await {
+            match copy.await {
                 Ok(copied) => break copied,
                 Err(error @ Interruption::NewHistory(_)) => {
                     return Break(new_history(&error));

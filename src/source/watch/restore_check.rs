@@ -14,7 +14,7 @@ use std::time::Duration;
 use etcd_client::StatusResponse;
 
 use super::mirror::index_lead;
-use super::primary::member_of;
+use super::primary::{MemberHead, member_of};
 use super::{Interruption, WatchedPrimary};
 use crate::client::Failure;
 use crate::etcd::ids::Revision;
@@ -36,19 +36,21 @@ impl WatchedPrimary {
     /// Fails if the lead has decreased; otherwise records the current lead.
     pub async fn check_history(&self) -> Result<(), Interruption> {
         let known = self.progress.borrow().index_lead;
-        let (mut read_from, mut short_looks) = (BTreeMap::new(), 0);
-        for look in 0..ATTEMPTS_MAX {
+        let mut read_from = BTreeMap::new();
+        let mut short_logs = 0;
+        for attempt in 0..ATTEMPTS_MAX {
             // Add one read per attempt, so that a round-robin balancer cannot always send the reads
             // and the status request to different members.
             let mut latest = Revision(0);
-            for _ in 0..=look {
-                let (member, revision) = self.head_with_member().await?;
+            for _ in 0..=attempt {
+                let MemberHead { member, revision } = self.head_with_member().await?;
                 read_from.insert(member, revision);
                 latest = revision;
             }
             // The index is read between two revisions, which give an upper and a lower bound of the
             // lead.
-            let (status, after) = (self.status().await?, self.head().await?);
+            let status = self.status().await?;
+            let after = self.head().await?;
             let Some(status) = status.filter(|status| status.raft_index() > 0) else {
                 return Ok(());
             };
@@ -61,8 +63,8 @@ impl WatchedPrimary {
                 return Ok(());
             }
             if before.is_some() {
-                short_looks += 1;
-                if short_looks == SHORT_LOG_CONFIRMATIONS {
+                short_logs += 1;
+                if short_logs == SHORT_LOG_CONFIRMATIONS {
                     let why = message!["the primary's raft log is too short for its revision"]
                         .with_id("history-log-too-short");
                     return Err(Interruption::NewHistory(why));
@@ -82,8 +84,7 @@ impl WatchedPrimary {
 
     /// Returns `None` if the request is denied, as a managed service may do.
     pub(super) async fn status(&self) -> Result<Option<StatusResponse>, Failure> {
-        let asked = self.cluster.try_status();
-        match asked.await {
+        match self.cluster.try_status().await {
             Err(Failure::Refused(_)) => Ok(None),
             status => status.map(Some),
         }

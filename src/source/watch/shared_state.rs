@@ -36,7 +36,7 @@ pub struct Progress {
     /// The last revision that was deferred and then released. It must not wait for another one.
     pub(super) released: Revision,
     /// The revisions between which updates are deferred, because no key in scope changed.
-    pub(super) deferred: Option<(Revision, Revision)>,
+    pub(super) deferred: Option<DeferredRevisions>,
     /// A lower bound of the primary's raft index minus its revision.
     pub index_lead: Option<i64>,
     pub is_frozen: bool,
@@ -50,19 +50,43 @@ pub struct Progress {
     pub interruptions: u64,
     pub gaps: u64,
     pub comparisons: u64,
-    /// Revisions that are received but not yet in the standby, with arrival time and size.
-    buffered: VecDeque<(Revision, Instant, usize)>,
+    /// Revisions that are received but not yet in the standby.
+    buffered: VecDeque<BufferedRevision>,
     /// Revisions that linearizable reads have reported and that are not yet in the standby.
-    reported_heads: VecDeque<(Revision, Instant)>,
+    reported_heads: VecDeque<ReportedHead>,
+}
+
+/// The scope has the same keys at both revisions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct DeferredRevisions {
+    /// The last revision that was released.
+    pub(super) after: Revision,
+    pub(super) last: Revision,
+}
+
+#[derive(Debug)]
+struct BufferedRevision {
+    revision: Revision,
+    received_at: Instant,
+    bytes: usize,
+}
+
+#[derive(Debug)]
+struct ReportedHead {
+    revision: Revision,
+    queried_at: Instant,
 }
 
 impl Progress {
-    pub(super) fn note_head(&mut self, head: Revision, asked: Instant) {
+    pub(super) fn note_head(&mut self, head: Revision, queried_at: Instant) {
         if head > self.head {
             self.head = head;
-            self.reported_heads.push_back((head, asked));
+            self.reported_heads.push_back(ReportedHead {
+                revision: head,
+                queried_at,
+            });
         }
-        self.last_contact = self.last_contact.max(Some(asked));
+        self.last_contact = self.last_contact.max(Some(queried_at));
     }
 
     pub(super) fn note_received(&mut self, revision: Revision, bytes: usize, now: Instant) {
@@ -70,14 +94,18 @@ impl Progress {
         // A failed read closes the watch within seconds, so an event counts as contact with the
         // primary.
         self.last_contact = Some(now);
-        self.buffered.push_back((revision, now, bytes));
+        self.buffered.push_back(BufferedRevision {
+            revision,
+            received_at: now,
+            bytes,
+        });
         self.held_bytes += bytes;
     }
 
     /// The last revision at which the primary had the keys that the standby has at `durable`.
     pub(super) fn covered(&self, durable: Revision) -> Revision {
-        let deferred = self.deferred.filter(|(from, _)| *from <= durable);
-        deferred.map_or(durable, |(_, to)| to.max(durable))
+        let deferred = self.deferred.filter(|deferred| deferred.after <= durable);
+        deferred.map_or(durable, |deferred| deferred.last.max(durable))
     }
 
     /// Records that the revisions up to `revision` are no longer buffered.
@@ -85,12 +113,12 @@ impl Progress {
         let count = self
             .buffered
             .iter()
-            .take_while(|held| held.0 <= revision)
+            .take_while(|buffered| buffered.revision <= revision)
             .count();
         self.held_bytes -= self
             .buffered
             .drain(..count)
-            .map(|held| held.2)
+            .map(|buffered| buffered.bytes)
             .sum::<usize>();
     }
 
@@ -98,10 +126,10 @@ impl Progress {
     /// revision became known.
     pub fn note_durable(&mut self, revision: Revision) -> Option<Instant> {
         self.free_up_to(revision);
-        self.reported_heads.retain(|named| named.0 > revision);
+        self.reported_heads.retain(|head| head.revision > revision);
         let oldest = [
-            self.buffered.front().map(|held| held.1),
-            self.reported_heads.front().map(|named| named.1),
+            self.buffered.front().map(|buffered| buffered.received_at),
+            self.reported_heads.front().map(|head| head.queried_at),
         ];
         oldest.into_iter().flatten().min()
     }

@@ -70,9 +70,9 @@ impl WatchSource {
 #[async_trait]
 impl Source for WatchSource {
     async fn connect<'a>(&'a self, context: &'a Context) -> Result<Box<dyn Session + 'a>, Stop> {
-        let connecting = Box::pin(self.connect_with_retry(context));
+        let connection = self.connect_with_retry(context);
         let mut primary = context
-            .unless_stopped(connecting)
+            .unless_stopped(connection)
             .await
             .ok_or(Stop::Cancelled)?;
         primary.held_bytes_max = context.config.receive_bytes_max;

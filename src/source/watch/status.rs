@@ -20,7 +20,8 @@ const FLUSH_AFTER: Duration = Duration::from_secs(4);
 impl WatchSession<'_> {
     /// Also frees the buffer of the revisions that the standby contains.
     pub(super) async fn publish_status(&self) -> Infallible {
-        let (board, progress) = (self.context.board(), &self.primary.progress);
+        let board = self.context.board();
+        let progress = &self.primary.progress;
         loop {
             let (durable, may_defer) = {
                 let replica = board.replica.follow.borrow();
@@ -60,11 +61,11 @@ impl WatchSession<'_> {
     /// For an instance without a standby. Returns if another cluster responds, as after a restore.
     pub(super) async fn publish_contact(&self) {
         loop {
-            let asked = Instant::now();
+            let queried_at = Instant::now();
             match self.primary.head().await {
                 Ok(head) => drop(self.context.board().source.send_replace(SourceView {
                     primary: Some(self.primary.id),
-                    last_heard: Some(asked),
+                    last_heard: Some(queried_at),
                     evidence: format!("the primary is at revision {head}"),
                     ..SourceView::default()
                 })),
@@ -85,7 +86,8 @@ impl WatchSession<'_> {
         durable: Revision,
         behind_since: Option<Instant>,
     ) -> SourceView {
-        let (head, rows) = (progress.head, self.rows(progress));
+        let head = progress.head;
+        let rows = self.rows(progress);
         let figures = [
             ("interruptions", progress.interruptions),
             ("gaps", progress.gaps),
@@ -126,12 +128,13 @@ impl WatchSession<'_> {
             is_warning: warning.is_some(),
             text: warning.unwrap_or_else(|| text.into()),
         };
-        let most = self.settings.catch_up_max;
+        let catch_up_max = self.settings.catch_up_max;
         vec![
             row(
                 "keys",
                 format!(
-                    "watched; fully compared after a compaction or a lag of over {most} revisions"
+                    "watched; fully compared after a compaction or a lag of over {catch_up_max} \
+                     revisions"
                 ),
                 self.primary.limitations(),
             ),
@@ -140,13 +143,14 @@ impl WatchSession<'_> {
                 format!("watched if they have keys, otherwise polled every {every}"),
                 warning(&progress.leases),
             ),
-            match self.context.config.replica.scope.is_shared() {
-                true => row("users", NOT_SHARED.to_owned(), None),
-                false => row(
+            if self.context.config.replica.scope.is_shared() {
+                row("users", NOT_SHARED.to_owned(), None)
+            } else {
+                row(
                     "users",
                     format!("polled every {every}; password hashes are read from snapshots"),
                     warning(&progress.users),
-                ),
+                )
             },
         ]
     }

@@ -12,6 +12,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::WatchedPrimary;
 use super::events::{Interruption, RevisionEvents, RevisionSequence};
+use super::primary::OpenedWatch;
 use crate::client::{Failure, Watch, WatchMessage};
 use crate::etcd::ids::Revision;
 use crate::etcd::version::Version;
@@ -47,8 +48,8 @@ impl Reader {
     ) -> Result<Self, Interruption> {
         let is_dense = primary.sees_all_keys();
         let trusts_progress = !is_dense && orders_progress(primary).await;
-        let (watch, now) = primary.open_watch(from).await?;
-        let start = from.unwrap_or(now);
+        let OpenedWatch { watch, head } = primary.open_watch(from).await?;
+        let start = from.unwrap_or(head);
         let (sender, revisions) = mpsc::unbounded_channel();
         let task = ReaderTask {
             primary: primary.clone(),
@@ -58,7 +59,7 @@ impl Reader {
                 is_dense,
             },
             start,
-            behind_max: now.0 - start.0 + LAG_GROWTH_MAX,
+            behind_max: head.0 - start.0 + LAG_GROWTH_MAX,
             trusts_progress,
             has_progress: false,
             unanswered: 0,
@@ -98,8 +99,8 @@ impl Reader {
 
 async fn orders_progress(primary: &WatchedPrimary) -> bool {
     let status = primary.status().await.ok().flatten();
-    let release = status.and_then(|status| Version::parse(status.version()));
-    release.is_some_and(Version::sends_progress_after_events)
+    let version = status.and_then(|status| Version::parse(status.version()));
+    version.is_some_and(Version::sends_progress_after_events)
 }
 
 struct ReaderTask {
@@ -113,8 +114,14 @@ struct ReaderTask {
     /// How often a read has substituted for a progress response.
     unanswered: u32,
     /// The revision and key count of the last such read.
-    counted: Option<(Revision, usize)>,
+    counted: Option<KeyCount>,
     sender: mpsc::UnboundedSender<RevisionEvents>,
+}
+
+#[derive(Clone, Copy)]
+struct KeyCount {
+    revision: Revision,
+    count: usize,
 }
 
 impl ReaderTask {
@@ -138,9 +145,9 @@ impl ReaderTask {
                         return Err(end);
                     }
                 }
-                (asked, head) = &mut next_head => {
+                (queried_at, head) = &mut next_head => {
                     let head = head?;
-                    primary.progress.send_modify(|progress| progress.note_head(head, asked));
+                    primary.progress.send_modify(|progress| progress.note_head(head, queried_at));
                     self.check_progress(&mut watch, head, silent_reads).await?;
                     silent_reads = if head > self.sequence.last { silent_reads + 1 } else { 0 };
                     // Read again sooner, so that an idle prefix does not count as lagging.
@@ -174,8 +181,8 @@ impl ReaderTask {
 
     fn deliver(&self, revisions: Vec<RevisionEvents>) -> Result<(), Interruption> {
         let now = Instant::now();
-        for revised in revisions {
-            let payload: usize = revised
+        for group in revisions {
+            let payload: usize = group
                 .events
                 .iter()
                 .map(|event| event.key.len() + event.value.len())
@@ -183,17 +190,18 @@ impl ReaderTask {
             self.primary.progress.send_modify(|progress| {
                 // Do not count the resent revision: if it filled the buffer, it would close every
                 // new watch.
-                if revised.revision > self.start {
-                    progress.note_received(revised.revision, revised.bytes(), now);
+                if group.revision > self.start {
+                    progress.note_received(group.revision, group.bytes(), now);
                 }
                 progress.received_bytes += payload as u64;
             });
             // Dropping the `Reader` aborts this task along with the receiver.
-            let _aborted = self.sender.send(revised);
+            let _aborted = self.sender.send(group);
         }
-        match self.primary.progress.borrow().held_bytes > self.primary.held_bytes_max {
-            true => Err(Interruption::BufferFull),
-            false => Ok(()),
+        if self.primary.progress.borrow().held_bytes > self.primary.held_bytes_max {
+            Err(Interruption::BufferFull)
+        } else {
+            Ok(())
         }
     }
 
@@ -223,11 +231,12 @@ impl ReaderTask {
             ]));
         }
         if self.sequence.is_dense {
-            return match behind > self.behind_max {
-                true => Err(Interruption::NeedsCopy(message![
+            return if behind > self.behind_max {
+                Err(Interruption::NeedsCopy(message![
                     "the watch has fallen {behind} revisions behind"
-                ])),
-                false => Ok(()),
+                ]))
+            } else {
+                Ok(())
             };
         }
         if self.trusts_progress && (self.has_progress || self.unanswered < UNANSWERED_MAX) {
@@ -243,16 +252,20 @@ impl ReaderTask {
 
     /// True if no key of the prefix was written or deleted since the last event.
     async fn is_unchanged(&mut self, head: Revision) -> Result<bool, Interruption> {
-        let (primary, last) = (&self.primary, self.sequence.last);
+        let primary = &self.primary;
+        let last = self.sequence.last;
         let compacted =
             || Interruption::NeedsCopy(message!["the primary has compacted revision {last}"]);
         let count = match self.counted {
-            Some((revision, count)) if revision == last => count,
+            Some(KeyCount { revision, count }) if revision == last => count,
             Some(_) | None => primary.count_at(last).await?.ok_or_else(compacted)?,
         };
         let is_same = primary.is_same_at(head, last, count).await?;
         let is_unchanged = is_same.ok_or_else(compacted)?;
-        self.counted = is_unchanged.then_some((head, count));
+        self.counted = is_unchanged.then_some(KeyCount {
+            revision: head,
+            count,
+        });
         Ok(is_unchanged)
     }
 }

@@ -40,12 +40,13 @@ impl LastPoll {
     ) -> Result<Self, Fatal> {
         let primary = WatchedPrimary::discover(client, &Scope::all()).await?;
         primary.landmarks.send_replace(recorded.landmarks.clone());
-        let counting = check_count(&primary, &recorded.checkpoint, &recorded.state);
-        let is_counted = log_if_slow("counting the primary's keys", Box::pin(counting)).await?;
+        let count_check = check_count(&primary, &recorded.checkpoint, &recorded.state);
+        let is_counted = log_if_slow("counting the primary's keys", count_check).await?;
         let mut users = UserPoller::new(tempfile::env::temp_dir());
-        let reading = Box::pin(users.read(&primary, recorded.state.auth()));
-        let auth = log_if_slow("reading the primary's users", reading).await;
-        let auth = auth.map_err(|failure| primary.cluster.fatal("read the users of", &failure))?;
+        let user_poll = users.read(&primary, recorded.state.auth());
+        let auth = log_if_slow("reading the primary's users", user_poll)
+            .await
+            .map_err(|failure| primary.cluster.fatal("read the users of", &failure))?;
         Ok(Self {
             primary,
             users,
@@ -65,10 +66,8 @@ impl LastPoll {
         let change = self.poll(replica).await;
         let mut parts =
             split_change(change.map_err(|failure| self.primary.cluster.fatal("poll", &failure))?);
-        let (last, index) = (
-            parts.pop().unwrap_or_default(),
-            self.primary.cluster.index().await?,
-        );
+        let last = parts.pop().unwrap_or_default();
+        let index = self.primary.cluster.index().await?;
         adopt_checkpoint(replica);
         for (change, frozen) in parts
             .into_iter()
@@ -81,9 +80,12 @@ impl LastPoll {
                 change,
             );
             // Record the primary's real index: the standby's raft index is raised beyond it later.
-            (update.position.index, update.frozen) = (update.position.index.max(index), frozen);
-            let applied = replica.apply(update).await;
-            applied.map_err(|error| Fatal::new(error.cause(), error))?;
+            update.position.index = update.position.index.max(index);
+            update.frozen = frozen;
+            replica
+                .apply(update)
+                .await
+                .map_err(|error| Fatal::new(error.cause(), error))?;
         }
         let step = message!["read leases and users of the frozen primary"];
         Ok(match self.users.warning {
@@ -113,7 +115,8 @@ impl LastPoll {
     }
 
     async fn poll(&mut self, replica: &Replica<EtcdStandby>) -> Result<Change, Failure> {
-        let (state, cluster) = (replica.state(), &self.primary.cluster);
+        let state = replica.state();
+        let cluster = &self.primary.cluster;
         let recorded = leases::known_in(state);
         let to_poll = leases::to_poll(&recorded, &cluster.leases().await?);
         let mut change = leases::change_from_poll(&recorded, cluster.granted_ttls(to_poll).await?);
@@ -136,24 +139,28 @@ async fn check_count(
     if !checkpoint.is_consistent() || checkpoint.deletion.is_some() {
         return Ok(false);
     }
-    let (scope, revision) = (checkpoint.checked_scope()?, checkpoint.revision);
-    let (mut ours, mut theirs) = (0, 0);
+    let scope = checkpoint.checked_scope()?;
+    let revision = checkpoint.revision;
+    let mut on_standby = 0;
+    let mut on_primary = 0;
     for (range, _) in scope.parts() {
-        let counted = primary.count_in(range, revision).await;
-        let counted = counted.map_err(|it| primary.cluster.fatal("count the keys of", &it))?;
+        let counted = primary
+            .count_in(range, revision)
+            .await
+            .map_err(|failure| primary.cluster.fatal("count the keys of", &failure))?;
         let Some(counted) = counted else {
             return Ok(false);
         };
-        theirs += counted;
-        ours += state.keys_in(range).count();
+        on_primary += counted;
+        on_standby += state.keys_in(range).count();
     }
-    if theirs == ours {
+    if on_primary == on_standby {
         return Ok(true);
     }
     let message = format!(
         "the primary and the standby differ: at revision {revision}, the primary has {}, but the \
-         standby has {ours}",
-        pluralize(theirs, "key")
+         standby has {on_standby}",
+        pluralize(on_primary, "key")
     );
     Err(Fatal::new(Cause::Failed, message))
 }
@@ -167,8 +174,10 @@ pub(crate) async fn install_saved(
     let target = target(snapshot, replica.checkpoint().index).map_err(|error| {
         Fatal::new(Cause::Failed, message!["cannot read the snapshot: ", error])
     })?;
-    let installed = replica.install(target, Rules::newest()).await;
-    installed.map_err(|error| Fatal::new(error.halt().cause, error))
+    replica
+        .install(target, Rules::newest())
+        .await
+        .map_err(|error| Fatal::new(error.halt().cause, error))
 }
 
 /// The step that reports leases whose TTL the watch may not have read before the primary was lost.

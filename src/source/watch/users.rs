@@ -37,10 +37,9 @@ const MINUTE: Duration = Duration::from_secs(60);
 pub struct UserPoller {
     temp_dir: PathBuf,
     has_listed: bool,
-    /// When the last snapshot was attempted, and the pause that must follow.
-    tried: Option<(Instant, Duration)>,
+    last_attempt: Option<SnapshotAttempt>,
     /// Why the last snapshot failed.
-    pub(super) failed: Option<Message>,
+    pub(super) snapshot_error: Option<Message>,
     /// The last poll has missed no change, not even of a password.
     pub(super) is_complete: bool,
     /// Why passwords may be outdated.
@@ -50,15 +49,22 @@ pub struct UserPoller {
     pub(super) pause: Duration,
 }
 
+#[derive(Clone, Copy)]
+struct SnapshotAttempt {
+    at: Instant,
+    /// The pause that must follow the attempt.
+    pause: Duration,
+}
+
 impl UserPoller {
-    /// Snapshots are stored in `folder` while they are read.
+    /// Snapshots are stored in `temp_dir` while they are read.
     #[must_use]
-    pub fn new(folder: PathBuf) -> Self {
+    pub fn new(temp_dir: PathBuf) -> Self {
         Self {
-            temp_dir: folder,
+            temp_dir,
             has_listed: false,
-            tried: None,
-            failed: None,
+            last_attempt: None,
+            snapshot_error: None,
             is_complete: false,
             warning: None,
             pause: Duration::ZERO,
@@ -67,13 +73,18 @@ impl UserPoller {
 
     /// Notes that the known users are from a snapshot that was taken for another purpose.
     pub(super) fn note_snapshot(&mut self, taken_at: Instant) {
-        self.tried = Some((taken_at, Duration::ZERO));
+        self.last_attempt = Some(SnapshotAttempt {
+            at: taken_at,
+            pause: Duration::ZERO,
+        });
     }
 
     /// Lets the next change trigger a snapshot immediately, unless the last snapshot failed.
     pub fn skip_snapshot_pause(&mut self) {
-        if let (Some((_, pause)), None) = (&mut self.tried, &self.failed) {
-            *pause = Duration::ZERO;
+        if let Some(attempt) = &mut self.last_attempt
+            && self.snapshot_error.is_none()
+        {
+            attempt.pause = Duration::ZERO;
         }
     }
 
@@ -85,7 +96,8 @@ impl UserPoller {
         known: &AuthState,
     ) -> Result<AuthState, Failure> {
         let status = primary.cluster.auth_status().await?;
-        (self.warning, self.pause) = (None, Duration::ZERO);
+        self.warning = None;
+        self.pause = Duration::ZERO;
         self.is_complete = true;
         let is_current = status == Some((known.is_enabled(), known.revision()));
         // A different history can have the same auth revision, so the lists are read at least once.
@@ -109,7 +121,7 @@ impl UserPoller {
             return Ok(listed(
                 store,
                 known,
-                status.map_or(known.revision(), |status| status.1),
+                status.map_or(known.revision(), |(_, revision)| revision),
             ));
         }
         let listed = listed(store, known, known.revision());
@@ -121,7 +133,7 @@ impl UserPoller {
             .values()
             .any(|user| user.password == UNKNOWN_PASSWORD);
         let has_changed = status.is_some() || has_unread || listed != *known;
-        if self.is_due(has_changed || self.failed.is_some()) {
+        if self.is_due(has_changed || self.snapshot_error.is_some()) {
             match self
                 .snapshot(member.cluster(), primary.snapshot_bytes_max)
                 .await
@@ -129,14 +141,20 @@ impl UserPoller {
                 // The snapshot is from a lagging member; the next poll retries.
                 Ok(auth) if status.is_some_and(|(_, revision)| auth.revision() < revision) => {}
                 Ok(auth) => return Ok(auth),
-                Err(why) => (self.tried, self.failed) = (Some((Instant::now(), MINUTE)), Some(why)),
+                Err(why) => {
+                    self.last_attempt = Some(SnapshotAttempt {
+                        at: Instant::now(),
+                        pause: MINUTE,
+                    });
+                    self.snapshot_error = Some(why.without_id());
+                }
             }
         }
         self.is_complete = false;
         let delay =
             has_changed.then(|| message!["password hashes are replicated with the next snapshot"]);
         self.warning = self
-            .failed
+            .snapshot_error
             .clone()
             .or(delay)
             .map(|why| message!["passwords may be outdated: ", why]);
@@ -146,14 +164,15 @@ impl UserPoller {
     /// Without an auth revision a password change is invisible, so snapshots are also taken
     /// periodically.
     fn is_due(&self, has_changed: bool) -> bool {
-        self.tried.is_none_or(|(at, pause)| {
-            at.elapsed()
-                >= if has_changed {
-                    pause
-                } else {
-                    (24 * pause).max(10 * MINUTE)
-                }
-        })
+        self.last_attempt
+            .is_none_or(|SnapshotAttempt { at, pause }| {
+                at.elapsed()
+                    >= if has_changed {
+                        pause
+                    } else {
+                        (24 * pause).max(10 * MINUTE)
+                    }
+            })
     }
 
     async fn snapshot(&mut self, member: &Cluster, bytes_max: u64) -> Result<AuthState, Message> {
@@ -166,14 +185,17 @@ impl UserPoller {
         };
         let file = tempfile::tempfile_in(&self.temp_dir).map_err(unwritable)?;
         check_space(&file, status.db_size().unsigned_abs()).map_err(unwritable)?;
-        let saved = member
+        let bytes = member
             .download(file.try_clone().map_err(unwritable)?, bytes_max)
-            .await;
-        let bytes = saved.map_err(|why| message!["cannot save a snapshot: ", why])?;
+            .await
+            .map_err(|why| message!["cannot save a snapshot: ", why])?;
         // One second per megabyte.
         let pause = Duration::from_micros(bytes).min(60 * MINUTE);
-        self.tried = Some((Instant::now(), pause));
-        self.failed = None;
+        self.last_attempt = Some(SnapshotAttempt {
+            at: Instant::now(),
+            pause,
+        });
+        self.snapshot_error = None;
         users_of(&file).await.map_err(|error| error.to_message())
     }
 }
@@ -221,9 +243,9 @@ pub fn users_change(state: &PrimaryState, new: &AuthState) -> Change {
     auth.users.retain(|name, user| {
         known.users().get(name).map(comparable) != user.as_ref().map(comparable)
     });
-    let is_news = auth.count() > 0 || known.revision() != new.revision();
+    let has_changed = auth.count() > 0 || known.revision() != new.revision();
     Change {
-        auth: is_news.then_some(auth),
+        auth: has_changed.then_some(auth),
         ..Change::default()
     }
 }

@@ -18,7 +18,7 @@ use crate::exit::{Cause, Fatal};
 use crate::pipeline::scope::Scope;
 use crate::standby::shared::{Copies, Detail, KeyAndCopy, Ownership};
 use crate::text::message;
-use crate::zookeeper::codec::{NodePart, ReadOutcome};
+use crate::zookeeper::codec::{Read, ReadOutcome};
 use crate::zookeeper::path;
 use crate::zookeeper::{Disconnect, Ensemble, ZooKeeperSession};
 
@@ -81,22 +81,24 @@ impl From<Disconnect> for Fatal {
     }
 }
 
-/// Compares the whole scope, and rereads each difference for up to `patience`. Without a stream
+/// Compares the whole scope, and rereads each difference for up to `recheck_for`. Without a stream
 /// this is a preview: the keys that a first copy would adopt count as equal.
 pub async fn compare(
     ensemble: &Ensemble,
     standby: &Cluster,
-    (stream, scope): (Option<&str>, &Scope),
-    patience: Duration,
+    stream: Option<&str>,
+    scope: &Scope,
+    recheck_for: Duration,
 ) -> Result<Comparison, Fatal> {
-    let (roots, copies) = (
-        &scope.prefixes().include,
-        Copies::of(stream.unwrap_or_default()),
-    );
-    let session = ensemble.connect(roots, 0).await;
-    let mut session = session.map_err(|reason| Fatal::new(Cause::CannotTell, reason))?;
+    let roots = &scope.prefixes().include;
+    let copies = Copies::of(stream.unwrap_or_default());
+    let mut session = ensemble
+        .connect(roots, 0)
+        .await
+        .map_err(|reason| Fatal::new(Cause::CannotTell, reason))?;
     let mut tree = read(&mut session, roots, Some(scope)).await?;
-    let (nodes, mut findings) = (tree.len(), BTreeMap::new());
+    let nodes = tree.len();
+    let mut findings = BTreeMap::new();
     let landmarks = Landmarks::of(tree.keys().map(AsRef::as_ref));
     let scan = copies.scan(
         standby,
@@ -106,7 +108,7 @@ pub async fn compare(
         |key, pair| {
             findings.extend(
                 Finding::of(tree.remove(&key).as_ref(), &pair, stream.is_none())
-                    .map(|it| (key, it)),
+                    .map(|finding| (key, finding)),
             );
         },
     );
@@ -114,8 +116,8 @@ pub async fn compare(
     findings.extend(tree.into_keys().map(|path| (path, Finding::Missing)));
     let began = Instant::now();
     loop {
-        let suspects = having(&findings, Finding::is_difference);
-        if suspects.is_empty() || began.elapsed() > patience {
+        let suspects = paths_with(&findings, Finding::is_difference);
+        if suspects.is_empty() || began.elapsed() > recheck_for {
             break;
         }
         session.sync().await?;
@@ -133,7 +135,7 @@ pub async fn compare(
         }
         tokio::time::sleep(PAUSE).await;
     }
-    let foreign = having(&findings, |finding| finding == Finding::Foreign);
+    let foreign = paths_with(&findings, |finding| finding == Finding::Foreign);
     let unclaimed = copies.unclaimed(standby, &foreign).await?;
     findings.extend(unclaimed.into_iter().map(|key| (key, Finding::Leftover)));
     Ok(Comparison {
@@ -143,7 +145,7 @@ pub async fn compare(
     })
 }
 
-fn having(findings: &BTreeMap<Bytes, Finding>, is_wanted: fn(Finding) -> bool) -> Vec<Bytes> {
+fn paths_with(findings: &BTreeMap<Bytes, Finding>, is_wanted: fn(Finding) -> bool) -> Vec<Bytes> {
     let wanted = findings.iter().filter(|(_, finding)| is_wanted(**finding));
     wanted.map(|(key, _)| key.clone()).collect()
 }
@@ -154,24 +156,25 @@ async fn read(
     paths: &[Bytes],
     below: Option<&Scope>,
 ) -> Result<BTreeMap<Bytes, ReadOutcome>, Disconnect> {
-    let (mut walk, mut tree) = (ReadQueue::of(paths.to_vec()), BTreeMap::new());
+    let mut walk = ReadQueue::of(paths.to_vec());
+    let mut tree = BTreeMap::new();
     while !walk.is_empty() {
         let reads = walk.next_batch();
         let outcomes = session.read(&reads).await?;
         session.take_events();
         walk.adapt(&outcomes);
-        for ((_, path), outcome) in reads.into_iter().zip(outcomes) {
+        for (Read { path, .. }, outcome) in reads.into_iter().zip(outcomes) {
             match &outcome {
                 ReadOutcome::Children(names) => {
                     let children = names.iter().map(|name| path::child(&path, name));
                     let wanted =
-                        children.filter(|it| below.is_some_and(|scope| scope.contains(it)));
-                    wanted.for_each(|child| walk.push((NodePart::Data, child)));
+                        children.filter(|child| below.is_some_and(|scope| scope.contains(child)));
+                    wanted.for_each(|child| walk.push(Read::data(child)));
                     continue;
                 }
                 ReadOutcome::Missing => continue,
                 ReadOutcome::Node(node) if node.has_children && below.is_some() => {
-                    walk.push((NodePart::Children, path.clone()));
+                    walk.push(Read::children(path.clone()));
                 }
                 ReadOutcome::Node(_) | ReadOutcome::Denied => {}
             }
@@ -181,16 +184,23 @@ async fn read(
     Ok(tree)
 }
 
-/// Returns the unclaimed keys that have no node, and the unclaimed keys that shadow a node.
+/// The keys that no stream claims.
+pub struct Leftovers {
+    pub without_node: Vec<Bytes>,
+    pub shadowing: Vec<Bytes>,
+}
+
 pub async fn leftovers(
     standby: &Cluster,
     stream: &str,
     scope: &Scope,
-) -> Result<[Vec<Bytes>; 2], Failure> {
+) -> Result<Leftovers, Failure> {
     let copies = Copies::of(stream);
-    let (ranges, landmarks) = (scope.standby_ranges(), Landmarks::unavailable());
+    let ranges = scope.standby_ranges();
+    let landmarks = Landmarks::unavailable();
     let survey = copies.survey(standby, ranges, &landmarks).await?;
-    let foreign = copies.unclaimed(standby, &survey.foreign).await?;
-    let shadowed = copies.unclaimed(standby, &survey.shadowed).await?;
-    Ok([foreign, shadowed])
+    Ok(Leftovers {
+        without_node: copies.unclaimed(standby, &survey.foreign).await?,
+        shadowing: copies.unclaimed(standby, &survey.shadowed).await?,
+    })
 }

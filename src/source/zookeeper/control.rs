@@ -35,6 +35,13 @@ pub enum Request {
     Take,
 }
 
+/// A request that has no response yet.
+pub(super) struct PendingRequest {
+    pub(super) request: Request,
+    /// The revision at which the request was written.
+    pub(super) revision: i64,
+}
+
 /// Returns the scope of a ZooKeeper stream, or `None` if the standby has no ZooKeeper stream under
 /// any name.
 pub async fn scope_of(standby: &Cluster, stream: &str) -> Result<Option<Scope>, Fatal> {
@@ -96,7 +103,8 @@ impl Request {
             ];
             return Err(Fatal::new(Cause::Failed, message));
         }
-        let (key, lease) = (self.key(stream), LeaseId(fastrand::i64(1..)));
+        let key = self.key(stream);
+        let lease = LeaseId(fastrand::i64(1..));
         for granted in standby.grant(&[(lease, TTL_SECONDS)]).await {
             granted?;
         }
@@ -107,31 +115,31 @@ impl Request {
         );
         standby.txn(&Txn::new().and_then([put])).await?;
         let mut wait = RetryTimer::new(RESPONSE_TIMEOUT);
-        let (mut answer, why) = (
-            None,
-            "the instance responds after it has read the whole tree",
-        );
-        let mut goes_on = true;
-        while answer.is_none() && goes_on {
+        let mut response = None;
+        let why = "the instance responds after it has read the whole tree";
+        let mut keeps_waiting = true;
+        while response.is_none() && keeps_waiting {
             let pause = stop.run_until_cancelled(wait.wait_for_retry("the active instance", &why));
-            goes_on = pause.await == Some(true);
+            keeps_waiting = pause.await == Some(true);
             standby.renew(&[lease]).await?;
-            answer = standby.read(&key).await?.filter(|it| !it.value.is_empty());
+            response = standby
+                .read(&key)
+                .await?
+                .filter(|stored| !stored.value.is_empty());
         }
         standby.revoke(&[lease]).await?;
-        let silent = message![
+        let no_response = message![
             "the active instance did not respond, so the request was withdrawn",
             hint = "check `etcd-syncer status`"
         ];
-        let answer = answer.ok_or_else(|| Fatal::new(Cause::Failed, silent))?;
-        Ok(Message::decode(&String::from_utf8_lossy(&answer.value)))
+        let response = response.ok_or_else(|| Fatal::new(Cause::Failed, no_response))?;
+        Ok(Message::decode(&String::from_utf8_lossy(&response.value)))
     }
 
-    /// Returns a pending request, with the revision at which it was written.
     pub(super) async fn next(
         standby: &Cluster,
         stream: &str,
-    ) -> Result<Option<(Self, i64)>, Failure> {
+    ) -> Result<Option<PendingRequest>, Failure> {
         let range = BoundedRange::unchecked(KeyRange::prefix(&prefix(stream).into()));
         let options = over(&range, GetOptions::new());
         let found = standby.get(range.start(), options).await?;
@@ -144,10 +152,10 @@ impl Request {
                 Self::Take,
             ]
             .into_iter();
-            Some((
-                known.find(|it| it.key(stream) == kv.key())?,
-                kv.mod_revision(),
-            ))
+            Some(PendingRequest {
+                request: known.find(|request| request.key(stream) == kv.key())?,
+                revision: kv.mod_revision(),
+            })
         }))
     }
 

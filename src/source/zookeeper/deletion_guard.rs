@@ -1,6 +1,6 @@
 //! Guards against mass deletion: decides when the mirror may delete the keys of missing nodes. A
-//! "hold" postpones deletions after more than half of the nodes vanish within a minute. Pure; the
-//! time is an argument. Pure.
+//! "hold" postpones deletions after more than half of the nodes vanish within a minute. The time
+//! is an argument. Pure.
 //!
 //! The guard counts the remaining nodes, not the deleted ones: a rolling deployment replaces every
 //! Dubbo provider within a minute and is harmless.
@@ -24,21 +24,18 @@ const OUTAGE: Duration = Duration::from_secs(10);
 /// True if the count of any kind of node has dropped by more than `1 / share`, and by more than
 /// `SMALL_LOSS_MAX`.
 fn has_lost(before: Census, now: Census, share: u64) -> bool {
-    let pairs = [
-        (before.nodes, now.nodes),
-        (before.ephemeral, now.ephemeral),
-        (before.providers, now.providers),
-    ];
     let is_many =
-        |(before, now): (u64, u64)| before.saturating_sub(now) > SMALL_LOSS_MAX.max(before / share);
-    pairs.into_iter().any(is_many)
+        |before: u64, now: u64| before.saturating_sub(now) > SMALL_LOSS_MAX.max(before / share);
+    is_many(before.nodes, now.nodes)
+        || is_many(before.ephemeral, now.ephemeral)
+        || is_many(before.providers, now.providers)
 }
 
-fn highest(one: Census, other: Census) -> Census {
+fn highest(left: Census, right: Census) -> Census {
     Census {
-        nodes: one.nodes.max(other.nodes),
-        ephemeral: one.ephemeral.max(other.ephemeral),
-        providers: one.providers.max(other.providers),
+        nodes: left.nodes.max(right.nodes),
+        ephemeral: left.ephemeral.max(right.ephemeral),
+        providers: left.providers.max(right.providers),
     }
 }
 
@@ -51,11 +48,17 @@ struct Trend {
 }
 
 #[derive(Debug)]
+struct Peak {
+    second: u64,
+    census: Census,
+}
+
+#[derive(Debug)]
 pub(super) struct DeletionGuard {
     /// The duration of a hold. Zero disables the guard.
     hold_for: Duration,
     /// The highest count of each recent second.
-    peaks: VecDeque<(u64, Census)>,
+    peaks: VecDeque<Peak>,
     last: Census,
     counted: Duration,
     grace_until: Duration,
@@ -145,18 +148,23 @@ impl DeletionGuard {
     fn record_count(&mut self, live: Census, now: Duration) {
         let previous = std::mem::replace(&mut self.last, live);
         match self.peaks.back_mut() {
-            Some((second, peak)) if *second == now.as_secs() => *peak = highest(*peak, previous),
-            Some(_) | None => self.peaks.push_back((now.as_secs(), previous)),
+            Some(peak) if peak.second == now.as_secs() => {
+                peak.census = highest(peak.census, previous)
+            }
+            Some(_) | None => self.peaks.push_back(Peak {
+                second: now.as_secs(),
+                census: previous,
+            }),
         }
         let oldest = now.saturating_sub(WINDOW).as_secs();
-        self.peaks.retain(|(second, _)| *second >= oldest);
+        self.peaks.retain(|peak| peak.second >= oldest);
     }
 
     /// The highest count within the window.
     pub(super) fn peak(&self) -> Census {
         self.peaks
             .iter()
-            .map(|(_, peak)| *peak)
+            .map(|peak| peak.census)
             .fold(self.last, highest)
     }
 }

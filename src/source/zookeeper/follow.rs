@@ -10,9 +10,9 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::ZooKeeperView;
-use super::control::Request;
+use super::control::{PendingRequest, Request};
 use super::mirror::Mirror;
-use super::write::{recover, stored_mark, write};
+use super::write::{SkippedKey, recover, stored_mark, write};
 use crate::client::Failure;
 use crate::config::ZooKeeperSettings;
 use crate::etcd::backoff::Backoff;
@@ -52,7 +52,8 @@ pub(super) async fn follow(
     show: &(dyn Fn(&ZooKeeperView) + Sync),
 ) -> Result<Infallible, replica::CommitError> {
     recover(replica).await?;
-    let (scope, mut mark) = (Arc::clone(&replica.options().scope), stored_mark(replica));
+    let scope = Arc::clone(&replica.options().scope);
+    let mut mark = stored_mark(replica);
     if mark.began_at == 0 {
         mark.began_at = replica.standby_revision();
     }
@@ -63,11 +64,9 @@ pub(super) async fn follow(
         .count();
     let mut follower = Follower {
         mirror: Mirror::new(scope, settings.hold_deletions, &mark, replica.state()),
-        started: (
-            Instant::now(),
-            SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default(),
-        ),
-        fenced: Instant::now(),
+        started: Instant::now(),
+        started_since_epoch: SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default(),
+        fence_checked_at: Instant::now(),
         backoff: Backoff::new(Duration::from_millis(10), Duration::from_secs(1)),
         view: ZooKeeperView {
             outside,
@@ -104,10 +103,10 @@ struct Follower<'a> {
     settings: &'a ZooKeeperSettings,
     replica: &'a mut Replica<EtcdStandby>,
     mirror: Mirror,
-    /// The start time on the monotonic clock and on the system clock: a jump of the system clock
-    /// must not end a hold.
-    started: (Instant, Duration),
-    fenced: Instant,
+    started: Instant,
+    /// The system clock is read only once, because a jump of it must not end a hold.
+    started_since_epoch: Duration,
+    fence_checked_at: Instant,
     backoff: Backoff,
     view: ZooKeeperView,
     show: &'a (dyn Fn(&ZooKeeperView) + Sync),
@@ -124,20 +123,23 @@ fn is_due(last: &mut Instant, period: Duration) -> bool {
 
 impl Follower<'_> {
     fn now(&self) -> Duration {
-        self.started.1 + self.started.0.elapsed()
+        self.started_since_epoch + self.started.elapsed()
     }
 
     async fn connect(&mut self) -> Result<ZooKeeperSession, replica::CommitError> {
-        let (ensemble, roots) = (&self.settings.ensemble, &self.mirror.roots().to_vec());
-        let (began, zxid) = (Instant::now(), self.mirror.identity.zxid);
-        let is_doubted = self.mirror.identity.mismatch().is_some();
+        let ensemble = &self.settings.ensemble;
+        let roots = &self.mirror.roots().to_vec();
+        let began = Instant::now();
+        let zxid = self.mirror.identity.zxid;
+        let has_mismatch = self.mirror.identity.mismatch().is_some();
         loop {
             let pause = self.backoff.next_wait();
-            let yields = zxid > 0 && (is_doubted || began.elapsed() > REQUIRE_ZXID_FOR);
+            let accepts_older_zxid =
+                zxid > 0 && (has_mismatch || began.elapsed() > REQUIRE_ZXID_FOR);
             let mut attempt = Box::pin(async move {
                 sleep(pause).await;
                 match ensemble.connect(roots, zxid).await {
-                    Err(_) if yields => ensemble.connect(roots, 0).await,
+                    Err(_) if accepts_older_zxid => ensemble.connect(roots, 0).await,
                     connected => connected,
                 }
             });
@@ -172,42 +174,43 @@ impl Follower<'_> {
         );
         self.mirror
             .connected(session.watches, session.zxid, self.replica.state());
-        (self.view.server, self.view.watches) = (session.server.clone(), session.watches);
-        (self.view.error, self.view.is_compared) = (None, false);
-        let [
-            mut synced,
-            mut retried,
-            mut compared,
-            mut round,
-            mut trusted,
-        ] = [Instant::now(); 5];
+        self.view.server = session.server.clone();
+        self.view.watches = session.watches;
+        self.view.error = None;
+        self.view.is_compared = false;
+        let now = Instant::now();
+        let mut synced_at = now;
+        let mut retried_at = now;
+        let mut compared_at = now;
+        let mut round_started_at = now;
+        let mut trusted_at = now;
         loop {
             if self.mirror.is_round_over() {
-                if is_due(&mut synced, SYNC_EVERY) {
+                if is_due(&mut synced_at, SYNC_EVERY) {
                     session.sync().await?;
                     self.backoff.reset();
                 }
-                round = Instant::now();
+                round_started_at = Instant::now();
                 self.mirror.begin_round(session.take_events());
             }
             self.step(session).await?;
-            self.view.synced = Some(synced);
+            self.view.synced = Some(synced_at);
             if self.mirror.is_compared() && self.mirror.is_round_over() {
-                self.view.handled = Some(round);
+                self.view.handled = Some(round_started_at);
             }
             self.publish();
             self.maintain_standby().await?;
             if self.mirror.identity.mismatch().is_none() || !self.mirror.is_compared() {
-                trusted = Instant::now();
-            } else if trusted.elapsed() > OTHER_TREE_SESSION_MAX {
+                trusted_at = Instant::now();
+            } else if trusted_at.elapsed() > OTHER_TREE_SESSION_MAX {
                 return Ok(());
             }
             if self.mirror.reads_left() > 0 {
                 continue;
             }
-            if is_due(&mut compared, self.settings.compare_every) {
+            if is_due(&mut compared_at, self.settings.compare_every) {
                 self.mirror.compare(self.replica.state());
-            } else if is_due(&mut retried, RETRY_EVERY) {
+            } else if is_due(&mut retried_at, RETRY_EVERY) {
                 self.mirror.retry(self.replica.state());
             } else if let Ok(changed) = timeout(IDLE, session.changed()).await {
                 changed?;
@@ -234,14 +237,15 @@ impl Follower<'_> {
         if self.settings.logs_events {
             log_events(&change);
         }
-        self.replica.standby().adopt(match is_first_copy {
-            true => Adoption::SameValue {
+        self.replica.standby().adopt(if is_first_copy {
+            Adoption::SameValue {
                 before: self.mirror.mark().began_at,
-            },
-            false => Adoption::Never,
+            }
+        } else {
+            Adoption::Never
         });
         let mut skipped = Vec::new();
-        for (key, failure) in write(self.replica, change, self.mirror.mark()).await? {
+        for SkippedKey { key, failure } in write(self.replica, change, self.mirror.mark()).await? {
             self.view.refusal = failure.to_message();
             skipped.push(key);
         }
@@ -260,7 +264,7 @@ impl Follower<'_> {
             .audit_step(None, &CancellationToken::new())
             .await?;
         self.mirror.rewrite(self.replica.take_damaged());
-        if !is_due(&mut self.fenced, SYNC_EVERY) {
+        if !is_due(&mut self.fence_checked_at, SYNC_EVERY) {
             return Ok(());
         }
         self.replica.check_fence().await?;
@@ -273,13 +277,14 @@ impl Follower<'_> {
     /// Serves one operator request. On an inner error the request stays pending.
     async fn serve_request(&mut self) -> Result<Result<(), Failure>, replica::CommitError> {
         let options = self.replica.options().clone();
-        let (stream, cluster) = (&options.stream, self.replica.standby().cluster());
-        let (request, revision) = match Request::next(cluster, stream).await {
+        let stream = &options.stream;
+        let cluster = self.replica.standby().cluster();
+        let PendingRequest { request, revision } = match Request::next(cluster, stream).await {
             Ok(Some(open)) => open,
             none => return Ok(none.map(drop)),
         };
         let is_current = self.view.error.is_none() && self.mirror.is_compared();
-        let answer = match request {
+        let response = match request {
             Request::Describe => self.view.summary(),
             _ if !is_current => return Ok(Ok(())),
             Request::AllowDeletions => {
@@ -311,13 +316,14 @@ impl Follower<'_> {
                 "adopted the unclaimed keys".to_owned()
             }
         };
-        tracing::info!("operator request: {answer}");
+        tracing::info!("operator request: {response}");
         let cluster = self.replica.standby().cluster();
-        Ok(request.respond(cluster, stream, revision, &answer).await)
+        Ok(request.respond(cluster, stream, revision, &response).await)
     }
 
     fn publish(&mut self) {
-        let (mirror, ledger) = (&self.mirror, self.replica.state());
+        let mirror = &self.mirror;
+        let ledger = self.replica.state();
         let applications = KeyRange::prefix(&Bytes::from_static(b"/services/"));
         let view = ZooKeeperView {
             backlog: mirror.backlog(),
@@ -340,7 +346,8 @@ impl Follower<'_> {
 
 fn log_status_changes(previous: &ZooKeeperView, view: &ZooKeeperView) {
     if view.is_compared && !previous.is_compared {
-        let (nodes, missing) = (view.nodes.nodes, view.missing);
+        let nodes = view.nodes.nodes;
+        let missing = view.missing;
         tracing::info!(
             event = "zookeeper-compared",
             nodes,

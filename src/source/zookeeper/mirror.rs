@@ -135,7 +135,8 @@ impl Mirror {
     /// were created again.
     pub(super) fn compare(&mut self, ledger: &PrimaryState) {
         let mut recorded = Vec::new();
-        (self.unlisted, self.listed) = Default::default();
+        self.unlisted = BTreeSet::new();
+        self.listed = Vec::new();
         for (key, meta) in ledger.keys() {
             if !self.scope.contains(key) || self.missing.contains(key) {
                 continue;
@@ -167,7 +168,7 @@ impl Mirror {
 
     pub(super) fn begin_round(&mut self, events: Vec<Read>) {
         for read in events.into_iter().rev() {
-            if self.scope.contains(&read.1) {
+            if self.scope.contains(&read.path) {
                 self.round.push(read);
             }
         }
@@ -189,7 +190,7 @@ impl Mirror {
 
     pub(super) fn rewrite(&mut self, keys: Vec<Bytes>) {
         for key in keys {
-            self.comparison.push((NodePart::Data, key.clone()));
+            self.comparison.push(Read::data(key.clone()));
             self.damaged.insert(key);
         }
     }
@@ -208,13 +209,13 @@ impl Mirror {
     }
 
     pub(super) fn next_batch(&mut self) -> Vec<Read> {
-        let compared = self.comparison.next_batch().into_iter();
-        self.in_flight = compared
+        let of_comparison = self.comparison.next_batch().into_iter();
+        self.in_flight = of_comparison
             .map(|read| (read, ReadOrigin::Comparison))
             .collect();
-        let named = self.round.next_batch().into_iter();
+        let of_events = self.round.next_batch().into_iter();
         self.in_flight
-            .extend(named.map(|read| (read, ReadOrigin::Round)));
+            .extend(of_events.map(|read| (read, ReadOrigin::Round)));
         self.in_flight.keys().cloned().collect()
     }
 
@@ -229,7 +230,7 @@ impl Mirror {
         self.round.adapt(&outcomes);
         self.comparison.adapt(&outcomes);
         let mut puts = BTreeMap::new();
-        for (((part, path), origin), outcome) in std::mem::take(&mut self.in_flight)
+        for ((Read { part, path }, origin), outcome) in std::mem::take(&mut self.in_flight)
             .into_iter()
             .zip(outcomes)
         {
@@ -239,7 +240,7 @@ impl Mirror {
                     for name in names {
                         let child = path::child(&path, &name);
                         if !self.is_live(&child, ledger) && self.scope.contains(&child) {
-                            self.queue(origin).push((NodePart::Data, child));
+                            self.queue(origin).push(Read::data(child));
                         } else {
                             self.listed.extend(self.unlisted.take(&child));
                         }
@@ -262,7 +263,7 @@ impl Mirror {
                     let below = self
                         .missing
                         .range::<Bytes, _>(&path..)
-                        .take_while(|it| it.starts_with(&path));
+                        .take_while(|missing| missing.starts_with(&path));
                     if self.coverage == Coverage::Partial {
                         self.unlisted.extend(below.cloned());
                     }
@@ -278,9 +279,10 @@ impl Mirror {
 
     fn next_stage(&mut self) {
         if self.unlisted.is_empty() {
-            self.coverage = match self.is_compared() || self.listed.is_empty() {
-                true => Coverage::Complete,
-                false => Coverage::Existence,
+            self.coverage = if self.is_compared() || self.listed.is_empty() {
+                Coverage::Complete
+            } else {
+                Coverage::Existence
             };
             self.comparison = ReadQueue::of(std::mem::take(&mut self.listed));
         } else {
@@ -298,7 +300,7 @@ impl Mirror {
         self.observe(&path, Some(&node));
         self.unmark_missing(&path, ledger);
         if node.has_children || (self.watches == Watches::OneShot && !node.is_ephemeral) {
-            self.queue(origin).push((NodePart::Children, path.clone()));
+            self.queue(origin).push(Read::children(path.clone()));
         }
         let meta = KeyMeta {
             created: Revision(node.czxid),
@@ -311,7 +313,8 @@ impl Mirror {
             lease: LeaseId(0),
             digest: ledger.digest_key().digest(&node.data),
         };
-        let (recorded, is_intact) = (ledger.key(&path), !self.damaged.remove(&path));
+        let recorded = ledger.key(&path);
+        let is_intact = !self.damaged.remove(&path);
         match recorded {
             Some(recorded) if is_intact && *recorded == meta => return None,
             Some(recorded) => count(&mut self.live, &path, recorded, -1),
@@ -395,7 +398,8 @@ impl Mirror {
                 seconds_left: None,
             });
         }
-        let (before, live) = (self.deletion_guard.hold?.before?, self.live);
+        let before = self.deletion_guard.hold?.before?;
+        let live = self.live;
         Some(HeldDeletions {
             keys,
             id: "deletions-held",

@@ -2,9 +2,8 @@
 
 use crate::config::Config;
 use crate::exit::{Cause, Fatal};
-use crate::ledger::checkpoint::Checkpoint;
-use crate::pipeline::reserved;
 use crate::pipeline::scope::Mode;
+use crate::replica::find_checkpoint;
 use crate::text::message;
 
 /// Two such streams, typically with the default name, would wait for each other's lock like
@@ -14,15 +13,8 @@ pub async fn name_clash(config: &Config) -> Option<Fatal> {
     let standby = config.standby.as_ref()?.open_without_retries();
     let stream = &config.replica.stream;
     standby.cluster().find_reachable_endpoint().await.ok()?;
-    let stored = standby
-        .cluster()
-        .read(&reserved::checkpoint_key(stream))
-        .await
-        .ok()??;
-    let modes = [
-        Checkpoint::decode(&stored.value).ok()?.scope.mode,
-        config.replica.scope.prefixes().mode,
-    ];
+    let stored = find_checkpoint(standby.cluster(), stream).await.ok()??;
+    let modes = [stored.scope.mode, config.replica.scope.prefixes().mode];
     let source = match modes.map(|mode| mode == Mode::ZooKeeper) {
         [true, false] => "ZooKeeper",
         [false, true] => "an etcd primary",

@@ -25,10 +25,7 @@ pub(super) struct ReadQueue {
 impl ReadQueue {
     pub(super) fn of(paths: impl IntoIterator<Item = Bytes>) -> Self {
         Self {
-            due: paths
-                .into_iter()
-                .map(|path| (NodePart::Data, path))
-                .collect(),
+            due: paths.into_iter().map(Read::data).collect(),
             reads_max: READS_MAX,
         }
     }
@@ -47,10 +44,12 @@ impl ReadQueue {
     }
 
     pub(super) fn next_batch(&mut self) -> Vec<Read> {
-        let (mut batch, mut weight, mut bytes) = (Vec::new(), 0, 0);
-        while let Some((aspect, path)) = self.due.front() {
+        let mut batch = Vec::new();
+        let mut weight = 0;
+        let mut bytes = 0;
+        while let Some(Read { part, path }) = self.due.front() {
             bytes += path.len();
-            weight += match aspect {
+            weight += match part {
                 NodePart::Data => 1,
                 NodePart::Children => LIST_WEIGHT,
             };

@@ -3,14 +3,15 @@
 use std::convert::Infallible;
 
 use async_trait::async_trait;
+use bytes::Bytes;
 use tokio_util::sync::CancellationToken;
 
 use super::follow::follow;
+use super::write::stored_mark;
 use super::{ZooKeeperView, check};
 use crate::client::Cluster;
 use crate::config::ZooKeeperSettings;
 use crate::exit::Halt;
-use crate::ledger::checkpoint::RecordedSource;
 use crate::pipeline::resolve::Rules;
 use crate::replica::Replica;
 use crate::source::Event;
@@ -18,7 +19,7 @@ use crate::source::{Context, Primary, Session, Source, Stop};
 use crate::standby::EtcdStandby;
 use crate::standby::shared::KeySample;
 use crate::status::SourceView;
-use crate::text::message;
+use crate::text::{Message, message};
 use crate::zookeeper::CLUSTER;
 
 pub(in crate::source) struct ZooKeeperSource {
@@ -61,9 +62,9 @@ impl Session for ReplicationSession<'_> {
     }
 
     async fn replicate(&mut self, replica: &mut Replica<EtcdStandby>) -> Stop {
-        let was_copied =
-            matches!(&replica.checkpoint().source, RecordedSource::ZooKeeper(it) if it.is_copied);
-        let (context, copied) = (self.context, CancellationToken::new());
+        let was_copied = stored_mark(replica).is_copied;
+        let context = self.context;
+        let copied = CancellationToken::new();
         let publish = |view: &ZooKeeperView| {
             context.board().source.send_replace(SourceView::from(view));
             if view.is_copied {
@@ -71,12 +72,12 @@ impl Session for ReplicationSession<'_> {
             }
         };
         let standby = replica.standby().cluster().another_connection();
-        let logging = Box::pin(log_leftovers(context, &standby, &copied));
+        let leftover_report = log_leftovers(context, &standby, &copied);
         context.control.report(Event::Streams);
         let Err(error) = tokio::select! {
             () = context.stop.cancelled() => return Stop::Cancelled,
             failed = follow(self.settings, replica, &publish) => failed,
-            never = logging, if !was_copied => match never {},
+            never = leftover_report, if !was_copied => match never {},
         };
         Stop::Halt(Halt::new(error.cause(), &error))
     }
@@ -90,27 +91,24 @@ async fn log_leftovers(
 ) -> Infallible {
     copied.cancelled().await;
     let options = &context.config.replica;
-    let remarks = [
-        message![
-            "leftover keys that have no ZooKeeper node are kept until you delete them",
-            hint =
-                "list them with `etcd-syncer check`, using the same servers, endpoints and stream"
-        ],
-        message![
-            "keys whose value differs from their ZooKeeper node were not adopted",
-            hint = "adopt them with `etcd-syncer check --repair --take`, using the same servers, \
-                    endpoints and stream"
-        ],
-    ];
     match check::leftovers(standby, &options.stream, &options.scope).await {
-        Ok(lists) => {
-            for (keys, remark) in lists
-                .iter()
-                .zip(remarks)
-                .filter(|(keys, _)| !keys.is_empty())
-            {
-                tracing::warn!(keys = %KeySample::of(keys.iter()), "{remark}");
-            }
+        Ok(leftovers) => {
+            warn_of_keys(
+                &leftovers.without_node,
+                &message![
+                    "leftover keys that have no ZooKeeper node are kept until you delete them",
+                    hint = "list them with `etcd-syncer check`, using the same servers, endpoints \
+                            and stream"
+                ],
+            );
+            warn_of_keys(
+                &leftovers.shadowing,
+                &message![
+                    "keys whose value differs from their ZooKeeper node were not adopted",
+                    hint = "adopt them with `etcd-syncer check --repair --take`, using the same \
+                            servers, endpoints and stream"
+                ],
+            );
         }
         Err(error) => {
             let message = message![
@@ -121,4 +119,10 @@ async fn log_leftovers(
         }
     }
     std::future::pending().await
+}
+
+fn warn_of_keys(keys: &[Bytes], warning: &Message) {
+    if !keys.is_empty() {
+        tracing::warn!(keys = %KeySample::of(keys.iter()), "{warning}");
+    }
 }

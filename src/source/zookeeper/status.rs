@@ -55,7 +55,8 @@ pub struct HeldDeletions {
 
 impl ToMessage for HeldDeletions {
     fn to_message(&self) -> Message {
-        let (keys, reason) = (pluralize(self.keys, "key"), &self.reason);
+        let keys = pluralize(self.keys, "key");
+        let reason = &self.reason;
         let left = self
             .seconds_left
             .map(|left| format!(" for another {left} s"));

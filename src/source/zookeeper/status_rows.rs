@@ -61,7 +61,7 @@ impl From<&ZooKeeperView> for SourceView {
                 "other_tree",
                 view.held
                     .as_ref()
-                    .is_some_and(|it| it.seconds_left.is_none())
+                    .is_some_and(|held| held.seconds_left.is_none())
                     .into(),
             ),
             ("unreadable_nodes", view.unreadable.count),

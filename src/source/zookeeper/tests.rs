@@ -42,16 +42,19 @@ impl Server {
     }
 
     fn children(&self, path: &str) -> Vec<Bytes> {
-        let all = self.nodes.keys().filter_map(|it| it.rsplit_once('/'));
+        let all = self.nodes.keys().filter_map(|node| node.rsplit_once('/'));
         all.filter(|(parent, _)| *parent == path)
             .map(|(_, name)| name.to_owned().into())
             .collect()
     }
 
-    fn fire(&mut self, aspect: NodePart, path: &str) {
-        let read = (aspect, Bytes::from(path.to_owned()));
+    fn fire(&mut self, part: NodePart, path: &str) {
+        let read = Read {
+            part,
+            path: Bytes::from(path.to_owned()),
+        };
         let fires = match self.watches {
-            Watches::Recursive => aspect == NodePart::Data,
+            Watches::Recursive => part == NodePart::Data,
             Watches::OneShot => self.armed.remove(&read),
         };
         self.events.extend(fires.then_some(read));
@@ -59,11 +62,11 @@ impl Server {
 
     /// Creates, sets or deletes a node, if the tree allows it.
     fn change(&mut self, path: &str, deletes: bool) {
-        let (parent, count) = (path.rsplit_once('/').unwrap().0, self.nodes.len());
+        let parent = path.rsplit_once('/').unwrap().0;
+        let count = self.nodes.len();
         self.zxid += 1;
         if deletes && self.children(path).is_empty() && self.nodes.remove(path).is_some() {
-            self.armed
-                .remove(&(NodePart::Children, path.to_owned().into()));
+            self.armed.remove(&Read::children(path.to_owned().into()));
         } else if parent.is_empty() || self.nodes.contains_key(parent) {
             let new = Znode {
                 czxid: self.zxid,
@@ -81,7 +84,7 @@ impl Server {
     }
 
     fn read(&mut self, read: &Read) -> ReadOutcome {
-        let path = std::str::from_utf8(&read.1).unwrap();
+        let path = std::str::from_utf8(&read.path).unwrap();
         let (children, Some(node)) = (self.children(path), self.nodes.get(path)) else {
             return ReadOutcome::Missing;
         };
@@ -89,7 +92,7 @@ impl Server {
             return ReadOutcome::Denied;
         }
         self.armed.insert(read.clone());
-        match read.0 {
+        match read.part {
             NodePart::Children => ReadOutcome::Children(children),
             NodePart::Data => ReadOutcome::Node(Znode {
                 has_children: !children.is_empty(),

@@ -100,11 +100,11 @@ impl TreeIdentity {
                 self.lost_anchor |= !roots.contains(path);
             }
             Some(_) => {
-                let doubt = match found {
+                let mismatch = match found {
                     Some(_) => TreeMismatch::Replaced(path.clone()),
                     None => TreeMismatch::Emptied(path.clone()),
                 };
-                self.mismatches.insert(path.clone(), doubt);
+                self.mismatches.insert(path.clone(), mismatch);
             }
             None => {}
         }
@@ -141,7 +141,8 @@ impl TreeIdentity {
     pub(super) fn finish_scan(&mut self, zxid: i64, has_missing_nodes: bool) {
         if self.mismatches.is_empty() {
             self.is_rewound = (self.is_rewound || self.is_behind) && has_missing_nodes;
-            (self.is_behind, self.zxid) = (false, zxid);
+            self.is_behind = false;
+            self.zxid = zxid;
             self.verify();
         }
     }

@@ -57,6 +57,11 @@ pub(super) async fn recover(
         .await
 }
 
+pub(super) struct SkippedKey {
+    pub(super) key: Bytes,
+    pub(super) failure: Failure,
+}
+
 /// Writes a change in as many transactions as needed, with `mark` in the last one. Returns the keys
 /// that are too large for any transaction and were skipped: unlike log entries, nodes do not depend
 /// on each other.
@@ -64,7 +69,7 @@ pub(super) async fn write(
     replica: &mut Replica<EtcdStandby>,
     change: Change,
     mark: Mark,
-) -> Result<Vec<(Bytes, Failure)>, replica::CommitError> {
+) -> Result<Vec<SkippedKey>, replica::CommitError> {
     let mut skipped = Vec::new();
     // Every session of every client advances the zxid, so a new zxid alone is not worth a write.
     let unchanged = Mark {
@@ -82,9 +87,10 @@ pub(super) async fn write(
     parts.reverse();
     while let Some(mut part) = parts.pop() {
         // Decided for each part, because the last part may be rejected and split again.
-        let source = match parts.is_empty() {
-            true => RecordedSource::ZooKeeper(mark.clone()),
-            false => replica.checkpoint().source.clone(),
+        let source = if parts.is_empty() {
+            RecordedSource::ZooKeeper(mark.clone())
+        } else {
+            replica.checkpoint().source.clone()
         };
         let origin = UpdateOrigin::Entry(Term(0), Fingerprint::of(&[]));
         let update = update(replica, origin, part.clone());
@@ -93,7 +99,10 @@ pub(super) async fn write(
                 match (part.split_off(), part.puts.keys().next()) {
                     (Some(second), _) => parts.extend([second, part]),
                     (None, Some(key)) => {
-                        skipped.push((key.clone(), failure));
+                        skipped.push(SkippedKey {
+                            key: key.clone(),
+                            failure,
+                        });
                         parts.push(Change::default());
                     }
                     (None, None) => return Err(replica::CommitError::TooLarge(failure)),

@@ -15,14 +15,26 @@ use std::collections::BTreeSet;
 
 use crate::etcd::ids::{MemberId, RaftIndex, Term};
 
+/// The order is that of an election: the log with the greater last entry is more up to date.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct EntryId {
+    pub term: Term,
+    pub index: RaftIndex,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct VoterChange {
+    pub index: RaftIndex,
+    pub voters: BTreeSet<MemberId>,
+}
+
 /// The properties of one member's log that an election depends on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Candidate {
     pub member: MemberId,
-    /// Term and index of the last entry.
-    pub last: (Term, RaftIndex),
+    pub last: EntryId,
     /// The voters after each membership change beyond the known commit index, in ascending order.
-    pub changes: Vec<(RaftIndex, BTreeSet<MemberId>)>,
+    pub changes: Vec<VoterChange>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,22 +61,26 @@ pub fn decide(known: RaftIndex, voters: &BTreeSet<MemberId>, candidates: &[Candi
     }
     let mut electorate = voters.clone();
     loop {
-        let entitled = candidates.iter().enumerate();
-        let entitled = entitled.filter(|(_, log)| electorate.contains(&log.member));
-        let Some((winner, log)) = entitled.max_by_key(|(_, log)| log.last) else {
+        let eligible = candidates
+            .iter()
+            .enumerate()
+            .filter(|(_, log)| electorate.contains(&log.member));
+        let Some((winner, log)) = eligible.max_by_key(|(_, log)| log.last) else {
             return undecided;
         };
         // The best log may add voters whose logs are more up to date still.
         let before = electorate.len();
-        electorate.extend(log.changes.iter().flat_map(|(_, voters)| voters));
+        electorate.extend(log.changes.iter().flat_map(|change| &change.voters));
         if electorate.len() > before {
             continue;
         }
-        let mut changes = log.changes.iter();
-        let lost = changes.find(|(_, voters)| !is_majority(voters));
+        let majority_lost = log
+            .changes
+            .iter()
+            .find(|change| !is_majority(&change.voters));
         return Election {
             winner: Some(winner),
-            bound: lost.map_or(log.last.1, |(index, _)| *index),
+            bound: majority_lost.map_or(log.last.index, |change| change.index),
         };
     }
 }

@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 
 use itertools::Itertools as _;
 
-use super::choose_log::{Candidate, Election, decide};
+use super::choose_log::{Candidate, Election, VoterChange, decide};
 use super::convert_entry::with_members;
 use super::error::RecoveryError;
 use super::member_dir::{MemberDir, restored_at};
 use super::snap_dir::MemberDatabase;
-use crate::etcd::ids::{ClusterId, MemberId, RaftIndex, Term};
+use crate::etcd::ids::{ClusterId, MemberId, RaftIndex};
 use crate::etcd::version::Version;
 use crate::ledger::checkpoint::{Checkpoint, Phase};
 use crate::pipeline::CommittedEntry;
@@ -43,6 +43,12 @@ struct LogSpan<'a> {
     last: RaftIndex,
 }
 
+#[derive(Debug)]
+pub struct LocatedDatabase<'a> {
+    pub dir: &'a MemberDir,
+    pub database: &'a MemberDatabase,
+}
+
 /// The surviving data directories of a primary.
 #[derive(Debug)]
 pub struct Recovery {
@@ -59,8 +65,10 @@ impl Recovery {
     pub fn of(dirs: Vec<MemberDir>) -> Result<Self, RecoveryError> {
         check_identities(&dirs)?;
         // The most up-to-date log among those with the highest commit index.
-        let best = dirs.iter().enumerate();
-        let best = best.max_by_key(|(_, dir)| (dir.commit(), dir.last()));
+        let best = dirs
+            .iter()
+            .enumerate()
+            .max_by_key(|(_, dir)| (dir.commit(), dir.last()));
         let (reference, dir) = best.ok_or(RecoveryError::NoDirectory)?;
         let known = dir.commit();
         let members = dir
@@ -69,8 +77,10 @@ impl Recovery {
                 dir: dir.name(),
                 index: known,
             })?;
-        let candidates = dirs.iter().map(|dir| candidate(dir, known, &members));
-        let candidates = candidates.collect::<Result<Vec<_>, _>>()?;
+        let candidates = dirs
+            .iter()
+            .map(|dir| candidate(dir, known, &members))
+            .collect::<Result<Vec<_>, _>>()?;
         let Election { winner, bound } = decide(known, &voters(&members), &candidates);
         let elected = winner.and_then(|winner| candidates.get(winner));
         let recovery = Self {
@@ -97,7 +107,7 @@ impl Recovery {
         for dir in &self.dirs {
             let index = dir.commit();
             let terms = source.wal().term_of(index).zip(dir.wal().term_of(index));
-            if index > source.last().1 || terms.is_some_and(|(one, other)| one != other) {
+            if index > source.last().index || terms.is_some_and(|(chosen, other)| chosen != other) {
                 return Err(RecoveryError::Contradiction {
                     first: source.name(),
                     second: dir.name(),
@@ -145,7 +155,7 @@ impl Recovery {
         open.map(|(_, dir)| Undetermined {
             member: dir.member(),
             first: self.bound.next(),
-            last: dir.last().1,
+            last: dir.last().index,
         })
         .filter(|tail| tail.first <= tail.last)
         .collect()
@@ -158,7 +168,7 @@ impl Recovery {
             let best = dirs.max_by_key(|(_, dir)| dir.last());
             self.source = best.map_or(self.source, |(at, _)| at);
         }
-        self.bound = self.source().last().1;
+        self.bound = self.source().last().index;
         self.check_agreement()?;
         Ok(self)
     }
@@ -168,24 +178,30 @@ impl Recovery {
         &self,
         tail: Undetermined,
     ) -> Result<impl Iterator<Item = Result<Committed, RecoveryError>>, RecoveryError> {
-        let mut dirs = self.dirs.iter();
-        let dir = dirs.find(|dir| dir.member() == tail.member);
-        let dir = dir.ok_or(RecoveryError::NoDirectory)?;
+        let dir = self
+            .dirs
+            .iter()
+            .find(|dir| dir.member() == tail.member)
+            .ok_or(RecoveryError::NoDirectory)?;
         dir.entries(tail.first, tail.last)
     }
 
     /// Returns the newest database whose index is at most `until`, with its directory.
     #[must_use]
-    pub fn database(&self, until: RaftIndex) -> Option<(&MemberDir, &MemberDatabase)> {
+    pub fn database(&self, until: RaftIndex) -> Option<LocatedDatabase<'_>> {
         let until = until.min(self.bound);
-        let held = self.dirs.iter();
-        let held = held.filter_map(|dir| Some((dir, dir.database()?)));
+        let databases = self.dirs.iter().filter_map(|dir| {
+            Some(LocatedDatabase {
+                dir,
+                database: dir.database()?,
+            })
+        });
         // Index 0 means that the member has applied nothing.
-        let usable = held.filter(|(_, database)| {
+        let usable = databases.filter(|LocatedDatabase { database, .. }| {
             let index = database.position.index;
             index > RaftIndex(0) && index <= until
         });
-        usable.max_by_key(|(_, database)| database.position.index)
+        usable.max_by_key(|LocatedDatabase { database, .. }| database.position.index)
     }
 
     /// Fails if a directory belongs to a member that was removed from the cluster.
@@ -218,7 +234,7 @@ impl Recovery {
     /// The etcd version that applied an entry, if a captured log records it.
     #[must_use]
     pub fn version_at(&self, index: RaftIndex) -> Option<Version> {
-        let last = |dir: &&MemberDir| dir.last().1;
+        let last = |dir: &&MemberDir| dir.last().index;
         let captured = self.dirs.iter().filter(|dir| dir.wal().is_captured());
         let reaching = captured.clone().filter(|dir| last(dir) >= index);
         let log = reaching.min_by_key(last).or(captured.max_by_key(last))?;
@@ -232,7 +248,8 @@ impl Recovery {
         checkpoint: &Checkpoint,
     ) -> Result<impl Iterator<Item = ReadEntry> + use<'_>, RecoveryError> {
         let dir = self.source();
-        let (index, ours) = (checkpoint.index, checkpoint.term);
+        let index = checkpoint.index;
+        let ours = checkpoint.term;
         if checkpoint.primary != self.cluster() {
             return Err(RecoveryError::OtherCluster {
                 dir: dir.name(),
@@ -284,20 +301,22 @@ impl Recovery {
     fn spans(&self, first: RaftIndex) -> Result<Vec<LogSpan<'_>>, RecoveryError> {
         let mut spans = Vec::new();
         let mut next = first;
-        let begins = self.source().wal().first();
-        while next < begins && next <= self.bound {
+        let log_start = self.source().wal().first();
+        while next < log_start && next <= self.bound {
             let holders = self.dirs.iter().filter(|dir| dir.wal().first() <= next);
             let farthest = holders.max_by_key(|dir| dir.commit());
             let Some(dir) = farthest.filter(|dir| dir.commit() >= next) else {
                 let firsts = self.dirs.iter().map(|dir| dir.wal().first());
-                let first = firsts.filter(|first| *first > next).min();
-                let first = first.unwrap_or(begins);
+                let first = firsts
+                    .filter(|first| *first > next)
+                    .min()
+                    .unwrap_or(log_start);
                 return Err(RecoveryError::NotHeld {
                     wanted: next,
                     first,
                 });
             };
-            let last = dir.commit().min(RaftIndex(begins.0 - 1));
+            let last = dir.commit().min(RaftIndex(log_start.0 - 1));
             spans.push(LogSpan {
                 dir,
                 first: next,
@@ -373,16 +392,19 @@ fn candidate(
     known: RaftIndex,
     members: &Membership,
 ) -> Result<Candidate, RecoveryError> {
-    let last: (Term, RaftIndex) = dir.last();
+    let last = dir.last();
     let mut changes = Vec::new();
-    if last.1 > known {
+    if last.index > known {
         let mut members = members.clone();
         let mut before = voters(&members);
-        dir.conf_changes(known.next(), last.1, |index, change| {
+        dir.conf_changes(known.next(), last.index, |index, change| {
             members.apply(index, change)?;
             let after = voters(&members);
             if after != before {
-                changes.push((index, after.clone()));
+                changes.push(VoterChange {
+                    index,
+                    voters: after.clone(),
+                });
                 before = after;
             }
             Ok(())

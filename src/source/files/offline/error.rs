@@ -93,8 +93,8 @@ pub enum RecoveryError {
     Membership(#[from] MembershipError),
 }
 
-impl ToMessage for RecoveryError {
-    fn to_message(&self) -> Message {
+impl RecoveryError {
+    fn cause_message(&self) -> Message {
         match self {
             Self::Io { what, path, source } => message!["cannot {what} {path}: ", source],
             Self::Wal { dir, source } => message!["{dir}: ", source],
@@ -105,21 +105,17 @@ impl ToMessage for RecoveryError {
                 what,
             } => message![
                 "{dir}: WAL file {file}, offset {offset}: the log is unreadable beyond this point, \
-                 but {what} after it, which etcd would discard",
-                hint = "if the member was running, copy the files again; otherwise use the data \
-                        directory of another member"
+                 but {what} after it, which etcd would discard"
             ],
             Self::DatabaseFile(error) => error.to_message(),
             Self::Database { path, source } => message!["{path}: ", source],
             Self::LogTooShort { dir, applied, last } => message![
                 "{dir}: the database has applied entry {applied}, but the log ends at {last}: WAL \
-                 files are missing or truncated",
-                hint = "use the data directory of another member"
+                 files are missing or truncated"
             ],
             Self::CommitBeyondLog { dir, commit, last } => message![
                 "{dir}: the log marks entry {commit} as committed, but ends at {last}: WAL files \
-                 are missing or truncated",
-                hint = "use the data directory of another member"
+                 are missing or truncated"
             ],
             Self::DatabaseTooOld {
                 dir,
@@ -127,35 +123,24 @@ impl ToMessage for RecoveryError {
                 start,
             } => message![
                 "{dir}: the database has applied entries only up to {applied}, but the log starts \
-                 with a snapshot at entry {start}: the files do not belong together",
-                hint = "use the data directory of another member"
+                 with a snapshot at entry {start}: the files do not belong together"
             ],
-            Self::OtherCluster { dir, found, wanted } => message![
-                "{dir} belongs to cluster {found}, but cluster {wanted} is expected",
-                hint = "omit this directory, or select its cluster's stream with --stream"
-            ]
-            .with_id("data-dir-of-another-cluster"),
+            Self::OtherCluster { dir, found, wanted } => {
+                message!["{dir} belongs to cluster {found}, but cluster {wanted} is expected"]
+            }
             Self::SameMember {
                 first,
                 second,
                 member,
-            } => message![
-                "{first} and {second} both belong to member {member}",
-                hint = "pass only the newer one"
-            ]
-            .with_id("same-member-twice"),
-            Self::NoDirectory => message![
-                "no data directory was specified",
-                hint = "pass at least one data directory of the primary"
-            ],
+            } => message!["{first} and {second} both belong to member {member}"],
+            Self::NoDirectory => message!["no data directory was specified"],
             Self::Contradiction {
                 first,
                 second,
                 index,
             } => message![
                 "{first} and {second} disagree about committed entry {index}: one of them is \
-                 damaged, or comes from another history of the cluster",
-                hint = "omit the directory that you do not trust"
+                 damaged, or comes from another history of the cluster"
             ],
             Self::HistoryConflict {
                 dir,
@@ -164,43 +149,83 @@ impl ToMessage for RecoveryError {
                 ours,
             } => message![
                 "{dir} has term {theirs} at index {index}, but this stream applied term {ours}: \
-                 the primary was restored or rebuilt, or the directory comes from another history",
-                hint = "to overwrite the standby with that history, run ",
-                Command::syncer("resync"),
-                ", then replay the directory with its database"
+                 the primary was restored or rebuilt, or the directory comes from another history"
             ],
             Self::Installing => message![
                 "the standby is inconsistent because a snapshot installation did not finish, so \
-                 entries cannot be applied to it",
-                hint = "replay a --data-dir that includes its database, or a --snapshot"
-            ]
-            .with_id("installation-unfinished"),
+                 entries cannot be applied to it"
+            ],
             Self::Restored { dir, restored } => message![
                 "{dir}: the member was restored from a snapshot, so its log does not contain the \
-                 keys written before entry {restored}",
-                hint = "install its database first"
+                 keys written before entry {restored}"
             ],
             Self::NothingNew { checkpoint, bound } => message![
                 "nothing to replay: the standby has replicated up to entry {checkpoint}, and the \
                  data directories end at {bound}"
             ],
             Self::NotHeld { wanted, first } => message![
-                "entry {wanted} is in none of the data directories, whose logs start at {first}",
-                hint = "install a snapshot or a member's database first"
-            ]
-            .with_id("entry-not-in-logs"),
+                "entry {wanted} is in none of the data directories, whose logs start at {first}"
+            ],
             Self::NotAMember { dir, member, index } => message![
                 "{dir}: member {member} is not a member of the cluster as of entry {index}: it was \
-                 removed, so its log may be missing later entries",
-                hint = "use the data directory of another member"
-            ]
-            .with_id("data-dir-of-removed-member"),
+                 removed, so its log may be missing later entries"
+            ],
             Self::NoMembers { dir, index } => message![
                 "{dir}: the cluster's membership as of entry {index} is unknown: the WAL does not \
-                 go back far enough and no .snap file is readable",
-                hint = "add the missing file, or use the data directory of another member"
+                 go back far enough and no .snap file is readable"
             ],
             Self::Membership(error) => Message::plain(error),
+        }
+    }
+}
+
+impl ToMessage for RecoveryError {
+    fn to_message(&self) -> Message {
+        let cause = self.cause_message();
+        match self {
+            Self::Suspect { .. } => cause.with_hint(
+                "if the member was running, copy the files again; otherwise use the data directory \
+                 of another member",
+            ),
+            Self::LogTooShort { .. }
+            | Self::CommitBeyondLog { .. }
+            | Self::DatabaseTooOld { .. } => {
+                cause.with_hint("use the data directory of another member")
+            }
+            Self::OtherCluster { .. } => cause
+                .with_hint("omit this directory, or select its cluster's stream with --stream")
+                .with_id("data-dir-of-another-cluster"),
+            Self::SameMember { .. } => cause
+                .with_hint("pass only the newer one")
+                .with_id("same-member-twice"),
+            Self::NoDirectory => cause.with_hint("pass at least one data directory of the primary"),
+            Self::Contradiction { .. } => {
+                cause.with_hint("omit the directory that you do not trust")
+            }
+            Self::HistoryConflict { .. } => cause.with_hint(message![
+                "to overwrite the standby with that history, run ",
+                Command::syncer("resync"),
+                ", then replay the directory with its database"
+            ]),
+            Self::Installing => cause
+                .with_hint("replay a --data-dir that includes its database, or a --snapshot")
+                .with_id("installation-unfinished"),
+            Self::Restored { .. } => cause.with_hint("install its database first"),
+            Self::NotHeld { .. } => cause
+                .with_hint("install a snapshot or a member's database first")
+                .with_id("entry-not-in-logs"),
+            Self::NotAMember { .. } => cause
+                .with_hint("use the data directory of another member")
+                .with_id("data-dir-of-removed-member"),
+            Self::NoMembers { .. } => {
+                cause.with_hint("add the missing file, or use the data directory of another member")
+            }
+            Self::Io { .. }
+            | Self::Wal { .. }
+            | Self::Database { .. }
+            | Self::NothingNew { .. }
+            | Self::DatabaseFile(_)
+            | Self::Membership(_) => cause,
         }
     }
 }

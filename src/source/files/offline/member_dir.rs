@@ -3,11 +3,12 @@
 
 use std::path::{Path, PathBuf};
 
+use super::choose_log::EntryId;
 use super::convert_entry::CONF_CHANGE;
 use super::error::RecoveryError;
 use super::snap_dir::{MemberDatabase, SnapDir};
 use super::snap_file::SnapName;
-use crate::etcd::ids::{ClusterId, MemberId, RaftIndex, Term};
+use crate::etcd::ids::{ClusterId, MemberId, RaftIndex};
 use crate::etcd::pb::raftpb;
 use crate::etcd::wal::{self, Directory, Segments, Wal, WalEnd};
 use crate::pipeline::entry::Committed;
@@ -21,19 +22,25 @@ pub struct MemberDir {
     database: Option<MemberDatabase>,
 }
 
+/// The membership at the entry `index`.
+struct KnownMembership {
+    index: RaftIndex,
+    membership: Membership,
+}
+
 impl MemberDir {
     /// Opens and checks a stopped member's data directory.
     /// Without a database, the commit index comes from the log alone.
     pub fn open(path: &Path) -> Result<Self, RecoveryError> {
-        let of_wal = |source| RecoveryError::Wal {
+        let wal_error = |source| RecoveryError::Wal {
             dir: path.display().to_string(),
             source,
         };
         let snaps = SnapDir::of(path)?;
-        let directory = wal::locate(path).map_err(of_wal)?;
+        let directory = wal::locate(path).map_err(wal_error)?;
         // Lock the database first: a running server would change the log too.
-        let _held = snaps.database(RaftIndex(0))?;
-        let wal = Wal::open(directory).map_err(of_wal)?;
+        let _lock = snaps.database(RaftIndex(0))?;
+        let wal = Wal::open(directory).map_err(wal_error)?;
         let start = wal.start().map_or(RaftIndex(0), |start| start.index);
         let dir = Self {
             path: path.to_owned(),
@@ -65,7 +72,7 @@ impl MemberDir {
                 },
             });
         }
-        let last = self.last().1;
+        let last = self.last().index;
         let commit = self.wal.commit();
         if commit > last {
             return Err(RecoveryError::CommitBeyondLog { dir, commit, last });
@@ -124,17 +131,20 @@ impl MemberDir {
         self.wal.commit().max(applied)
     }
 
-    /// Term and index of the last entry.
     #[must_use]
-    pub fn last(&self) -> (Term, RaftIndex) {
+    pub fn last(&self) -> EntryId {
         let (index, term) = self.wal.last().unwrap_or_default();
-        (term, index)
+        EntryId { term, index }
     }
 
     /// Returns the membership at a committed entry, or `None` if the files do not reach back far
     /// enough.
     pub fn membership_at(&self, index: RaftIndex) -> Result<Option<Membership>, RecoveryError> {
-        let Some((base, mut membership)) = self.membership_base(index)? else {
+        let Some(KnownMembership {
+            index: base,
+            mut membership,
+        }) = self.membership_base(index)?
+        else {
             return Ok(None);
         };
         self.conf_changes(base.next(), index, |index, change| {
@@ -145,20 +155,20 @@ impl MemberDir {
 
     /// Finds an index at or before `index` at which the membership is known and from which the log
     /// continues. Prefers the newest `.snap` file, then the newest snapshot record.
-    fn membership_base(
-        &self,
-        index: RaftIndex,
-    ) -> Result<Option<(RaftIndex, Membership)>, RecoveryError> {
+    fn membership_base(&self, index: RaftIndex) -> Result<Option<KnownMembership>, RecoveryError> {
         let first = self.wal.first();
         let reaches = |at: RaftIndex| at <= index && at.next() >= first;
         for name in self.snaps.names() {
             let SnapName { index: at, term } = name;
-            if !reaches(at) || self.wal.term_of(at).is_some_and(|held| held != term) {
+            if !reaches(at) || self.wal.term_of(at).is_some_and(|logged| logged != term) {
                 continue;
             }
             // etcd skips unreadable snapshots too.
             if let Some(snap) = self.snaps.read(name)? {
-                return Ok(Some((at, snap.membership())));
+                return Ok(Some(KnownMembership {
+                    index: at,
+                    membership: snap.membership(),
+                }));
             }
         }
         for record in self.wal.snapshots().rev() {
@@ -167,11 +177,17 @@ impl MemberDir {
                 && record.index <= self.wal.commit()
             {
                 let membership = Membership::new([], &conf_state_to_raft(state));
-                return Ok(Some((record.index, membership)));
+                return Ok(Some(KnownMembership {
+                    index: record.index,
+                    membership,
+                }));
             }
         }
-        let begins = reaches(RaftIndex(0));
-        Ok(begins.then(|| (RaftIndex(0), Membership::default())))
+        let has_first_entry = reaches(RaftIndex(0));
+        Ok(has_first_entry.then(|| KnownMembership {
+            index: RaftIndex(0),
+            membership: Membership::default(),
+        }))
     }
 
     /// Calls `visit` with every conf change among the entries `first ..= last`.
@@ -213,11 +229,11 @@ impl MemberDir {
 /// # Source
 /// etcd `etcdutl/snapshot/v3_snapshot.go`, `saveWALAndSnap`.
 pub fn restored_at<S: Segments>(wal: &Wal<S>) -> Result<Option<RaftIndex>, wal::WalError> {
-    let taken = wal
+    let first_snapshot = wal
         .snapshots()
         .find(|snapshot| snapshot.index > RaftIndex(0));
-    let begins = wal.first() == RaftIndex(1) && !wal.is_captured();
-    let Some(snapshot) = taken.filter(|_| begins) else {
+    let has_first_entry = wal.first() == RaftIndex(1) && !wal.is_captured();
+    let Some(snapshot) = first_snapshot.filter(|_| has_first_entry) else {
         return Ok(None);
     };
     let last = wal.last().map_or(RaftIndex(0), |(last, _)| last);

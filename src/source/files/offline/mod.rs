@@ -35,8 +35,8 @@ mod v2_store;
 #[cfg(test)]
 mod tests;
 
-pub use choose_log::{Candidate, Election, decide};
-pub use committed_entries::{CommitEvidence, Recovery, Undetermined};
+pub use choose_log::{Candidate, Election, EntryId, VoterChange, decide};
+pub use committed_entries::{CommitEvidence, LocatedDatabase, Recovery, Undetermined};
 pub use convert_entry::with_members;
 pub use effects::{ComparedKeys, OfflineResolver};
 pub use error::RecoveryError;

@@ -84,7 +84,8 @@ impl SnapFile {
         }
         let snapshot = raftpb::Snapshot::decode(file.data).map_err(undecodable("the snapshot"))?;
         let metadata = snapshot.metadata.ok_or(SnapError::Empty)?;
-        let (index, term) = (RaftIndex(metadata.index), Term(metadata.term));
+        let index = RaftIndex(metadata.index);
+        let term = Term(metadata.term);
         if (index, term) != (name.index, name.term) {
             return Err(SnapError::OtherThanNamed(index, term));
         }

@@ -30,7 +30,8 @@ const MEMBERS_MAX: usize = 10_000;
 pub(super) fn parse(json: &[u8]) -> Result<V2Members, String> {
     // Report only the position: serde's message could quote a value.
     let failed = |error: serde_json::Error| {
-        let (line, column) = (error.line(), error.column());
+        let line = error.line();
+        let column = error.column();
         format!("invalid member tree at line {line}, column {column}")
     };
     let store: V2Store = serde_json::from_slice(json).map_err(failed)?;
@@ -52,18 +53,18 @@ pub(super) fn parse(json: &[u8]) -> Result<V2Members, String> {
 }
 
 fn children<T>(node: Option<V2Node<BoundedMap<T>>>) -> impl Iterator<Item = (String, T)> {
-    let few = node.and_then(|node| node.children);
-    few.map(|few| few.0).unwrap_or_default().into_iter()
+    let nodes = node.and_then(|node| node.children);
+    nodes.map(|nodes| nodes.0).unwrap_or_default().into_iter()
 }
 
 fn member(id: MemberId, node: MemberChildren) -> Result<Member, String> {
-    let of = |leaf: &Option<Leaf>, what: &str| {
+    let parse_attributes = |leaf: &Option<Leaf>, what: &str| {
         let text = leaf.as_ref().map_or("{}", |leaf| leaf.value.as_str());
         serde_json::from_str::<Attributes>(text)
             .map_err(|_| format!("the {what} of member {id} are not in etcd's JSON format"))
     };
-    let raft = of(&node.raft, "raft attributes")?;
-    let other = of(&node.other, "attributes")?;
+    let raft = parse_attributes(&node.raft, "raft attributes")?;
+    let other = parse_attributes(&node.other, "attributes")?;
     Ok(Member {
         id,
         peer_urls: raft.peer_urls.unwrap_or_default(),
@@ -145,14 +146,14 @@ impl<'de, T: Deserialize<'de>> Visitor<'de> for BoundedMapVisitor<T> {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<BoundedMap<T>, A::Error> {
-        let mut few = BTreeMap::new();
+        let mut nodes = BTreeMap::new();
         while let Some((name, node)) = map.next_entry()? {
-            if few.len() == MEMBERS_MAX {
-                return Err(serde::de::Error::invalid_length(few.len() + 1, &self));
+            if nodes.len() == MEMBERS_MAX {
+                return Err(serde::de::Error::invalid_length(nodes.len() + 1, &self));
             }
-            few.insert(name, node);
+            nodes.insert(name, node);
         }
-        Ok(BoundedMap(few))
+        Ok(BoundedMap(nodes))
     }
 }
 

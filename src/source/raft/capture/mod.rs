@@ -27,13 +27,13 @@ use segments::CaptureFiles;
 pub struct Capture {
     batches: mpsc::UnboundedSender<CaptureBatch>,
     /// One permit for each byte that may be queued for the disk.
-    room: Arc<Semaphore>,
+    capacity: Arc<Semaphore>,
     /// Dropped at shutdown, which stops the thread from retrying a failed write.
     retrying: blocking::Sender<Infallible>,
     ended: oneshot::Receiver<()>,
     /// The position of the last entry seen.
     position: Snapshot,
-    is_late: bool,
+    is_dropping: bool,
 }
 
 #[derive(Debug)]
@@ -41,7 +41,7 @@ struct CaptureBatch {
     /// The position before the first entry.
     position: Snapshot,
     entries: Vec<CommittedEntry>,
-    _room: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 }
 
 const WAITING_BYTES_MAX: u32 = 64 << 20;
@@ -75,26 +75,26 @@ impl Capture {
             // The receiver may have timed out.
             let _gone = end.send(());
         })?;
-        let room = Semaphore::new(usize::try_from(WAITING_BYTES_MAX).unwrap_or(0));
+        let capacity = Semaphore::new(usize::try_from(WAITING_BYTES_MAX).unwrap_or(0));
         Ok(Self {
             batches,
-            room: Arc::new(room),
+            capacity: Arc::new(capacity),
             retrying,
             ended,
             position: Snapshot::default(),
-            is_late: false,
+            is_dropping: false,
         })
     }
 
     /// Sets the position that the next entry follows.
-    pub fn set_position(&mut self, place: Snapshot) {
-        self.position = place;
+    pub fn set_position(&mut self, position: Snapshot) {
+        self.position = position;
     }
 
-    /// `release` is the primary's current etcd version.
-    pub async fn write(&mut self, entries: &[CommittedEntry], release: Option<Version>) {
-        self.position.etcd_version = release.or(self.position.etcd_version);
-        let place = self.position.clone();
+    /// `version` is the primary's current etcd version.
+    pub async fn write(&mut self, entries: &[CommittedEntry], version: Option<Version>) {
+        self.position.etcd_version = version.or(self.position.etcd_version);
+        let position = self.position.clone();
         for entry in entries {
             advance(&mut self.position, entry);
         }
@@ -102,27 +102,27 @@ impl Capture {
             .iter()
             .map(|entry| entry.entry.data.len() + ENTRY_BYTES);
         let bytes = u32::try_from(bytes.sum::<usize>()).unwrap_or(WAITING_BYTES_MAX);
-        let keeps_up = self.room.available_permits() as u64 == u64::from(WAITING_BYTES_MAX);
-        let room = Arc::clone(&self.room);
-        let Ok(room) = room.try_acquire_many_owned(bytes.min(WAITING_BYTES_MAX)) else {
-            if !std::mem::replace(&mut self.is_late, true) {
+        let keeps_up = self.capacity.available_permits() as u64 == u64::from(WAITING_BYTES_MAX);
+        let capacity = Arc::clone(&self.capacity);
+        let Ok(capacity) = capacity.try_acquire_many_owned(bytes.min(WAITING_BYTES_MAX)) else {
+            if !std::mem::replace(&mut self.is_dropping, true) {
                 tracing::error!(
                     "--capture is dropping entries: its disk is slower than replication"
                 );
             }
             return;
         };
-        self.is_late = false;
+        self.is_dropping = false;
         let batch = CaptureBatch {
-            position: place,
+            position,
             entries: entries.to_vec(),
-            _room: room,
+            _permit: capacity,
         };
         if self.batches.send(batch).is_err() {
             return;
         }
         if keeps_up {
-            let all_written = self.room.acquire_many(WAITING_BYTES_MAX);
+            let all_written = self.capacity.acquire_many(WAITING_BYTES_MAX);
             let _late = timeout(WRITE_TIMEOUT, all_written).await;
         }
     }
@@ -145,14 +145,14 @@ fn capture_dir(path: PathBuf) -> PathBuf {
     if !path.is_file() {
         return path;
     }
-    let folder = path.with_added_extension("wal");
+    let directory = path.with_added_extension("wal");
     tracing::warn!(
         "--capture {} is a file in the format of an older version; leaving it unchanged and \
          capturing to {}",
         path.display(),
-        folder.display()
+        directory.display()
     );
-    folder
+    directory
 }
 
 /// The state of the writer thread.
@@ -171,9 +171,9 @@ impl CaptureThread<'_> {
         mut self,
         mut batches: mpsc::UnboundedReceiver<CaptureBatch>,
     ) -> Result<(), segments::CaptureError> {
-        let mut goes_on = self.persist(None);
-        while goes_on && let Some(batch) = batches.blocking_recv() {
-            goes_on = self.persist(Some(&batch));
+        let mut is_running = self.persist(None);
+        while is_running && let Some(batch) = batches.blocking_recv() {
+            is_running = self.persist(Some(&batch));
         }
         self.files.map_or(Ok(()), CaptureFiles::finish)
     }
@@ -215,12 +215,12 @@ impl CaptureThread<'_> {
     }
 }
 
-/// Advances `place` to `entry`.
-fn advance(place: &mut Snapshot, entry: &CommittedEntry) {
-    place.index = entry.entry.index;
-    place.term = entry.entry.term;
+/// Advances `position` to `entry`.
+fn advance(position: &mut Snapshot, entry: &CommittedEntry) {
+    position.index = entry.entry.index;
+    position.term = entry.entry.term;
     if let Some(members) = &entry.members {
-        place.conf_state = Some(raftpb::ConfState {
+        position.conf_state = Some(raftpb::ConfState {
             voters: members.voters.clone(),
             learners: members.learners.clone(),
             ..raftpb::ConfState::default()
@@ -267,8 +267,8 @@ mod tests {
 
     #[test]
     fn a_transient_disk_failure_loses_no_entries() {
-        let folder = tempfile::tempdir().unwrap();
-        let file = folder.path().join("file");
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("file");
         std::fs::write(&file, "in the way").unwrap();
         let path = file.join("log");
         // With the sender dropped, `persist` never retries.
@@ -280,11 +280,11 @@ mod tests {
             files: None,
             last_error: String::new(),
         };
-        let room = Arc::new(Semaphore::new(1));
+        let capacity = Arc::new(Semaphore::new(1));
         let batch = CaptureBatch {
             position: Snapshot::default(),
             entries: vec![entry(1)],
-            _room: room.try_acquire_owned().unwrap(),
+            _permit: capacity.try_acquire_owned().unwrap(),
         };
         assert!(!log.persist(None));
         assert!(!log.persist(Some(&batch)));
@@ -297,11 +297,11 @@ mod tests {
 
     #[test]
     fn a_capture_file_of_an_older_release_is_kept() {
-        let folder = tempfile::tempdir().unwrap();
-        let file = folder.path().join("primary.log");
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("primary.log");
         assert_eq!(capture_dir(file.clone()), file);
         std::fs::write(&file, "old").unwrap();
-        assert_eq!(capture_dir(file), folder.path().join("primary.log.wal"));
+        assert_eq!(capture_dir(file), directory.path().join("primary.log.wal"));
     }
 
     #[tokio::test(start_paused = true)]
@@ -311,11 +311,11 @@ mod tests {
         let (retrying, _retries) = blocking::channel();
         let mut capture = Capture {
             batches,
-            room: Arc::new(Semaphore::new(WAITING_BYTES_MAX as usize)),
+            capacity: Arc::new(Semaphore::new(WAITING_BYTES_MAX as usize)),
             retrying,
             ended,
             position: Snapshot::default(),
-            is_late: false,
+            is_dropping: false,
         };
         let started = tokio::time::Instant::now();
         let half = entry(WAITING_BYTES_MAX as usize / 2 - ENTRY_BYTES);

@@ -29,7 +29,8 @@ pub(super) struct CaptureFiles<'a> {
     _lock: File,
     writer: WalWriter,
     /// The last entry in the files.
-    last: (RaftIndex, Term),
+    last_index: RaftIndex,
+    last_term: Term,
     /// Sequence number of the next file.
     sequence: u64,
     open: Option<OpenSegment>,
@@ -112,7 +113,8 @@ impl<'a> CaptureFiles<'a> {
             path,
             _lock: lock,
             writer: WalWriter::new(us, 0),
-            last: (RaftIndex(0), Term(0)),
+            last_index: RaftIndex(0),
+            last_term: Term(0),
             sequence: 0,
             open: None,
         };
@@ -132,10 +134,10 @@ impl<'a> CaptureFiles<'a> {
                 WalEnd::Suspect { .. } => return Err(CaptureError::Damaged(name)),
             }
             files.writer = wal.writer();
-            files.last = wal.last().unwrap_or_default();
+            (files.last_index, files.last_term) = wal.last().unwrap_or_default();
             files.sequence = name.sequence + 1;
         }
-        tracing::info!(after = %files.last.0, "capturing entries in {}", path.display());
+        tracing::info!(after = %files.last_index, "capturing entries in {}", path.display());
         Ok(files)
     }
 
@@ -143,20 +145,21 @@ impl<'a> CaptureFiles<'a> {
     /// that the standby is missing.
     pub(super) fn write(
         &mut self,
-        mut place: Snapshot,
+        mut position: Snapshot,
         entries: &[CommittedEntry],
     ) -> Result<(), CaptureError> {
-        let (index, theirs) = self.last;
+        let index = self.last_index;
+        let theirs = self.last_term;
         let known = entries.partition_point(|entry| entry.entry.index <= index);
         let (known, new) = entries.split_at(known);
         for entry in known {
-            advance(&mut place, entry);
+            advance(&mut position, entry);
         }
         if new.is_empty() {
             return Ok(());
         }
-        let ours = place.term;
-        if ours < theirs || (ours != theirs && place.index == index) {
+        let ours = position.term;
+        if ours < theirs || (ours != theirs && position.index == index) {
             return Err(CaptureError::History {
                 index,
                 theirs,
@@ -166,13 +169,13 @@ impl<'a> CaptureFiles<'a> {
         let mut out = Vec::new();
         let mut open = match self.open.take() {
             Some(open)
-                if place.index == index
-                    && place.etcd_version == open.version
+                if position.index == index
+                    && position.etcd_version == open.version
                     && open.bytes < FILE_BYTES =>
             {
                 open
             }
-            full => self.begin_file(full, &place)?,
+            full => self.begin_file(full, &position)?,
         };
         for entry in new {
             let entry = &entry.entry;
@@ -183,11 +186,12 @@ impl<'a> CaptureFiles<'a> {
                 data: entry.data.clone(),
             };
             self.writer.entry(&entry, &mut out);
-            self.last = (RaftIndex(entry.index), Term(entry.term));
+            self.last_index = RaftIndex(entry.index);
+            self.last_term = Term(entry.term);
         }
         let state = HardState {
-            commit: self.last.0,
-            term: self.last.1,
+            commit: self.last_index,
+            term: self.last_term,
             ..HardState::default()
         };
         self.writer.state(state, &mut out);
@@ -197,30 +201,30 @@ impl<'a> CaptureFiles<'a> {
         Ok(())
     }
 
-    /// Syncs the current file and starts the next one, which continues from `place`.
+    /// Syncs the current file and starts the next one, which continues from `position`.
     fn begin_file(
         &mut self,
         full: Option<OpenSegment>,
-        place: &Snapshot,
+        position: &Snapshot,
     ) -> Result<OpenSegment, CaptureError> {
         if let Some(full) = full {
             full.file.sync_data()?;
         }
-        let last = self.last.0;
-        if place.index > last && last > RaftIndex(0) {
+        let last = self.last_index;
+        if position.index > last && last > RaftIndex(0) {
             tracing::warn!(
                 after = %last,
-                before = %place.index.next(),
+                before = %position.index.next(),
                 "entries are missing in the captured log: a replay across the gap requires a \
                  snapshot"
             );
         }
         let name = SegmentName {
             sequence: self.sequence,
-            index: place.index.0,
+            index: position.index.0,
         };
         let mut head = Vec::new();
-        self.writer.head(place, &mut head);
+        self.writer.head(position, &mut head);
         // The file gets its final name only once its header is on disk.
         let unfinished = self.path.join("next.tmp");
         let mut file = File::options()
@@ -237,7 +241,7 @@ impl<'a> CaptureFiles<'a> {
         Ok(OpenSegment {
             file,
             bytes: head.len() as u64,
-            version: place.etcd_version,
+            version: position.etcd_version,
         })
     }
 
@@ -265,7 +269,7 @@ mod tests {
         cluster: ClusterId(7),
     };
 
-    fn place(index: u64, term: u64) -> Snapshot {
+    fn position(index: u64, term: u64) -> Snapshot {
         Snapshot {
             index: RaftIndex(index),
             term: Term(term),
@@ -287,15 +291,15 @@ mod tests {
         indexes.map(entry).collect()
     }
 
-    /// Opens the files and appends after `place`, as a restarted instance would.
+    /// Opens the files and appends after `position`, as a restarted instance would.
     fn write(
         path: &Path,
-        place: Snapshot,
+        position: Snapshot,
         indexes: std::ops::RangeInclusive<u64>,
     ) -> Result<(), CaptureError> {
         let mut files = CaptureFiles::open(path, US)?;
-        let term = place.term.0.max(2);
-        files.write(place, &entries(indexes, term))?;
+        let term = position.term.0.max(2);
+        files.write(position, &entries(indexes, term))?;
         files.finish()
     }
 
@@ -311,9 +315,9 @@ mod tests {
 
     #[test]
     fn a_log_continues_after_restarts_and_interrupted_writes() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = &folder.path().join("a/log");
-        write(path, place(0, 0), 1..=5).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let path = &directory.path().join("a/log");
+        write(path, position(0, 0), 1..=5).unwrap();
         let file = open(path).files().next().unwrap();
         let file = path.join(file.to_string());
         let mode = std::fs::metadata(&file).unwrap().permissions().mode();
@@ -324,26 +328,26 @@ mod tests {
         assert_eq!(indexes(&open(path)), [1, 2, 3, 4]);
         assert_eq!(open(path).commit(), RaftIndex(4), "captured is committed");
         // First only entries that are already captured, then new entries.
-        write(path, place(2, 2), 3..=4).unwrap();
+        write(path, position(2, 2), 3..=4).unwrap();
         assert_eq!(open(path).files().len(), 1);
-        write(path, place(3, 2), 4..=7).unwrap();
+        write(path, position(3, 2), 4..=7).unwrap();
         assert_eq!(indexes(&open(path)), [1, 2, 3, 4, 5, 6, 7]);
         assert_eq!(open(path).end(), &WalEnd::Clean);
     }
 
     #[test]
     fn version_changes_and_gaps_are_recorded() {
-        let folder = tempfile::tempdir().unwrap();
-        let mut files = CaptureFiles::open(folder.path(), US).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let mut files = CaptureFiles::open(directory.path(), US).unwrap();
         let mut changed = entries(1..=2, 2);
         let group = ConfState::from((vec![1, 2], vec![8]));
         changed[1].members = Some(group);
-        files.write(place(0, 0), &changed).unwrap();
-        files.write(place(2, 2), &entries(3..=4, 2)).unwrap();
+        files.write(position(0, 0), &changed).unwrap();
+        files.write(position(2, 2), &entries(3..=4, 2)).unwrap();
         let newer = Version::parse("3.7.0-rc.1").unwrap();
         let upgraded = Snapshot {
             etcd_version: Some(newer),
-            ..place(4, 2)
+            ..position(4, 2)
         };
         files.write(upgraded.clone(), &entries(5..=6, 2)).unwrap();
         let installed = Snapshot {
@@ -352,7 +356,7 @@ mod tests {
         };
         files.write(installed, &entries(10..=11, 3)).unwrap();
         files.finish().unwrap();
-        let wal = open(folder.path());
+        let wal = open(directory.path());
         assert_eq!(wal.files().len(), 3);
         assert_eq!((wal.first(), wal.gaps().len()), (RaftIndex(10), 1));
         let older = Some(Version::new(3, 6, 14));
@@ -362,9 +366,9 @@ mod tests {
 
     #[test]
     fn a_locked_or_foreign_log_is_not_modified() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path();
-        write(path, place(0, 0), 1..=5).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path();
+        write(path, position(0, 0), 1..=5).unwrap();
         let held = CaptureFiles::open(path, US).unwrap();
         assert!(matches!(
             CaptureFiles::open(path, US),
@@ -380,7 +384,7 @@ mod tests {
                      is member 9";
         assert!(error.starts_with(words), "{error}");
         // A different history, detected at the last captured entry and after it.
-        for start in [place(5, 3), place(4, 3), place(9, 1)] {
+        for start in [position(5, 3), position(4, 3), position(9, 1)] {
             let next = start.index.0 + 1;
             let error = write(path, start, next..=next + 1);
             assert!(

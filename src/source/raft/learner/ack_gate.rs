@@ -124,15 +124,15 @@ impl AckGate {
     fn due(&mut self) -> Option<Ack> {
         let limit = self.limit();
         let matched = self.matched.as_mut()?;
-        let free = matched.index.min(limit);
-        if free <= matched.acked {
+        let allowed = matched.index.min(limit);
+        if allowed <= matched.acked {
             return None;
         }
-        matched.acked = free;
+        matched.acked = allowed;
         let ack = Ack {
             to: matched.leader,
             term: matched.term,
-            index: free,
+            index: allowed,
         };
         Some(self.note(ack))
     }

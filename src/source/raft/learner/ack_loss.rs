@@ -1,5 +1,5 @@
-//! Detects, for the learner's task, that acknowledgements are not reaching the leader. Pure; the
-//! time is an argument. Pure.
+//! Detects, for the learner's task, that acknowledgements are not reaching the leader. The time
+//! is an argument. Pure.
 //!
 //! Acknowledgements use their own connection. If only its packets towards the leader are lost, for
 //! example after a firewall restart, neither side may notice for minutes, because members can read
@@ -14,6 +14,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::leader::Leader;
+use crate::etcd::ids::{MemberId, Term};
 use crate::etcd::pb::raftpb::Message;
 
 /// A heartbeat normally confirms an acknowledgement well within this time.
@@ -25,20 +27,26 @@ pub(super) struct AckLossDetector(Option<PendingAck>);
 
 #[derive(Debug)]
 struct PendingAck {
-    /// Member id and term.
-    leader: (u64, u64),
+    leader: Leader,
     index: u64,
     since: Instant,
     is_late: bool,
 }
 
 impl AckLossDetector {
-    pub(super) fn note_sent(&mut self, now: Instant, answer: &Message) {
-        let leader = (answer.to, answer.term);
-        if self.0.as_ref().is_none_or(|waits| waits.leader != leader) {
+    pub(super) fn note_sent(&mut self, now: Instant, response: &Message) {
+        let leader = Leader {
+            id: MemberId(response.to),
+            term: Term(response.term),
+        };
+        if self
+            .0
+            .as_ref()
+            .is_none_or(|pending| pending.leader != leader)
+        {
             self.0 = Some(PendingAck {
                 leader,
-                index: answer.index,
+                index: response.index,
                 since: now,
                 is_late: false,
             });
@@ -47,24 +55,25 @@ impl AckLossDetector {
 
     /// Returns true, and restarts the timer, if the confirmation is overdue.
     pub(super) fn note_heartbeat(&mut self, now: Instant, heartbeat: &Message) -> bool {
-        let leader = (heartbeat.from, heartbeat.term);
-        let Some(waits) = self.0.as_mut().filter(|waits| waits.leader == leader) else {
+        let leader = Leader::sender_of(heartbeat);
+        let Some(pending) = self.0.as_mut().filter(|pending| pending.leader == leader) else {
             return false;
         };
-        if heartbeat.commit >= waits.index {
+        if heartbeat.commit >= pending.index {
             self.0 = None;
             return false;
         }
-        let is_unheard = now - waits.since >= CONFIRM_TIMEOUT;
-        if is_unheard {
-            (waits.since, waits.is_late) = (now, true);
+        let is_overdue = now - pending.since >= CONFIRM_TIMEOUT;
+        if is_overdue {
+            pending.since = now;
+            pending.is_late = true;
         }
-        is_unheard
+        is_overdue
     }
 
     /// True from an overdue confirmation until the leader confirms the acknowledgement.
     pub(super) fn is_late(&self) -> bool {
-        self.0.as_ref().is_some_and(|waits| waits.is_late)
+        self.0.as_ref().is_some_and(|pending| pending.is_late)
     }
 }
 

@@ -103,8 +103,8 @@ fn entry_to_raft(entry: raftpb::Entry) -> Result<eraftpb::Entry, ConvertError> {
 /// raft-rs's fields 13 to 16: etcd 3.6 drops the stream on raft-rs's field 14.
 pub(crate) fn from_raft(message: eraftpb::Message) -> Result<raftpb::Message, ConvertError> {
     let r#type = u32::try_from(message.msg_type as i32).unwrap_or(u32::MAX);
-    let answers = [MessageKind::AppResp, MessageKind::HeartbeatResp];
-    if !answers.map(MessageKind::number).contains(&r#type) {
+    let responses = [MessageKind::AppResp, MessageKind::HeartbeatResp];
+    if !responses.map(MessageKind::number).contains(&r#type) {
         return Err(ConvertError::MessageType(r#type));
     }
     Ok(raftpb::Message {

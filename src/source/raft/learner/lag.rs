@@ -12,8 +12,14 @@ use crate::etcd::ids::RaftIndex;
 #[derive(Debug, Default)]
 pub(crate) struct LagClock {
     /// Commit indexes and when each was first seen; both ascending.
-    passed: VecDeque<(RaftIndex, Instant)>,
+    commits: VecDeque<SeenCommit>,
     durable: RaftIndex,
+}
+
+#[derive(Debug)]
+struct SeenCommit {
+    index: RaftIndex,
+    seen_at: Instant,
 }
 
 /// Updates closer together than this share one slot. That bounds the memory for a day of lag to
@@ -23,33 +29,38 @@ const RESOLUTION: Duration = Duration::from_millis(10);
 impl LagClock {
     pub(crate) fn new(durable: RaftIndex) -> Self {
         Self {
-            passed: VecDeque::new(),
+            commits: VecDeque::new(),
             durable,
         }
     }
 
     /// Records the primary's commit index.
     pub(crate) fn note(&mut self, now: Instant, commit: RaftIndex) {
-        let known = self.passed.back().map_or(self.durable, |(index, _)| *index);
+        let known = self.commits.back().map_or(self.durable, |seen| seen.index);
         if commit <= known {
             return;
         }
-        match self.passed.back_mut() {
+        match self.commits.back_mut() {
             // Keep the earlier time, so that the lag is never understated.
-            Some((index, at)) if now.saturating_duration_since(*at) < RESOLUTION => *index = commit,
-            _ => self.passed.push_back((commit, now)),
+            Some(last) if now.saturating_duration_since(last.seen_at) < RESOLUTION => {
+                last.index = commit
+            }
+            _ => self.commits.push_back(SeenCommit {
+                index: commit,
+                seen_at: now,
+            }),
         }
     }
 
     pub(crate) fn release(&mut self, durable: RaftIndex) {
         self.durable = durable;
-        let passed = self.passed.partition_point(|(index, _)| *index <= durable);
-        self.passed.drain(..passed);
+        let count = self.commits.partition_point(|seen| seen.index <= durable);
+        self.commits.drain(..count);
     }
 
     /// Since when the oldest entry missing from the standby has been known to be committed.
     pub(crate) fn behind_since(&self) -> Option<Instant> {
-        self.passed.front().map(|(_, at)| *at)
+        self.commits.front().map(|seen| seen.seen_at)
     }
 }
 

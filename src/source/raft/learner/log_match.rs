@@ -18,6 +18,7 @@
 //! # Source
 //! raft v3.7.0 `tracker/progress.go` MaybeDecrTo; likewise in etcd 3.4.23.
 
+use super::leader::Leader;
 use super::restore_check::NewHistory;
 use crate::etcd::fingerprint::Fingerprint;
 use crate::etcd::ids::{MemberId, RaftIndex, Term};
@@ -27,48 +28,57 @@ use crate::peer::message_kind::MessageKind;
 #[derive(Debug)]
 pub(super) struct LogMatch {
     /// The last committed entry; `None` if it was only received as part of a snapshot.
-    last: Option<(RaftIndex, Fingerprint)>,
+    last: Option<LastEntry>,
     /// The leader whose first append has been seen.
-    checked_leader: Option<(MemberId, Term)>,
+    checked_leader: Option<Leader>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct LastEntry {
+    index: RaftIndex,
+    fingerprint: Fingerprint,
 }
 
 impl LogMatch {
     pub(super) fn new(index: RaftIndex, fingerprint: Option<Fingerprint>) -> Self {
         Self {
-            last: fingerprint.map(|fingerprint| (index, fingerprint)),
+            last: fingerprint.map(|fingerprint| LastEntry { index, fingerprint }),
             checked_leader: None,
         }
     }
 
     /// Records a newly committed entry.
     pub(super) fn note(&mut self, index: RaftIndex, data: &[u8]) {
-        self.last = Some((index, Fingerprint::of(data)));
+        self.last = Some(LastEntry {
+            index,
+            fingerprint: Fingerprint::of(data),
+        });
     }
 
     /// Returns a rejection if this is a new leader's first append and it starts after the last
     /// committed entry.
     pub(super) fn request_last_entry(&mut self, us: MemberId, append: &Message) -> Option<Message> {
-        let leader = Some((MemberId(append.from), Term(append.term)));
+        let leader = Some(Leader::sender_of(append));
         if std::mem::replace(&mut self.checked_leader, leader) == leader {
             return None;
         }
-        let (last, _) = self.last.filter(|(last, _)| last.0 <= append.index)?;
+        let last = self.last.filter(|last| last.index.0 <= append.index)?;
         Some(Message {
             index: append.index,
             reject: true,
-            reject_hint: last.0 - 1,
+            reject_hint: last.index.0 - 1,
             ..MessageKind::AppResp.response_to(us, append)
         })
     }
 
     /// Compares the last committed entry with the leader's copy. The caller has compared the terms.
     pub(super) fn check(&self, leader: MemberId, entries: &[Entry]) -> Result<(), NewHistory> {
-        let Some((index, ours)) = self.last else {
+        let Some(LastEntry { index, fingerprint }) = self.last else {
             return Ok(());
         };
         let theirs = entries.iter().find(|entry| entry.index == index.0);
         match theirs {
-            Some(entry) if Fingerprint::of(&entry.data) != ours => {
+            Some(entry) if Fingerprint::of(&entry.data) != fingerprint => {
                 let term = Term(entry.term);
                 Err(NewHistory::OtherEntry {
                     leader,

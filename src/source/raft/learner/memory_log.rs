@@ -56,7 +56,9 @@ impl MemoryLog {
                 "a gap in the log before index {index}"
             );
             self.terms.put(index, Term(entry.term));
-            let kept = self.entries.partition_point(|held| held.index < index.0);
+            let kept = self
+                .entries
+                .partition_point(|stored| stored.index < index.0);
             self.entries.truncate(kept);
             self.entries.push_back(entry);
         }
@@ -64,7 +66,9 @@ impl MemoryLog {
 
     /// Drops the entries up to `index`, which have been delivered.
     pub(crate) fn drop_delivered(&mut self, index: RaftIndex) {
-        let delivered = self.entries.partition_point(|held| held.index <= index.0);
+        let delivered = self
+            .entries
+            .partition_point(|stored| stored.index <= index.0);
         self.entries.drain(..delivered);
     }
 }
@@ -125,15 +129,21 @@ impl Storage for MemoryLog {
 #[derive(Debug)]
 struct TermRuns {
     /// The first index of each run of equal terms, ascending, from the start of the log.
-    runs: Vec<(RaftIndex, Term)>,
+    runs: Vec<TermRun>,
     last: RaftIndex,
+}
+
+#[derive(Debug)]
+struct TermRun {
+    first: RaftIndex,
+    term: Term,
 }
 
 impl TermRuns {
     /// An empty log that starts after `index`, whose term is `term`.
     fn new(index: RaftIndex, term: Term) -> Self {
         Self {
-            runs: vec![(index, term)],
+            runs: vec![TermRun { first: index, term }],
             last: index,
         }
     }
@@ -143,15 +153,15 @@ impl TermRuns {
         if index > self.last {
             return None;
         }
-        let after = self.runs.partition_point(|(first, _)| *first <= index);
-        self.runs.get(after.checked_sub(1)?).map(|(_, term)| *term)
+        let after = self.runs.partition_point(|run| run.first <= index);
+        self.runs.get(after.checked_sub(1)?).map(|run| run.term)
     }
 
     /// Records an entry. An existing index is replaced, and all later ones are dropped.
     fn put(&mut self, index: RaftIndex, term: Term) {
-        self.runs.retain(|(first, _)| *first < index);
-        if self.runs.last().is_none_or(|(_, current)| *current != term) {
-            self.runs.push((index, term));
+        self.runs.retain(|run| run.first < index);
+        if self.runs.last().is_none_or(|run| run.term != term) {
+            self.runs.push(TermRun { first: index, term });
         }
         self.last = index;
     }

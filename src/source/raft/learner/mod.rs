@@ -38,6 +38,7 @@ mod convert;
 mod delivery;
 mod error;
 mod lag;
+mod leader;
 mod log_match;
 mod logger;
 mod memory_log;

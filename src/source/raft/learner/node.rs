@@ -13,11 +13,12 @@ use raft::{Config, RawNode};
 use super::ack_gate::{Ack, AckGate};
 use super::convert;
 use super::error::LearnerError;
+use super::leader::Leader;
 use super::log_match::LogMatch;
 use super::memory_log::MemoryLog;
 use super::restore_check::NewHistory;
 use crate::etcd::ids::{MemberId, RaftIndex, Term};
-use crate::etcd::log_position::LogPosition;
+use crate::etcd::log_position::{LogPosition, MemberIds};
 use crate::etcd::member::Member;
 use crate::etcd::membership::{self, MemberChange, Membership};
 use crate::etcd::pb::raftpb;
@@ -51,10 +52,10 @@ pub struct RaftNode {
     raw: RawNode<MemoryLog>,
     gate: AckGate,
     membership: Membership,
-    overlap: LogMatch,
+    log_match: LogMatch,
     /// The last index of the append being processed, which caps the acknowledgement.
     append_end: RaftIndex,
-    leader: Option<(MemberId, Term)>,
+    leader: Option<Leader>,
     leader_commit: RaftIndex,
     messages: VecDeque<raftpb::Message>,
     committed: VecDeque<CommittedEntry>,
@@ -69,8 +70,8 @@ impl std::fmt::Debug for RaftNode {
 }
 
 impl RaftNode {
-    /// Creates a node whose log starts after `start`. All entries up to there must be durable in the
-    /// standby.
+    /// Creates a node whose log starts after `start`. All entries up to there must be durable in
+    /// the standby.
     ///
     /// `members` are the primary's members at that index, as far as they are known, or empty when
     /// starting from index 0. Members that appear only in the `ConfState` have no URLs. That
@@ -98,7 +99,7 @@ impl RaftNode {
             return Err(LearnerError::LogStartMembers { index, why });
         }
         let membership = Membership::new(members, &conf_state);
-        let overlap = LogMatch::new(start.index, start.fingerprint);
+        let log_match = LogMatch::new(start.index, start.fingerprint);
         let raw = RawNode::new(&config, MemoryLog::new(start), &super::logger::logger())
             .map_err(|error| raft_error("its configuration", &error))?;
         Ok(Self {
@@ -106,7 +107,7 @@ impl RaftNode {
             raw,
             gate: AckGate::new(durable),
             membership,
-            overlap,
+            log_match,
             append_end: RaftIndex(0),
             leader: None,
             leader_commit: durable,
@@ -156,16 +157,24 @@ impl RaftNode {
 
     /// Whether the primary has a single voter, which no other member can replace as leader.
     pub(super) fn has_one_voter(&self) -> bool {
-        let voters = self.membership.members().filter(|m| !m.is_learner);
+        let voters = self
+            .membership
+            .members()
+            .filter(|member| !member.is_learner);
         voters.count() == 1
     }
 
-    /// The leader of the current term, if it has sent a message, and the current term.
+    /// The leader of the current term, if it has sent a message.
     #[must_use]
-    pub fn leader(&self) -> (Option<MemberId>, Term) {
-        let term = Term(self.raw.raft.term);
-        let current = self.leader.filter(|(_, of)| *of == term);
-        (current.map(|(leader, _)| leader), term)
+    pub fn leader(&self) -> Option<MemberId> {
+        self.leader
+            .filter(|leader| leader.term == self.term())
+            .map(|leader| leader.id)
+    }
+
+    #[must_use]
+    pub fn term(&self) -> Term {
+        Term(self.raw.raft.term)
     }
 
     /// Processes a well-formed append or heartbeat. Returns false if it was ignored because of an
@@ -177,8 +186,8 @@ impl RaftNode {
         if message.r#type == MessageKind::Heartbeat.number() {
             self.check_heartbeat(&message)?;
         } else {
-            if let Some(answer) = self.overlap.request_last_entry(self.us, &message) {
-                self.messages.push_back(answer);
+            if let Some(response) = self.log_match.request_last_entry(self.us, &message) {
+                self.messages.push_back(response);
                 return Ok(true);
             }
             self.check_history(&message)?;
@@ -217,14 +226,14 @@ impl RaftNode {
     }
 
     fn step(&mut self, message: raftpb::Message) -> Result<(), LearnerError> {
-        let (from, term) = (MemberId(message.from), Term(message.term));
+        let leader = Leader::sender_of(&message);
         let raft_message = convert::to_raft(message)?;
         self.raw
             .step(raft_message)
             .map_err(|error| raft_error("a message", &error))?;
-        if self.leader != Some((from, term)) {
-            self.leader = Some((from, term));
-            self.events.push_back(Event::Leader(from, term));
+        if self.leader != Some(leader) {
+            self.leader = Some(leader);
+            self.events.push_back(Event::Leader(leader.id, leader.term));
         }
         self.drain_ready()
     }
@@ -264,7 +273,8 @@ impl RaftNode {
     /// A heartbeat's commit index never exceeds the leader's match index for the learner. If it is
     /// beyond the local log, acknowledged entries were lost (rule H16), and raft-rs would panic.
     fn check_heartbeat(&self, message: &raftpb::Message) -> Result<(), LearnerError> {
-        let (believed, last) = (RaftIndex(message.commit), self.last_index());
+        let believed = RaftIndex(message.commit);
+        let last = self.last_index();
         if believed <= last {
             return Ok(());
         }
@@ -299,7 +309,7 @@ impl RaftNode {
             }
         }
         let leader = MemberId(message.from);
-        Ok(self.overlap.check(leader, &message.entries)?)
+        Ok(self.log_match.check(leader, &message.entries)?)
     }
 
     /// A snapshot must also agree with the committed entries: it must have the same term at a known
@@ -381,7 +391,7 @@ impl RaftNode {
     fn commit(&mut self, entry: eraftpb::Entry) -> Result<(), LearnerError> {
         let index = RaftIndex(entry.index);
         let is_conf_change = entry.entry_type == eraftpb::EntryType::EntryConfChange;
-        self.overlap.note(index, &entry.data);
+        self.log_match.note(index, &entry.data);
         let members = if is_conf_change {
             self.change_members(index, &entry)?
         } else {
@@ -439,11 +449,12 @@ pub(super) fn check_snapshot(us: MemberId, message: &raftpb::Message) -> Result<
 /// Where the log starts once the snapshot in this message is installed.
 pub(super) fn log_start_of(message: &raftpb::Message) -> LogPosition {
     let metadata = message.snapshot_metadata().cloned().unwrap_or_default();
+    let conf_state = convert::conf_state_to_raft(&metadata.conf_state.unwrap_or_default());
     LogPosition {
         index: RaftIndex(metadata.index),
         term: Term(metadata.term),
         fingerprint: None,
-        members: convert::conf_state_to_raft(&metadata.conf_state.unwrap_or_default()),
+        members: MemberIds::from(&conf_state),
     }
 }
 
@@ -460,7 +471,9 @@ fn raft_error(what: &str, error: &raft::Error) -> LearnerError {
 /// acknowledges its whole log, but the durable index can fall in the middle of a message. A probing
 /// leader continues from the acknowledged index, and would not resend the ignored entries.
 fn trim_committed(message: &mut raftpb::Message, committed: RaftIndex) {
-    let known = message.entries.partition_point(|e| e.index <= committed.0);
+    let known = message
+        .entries
+        .partition_point(|entry| entry.index <= committed.0);
     if known == message.entries.len() {
         return;
     }

@@ -31,17 +31,18 @@ impl Learner {
         let LearnerState::Following(buffer) = &mut self.state else {
             return;
         };
-        let answers: Vec<_> = std::iter::from_fn(|| buffer.node.poll_message()).collect();
-        if answers.is_empty() {
+        let responses: Vec<_> = std::iter::from_fn(|| buffer.node.poll_message()).collect();
+        if responses.is_empty() {
             return;
         }
-        let (streams, is_voter) = (self.transport.streams(), self.is_voter());
-        for message in answers {
+        let streams = self.transport.streams();
+        let is_voter = self.is_voter();
+        for message in responses {
             let to = MemberId(message.to);
-            let is_read = streams
+            let is_connected = streams
                 .iter()
                 .any(|link| link.member == to && link.msgapp_dialled);
-            if is_read || is_voter {
+            if is_connected || is_voter {
                 self.detached.remove(&to);
             } else if now - *self.detached.entry(to).or_insert(now) < STREAM_WAIT_MAX {
                 continue;
@@ -135,13 +136,13 @@ impl Learner {
         let stuck = self.stuck_since.map(|since| now - since);
         let bytes_per_second = self.bytes_per_second(now);
         for snapshot in self.open_snapshots() {
-            let wait = OpenSnapshotRequest {
+            let request = OpenSnapshotRequest {
                 lasted: now.saturating_duration_since(snapshot.began()),
                 database_bytes: snapshot.database.bytes(),
                 // A leader that receives responses would resend a cancelled snapshot immediately.
                 is_answered: self.covered.as_ref() == Some(snapshot),
             };
-            if let Some(why) = snapshot_deadline::cancel_reason(wait, stuck, bytes_per_second) {
+            if let Some(why) = snapshot_deadline::cancel_reason(request, stuck, bytes_per_second) {
                 snapshot.cancel(why);
             }
         }
@@ -149,8 +150,8 @@ impl Learner {
 
     /// When to check the open snapshot requests next, if there are any.
     pub(super) fn next_snapshot_check(&self) -> Option<Instant> {
-        let mut waits = self.open_snapshots();
-        waits
+        let mut snapshots = self.open_snapshots();
+        snapshots
             .next()
             .map(|_| Instant::now() + SNAPSHOT_CHECK_INTERVAL)
     }

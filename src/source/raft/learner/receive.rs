@@ -68,7 +68,7 @@ impl ReceiveBuffer {
     /// Whether the most recent leader may have a different history.
     #[must_use]
     pub fn suspects_new_history(&self) -> bool {
-        self.restore_detector.any()
+        self.restore_detector.is_suspicious()
     }
 
     #[must_use]
@@ -85,10 +85,11 @@ impl ReceiveBuffer {
             self.counts.malformed += 1;
             return Ok(());
         }
-        let ours = (self.node.durable(), self.node.leader().1);
+        let durable = self.node.durable();
+        let term = self.node.term();
         let has_one_voter = self.node.has_one_voter();
         self.restore_detector
-            .note(now, ours, has_one_voter, &message)?;
+            .note(now, durable, term, has_one_voter, &message)?;
         if message.r#type != MessageKind::App.number() {
             self.reorder.observe_term(message.term);
             return self.step(now, message);
@@ -165,13 +166,18 @@ impl ReceiveBuffer {
             // committed part of the append, so that the limit is exceeded by one message at most.
             if message.last_index() > message.commit {
                 self.reorder.note_dropped(now, &message);
-                message.entries.retain(|e| e.index <= message.commit);
+                message
+                    .entries
+                    .retain(|entry| entry.index <= message.commit);
             }
         }
         let costs: Vec<_> = message
             .entries
             .iter()
-            .map(|entry| (entry.index, entry_cost_bytes(entry)))
+            .map(|entry| EntryCost {
+                index: entry.index,
+                bytes: entry_cost_bytes(entry),
+            })
             .collect();
         if self.node.handle_message(message)? {
             self.undurable.note(&costs, self.node.last_index());
@@ -207,6 +213,11 @@ fn is_well_formed(message: &Message) -> bool {
     message.term > 0 && term <= message.term
 }
 
+struct EntryCost {
+    index: u64,
+    bytes: usize,
+}
+
 /// The memory cost of each entry after the durable index.
 #[derive(Debug, Default)]
 struct Undurable {
@@ -218,17 +229,17 @@ struct Undurable {
 impl Undurable {
     /// Records that the log now contains these entries and ends at `last`. A new leader may have
     /// overwritten or truncated earlier ones.
-    fn note(&mut self, entries: &[(u64, usize)], last: RaftIndex) {
-        for (index, cost) in entries {
-            let Some(Ok(place)) = index.checked_sub(self.first.0).map(usize::try_from) else {
+    fn note(&mut self, entries: &[EntryCost], last: RaftIndex) {
+        for EntryCost { index, bytes } in entries {
+            let Some(Ok(offset)) = index.checked_sub(self.first.0).map(usize::try_from) else {
                 continue;
             };
-            if let Some(known) = self.costs.get_mut(place) {
-                self.bytes = self.bytes - *known + cost;
-                *known = *cost;
-            } else if place == self.costs.len() && *index <= last.0 {
-                self.bytes += cost;
-                self.costs.push_back(*cost);
+            if let Some(known) = self.costs.get_mut(offset) {
+                self.bytes = self.bytes - *known + bytes;
+                *known = *bytes;
+            } else if offset == self.costs.len() && *index <= last.0 {
+                self.bytes += bytes;
+                self.costs.push_back(*bytes);
             }
         }
         let end = self.first.0 + self.costs.len() as u64;

@@ -243,7 +243,10 @@ impl Reorder {
         // leader ignores a rejection at or below its match index.
         let index = message.last_index();
         if self.dropped.as_ref().is_none_or(|last| index > last.index) {
-            let log_term = message.entries.last().map_or(message.log_term, |e| e.term);
+            let log_term = message
+                .entries
+                .last()
+                .map_or(message.log_term, |entry| entry.term);
             self.dropped = Some(Message {
                 index,
                 log_term,

@@ -361,7 +361,8 @@ fn catch_up(entries: u64, more: u64, limit_bytes: usize, entries_per_message: u6
         sent_bytes: 0,
     };
     let mut buffer = Reorder::new(limit_bytes);
-    let (mut last, mut rejects) = (0, 0);
+    let mut last = 0;
+    let mut rejects = 0;
     let mut wire: std::collections::VecDeque<Message> = Default::default();
     let mut written = 0;
     while last < entries + more {

@@ -1,13 +1,13 @@
 //! Detects that the primary no longer has the history that the standby was replicated from. Used by
-//! `ReceiveBuffer` for each message, and by the raft source at start-up. Pure; the time is an
-//! argument. Pure.
+//! `ReceiveBuffer` for each message, and by the raft source at start-up. The time is an argument.
+//! Pure.
 //!
 //! A primary that was restored from a backup, or rebuilt from one member, often keeps its cluster
 //! id, while its log restarts or continues from an earlier entry. Entries of that log must not be
 //! applied to the standby. The signs are:
 //!
 //! - the primary never had the member id in the checkpoint;
-//! - it has a different term at an applied index, or a different entry (see `Overlap`);
+//! - it has a different term at an applied index, or a different entry (see `LogMatch`);
 //! - its leader's log keeps ending before the applied index (briefly is normal, because older
 //!   messages may still be in flight);
 //! - a leader of an old term keeps sending for longer than a deposed leader can. A single voter is
@@ -93,11 +93,12 @@ impl NewHistory {
 #[must_use]
 pub fn check_member_history(
     us: MemberId,
-    (former, index): (MemberId, RaftIndex),
+    former: MemberId,
+    index: RaftIndex,
     known: MemberHistory,
 ) -> Option<NewHistory> {
-    let is_ours = us == former || known != MemberHistory::Never;
-    (!is_ours).then_some(NewHistory::UnknownMemberId { former, index })
+    let is_same_history = us == former || known != MemberHistory::Never;
+    (!is_same_history).then_some(NewHistory::UnknownMemberId { former, index })
 }
 
 /// How long a leader's older messages may stay in flight.
@@ -110,15 +111,21 @@ const REPLACED_MAX: Duration = Duration::from_secs(100);
 #[derive(Debug, Default)]
 pub(super) struct RestoreDetector {
     /// The times of the first and the latest message from a leader of an old term.
-    lower_term: Option<(Instant, Instant)>,
+    lower_term: Option<MessageTimes>,
     is_lower_last: bool,
     /// Since when the leader's log has appeared to end before the applied index.
     shorter_log: Option<Instant>,
 }
 
+#[derive(Debug)]
+struct MessageTimes {
+    first: Instant,
+    latest: Instant,
+}
+
 impl RestoreDetector {
     /// Whether the most recent leader may have a different history.
-    pub(super) fn any(&self) -> bool {
+    pub(super) fn is_suspicious(&self) -> bool {
         self.is_lower_last || self.shorter_log.is_some()
     }
 
@@ -133,21 +140,26 @@ impl RestoreDetector {
     pub(super) fn note(
         &mut self,
         now: Instant,
-        (applied, ours): (RaftIndex, Term),
+        applied: RaftIndex,
+        ours: Term,
         has_one_voter: bool,
         message: &Message,
     ) -> Result<(), NewHistory> {
-        let (leader, theirs) = (MemberId(message.from), Term(message.term));
+        let leader = MemberId(message.from);
+        let theirs = Term(message.term);
         self.is_lower_last = theirs < ours;
         if theirs < ours {
-            let (since, last) = self.lower_term.get_or_insert((now, now));
-            *last = now;
-            let most = if has_one_voter {
+            let times = self.lower_term.get_or_insert(MessageTimes {
+                first: now,
+                latest: now,
+            });
+            times.latest = now;
+            let limit = if has_one_voter {
                 LATE_MAX
             } else {
                 REPLACED_MAX
             };
-            if now.saturating_duration_since(*since) >= most {
+            if now.saturating_duration_since(times.first) >= limit {
                 return Err(NewHistory::LowerTerm {
                     leader,
                     theirs,
@@ -156,13 +168,13 @@ impl RestoreDetector {
             }
             return Ok(());
         }
-        let is_over = |(_, last): &mut (_, Instant)| now - *last >= LATE_MAX;
-        let _over = self.lower_term.take_if(is_over);
+        self.lower_term
+            .take_if(|times| now - times.latest >= LATE_MAX);
         let last = RaftIndex(message.last_index().max(message.commit));
         if last >= applied {
             self.shorter_log = None;
         } else if message.r#type == MessageKind::App.number()
-            && lasts(now, &mut self.shorter_log, LATE_MAX)
+            && has_lasted(now, &mut self.shorter_log, LATE_MAX)
         {
             return Err(NewHistory::ShorterLog {
                 leader,
@@ -174,9 +186,9 @@ impl RestoreDetector {
     }
 }
 
-fn lasts(now: Instant, doubt: &mut Option<Instant>, most: Duration) -> bool {
-    let since = *doubt.get_or_insert(now);
-    now.saturating_duration_since(since) >= most
+fn has_lasted(now: Instant, first_seen: &mut Option<Instant>, limit: Duration) -> bool {
+    let since = *first_seen.get_or_insert(now);
+    now.saturating_duration_since(since) >= limit
 }
 
 #[cfg(test)]
@@ -198,7 +210,9 @@ mod tests {
 
     #[test]
     fn unknown_former_member_id_means_a_new_history() {
-        let (former, us, index) = (MemberId(7), MemberId(8), RaftIndex(5));
+        let former = MemberId(7);
+        let us = MemberId(8);
+        let index = RaftIndex(5);
         let other = NewHistory::UnknownMemberId { former, index };
         for (us, known, expected) in [
             (former, MemberHistory::Never, None),
@@ -206,7 +220,7 @@ mod tests {
             (us, MemberHistory::Removed, None),
             (us, MemberHistory::Never, Some(other)),
         ] {
-            assert_eq!(check_member_history(us, (former, index), known), expected);
+            assert_eq!(check_member_history(us, former, index, known), expected);
         }
     }
 
@@ -214,7 +228,8 @@ mod tests {
     #[test]
     fn only_persistent_signs_mean_a_new_history() {
         use MessageKind::{App, Heartbeat};
-        let (applied, ours) = (RaftIndex(100), Term(5));
+        let applied = RaftIndex(100);
+        let ours = Term(5);
         let shorter = NewHistory::ShorterLog {
             leader: LEADER,
             last: RaftIndex(60),
@@ -246,12 +261,12 @@ mod tests {
                 Some((100, lower)),
             ),
         ] {
-            let mut doubts = RestoreDetector::default();
+            let mut detector = RestoreDetector::default();
             let end = (0..400).find_map(|half| {
                 let now = start + Duration::from_millis(500) * half;
                 let mut heard = heard.iter();
                 let end =
-                    heard.find_map(|heard| doubts.note(now, (applied, ours), false, heard).err());
+                    heard.find_map(|heard| detector.note(now, applied, ours, false, heard).err());
                 end.map(|end| (half / 2, end))
             });
             assert_eq!(end, ends, "{heard:?}");
@@ -260,12 +275,17 @@ mod tests {
 
     #[test]
     fn lower_term_is_conclusive_sooner_with_a_single_voter() {
-        let (start, ours) = (Instant::now(), (RaftIndex(100), Term(5)));
+        let start = Instant::now();
+        let applied = RaftIndex(100);
+        let ours = Term(5);
         let beat = message(MessageKind::Heartbeat, 4, (0, 0));
         for (has_one_voter, ends) in [(false, false), (true, true)] {
-            let mut doubts = RestoreDetector::default();
-            assert_eq!(doubts.note(start, ours, has_one_voter, &beat), Ok(()));
-            let end = doubts.note(start + LATE_MAX, ours, has_one_voter, &beat);
+            let mut detector = RestoreDetector::default();
+            assert_eq!(
+                detector.note(start, applied, ours, has_one_voter, &beat),
+                Ok(())
+            );
+            let end = detector.note(start + LATE_MAX, applied, ours, has_one_voter, &beat);
             assert_eq!(end.is_err(), ends);
         }
     }

@@ -42,11 +42,11 @@ pub(super) fn cancel_reason(
     if stuck.is_some_and(|stuck| stuck >= STUCK_MAX) {
         return Some(Cancelled::StandbyStuck);
     }
-    let kept = bytes_per_second
+    let retained_bytes = bytes_per_second
         .max(BYTES_PER_SECOND_MIN)
         .saturating_mul(wait.lasted.as_secs());
-    let too_much = kept > KEPT_BYTES_MIN.max(wait.database_bytes / 4);
-    (too_much && !wait.is_answered).then_some(Cancelled::TooLong)
+    let is_over_budget = retained_bytes > KEPT_BYTES_MIN.max(wait.database_bytes / 4);
+    (is_over_budget && !wait.is_answered).then_some(Cancelled::TooLong)
 }
 
 #[cfg(test)]
@@ -72,7 +72,8 @@ mod tests {
 
     #[test]
     fn higher_write_rate_cancels_the_request_sooner() {
-        let (mib, gib) = (1_u64 << 20, 1_u64 << 30);
+        let mib = 1_u64 << 20;
+        let gib = 1_u64 << 30;
         for (seconds, database, rate, ends) in [
             (256, 0, 0, false),
             (257, 0, 0, true),

@@ -22,12 +22,12 @@ use crate::etcd::pb::raftpb::Message;
 use crate::peer::message_kind::MessageKind;
 
 /// Interval between heartbeat responses while waiting for the leader to compact its log.
-const ANSWER_PERIOD: Duration = Duration::from_secs(30);
+const RESPONSE_PERIOD: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Default)]
 pub(super) struct SnapshotWait {
     leader_match: Option<LeaderMatch>,
-    answered: Option<Instant>,
+    responded_at: Option<Instant>,
 }
 
 /// A leader's match index for the learner.
@@ -66,11 +66,13 @@ impl SnapshotWait {
                 term: message.term,
                 index: message.commit,
             });
-            let is_early = self.answered.is_some_and(|at| now - at < ANSWER_PERIOD);
+            let is_early = self
+                .responded_at
+                .is_some_and(|at| now - at < RESPONSE_PERIOD);
             if message.commit > 0 && is_early {
                 return Reaction::Ignore;
             }
-            self.answered = Some(now);
+            self.responded_at = Some(now);
             return Reaction::Respond(Box::new(Message {
                 context: message.context.clone(),
                 ..MessageKind::HeartbeatResp.response_to(us, message)
@@ -129,9 +131,9 @@ mod tests {
         }
     }
 
-    fn answer(reaction: Reaction) -> Message {
+    fn response(reaction: Reaction) -> Message {
         match reaction {
-            Reaction::Respond(answer) => *answer,
+            Reaction::Respond(response) => *response,
             other => panic!("{other:?}"),
         }
     }
@@ -147,7 +149,7 @@ mod tests {
         let mut waiting = SnapshotWait::default();
         let early = waiting.take(&append(2, 5));
         assert_eq!(early, Reaction::Ignore, "not heard yet");
-        let beat = answer(waiting.take(&heartbeat(2, 5)));
+        let beat = response(waiting.take(&heartbeat(2, 5)));
         assert_eq!((beat.r#type, beat.to, beat.term), (9, 1, 2));
         assert_eq!(beat.context, heartbeat(2, 5).context);
         assert_eq!(waiting.take(&append(2, 5)), Reaction::Ignore);
@@ -160,7 +162,7 @@ mod tests {
         waiting.take(&heartbeat(3, 0));
         let old = waiting.take(&heartbeat(2, 5));
         assert_eq!(old, Reaction::Ignore);
-        let reject = answer(waiting.take(&append(3, 70)));
+        let reject = response(waiting.take(&append(3, 70)));
         assert_eq!((reject.to, reject.from, reject.term), (1, 9, 3));
         assert_eq!(
             (reject.index, reject.reject, reject.reject_hint),
@@ -180,8 +182,8 @@ mod tests {
             let now = start + Duration::from_secs(seconds);
             waiting.handle_message(now, US, &heartbeat(term, commit)) != Reaction::Ignore
         };
-        let answered = [0, 1, 29, 30, 31, 59].map(|seconds| is_answered(seconds, 2, 5));
-        assert_eq!(answered, [true, false, false, true, false, false]);
+        let responds = [0, 1, 29, 30, 31, 59].map(|seconds| is_answered(seconds, 2, 5));
+        assert_eq!(responds, [true, false, false, true, false, false]);
         assert!(is_answered(59, 3, 0) && is_answered(59, 3, 0));
     }
 }

@@ -20,6 +20,7 @@ use crate::etcd::membership::MemberChange;
 use crate::etcd::pb::raftpb::Message;
 use crate::exit::{Cause, Halt};
 use crate::peer::{Inbound, ReceivedSnapshot, Transport};
+use crate::replica::WriteFailure;
 use crate::status::LearnerStatus;
 use crate::text::{Command, ToMessage, message};
 
@@ -59,7 +60,7 @@ pub struct Channels {
     /// The last delivered index that is durable in the standby.
     pub durable: watch::Receiver<RaftIndex>,
     /// Set while the standby accepts no writes.
-    pub standby_error: watch::Receiver<Option<crate::text::Message>>,
+    pub standby_error: watch::Receiver<Option<WriteFailure>>,
     /// Up to this index, no unwritten entry changes a key, so those entries do not count as lag.
     pub covered: watch::Receiver<RaftIndex>,
     pub view: watch::Sender<LearnerStatus>,
@@ -123,12 +124,12 @@ impl LearnerEnd {
     /// `None` if the learner stopped as part of a shutdown.
     #[must_use]
     pub fn halt(&self) -> Option<Halt> {
-        let exit = match self {
+        let cause = match self {
             Self::Stopped | Self::ChannelsClosed => return None,
             Self::Removed(_) => Cause::Removed,
             Self::Raft(_) | Self::Unknown { .. } => Cause::Halted,
         };
-        Some(Halt::new(exit, self))
+        Some(Halt::new(cause, self))
     }
 }
 
@@ -231,7 +232,7 @@ impl Learner {
             Ok(()) = channels.standby_error.changed() => {}
             Ok(()) = channels.covered.changed() => {}
             Ok(()) = self.is_voter.changed() => {}
-            () = at(timeout) => {}
+            () = sleep_until_some(timeout) => {}
         }
         let now = Instant::now();
         self.watch_standby(now);
@@ -273,18 +274,18 @@ impl Learner {
 
     fn receive_message(&mut self, message: Message) -> Result<(), LearnerEnd> {
         let now = Instant::now();
-        let is_heard = self.check_ack_delivery(now, &message);
+        let are_acks_delivered = self.check_ack_delivery(now, &message);
         match &mut self.state {
             LearnerState::Following(buffer) => {
                 buffer.handle_message(now, message)?;
-                if buffer.suspects_new_history() || !is_heard {
+                if buffer.suspects_new_history() || !are_acks_delivered {
                     return Ok(());
                 }
             }
             LearnerState::Waiting(waiting) => {
                 match waiting.handle_message(now, self.us, &message) {
                     Reaction::Ignore => {}
-                    Reaction::Respond(answer) => self.send(&answer),
+                    Reaction::Respond(response) => self.send(&response),
                     Reaction::LogFromStart => {
                         tracing::info!(
                             event = "log-from-first-entry",
@@ -324,7 +325,8 @@ impl Learner {
     }
 
     fn install(&mut self, snapshot: ReceivedSnapshot) -> Result<(), LearnerEnd> {
-        let (database, at) = (snapshot.database.clone(), log_start_of(&snapshot.message));
+        let database = snapshot.database.clone();
+        let at = log_start_of(&snapshot.message);
         self.deliver(at.clone(), Some(snapshot), |installed| Delivery::Snapshot {
             database,
             at,
@@ -347,12 +349,14 @@ impl Learner {
             snapshot,
             newer: None,
         });
-        self.pass(delivery(Installed(installed)))
+        self.send_delivery(delivery(Installed(installed)))
     }
 
-    fn pass(&self, delivery: Delivery) -> Result<(), LearnerEnd> {
-        let sent = self.channels.deliveries.send(delivery);
-        sent.map_err(|_| LearnerEnd::ChannelsClosed)
+    fn send_delivery(&self, delivery: Delivery) -> Result<(), LearnerEnd> {
+        self.channels
+            .deliveries
+            .send(delivery)
+            .map_err(|_| LearnerEnd::ChannelsClosed)
     }
 
     /// Resumes following the log after an installation.
@@ -361,7 +365,8 @@ impl Learner {
             return Ok(());
         };
         let at = std::mem::take(&mut installing.at);
-        let (snapshot, newer) = (installing.snapshot.take(), installing.newer.take());
+        let snapshot = installing.snapshot.take();
+        let newer = installing.newer.take();
         self.follow(at)?;
         match (snapshot, newer) {
             (Some(snapshot), Some(newer)) => {
@@ -392,7 +397,7 @@ impl Learner {
         let covered = *self.channels.covered.borrow_and_update();
         self.lag.release(node.durable().max(covered));
         if !entries.is_empty() {
-            self.pass(Delivery::Entries(entries))?;
+            self.send_delivery(Delivery::Entries(entries))?;
         }
         for event in events {
             self.note(&event)?;
@@ -434,15 +439,14 @@ impl Learner {
             return;
         };
         let node = &buffer.node;
-        let (leader, term) = node.leader();
         self.channels.view.send_modify(|view| {
             view.received = node.last_index();
             view.committed = node.committed();
             view.leader_commit = node.leader_commit();
             view.durable = node.durable();
             view.acknowledged = node.acknowledged();
-            view.leader = leader;
-            view.term = term;
+            view.leader = node.leader();
+            view.term = node.term();
             view.behind_since = self.lag.behind_since();
             view.held_bytes = buffer.held_bytes();
             view.counts = buffer.counts();
@@ -468,7 +472,8 @@ impl LearnerState {
     }
 }
 
-async fn at(time: Option<Instant>) {
+/// Never returns without a time.
+async fn sleep_until_some(time: Option<Instant>) {
     match time {
         Some(time) => tokio::time::sleep_until(time).await,
         None => std::future::pending().await,

@@ -193,7 +193,8 @@ fn heartbeat_response_echoes_the_context() {
         ..raftpb::Message::default()
     };
     assert_eq!(step(&mut node, heartbeat(LEADER, 2, 0)), [answer]);
-    assert_eq!(node.leader(), (Some(MemberId(LEADER)), Term(2)));
+    assert_eq!(node.leader(), Some(MemberId(LEADER)));
+    assert_eq!(node.term(), Term(2));
 }
 
 #[test]
@@ -397,7 +398,7 @@ fn snapshot_beyond_the_log_is_needed_and_leaves_the_node_unchanged() {
     assert_eq!(node.handle_snapshot(message), Ok(SnapshotOutcome::Needed));
     assert_eq!(sent(&mut node), []);
     assert_eq!(
-        (node.last_index(), node.committed(), node.leader().1),
+        (node.last_index(), node.committed(), node.term()),
         (RaftIndex(3), RaftIndex(3), Term(2))
     );
     // The node still works as before.
@@ -415,7 +416,8 @@ fn node_started_at_a_snapshot_acknowledges_its_message() {
         Ok(SnapshotOutcome::Covered)
     );
     assert_eq!(sent(&mut node), [ack(LEADER, 5, 285)]);
-    assert_eq!(node.leader(), (Some(MemberId(LEADER)), Term(5)));
+    assert_eq!(node.leader(), Some(MemberId(LEADER)));
+    assert_eq!(node.term(), Term(5));
     // Handling the message again is harmless.
     assert_eq!(node.handle_snapshot(message), Ok(SnapshotOutcome::Covered));
     assert_eq!(sent(&mut node), [ack(LEADER, 5, 285)]);
@@ -495,7 +497,8 @@ fn snapshot_without_the_learner_or_with_invalid_members_fails() {
         assert_eq!(sent(&mut node), []);
         error
     };
-    let (leader, index) = (MemberId(LEADER), RaftIndex(400));
+    let leader = MemberId(LEADER);
+    let index = RaftIndex(400);
     let without = offer(group(&[LEADER, OTHER], &[7])).unwrap_err();
     assert_eq!(
         without,

@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, HashSet};
 
 use super::raft_model::{Cluster, ModelBounds, Set, majority};
 use crate::etcd::ids::{MemberId, RaftIndex, Term};
-use crate::source::files::offline::{Candidate, decide};
+use crate::source::files::offline::{Candidate, EntryId, VoterChange, decide};
 
 fn ids(set: Set) -> BTreeSet<MemberId> {
     let bits = (0..8).filter(|bit| set & (1 << bit) != 0);
@@ -16,12 +16,17 @@ fn candidate(cluster: &Cluster, at: usize, known: usize) -> Candidate {
     let tail = log.iter().enumerate().skip(known);
     Candidate {
         member: MemberId(at as u64 + 1),
-        last: (
-            Term(log.last().map_or(0, |entry| entry.term).into()),
-            RaftIndex(log.len() as u64),
-        ),
+        last: EntryId {
+            term: Term(log.last().map_or(0, |entry| entry.term).into()),
+            index: RaftIndex(log.len() as u64),
+        },
         changes: tail
-            .filter_map(|(at, entry)| Some((RaftIndex(at as u64 + 1), ids(entry.voters?))))
+            .filter_map(|(at, entry)| {
+                Some(VoterChange {
+                    index: RaftIndex(at as u64 + 1),
+                    voters: ids(entry.voters?),
+                })
+            })
             .collect(),
     }
 }
@@ -134,7 +139,10 @@ fn no_committed_entry_is_lost_in_random_runs_with_conf_changes() {
 fn a_minority_decides_nothing() {
     let log = |member, term, index| Candidate {
         member: MemberId(member),
-        last: (Term(term), RaftIndex(index)),
+        last: EntryId {
+            term: Term(term),
+            index: RaftIndex(index),
+        },
         changes: Vec::new(),
     };
     let known = RaftIndex(5);

@@ -20,13 +20,17 @@ fn undurable_bytes_are_tracked_per_index() {
         first: RaftIndex(5),
         ..Undurable::default()
     };
-    undurable.note(&[(4, 1), (5, 10), (6, 20), (7, 30)], RaftIndex(7));
+    let cost = |index, bytes| EntryCost { index, bytes };
+    undurable.note(
+        &[cost(4, 1), cost(5, 10), cost(6, 20), cost(7, 30)],
+        RaftIndex(7),
+    );
     assert_eq!(undurable.bytes, 60);
-    undurable.note(&[(6, 21), (7, 30)], RaftIndex(7));
+    undurable.note(&[cost(6, 21), cost(7, 30)], RaftIndex(7));
     assert_eq!(undurable.bytes, 61, "sent again");
-    undurable.note(&[(6, 5)], RaftIndex(6));
+    undurable.note(&[cost(6, 5)], RaftIndex(6));
     assert_eq!(undurable.bytes, 15, "the rest was overwritten");
-    undurable.note(&[(9, 99)], RaftIndex(6));
+    undurable.note(&[cost(9, 99)], RaftIndex(6));
     assert_eq!(undurable.bytes, 15, "rejected");
     undurable.release(RaftIndex(5));
     assert_eq!((undurable.bytes, undurable.first), (5, RaftIndex(6)));

@@ -1,0 +1,20 @@
+//! Identifies a leader of the primary. Pure.
+
+use crate::etcd::ids::{MemberId, Term};
+use crate::etcd::pb::raftpb::Message;
+
+/// A member that is elected again counts as a new leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Leader {
+    pub(super) id: MemberId,
+    pub(super) term: Term,
+}
+
+impl Leader {
+    pub(super) fn sender_of(message: &Message) -> Self {
+        Self {
+            id: MemberId(message.from),
+            term: Term(message.term),
+        }
+    }
+}
