@@ -23,22 +23,24 @@ impl Cluster {
         let Role { name, options, .. } = self.options.role;
         let user = self.session.credentials().map(|user| user.name.as_str());
         let user = user.unwrap_or_default().in_quotes();
-        let mut text = format!(
-            "{what}: the {name} rejected the login of user {user}; hint: the password is \
-             wrong, or the user does not exist: check {options}user and {options}password-file, \
-             which a running instance reads only at start-up"
-        );
+        let mut text = message![
+            "{what}: the {name} rejected the login of user {user}",
+            hint = "the password is wrong, or the user does not exist: check {options}user and \
+                    {options}password-file, which a running instance reads only at start-up"
+        ];
         if let Some(credentials) = self.session.credentials() {
             let password = String::from_utf8_lossy(credentials.password.expose());
             if password.trim() != password {
-                text += "; hint: the password starts or ends with whitespace: remove it if it is \
-                         unintended";
+                text = text.with_hint(
+                    "the password starts or ends with whitespace: remove it if it is unintended",
+                );
             }
         }
         if self.options.role == Role::STANDBY {
-            text += "; hint: check whether the standby was promoted, which removes this user";
+            text =
+                text.with_hint("check whether the standby was promoted, which removes this user");
         }
-        Message::plain(text).with_id(LOGIN_REJECTED)
+        text.with_id(LOGIN_REJECTED)
     }
 
     /// Logs in again if requests succeed only as the user of the client certificate.
@@ -73,25 +75,25 @@ impl Cluster {
     /// The warning for a primary that rejected the password, but accepts the client certificate.
     /// On a standby this is normal, because a promotion removes the user.
     #[must_use]
-    pub fn rejected_password_warning(&self) -> Option<String> {
+    pub fn rejected_password_warning(&self) -> Option<Message> {
         if self.options.role.side != Side::Primary || !self.session.has_rejected_password() {
             return None;
         }
         let user = self.session.credentials()?.name.in_quotes();
         let certified = self.session.certificate_user()?.in_quotes();
-        Some(format!(
+        Some(message![
             "cannot log in to the primary as {user} (wrong password, or no such user), so requests \
              are sent as {certified} of the client certificate, which may be unable to repair keys \
-             or freeze the primary; hint: correct --primary-user or --primary-password-file, and \
-             restart etcd-syncer"
-        ))
+             or freeze the primary",
+            hint = "correct --primary-user or --primary-password-file, and restart etcd-syncer"
+        ])
     }
 
     /// Attributes a refused request to the rejected password, instead of to a missing role.
-    pub(super) fn explain_by_rejected_password(&self, what: &str) -> Option<String> {
+    pub(super) fn explain_by_rejected_password(&self, what: &str) -> Option<Message> {
         let is_refusal = what.contains("permission denied") || what.contains("user name not found");
         let warning = self.rejected_password_warning().filter(|_| is_refusal)?;
-        Some(format!("{what}: {warning}"))
+        Some(message!["{what}: ", warning])
     }
 
     /// The message for a denied request. After a rejected password, the request was sent as the
@@ -100,9 +102,10 @@ impl Cluster {
         if self.session.has_rejected_password() {
             return self.login_rejected_message(what);
         }
-        let named = match self.session.has_token() {
-            true => self.session.user(),
-            false => self.session.credentials().map(|user| user.name.clone()),
+        let named = if self.session.has_token() {
+            self.session.user()
+        } else {
+            self.session.credentials().map(|user| user.name.clone())
         };
         // On a standby, the client certificate's user may not exist yet.
         let certified = self
@@ -112,8 +115,9 @@ impl Cluster {
         match named.or(certified) {
             Some(user) => {
                 let grant = Command::etcdctl(self.options.role.side, "user grant-role");
-                let (grant, user) = (grant.as_root().names([&user, "root"]), user.in_quotes());
-                message!["{what}: user {user} needs role root; hint: run ", grant]
+                let grant = grant.as_root().names([&user, "root"]);
+                let user = user.in_quotes();
+                message!["{what}: user {user} needs role root", hint = "run ", grant]
                     .with_id(ROOT_ROLE_MISSING)
             }
             None => self.missing_login_message(what),
@@ -123,17 +127,18 @@ impl Cluster {
     pub(super) fn missing_login_message(&self, what: &str) -> Message {
         let Role { name, options, .. } = self.options.role;
         let text = match self.session.certificate_user().map(|user| user.in_quotes()) {
-            Some(user) => format!(
-                "{what}: the {name} has auth enabled and does not accept the client certificate \
-                 as user {user}; hint: start its members with --client-cert-auth and grant that \
-                 user role root, or set {options}password-file"
-            ),
-            None => format!(
-                "{what}: the {name} has auth enabled, but no user is configured; hint: set \
-                 {options}user and {options}password-file, or {options}cert, to a user with role \
-                 root"
-            ),
+            Some(user) => message![
+                "{what}: the {name} has auth enabled and does not accept the client certificate as \
+                 user {user}",
+                hint = "start its members with --client-cert-auth and grant that user role root, \
+                        or set {options}password-file"
+            ],
+            None => message![
+                "{what}: the {name} has auth enabled, but no user is configured",
+                hint = "set {options}user and {options}password-file, or {options}cert, to a user \
+                        with role root"
+            ],
         };
-        Message::plain(text).with_id(LOGIN_MISSING)
+        text.with_id(LOGIN_MISSING)
     }
 }

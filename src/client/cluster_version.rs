@@ -85,7 +85,7 @@ impl Cluster {
             return Err(Failure::NotApplied(
                 "its members have not agreed on a cluster version yet, so it is unknown whether \
                  the cluster accepts password hashes"
-                    .to_owned(),
+                    .into(),
             ));
         }
         Ok(false)

@@ -13,44 +13,35 @@ use std::error::Error as _;
 use tonic::Code;
 
 use crate::etcd::auth_session;
-use crate::exit::{Cause, Fatal};
+use crate::exit::{Cause, Fatal, own_message};
 use crate::text::{Command, Message, Side, ToMessage, message};
 use crate::tls::is_caused_by_rejection;
 
 /// Why a request failed. The `Display` messages assume that the cluster is the standby;
 /// [`Failure::reason`] returns the bare message, for any cluster.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{}", self.to_message())]
 pub enum Failure {
     /// The request was not applied and will not be. A retry may succeed.
-    #[error("not applied: {0}")]
-    NotApplied(String),
+    NotApplied(Message),
     /// The request may have been applied, or may still be applied later.
-    #[error("no response: {0}")]
-    Unknown(String),
+    Unknown(Message),
     /// Like `Unknown`, but a server is running at the endpoint: the connection has failed because
     /// of a certificate, the scheme or the port.
-    #[error("no response: {0}")]
-    ConnectionRejected(String),
+    ConnectionRejected(Message),
     /// The standby is out of space. The request may have been applied nevertheless.
-    #[error("{}", self.to_message())]
-    NoSpace(String),
+    NoSpace(Message),
     /// Not applied: the request exceeds the standby's size limit.
-    #[error("the request is too large for the standby: {0}")]
-    TooLarge(String),
+    TooLarge(Message),
     /// Not applied: a list in the transaction exceeds the standby's `--max-txn-ops`.
-    #[error("the transaction has too many operations for the standby: {0}")]
-    TooManyOps(String),
+    TooManyOps(Message),
     /// Not applied: a key or lease that the standby should have is missing.
-    #[error("{}", self.to_message())]
-    Diverged(String),
+    Diverged(Message),
     /// Not applied: the standby has no such lease.
-    #[error("{}", self.to_message())]
-    LeaseNotFound(String),
+    LeaseNotFound(Message),
     /// Not applied: the requested change was already made.
-    #[error("already done: {0}")]
-    AlreadyDone(String),
+    AlreadyDone(Message),
     /// Not applied, and a retry would fail too.
-    #[error("{}", self.to_message())]
     Refused(Message),
 }
 
@@ -59,28 +50,22 @@ impl Failure {
     #[must_use]
     pub fn of(error: &etcd_client::Error) -> Self {
         if let etcd_client::Error::GRpcStatus(status) = error {
-            // A broken connection reports only "transport error", so append the root cause.
-            let causes = std::iter::successors(status.source(), |&cause| cause.source());
-            let message = status.message();
-            let text = match causes.last().map(ToString::to_string) {
-                Some(cause) if !message.contains(&cause) => format!("{message}: {cause}"),
-                Some(_) | None => message.to_owned(),
-            };
-            return match is_caused_by_rejection(status) {
-                true => Self::ConnectionRejected(text),
-                false => Self::from_status(status.code(), &text),
-            };
+            let text = describe(status);
+            if is_caused_by_rejection(status) {
+                return Self::ConnectionRejected(text);
+            }
+            return Self::from_status(status.code(), text);
         }
         // All other errors are connection errors, which leave the outcome of the request unknown.
-        Self::Unknown(error.to_string())
+        Self::Unknown(Message::plain(error))
     }
 
     /// Classifies a gRPC status by its message, or else by its code.
     #[must_use]
-    pub fn from_status(code: Code, message: &str) -> Self {
-        let text = message.to_owned();
+    pub fn from_status(code: Code, message: impl ToMessage) -> Self {
+        let text = message.to_message();
         for (part, meaning) in KNOWN_MESSAGES {
-            if message.contains(part) {
+            if text.contains(part) {
                 return meaning(text);
             }
         }
@@ -92,7 +77,7 @@ impl Failure {
             | Code::Unauthenticated
             | Code::Unimplemented
             | Code::NotFound
-            | Code::AlreadyExists => Self::Refused(text.into()),
+            | Code::AlreadyExists => Self::Refused(text),
             Code::Ok
             | Code::Cancelled
             | Code::Unknown
@@ -105,9 +90,7 @@ impl Failure {
         }
     }
 
-    /// The bare message, which does not mention the cluster.
-    #[must_use]
-    pub fn reason(&self) -> &str {
+    fn bare_message(&self) -> &Message {
         match self {
             Self::NotApplied(what)
             | Self::Unknown(what)
@@ -117,18 +100,21 @@ impl Failure {
             | Self::TooManyOps(what)
             | Self::Diverged(what)
             | Self::LeaseNotFound(what)
-            | Self::AlreadyDone(what) => what,
-            Self::Refused(what) => what,
+            | Self::AlreadyDone(what)
+            | Self::Refused(what) => what,
         }
     }
 
-    /// Like `reason`, but keeps the command that a rejection may suggest as the remedy.
+    /// The bare message, which does not mention the cluster, as text for a log.
+    #[must_use]
+    pub fn reason(&self) -> &str {
+        self.bare_message()
+    }
+
+    /// The bare message with its hints and commands, for use in another message.
     #[must_use]
     pub fn detail(&self) -> Message {
-        if let Self::Refused(what) = self {
-            return what.clone();
-        }
-        self.reason().into()
+        self.bare_message().clone()
     }
 
     /// True if the cluster requires a login or a new token.
@@ -165,8 +151,10 @@ impl Failure {
         let host = endpoint.rsplit('/').next().unwrap_or(endpoint);
         match self {
             Self::Unknown(what) if what.contains(host) => Self::Unknown(what),
-            Self::NotApplied(what) => Self::NotApplied(format!("{what} from {endpoint}")),
-            Self::Unknown(what) => Self::Unknown(format!("{what} from {endpoint}")),
+            Self::NotApplied(what) => {
+                Self::NotApplied(what.with_detail(&format!(" from {endpoint}")))
+            }
+            Self::Unknown(what) => Self::Unknown(what.with_detail(&format!(" from {endpoint}"))),
             same @ (Self::ConnectionRejected(_)
             | Self::NoSpace(_)
             | Self::TooLarge(_)
@@ -192,34 +180,43 @@ impl ToMessage for Failure {
     fn to_message(&self) -> Message {
         match self {
             Self::NoSpace(what) => message![
-                "the standby is out of space ({what}); hint: compact and defragment it or raise \
-                 --quota-backend-bytes, then clear the alarm with ",
+                "the standby is out of space ({what})",
+                hint = "compact and defragment it or raise --quota-backend-bytes, then clear the \
+                        alarm with ",
                 Command::etcdctl(Side::Standby, "alarm disarm")
             ]
             .with_id("standby-out-of-space"),
             Self::Diverged(what) => message![
                 "the standby is missing data that this stream wrote ({what}): another client \
-                 writes to the standby; hint: stop that client, then run ",
+                 writes to the standby",
+                hint = "stop that client, then run ",
                 Command::syncer("resync")
             ]
             .with_id("standby-diverged"),
             Self::LeaseNotFound(what) => message![
                 "the standby is missing a lease that this stream granted ({what}): the lease \
-                 expired or was revoked there, which deleted its keys; hint: to restore the \
-                 keys, run ",
+                 expired or was revoked there, which deleted its keys",
+                hint = "to restore the keys, run ",
                 Command::syncer("resync")
             ]
             .with_id("standby-lease-missing"),
             Self::Refused(what) => {
                 message!["the standby rejected the request: ", what].or_id("standby-rejected")
             }
-            Self::NotApplied(_) => Message::plain(self).with_id("request-not-applied"),
-            Self::Unknown(_) | Self::ConnectionRejected(_) => {
-                Message::plain(self).with_id("no-response")
+            Self::NotApplied(what) => {
+                message!["not applied: ", what].with_id("request-not-applied")
             }
-            Self::TooLarge(_) => Message::plain(self).with_id("request-too-large"),
-            Self::TooManyOps(_) => Message::plain(self).with_id("too-many-operations"),
-            Self::AlreadyDone(_) => Message::plain(self).with_id("already-done"),
+            Self::Unknown(what) | Self::ConnectionRejected(what) => {
+                message!["no response: ", what].with_id("no-response")
+            }
+            Self::TooLarge(what) => message!["the request is too large for the standby: ", what]
+                .with_id("request-too-large"),
+            Self::TooManyOps(what) => message![
+                "the transaction has too many operations for the standby: ",
+                what
+            ]
+            .with_id("too-many-operations"),
+            Self::AlreadyDone(what) => message!["already done: ", what].with_id("already-done"),
         }
     }
 }
@@ -228,21 +225,33 @@ impl ToMessage for Failure {
 impl From<Failure> for Fatal {
     fn from(failure: Failure) -> Self {
         if failure.is_retryable() {
-            let message = format!("the standby does not respond: {}", failure.reason());
+            let message = message!["the standby does not respond: ", failure.detail()];
             return Self::new(Cause::CannotTell, message);
         }
         Self::new(Cause::StandbyRefuses, failure)
     }
 }
 
-type MakeFailure = fn(String) -> Failure;
+/// The status of a broken connection says only "transport error", so this adds the root cause.
+fn describe(status: &tonic::Status) -> Message {
+    let summary = status.message();
+    let causes = std::iter::successors(status.source(), |&cause| cause.source());
+    let Some(root_cause) = causes.last().map(own_message) else {
+        return summary.into();
+    };
+    // tonic may have copied the cause into the summary, where its hints are only text.
+    match summary.split_once(&*root_cause) {
+        Some((before, after)) => message![before, root_cause, after],
+        None => message![summary, ": ", root_cause],
+    }
+}
+
+type MakeFailure = fn(Message) -> Failure;
 
 /// Substrings of etcd's error messages, each with the failure that it indicates.
 const KNOWN_MESSAGES: [(&str, MakeFailure); 22] = [
     // For a user without a password, etcd returns this message without a specific gRPC code.
-    ("authentication failed", |text| {
-        Failure::Refused(text.into())
-    }),
+    ("authentication failed", Failure::Refused),
     ("database space exceeded", Failure::NoSpace),
     ("request is too large", Failure::TooLarge),
     ("larger than max", Failure::TooLarge),
@@ -266,9 +275,11 @@ const KNOWN_MESSAGES: [(&str, MakeFailure); 22] = [
     ("corrupt cluster", Failure::NotApplied),
 ];
 
-fn no_leader(text: String) -> Failure {
+fn no_leader(text: Message) -> Failure {
     Failure::NotApplied(
-        text + " (a majority of the members must be running and able to reach each other)",
+        text.with_detail(
+            " (a majority of the members must be running and able to reach each other)",
+        ),
     )
 }
 

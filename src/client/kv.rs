@@ -10,6 +10,7 @@ use super::{Cluster, Failure, RESPONSE_BYTES_MAX, Role};
 use crate::etcd::ids::ClusterId;
 use crate::etcd::pager::BoundedRange;
 use crate::exit::{Cause, Fatal};
+use crate::text::message;
 
 const CONCURRENT_READS: usize = 32;
 
@@ -78,7 +79,7 @@ impl Cluster {
                     }
                 }
             }
-            Err(first.unwrap_or(Failure::Unknown("no endpoint".to_owned())))
+            Err(first.unwrap_or(Failure::Unknown("no endpoint".into())))
         })
     }
 
@@ -90,8 +91,8 @@ impl Cluster {
         let name = self.role().name;
         let message = match self.find_reachable_endpoint().await {
             Ok(_) => return Ok(self),
-            Err(Failure::Refused(why)) => format!("the {name} denied access: {why}"),
-            Err(failure) => format!("the {name} does not respond: {}", failure.reason()),
+            Err(Failure::Refused(why)) => message!["the {name} denied access: ", why],
+            Err(failure) => message!["the {name} does not respond: ", failure.detail()],
         };
         Err(Fatal::new(Cause::Failed, message))
     }
@@ -162,13 +163,14 @@ impl Cluster {
 
     pub async fn revision(&self) -> Result<i64, Fatal> {
         let header = self.read_header().await;
-        Ok(header.map_err(|it| self.fatal("read", &it))?.revision)
+        Ok(header
+            .map_err(|failure| self.fatal("read", &failure))?
+            .revision)
     }
 }
 
 fn about(header: Option<&ResponseHeader>) -> Result<ClusterHeader, Failure> {
-    let header =
-        header.ok_or_else(|| Failure::Unknown("a response without a header".to_owned()))?;
+    let header = header.ok_or_else(|| Failure::Unknown("a response without a header".into()))?;
     Ok(ClusterHeader {
         cluster: ClusterId(header.cluster_id()),
         revision: header.revision(),

@@ -276,7 +276,7 @@ impl Cluster {
                         return Err(Failure::Unknown(self.annotate_with_endpoint(&what)));
                     }
                     None => {
-                        return Err(Failure::Unknown(self.annotate_with_endpoint(STREAM_ENDED)));
+                        return Err(Failure::Unknown(self.annotate_with_endpoint(&STREAM_ENDED)));
                     }
                 }
             }

@@ -14,7 +14,8 @@ use super::{Cluster, Failure, RetryTimer};
 use crate::etcd::auth_session::Connection;
 use crate::etcd::ids::{LeaseId, MemberId, RaftIndex};
 use crate::etcd::member::Member;
-use crate::exit::{Cause, Fatal};
+use crate::exit::Fatal;
+use crate::text::message;
 
 /// Maximum number of requests in flight.
 const IN_FLIGHT_MAX: usize = 64;
@@ -207,20 +208,17 @@ impl Cluster {
     /// to `revision`. The member's writes are blocked meanwhile.
     pub fn hash_kv(&self, revision: i64) -> BoxFuture<'_, Result<HashKvResponse, Fatal>> {
         Box::pin(async move {
-            let failed = |why: &str| {
-                let name = self.role().name;
-                Fatal::new(
-                    Cause::Failed,
-                    format!("cannot compute a digest of the {name}: {why}"),
-                )
-            };
+            let failed = |failure: Failure| self.fatal("compute a digest of", &failure);
             let connection = self.connection().await;
-            let connection = connection.map_err(|failure| failed(failure.reason()))?;
+            let connection = connection.map_err(failed)?;
             let mut client = connection.client.maintenance_client();
             let asked = tokio::time::timeout(HASH_KV_TIMEOUT, client.hash_kv(revision)).await;
-            let answer =
-                asked.map_err(|_| failed(&format!("no response within {HASH_KV_TIMEOUT:?}")))?;
-            answer.map_err(|error| failed(Failure::of(&error).reason()))
+            let answer = asked.map_err(|_| {
+                failed(Failure::Unknown(message![
+                    "no response within {HASH_KV_TIMEOUT:?}"
+                ]))
+            })?;
+            answer.map_err(|error| failed(Failure::of(&error)))
         })
     }
 
@@ -232,7 +230,8 @@ impl Cluster {
     ) -> Result<BTreeMap<LeaseId, T>, Fatal> {
         let failed = |failure: Failure| self.fatal("list the leases of", &failure);
         let leases = self.leases().await.map_err(failed)?;
-        let (read, asked) = (&read, leases.into_iter());
+        let read = &read;
+        let asked = leases.into_iter();
         let asked = asked.map(|id| async move {
             let answer = self.time_to_live(id, true).await?;
             Ok(answer.map(|answer| (id, read(answer.granted_ttl, &answer.keys))))

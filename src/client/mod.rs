@@ -37,7 +37,6 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, FutureExt as _};
-use prost::Message;
 use tokio::time::Instant;
 
 pub use crate::etcd::auth_session::RESPONSE_BYTES_MAX;
@@ -55,7 +54,7 @@ pub use watch::{Watch, WatchMessage, to_stored_key_value};
 use crate::etcd::auth_session::{self, AuthSession, Connection, LoginOutcome};
 use crate::etcd::grpc_channel::ChannelTimeouts;
 use crate::exit::{Cause, Fatal};
-use crate::text::{Side, message};
+use crate::text::{Message, Side, ToMessage, message};
 
 /// Must exceed etcd's `--grpc-keepalive-min-time` (5 s): etcd closes connections that ping more
 /// often.
@@ -225,7 +224,10 @@ impl Cluster {
     /// Switches to `endpoint`, if it is among the configured ones.
     fn switch_to(&self, endpoint: &str) {
         let endpoints = &self.options.endpoints;
-        if let Some(at) = endpoints.iter().position(|one| one == endpoint) {
+        if let Some(at) = endpoints
+            .iter()
+            .position(|configured| configured == endpoint)
+        {
             let mut state = self.endpoint_state();
             if state.endpoint != at {
                 state.endpoint = at;
@@ -307,8 +309,8 @@ impl Cluster {
     /// retries.
     pub async fn send<Q, A>(&self, path: &'static str, request: &Q) -> Result<A, Failure>
     where
-        Q: Message + Clone + Send + Sync + 'static,
-        A: Message + Default + Send + Sync + 'static,
+        Q: prost::Message + Clone + Send + Sync + 'static,
+        A: prost::Message + Default + Send + Sync + 'static,
     {
         self.call(|to| send_raw(to, path, request.clone())).await
     }
@@ -320,8 +322,8 @@ impl Cluster {
         request: &Q,
     ) -> Result<A, Failure>
     where
-        Q: Message + Clone + Send + Sync + 'static,
-        A: Message + Default + Send + Sync + 'static,
+        Q: prost::Message + Clone + Send + Sync + 'static,
+        A: prost::Message + Default + Send + Sync + 'static,
     {
         self.call_with_retry(|to| send_raw(to, path, request.clone()))
             .await
@@ -350,12 +352,12 @@ impl Cluster {
             }
         }
         if let Some(why) = self.explain_by_rejected_password(status.message()) {
-            return Failure::Refused(why.into());
+            return Failure::Refused(why);
         }
         if status.message().contains("permission denied") {
             if self.session.may_be_denied_wrongly() {
                 let what = "a request was denied immediately after a change of users";
-                return Failure::NotApplied(what.to_owned());
+                return Failure::NotApplied(what.into());
             }
             return Failure::Refused(self.denied_message(status.message()));
         }
@@ -370,20 +372,29 @@ impl Cluster {
             self.log_in(&connection).await?;
             return Ok(connection);
         }
-        let _first_login = match self.session.has_unused_password() {
-            true => Some(self.session.lock_login().await),
-            false => None,
-        };
-        if self.session.take_login_advice()
-            && let Err(failure) = self.log_in(&connection).await
-        {
-            // Send the request anyway, with the old token or as the client certificate's user.
-            match self.rejected_password_warning() {
-                Some(warning) => tracing::warn!(event = "primary-password-rejected", "{warning}"),
-                None => tracing::debug!(%failure, "cannot log in"),
+        if self.session.has_unused_password() {
+            let _only_login = self.session.lock_login().await;
+            // The advice is taken only after the attempt, which a caller's timeout may cancel.
+            // Otherwise all later requests would run as the client certificate's user.
+            if self.session.is_login_advised() {
+                self.try_to_log_in(&connection).await;
+                let _was_advised = self.session.take_login_advice();
             }
+        } else if self.session.take_login_advice() {
+            self.try_to_log_in(&connection).await;
         }
         Ok(connection)
+    }
+
+    /// After a failure, requests are sent with the old token, or as the client certificate's user.
+    async fn try_to_log_in(&self, connection: &Connection) {
+        let Err(failure) = self.log_in(connection).await else {
+            return;
+        };
+        match self.rejected_password_warning() {
+            Some(warning) => tracing::warn!(event = "primary-password-rejected", "{warning}"),
+            None => tracing::debug!(%failure, "cannot log in"),
+        }
     }
 
     /// Like `connection`, but never logs in. A member without a quorum cannot serve a login.
@@ -403,7 +414,8 @@ impl Cluster {
                 connect: self.options.timeout,
                 ping: Some(PING_EVERY),
             };
-            let (endpoint, needs_leader) = (self.endpoint(), self.options.needs_leader);
+            let endpoint = self.endpoint();
+            let needs_leader = self.options.needs_leader;
             let connected = self.session.connect(endpoint, needs_leader, timeouts).await;
             connected.map_err(|error| {
                 Failure::NotApplied(self.annotate_with_endpoint(&error.to_string()))
@@ -452,14 +464,16 @@ impl Cluster {
         Failure::Unknown(self.annotate_with_endpoint(&format!("nothing within {timeout:?}")))
     }
 
-    fn annotate_with_endpoint(&self, what: &str) -> String {
-        format!("{what} from {}", self.endpoint())
+    fn annotate_with_endpoint(&self, what: &impl ToMessage) -> Message {
+        what.to_message()
+            .with_detail(&format!(" from {}", self.endpoint()))
     }
 
     /// Builds the error "cannot `what` the primary" (or standby), with the reason for the failure.
     #[must_use]
     pub fn fatal(&self, what: &str, failure: &Failure) -> Fatal {
-        let (name, why) = (self.options.role.name, failure.detail());
+        let name = self.options.role.name;
+        let why = failure.detail();
         Fatal::new(Cause::Failed, message!["cannot {what} the {name}: ", why])
     }
 }
@@ -470,8 +484,8 @@ async fn send_raw<Q, A>(
     request: Q,
 ) -> Result<A, etcd_client::Error>
 where
-    Q: Message + Send + Sync + 'static,
-    A: Message + Default + Send + Sync + 'static,
+    Q: prost::Message + Send + Sync + 'static,
+    A: prost::Message + Default + Send + Sync + 'static,
 {
     let response = to.call(path, request).await;
     response.map_err(etcd_client::Error::GRpcStatus)

@@ -6,7 +6,7 @@ use futures_util::future::{BoxFuture, select_ok};
 
 use super::Cluster;
 use crate::etcd::url::canonical;
-use crate::text::{Message, Side};
+use crate::text::{Message, Side, message};
 
 /// Clones share what was discovered.
 #[derive(Clone, Debug)]
@@ -64,14 +64,16 @@ impl PeerUrls {
             let urls = urls.filter(|url| url.starts_with("https://") == *is_tls);
             let urls: Vec<String> = urls.map(|url| canonical(url)).collect();
             if urls.is_empty() {
-                let (name, scheme) = (cluster.role().name, if *is_tls { "https" } else { "http" });
+                let name = cluster.role().name;
+                let scheme = if *is_tls { "https" } else { "http" };
                 let remedy = match cluster.role().side {
                     Side::Primary => "use the members' scheme in --advertise-peer-url",
                     Side::Standby => "list the URLs in --standby-peer-urls",
                 };
-                return Err(Message::plain(format!(
-                    "no member of the {name} has an {scheme}:// peer URL; hint: {remedy}"
-                )));
+                return Err(Message::plain(message![
+                    "no member of the {name} has an {scheme}:// peer URL",
+                    hint = "{remedy}"
+                ]));
             }
             *self.known.lock().unwrap_or_else(PoisonError::into_inner) = urls;
             Ok(())

@@ -14,6 +14,7 @@ use itertools::Itertools as _;
 use super::{Cluster, ClusterOptions, Failure, Role};
 use crate::etcd::auth_session::AuthSession;
 use crate::etcd::ids::{ClusterId, LeaseId, MemberId, RaftIndex, Revision};
+use crate::text::Message;
 
 /// A member's status, read twice in a row because etcd does not sample its indexes and its revision
 /// atomically.
@@ -41,7 +42,7 @@ pub struct MemberClients(Vec<Cluster>);
 impl MemberClients {
     /// See [`Cluster::rejected_password_warning`].
     #[must_use]
-    pub fn rejected_password_warning(&self) -> Option<String> {
+    pub fn rejected_password_warning(&self) -> Option<Message> {
         self.0.first()?.rejected_password_warning()
     }
 
@@ -70,12 +71,8 @@ impl MemberClients {
         Box::pin(async move {
             let asked = self.0.iter().map(|member| async move {
                 let asked = tokio::time::timeout(patience, member.read_status_twice()).await;
-                // The timeout may have cancelled the only attempt to use the password.
-                if asked.is_err() && member.session().has_unused_password() {
-                    member.session().forget_login();
-                }
-                let answer = asked.ok()?.ok()?;
-                Some((member.endpoint().to_owned(), answer.0))
+                let (cluster, _) = asked.ok()?.ok()?;
+                Some((member.endpoint().to_owned(), cluster))
             });
             join_all(asked).await.into_iter().flatten().collect()
         })
@@ -147,7 +144,9 @@ impl MemberClients {
                 match answers {
                     Ok(found) => {
                         let found = found.into_iter();
-                        return found.map(|stored| stored.map(|it| it.value)).collect();
+                        return found
+                            .map(|stored| stored.map(|stored| stored.value))
+                            .collect();
                     }
                     Err(_) => member.switch_endpoint(),
                 }
@@ -161,7 +160,12 @@ impl MemberClients {
     pub async fn granted_ttl(&self, lease: LeaseId) -> Result<Option<i64>, Failure> {
         let found =
             self.first_response(|member| async move { member.describe_leases(&[lease]).await });
-        Ok(found.await?.into_iter().flatten().next().map(|it| it.ttl))
+        Ok(found
+            .await?
+            .into_iter()
+            .flatten()
+            .next()
+            .map(|lease| lease.ttl))
     }
 
     /// Returns an upper bound for the index of every entry that was committed before the call.
@@ -169,7 +173,8 @@ impl MemberClients {
         self.first_response(|member| async move {
             // The member may lag. A linearizable read makes it catch up first.
             member.find_reachable_endpoint().await?;
-            Ok(member.read_status_twice().await?.1.first.committed)
+            let (_, reading) = member.read_status_twice().await?;
+            Ok(reading.first.committed)
         })
         .await
     }
@@ -179,7 +184,7 @@ impl MemberClients {
         &'a self,
         ask: impl Fn(&'a Cluster) -> F,
     ) -> Result<T, Failure> {
-        let mut last = Failure::Unknown("no endpoint".to_owned());
+        let mut last = Failure::Unknown("no endpoint".into());
         for member in &self.0 {
             match ask(member).await {
                 Ok(answer) => return Ok(answer),
@@ -219,7 +224,7 @@ impl Cluster {
         let (_, other, second) = parse_status(&self.try_status().await?)?;
         if member != other {
             let what = format!("members {member} and {other} respond alternately at one endpoint");
-            return Err(Failure::Unknown(what));
+            return Err(Failure::Unknown(what.into()));
         }
         let reading = StatusReading {
             member,
@@ -232,13 +237,13 @@ impl Cluster {
 
 fn parse_status(status: &StatusResponse) -> Result<(ClusterId, MemberId, StatusSample), Failure> {
     let header = status.header();
-    let header =
-        header.ok_or_else(|| Failure::Unknown("a response without a header".to_owned()))?;
+    let header = header.ok_or_else(|| Failure::Unknown("a response without a header".into()))?;
     let figures = StatusSample {
         committed: RaftIndex(status.raft_index()),
         applied: RaftIndex(status.raft_applied_index()),
         revision: Revision(header.revision()),
     };
-    let (cluster, member) = (header.cluster_id(), header.member_id());
+    let cluster = header.cluster_id();
+    let member = header.member_id();
     Ok((ClusterId(cluster), MemberId(member), figures))
 }

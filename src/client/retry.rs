@@ -3,7 +3,6 @@
 use std::convert::Infallible;
 use std::fmt::Display;
 use std::future::Future;
-use std::pin::pin;
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, Either, select};
@@ -53,7 +52,8 @@ impl RetryTimer {
             }
             if passed >= self.next_log_after {
                 self.next_log_after = passed + LOG_INTERVAL;
-                let (now, most) = (passed.as_secs(), self.timeout.as_secs());
+                let now = passed.as_secs();
+                let most = self.timeout.as_secs();
                 tracing::warn!("waiting for {what} ({now} s elapsed, timeout {most} s): {why}");
             }
             tokio::time::sleep(wait).await;
@@ -63,11 +63,16 @@ impl RetryTimer {
 }
 
 /// Awaits `work`, and logs a warning at intervals while it is still running.
-pub async fn log_if_slow<T>(what: &str, work: impl Future<Output = T>) -> T {
-    let warnings = warn_at_intervals(what, Instant::now());
-    match select(pin!(work), warnings).await {
-        Either::Left((done, _)) => done,
-        Either::Right((never, _)) => match never {},
+///
+/// Slow work is usually a whole step of a command, so this function moves its future to the heap.
+pub fn log_if_slow<T>(what: &str, work: impl Future<Output = T>) -> impl Future<Output = T> {
+    let work = Box::pin(work);
+    async move {
+        let warnings = warn_at_intervals(what, Instant::now());
+        match select(work, warnings).await {
+            Either::Left((done, _)) => done,
+            Either::Right((never, _)) => match never {},
+        }
     }
 }
 

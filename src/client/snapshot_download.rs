@@ -19,6 +19,7 @@ use tokio::time::{sleep, timeout};
 use super::{Cluster, Failure};
 use crate::etcd::ids::MemberId;
 use crate::exit::{Cause, Fatal};
+use crate::text::{Message, ToMessage, message};
 
 /// Timeout for each chunk of a snapshot. The first chunk arrives only after the member's backend
 /// has committed.
@@ -34,29 +35,40 @@ const STALLED_AFTER: Duration = Duration::from_secs(4);
 pub struct Stalled;
 
 #[derive(Debug, thiserror::Error)]
+#[error("{}", self.to_message())]
 pub enum SnapshotError {
     /// A retry would be rejected too.
-    #[error("{0}")]
-    Refused(String),
-    #[error(
-        "the database is larger than {0} bytes; hint: if the primary's database is really that \
-         large, raise --snapshot-bytes-max"
-    )]
+    Refused(Message),
     TooLarge(u64),
     #[error(transparent)]
     Stalled(#[from] Stalled),
     #[error(transparent)]
     File(#[from] std::io::Error),
-    #[error("{0}")]
-    Failed(String),
+    Failed(Message),
+}
+
+impl ToMessage for SnapshotError {
+    fn to_message(&self) -> Message {
+        match self {
+            Self::Refused(why) => why.clone(),
+            Self::TooLarge(bytes) => message![
+                "the database is larger than {bytes} bytes",
+                hint = "if the primary's database is really that large, raise --snapshot-bytes-max"
+            ],
+            Self::Stalled(error) => Message::plain(error),
+            Self::File(error) => error.to_message(),
+            Self::Failed(why) => why.clone(),
+        }
+    }
 }
 
 impl From<Failure> for SnapshotError {
     fn from(failure: Failure) -> Self {
-        let reason = failure.reason().to_owned();
-        match failure.is_permission_denied() || matches!(failure, Failure::Refused(_)) {
-            true => Self::Refused(reason),
-            false => Self::Failed(reason),
+        let reason = failure.detail();
+        if failure.is_permission_denied() || matches!(failure, Failure::Refused(_)) {
+            Self::Refused(reason)
+        } else {
+            Self::Failed(reason)
         }
     }
 }
@@ -68,7 +80,8 @@ impl Cluster {
     /// [`Fatal`]. The file may contain part of the snapshot.
     pub async fn save(&self, file: File) -> Result<u64, Fatal> {
         self.download(file, u64::MAX).await.map_err(|why| {
-            let message = format!("cannot save a snapshot of the {}: {why}", self.role().name);
+            let name = self.role().name;
+            let message = message!["cannot save a snapshot of the {name}: ", why];
             Fatal::new(Cause::Failed, message)
         })
     }
@@ -137,7 +150,7 @@ async fn receive(
     loop {
         let part = timeout(CHUNK_TIMEOUT, parts.message()).await;
         let part =
-            part.map_err(|_| Failure::Unknown(format!("nothing within {CHUNK_TIMEOUT:?}")))?;
+            part.map_err(|_| Failure::Unknown(message!["nothing within {CHUNK_TIMEOUT:?}"]))?;
         let Some(part) = part.map_err(|error| Failure::of(&error))? else {
             break;
         };

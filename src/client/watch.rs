@@ -71,9 +71,8 @@ impl Watch {
                 .map(to_stored_key_value)
         });
         let events = events.collect::<Option<_>>().map(WatchMessage::Events);
-        events.ok_or_else(|| {
-            Failure::Unknown("an event that is neither a put nor a deletion".to_owned())
-        })
+        events
+            .ok_or_else(|| Failure::Unknown("an event that is neither a put nor a deletion".into()))
     }
 
     pub async fn request_progress(&mut self) -> Result<(), Failure> {
@@ -104,10 +103,9 @@ fn revision(response: &PbWatchResponse) -> Revision {
 fn require_open(response: Option<PbWatchResponse>) -> Result<PbWatchResponse, Failure> {
     match response {
         Some(response) if !response.canceled || response.compact_revision > 0 => Ok(response),
-        Some(response) => Err(Failure::Unknown(format!(
-            "the member cancelled the watch: {}",
-            response.cancel_reason
-        ))),
-        None => Err(Failure::Unknown("the member closed the watch".to_owned())),
+        Some(response) => Err(Failure::Unknown(
+            format!("the member cancelled the watch: {}", response.cancel_reason).into(),
+        )),
+        None => Err(Failure::Unknown("the member closed the watch".into())),
     }
 }

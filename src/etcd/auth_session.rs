@@ -135,7 +135,10 @@ impl AuthSession {
         let session = Self::new(credentials)
             .with_fallback_password(self.second_password.clone())
             .with_tls(self.tls.clone());
-        let is_other = self.credentials.as_ref().is_some_and(|it| it.name != name);
+        let is_other = self
+            .credentials
+            .as_ref()
+            .is_some_and(|user| user.name != name);
         session.token.lock_state().is_refused = is_other && self.certificate_user().is_some();
         Self {
             second_user: self.second_user.clone().filter(|_| !is_other),
@@ -203,7 +206,7 @@ impl AuthSession {
         let options = ConnectOptions::new().with_require_leader(leader_required);
         let client = Client::from_channel(etcd_client::Channel::Custom(boxed), Some(options));
         Ok(Connection {
-            client: Arc::new(Box::pin(client).await?),
+            client: Arc::new(client.await?),
             channel,
             leader_required,
         })
@@ -265,6 +268,12 @@ impl AuthSession {
     #[must_use]
     pub fn take_login_advice(&self) -> bool {
         std::mem::take(&mut self.token.lock_state().is_login_advised)
+    }
+
+    /// Like `take_login_advice`, but leaves the advice in place.
+    #[must_use]
+    pub fn is_login_advised(&self) -> bool {
+        self.token.lock_state().is_login_advised
     }
 
     /// True if requests may run as a client certificate's user although a password is configured.
@@ -419,9 +428,11 @@ impl Connection {
         Box::pin(async move {
             let mut grpc = tonic::client::Grpc::new(self.channel.clone())
                 .max_decoding_message_size(RESPONSE_BYTES_MAX);
-            grpc.ready()
-                .await
-                .map_err(|error| Status::unavailable(error.to_string()))?;
+            grpc.ready().await.map_err(|error| {
+                let mut status = Status::unavailable(error.to_string());
+                status.set_source(error.into());
+                status
+            })?;
             let mut request = tonic::Request::new(request);
             if self.leader_required {
                 let value = tonic::metadata::MetadataValue::from_static("true");
@@ -455,7 +466,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn login_is_due_before_the_token_expires() {
-        let (simple, jwt) = (session("abcdefgh.12"), session("head.body.sign"));
+        let simple = session("abcdefgh.12");
+        let jwt = session("head.body.sign");
         for _ in 0..3 {
             tokio::time::advance(TOKEN_AGE_MAX).await;
             assert!(!simple.is_login_due());

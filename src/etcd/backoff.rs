@@ -40,7 +40,8 @@ mod tests {
 
     #[test]
     fn waits_double_up_to_the_longest_and_start_over() {
-        let (first, longest) = (Duration::from_millis(100), Duration::from_millis(300));
+        let first = Duration::from_millis(100);
+        let longest = Duration::from_millis(300);
         let mut backoff = Backoff::new(first, longest);
         for step in [100, 200, 300, 300] {
             let wait = backoff.next_wait();

@@ -3,7 +3,7 @@
 
 /// The length and CRC-32C of an entry's data. etcd gives each request a unique id, so only entries
 /// without data have the same content.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Fingerprint(pub u64);
 
 impl Fingerprint {

@@ -64,7 +64,9 @@ impl EndpointChannel {
         let latest = LastRejection::default();
         let connections = latest.clone();
         let connect = service_fn(move |_| {
-            let (target, tls, latest) = (target.clone(), tls.clone(), connections.clone());
+            let target = target.clone();
+            let tls = tls.clone();
+            let latest = connections.clone();
             async move {
                 let connecting = Stream::connect(&target, tls.as_ref(), Some(b"h2"));
                 let connected = timeout(timeouts.connect, connecting).await;
@@ -105,7 +107,8 @@ impl Service<Request<Body>> for EndpointChannel {
     }
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
-        let (answer, latest) = (self.channel.call(request), self.latest.clone());
+        let answer = self.channel.call(request);
+        let latest = self.latest.clone();
         Box::pin(async move { answer.await.map_err(|error| latest.explain(error)) })
     }
 }

@@ -273,7 +273,8 @@ mod tests {
         assert_eq!(range("a", "c").intersection(&from), Some(range("b", "c")));
         assert_eq!(from.intersection(&range("a", "c")), Some(range("b", "c")));
         assert_eq!(from.intersection(&KeyRange::from("a".into())), Some(from));
-        let (wide, narrow) = (range("a", "d"), range("b", "c"));
+        let wide = range("a", "d");
+        let narrow = range("b", "c");
         assert_eq!(wide.intersection(&narrow), Some(narrow.clone()));
         assert_eq!(range("a", "b").intersection(&narrow), None);
     }

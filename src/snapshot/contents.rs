@@ -5,6 +5,7 @@ use super::bbolt::Meta;
 use super::keys::{LiveKeys, Reputs};
 use super::store::{ConfState, Downgrade, LeaseRecord};
 use crate::etcd::ids::{MemberId, RaftIndex, Revision, Term};
+use crate::etcd::log_position::MemberIds;
 use crate::etcd::member::Member;
 use crate::pipeline::resolve::{AuthState, Position};
 
@@ -103,16 +104,22 @@ impl Contents {
     /// Returns the voters and the learners: from the conf state if one is stored, otherwise from
     /// the member records.
     #[must_use]
-    pub fn conf_state(&self) -> (Vec<MemberId>, Vec<MemberId>) {
+    pub fn member_ids(&self) -> MemberIds {
         if let Some(state) = &self.raft.conf_state {
-            return (state.voters.clone(), state.learners.clone());
+            return MemberIds {
+                voters: state.voters.clone(),
+                learners: state.learners.clone(),
+            };
         }
         let of_kind = |is_learner| {
             let members = self.cluster.members.iter();
             let members = members.filter(|member| member.is_learner == is_learner);
             members.map(|member| member.id).collect()
         };
-        (of_kind(false), of_kind(true))
+        MemberIds {
+            voters: of_kind(false),
+            learners: of_kind(true),
+        }
     }
 
     /// The etcd version of the storage format. Before 3.6 it is inferred from the records that

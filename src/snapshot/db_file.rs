@@ -34,23 +34,12 @@ impl ToMessage for FileError {
             Self::InUse(path) => message![
                 format!("{} is in use by a running etcd", path.display()),
                 hint = "use `etcdctl snapshot save`, or stop that member"
-            ],
+            ]
+            .with_id("database-in-use"),
             Self::Lock { path, why } => message![format!(
                 "cannot lock {} against writes by etcd: {why}",
                 path.display()
             )],
-        }
-    }
-}
-
-impl FileError {
-    /// The error, followed by the operating system's.
-    #[must_use]
-    pub fn describe(&self) -> Message {
-        match self {
-            Self::Open { why, .. } | Self::Lock { why, .. } => message!["{self}: {why}"],
-            Self::NoFile(_) => Message::plain(self),
-            Self::InUse(_) => Message::plain(self).with_id("database-in-use"),
         }
     }
 }

@@ -22,6 +22,7 @@ use super::certificate_error::list;
 use super::reload::Tls;
 use super::settings::Link;
 use super::stream::Stream;
+use crate::text::{Message, ToMessage as _};
 
 /// Timeout for the handshake, and again for the request headers. Each connection serves one
 /// request, so none is ever idle.
@@ -53,7 +54,7 @@ pub struct HttpServer {
     open: Mutex<HashMap<IpAddr, usize>>,
     refused: AtomicU64,
     /// The last error of each address, so that a repeated error is logged once.
-    refusals: Mutex<HashMap<IpAddr, String>>,
+    refusals: Mutex<HashMap<IpAddr, Message>>,
     /// The pairs of address and certificate hosts that were already checked in warn-only mode.
     compared: Mutex<HashSet<(IpAddr, String)>>,
 }
@@ -92,7 +93,7 @@ impl HttpServer {
 
     /// The last connection error of each address.
     #[must_use]
-    pub fn refusals(&self) -> Vec<String> {
+    pub fn refusals(&self) -> Vec<Message> {
         lock(&self.refusals).values().cloned().collect()
     }
 
@@ -183,7 +184,7 @@ impl HttpServer {
     }
 
     /// Logs a connection error, unless it repeats the last error of this address.
-    fn refuse(&self, address: IpAddr, why: String) {
+    fn refuse(&self, address: IpAddr, why: Message) {
         let mut refusals = lock(&self.refusals);
         if refusals.len() >= REFUSALS_MAX {
             refusals.clear();
@@ -228,11 +229,11 @@ impl ConnectionSlot {
         let stream = match timeout(HEAD_TIMEOUT, accepting).await {
             Ok(Ok(Some(stream))) => stream.with_write_timeout(),
             Ok(Ok(None)) | Err(_) => return,
-            Ok(Err(error)) => return self.port.refuse(self.address, error.to_string()),
+            Ok(Err(error)) => return self.port.refuse(self.address, error.to_message()),
         };
         let certificate = stream.client_certificate();
         if let Err(why) = Box::pin(self.port.check_address(certificate, self.address)).await {
-            return self.port.refuse(self.address, why);
+            return self.port.refuse(self.address, why.into());
         }
         let connection = http1::Builder::new()
             .timer(TokioTimer::new())

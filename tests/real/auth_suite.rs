@@ -109,12 +109,14 @@ fn set(name: &str, password: NewPassword) -> AuthCall {
 }
 
 fn grant(user: &str, role: &str) -> AuthCall {
-    let (user, role) = (user.to_owned(), role.to_owned());
+    let user = user.to_owned();
+    let role = role.to_owned();
     AuthCall::GrantRole { user, role }
 }
 
 fn revoke(user: &str, role: &str) -> AuthCall {
-    let (user, role) = (user.to_owned(), role.to_owned());
+    let user = user.to_owned();
+    let role = role.to_owned();
     AuthCall::RevokeRole { user, role }
 }
 
@@ -521,6 +523,38 @@ async fn real(version: Version) -> Result<()> {
 #[tokio::test]
 async fn real_etcd_passes_the_auth_suite() -> Result<()> {
     on(&[Version::V3_4, Version::V3_7], real).await
+}
+
+/// etcd accepts the certificate too, so no rejection would lead to another login.
+#[tokio::test]
+async fn a_cancelled_first_login_is_repeated() -> Result<()> {
+    let cluster = Cluster::builder(Version::V3_6)
+        .secured(Login::Both)
+        .start()
+        .await?;
+    let security = cluster.security().context("secured")?;
+    let files = security.issue(SYNCER)?;
+    let tls = Tls::load(TlsSettings {
+        pair: Some(KeyPairPaths {
+            cert: files.cert,
+            key: files.key,
+        }),
+        trusted_ca: Some(security.ca_file().into()),
+        ..TlsSettings::new(Link::Standby)
+    })?;
+    let root = Credentials {
+        name: "root".to_owned(),
+        password: Secret::new(crate::harness::PASSWORD),
+    };
+    let session = AuthSession::new(Some(root)).with_tls(Some(tls));
+    let standby = standby(cluster.client_endpoints(), session);
+    let client = standby.cluster();
+    client.connection_without_login().await?;
+    let polled_once = futures_util::FutureExt::now_or_never(client.connection());
+    ensure!(polled_once.is_none() && !client.session().has_token());
+    client.connection().await?;
+    ensure!(client.session().has_token());
+    Ok(())
 }
 
 /// A request that is authenticated by a certificate also carries an auth revision. If users or

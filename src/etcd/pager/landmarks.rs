@@ -65,7 +65,8 @@ impl Landmarks {
     /// Divides `range` into parts that can each be counted in one request.
     #[must_use]
     pub fn split(&self, range: &KeyRange) -> Vec<BoundedRange> {
-        let (mut parts, mut rest) = (Vec::new(), range.clone());
+        let mut parts = Vec::new();
+        let mut rest = range.clone();
         while let Some(head) = self.head(&rest, PART_KEYS)
             && let Some(tail) = rest.without(&head).pop()
         {
@@ -84,7 +85,7 @@ mod tests {
 
     /// Nearly all keys share a long prefix, which no estimate from the first keys can foresee.
     fn keys() -> Vec<Bytes> {
-        let pods = (0..50_000).map(|it| format!("/registry/pods/default/{it:06}"));
+        let pods = (0..50_000).map(|pod| format!("/registry/pods/default/{pod:06}"));
         let all = ["/a".to_owned()].into_iter().chain(pods);
         all.chain(["z".to_owned()]).map(Bytes::from).collect()
     }
@@ -115,7 +116,8 @@ mod tests {
 
     #[test]
     fn no_request_of_a_guided_pager_spans_many_pages() {
-        let (keys, mut read) = (keys(), Vec::new());
+        let keys = keys();
+        let mut read = Vec::new();
         let landmarks = Landmarks::of(keys.iter().map(AsRef::as_ref));
         let all = KeyRange::from("\0".into());
         let mut pager = Pager::new(all, PageSize::Keys(1_000), landmarks);

@@ -232,7 +232,8 @@ impl Pager {
         });
         // Drops a mark whose neighbours are within a quarter of their age of each other.
         let redundant = self.marks.windows(3).position(|three| {
-            let (older, newer) = (three[0].keys_read, three[2].keys_read);
+            let older = three[0].keys_read;
+            let newer = three[2].keys_read;
             newer - older <= (self.keys_read - newer) / 4
         });
         if let Some(before) = redundant {

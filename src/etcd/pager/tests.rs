@@ -34,7 +34,8 @@ impl Model {
     fn serve(&mut self, pager: &mut Pager) -> Option<(Vec<Bytes>, KeyRange)> {
         let request = pager.request()?;
         let all = self.keys_in(&request.range);
-        let (count, page) = (all.len(), all[..all.len().min(request.limit)].to_vec());
+        let count = all.len();
+        let page = all[..all.len().min(request.limit)].to_vec();
         self.requests += 1;
         self.visited += count;
         let last = page.last().filter(|_| count > page.len());
@@ -48,7 +49,8 @@ impl Model {
     }
 
     fn read_all(&mut self, size: PageSize) {
-        let (mut pager, mut read) = (unguided(everything(), size), Vec::new());
+        let mut pager = unguided(everything(), size);
+        let mut read = Vec::new();
         while let Some((page, _)) = self.serve(&mut pager) {
             read.extend(page);
             assert!(pager.marks.len() <= 100);
@@ -75,7 +77,8 @@ fn kubernetes(rng: &mut Rng, count: usize) -> Vec<Vec<u8>> {
     let kinds = ["pods", "events", "leases", "apiextensions.k8s.io/crds"];
     let mut keys = Vec::new();
     while keys.len() < count {
-        let (kind, namespace) = (kinds[rng.usize(..kinds.len())], rng.u8(..));
+        let kind = kinds[rng.usize(..kinds.len())];
+        let namespace = rng.u8(..);
         let prefix = format!("/registry/{kind}/ns-{namespace}/app-{:x}", rng.u32(..));
         for _ in 0..(count / 5 / rng.usize(1..100).pow(2)).max(1) {
             keys.push(format!("{prefix}-{:05x}", rng.u32(..1 << 20)).into_bytes());
@@ -86,7 +89,8 @@ fn kubernetes(rng: &mut Rng, count: usize) -> Vec<Vec<u8>> {
 
 fn distributions(seed: u64, count: usize) -> Vec<(&'static str, Vec<Vec<u8>>)> {
     let rng = &mut Rng::with_seed(seed);
-    let (long, group) = ("x".repeat(200), rng.usize(LIMIT..LIMIT * 20));
+    let long = "x".repeat(200);
+    let group = rng.usize(LIMIT..LIMIT * 20);
     let kubernetes = kubernetes(rng, count);
     let mut each = |key: &dyn Fn(&mut Rng, usize) -> Vec<u8>| -> Vec<Vec<u8>> {
         (0..count).map(|number| key(rng, number)).collect()
@@ -121,7 +125,8 @@ fn work_is_near_linear_for_any_distribution() {
             for (name, keys) in distributions(seed, pages * LIMIT) {
                 let mut model = Model::new(keys);
                 model.read_all(PageSize::Keys(LIMIT));
-                let (keys, requests) = (model.keys.len(), model.requests);
+                let keys = model.keys.len();
+                let requests = model.requests;
                 let visits = model.visited / keys;
                 let case = format!("{name}, seed {seed}: {requests} requests, {visits} visits");
                 assert!(visits <= visits_max, "{case}");
@@ -146,7 +151,8 @@ fn the_limit_follows_the_size_of_the_values() {
         target: 100_000,
         first_limit: 4,
     };
-    let (mut model, mut pager) = (Model::new(sequential(5_000)), unguided(everything(), size));
+    let mut model = Model::new(sequential(5_000));
+    let mut pager = unguided(everything(), size);
     let sizes = std::iter::from_fn(|| model.serve(&mut pager).map(|(page, _)| page.len()));
     assert_eq!(
         sizes.take(5).collect::<Vec<_>>(),
@@ -220,7 +226,8 @@ fn extrapolation_carries_and_stays_short() {
 fn known_keys_limit_each_request_to_its_page() {
     for (name, keys) in distributions(1, 5_000) {
         let mut model = Model::new(keys);
-        let (mut pager, mut read) = (unguided(everything(), PageSize::Keys(LIMIT)), Vec::new());
+        let mut pager = unguided(everything(), PageSize::Keys(LIMIT));
+        let mut read = Vec::new();
         loop {
             pager.end_next_page(|rest, limit| model.keys_in(rest).get(limit).cloned());
             let Some((page, _)) = model.serve(&mut pager) else {
