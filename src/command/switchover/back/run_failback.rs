@@ -13,7 +13,7 @@ use super::rejoin::first_checkpoint;
 use super::report::RejoinReport;
 use crate::client::log_if_slow;
 use crate::command::held_signals::HeldSignals;
-use crate::command::sites::{Choice, lock_choice};
+use crate::command::sites::{Choice, lock_choice, note_other_choice};
 use crate::command::switchover::deadline::{from_earlier_step, limit};
 use crate::command::switchover::step::FailbackStep;
 use crate::command::switchover::step_timings::{FinishedStep, StepLog};
@@ -264,6 +264,13 @@ impl Run<'_> {
             if plan.both.old.frozen_by().await?.is_empty() {
                 let leases = options.leftover_leases(records, &mut plan.both).await?;
                 plan.both.old.revoke(&leases).await?;
+                // The site keeps its checkpoint, with which this time is otherwise written.
+                if let Some(time) = self.claimed_at {
+                    let old = &plan.both.old;
+                    note_other_choice(old, &options.stream, time)
+                        .await
+                        .map_err(|failure| old.fatal("record the roles in", &failure))?;
+                }
             }
             return Ok(());
         };
