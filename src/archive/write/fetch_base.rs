@@ -6,7 +6,8 @@ use std::io::{self, BufRead as _, BufReader, BufWriter, Seek as _};
 use lz4_flex::frame::FrameEncoder;
 use xxhash_rust::xxh3::Xxh3;
 
-use super::seam::{Seam, StoredSegment};
+use super::seam::Seam;
+use super::spool_file::StoredSegment;
 use crate::archive::object::{Base, Object, Timeline};
 use crate::archive::scratch::{Scratch, ScratchFile, check_space};
 use crate::archive::time::{Clock, Timestamp};
@@ -66,6 +67,22 @@ pub(super) struct Fetched {
     pub(super) backlog: Vec<StoredSegment>,
 }
 
+/// Why a snapshot did not become a base.
+pub(super) enum BaseError {
+    /// The same snapshot would fail again.
+    Unusable(Fatal),
+    /// A local file could not be opened or written, for example because the disk is full.
+    Disk(Fatal),
+}
+
+impl From<BaseError> for Fatal {
+    fn from(error: BaseError) -> Self {
+        match error {
+            BaseError::Unusable(fatal) | BaseError::Disk(fatal) => fatal,
+        }
+    }
+}
+
 impl Snapshot {
     pub(super) async fn take(
         member: &dyn SnapshotMember,
@@ -97,12 +114,15 @@ impl Snapshot {
         self,
         description: Description,
         scratch: &Scratch,
-    ) -> Result<Fetched, Fatal> {
-        let compressed = scratch.create().map_err(|error| scratch.failed(&error))?;
+    ) -> Result<Fetched, BaseError> {
+        let compressed = scratch
+            .create()
+            .map_err(|error| BaseError::Disk(scratch.failed(&error)))?;
         let scratch = scratch.clone();
         let task = tokio::task::spawn_blocking(move || {
-            let DescribedBase { base, backlog } =
-                description.apply_to(&self).map_err(unreadable)?;
+            let DescribedBase { base, backlog } = description
+                .apply_to(&self)
+                .map_err(|error| BaseError::Unusable(unreadable(error)))?;
             let stored = compress(&self.file, compressed).and_then(|file| {
                 let bytes = file.metadata()?.len();
                 let base = Object::new(description.timeline, base, hash(&file)?, bytes);
@@ -112,9 +132,10 @@ impl Snapshot {
                     backlog,
                 })
             });
-            stored.map_err(|error| scratch.failed(&error))
+            stored.map_err(|error| BaseError::Disk(scratch.failed(&error)))
         });
-        task.await.map_err(|_| Fatal::panicked())?
+        task.await
+            .map_err(|_| BaseError::Unusable(Fatal::panicked()))?
     }
 }
 

@@ -1,12 +1,14 @@
 //! Uploads a base, and runs the task that uploads one which was kept during an outage. IO.
 
+use std::io::ErrorKind;
 use std::time::Duration;
 
 use super::archiver::Archiver;
-use super::fetch_base::{Description, Fetched};
+use super::fetch_base::{BaseError, Description, Fetched};
 use super::inventory::Inventory;
 use super::kept_base::KeptBase;
-use super::seam::{self, StoredSegment};
+use super::seam;
+use super::spool_file::StoredSegment;
 use super::status::Task;
 use crate::archive::schedule::BaseReason;
 use crate::exit::Fatal;
@@ -45,7 +47,7 @@ async fn until_stored<T, F: Future<Output = Result<T, Fatal>>>(
 ) -> T {
     let mut wait = RETRY_AFTER;
     loop {
-        if let Some(stored) = Task::Base.report(&inventory.status, Box::pin(put()).await) {
+        if let Some(stored) = Task::Base.report(&inventory.status, put().await) {
             return stored;
         }
         inventory.pause(wait).await;
@@ -61,9 +63,7 @@ pub(super) async fn upload_kept_bases(archiver: &Archiver) {
         .await
         .map(|kept| kept.clone())
     {
-        if let Err(error) = Box::pin(upload_kept(archiver, &kept)).await {
-            tracing::error!(%error, "discarding the base in --data-dir, which may leave a gap");
-        }
+        until_stored(&archiver.inventory, || upload_kept(archiver, &kept)).await;
         if let Err(error) = kept.remove() {
             tracing::warn!(%error, "cannot remove the base in --data-dir");
         }
@@ -73,17 +73,15 @@ pub(super) async fn upload_kept_bases(archiver: &Archiver) {
     }
 }
 
+/// The file may be the only copy of the primary, so it is given up only if a retry cannot help.
 async fn upload_kept(archiver: &Archiver, kept: &KeptBase) -> Result<(), Fatal> {
     let Archiver {
         inventory, loader, ..
     } = archiver;
     let timeline = kept.timeline;
-    let preparing = || async {
-        archiver.upload_all().await?;
-        inventory.refresh().await?;
-        inventory.announce(timeline).await
-    };
-    until_stored(inventory, preparing).await;
+    archiver.upload_all().await?;
+    inventory.refresh().await?;
+    inventory.announce(timeline).await?;
     let is_replaced = archiver.kept_base.borrow().as_ref() != Some(kept);
     if is_replaced || is_obsolete(inventory, kept) {
         return Ok(());
@@ -91,13 +89,24 @@ async fn upload_kept(archiver: &Archiver, kept: &KeptBase) -> Result<(), Fatal> 
     let description = Description {
         timeline,
         is_first: true,
-        seam: Box::pin(seam::find(inventory, loader, timeline)).await,
+        seam: seam::find(inventory, loader, timeline).await,
     };
     let disk = loader.disk.lock().await;
-    let snapshot = kept.open().map_err(|error| loader.scratch.failed(&error))?;
-    let fetched = Box::pin(snapshot.into_base(description, &loader.scratch)).await?;
+    let prepared = match kept.open() {
+        Ok(snapshot) => snapshot.into_base(description, &loader.scratch).await,
+        Err(error) if error.kind() == ErrorKind::NotFound => {
+            Err(BaseError::Unusable(loader.scratch.failed(&error)))
+        }
+        Err(error) => Err(BaseError::Disk(loader.scratch.failed(&error))),
+    };
     drop(disk);
-    upload_base(archiver, fetched, BaseReason::Gap).await;
+    match prepared {
+        Ok(fetched) => upload_base(archiver, fetched, BaseReason::Gap).await,
+        Err(BaseError::Disk(error)) => return Err(error),
+        Err(BaseError::Unusable(error)) => {
+            tracing::error!(%error, "discarding the base in --data-dir, which may leave a gap");
+        }
+    }
     Ok(())
 }
 

@@ -266,17 +266,46 @@ async fn writes_that_neither_the_standby_nor_the_archive_has_leave_a_gap() -> Re
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_store_that_is_lost_with_the_standby_gets_every_write_when_both_return() -> Result<()> {
-    Box::pin(lose_store_and_standby(|_| Ok(()))).await
+    lose_store_and_standby(async |_, s3| s3.restart().await).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_base_that_waits_for_the_store_outlasts_the_process() -> Result<()> {
-    let restart = |syncer: &mut Syncer| syncer.kill().and_then(|()| syncer.respawn());
-    Box::pin(lose_store_and_standby(restart)).await
+    lose_store_and_standby(async |syncer, s3| {
+        syncer.kill()?;
+        syncer.respawn()?;
+        s3.restart().await
+    })
+    .await
 }
 
-/// `meanwhile` runs once the primary is lost too.
-async fn lose_store_and_standby(meanwhile: fn(&mut Syncer) -> Result<()>) -> Result<()> {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_base_that_waits_for_the_store_outlasts_an_error_of_the_disk() -> Result<()> {
+    lose_store_and_standby(async |syncer, s3| {
+        let kept = std::fs::read_dir(syncer.data_dir().join("archive-spool"))?
+            .flatten()
+            .find(|entry| entry.file_name().to_string_lossy().starts_with("base_"))
+            .context("no kept base")?
+            .path();
+        // Not even root can open a link to itself.
+        let aside = syncer.data_dir().join("aside");
+        std::fs::rename(&kept, &aside)?;
+        std::os::unix::fs::symlink(&kept, &kept)?;
+        s3.restart().await?;
+        syncer
+            .wait_status("the disk's error", PATIENCE, |status| {
+                status["archive"].to_string().contains("symbolic links")
+            })
+            .await?;
+        Ok(std::fs::rename(aside, kept)?)
+    })
+    .await
+}
+
+/// `restart_store` runs once the primary is lost too.
+async fn lose_store_and_standby(
+    restart_store: impl AsyncFnOnce(&mut Syncer, &mut S3) -> Result<()>,
+) -> Result<()> {
     let (primary, mut standby) = clusters(Version::V3_6, Version::V3_6).await?;
     let mut s3 = S3::start().await?;
     let archive = Archive::at(s3.url_via(&s3.endpoint()))?;
@@ -299,8 +328,7 @@ async fn lose_store_and_standby(meanwhile: fn(&mut Syncer) -> Result<()>) -> Res
         syncer,
     };
     scene.primary.kill(0)?;
-    meanwhile(&mut scene.syncer)?;
-    s3.restart().await?;
+    restart_store(&mut scene.syncer, &mut s3).await?;
     eventually("the kept base is stored", PATIENCE, async || {
         ensure!(scene.syncer.events("base-stored")?.len() == 2);
         Ok(())
