@@ -8,7 +8,7 @@ use itertools::Itertools as _;
 
 use super::loader::Loader;
 use super::past_state::PastState;
-use super::replay::{Reached, Replay, Until};
+use super::replay::{ArchivedState, Replay, Until};
 use crate::archive::catalog::Catalog;
 use crate::archive::note::{Course, Link, Note, Origin, Relation};
 use crate::archive::object::{Base, Feed, Object, Segment, Timeline};
@@ -216,23 +216,16 @@ impl LaterWrites {
 
     /// The latest successor that a standby at `revision` has never followed.
     pub async fn restored_successor(&self, revision: Revision) -> Result<Option<Successor>, Fatal> {
-        let is_of_primary = |successor: Timeline, link: &Link| match self.notes.origin(self.own) {
-            Some(_) => self.continues_history(link.predecessor),
-            // Without a learner, only the cluster ID names the standby's primary.
-            None => {
-                link.predecessor.cluster == self.own.cluster
-                    && successor.cluster != self.own.cluster
-            }
-        };
         let links = self
             .announced()
             .filter_map(|timeline| Some((timeline, self.notes.link(timeline)?)));
-        let restores = links.filter(|(timeline, link)| {
-            link.relation == Relation::Restored
-                && link.course != Course::Forks
-                && is_of_primary(*timeline, link)
+        let restores = links.filter(|(_, link)| {
+            link.relation == Relation::Restored && link.course != Course::Forks
         });
         for (timeline, link) in restores.sorted_by_key(|(_, link)| link.time).rev() {
+            if !self.replaces_primary(timeline, link, revision).await? {
+                continue;
+            }
             let listed = self.store.list_bases(timeline).await?;
             let is_later = listed
                 .bases
@@ -247,6 +240,30 @@ impl LaterWrites {
             }
         }
         Ok(None)
+    }
+
+    /// True if `link` leads from the history of a standby at `revision` to `successor`.
+    async fn replaces_primary(
+        &self,
+        successor: Timeline,
+        link: Link,
+        revision: Revision,
+    ) -> Result<bool, Fatal> {
+        let predecessor = link.predecessor;
+        if self.notes.origin(self.own).is_some() {
+            return Ok(self.continues_history(predecessor));
+        }
+        // Without a learner, only the cluster ID names the standby's primary.
+        if predecessor.cluster != self.own.cluster {
+            return Ok(false);
+        }
+        if successor.cluster != self.own.cluster {
+            return Ok(true);
+        }
+        // The restore has kept the ID. It has also raised the revision, so a standby whose revision
+        // the predecessor has reached is from before the restore.
+        let index = RaftIndex(revision.0.unsigned_abs());
+        Ok(predecessor.is_watch() && self.remainder(predecessor, index).await?.is_some())
     }
 
     fn announced(&self) -> impl Iterator<Item = Timeline> {
@@ -271,15 +288,18 @@ impl LaterWrites {
     }
 
     /// Evaluates the state as `restore` does.
-    pub async fn restore(&self, state: LastState) -> Result<(PastState, Reached), Fatal> {
+    pub async fn restore(&self, state: LastState) -> Result<ArchivedState, Fatal> {
         let base = state.base;
         let log = self.remainder(base.timeline, base.content.index).await?;
         let segments = log.iter().flat_map(|log| &log.segments).collect_vec();
         let loader = Loader::for_command(self.store.clone(), None);
-        let mut replay = Box::pin(Replay::start(&loader, base)).await?;
+        let mut replay = Replay::start(&loader, base).await?;
         replay.may_omit_users = true;
         let reached = replay.roll(&segments, Until::End).await?;
-        Ok((replay.past, reached))
+        Ok(ArchivedState {
+            past: replay.past,
+            reached,
+        })
     }
 
     /// The users that a watch has recorded last.
@@ -314,7 +334,7 @@ impl LaterWrites {
             return Ok(false);
         };
         let loader = Loader::for_command(self.store.clone(), None);
-        has_same_keys(&Box::pin(loader.load(*base)).await?, state, scope)
+        has_same_keys(&loader.load(*base).await?, state, scope)
     }
 
     /// The records of these segments, in order.
@@ -335,7 +355,7 @@ impl LaterWrites {
             content.extend_from_slice(part);
             Ok(())
         };
-        Box::pin(self.store.get(object, &mut receive)).await?;
+        self.store.get(object, &mut receive).await?;
         Ok(segment::decode(&content).map_err(|error| ReadError::damaged(&object, &error))?)
     }
 }

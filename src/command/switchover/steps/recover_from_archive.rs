@@ -11,7 +11,7 @@ use super::open_archive::{
 use super::recover_state::{self, Candidate, accepts_state, candidates, index_in_primary};
 use super::recover_users::MissingUsers;
 use super::write_archived::{OTHER_HISTORY, write_entries, write_revisions};
-use crate::archive::read::{LastState, LaterWrites, Remainder};
+use crate::archive::read::{ArchivedState, LastState, LaterWrites, Remainder};
 use crate::archive::{ArchivedUsers, Timeline, Timestamp};
 use crate::command::switchover::context::clusters::Clusters;
 use crate::command::switchover::report::step_timings::StepLog;
@@ -113,7 +113,7 @@ pub(crate) async fn recover_from_archive(
 
 async fn read_checkpoint(clusters: &Clusters) -> Result<Checkpoint, Fatal> {
     let mut standby = clusters.standby().await?;
-    Ok(clusters.checkpoint(&mut standby).await?)
+    clusters.checkpoint(&mut standby).await
 }
 
 impl Recovery<'_> {
@@ -196,10 +196,10 @@ impl Recovery<'_> {
 
     /// Returns the index of the state in its timeline.
     async fn install(&mut self, state: LastState) -> Result<RaftIndex, Fatal> {
-        let (past, reached) = self.archive.restore(state).await?;
+        let ArchivedState { past, reached } = self.archive.restore(state).await?;
         if reached.revision > self.checkpoint.revision {
             self.result.revision = self.result.revision.max(reached.revision);
-            let users = recover_state::users_of(&past, &reached);
+            let users = recover_state::users_of(&past, &reached, state);
             recover_state::install(self.clusters, &self.checkpoint, past, &mut self.compacted)
                 .await?;
             self.archive.confirm(reached.timeline);

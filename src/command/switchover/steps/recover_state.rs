@@ -87,11 +87,17 @@ pub(super) async fn candidates(
 }
 
 /// The users of a state, which are written separately because an installation skips them.
-pub(super) fn users_of(past: &PastState, reached: &Reached) -> ArchivedUsers {
+pub(super) fn users_of(past: &PastState, reached: &Reached, state: LastState) -> ArchivedUsers {
+    // Until its first poll, a watch has only the users of its base.
+    let without_poll = if reached.timeline.is_watch() {
+        state.base.content.time
+    } else {
+        reached.time
+    };
     let time = reached
         .users_until
         .or(reached.users_polled_at)
-        .unwrap_or(reached.time);
+        .unwrap_or(without_poll);
     ArchivedUsers {
         auth: past.state.auth().clone(),
         polled_at: time,

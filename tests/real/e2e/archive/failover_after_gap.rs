@@ -200,6 +200,18 @@ async fn an_accident_that_a_restore_has_undone_is_not_recovered() -> Result<()> 
     scene.syncer.kill()?;
     scene.primary.kill(0)?;
     scene.primary = Cluster::builder(Version::V3_6).start().await?;
+    restore_and_fail_over(scene).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_standby_of_a_watch_notices_a_restore_that_keeps_the_cluster_id() -> Result<()> {
+    let mut scene = Scene::after_outage(Source::Watch, 1).await?;
+    scene.syncer.kill()?;
+    restore_and_fail_over(scene).await
+}
+
+/// Restores the primary to a revision before the deletion of the key `early`.
+async fn restore_and_fail_over(mut scene: Scene) -> Result<()> {
     scene
         .archive
         .restore_into(&mut scene.primary, &["--until-revision=3"])
