@@ -1,8 +1,9 @@
 //! Replicates an etcd cluster (the primary) into an independent one (the standby), as a raft
 //! learner of the primary.
 //!
-//! `docs/development/architecture.md` describes the data flow, the modules and the invariants. To follow the
-//! code, start at [`daemon`] for `etcd-syncer run`, and at [`command`] for the other subcommands.
+//! `docs/development/architecture.md` describes the data flow, the modules and the invariants. To
+//! follow the code, start at [`daemon`] for `etcd-syncer run`, and at [`command`] for the other
+//! subcommands.
 //!
 //! This library serves the program and its tests, and changes with every release. Only the
 //! program's inputs, outputs and stored formats are stable: see `docs/guides/upgrading.md`.

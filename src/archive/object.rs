@@ -170,7 +170,9 @@ impl Content for Segment {
     const EXTENSION: &str = ".log.lz4";
 
     fn fields(&self) -> String {
-        let (after, last, time) = (self.after.0, self.last.0, self.time.0);
+        let after = self.after.0;
+        let last = self.last.0;
+        let time = self.time.0;
         let versions = self
             .versions
             .map(|range| format!("-{}-{}", range.lowest, range.highest));
@@ -263,8 +265,11 @@ impl<C: Content> Object<C> {
 
 impl<C: Content> fmt::Display for Object<C> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (timeline, fields, checksum) = (self.timeline, self.content.fields(), self.checksum);
-        let (directory, extension) = (C::DIRECTORY, C::EXTENSION);
+        let timeline = self.timeline;
+        let fields = self.content.fields();
+        let checksum = self.checksum;
+        let directory = C::DIRECTORY;
+        let extension = C::EXTENSION;
         write!(
             f,
             "{timeline}/{directory}/{fields}-{checksum:016x}{extension}"

@@ -70,26 +70,29 @@ impl<'a> Range<'a> {
     /// The range reaches at least this revision.
     #[must_use]
     pub fn certain_revision(&self) -> Revision {
-        match self.timeline().is_watch() {
-            true => self.revision_bound(),
-            false => self.last_base().content.revision,
+        if self.timeline().is_watch() {
+            self.revision_bound()
+        } else {
+            self.last_base().content.revision
         }
     }
 
     /// True if the range has everything that its cluster had at `head`.
     #[must_use]
     pub fn reaches(&self, head: Head) -> bool {
-        match self.timeline().is_watch() {
-            true => self.revision_bound() >= head.revision,
-            false => self.last >= head.index,
+        if self.timeline().is_watch() {
+            self.revision_bound() >= head.revision
+        } else {
+            self.last >= head.index
         }
     }
 
     fn append(&mut self, segment: &'a Object<Segment>) {
         let time = segment.content.time;
-        self.until = match self.segments.is_empty() || time.is_step_back_from(self.until) {
-            true => time,
-            false => time.max(self.until),
+        self.until = if self.segments.is_empty() || time.is_step_back_from(self.until) {
+            time
+        } else {
+            time.max(self.until)
         };
         self.last = segment.content.last;
         self.segments.push(segment);

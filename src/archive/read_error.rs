@@ -1,9 +1,8 @@
 //! Why a state could not be read from the archive, in a form on which an instance can act. Pure.
 
-use std::fmt::Display;
-
 use super::object::{Content, Object, ObjectId};
 use crate::exit::{Cause, Fatal};
+use crate::text::{ToMessage, message};
 
 #[derive(Debug)]
 pub(super) struct ReadError {
@@ -27,11 +26,14 @@ pub(super) enum Obstacle {
 }
 
 impl ReadError {
-    pub(super) fn damaged<C: Content>(object: &Object<C>, why: &dyn Display) -> Self {
-        let text = format!(
-            "the archive's object {object} is damaged or foreign: {why}; hint: replace it with an \
-             intact copy, or move it out of the archive to use the states that do not need it"
-        );
+    pub(super) fn damaged<C: Content>(object: &Object<C>, why: &dyn ToMessage) -> Self {
+        // The error's own hints are for a file that the operator has downloaded.
+        let why = why.to_message().without_hints();
+        let text = message![
+            "the archive's object {object} is damaged or foreign: {why}",
+            hint = "replace it with an intact copy, or move it out of the archive to use the \
+                    states that do not need it"
+        ];
         Self {
             obstacle: Obstacle::Damaged(object.id()),
             error: Fatal::new(Cause::Failed, text).with_id("archive-object-damaged"),

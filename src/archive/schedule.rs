@@ -33,7 +33,7 @@ impl Catalog {
         let newest = self
             .segments
             .iter()
-            .rfind(|it| it.timeline == timeline)?
+            .rfind(|base| base.timeline == timeline)?
             .content;
         let range = self.last_usable_range(timeline);
         let Some(range) = range.filter(|range| self.reaches_end_of_log(range)) else {
@@ -44,9 +44,9 @@ impl Catalog {
             range
                 .segments
                 .iter()
-                .filter(|it| it.content.last > base.content.index)
+                .filter(|segment| segment.content.last > base.content.index)
         };
-        let bytes: u64 = log().map(|it| it.bytes).sum();
+        let bytes: u64 = log().map(|segment| segment.bytes).sum();
         let is_long =
             base.content.index.distance_to(range.last) > ENTRIES_MAX || bytes > LOG_BYTES_MAX;
         let has_one_version = newest
@@ -58,7 +58,7 @@ impl Catalog {
                 && now.since(other.content.time) <= BASE_EVERY.min(retention / 2)
                 && other.content.time.since(now) <= RECORDED_STEP_MAX
         });
-        if has_one_version && log().any(|it| it.content.versions != newest.versions) {
+        if has_one_version && log().any(|segment| segment.content.versions != newest.versions) {
             Some(BaseReason::Upgrade)
         } else if self.has_watch_after(base, now) {
             Some(BaseReason::Handover)

@@ -6,6 +6,7 @@ use std::io::{self, BufWriter, ErrorKind, Write};
 use std::path::PathBuf;
 
 use crate::exit::{Cause, Fatal};
+use crate::text::message;
 
 const RESERVE_BYTES_MAX: u64 = 64 << 20;
 const BUFFER_BYTES: usize = 1 << 20;
@@ -39,11 +40,13 @@ impl Scratch {
     }
 
     pub(super) fn failed(&self, error: &io::Error) -> Fatal {
-        let text = format!(
-            "cannot use a temporary file in {}: {error}; hint: {}",
-            self.directory.display(),
-            self.remedy
-        );
+        let text = message![
+            format!(
+                "cannot use a temporary file in {}: {error}",
+                self.directory.display()
+            ),
+            hint = self.remedy
+        ];
         Fatal::new(Cause::Failed, text).with_id("archive-scratch-unusable")
     }
 }

@@ -39,7 +39,8 @@ impl Record {
 /// complete and intact.
 pub(super) fn take_frame(rest: &mut Bytes) -> Option<Bytes> {
     let mut header = rest.get(..HEADER_BYTES)?;
-    let (crc, length) = (header.get_u32(), usize::try_from(header.get_u64()).ok()?);
+    let crc = header.get_u32();
+    let length = usize::try_from(header.get_u64()).ok()?;
     let end = length.checked_add(HEADER_BYTES)?;
     (crc32c::crc32c(rest.get(4..end)?) == crc).then(|| rest.split_to(end).slice(HEADER_BYTES..))
 }
@@ -53,7 +54,8 @@ pub(super) fn compress(frames: &[u8]) -> io::Result<Vec<u8>> {
 pub(super) fn decode(stored: &[u8]) -> io::Result<Vec<Record>> {
     let mut frames = Vec::new();
     FrameDecoder::new(stored).read_to_end(&mut frames)?;
-    let (mut rest, mut records) = (Bytes::from(frames), Vec::new());
+    let mut rest = Bytes::from(frames);
+    let mut records = Vec::new();
     while !rest.is_empty() {
         let frame = take_frame(&mut rest).ok_or_else(|| io::Error::other("invalid record"))?;
         records.push(Record::decode(frame)?);

@@ -11,6 +11,7 @@ use super::range::Range;
 use super::time::Timestamp;
 use crate::etcd::ids::Revision;
 use crate::exit::{Cause, Fatal};
+use crate::text::{ToMessage, message};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Target {
@@ -21,7 +22,7 @@ pub enum Target {
     Revision(Revision),
 }
 
-fn refusal(id: &'static str, message: String) -> Fatal {
+fn refusal(id: &'static str, message: impl ToMessage) -> Fatal {
     Fatal::new(Cause::Failed, message).with_id(id)
 }
 
@@ -60,7 +61,10 @@ impl Catalog {
             )
         });
         let list = choices.join(", ");
-        let text = format!("several timelines match: {list}; hint: choose one with --timeline");
+        let text = message![
+            "several timelines match: {list}",
+            hint = "choose one with --timeline"
+        ];
         Err(refusal("timeline-ambiguous", text))
     }
 
@@ -69,7 +73,10 @@ impl Catalog {
         let known = self.timelines();
         if !known.contains(&timeline) {
             let known = known.iter().join(", ");
-            let text = format!("the archive has no timeline {timeline}; hint: it has {known}");
+            let text = message![
+                "the archive has no timeline {timeline}",
+                hint = "it has {known}"
+            ];
             return Err(refusal("timeline-unknown", text));
         }
         let kept = self.members_of(timeline);
@@ -81,10 +88,13 @@ impl Catalog {
 
     /// The ranges, of which there is at least one.
     pub fn required_ranges(&self) -> Result<Vec<Range<'_>>, Fatal> {
-        let text = "the archive has segments but no base, so nothing can be restored; hint: check \
-                    the status of the instance that writes it";
-        let ranges = Some(self.ranges()).filter(|it| !it.is_empty());
-        ranges.ok_or_else(|| refusal("archive-empty", text.to_owned()))
+        let text = message![
+            "the archive has segments but no base, so nothing can be restored",
+            hint = "check \
+                    the status of the instance that writes it"
+        ];
+        let ranges = Some(self.ranges()).filter(|ranges| !ranges.is_empty());
+        ranges.ok_or_else(|| refusal("archive-empty", text))
     }
 
     /// Whether the chosen range reaches a revision is certain only once its entries are evaluated.
@@ -211,19 +221,22 @@ impl Catalog {
         let Some(next) = self.stranded(newest).into_iter().next() else {
             return Ok(());
         };
-        let missing = match next.timeline == newest.first.timeline {
-            true => format!(
+        let missing = if next.timeline == newest.first.timeline {
+            format!(
                 "segment for entries {} to {}",
                 newest.last.next(),
                 next.content.after
-            ),
-            false => "base".to_owned(),
+            )
+        } else {
+            "base".to_owned()
         };
-        let text = format!(
-            "the archive has no {missing} before {next}, so its latest state cannot be restored; \
-             hint: the newest restorable state is at --until-time={}",
-            newest.until
-        );
+        let text = message![
+            "the archive has no {missing} before {next}, so its latest state cannot be restored",
+            hint = format!(
+                "the newest restorable state is at --until-time={}",
+                newest.until
+            )
+        ];
         Err(refusal("archive-object-missing", text))
     }
 
@@ -249,7 +262,7 @@ impl Catalog {
         let after = later.iter().map(Range::from).min();
         let nearest = before
             .into_iter()
-            .chain(after.map(|it| format!("{it} (later)")))
+            .chain(after.map(|nearest| format!("{nearest} (later)")))
             .join(" or ");
         let what = match target {
             Target::Latest => "its latest state".to_owned(),
@@ -261,9 +274,9 @@ impl Catalog {
             && let Some(next) = later.first()
         {
             let revision = next.first.content.revision;
-            text += &format!("; hint: the next revision that it contains is {revision}");
+            text += &message![hint = "the next revision that it contains is {revision}"];
         }
-        text += &format!("; hint: the nearest --until-time that works is {nearest}");
+        text += &message![hint = "the nearest --until-time that works is {nearest}"];
         refusal("not-restorable", text)
     }
 }

@@ -55,17 +55,20 @@ fn link(line: u64, relation: Relation, predecessor: u64) -> Note {
 
 /// A listing with gaps and overlaps, and the times that it can restore.
 fn random_catalog(random: &mut fastrand::Rng) -> (Catalog, BTreeSet<u64>) {
-    let (mut catalog, mut entries, mut times) =
-        (Catalog::default(), BTreeSet::new(), BTreeSet::new());
+    let mut catalog = Catalog::default();
+    let mut entries = BTreeSet::new();
+    let mut times = BTreeSet::new();
     for _ in 0..random.usize(1..6) {
         let base = base(random.u64(..2), random.u64(..40));
         catalog.add(&base.to_string(), 1, Tag(0));
         times.insert(base.content.time.0);
     }
     for _ in 0..random.usize(..40) {
-        let (line, after, length) = (random.u64(..2), random.u64(..40), random.u64(..8));
+        let line = random.u64(..2);
+        let after = random.u64(..40);
+        let length = random.u64(..8);
         catalog.add(&log(line, after, after + length, 0).to_string(), 1, Tag(0));
-        entries.extend((1..=length).map(|it| line * 100 + after + it));
+        entries.extend((1..=length).map(|offset| line * 100 + after + offset));
     }
     for entry in entries {
         if times.contains(&(entry - 1)) {
@@ -78,7 +81,7 @@ fn random_catalog(random: &mut fastrand::Rng) -> (Catalog, BTreeSet<u64>) {
 fn restorable(catalog: &Catalog) -> BTreeSet<u64> {
     let times = (0..50).chain(100..150);
     times
-        .filter(|it| catalog.choose(Target::Time(Timestamp(*it))).is_ok())
+        .filter(|time| catalog.choose(Target::Time(Timestamp(*time))).is_ok())
         .collect()
 }
 
@@ -88,12 +91,18 @@ fn a_time_is_restorable_or_in_a_gap_and_retention_keeps_its_window() {
         let mut random = fastrand::Rng::with_seed(seed);
         let (mut catalog, mut times) = random_catalog(&mut random);
         assert_eq!(restorable(&catalog), times, "seed {seed}");
-        let (gaps, newest) = (catalog.gaps(), *times.last().unwrap());
+        let gaps = catalog.gaps();
+        let newest = *times.last().unwrap();
         for time in *times.first().unwrap()..=newest {
-            let is_gap = gaps.iter().any(|it| it.from.0 < time && time < it.until.0);
+            let is_gap = gaps
+                .iter()
+                .any(|gap| gap.from.0 < time && time < gap.until.0);
             assert_ne!(is_gap, times.contains(&time), "seed {seed} at {time}");
         }
-        let has_later = catalog.segments.iter().any(|it| it.content.time.0 > newest);
+        let has_later = catalog
+            .segments
+            .iter()
+            .any(|segment| segment.content.time.0 > newest);
         assert_eq!(
             catalog.choose(Target::Latest).is_err(),
             has_later,
@@ -114,7 +123,10 @@ fn a_time_is_restorable_or_in_a_gap_and_retention_keeps_its_window() {
                 .is_subset(&restorable(&catalog)),
             "seed {seed}"
         );
-        let old = catalog.bases.iter().filter(|it| it.content.time.0 < since);
+        let old = catalog
+            .bases
+            .iter()
+            .filter(|base| base.content.time.0 < since);
         // The horizon is the end of a segment, which has up to eight entries.
         assert!(
             old.filter(|base| base.content.time.0 + 8 < since).count() <= 1,
@@ -125,7 +137,8 @@ fn a_time_is_restorable_or_in_a_gap_and_retention_keeps_its_window() {
 
 #[test]
 fn entries_that_arrive_again_keep_their_first_times() {
-    let (first, mut again) = ([log(0, 4, 8, 0), log(0, 8, 12, 0)], log(0, 2, 15, 0));
+    let first = [log(0, 4, 8, 0), log(0, 8, 12, 0)];
+    let mut again = log(0, 2, 15, 0);
     again.content.time = Timestamp(90);
     let catalog = Catalog {
         bases: [base(0, 4)].into(),
@@ -181,7 +194,7 @@ fn a_torn_or_changed_frame_is_no_record() {
 
 #[test]
 fn a_time_needs_its_zone() {
-    let parsed = |text| Timestamp::parse(text).ok().map(|it| it.to_string());
+    let parsed = |text| Timestamp::parse(text).ok().map(|time| time.to_string());
     for text in ["2026-03-01T14:05:00Z", "2026-03-01 15:05:00.0+01:00"] {
         assert_eq!(parsed(text).unwrap(), "2026-03-01T14:05:00.000Z");
     }

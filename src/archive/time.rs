@@ -86,7 +86,7 @@ impl Timestamp {
             return Ok(Self::now().minus(ago));
         }
         let time = parse_with_zone(text);
-        let time = time.and_then(|it| u64::try_from(it.timestamp_millis()).ok());
+        let time = time.and_then(|time| u64::try_from(time.timestamp_millis()).ok());
         time.map(Self).ok_or(
             "expected a time with its zone, such as 2026-03-01T14:05:00Z, or an age, such as 10m",
         )

@@ -67,11 +67,15 @@ pub(super) fn main(
     } else {
         String::new()
     };
+    let instance_advice = if standby.site().is_some() {
+        "A running instance of this stream resumes by itself."
+    } else {
+        "A running instance of this stream now exits with code 18: restart it."
+    };
     let text = format!(
         "Stream {:?} was at index {}, revision {}. It will restart from a snapshot of the \
          primary, and only the differences will be written. Until then, the standby can still \
-         be promoted with its current data.\nA running instance of this stream now exits with \
-         code 18: restart it.{snapshot_advice}",
+         be promoted with its current data.\n{instance_advice}{snapshot_advice}",
         args.stream.name, checkpoint.index, checkpoint.revision,
     );
     print_wrapped(&text)?;

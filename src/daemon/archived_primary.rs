@@ -27,10 +27,10 @@ impl Instance {
         reverse: Option<&Config>,
         current: &Current,
     ) -> Infallible {
-        let Some(archiver) = self.env.control.archiver.get() else {
+        let Some(archiver) = self.context.control.archiver.get() else {
             return std::future::pending().await;
         };
-        let board = self.env.board();
+        let board = self.context.board();
         let started = Instant::now();
         let mut named = None;
         loop {
@@ -41,8 +41,8 @@ impl Instance {
                     survey.archived(named).or_else(resumed)
                 })
             } else {
-                let is_presumed =
-                    self.env.config.standby.is_none() || started.elapsed() > STANDBY_READ_WITHIN;
+                let is_presumed = self.context.config.standby.is_none()
+                    || started.elapsed() > STANDBY_READ_WITHIN;
                 by_phase(&board.phase.borrow())
                     .or(named)
                     .or(is_presumed.then_some(End::Source))
@@ -59,9 +59,9 @@ impl Instance {
 
     fn cluster_at(&self, end: End, reverse: Option<&Config>) -> Option<ClusterConfig> {
         match (end, reverse) {
-            (End::Source, _) => self.env.config.primary.clone(),
+            (End::Source, _) => self.context.config.primary.clone(),
             (End::Target, Some(reverse)) => reverse.primary.clone(),
-            (End::Target, None) => self.env.config.standby.clone(),
+            (End::Target, None) => self.context.config.standby.clone(),
         }
     }
 }

@@ -38,7 +38,7 @@ impl ActiveInstance {
         standby: &mut EtcdStandby,
         is_raised: bool,
     ) -> Result<bool, Failure> {
-        let stream = &self.cx.config.replica.stream;
+        let stream = &self.context.config.replica.stream;
         if self.is_worth_waiting_for() && Signal::Hurry.is_raised(standby, stream).await? {
             Signal::Busy.raise(standby, stream).await?;
             return Ok(true);
@@ -50,12 +50,12 @@ impl ActiveInstance {
     }
 
     fn is_worth_waiting_for(&self) -> bool {
-        match self.cx.board().unwritten() {
+        match self.context.board().unwritten() {
             None => false,
             Some(Unwritten::Snapshot) => true,
             // A leader that still responds would never stop sending entries.
             Some(Unwritten::Entries) => {
-                let heard = self.cx.board().last_heard();
+                let heard = self.context.board().last_heard();
                 heard.is_none_or(|heard| heard.elapsed() > CHECK_EVERY)
             }
         }

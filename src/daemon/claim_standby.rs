@@ -35,7 +35,7 @@ impl ActiveInstance {
                     "taking over the stream from an instance that does not hold the lock"
                 );
                 let mut standby = self.standby.open_without_retries();
-                let stream = &self.cx.config.replica.stream;
+                let stream = &self.context.config.replica.stream;
                 // If that fails too, the first error is the more informative one.
                 resync::fence_writer(&mut standby, stream, Some(&self.holder))
                     .await
@@ -58,7 +58,7 @@ impl ActiveInstance {
             let Some(new) = session.validate(claimable.checkpoint()).await? else {
                 break claimable;
             };
-            match self.cx.config.on_new_history {
+            match self.context.config.on_new_history {
                 OnNewHistory::Halt => {
                     // The roles of named sites depend on this record.
                     if self.standby.site().is_some() {
@@ -72,7 +72,7 @@ impl ActiveInstance {
         if let Some(member) = primary.member {
             claimable = claimable.of_member(member);
         }
-        let control = &self.cx.control.replica;
+        let control = &self.context.control.replica;
         control
             .other_instances
             .send_replace(primary.other_instances.clone());
@@ -85,7 +85,7 @@ impl ActiveInstance {
 
     /// A named site is written only while the records of both sites say that it is the standby.
     async fn wait_for_roles(&self) -> Result<(), Stop> {
-        let config = &self.cx.config;
+        let config = &self.context.config;
         if self.standby.site().is_none() {
             return Ok(());
         }
@@ -105,13 +105,13 @@ impl ActiveInstance {
                 if is_promoted || survey.roles() == Roles::Protected(End::Source) {
                     return;
                 }
-                self.cx
+                self.context
                     .control
                     .report(Event::WaitsForPrimary(survey.advice()));
                 tokio::time::sleep(READ_ROLES_EVERY).await;
             }
         };
-        self.cx
+        self.context
             .unless_stopped(until_standby)
             .await
             .ok_or(Stop::Cancelled)
@@ -119,18 +119,18 @@ impl ActiveInstance {
 
     /// Reads the checkpoint and the ledger.
     async fn read_stream(&self, primary: &Primary) -> Result<Claimable<EtcdStandby>, Stop> {
-        let cx = &self.cx;
-        let mut options = self.cx.config.replica.clone();
+        let context = &self.context;
+        let mut options = self.context.config.replica.clone();
         if !primary.sees_all_revisions {
             options.revisions = RevisionMode::Any;
         }
-        let publish = |step| cx.contacting(step);
+        let publish = |step| context.contacting(step);
         let expected = ClaimedPrimary {
             cluster: primary.cluster,
             rules: primary.rules,
         };
         let standby = self.standby.open_without_retries();
-        Claimable::inspect(standby, options, expected, &cx.stop, publish)
+        Claimable::inspect(standby, options, expected, &context.stop, publish)
             .await?
             .ok_or(Stop::Cancelled)
     }
@@ -141,8 +141,8 @@ impl ActiveInstance {
         claimable: Claimable<EtcdStandby>,
         primary: &Primary,
     ) -> Result<Replica<EtcdStandby>, Stop> {
-        let config = &self.cx.config;
-        let board = self.cx.board();
+        let config = &self.context.config;
+        let board = self.context.board();
         let standby = claimable.cluster();
         board.standby.send_replace(Some(standby));
         let timeout = if claimable.is_first() {
@@ -159,7 +159,7 @@ impl ActiveInstance {
         if let Some(port) = self.standby.peer_port.clone() {
             tokio::spawn(async move { port.probe(standby).await });
         }
-        let replica = claimable.take(status, &self.cx.stop).await?;
+        let replica = claimable.take(status, &self.context.stop).await?;
         if config.replica.scope.is_shared() {
             self.observe_other_writers();
         }
@@ -169,15 +169,20 @@ impl ActiveInstance {
     /// Counts other writers' keys in a shared scope, for as long as this instance holds the lock.
     fn observe_other_writers(&self) {
         let standby = self.standby.open_without_retries();
-        let options = self.cx.config.replica.clone();
-        let other_writers = self.cx.board().replica.other_writers.clone();
-        tokio::spawn(self.cx.stop.clone().run_until_cancelled_owned(async move {
-            let copies = Copies::of(&options.stream);
-            let scope = options.scope.standby_ranges();
-            other_writers
-                .observe(standby.cluster(), &copies, scope)
-                .await
-        }));
+        let options = self.context.config.replica.clone();
+        let other_writers = self.context.board().replica.other_writers.clone();
+        tokio::spawn(
+            self.context
+                .stop
+                .clone()
+                .run_until_cancelled_owned(async move {
+                    let copies = Copies::of(&options.stream);
+                    let scope = options.scope.standby_ranges();
+                    other_writers
+                        .observe(standby.cluster(), &copies, scope)
+                        .await
+                }),
+        );
     }
 
     /// Checks that every endpoint that responds belongs to the cluster `standby`.
@@ -207,7 +212,7 @@ impl ActiveInstance {
         primary: &Primary,
         timeout: Duration,
     ) -> Result<(), Fatal> {
-        let Some(members) = self.cx.primary_members() else {
+        let Some(members) = self.context.primary_members() else {
             return Ok(());
         };
         let others = match primary.member {

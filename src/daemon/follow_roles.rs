@@ -82,13 +82,13 @@ impl Instance {
 
     /// With a fixed direction, the roles matter only after a promotion.
     async fn publish_roles(&self, reverse: Option<&Config>, current: &Current) -> Infallible {
-        let config = &self.env.config;
+        let config = &self.context.config;
         let Some(standby) = &config.standby else {
             return std::future::pending().await;
         };
         let surveyor = Surveyor::new(config.primary.as_ref(), standby, &config.replica.stream);
         let phase = || current.borrow().board().phase.borrow().clone();
-        let published = &self.env.board().sites;
+        let published = &self.context.board().sites;
         loop {
             let mut pause = READ_EVERY;
             let before = std::mem::discriminant(&phase());
@@ -138,7 +138,7 @@ impl Instance {
                 return ended;
             }
             let exit = self.wait_to_restart(ended).await?;
-            if self.env.stop.is_cancelled() {
+            if self.context.stop.is_cancelled() {
                 return Ok(exit);
             }
         }
@@ -146,9 +146,9 @@ impl Instance {
 
     /// False at the first start, where an error is a mistake in the configuration.
     async fn must_keep_archiving(&self) -> bool {
-        let is_promoted = *self.env.board().phase.borrow() == Phase::Promoted;
-        match self.env.control.archiver.get() {
-            Some(archiver) if self.env.config.standby.is_some() && !is_promoted => {
+        let is_promoted = *self.context.board().phase.borrow() == Phase::Promoted;
+        match self.context.control.archiver.get() {
+            Some(archiver) if self.context.config.standby.is_some() && !is_promoted => {
                 !archiver.is_known_to_be_empty().await
             }
             Some(_) | None => false,
@@ -161,23 +161,23 @@ impl Instance {
         current: &Current,
         serve: &impl AsyncFn(&Self) -> Result<Exit, Fatal>,
     ) -> Result<Exit, Fatal> {
-        let shutdown = &self.env.stop;
-        self.env.control.report(Event::WaitsForStandby(
+        let shutdown = &self.context.stop;
+        self.context.control.report(Event::WaitsForStandby(
             "reading the roles of the sites".into(),
         ));
         while let Some(mut turn) = shutdown.run_until_cancelled(self.wait_for(Turn::of)).await {
             let instance = self.in_direction(match turn.followed {
-                End::Source => &self.env.config,
+                End::Source => &self.context.config,
                 End::Target => reverse,
             });
-            current.send_replace(Arc::clone(&instance.env.control));
-            let stop = &instance.env.stop;
+            current.send_replace(Arc::clone(&instance.context.control));
+            let stop = &instance.context.stop;
             let _stop_on_drop = stop.drop_guard_ref();
             let stop_at_end_of_turn = async {
                 tokio::select! {
                     biased;
                     () = self.wait_for(|survey| turn.is_ended_by(survey).then_some(())) => {}
-                    () = until_halted_learner_is_removed(instance.env.board()) => {}
+                    () = until_halted_learner_is_removed(instance.context.board()) => {}
                 }
                 stop.cancel();
                 std::future::pending::<Infallible>().await
@@ -191,13 +191,13 @@ impl Instance {
             if shutdown.is_cancelled() {
                 return Ok(exit);
             }
-            current.send_replace(Arc::clone(&self.env.control));
+            current.send_replace(Arc::clone(&self.context.control));
         }
         Ok(Exit::Ok)
     }
 
     async fn wait_for<T>(&self, mut find: impl FnMut(&Survey) -> Option<T>) -> T {
-        let mut surveys = self.env.board().sites.subscribe();
+        let mut surveys = self.context.board().sites.subscribe();
         loop {
             if let Some(found) = surveys.borrow_and_update().as_ref().and_then(&mut find) {
                 return found;
@@ -210,12 +210,12 @@ impl Instance {
     /// The process outlives what happens to a cluster, because the archive or the other site may
     /// still need it.
     async fn wait_to_restart(&self, ended: Result<Exit, Fatal>) -> Result<Exit, Fatal> {
-        let stop = &self.env.stop;
+        let stop = &self.context.stop;
         let error = match ended {
             Err(error) if matches!(error.cause, Cause::Listen | Cause::DataDir | Cause::Usage) => {
                 return Err(error);
             }
-            Err(error) => error.completed(&self.env.board().connections),
+            Err(error) => error.completed(&self.context.board().connections),
             Ok(exit) => {
                 stop.run_until_cancelled(sleep(READ_EVERY)).await;
                 return Ok(exit);
@@ -223,7 +223,7 @@ impl Instance {
         };
         let event = error.message.id();
         tracing::error!(event, reason = %error, "replication has halted, retrying");
-        self.env
+        self.context
             .control
             .report(Event::Halted(Halt::new(error.cause, &error)));
         stop.run_until_cancelled(sleep(RETRY_AFTER_ERROR)).await;

@@ -6,13 +6,13 @@ use crate::exit::{Cause, Halt};
 use crate::source::{Context, Event};
 
 /// Waits until `quit` is cancelled, unless the halt ends the process by itself.
-pub(super) async fn halt(cx: &Context, quit: &CancellationToken, mut halt: Halt) -> Cause {
+pub(super) async fn halt(context: &Context, quit: &CancellationToken, mut halt: Halt) -> Cause {
     let event = halt.reason.id();
     if halt.cause == Cause::TakenOver {
         tracing::warn!(event, "{}", halt.reason);
         return halt.cause;
     }
-    halt.reason = cx.board().connections.complete(&halt.reason);
+    halt.reason = context.board().connections.complete(&halt.reason);
     // The guard finds out whether the cause is a promotion, which is not an error.
     if halt.cause.is_fenced() {
         tracing::info!(event, reason = %halt.reason, "replication has stopped");
@@ -21,7 +21,7 @@ pub(super) async fn halt(cx: &Context, quit: &CancellationToken, mut halt: Halt)
     tracing::error!(event, reason = %halt.reason, "replication has halted");
     let cause = halt.cause;
     let waits = !halt.ends_process();
-    cx.control.report(Event::Halted(halt));
+    context.control.report(Event::Halted(halt));
     if waits {
         quit.cancelled().await;
     }

@@ -57,16 +57,16 @@ impl ActiveInstance {
         }
         if let Some(actual) = self.actual_cause(replica.as_deref_mut(), &halt).await {
             return Ok(Some(Outcome::Ended(
-                halt::halt(&self.cx, &self.quit, actual).await,
+                halt::halt(&self.context, &self.quit, actual).await,
             )));
         }
         // A primary that counts this member as a voter needs the session's acknowledgements.
-        let is_voter = self.cx.board().learner.borrow().is_voter;
+        let is_voter = self.context.board().learner.borrow().is_voter;
         if halt.cause.is_refusal() && is_access_error(&halt.reason) && !is_voter {
             return Err(Fatal::new(Cause::AccessLost, halt.reason));
         }
         if let Some(new) = new_history {
-            if self.cx.config.on_new_history == OnNewHistory::Copy {
+            if self.context.config.on_new_history == OnNewHistory::Copy {
                 self.request_resync(&new.evidence).await?;
                 if !new.needs_restart {
                     return Ok(None);
@@ -91,7 +91,7 @@ impl ActiveInstance {
             }
         };
         tokio::select! {
-            cause = halt::halt(&self.cx, &self.quit, halt) => Ok(Some(Outcome::Ended(cause))),
+            cause = halt::halt(&self.context, &self.quit, halt) => Ok(Some(Outcome::Ended(cause))),
             never = backlog_recorder => match never {},
         }
     }
@@ -99,8 +99,8 @@ impl ActiveInstance {
     /// Writes `--dump-state`, unless an unfinished installation has left the state incomplete.
     fn dump(&self, replica: &Replica<EtcdStandby>) -> Result<(), Fatal> {
         let is_complete = replica.checkpoint().phase == checkpoint::Phase::Streaming
-            && self.cx.board().unwritten() != Some(Unwritten::Snapshot);
-        match &self.cx.config.dump_state {
+            && self.context.board().unwritten() != Some(Unwritten::Snapshot);
+        match &self.context.config.dump_state {
             Some(path) if is_complete => dump_state::write(path, replica.state()),
             Some(_) | None => Ok(()),
         }
@@ -123,7 +123,7 @@ impl ActiveInstance {
         if halt.cause != Cause::StandbyRefuses {
             return None;
         }
-        let check = check_as_promoted_user(&self.standby, &self.cx.config.replica.stream);
+        let check = check_as_promoted_user(&self.standby, &self.context.config.replica.stream);
         let error = timeout(FENCE_TIMEOUT, check).await.ok()?.err()?;
         matches!(error, ContactError::Promoted { .. }).then(|| Halt::new(Cause::Promoted, &error))
     }
@@ -132,7 +132,7 @@ impl ActiveInstance {
     /// primary in a state that no longer reveals this.
     pub(super) async fn mark_diverged(&self) {
         let mut standby = self.standby.open_without_retries();
-        let stream = &self.cx.config.replica.stream;
+        let stream = &self.context.config.replica.stream;
         let mut retry = RetryTimer::new(MARK_WITHIN);
         let error = loop {
             let Err(error) = resync::mark_diverged(&mut standby, stream, &self.holder).await else {
@@ -145,7 +145,7 @@ impl ActiveInstance {
             }
             standby.try_another_endpoint();
         };
-        let connections = &self.cx.board().connections;
+        let connections = &self.context.board().connections;
         let resync = connections.complete(&Command::syncer("resync"));
         let message = message![
             "cannot record in the standby that the primary's history has diverged",
@@ -162,7 +162,7 @@ impl ActiveInstance {
             "resyncing: overwriting the standby with the primary's new history"
         );
         let mut standby = self.standby.open_without_retries();
-        let stream = &self.cx.config.replica.stream;
+        let stream = &self.context.config.replica.stream;
         let marked = resync::mark_for_resync(&mut standby, stream, Some(&self.holder)).await;
         marked.map_err(|error| Fatal::new(Cause::Failed, error))?;
         Ok(())

@@ -15,11 +15,11 @@ use crate::source::{Context, Control, OpenSource};
 use crate::standby::EtcdStandby;
 use crate::status::{ArchiveSetup, Board};
 
-/// One direction's replication or guard. All but `env` lives as long as the process.
+/// One direction's replication or guard. All but `context` lives as long as the process.
 #[derive(Clone)]
 pub struct Instance {
     /// Its `stop` is cancelled on shutdown, and at the end of this direction's turn.
-    pub(super) env: Context,
+    pub(super) context: Context,
     pub(super) source: Arc<dyn OpenSource>,
     pub(super) metrics: Metrics,
     pub(super) data_dir: Arc<DataDir>,
@@ -27,11 +27,11 @@ pub struct Instance {
 
 /// The state of an instance while it holds the lock.
 pub(super) struct ActiveInstance {
-    pub(super) cx: Context,
+    pub(super) context: Context,
     /// Its first endpoint has granted the lock.
     pub(super) standby: ClusterConfig,
     pub(super) metrics: Metrics,
-    /// Cancelled on shutdown and after a promotion. Unlike `cx.stop`, it outlives the loss of the
+    /// Cancelled on shutdown and after a promotion. Unlike `context.stop`, it outlives the loss of the
     /// lock, so a halt remains visible.
     pub(super) quit: CancellationToken,
     pub(super) holder: Holder,
@@ -40,24 +40,24 @@ pub(super) struct ActiveInstance {
 impl Instance {
     /// Locks the data directory, starts any archive, and adds the instance's metrics to `registry`.
     pub fn new(
-        env: Context,
+        context: Context,
         source: Box<dyn OpenSource>,
         registry: &prometheus::Registry,
     ) -> Result<Self, Fatal> {
-        let data_dir = DataDir::lock(&env.config.data_dir)?;
-        if let Some(settings) = env.config.archive.clone() {
+        let data_dir = DataDir::lock(&context.config.data_dir)?;
+        if let Some(settings) = context.config.archive.clone() {
             let setup = Setup {
-                has_learner: env.config.source.learner().is_some(),
-                has_standby: env.config.standby.is_some(),
+                has_learner: context.config.source.learner().is_some(),
+                has_standby: context.config.standby.is_some(),
             };
-            let status = env.board().archive.clone();
-            let archiver = Archiver::new(settings, &env.config.data_dir, setup, status)?;
+            let status = context.board().archive.clone();
+            let archiver = Archiver::new(settings, &context.config.data_dir, setup, status)?;
             write::start(&archiver)?;
-            env.control.archiver.get_or_init(|| archiver);
+            context.control.archiver.get_or_init(|| archiver);
         }
         let failed = |error| Fatal::new(Cause::Failed, format!("cannot register metrics: {error}"));
         Ok(Self {
-            env,
+            context,
             source: source.into(),
             metrics: Metrics::register(registry).map_err(failed)?,
             data_dir: Arc::new(data_dir),
@@ -70,13 +70,13 @@ impl Instance {
         for cluster in config.primary.iter().chain(&config.standby) {
             cluster.session.forget_login();
         }
-        let control = Control::new(board_for(config, self.env.board()));
-        if let Some(archiver) = self.env.control.archiver.get() {
+        let control = Control::new(board_for(config, self.context.board()));
+        if let Some(archiver) = self.context.control.archiver.get() {
             control.archiver.get_or_init(|| Arc::clone(archiver));
         }
-        let env = Context::new(config.clone(), control, self.env.stop.child_token());
+        let context = Context::new(config.clone(), control, self.context.stop.child_token());
         Self {
-            env,
+            context,
             ..self.clone()
         }
     }
@@ -86,9 +86,9 @@ impl Instance {
         standby: &ClusterConfig,
         lock: &Lock<EtcdStandby>,
     ) -> ActiveInstance {
-        let quit = self.env.stop.child_token();
+        let quit = self.context.stop.child_token();
         ActiveInstance {
-            cx: self.env.with_stop(quit.child_token()),
+            context: self.context.with_stop(quit.child_token()),
             standby: standby.starting_at(lock.standby().endpoint()),
             metrics: self.metrics.clone(),
             quit,

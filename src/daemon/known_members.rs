@@ -21,10 +21,10 @@ struct KnownMembers {
 }
 
 /// Writes the file whenever the primary's member list changes.
-pub(super) async fn record(env: &Context) -> Infallible {
-    let mut members = env.control.primary_members.subscribe();
+pub(super) async fn record(context: &Context) -> Infallible {
+    let mut members = context.control.primary_members.subscribe();
     let mut recorded = Vec::new();
-    while let Some(primary) = &env.config.primary
+    while let Some(primary) = &context.config.primary
         && members.changed().await.is_ok()
     {
         let urls = members.borrow().as_ref().map(|list| list.urls.clone());
@@ -33,7 +33,7 @@ pub(super) async fn record(env: &Context) -> Infallible {
         };
         recorded.clone_from(&urls);
         let configured = primary.endpoints.clone();
-        if let Err(error) = write(&env.config, &KnownMembers { configured, urls }) {
+        if let Err(error) = write(&context.config, &KnownMembers { configured, urls }) {
             tracing::warn!(%error, "cannot write {FILE}: only --primary-endpoints will be guarded");
         }
     }
@@ -41,10 +41,10 @@ pub(super) async fn record(env: &Context) -> Infallible {
 }
 
 /// The primary at its configured, discovered and recorded URLs.
-pub(super) fn primary(env: &Context) -> Option<ClusterConfig> {
-    let mut primary = env.primary_config()?;
-    match read(&env.config) {
-        Ok(known) if known.configured == env.config.primary.as_ref()?.endpoints => {
+pub(super) fn primary(context: &Context) -> Option<ClusterConfig> {
+    let mut primary = context.primary_config()?;
+    match read(&context.config) {
+        Ok(known) if known.configured == context.config.primary.as_ref()?.endpoints => {
             primary.endpoints = primary
                 .endpoints
                 .into_iter()

@@ -17,7 +17,7 @@ impl ActiveInstance {
     /// Keeps the signal raised that describes the primary's leader, if there is one.
     pub(super) async fn signal_leader_contact(&self, silence_max: Duration) -> Infallible {
         let mut standby = self.standby.open_without_retries();
-        let stream = &self.cx.config.replica.stream;
+        let stream = &self.context.config.replica.stream;
         let mut raised = None;
         let mut renewed = tokio::time::Instant::now();
         loop {
@@ -53,7 +53,7 @@ impl ActiveInstance {
     }
 
     fn leader_signal(&self, silence_max: Duration) -> Option<Signal> {
-        let board = self.cx.board();
+        let board = self.context.board();
         if board.last_heard()?.elapsed() > silence_max {
             return board.is_drained().then_some(Signal::Drained);
         }

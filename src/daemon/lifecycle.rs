@@ -26,7 +26,7 @@ struct ClaimedSession<'a> {
 
 impl Instance {
     pub async fn run(&self) -> Result<Exit, Fatal> {
-        match &self.env.config.standby {
+        match &self.context.config.standby {
             Some(standby) => self.replicate_and_guard(standby).await,
             None => {
                 let ended = self.reopen_source(true).await?;
@@ -43,11 +43,11 @@ impl Instance {
             match self.after_replication(standby, result).await {
                 Next::Replicate => {
                     // After `switch --back`, the primary may be a rebuilt cluster.
-                    self.env.control.primary_members.send_replace(None);
+                    self.context.control.primary_members.send_replace(None);
                 }
                 Next::End(Err(fatal)) if fatal.cause == Cause::AccessLost => {
                     let access = self.wait_for_access(standby, &fatal);
-                    let shutdown = &self.env.stop;
+                    let shutdown = &self.context.stop;
                     if shutdown.run_until_cancelled(access).await.is_none() {
                         return Ok(Exit::Stopped(fatal.cause));
                     }
@@ -62,10 +62,10 @@ impl Instance {
     /// logged cause of the end, or `None` on shutdown.
     async fn reopen_source(&self, mut is_first: bool) -> Result<Option<Cause>, Fatal> {
         loop {
-            self.env.control.report(Event::Restarted);
-            self.env.control.clear();
-            let source = self.source.open(&self.env, is_first).await?;
-            let outcome = match &self.env.config.standby {
+            self.context.control.report(Event::Restarted);
+            self.context.control.clear();
+            let source = self.source.open(&self.context, is_first).await?;
+            let outcome = match &self.context.config.standby {
                 Some(standby) => self.replicate_with_lock(standby, &source, is_first).await,
                 None => self.archive(&*source).await,
             };
@@ -74,7 +74,7 @@ impl Instance {
                 Outcome::Ended(cause) => return Ok(Some(cause)),
                 Outcome::LockLost => {}
                 Outcome::Yielded => {
-                    let shutdown = &self.env.stop;
+                    let shutdown = &self.context.stop;
                     shutdown.run_until_cancelled(sleep(YIELD_FOR)).await;
                 }
             }
@@ -84,8 +84,8 @@ impl Instance {
 
     /// Runs a session without a standby, and therefore without a lock or a claim.
     async fn archive(&self, source: &dyn Source) -> Result<Outcome, Fatal> {
-        let cx = self.env.with_stop(self.env.stop.child_token());
-        let stop = match source.connect(&cx).await {
+        let context = self.context.with_stop(self.context.stop.child_token());
+        let stop = match source.connect(&context).await {
             Ok(mut session) => session.archive().await,
             Err(stop) => stop,
         };
@@ -97,7 +97,9 @@ impl Instance {
             Stop::Halt(halted) => halted,
             Stop::NewHistory(new) => new.halt,
         };
-        Ok(Outcome::Ended(halt(&cx, &self.env.stop, halted).await))
+        Ok(Outcome::Ended(
+            halt(&context, &self.context.stop, halted).await,
+        ))
     }
 
     async fn replicate_with_lock(
@@ -111,7 +113,7 @@ impl Instance {
             Err(outcome) => return Ok(outcome),
         };
         let active = self.activate(standby, &lock);
-        let stop = active.cx.stop.clone();
+        let stop = active.context.stop.clone();
         let replication =
             Box::pin(self.replicate_until_promoted(standby, active, Arc::clone(source)));
         self.supervise_lock(standby, &mut lock, &**source, &stop, replication)
@@ -126,11 +128,11 @@ impl Instance {
         source: Arc<dyn Source>,
     ) -> Result<Outcome, Fatal> {
         let quit = active.quit.clone();
-        let stream = &self.env.config.replica.stream;
+        let stream = &self.context.config.replica.stream;
         let mut task = tokio::spawn(async move { active.replicate(&*source).await });
         tokio::select! {
             result = &mut task => result.map_err(|_| Fatal::panicked())?,
-            promoted = promotion_watch::wait(standby, stream, self.env.board()) => {
+            promoted = promotion_watch::wait(standby, stream, self.context.board()) => {
                 quit.cancel();
                 task.await.map_err(|_| Fatal::panicked())?.and(Err(promoted))
             }
@@ -154,7 +156,7 @@ impl ActiveInstance {
             };
             match outcome {
                 Some(outcome) => return Ok(outcome),
-                None => self.cx.control.clear(),
+                None => self.context.control.clear(),
             }
         }
     }
@@ -163,7 +165,7 @@ impl ActiveInstance {
         &'a self,
         source: &'a dyn Source,
     ) -> Result<ClaimedSession<'a>, Stop> {
-        let session = source.connect(&self.cx).await?;
+        let session = source.connect(&self.context).await?;
         let replica = self.claim(&*session).await?;
         Ok(ClaimedSession { session, replica })
     }

@@ -36,8 +36,8 @@ impl Instance {
         source: &dyn Source,
         is_first: bool,
     ) -> Result<Result<Box<Lock<EtcdStandby>>, Outcome>, Fatal> {
-        let config = &self.env.config;
-        let board = self.env.board();
+        let config = &self.context.config;
+        let board = self.context.board();
         let request = LockRequest {
             stream: config.replica.stream.clone(),
             replica: self.data_dir.instance_id(),
@@ -50,7 +50,7 @@ impl Instance {
         let mut had_access = !is_first;
         let publish = |reason| {
             had_access |= matches!(reason, WaitsFor::Holder(_));
-            self.env.control.report(match reason {
+            self.context.control.report(match reason {
                 WaitsFor::Standby(reason) => Event::WaitsForStandby(reason),
                 WaitsFor::Holder(reason) => Event::WaitsForLock(reason.into()),
             });
@@ -58,7 +58,7 @@ impl Instance {
         let mut signals = InstanceSignals::new(standby, &config.replica.stream);
         let identity = source.identity();
         let acquired = tokio::select! {
-            lock = Lock::acquire(client, &request, &self.env.stop, publish) => {
+            lock = Lock::acquire(client, &request, &self.context.stop, publish) => {
                 lock.map(|lock| lock.map(Box::new).ok_or(Outcome::ShutDown))
             }
             never = signals.as_passive(board, identity, &request.url) => match never {},
@@ -82,7 +82,7 @@ impl Instance {
         }
         // A lock is renewed after a third of its TTL, so it outlives its holder by more than half.
         let ago = self.data_dir.lock_held_ago();
-        let left = ago.and_then(|ago| (self.env.config.lock_ttl / 2).checked_sub(ago));
+        let left = ago.and_then(|ago| (self.context.config.lock_ttl / 2).checked_sub(ago));
         left.map_or(EarlyTakeover::None, |left| {
             EarlyTakeover::OwnLockUntil(Instant::now() + left)
         })
@@ -98,8 +98,8 @@ impl Instance {
         stop: &CancellationToken,
         mut replication: Pin<Box<impl Future<Output = Result<Outcome, Fatal>>>>,
     ) -> Result<Outcome, Fatal> {
-        let mut signals = InstanceSignals::new(standby, &self.env.config.replica.stream);
-        let board = self.env.board();
+        let mut signals = InstanceSignals::new(standby, &self.context.config.replica.stream);
+        let board = self.context.board();
         let mut interrupted = None;
         let finished = tokio::select! {
             never = signals.as_active(board) => match never {},
@@ -190,7 +190,7 @@ impl Instance {
     async fn has_successor(&self, standby: &ClusterConfig, lock: &Lock<EtcdStandby>) -> bool {
         let standby = standby.starting_at(lock.standby().endpoint());
         let client = standby.open_without_retries();
-        let stream = &self.env.config.replica.stream;
+        let stream = &self.context.config.replica.stream;
         let Ok(Some(checkpoint)) = find_checkpoint(client.cluster(), stream).await else {
             return false;
         };
@@ -203,8 +203,8 @@ impl Instance {
     /// instance has signalled throughout that it could take over. A short signal proves nothing:
     /// that instance's checks of the primary's two ports change at different moments.
     async fn until_cut_off(&self) {
-        let config = &self.env.config;
-        let board = self.env.board();
+        let config = &self.context.config;
+        let board = self.context.board();
         let mut since = Instant::now();
         loop {
             sleep(CHECK_EVERY).await;

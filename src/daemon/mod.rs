@@ -60,10 +60,10 @@ pub async fn run(
     shutdown: CancellationToken,
 ) -> Result<Exit, Fatal> {
     let control = Arc::clone(&current.borrow());
-    let env = Context::new(config, control, shutdown);
+    let context = Context::new(config, control, shutdown);
     let registry = Registry::new();
-    let config = Arc::clone(&env.config);
-    let instance = Instance::new(env, Box::new(Configured), &registry)?;
+    let config = Arc::clone(&context.config);
+    let instance = Instance::new(context, Box::new(Configured), &registry)?;
     if let (Some(primary), Some(standby)) = (&config.primary, &config.standby)
         && let Some(url) = first_shared(&standby.endpoints, primary.endpoints.iter())
     {
@@ -109,23 +109,23 @@ pub async fn run(
         never = instance.name_archived_primary(reverse.as_ref(), &current) => match never {},
         result = instance.follow_roles(reverse.as_ref(), &current, serve) => result,
     };
-    if let Some(archiver) = instance.env.control.archiver.get() {
+    if let Some(archiver) = instance.context.control.archiver.get() {
         archiver.finish().await;
-        if !instance.env.stop.is_cancelled() {
+        if !instance.context.stop.is_cancelled() {
             tracing::warn!("NOTHING IS ARCHIVED once this process has exited");
         }
     }
-    result.map_err(|fatal| fatal.completed(&instance.env.board().connections))
+    result.map_err(|fatal| fatal.completed(&instance.context.board().connections))
 }
 
 /// The life cycle in one direction, with the checks that accompany it.
 async fn serve(instance: &Instance) -> Result<Exit, Fatal> {
-    let config = &instance.env.config;
-    let board = instance.env.board();
+    let config = &instance.context.config;
+    let board = instance.context.board();
     tokio::select! {
         result = instance.run() => result,
-        never = check_clusters::run(config, &instance.env.control) => match never {},
-        never = known_members::record(&instance.env) => match never {},
+        never = check_clusters::run(config, &instance.context.control) => match never {},
+        never = known_members::record(&instance.context) => match never {},
         never = return_memory::while_idle(board) => match never {},
         never = maintain_standby(config, board) => match never {},
         Some(fatal) = zookeeper::name_clash(config) => Err(fatal),

@@ -66,7 +66,7 @@ impl Outage {
 impl ActiveInstance {
     /// Publishes the deadline for exact replay for as long as this instance holds the lock.
     pub(super) fn measure_outages(&self, checkpoint: &Checkpoint) {
-        let path = self.cx.config.data_dir.join(FILE_NAME);
+        let path = self.context.config.data_dir.join(FILE_NAME);
         let recorded = std::fs::metadata(&path).and_then(|file| file.modified());
         let recorded = recorded.ok().and_then(|time| time.elapsed().ok());
         let checkpoint_age = Duration::from_secs(unix_now().saturating_sub(checkpoint.time));
@@ -76,8 +76,8 @@ impl ActiveInstance {
             end: now,
             checked: now,
         };
-        let timer = measure(outage, Arc::clone(&self.cx.control), path);
-        tokio::spawn(self.cx.stop.clone().run_until_cancelled_owned(timer));
+        let timer = measure(outage, Arc::clone(&self.context.control), path);
+        tokio::spawn(self.context.stop.clone().run_until_cancelled_owned(timer));
     }
 }
 

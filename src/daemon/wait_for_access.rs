@@ -20,8 +20,8 @@ const RETRY_EVERY: Duration = Duration::from_secs(10);
 impl Instance {
     /// Returns once the instance should compete for the lock again.
     pub(super) async fn wait_for_access(&self, config: &ClusterConfig, refusal: &Fatal) {
-        let control = &self.env.control;
-        let reason = self.env.board().connections.complete(&refusal.message);
+        let control = &self.context.control;
+        let reason = self.context.board().connections.complete(&refusal.message);
         let event = reason.id();
         tracing::error!(event, %reason, "replication has halted until the standby grants access");
         control.clear();
@@ -33,7 +33,7 @@ impl Instance {
         let mut standby = config.open_without_retries();
         loop {
             sleep(RETRY_EVERY).await;
-            match check_access(config, &self.env.config.replica.stream, &mut standby).await {
+            match check_access(config, &self.context.config.replica.stream, &mut standby).await {
                 Err(error @ (ContactError::Refused(_) | ContactError::Unreachable(_))) => {
                     tracing::debug!(%error, "no access to the standby, retrying");
                     standby.try_another_endpoint();

@@ -53,7 +53,7 @@ impl ToMessage for PipelineError {
             ],
             Self::Ambiguous(error, why) => message![
                 "querying the primary did not determine the outcome (",
-                why.to_message().without_id(),
+                why.to_message().cause(),
                 "): ",
                 error
             ],

@@ -189,7 +189,16 @@ impl<S: Standby + Leases> Claimable<S> {
     /// Writes a checkpoint with a new writer id, which fences all other writers of the stream. Then
     /// completes an interrupted bulk delete, if any, and advances the checkpoint past it. `None` if
     /// cancelled.
-    pub async fn take(
+    pub fn take(
+        self,
+        status: ReplicaStatus,
+        stop: &CancellationToken,
+    ) -> impl Future<Output = Result<Option<Replica<S>>, Fatal>> {
+        // The future contains a whole replica, which would enlarge the future of every caller.
+        Box::pin(self.fence_other_writers(status, stop))
+    }
+
+    async fn fence_other_writers(
         self,
         status: ReplicaStatus,
         stop: &CancellationToken,

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::deletion_mark::{DeletionMark, namespace_of};
 use super::key_changes::{KeyChange, KeyChanges, KeyVersions, Resumption, Vanished};
 use super::past_state::PastState;
-use super::reader::Reader;
+use super::reader::{Reader, Replayed};
 use super::replay::{Reached, Replay, Step, Until};
 use super::selection::Selection;
 use super::stretch::{Stretch, take_next};
@@ -22,7 +22,7 @@ use crate::etcd::pb::etcdpb::request_op::Request;
 use crate::etcd::revision_range::RevisionRange;
 use crate::exit::{Cause, Fatal};
 use crate::pipeline::entry::Op;
-use crate::text::Message;
+use crate::text::{Message, message};
 
 /// An accident may have begun this long before the time that is asked for.
 const LOOK_BACK: Duration = Duration::from_secs(600);
@@ -76,19 +76,24 @@ pub async fn aftermath(
     observer: &mut dyn Observer,
 ) -> Result<Aftermath, Fatal> {
     let start = Target::Revision(Revision(revisions.first.0 - 1));
-    let (mut replay, before) = Box::pin(reader.replay_to(start)).await?;
+    let Replayed {
+        mut replay,
+        reached: before,
+    } = reader.replay_to(start).await?;
     let catalog = reader.whole_catalog();
     let timeline = before.timeline;
     let ranges = catalog.ranges();
     let mut walk = Walk::new(reader, selection, observer);
-    let followed = Box::pin(walk.follow_through(&mut replay, &ranges, revisions.last)).await;
+    let followed = walk
+        .follow_through(&mut replay, &ranges, revisions.last)
+        .await;
     let reached = replay.past.state.position().revision;
     if reached < revisions.last {
         followed?;
-        let text = format!(
-            "the log of timeline {timeline} ends or is interrupted after revision {reached}; hint: \
-             end the range there, and undo any later revisions with a second command"
-        );
+        let text = message![
+            "the log of timeline {timeline} ends or is interrupted after revision {reached}",
+            hint = "end the range there, and undo any later revisions with a second command"
+        ];
         return Err(Fatal::new(Cause::Failed, text).with_id("not-restorable"));
     }
     walk.failure = followed.err().map(|error| error.message);
@@ -161,7 +166,7 @@ impl<'a> Walk<'a> {
             let mut unread = group.to_vec();
             let timeline = group[0].base.timeline;
             while let Some(stretch) = take_next(&mut unread, self.seen_of(timeline)) {
-                if let Err(error) = Box::pin(self.read(stretch)).await {
+                if let Err(error) = self.read(stretch).await {
                     self.problems.extend(self.failure.replace(error.message));
                 }
             }
@@ -261,7 +266,7 @@ impl<'a> Walk<'a> {
     ) -> Result<(), Fatal> {
         let Stretch { range, next, .. } = stretch;
         let until = next.map_or(Until::End, |next| Until::Index(next.content.index));
-        let watched = Box::pin(WatchedTimes::beside(self.reader, &stretch)).await;
+        let watched = WatchedTimes::beside(self.reader, &stretch).await;
         let visit = |mut step: Step<'_>| {
             watched.correct(&mut step);
             for key in step

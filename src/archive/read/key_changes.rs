@@ -59,9 +59,10 @@ pub enum RequestKind {
 impl RequestKind {
     pub(super) fn of_deletions(change: &Change) -> Self {
         let mut ranges = change.deletes.iter();
-        match ranges.all(|range| range.as_single().is_some()) {
-            true => Self::Keys,
-            false => Self::RangeDeletion,
+        if ranges.all(|range| range.as_single().is_some()) {
+            Self::Keys
+        } else {
+            Self::RangeDeletion
         }
     }
 }

@@ -90,7 +90,7 @@ impl Loader {
                 .fetch_add(part.len() as u64, Ordering::Relaxed);
             compressed.write_all(part).map_err(failed)
         };
-        Box::pin(self.store.patient().get(base, &mut receive)).await?;
+        self.store.patient().get(base, &mut receive).await?;
         let ScratchFile(compressed) = compressed
             .into_inner()
             .map_err(|error| failed(error.into()))?;
@@ -136,9 +136,10 @@ impl Loader {
                 bytes,
             }
         });
-        let raft_index = match base.timeline.is_watch() {
-            true => contents.raft.index,
-            false => base.content.index,
+        let raft_index = if base.timeline.is_watch() {
+            contents.raft.index
+        } else {
+            base.content.index
         };
         let membership = Membership::new(contents.cluster.members, &ConfState::default());
         let mut past = PastState {

@@ -32,7 +32,7 @@ pub use past_state::PastState;
 pub use predecessor::promoted_timeline;
 pub(super) use predecessor::{find_origin, is_same_history};
 pub use reader::Reader;
-pub use replay::Reached;
+pub use replay::{ArchivedState, Reached};
 pub(super) use replay::{CONFIRMED_WITHIN, Replay, Until};
 pub use selection::Selection;
 pub use verify::verify;

@@ -161,7 +161,7 @@ impl PastState {
     /// Writes a database without members or alarms. etcd starts from it at `revision`, and treats
     /// all earlier revisions as compacted.
     pub fn write_database<W: Write + Seek>(&self, revision: Revision, out: W) -> io::Result<W> {
-        let keys = self.state.keys().sorted_by_key(|it| it.1.modified);
+        let keys = self.state.keys().sorted_by_key(|(_, meta)| meta.modified);
         let records = keys.map(|(key, meta)| {
             let record = storagepb::KeyValue {
                 key: Bytes::copy_from_slice(key),

@@ -39,7 +39,7 @@ pub(in crate::archive) async fn find_origin(
     let mut restores = Vec::new();
     for candidate in candidates(catalog, &ranges) {
         let predecessor = candidate.timeline();
-        let mut end = Box::pin(Replay::start(loader, *candidate.last_base())).await?;
+        let mut end = Replay::start(loader, *candidate.last_base()).await?;
         let has_same_learner =
             predecessor.cluster == first.timeline.cluster && shares_learner(&end.past, &new);
         end.roll(&candidate.segments, Until::End).await?;
@@ -48,9 +48,10 @@ pub(in crate::archive) async fn find_origin(
             relation,
             predecessor,
             time: known_until(catalog, predecessor).max(first.content.time),
-            course: match continues(&new.state, &end) {
-                true => Course::Continues,
-                false => Course::Diverges,
+            course: if continues(&new.state, &end) {
+                Course::Continues
+            } else {
+                Course::Diverges
             },
         };
         if promoted_from
@@ -73,9 +74,7 @@ pub(in crate::archive) async fn find_origin(
             .iter()
             .filter(|range| ancestry.contains(&range.timeline()))
             .collect_vec();
-        if let Some(shared) =
-            Box::pin(restored_revision(loader, &history, &end, &new.state)).await?
-        {
+        if let Some(shared) = restored_revision(loader, &history, &end, &new.state).await? {
             restores.push(Restore {
                 shared,
                 is_end: catalog
@@ -100,17 +99,18 @@ pub(in crate::archive) async fn is_same_history(
     own: &Range<'_>,
     other: &Range<'_>,
 ) -> Result<bool, ReadError> {
-    let mut old = Box::pin(Replay::start(loader, *other.last_base())).await?;
+    let mut old = Replay::start(loader, *other.last_base()).await?;
     let revision = old.roll(&other.segments, Until::End).await?.revision;
-    let new = Box::pin(replay_to(loader, own, revision)).await?;
+    let new = replay_to(loader, own, revision).await?;
     let has_learner = old
         .past
         .membership
         .members()
         .any(|member| member.is_learner);
-    let is_same_cluster = match has_learner {
-        true => shares_learner(&old.past, &new.past),
-        false => shares_keys(&old.past.state, &new.past.state),
+    let is_same_cluster = if has_learner {
+        shares_learner(&old.past, &new.past)
+    } else {
+        shares_keys(&old.past.state, &new.past.state)
     };
     Ok(is_same_cluster && continues(&new.past.state, &old.past.state))
 }
@@ -124,7 +124,7 @@ async fn replay_to(
     let mut bases = range.bases.iter();
     let base = bases.rfind(|base| base.content.revision <= revision);
     let base = **base.unwrap_or(&range.first);
-    let mut replay = Box::pin(Replay::start(loader, base)).await?;
+    let mut replay = Replay::start(loader, base).await?;
     let until = Until::Revision(revision.max(base.content.revision));
     replay.roll(&range.segments, until).await?;
     Ok(replay)
@@ -246,9 +246,10 @@ fn relation_to_own_past(
         meta.modified > old.position().revision
             && reserved::stream_of(key).is_some_and(|stream| reserved::open_key(stream) == key)
     });
-    match was_chosen_since && has_promoted_successor(catalog, predecessor) {
-        true => Relation::Promoted,
-        false => Relation::SameCluster,
+    if was_chosen_since && has_promoted_successor(catalog, predecessor) {
+        Relation::Promoted
+    } else {
+        Relation::SameCluster
     }
 }
 
@@ -300,7 +301,7 @@ async fn restored_revision(
         if range.revision_bound() < revision {
             continue;
         }
-        let replay = Box::pin(replay_to(loader, range, revision)).await?;
+        let replay = replay_to(loader, range, revision).await?;
         if has_old_keys(&replay.past.state) {
             return Ok(Some(revision));
         }

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 
 use super::loader::{Loader, Progress};
 use super::past_state::PastState;
-use super::replay::{Reached, Replay, Until};
+use super::replay::{ArchivedState, Reached, Replay, Until};
 use crate::archive::catalog::Catalog;
 use crate::archive::object::{Base, Object, ObjectId, Timeline};
 use crate::archive::range::Range;
@@ -17,7 +17,7 @@ use crate::archive::time::Timestamp;
 use crate::etcd::ids::Revision;
 use crate::etcd::version::Version;
 use crate::exit::Fatal;
-use crate::text::without_hints;
+use crate::text::message;
 
 pub struct Reader {
     pub store: Store,
@@ -29,6 +29,12 @@ pub struct Reader {
     /// The end of the range that has the highest revision.
     pub revision_bound_at: Timestamp,
     pub(super) loader: Loader,
+}
+
+/// A replay that has stopped at its target.
+pub(super) struct Replayed {
+    pub(super) replay: Replay,
+    pub(super) reached: Reached,
 }
 
 impl Reader {
@@ -78,18 +84,21 @@ impl Reader {
         Ok(self.loader.load(base).await?)
     }
 
-    pub async fn state_at(&self, target: Target) -> Result<(PastState, Reached), Fatal> {
-        let (replay, reached) = self.replay_to(target).await?;
-        Ok((replay.past, reached))
+    pub async fn state_at(&self, target: Target) -> Result<ArchivedState, Fatal> {
+        let Replayed { replay, reached } = self.replay_to(target).await?;
+        Ok(ArchivedState {
+            past: replay.past,
+            reached,
+        })
     }
 
     /// Does without a damaged object if others lead to the same state.
-    pub(super) async fn replay_to(&self, target: Target) -> Result<(Replay, Reached), Fatal> {
+    pub(super) async fn replay_to(&self, target: Target) -> Result<Replayed, Fatal> {
         let timeline = self.catalog.choose(target)?.range.timeline();
         self.warn_of_other_clusters(timeline);
         let mut catalog = Cow::Borrowed(&self.catalog);
         loop {
-            let failure = match Box::pin(self.read(&catalog, target)).await {
+            let failure = match self.read(&catalog, target).await {
                 Ok(state) => return Ok(state),
                 Err(failure) => failure,
             };
@@ -107,7 +116,7 @@ impl Reader {
             {
                 return Err(failure.error);
             }
-            let why = without_hints(&failure.error.message);
+            let why = failure.error.message.cause();
             tracing::warn!("{why}; starting again without that object");
         }
     }
@@ -124,29 +133,29 @@ impl Reader {
             .map(Range::timeline)
             .rfind(|other| is_unrelated(*other))
         {
-            tracing::warn!(
+            let warning = message![
                 "WARNING: this state is that of timeline {chosen}, which is not known to be of the \
-                 same cluster as timeline {other}; hint: choose with --timeline"
-            );
+                 same cluster as timeline {other}",
+                hint = "choose with --timeline"
+            ];
+            tracing::warn!("{warning}");
         }
     }
 
     /// Turns to another timeline of the group if one fails, or may lack writes. No timeline has a
     /// write from after the target, so the highest revision is the best result.
-    async fn read(
-        &self,
-        catalog: &Catalog,
-        target: Target,
-    ) -> Result<(Replay, Reached), ReadError> {
+    async fn read(&self, catalog: &Catalog, target: Target) -> Result<Replayed, ReadError> {
         let Choices { preferred, others } = catalog.choices(target)?;
-        let mut best = Box::pin(self.read_choice(catalog, &preferred, target)).await;
+        let mut best = self.read_choice(catalog, &preferred, target).await;
         for other in others {
-            let reached = best.as_ref().ok().map(|(_, reached)| *reached);
+            let reached = best.as_ref().ok().map(|best| best.reached);
             if reached.is_some_and(|reached| !may_improve(&reached, &other, target)) {
                 continue;
             }
-            match Box::pin(self.read_choice(catalog, &other, target)).await {
-                Ok(read) if Some(read.1.revision) > reached.map(|reached| reached.revision) => {
+            match self.read_choice(catalog, &other, target).await {
+                Ok(read)
+                    if Some(read.reached.revision) > reached.map(|reached| reached.revision) =>
+                {
                     best = Ok(read);
                 }
                 Ok(_) => {}
@@ -163,7 +172,7 @@ impl Reader {
         catalog: &Catalog,
         choice: &Choice<'_>,
         target: Target,
-    ) -> Result<(Replay, Reached), ReadError> {
+    ) -> Result<Replayed, ReadError> {
         let until = match target {
             Target::Revision(revision) => Until::Revision(revision),
             Target::Latest | Target::Time(_) => choice.moment.map_or(Until::End, Until::Moment),
@@ -173,7 +182,7 @@ impl Reader {
             .total
             .store(bytes_to_read(choice), Ordering::Relaxed);
         progress.done.store(0, Ordering::Relaxed);
-        let mut replay = Box::pin(self.start(catalog, choice.base)).await?;
+        let mut replay = self.start(catalog, choice.base).await?;
         let reached = Reached {
             is_time_ambiguous: choice.is_time_ambiguous,
             ..replay.roll(&choice.range.segments, until).await?
@@ -183,7 +192,9 @@ impl Reader {
                 let detail = format!(": the log before it ends at revision {}", reached.revision);
                 Err(catalog.not_restorable(target).with_detail(&detail).into())
             }
-            Target::Latest | Target::Time(_) | Target::Revision(_) => Ok((replay, reached)),
+            Target::Latest | Target::Time(_) | Target::Revision(_) => {
+                Ok(Replayed { replay, reached })
+            }
         }
     }
 

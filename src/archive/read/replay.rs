@@ -25,7 +25,7 @@ use crate::exit::{Cause, Fatal};
 use crate::pipeline::VersionRange;
 use crate::pipeline::entry::{Entry, Op};
 use crate::pipeline::resolve::{Change, Position, UnknownUsers};
-use crate::text::without_hints;
+use crate::text::{Message, ToMessage};
 
 /// An instance that follows the primary confirms its log more often.
 pub(in crate::archive) const CONFIRMED_WITHIN: Duration = Duration::from_secs(3);
@@ -46,6 +46,12 @@ pub struct Reached {
     pub users_polled_at: Option<Timestamp>,
     /// The instance's clock was set back, so the time may also mean another state.
     pub is_time_ambiguous: bool,
+}
+
+/// A state of the primary, and its position in the archive.
+pub struct ArchivedState {
+    pub past: PastState,
+    pub reached: Reached,
 }
 
 /// An applied entry, or a revision that a watch has delivered.
@@ -242,7 +248,7 @@ impl Replay {
         self.time = Timestamp(record.time);
         if let Some(users) = &record.users {
             let users = ArchivedUsers::decode(users)
-                .map_err(|error| ReadError::damaged(&source.segment, &error))?;
+                .map_err(|error| ReadError::damaged(&source.segment, &error.to_string()))?;
             self.past.state.restore_auth(users.auth);
             self.users_polled_at = Some(users.complete_at);
         }
@@ -261,7 +267,7 @@ impl Replay {
             }
             let Effect { change, request } = effect(&self.past.state, events, &leases);
             check_continues(&self.past.state, &change)
-                .map_err(|why| self.undecided(source, &why, ""))?;
+                .map_err(|why| self.undecided(source, &why, None))?;
             self.past.apply_revision(revision, &change)?;
             visit(self.step(None, request, &change))?;
             if self.is_at(until) {
@@ -301,20 +307,20 @@ impl Replay {
             let chosen = self.loader.version.map(|version| vec![version]);
             let candidates = chosen.unwrap_or_else(|| versions.candidates());
             let set = self.past.state.set_candidate_versions(&candidates);
-            set.map_err(|error| self.undecided(source, &error.to_string(), UPGRADE))?;
+            set.map_err(|error| self.undecided(source, &error, Some(UPGRADE)))?;
             self.versions = Some(versions);
         }
         let voters = usize::try_from(arrival.record.voters).unwrap_or(usize::MAX);
         self.past.state.set_voters(voters);
         for (fingerprint, entry) in &arrival.entries[known..] {
             let entry = entry.as_ref();
-            let entry =
-                entry.map_err(|error| self.undecided(source, &error.to_string(), UPGRADE))?;
+            let entry = entry.map_err(|error| self.undecided(source, &error, Some(UPGRADE)))?;
             let change = self.apply_entry(entry, source)?;
             self.fingerprint = Some(*fingerprint);
-            let request = match matches!(entry.op, Op::LeaseRevoke(_)) {
-                true => RequestKind::LeaseEnd,
-                false => RequestKind::of_deletions(&change),
+            let request = if matches!(entry.op, Op::LeaseRevoke(_)) {
+                RequestKind::LeaseEnd
+            } else {
+                RequestKind::of_deletions(&change)
             };
             visit(self.step(Some(entry), request, &change))?;
             if self.is_at(until) {
@@ -360,7 +366,7 @@ impl Replay {
                     "entry {} depends on the users: {}",
                     entry.index, omission.reason
                 );
-                return Err(self.undecided(source, &why, ""));
+                return Err(self.undecided(source, &why, None));
             }
         }
         let applied = self.past.apply(entry).inspect_err(|failure| {
@@ -382,11 +388,11 @@ impl Replay {
             return Ok(self.pass_over(entry));
         }
         let remedy = if error.is_version_ambiguity() {
-            CHOOSE_VERSION
+            Some(CHOOSE_VERSION)
         } else {
-            ""
+            None
         };
-        Err(self.undecided(source, &error.to_string(), remedy))
+        Err(self.undecided(source, &error, remedy))
     }
 
     fn pass_over(&mut self, entry: &Entry) -> Change {
@@ -397,14 +403,22 @@ impl Replay {
         Change::default()
     }
 
-    fn undecided(&self, source: &Source, why: &str, remedy: &str) -> ReadError {
+    fn undecided(
+        &self,
+        source: &Source,
+        error: &impl ToMessage,
+        remedy: Option<&str>,
+    ) -> ReadError {
         // The errors' own hints are for a standby.
-        let text = format!(
-            "{}{remedy}; hint: --until-revision={} stops before this entry, and the times from the \
-             next base on do not need it",
-            without_hints(why),
-            self.past.state.position().revision
-        );
+        let mut text = Message::plain(error.to_message().cause());
+        if let Some(remedy) = remedy {
+            text = text.with_hint(remedy);
+        }
+        let revision = self.past.state.position().revision;
+        let text = text.with_hint(format!(
+            "--until-revision={revision} stops before this entry, and the times from the next base \
+             on do not need it"
+        ));
         ReadError {
             obstacle: Obstacle::Undecidable(source.segment.id()),
             error: Fatal::new(Cause::Failed, text).with_id("archive-entry-undecided"),
@@ -412,5 +426,5 @@ impl Replay {
     }
 }
 
-const UPGRADE: &str = "; hint: upgrade etcd-syncer";
-const CHOOSE_VERSION: &str = "; hint: if you know that version, pass it as --primary-version";
+const UPGRADE: &str = "upgrade etcd-syncer";
+const CHOOSE_VERSION: &str = "if you know that version, pass it as --primary-version";

@@ -5,7 +5,7 @@ use wildcard::Wildcard;
 
 use crate::pipeline::reserved;
 use crate::pipeline::scope::parse_prefix;
-use crate::text::unescape;
+use crate::text::{Message, message, unescape};
 
 /// Without any prefix or pattern, all keys. etcd-syncer's own keys are never selected.
 #[derive(Debug)]
@@ -15,18 +15,22 @@ pub struct Selection {
 }
 
 impl Selection {
-    pub fn new(prefixes: &[String], patterns: &[String]) -> Result<Self, String> {
+    pub fn new(prefixes: &[String], patterns: &[String]) -> Result<Self, Message> {
         if prefixes.iter().chain(patterns).any(String::is_empty) {
-            let text = "--prefix or --pattern is empty; hint: --pattern='*' selects all keys";
-            return Err(text.to_owned());
+            let text = message![
+                "--prefix or --pattern is empty",
+                hint = "--pattern='*' selects all keys"
+            ];
+            return Err(text);
         }
         let prefixes = prefixes.iter();
-        let prefixes = prefixes.map(|it| {
-            parse_prefix(&with_hex_escapes(it)).map_err(|why| format!("--prefix {it:?}: {why}"))
+        let prefixes = prefixes.map(|prefix| {
+            parse_prefix(&with_hex_escapes(prefix))
+                .map_err(|why| format!("--prefix {prefix:?}: {why}"))
         });
-        let patterns = patterns.iter().map(|it| {
-            let pattern = Wildcard::from_owned(unescape_pattern(it));
-            pattern.map_err(|why| format!("--pattern {it:?}: {why}"))
+        let patterns = patterns.iter().map(|text| {
+            let pattern = Wildcard::from_owned(unescape_pattern(text));
+            pattern.map_err(|why| format!("--pattern {text:?}: {why}"))
         });
         Ok(Self {
             prefixes: prefixes.collect::<Result<_, _>>()?,
@@ -43,8 +47,8 @@ impl Selection {
     pub fn contains(&self, key: &[u8]) -> bool {
         !key.starts_with(reserved::PREFIX.as_bytes())
             && (self.is_everything()
-                || self.prefixes.iter().any(|it| key.starts_with(it))
-                || self.patterns.iter().any(|it| it.is_match(key)))
+                || self.prefixes.iter().any(|prefix| key.starts_with(prefix))
+                || self.patterns.iter().any(|pattern| pattern.is_match(key)))
     }
 }
 

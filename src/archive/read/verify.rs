@@ -11,7 +11,7 @@ use crate::archive::range::Range;
 use crate::archive::read_error::ReadError;
 use crate::exit::{Cause, Fatal};
 use crate::pipeline::resolve::AuthState;
-use crate::text::{Escape as _, Message};
+use crate::text::{Escape as _, Message, message};
 
 /// Returns the problems. Continues after each with the next base.
 pub async fn verify(reader: &Reader) -> Vec<Message> {
@@ -24,7 +24,7 @@ pub async fn verify(reader: &Reader) -> Vec<Message> {
         for (place, base) in range.bases.iter().enumerate() {
             let previous = rolled.take();
             let rolling = async {
-                let mut replay = Box::pin(Replay::start(&reader.loader, **base)).await?;
+                let mut replay = Replay::start(&reader.loader, **base).await?;
                 replay.skipped = reader.catalog.unusable();
                 let difference =
                     previous.and_then(|previous| difference(&previous, &replay.past, base));
@@ -45,11 +45,14 @@ pub async fn verify(reader: &Reader) -> Vec<Message> {
     }
     let unknown = reader.catalog.unknown.iter().map(|name| {
         let name = name.in_quotes();
-        format!("the archive contains the foreign object {name}; hint: move it elsewhere").into()
+        message![
+            "the archive contains the foreign object {name}",
+            hint = "move it elsewhere"
+        ]
     });
     problems
         .into_iter()
-        .map(|it| it.message)
+        .map(|error| error.message)
         .dedup()
         .chain(unknown)
         .collect()
@@ -69,11 +72,11 @@ fn warn_of_lost_base(reader: &Reader, base: &Object<Base>) {
 }
 
 fn find_lost_segments(ranges: &[Range<'_>], range: &Range<'_>) -> Option<Fatal> {
-    let base = Some(range.first).filter(|it| !it.content.is_first)?;
+    let base = Some(range.first).filter(|base| !base.content.is_first)?;
     let earlier = ranges
         .iter()
-        .filter(|it| it.first.timeline == base.timeline && it.first < base);
-    let first = earlier.map(|it| it.last.next()).max()?;
+        .filter(|other| other.first.timeline == base.timeline && other.first < base);
+    let first = earlier.map(|other| other.last.next()).max()?;
     let text = format!("the segment with entry {first} is missing before {base}");
     Some(Fatal::new(Cause::Failed, text))
 }
@@ -85,7 +88,7 @@ pub(in crate::archive) async fn compare_with_log(
     log: &[&Object<Segment>],
     base: Object<Base>,
 ) -> Result<Option<String>, ReadError> {
-    let mut replay = Box::pin(Replay::start(loader, previous)).await?;
+    let mut replay = Replay::start(loader, previous).await?;
     replay.roll(log, Until::Index(base.content.index)).await?;
     replay.past.values = None;
     let stored = loader.load(base).await?;
@@ -93,9 +96,10 @@ pub(in crate::archive) async fn compare_with_log(
 }
 
 fn difference(rolled: &PastState, stored: &PastState, base: &Object<Base>) -> Option<String> {
-    let (ours, theirs) = (&rolled.state, &stored.state);
-    let mut keys = ours.keys().chain(theirs.keys()).map(|it| it.0);
-    let difference = if let Some(key) = keys.find(|it| ours.key(it) != theirs.key(it)) {
+    let ours = &rolled.state;
+    let theirs = &stored.state;
+    let mut keys = ours.keys().chain(theirs.keys()).map(|(key, _)| key);
+    let difference = if let Some(key) = keys.find(|key| ours.key(key) != theirs.key(key)) {
         format!("key {}", key.in_quotes())
     } else if ours.position().revision != theirs.position().revision {
         "the revision".to_owned()
@@ -105,8 +109,8 @@ fn difference(rolled: &PastState, stored: &PastState, base: &Object<Base>) -> Op
     } else if !stored.is_of_etcd_3_4
         && ours
             .leases()
-            .map(|it| it.0)
-            .ne(theirs.leases().map(|it| it.0))
+            .map(|(id, _)| id)
+            .ne(theirs.leases().map(|(id, _)| id))
     {
         "the leases".to_owned()
     } else if comparable(ours.auth()) != comparable(theirs.auth()) {
@@ -119,10 +123,11 @@ fn difference(rolled: &PastState, stored: &PastState, base: &Object<Base>) -> Op
 
 pub(in crate::archive) fn differs(base: &Object<Base>, what: Option<&str>) -> Fatal {
     let what = what.map(|what| format!(" in {what}")).unwrap_or_default();
-    let text = format!(
+    let text = message![
         "{base} differs{what} from the previous base with its log, so the states between them may \
-         be wrong; hint: check whether the primary's members differ from each other"
-    );
+         be wrong",
+        hint = "check whether the primary's members differ from each other"
+    ];
     Fatal::new(Cause::Failed, text).with_id("archive-base-differs")
 }
 
@@ -133,7 +138,7 @@ fn comparable(auth: &AuthState) -> impl PartialEq {
         let permissions = role
             .permissions()
             .iter()
-            .map(|it| (&it.key, &it.range_end, it.kind));
+            .map(|permission| (&permission.key, &permission.range_end, permission.kind));
         (name, permissions.sorted().collect_vec())
     });
     (auth.is_enabled(), users.collect_vec(), roles.collect_vec())

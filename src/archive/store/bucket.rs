@@ -19,6 +19,7 @@ use super::http::{self, Connector, Patience};
 use super::location::Bucket;
 use super::response::is_rejection;
 use crate::exit::with_causes;
+use crate::text::Message;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Operation {
@@ -59,7 +60,7 @@ impl Clients {
         bucket: &Bucket,
         prefix: Path,
         variables: &Variables,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, Message> {
         let file = CredentialsFile::find(bucket, variables)?;
         let mut settings = variables.clone();
         settings.retain(|name, _| name.starts_with("AWS_"));
@@ -93,7 +94,7 @@ impl Clients {
         let region = builder.get_config_value(&Key::Region).unwrap_or_default();
         let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
         if !region.chars().chain(bucket.name.chars()).all(is_plain) {
-            return Err("the name of the bucket or the region is invalid".to_owned());
+            return Err("the name of the bucket or the region is invalid".into());
         }
         let is_http = endpoint.as_ref().is_some_and(|url| url.scheme() == "http");
         let ca_file = bucket.ca_file.as_ref().or(variables.get("AWS_CA_BUNDLE"));
@@ -206,9 +207,9 @@ fn virtual_host(mut endpoint: Url, bucket: &str) -> Option<Url> {
 }
 
 fn endpoint_url(text: &str) -> Result<Url, &'static str> {
-    let url = Url::parse(text).ok().filter(|it| {
-        let is_uri = it.as_str().parse::<hyper::Uri>().is_ok();
-        is_uri && ["http", "https"].contains(&it.scheme()) && !text.contains('@')
+    let url = Url::parse(text).ok().filter(|url| {
+        let is_uri = url.as_str().parse::<hyper::Uri>().is_ok();
+        is_uri && ["http", "https"].contains(&url.scheme()) && !text.contains('@')
     });
     url.ok_or("the endpoint is invalid: expected https://HOST:PORT or http://HOST:PORT")
 }

@@ -7,6 +7,7 @@ use object_store::CredentialProvider;
 use object_store::aws::AwsCredential;
 
 use super::location::Bucket;
+use crate::text::{Message, message};
 
 pub(super) type Variables = BTreeMap<String, String>;
 
@@ -14,15 +15,20 @@ const KEY_ID: &str = "AWS_ACCESS_KEY_ID";
 const SECRET_KEY: &str = "AWS_SECRET_ACCESS_KEY";
 const TOKEN: &str = "AWS_SESSION_TOKEN";
 
-const NO_CREDENTIALS: &str = "no credentials; hint: set AWS_ACCESS_KEY_ID and \
-    AWS_SECRET_ACCESS_KEY, or append ?credentials-file=FILE to the URL; hint: to use the role of \
-    an EC2 instance, set AWS_EC2_METADATA_DISABLED=false";
+fn no_credentials() -> Message {
+    message![
+        "no credentials",
+        hint = "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or append ?credentials-file=FILE \
+                to the URL",
+        hint = "to use the role of an EC2 instance, set AWS_EC2_METADATA_DISABLED=false"
+    ]
+}
 
 pub(super) fn environment() -> Variables {
     let all = std::env::vars_os().filter_map(|(name, value)| {
         Some((name.into_string().ok()?, value.to_str()?.trim().to_owned()))
     });
-    all.filter(|it| !it.1.is_empty()).collect()
+    all.filter(|(_, value)| !value.is_empty()).collect()
 }
 
 pub(super) fn secrets(variables: &Variables) -> impl Iterator<Item = String> {
@@ -34,11 +40,12 @@ pub(super) fn secrets(variables: &Variables) -> impl Iterator<Item = String> {
 
 /// object_store panics at a value that is invalid in an HTTP header.
 pub(super) fn check_is_printable(name: &str, value: &str) -> Result<(), String> {
-    match value.contains(|c: char| !c.is_ascii() || c.is_control()) {
-        true => Err(format!(
+    if value.contains(|c: char| !c.is_ascii() || c.is_control()) {
+        Err(format!(
             "{name} contains a character that is not printable ASCII"
-        )),
-        false => Ok(()),
+        ))
+    } else {
+        Ok(())
     }
 }
 
@@ -52,7 +59,7 @@ pub(super) struct CredentialsFile {
 impl CredentialsFile {
     /// `None` if the variables provide the credentials. Fails without any credentials, because
     /// object_store would then query the address of the cloud's instance metadata.
-    pub(super) fn find(bucket: &Bucket, variables: &Variables) -> Result<Option<Self>, String> {
+    pub(super) fn find(bucket: &Bucket, variables: &Variables) -> Result<Option<Self>, Message> {
         let has = |name: &str| variables.contains_key(name);
         let has_credentials = has(KEY_ID)
             || has("AWS_WEB_IDENTITY_TOKEN_FILE") && has("AWS_ROLE_ARN")
@@ -77,7 +84,7 @@ impl CredentialsFile {
             .get("AWS_PROFILE")
             .map_or("default", String::as_str);
         Ok(Some(Self {
-            path: path.cloned().or(default).ok_or(NO_CREDENTIALS)?,
+            path: path.cloned().or(default).ok_or_else(no_credentials)?,
             profile: profile.to_owned(),
         }))
     }
@@ -119,17 +126,15 @@ impl CredentialProvider for CredentialsFile {
 
 /// One section of a credentials file, under the names of the matching variables.
 fn profile(text: &str, name: &str) -> Variables {
-    let (lines, header) = (
-        text.trim_start_matches('\u{feff}').lines(),
-        format!("[{name}]"),
-    );
+    let lines = text.trim_start_matches('\u{feff}').lines();
+    let header = format!("[{name}]");
     let lines = lines
         .map(str::trim)
         .skip_while(|line| *line != header)
         .skip(1);
     let pairs = lines
-        .take_while(|it| !it.starts_with('['))
-        .filter_map(|it| it.split_once('='));
+        .take_while(|line| !line.starts_with('['))
+        .filter_map(|line| line.split_once('='));
     let pairs = pairs.map(|(key, value)| (key.trim().to_uppercase(), value.trim().to_owned()));
-    pairs.filter(|it| it.0.starts_with("AWS_")).collect()
+    pairs.filter(|(name, _)| name.starts_with("AWS_")).collect()
 }

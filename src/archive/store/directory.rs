@@ -39,7 +39,7 @@ pub(super) fn remove_partial_files(directory: &Path) -> io::Result<()> {
             remove_partial_files(&entry.path())?;
         } else if entry.file_name().to_string_lossy().contains(".lz4#")
             // A file that is being written may have been renamed by now.
-            && let Ok(modified) = entry.metadata().and_then(|it| it.modified())
+            && let Ok(modified) = entry.metadata().and_then(|metadata| metadata.modified())
             && modified.elapsed().is_ok_and(|age| age > ABANDONED_AFTER)
         {
             fs::remove_file(entry.path())?;

@@ -18,6 +18,7 @@ use tokio::time::Instant;
 
 use super::response::root_cause;
 use crate::exit::with_causes;
+use crate::text::Message;
 
 const CONNECT_WITHIN: Duration = Duration::from_secs(5);
 /// Enough for a segment, or a part of a base, at 100 kB/s. A download may take any time, as long
@@ -58,7 +59,7 @@ impl Patience {
 }
 
 /// With a `ca_file`, certificates are verified as etcd's are, so a self-signed one can be trusted.
-pub(super) fn client(is_http: bool, ca_file: Option<&String>) -> Result<HttpClient, String> {
+pub(super) fn client(is_http: bool, ca_file: Option<&String>) -> Result<HttpClient, Message> {
     // Fails only if the provider is installed already.
     let _is_first = rustls::crypto::ring::default_provider().install_default();
     let builder = reqwest::Client::builder()
@@ -70,9 +71,10 @@ pub(super) fn client(is_http: bool, ca_file: Option<&String>) -> Result<HttpClie
                     .previous()
                     .iter()
                     .any(|url| url.scheme() == "https");
-            match is_downgrade {
-                true => redirect.stop(),
-                false => reqwest::redirect::Policy::default().redirect(redirect),
+            if is_downgrade {
+                redirect.stop()
+            } else {
+                reqwest::redirect::Policy::default().redirect(redirect)
             }
         }))
         .connect_timeout(CONNECT_WITHIN)

@@ -5,6 +5,8 @@ use std::path::PathBuf;
 
 use reqwest::Url;
 
+use crate::text::{Message, message};
+
 /// Displayed as its URL, which contains no secret.
 #[derive(Clone, Debug)]
 pub struct Location {
@@ -34,30 +36,31 @@ const EXPECTED: &str = "expected file:///ABSOLUTE/PATH or s3://BUCKET/PREFIX";
 
 impl Location {
     /// No error quotes the text, which may contain a misplaced secret.
-    pub fn parse(text: &str) -> Result<Self, &'static str> {
+    pub fn parse(text: &str) -> Result<Self, Message> {
         let text = text.trim();
         let url = Url::from_file_path(text).or_else(|()| Url::parse(text));
         let url = url.map_err(|_| EXPECTED)?;
         let kind = match url.scheme() {
-            _ if url.fragment().is_some() => return Err(EXPECTED),
+            _ if url.fragment().is_some() => return Err(EXPECTED.into()),
             "file" if url.query().is_none() => {
                 Kind::Directory(url.to_file_path().map_err(|()| EXPECTED)?)
             }
             "s3" if text.contains('@') => {
-                return Err(
-                    "the URL must not contain credentials; hint: set AWS_ACCESS_KEY_ID \
-                            and AWS_SECRET_ACCESS_KEY, or append ?credentials-file=FILE",
-                );
+                return Err(message![
+                    "the URL must not contain credentials",
+                    hint = "set AWS_ACCESS_KEY_ID \
+                            and AWS_SECRET_ACCESS_KEY, or append ?credentials-file=FILE"
+                ]);
             }
             "s3" if url.port().is_none() => Kind::Bucket(Bucket::of(&url)?),
-            _ => return Err(EXPECTED),
+            _ => return Err(EXPECTED.into()),
         };
         Ok(Self { url, kind })
     }
 }
 
 impl Bucket {
-    fn of(url: &Url) -> Result<Self, &'static str> {
+    fn of(url: &Url) -> Result<Self, Message> {
         let mut bucket = Self {
             name: url.host_str().ok_or(EXPECTED)?.to_owned(),
             prefix: url.path().to_owned(),
@@ -70,10 +73,11 @@ impl Bucket {
                 "credentials-file" => &mut bucket.credentials_file,
                 "ca-file" => &mut bucket.ca_file,
                 _ => {
-                    return Err(
-                        "unknown parameter; hint: the parameters are endpoint, region, \
-                                credentials-file and ca-file",
-                    );
+                    return Err(message![
+                        "unknown parameter",
+                        hint = "the parameters are endpoint, region, \
+                                credentials-file and ca-file"
+                    ]);
                 }
             } = Some(value.into_owned());
         }

@@ -32,7 +32,7 @@ use super::object::{Base, Content, Object, Segment, Tag, Timeline};
 use super::read_error::{Obstacle, ReadError};
 use crate::etcd::ids::RaftIndex;
 use crate::exit::{Cause, Fatal};
-use crate::text::Escape as _;
+use crate::text::{Escape as _, Message, message};
 use bucket::{Clients, Operation};
 use http::Patience;
 use location::Kind;
@@ -79,7 +79,7 @@ impl std::fmt::Debug for Store {
 
 impl Store {
     /// Reads the credentials, but neither connects nor creates anything.
-    pub fn open(location: &Location, stream: &str) -> Result<Self, String> {
+    pub fn open(location: &Location, stream: &str) -> Result<Self, Message> {
         let invalid = |error| format!("invalid path: {error}");
         match &location.kind {
             Kind::Directory(root) => {
@@ -210,12 +210,15 @@ impl Store {
 
     /// The error for a listing without any base or segment.
     pub(super) fn not_found(&self) -> Fatal {
-        let text = format!(
-            "{} contains no archive of stream {}; hint: check --archive and --stream, and the \
-             status of the instance that writes the archive",
-            self.location,
-            self.stream.in_quotes()
-        );
+        let text = message![
+            format!(
+                "{} contains no archive of stream {}",
+                self.location,
+                self.stream.in_quotes()
+            ),
+            hint = "check --archive and --stream, and the status of the instance that writes the \
+                    archive"
+        ];
         Fatal::new(Cause::Failed, text).with_id("archive-not-found")
     }
 
@@ -226,9 +229,10 @@ impl Store {
         receive: &mut (dyn FnMut(&[u8]) -> Result<(), Fatal> + Send),
     ) -> Result<(), ReadError> {
         let failed = |error: io::Error| ReadError {
-            obstacle: match error.kind() == io::ErrorKind::NotFound {
-                true => Obstacle::Missing,
-                false => Obstacle::Unavailable,
+            obstacle: if error.kind() == io::ErrorKind::NotFound {
+                Obstacle::Missing
+            } else {
+                Obstacle::Unavailable
             },
             error: self.failed(&format!("read {object}"), &error),
         };
@@ -242,12 +246,13 @@ impl Store {
             hash.update(&part);
             receive(&part)?;
         }
-        match object.has_hash(hash.digest()) {
-            true => Ok(()),
-            false => Err(ReadError::damaged(
+        if object.has_hash(hash.digest()) {
+            Ok(())
+        } else {
+            Err(ReadError::damaged(
                 &object,
                 &"it does not match the checksum in its name",
-            )),
+            ))
         }
     }
 
@@ -378,10 +383,10 @@ impl Store {
             ),
         };
         let why = response::explain(&response::root_cause(error), &secrets);
-        let text = format!(
-            "cannot {what}: {why}; hint: check the {parts} of {}",
-            self.location
-        );
+        let text = message![
+            "cannot {what}: {why}",
+            hint = format!("check the {parts} of {}", self.location)
+        ];
         Fatal::new(Cause::Failed, text).with_id("archive-unavailable")
     }
 }

@@ -4,8 +4,9 @@ use super::bucket::Clients;
 use super::credentials::{CredentialsFile, Variables};
 use super::location::Bucket;
 use super::response::explain;
+use crate::text::Message;
 
-fn clients(pairs: &[(&str, &str)]) -> Result<Clients, String> {
+fn clients(pairs: &[(&str, &str)]) -> Result<Clients, Message> {
     let bucket = Bucket {
         name: "bucket".to_owned(),
         ..Bucket::default()
@@ -16,7 +17,7 @@ fn clients(pairs: &[(&str, &str)]) -> Result<Clients, String> {
 fn variables(pairs: &[(&str, &str)]) -> Variables {
     pairs
         .iter()
-        .map(|it| (it.0.to_owned(), it.1.to_owned()))
+        .map(|&(name, value)| (name.to_owned(), value.to_owned()))
         .collect()
 }
 

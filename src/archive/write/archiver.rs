@@ -15,7 +15,7 @@ use super::kept_base::KeptBase;
 use super::pace::Pace;
 use super::recording::Recording;
 use super::spool::{Closing, Spool};
-use super::spool_file::SpoolFile;
+use super::spool_file::{SpoolFile, StoredSegment};
 use super::status::{ArchiveStatus, Task};
 use crate::archive::range::Range;
 use crate::archive::read::{Loader, Reached};
@@ -25,7 +25,7 @@ use crate::archive::time::{Clock, Timestamp};
 use crate::etcd::command_hints::Connections;
 use crate::etcd::ids::{ClusterId, RaftIndex};
 use crate::exit::Fatal;
-use crate::text::Message;
+use crate::text::message;
 
 pub const SPOOL_DIRECTORY: &str = "archive-spool";
 /// Leaves a second for the upload, so that a write is stored within five.
@@ -175,7 +175,7 @@ impl Archiver {
                 .await?;
             for file in pending {
                 match file.seal() {
-                    Ok(Some((segment, content))) => {
+                    Ok(Some(StoredSegment { segment, content })) => {
                         self.inventory.uploading.send_replace(Some(segment));
                         let putting = self.settings.store.put_segment(&segment, &content);
                         let tag = self.report_if_slow(putting).await?;
@@ -197,7 +197,7 @@ impl Archiver {
                         tracing::error!(%file, %error, "an unreadable spool file leaves a gap");
                     }
                 }
-                self.spool.run(move |it| it.remove(&file)).await?;
+                self.spool.run(move |files| files.remove(&file)).await?;
             }
         }
         Ok(())
@@ -210,11 +210,11 @@ impl Archiver {
             return result;
         }
         let url = &self.settings.store.location;
-        let text = format!("cannot write to the archive within {SLOW_AFTER:?}; hint: check {url}");
-        Task::Upload.report::<()>(
-            &self.inventory.status,
-            Err(Message::from(text).with_id("archive-slow")),
-        );
+        let text = message![
+            "cannot write to the archive within {SLOW_AFTER:?}",
+            hint = "check {url}"
+        ];
+        Task::Upload.report::<()>(&self.inventory.status, Err(text.with_id("archive-slow")));
         request.await
     }
 
@@ -231,7 +231,10 @@ impl Archiver {
     #[must_use]
     pub fn last_cluster(&self) -> Option<ClusterId> {
         let catalog = self.inventory.catalog.borrow();
-        let newest = catalog.segments.iter().max_by_key(|it| it.content.time);
+        let newest = catalog
+            .segments
+            .iter()
+            .max_by_key(|segment| segment.content.time);
         newest.map(|segment| segment.timeline.cluster)
     }
 
@@ -251,7 +254,7 @@ impl Archiver {
 
     /// Syncs the spool to disk. `first` is 0, or the result of the previous call.
     pub async fn sync(&self, first: u64) -> Result<u64, Fatal> {
-        self.spool.run(move |it| it.sync(first)).await
+        self.spool.run(move |files| files.sync(first)).await
     }
 
     /// Uploads the rest of the spool before the process exits.
@@ -283,7 +286,7 @@ pub fn spooled_after(data_dir: &Path, restored: &Reached) -> std::io::Result<u64
             continue;
         };
         if !seen.contains(&timeline)
-            && let Some((segment, _)) = file.seal()?
+            && let Some(StoredSegment { segment, .. }) = file.seal()?
         {
             seen.insert(timeline);
             most = most.max(reached.distance_to(segment.content.last));

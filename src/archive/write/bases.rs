@@ -40,7 +40,7 @@ impl BaseKeeper {
                 recording: &self.recording,
                 timeline: self.recording.timeline,
             };
-            tokio::join!(Box::pin(self.run()), Box::pin(upkeep.run()));
+            tokio::join!(self.run(), upkeep.run());
         }))
     }
 
@@ -49,7 +49,7 @@ impl BaseKeeper {
         let status = &self.archiver.inventory.status;
         let mut changes = self.archiver.inventory.catalog.subscribe();
         let mut pace = self.archiver.pace.lock().await;
-        Box::pin(self.snapshot_if_store_is_down(&mut pace)).await;
+        self.snapshot_if_store_is_down(&mut pace).await;
         // Bases are stored in their order, so that each can be linked to the one before it.
         let mut kept = self.archiver.kept_base.subscribe();
         if kept.wait_for(Option::is_none).await.is_err() {
@@ -61,7 +61,7 @@ impl BaseKeeper {
             if self.archiver.has_uploaded_since(self.recording.started) && self.why_due().is_some()
             {
                 sleep_until(pace.next).await;
-                let stored = Box::pin(self.store_base(&mut pace, failures)).await;
+                let stored = self.store_base(&mut pace, failures).await;
                 if let Err(error) = stored {
                     self.report_failure(error);
                     failures += 1;
@@ -100,7 +100,7 @@ impl BaseKeeper {
             if timeout_at(due, changes.changed()).await.is_ok() {
                 continue;
             }
-            match Box::pin(self.keep_snapshot(pace, failures)).await {
+            match self.keep_snapshot(pace, failures).await {
                 Ok(()) => return,
                 Err(error) => self.report_failure(error),
             }
@@ -113,7 +113,7 @@ impl BaseKeeper {
 
     async fn keep_snapshot(&self, pace: &mut Pace, failures: u32) -> Result<(), Fatal> {
         let disk = self.archiver.loader.disk.lock().await;
-        let snapshot = Box::pin(self.take_snapshot(pace, failures)).await?;
+        let snapshot = self.take_snapshot(pace, failures).await?;
         drop(disk);
         self.recording.catch_up().await;
         let archiver = Arc::clone(&self.archiver);
@@ -153,12 +153,7 @@ impl BaseKeeper {
             .await?;
         let started = Instant::now();
         let clock = &self.archiver.settings.clock;
-        let taken = Box::pin(Snapshot::take(
-            &*member,
-            &self.archiver.loader.scratch,
-            clock,
-        ))
-        .await;
+        let taken = Snapshot::take(&*member, &self.archiver.loader.scratch, clock).await;
         pace.note_snapshot(started, Instant::now());
         let snapshot = taken?;
         self.recording.users_of_base.send_replace(Some(PolledUsers {
@@ -195,11 +190,11 @@ impl BaseKeeper {
         let description = Description {
             timeline,
             is_first: reason == BaseReason::Gap,
-            seam: Box::pin(seam::find(inventory, loader, timeline)).await,
+            seam: seam::find(inventory, loader, timeline).await,
         };
         let disk = loader.disk.lock().await;
-        let snapshot = Box::pin(self.take_snapshot(pace, failures)).await?;
-        let fetched = Box::pin(snapshot.into_base(description, &loader.scratch)).await?;
+        let snapshot = self.take_snapshot(pace, failures).await?;
+        let fetched = snapshot.into_base(description, &loader.scratch).await?;
         drop(disk);
         // Had the primary been restored before the snapshot, the feed would not continue now.
         self.recording.catch_up().await;

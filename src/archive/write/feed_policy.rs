@@ -78,9 +78,10 @@ impl FeedPolicy {
                     .returned_at
                     .take()
                     .is_some_and(|at| now - at < RELAPSE_WITHIN);
-                self.steady_after = match is_relapse {
-                    true => STEADY_AFTER_MAX.min(self.steady_after * 2),
-                    false => STEADY_AFTER_MIN,
+                self.steady_after = if is_relapse {
+                    STEADY_AFTER_MAX.min(self.steady_after * 2)
+                } else {
+                    STEADY_AFTER_MIN
                 };
             }
             _ => {}

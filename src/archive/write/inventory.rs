@@ -15,7 +15,7 @@ use crate::archive::object::{Content, Object, Segment, Tag, Timeline};
 use crate::archive::read_error::{Obstacle, ReadError};
 use crate::archive::store::{Store, Tail};
 use crate::exit::Fatal;
-use crate::text::{message, without_hints};
+use crate::text::message;
 
 /// A longer listing takes more requests, and is repeated less often.
 const LIST_TAIL_AFTER_MIN: Duration = Duration::from_secs(10);
@@ -103,7 +103,7 @@ impl Inventory {
                 timeline: known.timeline,
                 after: known.content.after,
             };
-            Box::pin(self.refresh_part(Some(tail))).await?;
+            self.refresh_part(Some(tail)).await?;
         }
         Ok(())
     }
@@ -155,7 +155,7 @@ impl Inventory {
                 }
                 self.save_verdicts().await
             };
-            Task::Listing.report(&self.status, Box::pin(listing).await);
+            Task::Listing.report(&self.status, listing.await);
         }
     }
 
@@ -175,7 +175,7 @@ impl Inventory {
     }
 
     pub(super) async fn refresh(&self) -> Result<(), Fatal> {
-        Box::pin(self.refresh_part(None)).await.map(drop)
+        self.refresh_part(None).await.map(drop)
     }
 
     /// Returns the number of listed objects.
@@ -246,7 +246,7 @@ impl Inventory {
         if known.is_none() || known.as_ref() == listed.tags.get(&object.id()) {
             return Ok(None);
         }
-        match Box::pin(self.store.get(object, &mut |_| Ok(()))).await {
+        match self.store.get(object, &mut |_| Ok(())).await {
             Ok(()) => Ok(None),
             Err(failure) if matches!(failure.obstacle, Obstacle::Damaged(_)) => Ok(Some(failure)),
             Err(failure) => Err(failure.error),
@@ -282,7 +282,7 @@ impl Inventory {
                 return;
             }
         };
-        let why = without_hints(&failure.error.message);
+        let why = failure.error.message.cause();
         tracing::warn!(
             event = "archive-unrestorable",
             "a part of the archive cannot be restored: {why}"

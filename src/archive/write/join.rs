@@ -35,7 +35,7 @@ impl Joiner<'_> {
             let Some((current, other)) = current.zip(other) else {
                 break;
             };
-            match Box::pin(is_same_history(&self.archiver.loader, &current, &other)).await {
+            match is_same_history(&self.archiver.loader, &current, &other).await {
                 Ok(true) => {
                     inventory
                         .store_link(later.join_of(own, other.timeline()))

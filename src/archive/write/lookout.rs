@@ -34,7 +34,7 @@ impl Lookout {
         let mut responded_at = started;
         loop {
             let known = *self.others.borrow();
-            let observed = Box::pin(self.observe(known, started)).await;
+            let observed = self.observe(known, started).await;
             self.others.send_replace(observed.as_ref().ok().copied());
             if observed.is_ok() {
                 responded_at = Instant::now();
@@ -123,9 +123,10 @@ impl Lookout {
     fn is_stored(&self, head: Head) -> bool {
         let catalog = self.archiver.inventory.catalog.borrow();
         catalog.segments.iter().any(|segment| {
-            let position = match segment.timeline.is_watch() {
-                true => head.revision.0.unsigned_abs(),
-                false => head.index.0,
+            let position = if segment.timeline.is_watch() {
+                head.revision.0.unsigned_abs()
+            } else {
+                head.index.0
             };
             segment.timeline.cluster == head.cluster && segment.content.last.0 >= position
         })

@@ -49,7 +49,7 @@ pub(super) async fn run(inventory: &Inventory) {
 
 /// The listing reports an object that is missing.
 async fn check<C: Content>(inventory: &Inventory, object: Object<C>) {
-    while let Err(failure) = Box::pin(inventory.store.get(object, &mut |_| Ok(()))).await {
+    while let Err(failure) = inventory.store.get(object, &mut |_| Ok(())).await {
         if failure.obstacle != Obstacle::Unavailable {
             return inventory.mark_unusable(&failure);
         }

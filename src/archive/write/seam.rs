@@ -10,6 +10,7 @@ use std::io;
 use bytes::Bytes;
 
 use super::inventory::Inventory;
+use super::spool_file::StoredSegment;
 use crate::archive::object::{Base, Object, Segment, Timeline};
 use crate::archive::read::{Loader, Replay, Until, events_of};
 use crate::archive::read_error::ReadError;
@@ -37,11 +38,6 @@ pub(super) struct Seam {
     stream: String,
 }
 
-pub(super) struct StoredSegment {
-    pub(super) segment: Object<Segment>,
-    pub(super) content: Bytes,
-}
-
 /// The last promotion of a cluster.
 struct Opening {
     revision: Revision,
@@ -55,13 +51,14 @@ pub(super) async fn find(
     timeline: Timeline,
 ) -> Option<Seam> {
     loop {
-        let failure = match Box::pin(try_find(inventory, loader, timeline)).await {
+        let failure = match try_find(inventory, loader, timeline).await {
             Ok(seam) => return seam,
             Err(failure) => failure,
         };
         // Each explained failure shortens the usable part of the archive.
         if let Err(error) = inventory.learn_from(failure).await {
-            tracing::warn!(%error, "cannot read the end of the archive, so a gap may precede the watch");
+            tracing::warn!(%error, "cannot read the end of the archive, so a gap may precede the \
+                                    watch");
             return None;
         }
     }
@@ -96,7 +93,7 @@ async fn try_find(
         let whole = ranges
             .iter()
             .find(|range| range.bases.contains(&end.last_base()));
-        let mut replay = Box::pin(Replay::start(loader, *end.last_base())).await?;
+        let mut replay = Replay::start(loader, *end.last_base()).await?;
         let log = &whole.unwrap_or(end).segments;
         revision = replay.roll(log, Until::Index(end.last)).await?.revision;
     }
@@ -255,9 +252,10 @@ impl Backlog {
         };
         self.frames.extend(record.framed());
         self.last = revision;
-        match self.frames.len() >= SEGMENT_BYTES {
-            true => self.end_segment(),
-            false => Ok(()),
+        if self.frames.len() >= SEGMENT_BYTES {
+            self.end_segment()
+        } else {
+            Ok(())
         }
     }
 

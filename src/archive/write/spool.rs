@@ -19,6 +19,7 @@ use crate::archive::time::Timestamp;
 use crate::etcd::pb::archivepb::Record;
 use crate::exit::{Cause, Fatal};
 use crate::service_files;
+use crate::text::{ToMessage, message};
 
 const FILE_BYTES_MAX: u64 = 4 << 20;
 /// The limit for records that wait for the thread.
@@ -28,8 +29,6 @@ const IDLE_SEGMENT_EVERY: Duration = Duration::from_secs(30);
 /// Retention and the search for a time rely on segments that are short, also during an outage.
 const FILE_SPAN_MAX: Duration = Duration::from_secs(60);
 
-const FULL: &str = "the archive's spool is full, so new entries are dropped and leave a gap; hint: \
-                    repair the connection to the archive, or raise --archive-spool-bytes-max";
 const SLOW: &str = "the disk of --data-dir is too slow, so entries are dropped and leave a gap";
 
 type Job = Box<dyn FnOnce(&mut Files) + Send>;
@@ -58,9 +57,15 @@ pub(super) struct Files {
 struct Lane {
     open: Option<OpenFile>,
     /// The origin and the last index of the previous record.
-    end: Option<(Origin, u64)>,
+    end: Option<LaneEnd>,
     /// The time of the previous record.
     time: Timestamp,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+struct LaneEnd {
+    origin: Origin,
+    index: u64,
 }
 
 struct OpenFile {
@@ -76,7 +81,7 @@ fn unusable(error: &io::Error) -> Fatal {
     Fatal::new(Cause::DataDir, text).with_id("archive-spool-unusable")
 }
 
-fn dropped(why: &str) -> Result<(), Fatal> {
+fn dropped(why: impl ToMessage) -> Result<(), Fatal> {
     Err(Fatal::new(Cause::Failed, why).with_id("archive-spool-full"))
 }
 
@@ -92,14 +97,14 @@ impl Spool {
         let mut files = Files {
             directory,
             bytes_max,
-            next_number: closed.last().map_or(0, |it| it.number + 1),
-            closed_bytes: closed.iter().map(|it| it.bytes).sum(),
+            next_number: closed.last().map_or(0, |file| file.number + 1),
+            closed_bytes: closed.iter().map(|file| file.bytes).sum(),
             closed: closed.into(),
             lanes: BTreeMap::new(),
             is_full: false,
             status: status.clone(),
         };
-        status.send_modify(|it| it.spool_bytes = files.closed_bytes);
+        status.send_modify(|status| status.spool_bytes = files.closed_bytes);
         let (jobs, mut waiting) = mpsc::unbounded_channel::<Job>();
         let thread = std::thread::Builder::new().name("archive-spool".to_owned());
         let started = thread.spawn(move || {
@@ -135,7 +140,7 @@ impl Spool {
         let entries = record
             .entries
             .iter()
-            .map(|it| size_of_val(it) + it.data.len());
+            .map(|entry| size_of_val(entry) + entry.data.len());
         let events = record.events.iter();
         let events = events.map(|event| size_of_val(event) + event.key.len() + event.value.len());
         let bytes = size_of_val(record) + entries.chain(events).sum::<usize>();
@@ -182,7 +187,10 @@ impl Files {
         let bytes = self.closed_bytes + self.open_files().map(|open| open.name.bytes).sum::<u64>();
         self.is_full = bytes >= self.bytes_max || self.is_full && bytes > 0;
         if self.is_full {
-            return dropped(FULL);
+            return dropped(message![
+                "the archive's spool is full, so new entries are dropped and leave a gap",
+                hint = "repair the connection to the archive, or raise --archive-spool-bytes-max"
+            ]);
         }
         let feed = origin.timeline.feed;
         let mut lane = self.lanes.remove(&feed).unwrap_or_default();
@@ -203,7 +211,11 @@ impl Files {
         now: Instant,
     ) -> io::Result<()> {
         // After an error `end` stays unset, so no record follows a torn one.
-        let continues = lane.end.take() == Some((origin, record.after));
+        let continues = lane.end.take()
+            == Some(LaneEnd {
+                origin,
+                index: record.after,
+            });
         let time = Timestamp(record.time);
         let previous = std::mem::replace(&mut lane.time, time);
         // The record after a step of the clock gets its own segment, whose name shows the step.
@@ -225,7 +237,10 @@ impl Files {
         let frame = record.framed();
         open.file.write_all(&frame)?;
         open.name.bytes += frame.len() as u64;
-        lane.end = Some((origin, record.last()));
+        lane.end = Some(LaneEnd {
+            origin,
+            index: record.last(),
+        });
         if is_step {
             self.close(lane.open.take())?;
         }
@@ -257,7 +272,7 @@ impl Files {
                 self.closed_bytes += open.name.bytes;
                 self.closed.push_back(open.name);
                 self.status
-                    .send_modify(|it| it.spool_bytes = self.closed_bytes);
+                    .send_modify(|status| status.spool_bytes = self.closed_bytes);
             }
             None => {}
         }
@@ -275,11 +290,11 @@ impl Files {
             .closed
             .iter()
             .chain(open)
-            .filter(|it| it.number >= first)
+            .filter(|file| file.number >= first)
         {
             File::open(&file.path)?.sync_data()?;
         }
-        Ok(open.map_or(self.next_number, |it| it.number))
+        Ok(open.map_or(self.next_number, |file| file.number))
     }
 
     /// The files to upload. During an outage of the store, the open files keep growing instead.
@@ -295,10 +310,10 @@ impl Files {
     }
 
     pub(super) fn remove(&mut self, file: &SpoolFile) -> io::Result<()> {
-        self.closed.retain(|it| it.number != file.number);
-        self.closed_bytes = self.closed.iter().map(|it| it.bytes).sum();
+        self.closed.retain(|closed| closed.number != file.number);
+        self.closed_bytes = self.closed.iter().map(|closed| closed.bytes).sum();
         self.status
-            .send_modify(|it| it.spool_bytes = self.closed_bytes);
+            .send_modify(|status| status.spool_bytes = self.closed_bytes);
         fs::remove_file(&file.path)
     }
 }

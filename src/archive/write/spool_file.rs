@@ -30,6 +30,12 @@ pub(super) struct SpoolFile {
     pub(super) bytes: u64,
 }
 
+/// A segment in the form in which it is uploaded.
+pub(super) struct StoredSegment {
+    pub(super) segment: Object<Segment>,
+    pub(super) content: Bytes,
+}
+
 impl SpoolFile {
     pub(super) fn new(directory: &Path, number: u64, origin: Origin) -> Self {
         let versions = origin
@@ -56,7 +62,7 @@ impl SpoolFile {
             let entry = entry?;
             files.extend(Self::parse(entry.path(), entry.metadata()?.len()));
         }
-        files.sort_by_key(|it| it.number);
+        files.sort_by_key(|file| file.number);
         Ok(files)
     }
 
@@ -77,13 +83,15 @@ impl SpoolFile {
     }
 
     /// The segment with the file's intact records, if there are any. A crash can leave a torn one.
-    pub(super) fn seal(&self) -> io::Result<Option<(Object<Segment>, Bytes)>> {
+    pub(super) fn seal(&self) -> io::Result<Option<StoredSegment>> {
         let all = Bytes::from(fs::read(&self.path)?);
         let mut rest = all.clone();
         let mut frames = std::iter::from_fn(|| segment::take_frame(&mut rest));
-        let (first, last) = (frames.next(), frames.last());
+        let first = frames.next();
+        let last = frames.last();
         if !rest.is_empty() {
-            let (file, bytes) = (self.path.display(), rest.len());
+            let file = self.path.display();
+            let bytes = rest.len();
             tracing::warn!(%file, bytes, "discarding the invalid end of a spool file");
         }
         let Some(first) = first else {
@@ -97,9 +105,9 @@ impl SpoolFile {
             versions: self.origin.versions,
         };
         let stored = segment::compress(&all[..all.len() - rest.len()])?;
-        Ok(Some((
-            Object::of(self.origin.timeline, content, &stored),
-            stored.into(),
-        )))
+        Ok(Some(StoredSegment {
+            segment: Object::of(self.origin.timeline, content, &stored),
+            content: stored.into(),
+        }))
     }
 }

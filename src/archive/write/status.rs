@@ -73,8 +73,12 @@ impl Task {
         let had_failed = status.borrow().errors.contains_key(&self);
         match &result {
             Ok(_) if had_failed => {
-                tracing::info!(event = "archive-recovered", task = ?self, "archiving has recovered");
-                status.send_modify(|it| drop(it.errors.remove(&self)));
+                tracing::info!(
+                    event = "archive-recovered",
+                    task = ?self,
+                    "archiving has recovered"
+                );
+                status.send_modify(|status| drop(status.errors.remove(&self)));
             }
             Ok(_) => {}
             Err(error) => {
@@ -82,7 +86,7 @@ impl Task {
                 if !had_failed {
                     tracing::warn!(event = error.id(), %error, "archiving has failed, retrying");
                 }
-                status.send_modify(|it| drop(it.errors.insert(self, error)));
+                status.send_modify(|status| drop(status.errors.insert(self, error)));
             }
         }
         result.ok()

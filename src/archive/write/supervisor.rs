@@ -152,9 +152,10 @@ impl Supervisor {
         self.log_seen_at = last_complete(log);
         let is_undecidable = log.progress.borrow().has_unknown_version
             || self.archiver.inventory.is_often_undecidable();
-        match is_undecidable || self.log_seen_at.elapsed() > STOPPED_AFTER {
-            true => Health::Failing,
-            false => Health::Arriving,
+        if is_undecidable || self.log_seen_at.elapsed() > STOPPED_AFTER {
+            Health::Failing
+        } else {
+            Health::Arriving
         }
     }
 
@@ -224,7 +225,7 @@ impl Supervisor {
                 primary: Arc::clone(primary),
                 others: sender,
             };
-            let _task = AbortOnDropHandle::new(tokio::spawn(Box::pin(lookout.run())));
+            let _task = AbortOnDropHandle::new(tokio::spawn(lookout.run()));
             RunningLookout { others, _task }
         });
     }
@@ -239,7 +240,7 @@ impl Supervisor {
             RunningWatch {
                 recording,
                 earlier_bases: self.archiver.inventory.catalog.borrow().bases.clone(),
-                _task: AbortOnDropHandle::new(tokio::spawn(Box::pin(recorder.run()))),
+                _task: AbortOnDropHandle::new(tokio::spawn(recorder.run())),
             }
         });
         running.recording.borrow().clone()

@@ -31,7 +31,7 @@ pub fn start(archiver: &Arc<Archiver>) -> Result<(), Fatal> {
 /// A feed is recorded even while the store is unavailable.
 pub async fn run(archiver: Arc<Archiver>) {
     let supervisor = Supervisor::new(Arc::clone(&archiver));
-    tokio::join!(Box::pin(supervisor.run()), Box::pin(tend_store(&archiver)));
+    tokio::join!(supervisor.run(), tend_store(&archiver));
 }
 
 async fn tend_store(archiver: &Archiver) {
@@ -44,10 +44,10 @@ async fn tend_store(archiver: &Archiver) {
     }
     let verifier = Verifier::new(Arc::clone(inventory), archiver.loader.clone());
     tokio::join!(
-        Box::pin(archiver.keep_uploading()),
-        Box::pin(inventory.keep_listing()),
-        Box::pin(upload_kept_bases(archiver)),
-        Box::pin(verifier.run()),
-        Box::pin(scrub::run(inventory)),
+        archiver.keep_uploading(),
+        inventory.keep_listing(),
+        upload_kept_bases(archiver),
+        verifier.run(),
+        scrub::run(inventory),
     );
 }

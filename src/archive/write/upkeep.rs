@@ -52,14 +52,14 @@ impl Upkeep<'_> {
         };
         loop {
             changes.mark_unchanged();
-            let linked = Box::pin(self.link(&mut joiner)).await;
+            let linked = self.link(&mut joiner).await;
             let linked = linked.map_err(|error| message!["cannot link the timeline: ", error]);
             let mut has_failed = Task::Link.report(status, linked).is_none();
-            let compared = Box::pin(self.compare()).await;
+            let compared = self.compare().await;
             has_failed |= compared.is_err();
             Task::Comparison.report(status, compared.and_then(|()| self.last_comparison()));
             if next_expiry <= Instant::now() {
-                let expired = Task::Retention.report(status, Box::pin(self.expire()).await);
+                let expired = Task::Retention.report(status, self.expire().await);
                 match expired {
                     Some(()) => next_expiry = Instant::now() + expire_every,
                     None => has_failed = true,
@@ -80,15 +80,15 @@ impl Upkeep<'_> {
 
     /// Also links the predecessors that an earlier instance has left without a link.
     async fn link(&self, joiner: &mut Joiner<'_>) -> Result<(), Fatal> {
-        Box::pin(joiner.join_all()).await?;
+        joiner.join_all().await?;
         while self.first_unlinked_base().is_some() {
             self.inventory().refresh().await?;
-            Box::pin(joiner.join_all()).await?;
+            joiner.join_all().await?;
             let Some(first) = self.first_unlinked_base().filter(|_| !joiner.has_work()) else {
                 break;
             };
             let catalog = self.inventory().catalog.borrow().clone();
-            match Box::pin(find_origin(&self.archiver.loader, &catalog, first)).await {
+            match find_origin(&self.archiver.loader, &catalog, first).await {
                 Ok(origin) => {
                     let timeline = first.timeline;
                     self.inventory()
@@ -148,7 +148,7 @@ impl Upkeep<'_> {
         {
             let log = log.iter().collect_vec();
             let compared = compare_with_log(&self.archiver.loader, previous, &log, base);
-            let verdict = match Box::pin(compared).await {
+            let verdict = match compared.await {
                 Ok(None) => Verdict::Matches,
                 Ok(Some(what)) => {
                     tracing::error!(
@@ -209,7 +209,7 @@ impl Upkeep<'_> {
     /// Needs no upload, so that it can free a full store.
     async fn expire(&self) -> Result<(), Fatal> {
         self.inventory().refresh().await?;
-        while let Err(failure) = Box::pin(self.delete_expired()).await {
+        while let Err(failure) = self.delete_expired().await {
             self.inventory().learn_from(failure).await?;
         }
         Ok(())

@@ -154,9 +154,10 @@ impl Verifier {
                     && (earlier.timeline.is_watch() || timeline.is_watch())
                     && ranges.iter().any(is_intact)
             });
-            status.restorable = match is_current && is_linked {
-                true => reported,
-                false => earlier.or(reported),
+            status.restorable = if is_current && is_linked {
+                reported
+            } else {
+                earlier.or(reported)
             };
             status.needs_base = !is_current || !is_linked;
             status.obstacle.take_if(|_| is_current);
@@ -222,9 +223,10 @@ fn restorable(range: &Range<'_>, replay: &Replay) -> Restorable {
     // Entries that arrive late extend a range, but do not make it current.
     let until = reached.complete_until.unwrap_or(reached.time);
     // The time may precede the range, or belong to a lost segment without entries.
-    let until = match range.moments(until).is_empty() {
-        true => until.min(range.until).max(range.from()),
-        false => until,
+    let until = if range.moments(until).is_empty() {
+        until.min(range.until).max(range.from())
+    } else {
+        until
     };
     Restorable {
         timeline: range.timeline(),

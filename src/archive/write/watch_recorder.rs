@@ -26,10 +26,6 @@ use crate::text::message;
 const RETRY_AFTER_MIN: Duration = Duration::from_millis(200);
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(5);
 
-/// A cluster that has lost its data would only add a second history to the archive.
-const EMPTIED: &str = "the primary is empty, although the archive has data; hint: if the primary has \
-                       lost its data, restore it from the archive (runbook restore.md)";
-
 pub(super) struct WatchRecorder {
     archiver: Arc<Archiver>,
     primary: Arc<dyn CurrentPrimary>,
@@ -94,7 +90,13 @@ impl WatchRecorder {
         };
         let had_data = position.is_some_and(|position| position.revision.0 > 1);
         if opened.start.0 <= 1 && (had_data || has_data()) {
-            return Err(Fatal::new(Cause::Failed, EMPTIED).with_id("archive-primary-empty"));
+            // A cluster that has lost its data would only add a second history to the archive.
+            let text = message![
+                "the primary is empty, although the archive has data",
+                hint = "if the primary has lost its data, restore it from the archive (runbook \
+                        restore.md)"
+            ];
+            return Err(Fatal::new(Cause::Failed, text).with_id("archive-primary-empty"));
         }
         Ok(opened)
     }
@@ -119,7 +121,12 @@ impl WatchRecorder {
         if current == Some(timeline) {
             return position;
         }
-        tracing::info!(event = "archive-watch-started", %timeline, revision = opened.start.0, "archiving a watch of the primary");
+        tracing::info!(
+            event = "archive-watch-started",
+            %timeline,
+            revision = opened.start.0,
+            "archiving a watch of the primary"
+        );
         self.progress = watch::Sender::default();
         let recording = Recording {
             timeline,

@@ -12,7 +12,7 @@ use crate::etcd::secret::Secret;
 use crate::pipeline::resolve::{Login, Password, Permission, User};
 use crate::snapshot::bbolt::BboltError;
 use crate::snapshot::{self, Contents, DbFile, FileForm, LiveKey};
-use crate::text::{Escape as _, Message, message};
+use crate::text::{Escape as _, Message, ToMessage as _, message};
 
 /// What may be shown.
 #[derive(Clone, Copy, Debug, Default, clap::Args)]
@@ -57,7 +57,7 @@ impl Database {
         } else {
             path.to_owned()
         };
-        let file = DbFile::open(&path).map_err(|error| error.describe())?;
+        let file = DbFile::open(&path).map_err(|error| error.to_message())?;
         let failed = |error: snapshot::DatabaseError| {
             let text = message![format!("{}: ", path.display()), error];
             if let snapshot::DatabaseError::Bbolt(BboltError::Truncated { .. }) = error {

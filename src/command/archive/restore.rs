@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use crate::archive::read::{Reached, Reader};
+use crate::archive::read::{ArchivedState, Reached, Reader};
 use crate::archive::{Target, Timestamp};
 use crate::command::output_file;
 use crate::etcd::ids::Revision;
@@ -51,7 +51,7 @@ pub async fn restore(
     output_file::check(output, overwrite)?;
     // Reports an unusable directory before the download.
     output_file::unnamed(output)?;
-    let (past, at) = reader.state_at(target).await?;
+    let ArchivedState { past, reached: at } = reader.state_at(target).await?;
     let unarchived = Timestamp::now().since(reader.revision_bound_at).as_millis();
     let unarchived = i64::try_from(unarchived * REVISIONS_PER_MILLISECOND).unwrap_or_default();
     let bump_revision = reader

@@ -4,7 +4,7 @@
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::Context;
+use super::GuardContext;
 use super::exit_condition::OldPrimaryFinding;
 use crate::client::{Cluster, Failure};
 use crate::command::freeze_alarms::nospace_lifts_corrupt;
@@ -64,7 +64,7 @@ impl OldPrimaryMembers {
 
     pub(super) async fn examine(
         &self,
-        context: &Context<'_>,
+        context: &GuardContext<'_>,
         sample: &HistorySample,
     ) -> Examination {
         let primary = self.members.poll(Patience::POLL, context.new_id).await;
@@ -142,7 +142,7 @@ impl Examination {
 
 /// Decides whether a cluster that accepts writes is still the old primary.
 async fn identify(
-    context: &Context<'_>,
+    context: &GuardContext<'_>,
     survey: &Survey,
     cluster: &Cluster,
     status: &Status,

@@ -90,7 +90,7 @@ struct NewPrimary {
 }
 
 /// The state that the guard's tasks share.
-struct Context<'a> {
+struct GuardContext<'a> {
     new_primary: ClusterConfig,
     new_id: ClusterId,
     /// The old primary's last replicated state.
@@ -145,7 +145,7 @@ impl Records {
     }
 }
 
-impl Context<'_> {
+impl GuardContext<'_> {
     fn new_cluster(&self) -> Cluster {
         self.new_primary.cluster(Role::STANDBY, Duration::ZERO)
     }
@@ -169,8 +169,8 @@ impl Instance {
             return Next::End(ended);
         }
         let guard = Box::pin(self.follow_promotion(standby.clone(), cause, ended));
-        let next = self.env.stop.run_until_cancelled(guard).await;
-        self.env
+        let next = self.context.stop.run_until_cancelled(guard).await;
+        self.context
             .board()
             .promotion
             .send_replace(PromotionPage::default());
@@ -185,12 +185,12 @@ impl Instance {
     ) -> Next {
         let mut new = NewPrimary {
             // With a flat file, only the promotion decides.
-            default_policy: if self.env.config.fences_primary && standby.site().is_some() {
+            default_policy: if self.context.config.fences_primary && standby.site().is_some() {
                 GuardPolicy::Freeze
             } else {
                 GuardPolicy::Alert
             },
-            clusters: Clusters::of_standby(standby, self.env.config.replica.stream.clone()),
+            clusters: Clusters::of_standby(standby, self.context.config.replica.stream.clone()),
             session: None,
         };
         let records = read_first_records(&mut new, cause).await;
@@ -203,12 +203,12 @@ impl Instance {
         };
         let Some(mut records) = records.filter(is_promoting) else {
             if cause.is_fenced() && ended.is_ok() {
-                tracing::error!("exiting: another instance or command has taken over the stream");
+                tracing::error!("stopping: another instance or command has taken over the stream");
             }
             return Next::End(ended);
         };
-        self.env.control.clear();
-        self.env.control.report(Event::PromotionBegan);
+        self.context.control.clear();
+        self.context.control.report(Event::PromotionBegan);
         tracing::info!("the standby is being promoted");
         let promotion = loop {
             match records.promotion() {
@@ -224,7 +224,7 @@ impl Instance {
             };
             records = next;
         };
-        self.env.control.report(Event::StandbyOpened);
+        self.context.control.report(Event::StandbyOpened);
         tracing::info!("the standby was promoted and accepts writes");
         let exiting = message![
             "exiting: the standby was promoted, and the guard of the old primary has ended"
@@ -256,7 +256,7 @@ impl Instance {
         loop {
             let read = new.read().await;
             let error = read.as_ref().err().map(ToMessage::to_message);
-            self.env.board().promotion.send_modify(|page| {
+            self.context.board().promotion.send_modify(|page| {
                 if let Some(error) = error.as_deref().filter(|_| page.error.is_none()) {
                     tracing::info!(error, "cannot read the state of the promotion, retrying");
                 }
@@ -269,9 +269,9 @@ impl Instance {
                 Err(Failure::Refused(why)) => {
                     let since = *refused_since.get_or_insert_with(Instant::now);
                     if since.elapsed() > FIRST_RESPONSE_WITHIN {
-                        if self.env.config.after_promotion == AfterPromotion::Exit {
+                        if self.context.config.after_promotion == AfterPromotion::Exit {
                             tracing::warn!(
-                                reason = %self.env.board().connections.complete(&why),
+                                reason = %self.context.board().connections.complete(&why),
                                 "cannot guard the old primary"
                             );
                             return None;
@@ -297,17 +297,20 @@ impl Instance {
             return GuardEnd::Released;
         };
         let is_planned = promotion.checkpoint.frozen.is_some();
-        let has_endpoints = self.env.config.primary.is_some();
-        let context = Context {
+        let has_endpoints = self.context.config.primary.is_some();
+        let context = GuardContext {
             new_primary: session.config.clone(),
             new_id: session.cluster,
             last: &promotion.checkpoint,
-            stream: &self.env.config.replica.stream,
+            stream: &self.context.config.replica.stream,
             default_policy: new.default_policy,
-            page: &self.env.board().promotion,
+            page: &self.context.board().promotion,
             duties: watch::Sender::new(GuardDuties::new(is_planned, records.policy, has_endpoints)),
         };
-        self.env.board().standby.send_replace(Some(context.new_id));
+        self.context
+            .board()
+            .standby
+            .send_replace(Some(context.new_id));
         let standby = new.clusters.standby.clone();
         tokio::select! {
             end = self.supervise(new, &context, records) => end,
@@ -316,11 +319,11 @@ impl Instance {
     }
 
     /// Runs the freeze guard and the lease guard while the new primary has a guard policy.
-    async fn run_duties(&self, standby: &ClusterConfig, context: &Context<'_>) -> Infallible {
+    async fn run_duties(&self, standby: &ClusterConfig, context: &GuardContext<'_>) -> Infallible {
         let mut duties = context.duties.subscribe();
         loop {
             let show = |state| context.page.send_modify(|page| page.stop_guarding(state));
-            let Some(primary) = known_members::primary(&self.env) else {
+            let Some(primary) = known_members::primary(&self.context) else {
                 tracing::warn!("the old primary is not guarded: --primary-endpoints is not set");
                 show(OldPrimaryState::Unknown);
                 return std::future::pending().await;
@@ -344,7 +347,7 @@ impl Instance {
     async fn supervise(
         &self,
         new: &mut NewPrimary,
-        context: &Context<'_>,
+        context: &GuardContext<'_>,
         first: Records,
     ) -> GuardEnd {
         let mut records = first;
@@ -358,10 +361,11 @@ impl Instance {
                 duties.policy = policy;
                 duties.has_command = has_command;
             });
-            let freezes = policy == Some(GuardPolicy::Freeze) && self.env.config.primary.is_some();
+            let freezes =
+                policy == Some(GuardPolicy::Freeze) && self.context.config.primary.is_some();
             context.page.send_modify(|page| page.keeps_frozen = freezes);
             let is_over = !has_command && context.duties.borrow().are_done(Instant::now());
-            if is_over && self.env.config.after_promotion == AfterPromotion::Exit {
+            if is_over && self.context.config.after_promotion == AfterPromotion::Exit {
                 return if context.duties.borrow().is_released() {
                     GuardEnd::Released
                 } else {

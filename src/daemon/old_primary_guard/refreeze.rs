@@ -4,7 +4,7 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use super::Context;
+use super::GuardContext;
 use super::examine::{Examination, OldPrimaryMembers};
 use super::exit_condition::OldPrimaryFinding;
 use crate::client::{Cluster, Failure};
@@ -23,7 +23,7 @@ const POLL_TO_FREEZE: Duration = Duration::from_millis(200);
 /// place.
 const POLL_TO_ALERT: Duration = Duration::from_secs(1);
 
-pub(super) async fn guard(context: &Context<'_>, members: &OldPrimaryMembers) -> Infallible {
+pub(super) async fn guard(context: &GuardContext<'_>, members: &OldPrimaryMembers) -> Infallible {
     let mut new = EtcdStandby::new(context.new_cluster());
     let sample = loop {
         match old_primary::read_sample(&mut new, context.stream).await {
@@ -81,13 +81,13 @@ pub(super) async fn guard(context: &Context<'_>, members: &OldPrimaryMembers) ->
 
 /// True while `switch --back` has unfrozen the old primary, and is about to write its checkpoint.
 /// If the new primary cannot be read, a writable old primary counts as a split brain.
-async fn is_rejoining(context: &Context<'_>, new: &mut EtcdStandby) -> bool {
+async fn is_rejoining(context: &GuardContext<'_>, new: &mut EtcdStandby) -> bool {
     let name = context.last.primary.to_string();
     Signal::Rejoining.is_raised(new, &name).await == Ok(true)
         || read_guard_policy(new, context.stream).await == Ok(None)
 }
 
-fn report(context: &Context<'_>, examination: &Examination) {
+fn report(context: &GuardContext<'_>, examination: &Examination) {
     context
         .duties
         .send_modify(|duties| duties.record(examination.finding));
@@ -121,7 +121,7 @@ fn report(context: &Context<'_>, examination: &Examination) {
 
 /// Freezes the old primary, unless the guard policy is gone or another process changes its alarms.
 async fn freeze_again(
-    context: &Context<'_>,
+    context: &GuardContext<'_>,
     surveyor: &Surveyor,
     new: &mut EtcdStandby,
     old: &Cluster,

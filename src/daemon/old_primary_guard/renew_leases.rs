@@ -13,7 +13,7 @@ use futures_util::future;
 use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
 use tokio::time::Instant;
 
-use super::Context;
+use super::GuardContext;
 use super::examine::OldPrimaryMembers;
 use super::exit_condition::OldPrimaryFinding;
 use super::outage::{LISTED_LEASES, Outage, SILENT_AFTER, bridge_silence, listed_keys};
@@ -35,7 +35,7 @@ const READS_AT_ONCE: usize = 64;
 const ROUND_MAX: usize = 1_000;
 
 struct LeaseGuard<'a> {
-    context: &'a Context<'a>,
+    context: &'a GuardContext<'a>,
     new: EtcdStandby,
     renewals: RenewalDetector,
     listed: BTreeMap<LeaseId, LeaseLeftBehind>,
@@ -65,7 +65,7 @@ struct Bridge {
     chosen_at: Option<Instant>,
 }
 
-pub(super) async fn guard(context: &Context<'_>, members: &OldPrimaryMembers) -> Infallible {
+pub(super) async fn guard(context: &GuardContext<'_>, members: &OldPrimaryMembers) -> Infallible {
     let new = context.new_cluster();
     // The promotion has granted every lease of the old primary under the same id.
     let leases = loop {
@@ -115,7 +115,7 @@ pub(super) async fn guard(context: &Context<'_>, members: &OldPrimaryMembers) ->
     }
 }
 
-async fn retry(context: &Context<'_>, new: &Cluster, failure: &Failure) {
+async fn retry(context: &GuardContext<'_>, new: &Cluster, failure: &Failure) {
     context.page.send_modify(|page| {
         if page.lease_error.is_none() {
             tracing::warn!(%failure, "cannot guard the old primary's leases, retrying");

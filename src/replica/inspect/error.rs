@@ -202,7 +202,7 @@ fn invalid_scope_message(stream: &str, why: &scope::ScopeError) -> Message {
     let name = stream.escaped();
     message![
         "the checkpoint of stream \"{name}\" has an invalid scope (",
-        why,
+        why.to_message().cause(),
         "), so that stream may write to any key",
         hint = "only if no instance runs with `--stream {name}` any more, delete its records: ",
         delete_records(stream)

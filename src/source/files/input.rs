@@ -254,7 +254,7 @@ impl From<RecoveryError> for Fatal {
             | E::Restored { .. }
             | E::NothingNew { .. }
             | E::NotHeld { .. } => Cause::CannotResume,
-            E::DatabaseFile(error) => return Self::new(Cause::DataDir, error.describe()),
+            E::DatabaseFile(error) => return Self::new(Cause::DataDir, error),
             E::Io { .. }
             | E::Wal { .. }
             | E::Suspect { .. }

@@ -298,7 +298,6 @@ impl ReplayFiles {
                 return Ok(MemberIds::from(&membership.conf_state()));
             }
         }
-        let (voters, learners) = database.contents.conf_state();
-        Ok(MemberIds { voters, learners })
+        Ok(database.contents.member_ids())
     }
 }

@@ -251,10 +251,8 @@ impl DatabaseOrigin {
     }
 
     pub(crate) fn member_ids(&self, contents: &Contents) -> MemberIds {
-        self.reported_member_ids().unwrap_or_else(|| {
-            let (voters, learners) = contents.conf_state();
-            MemberIds { voters, learners }
-        })
+        self.reported_member_ids()
+            .unwrap_or_else(|| contents.member_ids())
     }
 
     /// The voters and the learners, as the running member reported them.

@@ -26,7 +26,7 @@ use crate::etcd::version::Version;
 use crate::exit::with_causes;
 use crate::peer::handshake;
 use crate::standby::member_metric::member_metric;
-use crate::text::{Message, ToMessage, message};
+use crate::text::{Message, ToMessage, join_failures, message};
 use crate::tls::Tls;
 use crate::tls::http_client::{HttpCall, HttpConnection, HttpError, Reply};
 
@@ -93,16 +93,12 @@ impl ToMessage for LeaderError {
             }
             Self::Follower { url } => message!["{url} is not the leader"],
             Self::NotFound(errors) => {
-                let errors = errors
-                    .iter()
-                    .map(Self::to_message)
-                    .reduce(|earlier, error| message![earlier, "; ", error])
-                    .unwrap_or_default();
+                let errors = join_failures(errors.iter().map(Self::to_message));
                 message![
                     "no URL in --standby-peer-urls reaches the standby's leader (",
-                    errors,
-                    ")"
+                    errors
                 ]
+                .with_detail(")")
             }
             Self::Refused { url, status } => message!["{url} rejected a proposal (HTTP {status})"],
             Self::NotApplied => {

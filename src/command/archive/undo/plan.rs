@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::item::{Replaces, UndoItem, UndoState};
 use super::revert::{Revert, Reverted};
 use crate::archive::Target;
-use crate::archive::read::{PastState, Reached, Reader, Selection, aftermath};
+use crate::archive::read::{ArchivedState, PastState, Reached, Reader, Selection, aftermath};
 use crate::command::archive::key_path::{directory_name, name};
 use crate::etcd::revision_range::RevisionRange;
 use crate::exit::{Cause, Fatal};
@@ -42,7 +42,7 @@ impl Undo {
     ) -> Result<Self, Fatal> {
         let undo = match extent {
             Extent::Until(target) => {
-                let (past, at) = reader.state_at(target).await?;
+                let ArchivedState { past, reached: at } = reader.state_at(target).await?;
                 let items = past
                     .versions(selection)?
                     .into_iter()
