@@ -57,7 +57,8 @@ case ${1:-all} in
     "$here/kubernetes/control-plane.sh"
     ;;
   all)
-    need curl:curl openssl:openssl haproxy:haproxy socat:socat "${java[@]}"
+    need curl:curl openssl:openssl haproxy:haproxy socat:socat python3:python3 ip:iproute2 \
+      "${java[@]}"
     "$here/etcd/install.sh"
     # The last 3.6 whose members read a peer's stream without a timeout.
     "$here/etcd/install.sh" 3.6.17

@@ -40,7 +40,8 @@ pub(crate) async fn run(setup: &Setup, load: Load, kind: Kind) -> Result<Follow>
         Load::Paced => (3, Until::Paced(setup.load_for, RATE)),
     };
     let (primary, standby) = setup.pair(kind, Log::Whole, members).await?;
-    let (from, to) = (primary.client().await?, standby.client().await?);
+    let from = primary.client().await?;
+    let to = standby.client().await?;
     let mut tool = Tool::start(kind, setup, &primary, &standby).await?;
     from.kv_client().put(FIRST, "", None).await?;
     let follows = load::wait_for(&to, FIRST, FOLLOWS_WITHIN).await?;
@@ -53,7 +54,8 @@ pub(crate) async fn run(setup: &Setup, load: Load, kind: Kind) -> Result<Follow>
     let arrived = load::count(&to, PREFIX).await?;
     from.kv_client().put(LAST, "", None).await?;
     let caught_up = load::wait_for(&to, LAST, CAUGHT_UP_WITHIN).await?;
-    let (lag, after) = (markers.end().await?, tool.usage()?);
+    let lag = markers.end().await?;
+    let after = tool.usage()?;
     let copied = load::count(&to, PREFIX).await?;
     ensure!(
         caught_up.is_none() || copied == written.keys,

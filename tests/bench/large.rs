@@ -45,7 +45,8 @@ impl Shape {
         if self != Self::Kubernetes {
             return fill(primary, self.keys(), |_| (64, 0)).await;
         }
-        let (mut client, mut leases) = (primary.client().await?, Vec::new());
+        let mut client = primary.client().await?;
+        let mut leases = Vec::new();
         for _ in 0..LEASES {
             leases.push(client.lease_grant(3_600, None).await?.id());
         }
@@ -79,7 +80,8 @@ pub(crate) async fn run(setup: &Setup, shape: Shape) -> Result<Large> {
         let builder = tool::builder(Kind::Ordered, setup, &primary, &standby)?.args(&args);
         let (syncer, _) = Box::pin(attach_within(&primary, builder, WITHIN)).await?;
         eprintln!("large: `check` starts after {:.1?}", began.elapsed());
-        let (started, before) = (Instant::now(), cpu_seconds(&primary, &standby).await?);
+        let started = Instant::now();
+        let before = cpu_seconds(&primary, &standby).await?;
         let checked = command("check", &standby, &as_strs(&args)).await?;
         ensure!(checked.status.success(), "{checked:?}");
         let took = started.elapsed().as_secs_f64();
@@ -137,7 +139,8 @@ pub(crate) async fn slowest_put<T>(
     primary: &Cluster,
     work: impl Future<Output = Result<T>>,
 ) -> Result<(T, f64)> {
-    let (mut client, mut slowest) = (primary.client().await?, Duration::ZERO);
+    let mut client = primary.client().await?;
+    let mut slowest = Duration::ZERO;
     let began = Instant::now();
     let putting = async {
         loop {
@@ -145,7 +148,8 @@ pub(crate) async fn slowest_put<T>(
             if let Err(error) = client.put("probe", "", None).await {
                 return error;
             }
-            let (took, at) = (started.elapsed(), started - began);
+            let took = started.elapsed();
+            let at = started - began;
             if took > SLOW {
                 eprintln!("large: a put took {took:.0?}, after {at:.1?}");
             }

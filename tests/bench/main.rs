@@ -72,7 +72,9 @@ fn main() -> ExitCode {
 /// Prints progress to stderr and results to stdout.
 async fn run(args: &Args) -> Result<()> {
     let setup = Setup::new(args).await?;
-    let (mut copy, mut follow, mut recover) = (Vec::new(), Vec::new(), None);
+    let mut copy = Vec::new();
+    let mut follow = Vec::new();
+    let mut recover = None;
     if args.parts.contains(&Part::Copy) {
         copy = Box::pin(copy::run(&setup)).await?;
     }

@@ -51,11 +51,10 @@ impl Markers {
         let options = WatchOptions::new().with_prefix();
         let watch = standby.watch(PREFIX, Some(options)).await;
         let mut watch = watch.context("cannot watch the standby")?;
-        let (stop, give_up) = (
-            Arc::new(AtomicBool::new(false)),
-            Arc::new(AtomicBool::new(false)),
-        );
-        let (stopped, given_up) = (Arc::clone(&stop), Arc::clone(&give_up));
+        let stop = Arc::new(AtomicBool::new(false));
+        let give_up = Arc::new(AtomicBool::new(false));
+        let stopped = Arc::clone(&stop);
+        let given_up = Arc::clone(&give_up);
         let putting = tokio::spawn(put(primary, stopped));
         let watching = tokio::spawn(async move {
             let mut seen = HashMap::new();
@@ -96,7 +95,8 @@ impl Markers {
         let seen = (&mut self.watching.0)
             .await
             .context("the watch panicked")??;
-        let (now, unix_now) = (Instant::now(), UNIX_EPOCH.elapsed()?);
+        let now = Instant::now();
+        let unix_now = UNIX_EPOCH.elapsed()?;
         let markers = put.iter().map(|(key, at)| {
             let lag = seen.get(key).unwrap_or(&now).saturating_duration_since(*at);
             Marker {
@@ -109,7 +109,11 @@ impl Markers {
         let from = |percent: usize| {
             &markers[(markers.len() * percent / 100).min(markers.len().saturating_sub(1))..]
         };
-        let at = |percent| from(percent).first().map_or(0.0, |it| it.lag_seconds);
+        let at = |percent| {
+            from(percent)
+                .first()
+                .map_or(0.0, |sample| sample.lag_seconds)
+        };
         Ok(Lag {
             p50_seconds: at(50),
             p99_seconds: at(99),

@@ -50,7 +50,8 @@ async fn stop(syncer: &mut Syncer) -> Result<()> {
 async fn replay(setup: &Setup) -> Result<(f64, f64)> {
     let (primary, standby, mut syncer) = Box::pin(in_sync(setup, Log::Whole)).await?;
     stop(&mut syncer).await?;
-    let (mut from, to) = (primary.client().await?, standby.client().await?);
+    let mut from = primary.client().await?;
+    let to = standby.client().await?;
     from.put("probe/first", "", None).await?;
     let keys = Until::Keys(setup.conditions.keys);
     let backlog = setup.write(&primary, PREFIX, keys).await?;

@@ -31,11 +31,13 @@ pub(crate) fn tables(figures: &Figures) -> String {
         ),
     ];
     for (title, restores) in restores.into_iter().filter(|(_, rows)| !rows.is_empty()) {
-        let rows = restores.iter().map(|it| {
-            let (what, revisions, seconds) = (it.what, it.revisions, it.seconds);
+        let rows = restores.iter().map(|restore| {
+            let what = restore.what;
+            let revisions = restore.revisions;
+            let seconds = restore.seconds;
             format!(
                 "{what} | {revisions} | {seconds:.1} | {}",
-                it.peak_rss_bytes >> 20
+                restore.peak_rss_bytes >> 20
             )
         });
         parts.push(table(&format!("{title} | seconds | peak MiB"), rows));
@@ -112,7 +114,7 @@ fn follow(row: &Follow, all: &[Follow]) -> String {
     };
     let any = all
         .iter()
-        .find(|it| it.load == row.load && it.tool == Kind::Any);
+        .find(|other| other.load == row.load && other.tool == Kind::Any);
     let ratios = any.map_or_else(String::new, |any| {
         let lag = row.lag.p99_seconds / any.lag.p99_seconds;
         let cpu = row.cpu_microseconds_per_write / any.cpu_microseconds_per_write;
@@ -148,10 +150,8 @@ fn large(row: &Large) -> String {
 }
 
 fn recover(figures: &Recover) -> String {
-    let (replayed, clients) = (
-        figures.replayed_revisions_per_second,
-        figures.client_writes_per_second,
-    );
+    let replayed = figures.replayed_revisions_per_second;
+    let clients = figures.client_writes_per_second;
     let rows = [
         format!("exact replay of a backlog | {replayed:.0} revisions/s"),
         format!("ordinary clients of that standby | {clients:.0} writes/s"),

@@ -9,10 +9,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Error, Result, ensure};
 use etcd_syncer::archive::write::{
-    self, Archiver, LogEnd, LogSource, Recorder, Settings, SnapshotMember, Snapshots,
+    self, Archiver, LogSource, Recorder, Settings, SnapshotMember, Snapshots,
 };
 use etcd_syncer::archive::{Clock, Location, Store, Timestamp};
 use etcd_syncer::etcd::ids::{MemberId, Term};
+use etcd_syncer::etcd::log_position::{LogPosition, MemberIds};
 use etcd_syncer::etcd::pb::etcdpb::PutRequest;
 use etcd_syncer::exit::{Cause, Fatal};
 use etcd_syncer::pipeline::CommittedEntry;
@@ -46,14 +47,17 @@ pub(crate) async fn measure(
     command: Command,
     archive: &Archive,
 ) -> Result<Restore> {
-    let (started, mut peak_rss_bytes) = (Instant::now(), 0);
+    let started = Instant::now();
+    let mut peak_rss_bytes = 0;
     let mut process = Process::spawn(what, command, &archive.path("command.log"))?;
     while process.exit_status()?.is_none() {
         // The process may exit between the two calls.
         peak_rss_bytes = process.peak_rss_bytes().unwrap_or(peak_rss_bytes);
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
-    let is_success = process.exit_status()?.is_some_and(|it| it.success());
+    let is_success = process
+        .exit_status()?
+        .is_some_and(|status| status.success());
     ensure!(is_success, "{what}: {}", process.log_excerpt());
     let seconds = started.elapsed().as_secs_f64();
     eprintln!("restore: {what}, {seconds:.1} s");
@@ -92,14 +96,16 @@ fn gardener(program: &Path, archive: &Archive, args: &[&str]) -> Command {
 
 pub(crate) async fn run(setup: &Setup, etcdbrctl: Option<&Path>) -> Result<Vec<Restore>> {
     let primary = setup.standby().extra_args(["--max-wals=0"]);
-    let (mut primary, archive) = (primary.start().await?, Archive::in_directory()?);
+    let mut primary = primary.start().await?;
+    let archive = Archive::in_directory()?;
     let revisions = setup.conditions.keys * ROUNDS;
     Box::pin(record_history(setup, &primary, &archive, etcdbrctl)).await?;
     let expected = read_keys(&primary.client().await?).await?;
     primary.stop(0).await?;
 
     let mut cluster = setup.standby().start().await?;
-    let (file, started) = (restore(&archive, revisions).await?, Instant::now());
+    let file = restore(&archive, revisions).await?;
+    let started = Instant::now();
     cluster.restore(&archive.path("restored.db")).await?;
     let seconds = file.seconds + started.elapsed().as_secs_f64();
     let serving = Restore {
@@ -158,10 +164,10 @@ async fn record_history(
         "--endpoints",
         &primary.endpoints(),
     ];
-    let deltas = etcdbrctl.map(|it| {
+    let deltas = etcdbrctl.map(|program| {
         Process::spawn(
             "etcdbrctl",
-            gardener(it, archive, &args),
+            gardener(program, archive, &args),
             &archive.path("deltas.log"),
         )
     });
@@ -229,13 +235,16 @@ pub(crate) async fn extend_log(
         instance,
         Default::default(),
     )?;
-    let (index, term) = (last.content.last, Term(2));
-    let end = LogEnd {
+    let index = last.content.last;
+    let term = Term(2);
+    let end = LogPosition {
         index,
         term,
         fingerprint: None,
-        voters: vec![MemberId(1)],
-        learners: Vec::new(),
+        members: MemberIds {
+            voters: vec![MemberId(1)],
+            learners: Vec::new(),
+        },
     };
     let source = LogSource {
         timeline: last.timeline,

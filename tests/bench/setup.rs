@@ -84,7 +84,8 @@ impl Setup {
         prefix: &'static str,
         until: Until,
     ) -> Result<Written> {
-        let (writers, bytes) = (self.conditions.writers, self.conditions.value_bytes);
+        let writers = self.conditions.writers;
+        let bytes = self.conditions.value_bytes;
         load::write(&cluster.client_endpoints(), prefix, writers, bytes, until).await
     }
 

@@ -61,10 +61,13 @@ pub(crate) struct Clients {
 impl Clients {
     pub(crate) async fn start(urls: Vec<String>) -> Result<Self> {
         let lock = acquire_lock(connect(&urls).await?).await?;
-        let (lease, progress) = (lock.lease(), Shared::default());
+        let lease = lock.lease();
+        let progress = Shared::default();
         progress.get().watched_up_to = lock.create_revision();
-        let (endpoints, watch_endpoints) = (Sender::new(urls.clone()), Sender::new(urls));
-        let (mut tasks, all) = (JoinSet::new(), || progress.clone());
+        let endpoints = Sender::new(urls.clone());
+        let watch_endpoints = Sender::new(urls);
+        let mut tasks = JoinSet::new();
+        let all = || progress.clone();
         let renew = move |client, progress| renew(client, progress, lease);
         tasks.spawn(reconnect(endpoints.subscribe(), all(), renew));
         tasks.spawn(reconnect(endpoints.subscribe(), all(), produce));
@@ -161,7 +164,8 @@ async fn watch(mut client: Client, progress: Shared) -> Result<()> {
     while let Some(response) = stream.message().await? {
         let mut progress = progress.get();
         if response.canceled() {
-            let (reason, compacted) = (response.cancel_reason(), response.compact_revision());
+            let reason = response.cancel_reason();
+            let compacted = response.compact_revision();
             progress.cancelled = Some(format!("{reason:?}, compact revision {compacted}"));
         }
         for kv in response.events().iter().filter_map(|event| event.kv()) {

@@ -60,7 +60,8 @@ async fn switch(
     ));
     clients.move_to(standby.client_endpoints());
     let total = check_watch(clients, written).await?;
-    let (pending, new) = (written - watched, total - written);
+    let pending = written - watched;
+    let new = total - written;
     for line in [
         format!("Watch  resumed after revision {revision}, its last event from the old primary"),
         format!("       {watched:>4} events arrived before it was disconnected"),
@@ -94,7 +95,8 @@ async fn check_watch(clients: &Clients, before: usize) -> Result<usize> {
             let error = anyhow::anyhow!("etcd cancelled the watch: {reason}");
             return Err(Fatal::because(&error));
         }
-        let (written, watched) = (now.written.len(), now.watched.len());
+        let written = now.written.len();
+        let watched = now.watched.len();
         let is_done = written.min(watched) >= total;
         ensure!(is_done, "{written} orders written, {watched} watched");
         Ok(())
@@ -108,9 +110,11 @@ async fn check_watch(clients: &Clients, before: usize) -> Result<usize> {
 }
 
 async fn check_lock(screen: &mut Screen, clients: &Clients, standby: &Cluster) -> Result<()> {
-    let (client, before) = (standby.client().await?, &clients.lock);
+    let client = standby.client().await?;
+    let before = &clients.lock;
     let after = read_key(&client, before.key()).await?;
-    let (revision, lease) = (after.create_revision(), after.lease());
+    let revision = after.create_revision();
+    let lease = after.lease();
     ensure!(
         (revision, lease) == (before.create_revision(), before.lease()),
         "the lock key changed from {before:?} to {after:?}"

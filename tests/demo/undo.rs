@@ -26,7 +26,7 @@ pub(crate) async fn run(screen: &mut Screen, commands: &Commands, primary: &Clus
     let history = commands.show(screen, "history --prefix=settings/").await?;
     let undo = history
         .lines()
-        .find_map(|it| it.trim().strip_prefix("etcd-syncer "));
+        .find_map(|line| line.trim().strip_prefix("etcd-syncer "));
     commands
         .show(
             screen,
@@ -36,9 +36,9 @@ pub(crate) async fn run(screen: &mut Screen, commands: &Commands, primary: &Clus
     let found = client
         .get("settings/", Some(GetOptions::new().with_prefix()))
         .await?;
-    let values = found.kvs().iter().map(|it| it.value());
+    let values = found.kvs().iter().map(|stored| stored.value());
     ensure!(
-        values.eq(SETTINGS.map(|it| it.1.as_bytes())),
+        values.eq(SETTINGS.map(|(_, value)| value.as_bytes())),
         "the keys are not back"
     );
     Ok(())

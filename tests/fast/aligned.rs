@@ -204,7 +204,7 @@ async fn a_slow_page_of_the_audit_delays_no_write_and_shows_only_true_difference
     assert_eq!(process.shown.follow.borrow().last_audit.finished, None);
     let mut progress = process.shown.follow.subscribe();
     let audited = async {
-        let finishing = progress.wait_for(|it| it.last_audit.finished.is_some());
+        let finishing = progress.wait_for(|view| view.last_audit.finished.is_some());
         assert_eq!(finishing.await.unwrap().last_audit.differed, 1);
     };
     let following = process.stream_until(Vec::new(), audited);
@@ -253,7 +253,8 @@ async fn default_replay_limit_is_one_second_or_the_outage_allowance() {
         (400, 9, false),
         (400, 7, true),
     ] {
-        let (mut process, started) = (with_slow_standby().await, Instant::now());
+        let mut process = with_slow_standby().await;
+        let started = Instant::now();
         let allowance = Duration::from_secs(allowance);
         let deadline = Some(started + allowance);
         process.control.replay_deadline.send_replace(deadline);
@@ -261,7 +262,11 @@ async fn default_replay_limit_is_one_second_or_the_outage_allowance() {
         let run = format!("{entries} entries, {allowance:?}: {:?}", started.elapsed());
         // Ignore the first few revisions, which a new standby's first checkpoint always shifts.
         let merged = process.checkpoint().merged();
-        assert_eq!(merged.is_some_and(|it| it.last.0 > 5), is_merged, "{run}");
+        assert_eq!(
+            merged.is_some_and(|range| range.last.0 > 5),
+            is_merged,
+            "{run}"
+        );
         assert!(
             started.elapsed() <= allowance.max(Duration::from_secs(1)),
             "{run}"
@@ -273,7 +278,8 @@ async fn default_replay_limit_is_one_second_or_the_outage_allowance() {
 #[tokio::test(start_paused = true)]
 async fn churning_lock_does_not_delay_data_by_default() {
     let churn = (0..750).flat_map(|_| [put("lock", "", 1), delete("lock", "")]);
-    let (mut process, started) = (with_slow_standby().await, Instant::now());
+    let mut process = with_slow_standby().await;
+    let started = Instant::now();
     let requests = [grant(1)]
         .into_iter()
         .chain(churn)

@@ -28,7 +28,8 @@ fn copy_of_fixture() -> Result<Archive> {
 }
 
 fn copy_of(fixture: &str) -> Result<Archive> {
-    let (archive, mut copy) = (Archive::in_directory()?, std::process::Command::new("cp"));
+    let archive = Archive::in_directory()?;
+    let mut copy = std::process::Command::new("cp");
     fs::create_dir(archive.path("store"))?;
     copy.args(["-r", &format!("{fixture}/default")])
         .arg(archive.path("store").join(STREAM));
@@ -46,7 +47,8 @@ fn assert_restored(archive: &Archive) -> Result<()> {
 fn assert_has_keys(archive: &Archive, response: &str) -> Result<snapshot::Contents> {
     let expected: Value = serde_json::from_slice(&fs::read(response)?)?;
     let file = DbFile::open(&archive.path("restored.db"))?;
-    let (contents, mut keys) = (snapshot::read(&file)?, Vec::new());
+    let contents = snapshot::read(&file)?;
+    let mut keys = Vec::new();
     for key in contents.keys.iter() {
         let mut found = json!({
             "key": BASE64_STANDARD.encode(key.key),
@@ -65,7 +67,7 @@ fn assert_has_keys(archive: &Archive, response: &str) -> Result<snapshot::Conten
 
 fn name(file: &Path) -> Result<&str> {
     file.file_name()
-        .and_then(|it| it.to_str())
+        .and_then(|name| name.to_str())
         .context("no name")
 }
 
@@ -105,10 +107,8 @@ async fn a_damaged_or_foreign_object_is_named_and_never_restored() -> Result<()>
     let archive = copy_of_fixture()?;
     let files = [archive.files("base")?, archive.files("log")?].concat();
     for (place, file) in files.iter().enumerate() {
-        let (intact, other) = (
-            fs::read(file)?,
-            fs::read(&files[(place + 1) % files.len()])?,
-        );
+        let intact = fs::read(file)?;
+        let other = fs::read(&files[(place + 1) % files.len()])?;
         let mut flipped = intact.clone();
         flipped[intact.len() / 2] ^= 1;
         for content in [&flipped[..], &intact[..intact.len() - 1], &[], &other] {

@@ -60,7 +60,8 @@ fn history() -> Vec<AuthState> {
 }
 
 fn reconciler(given: KnownPasswords) -> AuthReconciler {
-    let (view, standby_error) = (watch::Sender::new(None), watch::Sender::new(None));
+    let view = watch::Sender::new(None);
+    let standby_error = watch::Sender::new(None);
     AuthReconciler::new(
         SYNCER_USER,
         StandbyLogin::Password,

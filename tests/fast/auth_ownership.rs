@@ -7,8 +7,8 @@ use bytes::Bytes;
 use etcd_syncer::etcd::ids::ClusterId;
 use etcd_syncer::etcd::secret::Secret;
 use etcd_syncer::pipeline::plan::auth::{
-    AuthCall, FirstPassword, KnownPasswords, Name, Names, Neighbours, NewPassword, Owners,
-    ReconcileOptions, Share, StandbyLogin, Tenant, UserSelection, Version, reconcile,
+    AuthCall, FirstPassword, KnownPasswords, Name, Names, Neighbour, Neighbours, NewPassword,
+    Owners, ReconcileOptions, Share, StandbyLogin, Tenant, UserSelection, Version, reconcile,
 };
 use etcd_syncer::pipeline::resolve::{
     AuthState, DigestKey, Login, Password, Permission, Role, User,
@@ -60,16 +60,18 @@ fn permission(prefix: &str) -> Permission {
 
 /// The state after one random change. A role's name is also the prefix that it is meant for.
 fn changed(before: &AuthState, primary: usize, rng: &mut Rng) -> AuthState {
-    let (mut users, mut roles) = (before.users().clone(), before.roles().clone());
-    let (user, role) = (format!("u{}", rng.u8(..4)), format!("r{}", rng.u8(..3)));
+    let mut users = before.users().clone();
+    let mut roles = before.roles().clone();
+    let user = format!("u{}", rng.u8(..4));
+    let role = format!("r{}", rng.u8(..3));
     let revision = before.revision() + 1;
     let hash = Password::Hash(Secret::new(Bytes::from(format!("{primary}-{revision}"))));
     match rng.u8(..8) {
         0 => drop(users.remove(&user)),
         1 => {
             roles.remove(&role);
-            let lists = users.values_mut().map(|it| &mut it.roles);
-            lists.for_each(|list| list.retain(|it| *it != role));
+            let lists = users.values_mut().map(|user| &mut user.roles);
+            lists.for_each(|list| list.retain(|granted| *granted != role));
         }
         2 | 3 => {
             let mut prefixes = vec![&role[..]];
@@ -98,10 +100,10 @@ fn changed(before: &AuthState, primary: usize, rng: &mut Rng) -> AuthState {
     let mut after = AuthState::new(rng.bool(), revision);
     users
         .into_iter()
-        .for_each(|it| after.insert_user(it.0, it.1));
+        .for_each(|(name, user)| after.insert_user(name, user));
     roles
         .into_iter()
-        .for_each(|it| after.insert_role(it.0, it.1));
+        .for_each(|(name, role)| after.insert_role(name, role));
     after
 }
 
@@ -141,7 +143,9 @@ impl World {
         let streams = [0, 0, 0, 1].into_iter().enumerate().map(stream).collect();
         let mut standby = Model::new(true);
         for name in ["root", SYNCER_USER].map(str::to_owned) {
-            let (user, role, first) = (name.clone(), "root".to_owned(), FirstPassword::OwnUser);
+            let user = name.clone();
+            let role = "root".to_owned();
+            let first = FirstPassword::OwnUser;
             standby.change(&AuthCall::AddUser { name, first }).unwrap();
             standby.change(&AuthCall::GrantRole { user, role }).unwrap();
         }
@@ -160,8 +164,17 @@ impl World {
 
     fn share(&self, stream: &Stream) -> Share {
         let id = |it: &Stream| ClusterId(it.primary as u64 + 1);
-        let others = self.streams.iter().filter(|it| it.name != stream.name);
-        let others = others.map(|it| (it.name.clone(), (id(it), it.is_promoted)));
+        let others = self
+            .streams
+            .iter()
+            .filter(|other| other.name != stream.name);
+        let others = others.map(|other| {
+            let neighbour = Neighbour {
+                primary: id(other),
+                is_promoted: other.is_promoted,
+            };
+            (other.name.clone(), neighbour)
+        });
         let tenant = Tenant {
             stream: &stream.name,
             primary: id(stream),
@@ -201,9 +214,11 @@ impl World {
         if !plan.calls.is_empty() {
             self.owners = share.claimed.clone();
         }
-        let (primary, auth) = (stream.primary, &self.histories[stream.primary][stream.at]);
+        let primary = stream.primary;
+        let auth = &self.histories[stream.primary][stream.at];
         for call in plan.calls.iter().take(calls_max) {
-            let (name, by) = (subject(call), &stream.name);
+            let name = subject(call);
+            let by = &stream.name;
             let creator = *self.creators.entry(name.clone()).or_insert(primary);
             assert_eq!(creator, primary, "{by} changes another's name: {call:?}");
             assert!(
@@ -240,10 +255,11 @@ impl World {
     /// The resident leaves the names of others alone, and those that a stream is just creating.
     fn change_as_resident(&mut self) {
         let name = format!("u{}", self.rng.u8(..4));
-        let (user, first) = (Name::User(name.clone()), FirstPassword::Random);
+        let user = Name::User(name.clone());
+        let first = FirstPassword::Random;
         let password = NewPassword::Random;
         let call = match self.creators.get(&user) {
-            _ if self.streams.iter().any(|it| it.is_interrupted) => return,
+            _ if self.streams.iter().any(|other| other.is_interrupted) => return,
             None => AuthCall::AddUser { name, first },
             Some(&RESIDENT) if self.rng.bool() => AuthCall::SetPassword { name, password },
             Some(&RESIDENT) => AuthCall::DeleteUser { name },
@@ -257,14 +273,18 @@ impl World {
     }
 
     fn promote(&mut self, number: usize) {
-        let is_quiet = self.streams.iter().all(|it| !it.is_interrupted);
+        let is_quiet = self.streams.iter().all(|other| !other.is_interrupted);
         let stream = &self.streams[number];
         if !is_quiet || stream.selection != UserSelection::All || stream.primary != 0 {
             return;
         }
         self.reconcile(number, usize::MAX);
         self.streams[number].is_promoted = true;
-        for (name, creator) in self.creators.iter_mut().filter(|it| *it.1 == 0) {
+        for (name, creator) in self
+            .creators
+            .iter_mut()
+            .filter(|(_, creator)| **creator == 0)
+        {
             *creator = RESIDENT;
             self.released.insert(name.clone());
         }
@@ -297,7 +317,7 @@ impl World {
 
     /// After every stream has caught up, each of its users has the primary's password.
     fn assert_converges(&mut self) -> usize {
-        let running = (0..self.streams.len()).filter(|it| !self.streams[*it].is_promoted);
+        let running = (0..self.streams.len()).filter(|stream| !self.streams[*stream].is_promoted);
         let running: Vec<usize> = running.collect();
         for number in running.iter().cycle().take(3 * running.len()) {
             let stream = &mut self.streams[*number];
@@ -305,7 +325,7 @@ impl World {
             self.reconcile(*number, usize::MAX);
         }
         let mut wanted = BTreeSet::new();
-        for stream in running.iter().map(|it| &self.streams[*it]) {
+        for stream in running.iter().map(|index| &self.streams[*index]) {
             for (name, user) in self.share(stream).wanted.users() {
                 let expected = match &user.password {
                     Password::Hash(hash) => {
@@ -317,7 +337,11 @@ impl World {
                 wanted.insert(name.clone());
             }
         }
-        for (name, _) in self.creators.iter().filter(|it| *it.1 != RESIDENT) {
+        for (name, _) in self
+            .creators
+            .iter()
+            .filter(|(_, creator)| **creator != RESIDENT)
+        {
             assert!(
                 !matches!(name, Name::User(it) if !wanted.contains(it)),
                 "{name} is left"

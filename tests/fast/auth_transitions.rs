@@ -210,7 +210,8 @@ fn converge(wanted: &AuthState, model: &mut Model, given: &mut KnownPasswords) {
 fn every_pair(states: &[AuthState], supports_hashes: bool) {
     println!("{} stores", states.len());
     for from in states {
-        let (mut start, mut passwords) = (Model::new(supports_hashes), KnownPasswords::default());
+        let mut start = Model::new(supports_hashes);
+        let mut passwords = KnownPasswords::default();
         converge(from, &mut start, &mut passwords);
         for to in states {
             every_cut(from, to, &start, &passwords);
@@ -221,7 +222,8 @@ fn every_pair(states: &[AuthState], supports_hashes: bool) {
 fn every_cut(from: &AuthState, to: &AuthState, start: &Model, passwords: &KnownPasswords) {
     let planned = plan(to, passwords, start, StandbyLogin::Password);
     for cut in 0..=planned.calls.len() {
-        let (mut model, mut given) = (start.clone(), passwords.clone());
+        let mut model = start.clone();
+        let mut given = passwords.clone();
         run(&planned, cut, &mut model, &mut given);
         // The next request is lost, or it is applied and its response is lost.
         if let Some(lost) = planned.calls.get(cut) {
@@ -277,7 +279,8 @@ fn unreplicable_password_is_reported_and_randomized() {
         (Password::Digest([1; 16]), true),
         (Password::Digest([1; 16]), false),
     ] {
-        let (mut model, mut given) = (Model::new(supports_hashes), KnownPasswords::default());
+        let mut model = Model::new(supports_hashes);
+        let mut given = KnownPasswords::default();
         let wanted = enabled(password.clone());
         for _ in 0..2 {
             let there = plan(&wanted, &given, &model, StandbyLogin::Password);
@@ -308,7 +311,8 @@ fn unreplicable_password_is_reported_and_randomized() {
 
 #[test]
 fn unreplicable_password_invalidates_the_previous_one() {
-    let (mut model, mut given) = (Model::new(false), KnownPasswords::default());
+    let mut model = Model::new(false);
+    let mut given = KnownPasswords::default();
     for (password, expected) in [
         (clear("a"), StoredPassword::Clear("a".into())),
         (hash("b"), StoredPassword::Random),
@@ -323,7 +327,8 @@ fn unreplicable_password_invalidates_the_previous_one() {
 
 #[test]
 fn upgraded_standby_gets_the_missing_hashes() {
-    let (mut model, mut given) = (Model::new(false), KnownPasswords::default());
+    let mut model = Model::new(false);
+    let mut given = KnownPasswords::default();
     let wanted = enabled(hash("a"));
     let there = plan(&wanted, &given, &model, StandbyLogin::Password);
     run(&there, usize::MAX, &mut model, &mut given);
@@ -334,7 +339,8 @@ fn upgraded_standby_gets_the_missing_hashes() {
 /// A restarted instance knows no hashes, and must not assume that the password was replicated.
 #[test]
 fn missing_passwords_are_reported_after_upgrade_and_restart() {
-    let (mut model, mut given) = (Model::new(false), KnownPasswords::default());
+    let mut model = Model::new(false);
+    let mut given = KnownPasswords::default();
     let wanted = enabled(hash("a"));
     let first = plan(&wanted, &given, &model, StandbyLogin::Password);
     run(&first, usize::MAX, &mut model, &mut given);
@@ -367,16 +373,15 @@ fn missing_passwords_are_reported_after_upgrade_and_restart() {
 
 #[test]
 fn user_deleted_on_the_standby_is_recreated_and_reported() {
-    let (mut model, mut given) = (Model::new(true), KnownPasswords::default());
+    let mut model = Model::new(true);
+    let mut given = KnownPasswords::default();
     let wanted = enabled(hash("a"));
     converge(&wanted, &mut model, &mut given);
     model.users.remove("u");
     converge(&wanted, &mut model, &mut given);
     model.users.remove("u");
-    let (known, mut given) = (
-        digests(&wanted),
-        KnownPasswords::restored(&digests(&wanted), &Default::default()),
-    );
+    let known = digests(&wanted);
+    let mut given = KnownPasswords::restored(&digests(&wanted), &Default::default());
     let there = plan(&known, &given, &model, StandbyLogin::Password);
     run(&there, usize::MAX, &mut model, &mut given);
     assert_eq!(there.shortfall.passwords[0].0, "u");
@@ -385,7 +390,8 @@ fn user_deleted_on_the_standby_is_recreated_and_reported() {
 
 #[test]
 fn auth_stays_disabled_without_a_standby_password() {
-    let (mut model, mut given) = (Model::new(true), KnownPasswords::default());
+    let mut model = Model::new(true);
+    let mut given = KnownPasswords::default();
     let wanted = enabled(hash("a"));
     let there = plan(&wanted, &given, &model, StandbyLogin::NoPassword);
     run(&there, usize::MAX, &mut model, &mut given);
@@ -397,7 +403,8 @@ fn auth_stays_disabled_without_a_standby_password() {
 
 #[test]
 fn primary_user_with_the_syncers_name_is_reported_and_skipped() {
-    let (mut model, mut given) = (Model::new(true), KnownPasswords::default());
+    let mut model = Model::new(true);
+    let mut given = KnownPasswords::default();
     let mut wanted = enabled(hash("a"));
     wanted.insert_user(SYNCER_USER.into(), user(hash("theirs"), &[]));
     let there = plan(&wanted, &given, &model, StandbyLogin::Password);
@@ -425,7 +432,8 @@ fn existing_standby_users_are_replaced_by_the_primarys() {
                 first,
             })
             .unwrap();
-        let (user, role) = (name.into(), "root".into());
+        let user = name.into();
+        let role = "root".into();
         model.change(&AuthCall::GrantRole { user, role }).unwrap();
     }
     model.change(&AuthCall::Enable).unwrap();
@@ -438,7 +446,8 @@ fn existing_standby_users_are_replaced_by_the_primarys() {
 
 #[test]
 fn permission_that_newer_etcd_rejects_is_reported() {
-    let (mut model, mut given) = (Model::new(true), KnownPasswords::default());
+    let mut model = Model::new(true);
+    let mut given = KnownPasswords::default();
     let odd = [permission(0, "", "z"), permission(1, "b", "a")];
     let mut wanted = AuthState::new(false, 2);
     let mut list = odd.to_vec();
@@ -458,7 +467,8 @@ fn permission_that_newer_etcd_rejects_is_reported() {
 
 #[test]
 fn syncer_can_log_in_as_root() {
-    let (mut model, mut given) = (Model::new(true), KnownPasswords::default());
+    let mut model = Model::new(true);
+    let mut given = KnownPasswords::default();
     model.ours = "root";
     let wanted = enabled(hash("a"));
     let mut off = AuthState::new(false, 9);
@@ -479,7 +489,8 @@ fn empty_password_is_reported_before_and_after_a_restart() {
         let mut wanted = AuthState::new(false, 2);
         wanted.insert_user("a".into(), user(clear(""), &[]));
         wanted.insert_user("b".into(), user(clear("b"), &[]));
-        let (mut model, mut given) = (Model::new(supports_hashes), KnownPasswords::default());
+        let mut model = Model::new(supports_hashes);
+        let mut given = KnownPasswords::default();
         let first = plan(&wanted, &given, &model, StandbyLogin::Password);
         run(&first, usize::MAX, &mut model, &mut given);
         let known = digests(&wanted);

@@ -13,7 +13,7 @@ impl Leases for FakeStandby {
         let grants = leases
             .iter()
             .map(|(lease, ttl)| match state.leases.entry(*lease) {
-                Entry::Occupied(_) => Err(Failure::AlreadyDone("it exists".to_owned())),
+                Entry::Occupied(_) => Err(Failure::AlreadyDone("it exists".into())),
                 Entry::Vacant(free) => {
                     free.insert(*ttl);
                     Ok(())

@@ -263,7 +263,7 @@ impl State {
         let writes = flat(&transaction.writes);
         if writes.iter().map(write_bytes).sum::<usize>() > self.request_bytes_max {
             let what = "etcdserver: request is too large";
-            return Err(Failure::TooLarge(what.to_owned()));
+            return Err(Failure::TooLarge(what.into()));
         }
         self.check(transaction, &writes)?;
         if !self.holds(transaction) {
@@ -275,13 +275,13 @@ impl State {
                 && !self.leases.contains_key(&put.lease)
             {
                 let what = "etcdserver: requested lease not found";
-                return Err(Failure::LeaseNotFound(what.to_owned()));
+                return Err(Failure::LeaseNotFound(what.into()));
             }
             if let Write::Put(put) = write
                 && put.value == Value::Kept
                 && !self.keys.contains_key(&put.key)
             {
-                return Err(Failure::Diverged("etcdserver: key not found".to_owned()));
+                return Err(Failure::Diverged("etcdserver: key not found".into()));
             }
         }
         self.revision += 1;
@@ -443,11 +443,11 @@ fn write_bytes(write: &Write) -> usize {
 }
 
 fn too_many_ops() -> Failure {
-    Failure::TooManyOps("etcdserver: too many operations in txn request".to_owned())
+    Failure::TooManyOps("etcdserver: too many operations in txn request".into())
 }
 
 fn no_response() -> Failure {
-    Failure::Unknown("no response".to_owned())
+    Failure::Unknown("no response".into())
 }
 
 /// Applies or delays a write according to its fault, and returns what the caller experiences.
@@ -481,7 +481,10 @@ fn write_course(
         Fault::NoSpaceApplied => {
             let response = state.apply(transaction);
             let what = "etcdserver: mvcc: database space exceeded".to_owned();
-            (Delivery::NoResponse(Failure::NoSpace(what)), Some(response))
+            (
+                Delivery::NoResponse(Failure::NoSpace(what.into())),
+                Some(response),
+            )
         }
         Fault::Fails(failure) => (Delivery::NoResponse(failure), None),
         Fault::CrashBefore => (Delivery::Crashed, None),

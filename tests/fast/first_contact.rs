@@ -71,7 +71,8 @@ async fn scope_of_an_existing_stream_cannot_change() {
         let error = ask(&standby, &other).await.unwrap_err();
         assert!(matches!(error, ContactError::OtherScope { .. }), "{error}");
         let message = error.to_string();
-        let (found, expected) = (before.prefixes().to_string(), other.prefixes().to_string());
+        let found = before.prefixes().to_string();
+        let expected = other.prefixes().to_string();
         for words in [found.as_str(), &expected, "another --stream"] {
             assert!(message.contains(words), "{message}");
         }

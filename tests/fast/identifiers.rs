@@ -43,10 +43,12 @@ fn events_are_found_in_calls_and_loops() {
 
 #[test]
 fn every_event_that_a_test_looks_for_exists() {
-    let (program, tests) = (sources("src"), sources("tests"));
+    let program = sources("src");
+    let tests = sources("tests");
     let lines = program.iter().flat_map(|source| source.program());
     let known: BTreeSet<&str> = lines.flat_map(|(_, line)| literals(line)).collect();
-    let (mut count, mut unknown) = (0, Vec::new());
+    let mut count = 0;
+    let mut unknown = Vec::new();
     for test in tests.iter().filter(|test| test.name != "fast/identifiers") {
         for id in events_in(&test.text) {
             count += 1;

@@ -20,12 +20,12 @@ impl ImportGraph {
     pub(super) fn of(sources: &[Source]) -> Self {
         let files = sources
             .iter()
-            .filter(|it| !it.is_test() && it.name != "main");
+            .filter(|source| !source.is_test() && source.name != "main");
         let code = files.map(|source| {
             let module = source
                 .name
                 .split('/')
-                .filter(|it| !["mod", "lib"].contains(it));
+                .filter(|part| !["mod", "lib"].contains(part));
             let lines: Vec<&str> = source.program().iter().map(|(_, line)| *line).collect();
             (module.map(str::to_owned).collect(), lines.join("\n"))
         });
@@ -127,7 +127,8 @@ fn flatten(prefix: &str, tree: &str) -> Vec<String> {
 /// Describes each import whose target imports the importer again, directly or indirectly.
 pub(super) fn cycles(imports: &BTreeSet<Import>) -> Vec<String> {
     let reaches = |start: &String, goal: &String| {
-        let (mut visited, mut pending) = (BTreeSet::new(), vec![start]);
+        let mut visited = BTreeSet::new();
+        let mut pending = vec![start];
         while let Some(module) = pending.pop() {
             let targets = imports.iter().filter(|(from, _)| from == module);
             pending.extend(targets.map(|(_, to)| to).filter(|to| visited.insert(*to)));

@@ -188,7 +188,8 @@ pub(crate) fn set_password(name: &str, hash: &str) -> InternalRaftRequest {
 }
 
 pub(crate) fn grant_role(user: &str, role: &str) -> InternalRaftRequest {
-    let (user, role) = (user.to_owned(), role.to_owned());
+    let user = user.to_owned();
+    let role = role.to_owned();
     InternalRaftRequest {
         auth_user_grant_role: Some(etcdpb::AuthUserGrantRoleRequest { user, role }),
         ..Default::default()

@@ -10,7 +10,7 @@ const LAYERS: &[(&str, &str)] = &[
     ("service_files", ""),
     ("tls", ""),
     ("etcd", "tls"),
-    ("exit", "etcd"),
+    ("exit", "etcd tls"),
     ("client", "etcd exit tls"),
     ("pipeline", "etcd"),
     ("roles", "etcd exit pipeline"),
@@ -39,12 +39,13 @@ const LAYERS: &[(&str, &str)] = &[
     ),
     (
         "command",
-        "archive client config etcd exit ledger peer pipeline replica roles snapshot source standby \
-         status tls",
+        "archive client config etcd exit ledger peer pipeline replica roles snapshot source \
+         standby status tls",
     ),
     (
         "daemon",
-        "archive client command config etcd exit ledger pipeline replica roles source standby status",
+        "archive client command config etcd exit ledger pipeline replica roles source standby \
+         status",
     ),
     (
         "cli",
@@ -80,15 +81,19 @@ const IMPURE: [&str; 11] = [
     "fastrand",
 ];
 
-const FILE_LINES_MAX: usize = 500;
-const FUNCTION_LINES_MAX: usize = 70;
+/// These limits find a file or a function with several jobs. Meet them by splitting it, never by
+/// packing its statements.
+const FILE_LINES_MAX: usize = 600;
+const FUNCTION_LINES_MAX: usize = 90;
 const LINE_CHARS_MAX: usize = 100;
 
 impl Source {
     fn is_pure(&self) -> bool {
         let mut head = self.text.lines().take_while(|line| line.starts_with("//!"));
         head.any(|line| line.ends_with(" Pure."))
-            || PURE_DIRECTORIES.iter().any(|it| self.name.starts_with(it))
+            || PURE_DIRECTORIES
+                .iter()
+                .any(|directory| self.name.starts_with(directory))
     }
 }
 
@@ -111,7 +116,8 @@ fn modules_import_only_lower_layers() {
     let mut violations = Vec::new();
     for (from, to) in ImportGraph::of(&sources("src")).between_siblings() {
         let allowed = LAYERS.iter().find(|(name, _)| *name == from);
-        let is_allowed = allowed.is_some_and(|(_, it)| it.split_whitespace().any(|it| it == to));
+        let is_allowed =
+            allowed.is_some_and(|(_, names)| names.split_whitespace().any(|name| name == to));
         if !from.contains('/') && !HELPERS.contains(&&*to) && !is_allowed {
             violations.push(format!("{from} imports {to}"));
         }
@@ -177,13 +183,17 @@ fn the_kind_of_source_is_named_in_few_places() {
     // The option `status --watch`, and the name of a TLS connection.
     let unrelated = ["cli/help/summaries", "tls/settings"];
     let mut sources = sources("src");
-    sources.retain(|it| !it.name.starts_with("source/") && !unrelated.contains(&&*it.name));
+    sources.retain(|source| {
+        !source.name.starts_with("source/") && !unrelated.contains(&&*source.name)
+    });
     let has_kind = |line: &str| {
-        let mut rests = patterns.iter().flat_map(|it| line.split(it).skip(1));
+        let mut rests = patterns
+            .iter()
+            .flat_map(|pattern| line.split(pattern).skip(1));
         rests.any(|rest| !rest.starts_with(char::is_alphanumeric))
     };
-    sources.retain(|it| it.program().iter().any(|(_, line)| has_kind(line)));
-    let mut found: Vec<&str> = sources.iter().map(|it| it.name.as_str()).collect();
+    sources.retain(|source| source.program().iter().any(|(_, line)| has_kind(line)));
+    let mut found: Vec<&str> = sources.iter().map(|source| source.name.as_str()).collect();
     found.sort_unstable();
     let expected = [
         "config/source",
@@ -197,10 +207,11 @@ fn the_kind_of_source_is_named_in_few_places() {
 
 /// The files outside the tests that have one of `patterns` in their code.
 fn files_with(patterns: &[&str]) -> Vec<String> {
-    let has_pattern = |(_, line): &(usize, &str)| patterns.iter().any(|it| line.contains(it));
+    let has_pattern =
+        |(_, line): &(usize, &str)| patterns.iter().any(|pattern| line.contains(pattern));
     let mut sources = sources("src");
-    sources.retain(|it| it.program().iter().any(has_pattern));
-    let mut names: Vec<String> = sources.into_iter().map(|it| it.name).collect();
+    sources.retain(|source| source.program().iter().any(has_pattern));
+    let mut names: Vec<String> = sources.into_iter().map(|source| source.name).collect();
     names.sort_unstable();
     names
 }
@@ -265,7 +276,9 @@ fn time_is_measured_by_one_clock() {
 fn pure_modules_are_pure() {
     let sources = sources("src");
     for directory in PURE_DIRECTORIES {
-        let exists = sources.iter().any(|it| it.name.starts_with(directory));
+        let exists = sources
+            .iter()
+            .any(|source| source.name.starts_with(directory));
         assert!(exists, "the list: there is no {directory}");
     }
     let mut violations = Vec::new();

@@ -17,6 +17,7 @@ use etcd_syncer::replica::{
     Claim, Contact, ContactError, StreamWriter, WriteError as Error, first_contact,
 };
 use etcd_syncer::standby::{Failure, Guard, Standby};
+use etcd_syncer::text::Message;
 use tokio::sync::watch;
 
 use crate::fast::fake_standby::{CLUSTER, FOREIGN_CHECKPOINT, FakeStandby, Fault};
@@ -175,7 +176,7 @@ fn in_order(count: usize) -> Vec<u64> {
 }
 
 fn temporary() -> Vec<Fault> {
-    let failed = |kind: fn(String) -> Failure| Fault::Fails(kind("told to".to_owned()));
+    let failed = |kind: fn(Message) -> Failure| Fault::Fails(kind("told to".into()));
     vec![
         Fault::LostRequest,
         Fault::LostResponse,
@@ -312,9 +313,9 @@ fn writer(standby: &FakeStandby, guard: Guard) -> StreamWriter<FakeStandby> {
 #[tokio::test(start_paused = true)]
 async fn rejected_batch_fails_and_the_next_can_succeed() {
     for failure in [
-        Failure::TooLarge("told to".to_owned()),
-        Failure::TooManyOps("told to".to_owned()),
-        Failure::Diverged("told to".to_owned()),
+        Failure::TooLarge("told to".into()),
+        Failure::TooManyOps("told to".into()),
+        Failure::Diverged("told to".into()),
         Failure::Refused("told to".into()),
     ] {
         let standby = FakeStandby::with_faults([(0, Fault::Fails(failure.clone()))]);
@@ -322,7 +323,7 @@ async fn rejected_batch_fails_and_the_next_can_succeed() {
         let refused = writer.write(vec![], checkpoint(7, 0).encode()).await;
         let expected = match failure {
             Failure::TooLarge(why) => {
-                Failure::TooLarge(why + "; hint: set --max-request-bytes=2048 on the standby")
+                Failure::TooLarge(why.with_hint("set --max-request-bytes=2048 on the standby"))
             }
             other => other,
         };
@@ -353,8 +354,8 @@ async fn keys_that_appear_after_first_contact_are_not_written_over() {
 /// switches endpoints where that can help.
 #[tokio::test(start_paused = true)]
 async fn error_is_reported_while_a_write_is_retried() {
-    let no_space = Failure::NoSpace("told to".to_owned());
-    let not_applied = Failure::NotApplied("told to".to_owned());
+    let no_space = Failure::NoSpace("told to".into());
+    let not_applied = Failure::NotApplied("told to".into());
     for (failure, changes) in [(no_space, 0..1), (not_applied, 240..660)] {
         let faults = (0..1_000).map(|call| (call, Fault::Fails(failure.clone())));
         let standby = FakeStandby::with_faults(faults);
@@ -367,7 +368,8 @@ async fn error_is_reported_while_a_write_is_retried() {
             let waited = tokio::time::timeout(Duration::from_secs(120), write).await;
             assert!(waited.is_err(), "{waited:?}");
         }
-        assert_eq!(seen.borrow().as_deref(), Some(&*failure.to_string()));
+        let published = seen.borrow().clone().map(|error| error.message);
+        assert_eq!(published.as_deref(), Some(&*failure.to_string()));
         let calls = standby.state().calls;
         // The retry delay grows to at most half a second.
         assert!((240..660).contains(&calls), "{calls} calls");
@@ -389,7 +391,7 @@ async fn first_contact_rejects_a_standby_that_is_the_primary() {
 async fn checkpoint_check_retries_and_detects_another_writer() {
     let faults = [
         (1, Fault::LostResponse),
-        (2, Fault::Fails(Failure::NotApplied("no leader".to_owned()))),
+        (2, Fault::Fails(Failure::NotApplied("no leader".into()))),
     ];
     let standby = FakeStandby::with_faults(faults);
     let mut writer = writer(&standby, Guard::EmptyScope);

@@ -166,7 +166,7 @@ impl Archive {
         let undo = text
             .lines()
             .map(str::trim)
-            .rfind(|it| it.starts_with("etcd-syncer undo"));
+            .rfind(|command| command.starts_with("etcd-syncer undo"));
         Ok(undo.with_context(|| text.clone())?.to_owned())
     }
 

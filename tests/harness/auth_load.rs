@@ -53,7 +53,8 @@ impl Load {
             anyhow::Ok(Client::connect(endpoints, Some(options)).await?)
         };
         let seed = fastrand::u32(..);
-        let (root, writer) = (connect_as("root").await?, connect_as(WRITER).await?);
+        let root = connect_as("root").await?;
+        let writer = connect_as(WRITER).await?;
         clients.spawn(async move {
             for number in 0_u32.. {
                 let _refused = write(root.clone(), number, seed).await;
@@ -83,7 +84,8 @@ impl Load {
 }
 
 async fn write(mut root: Client, number: u32, seed: u32) -> Result<()> {
-    let (key, value) = (format!("k/{:02}", number % 60), format!("{seed}-{number}"));
+    let key = format!("k/{:02}", number % 60);
+    let value = format!("{seed}-{number}");
     match number % 25 {
         3 => {
             root.delete(key, None).await?;

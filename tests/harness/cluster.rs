@@ -241,7 +241,8 @@ impl Cluster {
     /// Starts the stopped member `i` with its previous ports and data, without waiting for it. Use
     /// this when several members must be up before there is a quorum.
     pub fn spawn(&mut self, i: usize) -> Result<()> {
-        let (flags, initial) = (self.flags.clone(), self.initial_cluster.clone());
+        let flags = self.flags.clone();
+        let initial = self.initial_cluster.clone();
         self.member_mut(i)?.spawn(&flags, &initial, "existing")
     }
 

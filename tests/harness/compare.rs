@@ -171,7 +171,8 @@ pub fn lease_differences(primary: &Leases, known: &Leases) -> Vec<String> {
                     format!("{} s on [{}]", lease.granted_ttl, keys.join(", "))
                 })
             };
-            let (primary, known) = (show(primary.get(id)), show(known.get(id)));
+            let primary = show(primary.get(id));
+            let known = show(known.get(id));
             format!("lease {id:x}: primary {primary}, known {known}")
         })
         .collect()

@@ -25,10 +25,8 @@ pub async fn fill(
             let options = PutOptions::new().with_lease(lease);
             TxnOp::put(key, vec![b'v'; bytes], Some(options))
         });
-        let (mut kv, txn) = (
-            client.kv_client(),
-            Txn::new().and_then(Vec::from_iter(puts)),
-        );
+        let mut kv = client.kv_client();
+        let txn = Txn::new().and_then(Vec::from_iter(puts));
         async move { kv.txn(txn).await.map(drop) }
     });
     let written = stream::iter(txns).buffer_unordered(CONCURRENT_TXNS);

@@ -20,10 +20,8 @@ pub struct GrpcProxy {
 impl GrpcProxy {
     /// Starts a proxy in front of all members of a cluster without TLS.
     pub async fn start(cluster: &Cluster, args: &[&str]) -> Result<Self> {
-        let (directory, address) = (
-            TestDir::new("proxy")?,
-            format!("127.0.0.1:{}", free_port()?),
-        );
+        let directory = TestDir::new("proxy")?;
+        let address = format!("127.0.0.1:{}", free_port()?);
         let mut command = Self::command(cluster, &address, directory.path())?;
         command.args(args);
         let process = Process::spawn("grpc-proxy", command, &directory.path().join("log"))?;

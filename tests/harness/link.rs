@@ -37,7 +37,8 @@ impl Link {
         let (scheme, target) = url.split_once("://").context("a URL without a scheme")?;
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let url = format!("{scheme}://{}", listener.local_addr()?);
-        let (budget, target) = (Budget::new(None), target.to_owned());
+        let budget = Budget::new(None);
+        let target = target.to_owned();
         let shared = budget.clone();
         let task = tokio::spawn(async move {
             let mut connections = JoinSet::new();

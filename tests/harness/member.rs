@@ -143,7 +143,8 @@ impl Member {
             bail!("member {} is already running", self.name);
         }
         let mut command = Command::new(&self.binaries.etcd);
-        let (client_url, peer_url) = (self.client_url(), self.peer_url());
+        let client_url = self.client_url();
+        let peer_url = self.peer_url();
         command
             .args(["--name", &self.name])
             .arg("--data-dir")

@@ -264,7 +264,11 @@ impl NamedSites {
     /// Fetches `path` from each instance that the test has started and not killed.
     pub async fn get(&self, path: &str) -> Result<Vec<String>> {
         let mut bodies = Vec::new();
-        for instance in self.instances.iter().filter(|it| it.process.is_some()) {
+        for instance in self
+            .instances
+            .iter()
+            .filter(|instance| instance.process.is_some())
+        {
             bodies.push(http::get(&instance.status_address, path).await?.body);
         }
         Ok(bodies)
@@ -334,7 +338,7 @@ impl NamedSites {
     }
 
     pub fn logs(&self) -> String {
-        let running = self.instances.iter().flat_map(|it| &it.process);
+        let running = self.instances.iter().flat_map(|instance| &instance.process);
         Vec::from_iter(running.map(Process::log_excerpt)).join("\n\n")
     }
 }

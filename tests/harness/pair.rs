@@ -22,7 +22,8 @@ pub async fn clusters(
     primary: impl Into<ClusterBuilder>,
     standby: impl Into<ClusterBuilder>,
 ) -> Result<(Cluster, Cluster)> {
-    let (primary, standby) = (primary.into().start(), standby.into().start());
+    let primary = primary.into().start();
+    let standby = standby.into().start();
     tokio::try_join!(Box::pin(primary), Box::pin(standby))
 }
 
@@ -182,8 +183,8 @@ impl Pair {
     }
 }
 
-/// Starts two clusters with the certificates, names and logins of `docs/start/production.md`, and an
-/// instance that is in sync. The primary has the key `before`.
+/// Starts two clusters with the certificates, names and logins of `docs/start/production.md`, and
+/// an instance that is in sync. The primary has the key `before`.
 pub async fn secured_pair(version: Version, source: Source, args: &[&str]) -> Result<Pair> {
     let secured = |login| Cluster::builder(version).secured(login);
     let pair = Pair::builder(

@@ -127,7 +127,8 @@ impl Process {
         if lines.len() <= 30 {
             return lines.join("\n");
         }
-        let (first, last) = (&lines[..5], &lines[lines.len() - 25..]);
+        let first = &lines[..5];
+        let last = &lines[lines.len() - 25..];
         format!("{}\n...\n{}", first.join("\n"), last.join("\n"))
     }
 

@@ -17,6 +17,8 @@ pub async fn run(directory: &Path, args: &[&str], envs: &[(&str, &str)]) -> Resu
             command.env_remove(name);
         }
     }
+    // The empty value keeps a command from reading the file of an installed etcd-syncer.
+    command.env("ETCD_SYNCER_CONFIG", "");
     command.envs(envs.iter().copied()).kill_on_drop(true);
     tokio::time::timeout(PATIENCE, command.output())
         .await

@@ -21,7 +21,8 @@ impl Cluster {
     /// Stops all members, deletes their data, and starts them with the same names, URLs and token,
     /// without waiting for them.
     pub async fn rebuild(&mut self) -> Result<()> {
-        let (flags, initial) = (self.flags.clone(), self.initial_cluster.clone());
+        let flags = self.flags.clone();
+        let initial = self.initial_cluster.clone();
         for i in 0..self.size() {
             self.stop_if_running(i).await?;
             std::fs::remove_dir_all(self.member(i)?.data_dir())?;
@@ -37,7 +38,8 @@ impl Cluster {
         for i in 0..self.size() {
             self.stop_if_running(i).await?;
             let member = self.member(i)?;
-            let (data_dir, binaries) = (member.data_dir(), &member.binaries);
+            let data_dir = member.data_dir();
+            let binaries = &member.binaries;
             std::fs::remove_dir_all(data_dir)?;
             let program = binaries.etcdutl.as_ref().unwrap_or(&binaries.etcdctl);
             let output = tokio::process::Command::new(program)
@@ -102,7 +104,8 @@ impl Cluster {
         let original = self.member(i)?;
         let mut command = Command::new(&original.binaries.etcd);
         let url = || Ok::<_, anyhow::Error>(format!("http://127.0.0.1:{}", free_port()?));
-        let (client, peer) = (url()?, url()?);
+        let client = url()?;
+        let peer = url()?;
         command
             .args(["--name", &original.name])
             .arg("--data-dir")

@@ -19,7 +19,8 @@ pub struct S3 {
 
 impl S3 {
     pub async fn start() -> Result<Self> {
-        let (directory, address) = (TestDir::new("s3")?, format!("127.0.0.1:{}", free_port()?));
+        let directory = TestDir::new("s3")?;
+        let address = format!("127.0.0.1:{}", free_port()?);
         std::fs::create_dir_all(directory.path().join("data/bucket"))?;
         let keys =
             format!("[default]\naws_access_key_id=tester\naws_secret_access_key={S3_SECRET}");

@@ -134,7 +134,8 @@ impl Scene {
     /// Waits until the clusters are equal (`None`), or returns why the stream halted or the
     /// instance exited.
     async fn settle(&mut self) -> Result<Option<String>> {
-        let (primary, standby) = (&self.primary, &self.standby);
+        let primary = &self.primary;
+        let standby = &self.standby;
         let syncer = &mut self.syncer;
         let settled = eventually("equal or halted", SETTLED_WITHIN, async || {
             if syncer.exit_status()?.is_some() {

@@ -19,8 +19,8 @@ pub enum Login {
     Passwords,
     /// A certificate is needed to connect, and a password to log in.
     Both,
-    /// Cluster A of `docs/start/production.md`. etcd-syncer logs in with the certificate of [`HOST`],
-    /// which it also uses on the peer ports.
+    /// Cluster A of `docs/start/production.md`. etcd-syncer logs in with the certificate of
+    /// [`HOST`], which it also uses on the peer ports.
     ProductionPrimary,
     /// Cluster B of that guide. It starts without users or auth, and etcd-syncer has a certificate
     /// of [`HOST`] and the password of [`SYNCER`].
@@ -113,7 +113,9 @@ impl Security {
     /// Issues a certificate for an etcd member and returns the member's TLS and auth flags.
     pub fn member_args(&self, name: &str) -> Result<Vec<String>> {
         let Files { cert, key } = self.issue(name)?;
-        let (cert, key, ca) = (cert.display(), key.display(), self.ca_file());
+        let cert = cert.display();
+        let key = key.display();
+        let ca = self.ca_file();
         let mut args = vec![format!("--cert-file={cert}"), format!("--key-file={key}")];
         args.extend(self.peer_tls_args(name)?);
         if self.login != Login::Passwords {

@@ -76,7 +76,7 @@ pub async fn seed(primary: &Cluster, standby: &mut Cluster, args: &[&str]) -> Re
     standby.restore(&file).await?;
     if standby
         .security()
-        .is_some_and(|it| it.login != Login::ProductionStandby)
+        .is_some_and(|security| security.login != Login::ProductionStandby)
     {
         standby.client().await?.auth_client().auth_enable().await?;
         standby.remember_access(true)?;

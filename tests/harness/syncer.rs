@@ -191,7 +191,8 @@ impl SyncerBuilder {
     }
 
     fn run(&self) -> Result<Process> {
-        let (peer_url, listen_url) = (self.peer_url(), self.listen_url());
+        let peer_url = self.peer_url();
+        let listen_url = self.listen_url();
         let mut command = self.host.command(&self.program);
         command.arg("run");
         match self.source {
@@ -439,7 +440,8 @@ impl Syncer {
 
     /// The log lines of the event with this identifier, across restarts.
     pub fn events(&self, id: &str) -> Result<Vec<String>> {
-        let (log, field) = (self.log()?, format!(" event=\"{id}\""));
+        let log = self.log()?;
+        let field = format!(" event=\"{id}\"");
         let lines = log.lines().filter(|line| line.contains(&field));
         Ok(lines.map(str::to_owned).collect())
     }

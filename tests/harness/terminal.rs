@@ -68,7 +68,7 @@ impl Terminal {
         let mut commands = printed
             .split(['`', '\n'])
             .filter_map(|part| Some(&part[part.find("etcd-syncer ")?..]));
-        let has = |command: &str, word: &str| command.split(' ').any(|it| it == word);
+        let has = |command: &str, word: &str| command.split(' ').any(|argument| argument == word);
         let command = commands.find(|command| words.iter().all(|word| has(command, word)));
         let command = command.with_context(|| format!("no command with {words:?} in {printed}"))?;
         self.run(command, "yes\n").await

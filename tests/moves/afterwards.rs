@@ -87,7 +87,7 @@ fn rebuild(world: &World) {
     primary.rebuild();
     for change in changes
         .iter()
-        .filter(|it| it.version == 1 && it.key.starts_with(b"/"))
+        .filter(|stored| stored.version == 1 && stored.key.starts_with(b"/"))
     {
         let key = str::from_utf8(&change.key).unwrap();
         primary.put(key, "another value", 0).unwrap();

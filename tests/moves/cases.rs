@@ -87,27 +87,27 @@ fn single_faults_in_a_failback() {
         Situation::Switchover,
         Situation::LostPrimary { fences: false },
     ]
-    .map(|it| Scenario {
+    .map(|situation| Scenario {
         clients_stay: false,
-        ..Scenario::of([Move::and_failback(it)])
+        ..Scenario::of([Move::and_failback(situation)])
     });
     assert_all_hold(
         bases
             .iter()
-            .flat_map(|it| at_each_call(it, &Fault::in_failbacks(), SAMPLED)),
+            .flat_map(|base| at_each_call(base, &Fault::in_failbacks(), SAMPLED)),
     );
 }
 
 #[test]
 fn a_primary_accepts_writes_again_at_each_call() {
-    let bases = [Situation::FAILOVER, Situation::Switchover].map(|it| Scenario {
+    let bases = [Situation::FAILOVER, Situation::Switchover].map(|situation| Scenario {
         prefers_abort: true,
-        ..Scenario::plain(it)
+        ..Scenario::plain(situation)
     });
     assert_all_hold(
         bases
             .iter()
-            .flat_map(|it| at_each_call(it, &[Fault::RevivePrimary], EACH_CALL)),
+            .flat_map(|base| at_each_call(base, &[Fault::RevivePrimary], EACH_CALL)),
     );
 }
 
@@ -129,7 +129,7 @@ fn a_second_fault_in_an_abort_or_a_repeated_switchover() {
     assert_all_hold(
         bases
             .iter()
-            .flat_map(|it| at_each_call(it, &INTERRUPTIONS, SAMPLED)),
+            .flat_map(|base| at_each_call(base, &INTERRUPTIONS, SAMPLED)),
     );
 }
 
@@ -140,9 +140,9 @@ fn every_fault_just_after_a_failback_has_unfrozen_the_old_primary() {
         ..Scenario::of([Move::and_failback(Situation::FAILOVER)])
     };
     let faults = Fault::in_failbacks().into_iter();
-    assert_all_hold(faults.map(|it| {
+    assert_all_hold(faults.map(|fault| {
         base.clone()
-            .with(it.after("old-primary-unfrozen", Side::Primary))
+            .with(fault.after("old-primary-unfrozen", Side::Primary))
     }));
 }
 
@@ -170,7 +170,7 @@ fn every_event_after_a_move() {
         failback: (!event.replaces_primary()).then(Vec::new),
         ..Move::plain(situation)
     });
-    assert_all_hold(moves.flat_map(|it| set_ups(&[it])));
+    assert_all_hold(moves.flat_map(|planned| set_ups(&[planned])));
 }
 
 #[test]

@@ -102,8 +102,8 @@ pub(crate) fn take_locks(world: &Arc<World>) {
     let held = locks(world);
     for stream in world.streams() {
         let take = |habit, ttl| {
-            let mut own = held.iter().filter(|it| it.stream == *stream);
-            if !own.any(|it| it.habit == habit && it.ttl.as_secs() == ttl) {
+            let mut own = held.iter().filter(|lock| lock.stream == *stream);
+            if !own.any(|lock| lock.habit == habit && lock.ttl.as_secs() == ttl) {
                 take_lock(world, stream, ttl, habit);
             }
         };
@@ -157,7 +157,11 @@ async fn hold(world: Arc<World>, taken: Lock) {
         sleep(ROUTE_EVERY).await;
         let now = Instant::now();
         let mut state = world.state();
-        let Some(lock) = state.locks.get_mut(&taken.lease).filter(|it| it.is_held()) else {
+        let Some(lock) = state
+            .locks
+            .get_mut(&taken.lease)
+            .filter(|lock| lock.is_held())
+        else {
             break;
         };
         if site != world.serving(lock.stream) {

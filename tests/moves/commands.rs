@@ -152,7 +152,7 @@ async fn move_clients(
         let reports = Box::pin(plan.execute(|_, step| show(process, step))).await?;
         if scenario.holds_leases && kind == MoveKind::Switchover {
             plan.streams
-                .check(async |it| hold_leases(it, HOLD).await)
+                .check(async |clusters| hold_leases(clusters, HOLD).await)
                 .await?;
         }
         Ok(Outcome::Moved(reports))
@@ -166,7 +166,11 @@ fn show(process: &Process, step: &FinishedStep) {
     tracing::info!("{}: {}", step.id, step.what);
     process.notes().steps.push(step.id);
     if step.kind == StepKind::Warning {
-        process.world.history().warnings.insert(step.what.clone());
+        process
+            .world
+            .history()
+            .warnings
+            .insert(step.what.to_string());
     }
 }
 

@@ -65,7 +65,9 @@ impl History {
 
     /// True if the operator was promised that the old primary of this stream stays frozen.
     pub(crate) fn must_stay_frozen(&self, stream: &str) -> bool {
-        self.openings.get(stream).is_some_and(|it| freezes(it.verb))
+        self.openings
+            .get(stream)
+            .is_some_and(|opening| freezes(opening.verb))
     }
 
     /// True if any command has permitted that.
@@ -74,7 +76,7 @@ impl History {
     }
 
     pub(crate) fn has_warned_of(&self, key: &str) -> bool {
-        self.warnings.iter().any(|it| it.contains(key))
+        self.warnings.iter().any(|warning| warning.contains(key))
     }
 
     pub(crate) fn is_primary_replaced(&self) -> bool {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use etcd_syncer::config::{Config, RunArgs, SourceConfig};
 use etcd_syncer::daemon::Instance;
 use etcd_syncer::exit::Cause;
-use etcd_syncer::source::{Configured, Control, Environment, OpenSource};
+use etcd_syncer::source::{Configured, Context, Control, OpenSource};
 use etcd_syncer::status::Board;
 use etcd_syncer::text::Side;
 use tokio::time::sleep;
@@ -61,7 +61,7 @@ pub(crate) fn start(world: &Arc<World>) {
                 stream,
                 number,
             };
-            if services.iter().all(|it| it.name != name) {
+            if services.iter().all(|service| service.name != name) {
                 services.push(Service { name, board: None });
                 let span = tracing::info_span!("instance", %name);
                 tokio::spawn(supervise(Arc::clone(world), name).instrument(span));
@@ -73,12 +73,18 @@ pub(crate) fn start(world: &Arc<World>) {
 /// The status of each instance of a stream in the current direction.
 pub(crate) fn boards(world: &World, stream: &str) -> Vec<Arc<Board>> {
     let mut services = world.state().services.clone();
-    services.retain(|it| it.name.stream == stream && world.side(it.name.primary) == Side::Primary);
-    services.into_iter().filter_map(|it| it.board).collect()
+    services.retain(|service| {
+        service.name.stream == stream && world.side(service.name.primary) == Side::Primary
+    });
+    services
+        .into_iter()
+        .filter_map(|service| service.board)
+        .collect()
 }
 
 fn config(world: &World, name: Name) -> Config {
-    let (scenario, stream) = (&world.scenario, name.stream);
+    let scenario = &world.scenario;
+    let stream = name.stream;
     let mut options = vec![
         format!("--primary-endpoints={}", name.primary.url()),
         format!("--standby-endpoints={}", name.primary.other().url()),
@@ -106,7 +112,10 @@ async fn supervise(world: Arc<World>, name: Name) {
             let is_refused =
                 cause == Some(Cause::StandbyNotEmpty) && world.history().is_primary_replaced();
             if is_refused || world.serving(name.stream) != name.primary {
-                return world.state().services.retain(|it| it.name != name);
+                return world
+                    .state()
+                    .services
+                    .retain(|service| service.name != name);
             }
         }
         world.heal_after(RESTART_AFTER);
@@ -131,7 +140,7 @@ async fn run(process: &Process, name: Name, mut config: Config) -> Option<Cause>
         Source::Watch => Box::new(Configured),
     };
     let control = Control::new(Board::new(name.stream, String::new(), vec![]));
-    let env = Environment::new(config, control, CancellationToken::new());
+    let env = Context::new(config, control, CancellationToken::new());
     let board = Arc::clone(env.board());
     for service in &mut process.world.state().services {
         if service.name == name {
@@ -139,7 +148,7 @@ async fn run(process: &Process, name: Name, mut config: Config) -> Option<Cause>
         }
     }
     // Ends the tasks of a killed instance.
-    let _shutdown = env.shutdown.clone().drop_guard();
+    let _shutdown = env.stop.clone().drop_guard();
     let instance = Instance::new(env, source, &prometheus::Registry::new()).unwrap();
     tokio::select! {
         biased;

@@ -16,9 +16,7 @@ use etcd_syncer::pipeline::{ApplyRules, CommittedEntry};
 use etcd_syncer::replica::install::InstallError;
 use etcd_syncer::replica::{Input, Replica};
 use etcd_syncer::source::raft::fetch_snapshot::fetch_target;
-use etcd_syncer::source::{
-    Context, Environment, Event, OpenSource, Primary, Session, Source, Stop,
-};
+use etcd_syncer::source::{Context, Event, OpenSource, Primary, Session, Source, Stop};
 use etcd_syncer::standby::EtcdStandby;
 use tempfile::NamedTempFile;
 use tokio::sync::{Notify, mpsc, watch};
@@ -48,7 +46,7 @@ struct LearnerSession<'a> {
 
 #[async_trait]
 impl OpenSource for Learner {
-    async fn open(&self, _: &Environment, _: bool) -> Result<Arc<dyn Source>, Fatal> {
+    async fn open(&self, _: &Context, _: bool) -> Result<Arc<dyn Source>, Fatal> {
         Ok(Arc::new(self.clone()))
     }
 }
@@ -89,13 +87,13 @@ impl Session for LearnerSession<'_> {
             }
         }
         let (sender, entries) = mpsc::unbounded_channel();
-        let (_rules, judge) = watch::channel(Ok(ApplyRules::Fixed(self.rules)));
+        let (_rules, apply_rules) = watch::channel(Ok(ApplyRules::Fixed(self.rules)));
         let flush = Arc::<Notify>::default();
         let input = Input {
             entries,
             durable: watch::Sender::default(),
-            primary: self.cx.primary(),
-            judge,
+            primary: self.cx.primary_members(),
+            apply_rules,
             hurry: Some(Arc::clone(&flush)),
         };
         self.cx.control.report(Event::Streams);

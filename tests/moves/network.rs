@@ -44,7 +44,7 @@ impl Network for Process {
     fn connect(&self, endpoint: &str) -> GrpcService {
         let named = [Site::A, Site::B]
             .into_iter()
-            .find(|it| it.url() == endpoint);
+            .find(|site| site.url() == endpoint);
         let site = match self.world.history().afterwards {
             Some(Afterwards::Redirected) => self.world.site(Side::Standby),
             _ => named.expect("the URL of a cluster"),
@@ -57,8 +57,10 @@ impl Link {
     /// Independent of earlier messages, whose order within a millisecond `select!` chooses at
     /// random.
     async fn delay(&self) {
-        let (world, role) = (&self.process.world, self.process.role);
-        let (mut hasher, longest) = (DefaultHasher::new(), world.scenario.delay);
+        let world = &self.process.world;
+        let role = self.process.role;
+        let mut hasher = DefaultHasher::new();
+        let longest = world.scenario.delay;
         let now = world.started.elapsed();
         (world.scenario.seed, now, role as u8, self.site as u8).hash(&mut hasher);
         let delay = Rng::with_seed(hasher.finish()).u64(longest / 2..=longest);

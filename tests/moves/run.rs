@@ -32,7 +32,8 @@ impl Run {
         fastrand::seed(scenario.seed);
         // Commands leave their files of stray writes in the temporary directory.
         let _is_first = tempfile::env::override_temp_dir(env!("CARGO_TARGET_TMPDIR").as_ref());
-        let (directory, trace) = (tempfile::tempdir().unwrap(), Trace::default());
+        let directory = tempfile::tempdir().unwrap();
+        let trace = Trace::default();
         let world = clock::runtime(scenario.hook.is_some()).block_on(async {
             let _logging = trace.start();
             let (second_operator, verbs) = tokio::sync::mpsc::unbounded_channel();

@@ -205,7 +205,7 @@ impl Scenario {
     pub(crate) fn has_no_faults(&self) -> bool {
         self.moves
             .iter()
-            .all(|it| it.faults.is_empty() && it.failback.iter().all(Vec::is_empty))
+            .all(|planned| planned.faults.is_empty() && planned.failback.iter().all(Vec::is_empty))
     }
 
     /// Adds a fault to the last move, or to its failback if it has one.

@@ -58,10 +58,13 @@ impl Schedule {
             self.command_calls.push(kind);
             Trigger::Command(self.command_calls.len() - 1)
         };
-        let due = self.pending.iter().position(|it| match it.trigger {
-            Trigger::After { step, side } => side == to && caller.notes().steps.contains(&step),
-            trigger => trigger == numbered,
-        })?;
+        let due = self
+            .pending
+            .iter()
+            .position(|pending| match pending.trigger {
+                Trigger::After { step, side } => side == to && caller.notes().steps.contains(&step),
+                trigger => trigger == numbered,
+            })?;
         self.calls_until_fault = self.command_calls.len();
         Some(self.pending.remove(due).fault)
     }

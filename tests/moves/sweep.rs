@@ -63,7 +63,10 @@ pub(crate) fn at_each_call(base: &Scenario, faults: &[Fault], density: Density) 
         for fault in turns.by_ref().take(count) {
             let scenario = base.clone().with(fault.at(Trigger::Command(call)));
             let leaves_choice = [Fault::Kill, Fault::CutOffAfterwards, Fault::RevivePrimary];
-            let is_failback = base.moves.last().is_some_and(|it| it.failback.is_some());
+            let is_failback = base
+                .moves
+                .last()
+                .is_some_and(|planned| planned.failback.is_some());
             if leaves_choice.contains(fault) && !base.prefers_abort && !is_failback {
                 scenarios.push(Scenario {
                     prefers_abort: true,

@@ -190,7 +190,12 @@ impl World {
     }
 
     pub(crate) fn kill(&self, role: Role) {
-        for process in self.state().processes.iter().filter(|it| it.role == role) {
+        for process in self
+            .state()
+            .processes
+            .iter()
+            .filter(|process| process.role == role)
+        {
             process.killed.cancel();
         }
     }
@@ -198,7 +203,9 @@ impl World {
     pub(crate) fn is_cut(&self, role: Role, site: Site) -> bool {
         let state = self.state();
         let mut cuts = state.cuts.iter().filter(|cut| cut.site == site);
-        cuts.any(|cut| cut.role.is_none_or(|it| it == role) && cut.until > Instant::now())
+        cuts.any(|cut| {
+            cut.role.is_none_or(|affected| affected == role) && cut.until > Instant::now()
+        })
     }
 
     /// Records that a fault is in effect for this long.

@@ -88,13 +88,19 @@ impl Subject {
 
     async fn get(&mut self, options: GetOptions) {
         let found = self.client.get("", Some(options.with_all_keys())).await;
-        let found = found.map(|it| (it.0.header.map(|it| it.revision), it.0.count, it.0.kvs));
+        let found = found.map(|response| {
+            (
+                response.0.header.map(|header| header.revision),
+                response.0.count,
+                response.0.kvs,
+            )
+        });
         self.note("get", found);
     }
 
     async fn txn(&mut self, what: &str, txn: Txn) {
         let applied = self.client.txn(txn).await;
-        self.note(what, applied.map(|it| it.succeeded()));
+        self.note(what, applied.map(|response| response.succeeded()));
         self.get(GetOptions::new()).await;
     }
 
@@ -106,21 +112,24 @@ impl Subject {
     async fn grant(&mut self, id: i64, ttl: i64) {
         let options = LeaseGrantOptions::new().with_id(id);
         let granted = self.client.lease_grant(ttl, Some(options)).await;
-        self.note("grant", granted.map(|it| (it.id(), it.ttl())));
+        self.note("grant", granted.map(|lease| (lease.id(), lease.ttl())));
     }
 
     async fn alarm(&mut self, action: AlarmAction, member: u64, kind: AlarmType) {
         let mut options = AlarmOptions::new();
         options.with_member(member);
         let listed = self.client.alarm(action, kind, Some(options)).await;
-        self.note("alarm", listed.map(|it| it.alarms().len()));
+        self.note("alarm", listed.map(|response| response.alarms().len()));
     }
 
     /// Tries each kind of request that an alarm can reject.
     async fn try_writes(&mut self) {
         self.alarm(Get, 0, AlarmType::None).await;
         let status = self.client.status().await.map(|status| {
-            let alarms = status.errors().iter().filter_map(|it| parse_alarm(it));
+            let alarms = status
+                .errors()
+                .iter()
+                .filter_map(|error| parse_alarm(error));
             std::collections::BTreeSet::from_iter(alarms)
         });
         self.note("status", status);
@@ -149,9 +158,16 @@ impl Subject {
         ensure!(applied.contains(&found.raft.index.0));
         ensure!(found.raft.term.map(|term| term.0) == Some(after.raft_term()));
         let listed = self.client.member_list().await?;
-        let listed = Vec::from_iter(listed.members().iter().map(|it| it.id()));
+        let listed = Vec::from_iter(listed.members().iter().map(|member| member.id()));
         ensure!(listed == [after.leader()]);
-        ensure!(found.cluster.members.iter().map(|it| it.id.0).eq(listed));
+        ensure!(
+            found
+                .cluster
+                .members
+                .iter()
+                .map(|member| member.id.0)
+                .eq(listed)
+        );
         let compacted = found.compaction.revision();
         self.note("revisions", Ok([compacted, found.revision]));
         self.note("version", Ok(&found.cluster.version));
@@ -162,7 +178,9 @@ impl Subject {
             self.note("key", Ok(key));
             self.note("value", Ok(snapshot::value(&file[..], place)?));
         }
-        snapshot::revisions(&file[..], compacted, |it| self.note("history", Ok(it)))?;
+        snapshot::revisions(&file[..], compacted, |revision| {
+            self.note("history", Ok(revision))
+        })?;
         Ok(())
     }
 
@@ -264,7 +282,7 @@ async fn leases(it: &mut Subject) -> Result<()> {
     .await?;
     it.get(GetOptions::new()).await;
     let listed = it.client.leases().await;
-    it.note("leases", listed.map(|it| it.0.leases));
+    it.note("leases", listed.map(|response| response.0.leases));
     Ok(())
 }
 

@@ -43,7 +43,8 @@ fn operation(rng: &mut Rng, depth: usize) -> Nested<Write> {
     match rng.u8(..20) {
         0 => delete(KeyRange::single(&key(rng))),
         1 => {
-            let (start, end) = (key(rng), key(rng));
+            let start = key(rng);
+            let end = key(rng);
             delete(KeyRange::between(start.clone(), end).unwrap_or(KeyRange::from(start)))
         }
         2 if rng.u8(..4) == 0 => Nested::Op(put_value(key(rng), Value::Kept)),
@@ -85,7 +86,8 @@ fn chain(seed: u64) -> Vec<Link> {
 async fn outcome(subject: &Real, mut chain: Vec<Link>) -> Result<(String, Contents)> {
     let (standby, guard) = claimed(subject).await?;
     let mut writer = StreamWriter::new(standby, checkpoint_key(), guard, Default::default());
-    let (first, length) = (chain.remove(0), chain.len() + 1);
+    let first = chain.remove(0);
+    let length = chain.len() + 1;
     let end = match writer.write_chain(first, chain).await {
         Ok((_, count)) if count == length => "complete".to_owned(),
         Ok(_) => "over a limit".to_owned(),

@@ -73,7 +73,9 @@ async fn etcd_visits_each_key_a_few_times_only() -> Result<()> {
     fill(&client, 0, KEYS, 10).await?;
     let range = KeyRange::prefix(&Bytes::from_static(b"p/"));
     let mut pager = Pager::new(range, PageSize::Keys(LIMIT), Landmarks::unavailable());
-    let (mut keys, mut requests, mut visited) = (Vec::new(), 0, 0);
+    let mut keys = Vec::new();
+    let mut requests = 0;
+    let mut visited = 0;
     while let Some(request) = pager.request() {
         let options = GetOptions::new()
             .with_range(request.range.request_end())

@@ -147,7 +147,8 @@ async fn query(cluster: &Cluster, version: Version, written: u64) -> Result<Resp
     }
     let members = client.member_list().await?;
     let members = members.members().iter().map(|member| {
-        let (name, urls) = (member.name().to_owned(), member.peer_urls().to_vec());
+        let name = member.name().to_owned();
+        let urls = member.peer_urls().to_vec();
         (member.id(), name, urls, member.is_learner())
     });
     let alarms = client

@@ -598,7 +598,8 @@ pub(crate) async fn write_chain<S: Standby>(
     writer: &mut StreamWriter<S>,
     chain: Transaction,
 ) -> Result<(Written, usize), WriteError> {
-    let (checkpoint, writes) = (chain.checkpoint, chain.writes);
+    let checkpoint = chain.checkpoint;
+    let writes = chain.writes;
     writer
         .write_chain(Link { checkpoint, writes }, chain.links)
         .await
@@ -608,7 +609,8 @@ async fn pads_exactly(subject: &impl Subject) -> Result<()> {
     let (mut standby, Guard::WrittenAt(at)) = claimed(subject).await? else {
         anyhow::bail!("no revision");
     };
-    let (padding, to) = (reserved::padding_key("s"), at + 3_000);
+    let padding = reserved::padding_key("s");
+    let to = at + 3_000;
     for (written_at, expected) in [(at - 1, at), (at, to), (at, to)] {
         let record = (checkpoint_key(), written_at);
         let raised = standby.raise_revision(&padding, Some(&record), to).await?;

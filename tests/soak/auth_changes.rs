@@ -86,7 +86,9 @@ async fn under_load(from: Version, to: Version) -> Result<()> {
         .env("ETCD_SYNCER_STANDBY_PASSWORD", "Qw3-standby-password")
         .env("ETCD_SYNCER_PRIMARY_PASSWORD", PASSWORD);
     let mut pair = Box::pin(pair.start()).await?;
-    let (primary, standby, syncer) = (&pair.primary, &pair.standby, &mut pair.syncer);
+    let primary = &pair.primary;
+    let standby = &pair.standby;
+    let syncer = &mut pair.syncer;
     enable_auth(primary).await?;
     syncer
         .wait_status("auth is enabled", PATIENCE, |status| {

@@ -45,7 +45,8 @@ impl Renewed {
 
 /// Replaces etcd-syncer's certificates with ones that expire after `lifetime`.
 fn renew(primary: &Cluster, standby: &Cluster, lifetime: Duration) -> Result<Renewed> {
-    let (expires, mut files) = (SystemTime::now() + lifetime, Vec::new());
+    let expires = SystemTime::now() + lifetime;
+    let mut files = Vec::new();
     for (cluster, name) in [(primary, LEARNER), (standby, SYNCER)] {
         let spec = CertificateSpec {
             // Warnings start a tenth of a certificate's lifetime before it expires.
@@ -105,7 +106,9 @@ async fn certificates_are_renewed_under_load() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn expiry_is_reported_and_renewal_resumes_replication() -> Result<()> {
     let mut pair = start_pair(&[]).await?;
-    let (primary, standby, syncer) = (&pair.primary, &pair.standby, &mut pair.syncer);
+    let primary = &pair.primary;
+    let standby = &pair.standby;
+    let syncer = &mut pair.syncer;
     let renewed = renew(primary, standby, Duration::from_secs(20))?;
     let status = wait_reloaded(syncer, &renewed).await?;
     let expiry = "etcd_syncer_certificate_expiry_timestamp_seconds{link=\"peer\"}";

@@ -138,7 +138,8 @@ impl Fixture {
             );
             syncer.kill()?;
             // Retry, because etcd rejects requests that race with a role change.
-            let (primary, standby) = (&self.primary_root, &self.standby_root);
+            let primary = &self.primary_root;
+            let standby = &self.standby_root;
             let found = eventually("the kill is classified", EQUAL_WITHIN, async || {
                 observer
                     .interrupted(primary, standby, status.as_ref(), writer)
@@ -194,7 +195,8 @@ impl Fixture {
     /// Checks that the standby accepts exactly the passwords that the primary accepts. Returns how
     /// many were tried and how many were accepted.
     async fn compare_passwords(&self, passwords: &Passwords) -> Result<(usize, usize)> {
-        let (mut tried, mut accepted) = (0, 0);
+        let mut tried = 0;
+        let mut accepted = 0;
         for (name, passwords) in passwords {
             for password in passwords {
                 let primary = accepts_login(&self.pair.primary, name, password).await?;

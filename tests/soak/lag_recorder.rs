@@ -37,7 +37,8 @@ pub(crate) async fn observe(mut client: Client, prefix: &str) -> Result<EventTim
     let seen = EventTimes::default();
     let options = WatchOptions::new().with_prefix();
     let mut stream = client.watch(prefix, Some(options.clone())).await?;
-    let (recorded, prefix) = (seen.clone(), prefix.to_owned());
+    let recorded = seen.clone();
+    let prefix = prefix.to_owned();
     tokio::spawn(async move {
         let mut next = 0;
         loop {
@@ -61,7 +62,8 @@ pub(crate) async fn observe(mut client: Client, prefix: &str) -> Result<EventTim
 /// The sorted delays, in milliseconds, from the primary's events to the standby's. Covers puts if
 /// `is_put` is true, otherwise deletes.
 pub(crate) fn delays(primary: &EventTimes, standby: &EventTimes, is_put: bool) -> Vec<u128> {
-    let (primary, standby) = (primary.all(), standby.all());
+    let primary = primary.all();
+    let standby = standby.all();
     let mut delays: Vec<u128> = primary
         .iter()
         .filter(|((_, kind), _)| *kind == is_put)
@@ -77,7 +79,8 @@ pub(crate) fn delays(primary: &EventTimes, standby: &EventTimes, is_put: bool) -
 /// Prints the median, the 99th percentile and the maximum of sorted delays.
 pub(crate) fn show(what: &str, delays: &[u128]) {
     let at = |percent: usize| delays.get(delays.len() * percent / 100).copied();
-    let (median, p99) = (at(50).unwrap_or(0), at(99).unwrap_or(0));
+    let median = at(50).unwrap_or(0);
+    let p99 = at(99).unwrap_or(0);
     let last = delays.last().copied().unwrap_or(0);
     println!(
         "{what}: {} events, median {median} ms, p99 {p99} ms, maximum {last} ms",

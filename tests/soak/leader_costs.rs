@@ -106,8 +106,10 @@ async fn costs(version: Version, case: Case, duration: Duration) -> Result<Figur
         Case::Killed => standby.kill(0)?,
         Case::NoLearner | Case::Etcd | Case::Full => {}
     }
-    let (started, mut writes) = (Instant::now(), 0);
-    let (mut samples, mut waited) = (Vec::new(), Duration::ZERO);
+    let started = Instant::now();
+    let mut writes = 0;
+    let mut samples = Vec::new();
+    let mut waited = Duration::ZERO;
     let mut ticks = tokio::time::interval(Duration::from_secs(1) / WRITES_PER_SECOND);
     while started.elapsed() < duration {
         ticks.tick().await;
@@ -158,7 +160,8 @@ async fn compare(version: Version) -> Result<()> {
     }
     let written = alone.writes as f64 * VALUE_BYTES as f64;
     for figures in [paused, killed, full] {
-        let (heap, baseline) = (figures.last.heap_bytes, alone.last.heap_bytes);
+        let heap = figures.last.heap_bytes;
+        let baseline = alone.last.heap_bytes;
         ensure!(heap < etcd.last.heap_bytes * 1.02, "{figures:?}, {etcd:?}");
         let grown = (heap - figures.first.heap_bytes) - (baseline - alone.first.heap_bytes);
         ensure!(

@@ -32,9 +32,11 @@ async fn write(primary: &Cluster, name: &'static str, duration: Duration) -> Res
     let mut writers = JoinSet::new();
     for writer in 0..WRITERS {
         let mut client = connect(&primary.client_endpoints()).await?;
-        let (stop, failed) = (Arc::clone(&stop), Arc::clone(&failed));
+        let stop = Arc::clone(&stop);
+        let failed = Arc::clone(&failed);
         writers.spawn(async move {
-            let (mut done, mut slowest) = (0_u64, Duration::ZERO);
+            let mut done = 0_u64;
+            let mut slowest = Duration::ZERO;
             while !stop.load(Ordering::Relaxed) {
                 let key = format!("load/{writer}/{}", done % 1000);
                 let started = Instant::now();
@@ -52,7 +54,8 @@ async fn write(primary: &Cluster, name: &'static str, duration: Duration) -> Res
     let started = Instant::now();
     tokio::time::sleep(duration).await;
     stop.store(true, Ordering::Relaxed);
-    let (mut done, mut slowest) = (0, Duration::ZERO);
+    let mut done = 0;
+    let mut slowest = Duration::ZERO;
     while let Some(writer) = writers.join_next().await {
         let (writes, slow) = writer?;
         done += writes;

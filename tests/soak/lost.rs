@@ -46,7 +46,8 @@ async fn fill(client: &Client) -> Result<()> {
 
 async fn grant(client: &Client, ids: &[i64]) -> Result<()> {
     let grants = ids.iter().map(|id| {
-        let (mut leases, mut kv) = (client.lease_client(), client.kv_client());
+        let mut leases = client.lease_client();
+        let mut kv = client.kv_client();
         async move {
             let id = *id;
             let options = LeaseGrantOptions::new().with_id(id);
@@ -130,7 +131,8 @@ async fn fail_over(from: Version, to: Version) -> Result<()> {
     let (moved, current) = watch::channel(client.clone());
     let stop = Arc::new(AtomicBool::new(false));
     let dead = Arc::new(AtomicBool::new(false));
-    let (mut renewed, mut abandoned) = (JoinSet::new(), JoinSet::new());
+    let mut renewed = JoinSet::new();
+    let mut abandoned = JoinSet::new();
     let ids: Vec<i64> = (1..).take(LEASES).collect();
     for (number, ids) in ids.chunks(500).enumerate() {
         grant(&client, ids).await?;
@@ -175,7 +177,8 @@ async fn fail_over(from: Version, to: Version) -> Result<()> {
     let took = killed.elapsed();
     moved.send_replace(promoted.clone());
     println!("the command exited {took:.2?} after the kill");
-    let (mut promotion, mut is_open) = (0.0, false);
+    let mut promotion = 0.0;
+    let mut is_open = false;
     for step in done["steps"].as_array().context("steps")? {
         let seconds = step["seconds"].as_f64().context("seconds")?;
         println!("  {seconds:>6.2} s  {}", step["what"]);

@@ -89,7 +89,8 @@ impl Network {
                 "ip -n {namespace} addr add 10.{n}.40.{own}/24 dev o"
             ))?;
             run(&format!("ip -n {namespace} link set dev o up"))?;
-            let (address, via) = (network.peer(other), 3 - own);
+            let address = network.peer(other);
+            let via = 3 - own;
             run(&format!(
                 "ip -n {namespace} route add {address} via 10.{n}.40.{via}"
             ))?;

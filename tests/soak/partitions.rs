@@ -55,7 +55,8 @@ impl Instances {
 /// Cuts these links of the active instance, checks that the other instance takes over once (or not
 /// at all, if only the link between them is cut), and restores the links.
 async fn cut_links(instances: &mut Instances, network: &Network, cut: &[To]) -> Result<()> {
-    let (holder, before) = (instances.holder, instances.acquisitions()?);
+    let holder = instances.holder;
+    let before = instances.acquisitions()?;
     let number = u32::try_from(holder)?;
     for to in cut {
         network.set(number, *to, true)?;
@@ -91,7 +92,8 @@ async fn partitions(network: &Network, from: Version, to: Version) -> Result<()>
         let cluster = Cluster::builder(version).members(3);
         cluster.on(address)
     };
-    let (primary, standby) = (network.primary(), network.standby());
+    let primary = network.primary();
+    let standby = network.standby();
     let (primary, standby) = clusters(cluster(from, &primary), cluster(to, &standby)).await?;
     let builder = |number| {
         let builder = Syncer::builder(&primary, &standby)?.on(network.host(number));

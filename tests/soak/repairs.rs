@@ -123,13 +123,12 @@ async fn compare(from: Version, to: Version) -> Result<()> {
     let mut pair = Box::pin(pair.start()).await?;
     let mut client = pair.primary.client().await?;
     fill(&mut client).await?;
-    let (total, stop) = (
-        Arc::new(AtomicUsize::new(0)),
-        Arc::new(AtomicBool::new(false)),
-    );
+    let total = Arc::new(AtomicUsize::new(0));
+    let stop = Arc::new(AtomicBool::new(false));
     let mut workers = JoinSet::new();
     for worker in 0..WORKERS {
-        let (total, stop) = (Arc::clone(&total), Arc::clone(&stop));
+        let total = Arc::clone(&total);
+        let stop = Arc::clone(&stop);
         workers.spawn(write(client.clone(), worker, total, stop));
     }
     let start_time = Instant::now();

@@ -72,7 +72,8 @@ async fn keep(client: Client, keeper: usize, alive: Arc<Alive>) -> Result<()> {
 async fn register(endpoints: &[String], ids: Vec<i64>, alive: &Arc<Alive>) -> Result<()> {
     let mut tasks = JoinSet::new();
     for chunk in ids.chunks(ids.len().div_ceil(CLIENTS).max(1)) {
-        let (chunk, alive) = (chunk.to_vec(), Arc::clone(alive));
+        let chunk = chunk.to_vec();
+        let alive = Arc::clone(alive);
         let mut client = connect(endpoints).await?;
         tasks.spawn(async move {
             for id in chunk {
@@ -102,7 +103,9 @@ async fn registry(from: Version, to: Version) -> Result<()> {
     println!("{from:?} -> {to:?}: {instances} leases, {rate} registrations/s");
     let cluster = |version| Cluster::builder(version).log_level("error");
     let mut pair = Pair::start(cluster(from), cluster(to)).await?;
-    let (primary, standby, syncer) = (&pair.primary, &pair.standby, &mut pair.syncer);
+    let primary = &pair.primary;
+    let standby = &pair.standby;
+    let syncer = &mut pair.syncer;
     let alive = Arc::new(Alive::default());
     for keeper in 0..KEEPERS {
         tokio::spawn(keep(primary.client().await?, keeper, Arc::clone(&alive)));

@@ -81,7 +81,8 @@ async fn make_round_trips(sites: &NamedSites, haproxy: &Haproxy) -> Result<()> {
 
 /// Each site has one of the instances, which is lost with it.
 async fn lose_and_return(sites: &mut NamedSites, haproxy: &Haproxy, lost: Site) -> Result<()> {
-    let (survivor, instance) = (lost.other(), lost as usize);
+    let survivor = lost.other();
+    let instance = lost as usize;
     sites.kill_instance(instance);
     sites[lost].kill_all()?;
     let started = std::time::Instant::now();

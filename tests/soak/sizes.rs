@@ -57,10 +57,8 @@ async fn sizes(source: Source, keys: usize) -> Result<()> {
         "  ledger      {} bytes",
         status["primary_state"]["ledger_bytes"]
     );
-    let (primary_bytes, standby_bytes) = (
-        database_bytes(&primary).await?,
-        database_bytes(&standby).await?,
-    );
+    let primary_bytes = database_bytes(&primary).await?;
+    let standby_bytes = database_bytes(&standby).await?;
     println!("  databases   primary {primary_bytes} bytes, standby {standby_bytes}");
 
     syncer.respawn()?;

@@ -69,12 +69,11 @@ pub(crate) struct Load {
 
 impl Load {
     pub(crate) fn start(primary: &Cluster, per_second: u32, keys: usize) -> Self {
-        let (stop, done) = (
-            Arc::new(AtomicBool::new(false)),
-            Arc::new(AtomicU64::new(0)),
-        );
+        let stop = Arc::new(AtomicBool::new(false));
+        let done = Arc::new(AtomicU64::new(0));
         let endpoints = primary.client_endpoints();
-        let (stopped, counted) = (Arc::clone(&stop), Arc::clone(&done));
+        let stopped = Arc::clone(&stop);
+        let counted = Arc::clone(&done);
         let working = tokio::spawn(async move {
             let client = connect(&endpoints).await?;
             let mut ticks = tokio::time::interval(Duration::from_millis(10));
@@ -193,7 +192,8 @@ async fn large(version: Version) -> Result<()> {
 
 /// Stops the instance for a minute under 2,000 writes/s, and expects this number of snapshots.
 async fn long_outage(version: Version, expected: usize) -> Result<()> {
-    let (keys, changing) = (setting("KEYS", sized(200_000, 20_000))?, 20_000);
+    let keys = setting("KEYS", sized(200_000, 20_000))?;
+    let changing = 20_000;
     let mut builder = Cluster::builder(version).members(3);
     if expected == 0 {
         // A minute of writes exceeds what etcd 3.5 retains by default.
@@ -272,7 +272,8 @@ async fn exact_replay_after_outage(version: Version) -> Result<()> {
     closing.await?;
     println!("{version:?}: caught up in {:.1?}", started.elapsed());
     let writes = load.stop().await?;
-    let (one, other) = (primary.client().await?, standby.client().await?);
+    let one = primary.client().await?;
+    let other = standby.client().await?;
     let (revision, keys, copies) = at_one_revision(&one, &other, EQUAL_WITHIN).await?;
     let installations = syncer.installations()?;
     println!("{version:?}: {writes} writes, both at revision {revision}; {installations:?}");

@@ -203,7 +203,8 @@ async fn switchovers_lose_no_acknowledged_write() -> Result<()> {
     let mut writers = JoinSet::new();
     for (writer, acknowledged) in fixture.acknowledged.iter().enumerate() {
         *lock(acknowledged) = vec![0; SLOTS];
-        let (acknowledged, gaps) = (Arc::clone(acknowledged), Arc::clone(&fixture.gaps));
+        let acknowledged = Arc::clone(acknowledged);
+        let gaps = Arc::clone(&fixture.gaps);
         writers.spawn(write(writer, current.clone(), acknowledged, gaps));
     }
     let mut took = Vec::new();
@@ -217,7 +218,8 @@ async fn switchovers_lose_no_acknowledged_write() -> Result<()> {
     let [(one, _), (other, _)] = &fixture.clusters;
     wait_same_keys_and_values(one, other, SOON).await?;
     took.sort_unstable();
-    let (median, longest) = (took[took.len() / 2], took[took.len() - 1]);
+    let median = took[took.len() / 2];
+    let longest = took[took.len() - 1];
     println!(
         "{switches} switchovers, {written} writes, none lost; without writes: median {median} ms, \
          longest {longest} ms"

@@ -60,7 +60,8 @@ async fn diagnose<T>(result: Result<T>, what: &str, instances: [&Syncer; 2]) -> 
             Ok(Ok(status)) => status.to_string(),
             Ok(Err(_)) | Err(_) => "no response".to_owned(),
         };
-        let (pid, log) = (syncer.pid(), syncer.log().unwrap_or_default());
+        let pid = syncer.pid();
+        let log = syncer.log().unwrap_or_default();
         report += &format!("\n\nprocess {pid}, status: {status}\n{log}");
     }
     result.context(report)
@@ -131,7 +132,7 @@ async fn the_active_instance_warns_while_the_passive_one_stays_absent() -> Resul
     );
     passive.respawn()?;
     active
-        .wait_status("no warning", PATIENCE, |it| !is_warned(it))
+        .wait_status("no warning", PATIENCE, |status| !is_warned(status))
         .await
         .map(drop)
 }

@@ -11,7 +11,8 @@ use crate::harness::{Cluster, Pair, Version, eventually};
 async fn rate(primary: &mut Cluster) -> Result<f64> {
     let leader = primary.leader().await?;
     let mut client = primary.client_of(leader).await?;
-    let (started, mut count) = (Instant::now(), 0_u32);
+    let started = Instant::now();
+    let mut count = 0_u32;
     while started.elapsed() < Duration::from_secs(2) {
         client.put("rate", "", None).await?;
         count += 1;

@@ -99,7 +99,8 @@ async fn faults(
 async fn differential(from: Version, to: Version) -> Result<()> {
     let (mut primary, mut standby) = start_clusters(from, 3, to).await?;
     Workload::new(1).operations(300).run(&primary).await?;
-    let (mut proxies, dump) = (Proxies::default(), tempfile::NamedTempFile::new()?);
+    let mut proxies = Proxies::default();
+    let dump = tempfile::NamedTempFile::new()?;
     let urls = proxies
         .open_all(ROUTE, &primary.client_endpoints())
         .await?
@@ -120,7 +121,8 @@ async fn differential(from: Version, to: Version) -> Result<()> {
         ))
         .await;
         played.with_context(|| syncer.log().unwrap_or_default())?;
-        let (primary_client, standby_client) = (primary.client().await?, standby.client().await?);
+        let primary_client = primary.client().await?;
+        let standby_client = standby.client().await?;
         // A full comparison leaves the standby a few revisions ahead. While the primary catches up,
         // the revision numbers can match although the standby's keys are older, so also wait for
         // "in sync".
@@ -179,7 +181,8 @@ async fn load(client: &Client, bytes: usize, is_over: impl Fn(i64) -> bool) -> R
     let writers = (0..64).map(|_| async {
         let mut longest = Duration::ZERO;
         loop {
-            let (key, started) = (format!("load/{}", fastrand::u32(..10_000)), Instant::now());
+            let key = format!("load/{}", fastrand::u32(..10_000));
+            let started = Instant::now();
             let response = client
                 .kv_client()
                 .put(key, vec![fastrand::u8(..); bytes], None)
@@ -288,7 +291,8 @@ async fn watch_is_closed_while_the_standby_is_stalled() -> Result<()> {
 async fn coming_back_after_a_minute_does_not_stall_the_primary() -> Result<()> {
     let (primary, mut standby) = start_clusters(Version::V3_6, 1, Version::V3_6).await?;
     let mut syncer = start_watching(&primary, &mut standby, &[]).await?;
-    let (client, started) = (primary.client().await?, Instant::now());
+    let client = primary.client().await?;
+    let started = Instant::now();
     syncer.kill()?;
     let outage = outage_duration(sized(60, 20))?;
     let alone = load(&client, 256, |_| started.elapsed() >= outage).await?;
@@ -296,7 +300,8 @@ async fn coming_back_after_a_minute_does_not_stall_the_primary() -> Result<()> {
     syncer.respawn()?;
     let end = outage + Duration::from_secs(30);
     let catching_up = load(&client, 256, |_| started.elapsed() >= end).await?;
-    let (written, load_stopped) = (revision(&client).await? - behind, Instant::now());
+    let written = revision(&client).await? - behind;
+    let load_stopped = Instant::now();
     println!(
         "{behind} revisions behind; slowest put: {alone:?} during the outage, \
          {catching_up:?} among the {written} of the next 30 s"

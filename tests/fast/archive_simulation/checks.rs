@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use etcd_syncer::archive::read::{Reached, Reader};
+use etcd_syncer::archive::read::{ArchivedState, Reached, Reader};
 use etcd_syncer::archive::{Catalog, Range, Target, Timeline, Timestamp};
 use etcd_syncer::etcd::pb::storagepb::KeyValue;
 use etcd_syncer::exit::Fatal;
@@ -28,7 +28,7 @@ pub(super) async fn restore(
     target: Target,
 ) -> Result<(State, Reached), Fatal> {
     let reader = Reader::open(open(objects.clone()), timeline, None).await?;
-    let (past, reached) = Box::pin(reader.state_at(target)).await?;
+    let ArchivedState { past, reached } = Box::pin(reader.state_at(target)).await?;
     let keys = past.state.keys().map(|(key, meta)| KeyValue {
         key: Bytes::copy_from_slice(key),
         create_revision: meta.created.0,
@@ -139,7 +139,8 @@ impl World {
             .skip(1)
             .filter(|run| !has_state(&ranges, run[0]))
         {
-            let (first, last) = (lost[0].time, lost[lost.len() - 1].time);
+            let first = lost[0].time;
+            let last = lost[lost.len() - 1].time;
             // The clock may have been stepped at one end of the gap, or within it.
             let is_listed = gaps.iter().any(|gap| {
                 gap.from <= first && last <= gap.until

@@ -5,10 +5,11 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use etcd_syncer::archive::write::{
-    self, ArchiveStatus, Archiver, LogEnd, LogSource, Recorder, Settings, Setup,
+    self, ArchiveStatus, Archiver, LogSource, Recorder, Settings, Setup,
 };
 use etcd_syncer::archive::{Clock, Location, Store, Timeline, Timestamp};
 use etcd_syncer::etcd::ids::{MemberId, RaftIndex};
+use etcd_syncer::etcd::log_position::{LogPosition, MemberIds};
 use etcd_syncer::etcd::version::Version;
 use etcd_syncer::pipeline::VersionRange;
 use object_store::ObjectStore;
@@ -138,12 +139,14 @@ impl Site {
     /// The learner resumes after `recorded`.
     pub(super) fn begin_log(&mut self) {
         let learner = self.primary.lock().learner;
-        let end = LogEnd {
+        let end = LogPosition {
             index: self.recorded,
             term: TERM,
             fingerprint: None,
-            voters: vec![MemberId(1)],
-            learners: vec![learner],
+            members: MemberIds {
+                voters: vec![MemberId(1)],
+                learners: vec![learner],
+            },
         };
         let versions = VersionRange::exactly(Version::new(3, 6, 5));
         let source = LogSource {

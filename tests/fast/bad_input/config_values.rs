@@ -20,7 +20,8 @@ pub(super) async fn config(
     let envs = [&[("HOME", "/home/me")], envs].concat();
     let output = run(directory.path(), &args, &envs).await?;
     let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
-    let (printed, message) = (text(&output.stdout), text(&output.stderr));
+    let printed = text(&output.stdout);
+    let message = text(&output.stderr);
     ensure!(
         !format!("{printed}{message}").contains("hunter2"),
         "{output:?}"
@@ -53,7 +54,7 @@ async fn everywhere(name: &str, value: &str) -> Result<[Result<String, String>; 
     ];
     let others = required.into_iter().filter(|other| *other != name);
     let rest: String = others
-        .flat_map(|it| [it, ": http://127.0.0.1:1\n"])
+        .flat_map(|option| [option, ": http://127.0.0.1:1\n"])
         .collect();
     let variable = format!("ETCD_SYNCER_{}", name.replace('-', "_").to_uppercase());
     Ok([
@@ -161,7 +162,7 @@ async fn only_a_misspelt_variable_is_refused() -> Result<()> {
     let names = [from_kubernetes, from_project, "VERSION OPTS STREAMS"];
     let names: Vec<String> = names
         .iter()
-        .flat_map(|it| it.split(' '))
+        .flat_map(|text| text.split(' '))
         .map(full)
         .collect();
     let envs: Vec<_> = names.iter().map(|name| (name.as_str(), "x")).collect();

@@ -52,7 +52,8 @@ async fn assert_hidden(
 /// Malformed PEM files that contain the secret.
 fn malformed() -> Vec<String> {
     let body = SECRET.repeat(4);
-    let (begin, end) = ("-----BEGIN PRIVATE KEY-----", "-----END PRIVATE KEY-----");
+    let begin = "-----BEGIN PRIVATE KEY-----";
+    let end = "-----END PRIVATE KEY-----";
     let certificate = "-----BEGIN CERTIFICATE-----";
     vec![
         body.clone(),
@@ -108,7 +109,8 @@ async fn a_malformed_key_or_certificate_is_not_quoted() -> Result<()> {
         directory,
         "good",
     )?;
-    let (cert, key) = (good.cert.display(), good.key.display());
+    let cert = good.cert.display();
+    let key = good.key.display();
     for (number, text) in malformed().iter().enumerate() {
         std::fs::write(directory.join("bad.pem"), text)?;
         for [url, cert_option, key_option, ca_option] in LINKS {

@@ -62,7 +62,8 @@ const MISTAKES: &[(usize, &str, usize, &str)] = &[
 
 #[tokio::test]
 async fn each_mistake_gets_its_line_and_a_remedy() -> Result<()> {
-    let (mut errors, mut unhelpful) = (String::new(), String::new());
+    let mut errors = String::new();
+    let mut unhelpful = String::new();
     for &(number, text, named, word) in MISTAKES {
         let mut lines = Vec::from_iter(FILE.lines());
         lines[number - 1] = text;

@@ -91,7 +91,8 @@ async fn invalid_option_is_reported_with_the_valid_form() -> Result<()> {
         ("rewrite-prefix", "a/=-etcd-syncer-meta-/", ""),
         ("rewrite-prefix", "a/=b/", "--exclude-prefix"),
     ] {
-        let (args, flag) = (flags(&[(option, Some(value))]), format!("--{option}"));
+        let args = flags(&[(option, Some(value))]);
+        let flag = format!("--{option}");
         let error = failure(directory.path(), &args, &[], USAGE, &[&flag, fact]).await?;
         errors += &format!("$ {flag}={value}\n{error}\n");
     }
@@ -121,7 +122,8 @@ async fn https_url_requires_a_trusted_ca() -> Result<()> {
 #[tokio::test]
 async fn conflicting_prefixes_are_reported() -> Result<()> {
     let directory = tempfile::tempdir()?;
-    let (directory, mut errors) = (directory.path(), String::new());
+    let directory = directory.path();
+    let mut errors = String::new();
     for (more, facts) in [
         ("--exclude-prefix=c/", &["--exclude-prefix c/"][..]),
         ("--exclude-prefix=a", &["--include-prefix a/"]),
@@ -150,14 +152,16 @@ async fn conflicting_prefixes_are_reported() -> Result<()> {
 #[tokio::test]
 async fn missing_or_unknown_option_is_reported() -> Result<()> {
     let directory = tempfile::tempdir()?;
-    let (directory, mut errors) = (directory.path(), String::new());
+    let directory = directory.path();
+    let mut errors = String::new();
     for (omitted, option) in [
         ("primary-peer-urls", "primary-endpoints"),
         ("advertise-peer-url", "advertise-peer-url"),
         ("standby-endpoints", "standby-endpoints"),
     ] {
         let variable = format!("ETCD_SYNCER_{}", option.replace('-', "_").to_uppercase());
-        let (args, flag) = (flags(&[(omitted, None)]), format!("--{option}"));
+        let args = flags(&[(omitted, None)]);
+        let flag = format!("--{option}");
         errors += &failure(
             directory,
             &args,

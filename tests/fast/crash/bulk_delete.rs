@@ -28,7 +28,8 @@ const LATER: u64 = 32;
 fn primary() -> Primary {
     let name = |number: usize, what: &str| format!("{number:03}/{:-<60}/{what}", "");
     let names = |what: &str| -> Vec<String> { (0..24).map(|number| name(number, what)).collect() };
-    let (stay, go) = (names("a"), names("b"));
+    let stay = names("a");
+    let go = names("b");
     let first = [
         grant(1),
         put_all(stay.iter().map(String::as_str), "stays", 0),
@@ -82,7 +83,8 @@ fn check_moments(standby: &FakeStandby, primary: &Primary, run: &str) {
     let state = standby.state();
     for moment in state.moments.iter().flatten() {
         let checkpoint = Checkpoint::decode(&moment.checkpoint).unwrap();
-        let (shown, index) = (content(&moment.keys), checkpoint.index);
+        let shown = content(&moment.keys);
+        let index = checkpoint.index;
         let deletion = checkpoint.deletion.filter(|deletion| deletion.is_attached);
         let is_done = deletion.is_some_and(|done| shown == primary.at(done.index).content);
         assert!(
@@ -182,7 +184,8 @@ async fn claim_after_a_crash_finds_all_keys_or_none() {
             let replica = instance::claim_standby(connection.keys.clone())
                 .await
                 .unwrap();
-            let (index, state) = (replica.checkpoint().index, connection.keys.state());
+            let index = replica.checkpoint().index;
+            let state = connection.keys.state();
             assert_eq!(content(&state.keys), primary.at(index).content, "{at}");
             assert_eq!(replica.state().position().index, index, "{at}");
             assert_eq!(

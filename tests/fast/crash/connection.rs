@@ -59,6 +59,8 @@ struct Calls {
     names: Vec<&'static str>,
     /// Delayed revokes, each with the number of the call before which it is applied.
     ending: Vec<(usize, LeaseId)>,
+    /// The call from which the standby accepts password hashes.
+    upgrade: Option<usize>,
 }
 
 /// One instance's connection to the standby. Clones belong to the same instance.
@@ -77,7 +79,7 @@ pub(crate) struct FaultyConnection {
 }
 
 fn lost() -> Failure {
-    Failure::Unknown("no response".to_owned())
+    Failure::Unknown("no response".into())
 }
 
 impl FaultyConnection {
@@ -92,6 +94,7 @@ impl FaultyConnection {
             events: events.into_iter().collect(),
             names: Vec::new(),
             ending: Vec::new(),
+            upgrade: None,
         };
         Self {
             chain_len_max: keys.chain_len_max(),
@@ -102,6 +105,19 @@ impl FaultyConnection {
             calls: Arc::new(Mutex::new(calls)),
             crash_token: CancellationToken::new(),
         }
+    }
+
+    /// Makes the standby accept password hashes only from this call on, like an etcd 3.4 that is
+    /// upgraded.
+    pub(crate) fn upgraded_at(mut self, call: usize) -> Self {
+        self.users = FakeAuth::new(false);
+        self.calls().upgrade = Some(call);
+        self
+    }
+
+    /// Replaces the faults that have not been injected yet.
+    pub(crate) fn set_events(&self, events: impl IntoIterator<Item = (usize, Event)>) {
+        self.calls().events = events.into_iter().collect();
     }
 
     /// A connection to the same standby for another instance.
@@ -137,6 +153,9 @@ impl FaultyConnection {
             return None;
         }
         let number = calls.count;
+        if calls.upgrade.is_some_and(|upgrade| upgrade <= number) {
+            self.users.state().model.supports_hashes = true;
+        }
         for (_, lease) in calls.ending.extract_if(.., |(due, _)| *due <= number) {
             self.keys.state().end_lease(lease);
         }

@@ -107,7 +107,8 @@ fn scratch(rng: &mut Rng, value: &Bytes) -> Bytes {
             value.remove(at);
         }
         _ => {
-            let (from, to) = (rng.usize(0..value.len()), rng.usize(0..value.len()));
+            let from = rng.usize(0..value.len());
+            let to = rng.usize(0..value.len());
             let some = value[from.min(to)..from.max(to)].to_vec();
             value.splice(from..from, some);
         }
@@ -129,7 +130,8 @@ fn change(rng: &mut Rng, keys: &mut Keys, others: &[RecordedState]) -> String {
         }
         3 => {
             let other = pick(rng, &there).clone();
-            let (one, two) = (keys[&key].value.clone(), keys[&other].value.clone());
+            let one = keys[&key].value.clone();
+            let two = keys[&other].value.clone();
             keys.get_mut(&key).unwrap().value = two;
             keys.get_mut(&other).unwrap().value = one;
             format!("{shown} swapped with {other:?}")
@@ -187,7 +189,8 @@ fn assert_exact(found: &Replica<FakeStandby>, expected: &Replica<FakeStandby>, w
         "{what}"
     );
     assert_eq!(found.ledger().bytes(), expected.ledger().bytes(), "{what}");
-    let (found, expected) = (found.state(), expected.state());
+    let found = found.state();
+    let expected = expected.state();
     assert_eq!(found.position(), expected.position(), "{what}");
     assert!(found.keys().eq(expected.keys()), "{what}: keys");
     assert!(found.leases().eq(expected.leases()), "{what}: leases");
@@ -208,7 +211,10 @@ fn assert_refused(error: &Fatal, what: &str) {
 async fn corrupt_ledger_is_loaded_exactly_or_not_at_all() {
     let moments = moments().await;
     let mut rng = Rng::with_seed(3);
-    let (mut exact, mut damaged, mut unreadable, mut repaired) = (0, 0, 0, 0);
+    let mut exact = 0;
+    let mut damaged = 0;
+    let mut unreadable = 0;
+    let mut repaired = 0;
     for number in 0..RANDOM {
         let moment = pick(&mut rng, &moments);
         let Verdict::Loaded(expected) = verdict(&moment.keys).await else {
@@ -312,7 +318,8 @@ async fn malicious_records_are_rejected_within_bounded_memory() {
     let moments = moments().await;
     let whole = &moments[0].keys;
     let some = counted(whole);
-    let (chunk, journal) = (&some[0], some.last().unwrap());
+    let chunk = &some[0];
+    let journal = some.last().unwrap();
     let bombs = bombs().into_iter();
     let mut records: Vec<(&str, Bytes)> = bombs
         .map(|(what, body)| (what, packed(chunk, &body)))

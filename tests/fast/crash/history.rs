@@ -50,7 +50,8 @@ fn random_work(random: &mut fastrand::Rng, count: usize) -> Vec<InternalRaftRequ
     // Enough keys that a put of all of them does not fit into a batch with another entry.
     let names: Vec<_> = (0..51).map(|number| number.to_string()).collect();
     let request = |number: usize| {
-        let (key, value) = (random.char('a'..='e').to_string(), number.to_string());
+        let key = random.char('a'..='e').to_string();
+        let value = number.to_string();
         match random.u8(..16) {
             0 => grant(1),
             1 => revoke(1),

@@ -15,8 +15,8 @@ use etcd_syncer::pipeline::scope::Scope;
 use etcd_syncer::pipeline::{ApplyRules, CommittedEntry, HistoryPolicy};
 use etcd_syncer::replica::install::SnapshotFile;
 use etcd_syncer::replica::{
-    Claimable, FILES_REPLAY_LIMIT, FollowEnd, Input, ReplayLimit, Replica, ReplicaControl,
-    ReplicaOptions, ReplicaStatus, RevisionMode,
+    Claimable, ClaimedPrimary, FILES_REPLAY_LIMIT, FollowEnd, Input, ReplayLimit, Replica,
+    ReplicaControl, ReplicaOptions, ReplicaStatus, RevisionMode,
 };
 use etcd_syncer::standby::{Auth, Leases, Standby};
 use tokio::sync::{mpsc, watch};
@@ -98,7 +98,11 @@ async fn take_with<S: Standby + Leases>(
     (shown, control): (ReplicaStatus, ReplicaControl),
 ) -> Result<Replica<S>, Fatal> {
     let stop = CancellationToken::new();
-    let searching = Claimable::inspect(standby, options, (PRIMARY, rules()), &stop, |_| {});
+    let primary = ClaimedPrimary {
+        cluster: PRIMARY,
+        rules: rules(),
+    };
+    let searching = Claimable::inspect(standby, options, primary, &stop, |_| {});
     let found = searching.await?.unwrap().of_member(MEMBER);
     let found = found.controlled_by(control);
     Ok(found.take(shown, &stop).await?.unwrap())
@@ -132,7 +136,8 @@ impl<S: Standby + Auth + Leases> Process<S> {
     }
 
     async fn begin_with(standby: S, setup: Setup, options: ReplicaOptions) -> Self {
-        let (shown, control) = (ReplicaStatus::default(), ReplicaControl::default());
+        let shown = ReplicaStatus::default();
+        let control = ReplicaControl::default();
         let channels = (shown.clone(), control.clone());
         let mut replica = Box::pin(take_with(standby, options, channels))
             .await
@@ -196,12 +201,12 @@ impl<S: Standby + Auth + Leases> Process<S> {
         durable: watch::Sender<RaftIndex>,
         stop: &CancellationToken,
     ) -> FollowEnd {
-        let (_judge, judge) = watch::channel(Ok(ApplyRules::Fixed(rules())));
+        let (_rules, apply_rules) = watch::channel(Ok(ApplyRules::Fixed(rules())));
         let input = Input {
             entries,
             durable,
             primary: None,
-            judge,
+            apply_rules,
             hurry: None,
         };
         Box::pin(self.replica.follow(input, stop)).await

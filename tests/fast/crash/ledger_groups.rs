@@ -48,7 +48,9 @@ async fn replicate(connection: &FaultyConnection, primary: &Primary, up_to: u64)
 async fn assert_ledger(standby: &FakeStandby, primary: &Primary) -> RaftIndex {
     let mut standby = standby.clone();
     let found = read_recorded_state(&mut standby, STREAM, LedgerParts::Everything).await;
-    let (checkpoint, state) = found.map(|it| (it.checkpoint, it.state)).unwrap();
+    let (checkpoint, state) = found
+        .map(|loaded| (loaded.checkpoint, loaded.state))
+        .unwrap();
     let [ours, theirs] = [&state, &primary.at(checkpoint.index).state].map(|state| {
         let keys = state.keys();
         let keys = keys.map(|(key, meta)| (key.to_vec(), meta.modified, meta.version, meta.lease));
@@ -70,7 +72,8 @@ async fn a_chain_costs_two_records_and_ends_with_a_journal() {
         RaftIndex(120)
     );
     assert_eq!(checkpoint(&connection.keys).ledger.grouped, 0);
-    let (ledger, state) = (reserved::ledger(STREAM), connection.keys.state());
+    let ledger = reserved::ledger(STREAM);
+    let state = connection.keys.state();
     let records = state.keys.keys().filter(|key| ledger.contains(key)).count();
     // The fake standby accepts chains of 8 transactions.
     assert!(records <= 2 * 120 / 8 + 2, "{records}");
@@ -79,19 +82,19 @@ async fn a_chain_costs_two_records_and_ends_with_a_journal() {
 /// Crashes leave the checkpoint inside groups.
 #[tokio::test(start_paused = true)]
 async fn a_cached_ledger_is_brought_to_the_same_state_as_a_new_one() {
-    let (primary, mut in_groups) = (primary(), 0);
+    let primary = primary();
+    let mut in_groups = 0;
     let end = primary.log.len() as u64;
     for call in 2..24 {
         let crash = [(call, Event::Crash(true))];
         let connection = FaultyConnection::new(FakeStandby::new(), Counted::Writes, crash);
-        let (cache, mut standby) = (LedgerCache::default(), connection.keys.clone());
+        let cache = LedgerCache::default();
+        let mut standby = connection.keys.clone();
         let mut compare = async || {
             let new = read_recorded_state(&mut standby, STREAM, LedgerParts::Everything).await;
-            let (new, cached) = (
-                new.unwrap(),
-                cache.read(&mut standby, STREAM).await.unwrap(),
-            );
-            let [new, cached] = [&new, &cached].map(|it| format!("{:?}", it.state));
+            let new = new.unwrap();
+            let cached = cache.read(&mut standby, STREAM).await.unwrap();
+            let [new, cached] = [&new, &cached].map(|loaded| format!("{:?}", loaded.state));
             assert_eq!(new, cached, "call {call}");
         };
         let first = connection.for_another_instance();
@@ -110,7 +113,8 @@ async fn a_cached_ledger_is_brought_to_the_same_state_as_a_new_one() {
 
 #[tokio::test(start_paused = true)]
 async fn ledger_matches_the_checkpoint_after_a_crash_in_a_group() {
-    let (primary, mut in_groups) = (primary(), 0);
+    let primary = primary();
+    let mut in_groups = 0;
     let end = primary.log.len() as u64;
     for call in (2..24).chain(145..160) {
         let standby = stream::limited(FakeStandby::new());

@@ -172,7 +172,8 @@ impl Primary {
         let mut leases: Vec<_> = state
             .leases()
             .map(|(id, lease)| {
-                let (id, ttl) = (id.0, lease.ttl());
+                let id = id.0;
+                let ttl = lease.ttl();
                 let stored = StoredLease { id, ttl };
                 (id.to_be_bytes().to_vec(), stored.encode_to_vec())
             })

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use etcd_syncer::command::switchover::ClientImpact;
 use etcd_syncer::command::switchover::open_standby::{self, Opened, OutgoingPrimary};
-use etcd_syncer::command::switchover::step_timings::Steps;
+use etcd_syncer::command::switchover::step_timings::StepLog;
 use etcd_syncer::etcd::ids::LeaseId;
 use etcd_syncer::exit::{Cause, Fatal};
 use etcd_syncer::ledger::LedgerSizes;
@@ -81,7 +81,7 @@ pub(super) async fn promote_after(
 ) -> Result<Opened, Fatal> {
     let mut promoting = Box::pin(fence(connection)).await?;
     let mut show = |_: &_| {};
-    let steps = &mut Steps::new(&mut show);
+    let steps = &mut StepLog::new(&mut show);
     promoting.change_user(SYNCER_USER).await?;
     if !promoting.record().is_open() {
         Box::pin(open_standby::attach(&mut promoting, primary, steps)).await?;
@@ -102,9 +102,8 @@ async fn fence(connection: &FaultyConnection) -> Result<Promoting<FaultyConnecti
             break record;
         }
     };
-    let (record, guard) = record.unwrap();
-    match record.unwrap().promotion() {
-        Some(begun) => Promoting::resume(standby, STREAM, (begun, guard), fastrand::u64(1..)).await,
+    match record.unwrap().decoded().unwrap().promotion() {
+        Some(begun) => Promoting::resume(standby, STREAM, begun, fastrand::u64(1..)).await,
         None => Ok(instance::claim_keeping_alignment(standby)
             .await?
             .fence(None)

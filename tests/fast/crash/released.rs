@@ -218,7 +218,8 @@ async fn an_aligned_standby_stays_aligned() {
         }
         process.stream(primary.entries(RaftIndex(from), to)).await;
         assert!(process.checkpoint().is_aligned(), "{phase}");
-        let (standby, expected) = (connection.keys.state(), primary.at(RaftIndex(to)));
+        let standby = connection.keys.state();
+        let expected = primary.at(RaftIndex(to));
         for (key, meta) in expected.state.keys() {
             let kept = &standby.keys[key];
             assert_eq!(kept.value, expected.content[key], "{phase}");
@@ -306,7 +307,8 @@ async fn stored_watch_and_zookeeper_streams_load_completely() {
         let found = read_recorded_state(&mut standby, stream, LedgerParts::Everything)
             .await
             .unwrap();
-        let (checkpoint, state) = (found.checkpoint, found.state);
+        let checkpoint = found.checkpoint;
+        let state = found.state;
         assert!(format!("{:?}", checkpoint.source).starts_with(source));
         assert!(checkpoint.scope.mode.is_shared() && checkpoint.is_consistent());
         assert_eq!((state.keys().len(), state.leases().len()), (2, leases));

@@ -292,7 +292,8 @@ fn histories(moments: &[RecordedState]) -> BTreeMap<Bytes, Vec<Option<StoredKey>
     for moment in moments {
         let names: BTreeSet<&Bytes> = last.keys().chain(moment.keys.keys()).collect();
         for key in names.into_iter().filter(|key| !ours.contains(key)) {
-            let (before, now) = (last.get(key), moment.keys.get(key));
+            let before = last.get(key);
+            let now = moment.keys.get(key);
             if before.map(|kept| kept.modified) != now.map(|kept| kept.modified) {
                 // Ignore the standby's revisions, which depend on the number of restarts.
                 let state = now.map(|kept| StoredKey {

@@ -285,7 +285,8 @@ async fn the_post_queue_is_bounded() {
 
 #[tokio::test]
 async fn added_removed_and_moved_members_are_followed() {
-    let (a, b) = (FakeMember::start(7).await, FakeMember::start(8).await);
+    let a = FakeMember::start(7).await;
+    let b = FakeMember::start(8).await;
     let config = TransportConfig {
         poll_interval: NEVER,
         ..config()
@@ -374,7 +375,7 @@ async fn find_self_returns_the_learner_or_a_specific_error() {
         let JoinError::NoAnswer(mut causes) = error else {
             panic!("{error:?}");
         };
-        causes.0.remove(0).1
+        causes.0.remove(0).error
     };
     let error = cause(&silent.url(), Duration::from_millis(300)).await;
     let is_timeout = matches!(error, FetchError::Http(HttpError::Timeout { .. }));

@@ -252,7 +252,8 @@ async fn h10_term_above_the_leaders_is_never_sent() {
 
 #[tokio::test]
 async fn h11_advertised_version_is_the_lowest_among_voters() {
-    let (a, b) = (FakeMember::start(7).await, FakeMember::start(8).await);
+    let a = FakeMember::start(7).await;
+    let b = FakeMember::start(8).await;
     let mut other_learner = FakeMember::start(6).await;
     other_learner.is_learner = true;
     other_learner.set_reply("/version", version("3.4.23", "3.4.0"));
@@ -294,7 +295,8 @@ async fn h12_version_responds_immediately_even_if_members_hang() {
 
 #[tokio::test]
 async fn h14_member_list_is_never_served() {
-    let (a, b) = (FakeMember::start(7).await, FakeMember::start(8).await);
+    let a = FakeMember::start(7).await;
+    let b = FakeMember::start(8).await;
     let learner = Learner::start(config()).await;
     let is_json =
         |response: &RawResponse| serde_json::from_str::<serde_json::Value>(&response.body).is_ok();
@@ -362,7 +364,8 @@ async fn h16_acks_are_durable_and_rejections_are_rate_limited() {
 
 #[tokio::test]
 async fn h18_a_heartbeat_context_is_echoed_exactly_or_not_at_all() {
-    let (member, other) = (FakeMember::start(7).await, FakeMember::start(8).await);
+    let member = FakeMember::start(7).await;
+    let other = FakeMember::start(8).await;
     let mut learner = Learner::joined(&[&member, &other]).await;
     learner.receive_append_from(&member, 2, 10).await;
     let beat = heartbeat(member.id, 2, b"8 bytes.");
@@ -394,7 +397,8 @@ async fn h18_a_heartbeat_context_is_echoed_exactly_or_not_at_all() {
 
 #[tokio::test]
 async fn h19_nothing_above_the_leaders_last_index_is_acknowledged() {
-    let (member, other) = (FakeMember::start(7).await, FakeMember::start(8).await);
+    let member = FakeMember::start(7).await;
+    let other = FakeMember::start(8).await;
     let mut learner = Learner::joined(&[&member, &other]).await;
     learner.receive_append_from(&member, 2, 10).await;
     learner.transport.set_durable(RaftIndex(1_000_000));
@@ -425,7 +429,8 @@ async fn h19_leaders_last_index_is_forgotten_on_disconnect() {
     eventually(|| learner.transport.send(member.id, &ack).is_err()).await;
     learner.receive_append_from(&member, 2, 9).await;
     learner.transport.set_durable(RaftIndex(10));
-    let (index, shown) = (RaftIndex(10), RaftIndex(9));
+    let index = RaftIndex(10);
+    let shown = RaftIndex(9);
     let refused = Err(Refused::BeyondLeaderLog { index, shown });
     assert_eq!(learner.transport.send(member.id, &ack), refused);
 }

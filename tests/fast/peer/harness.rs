@@ -92,7 +92,9 @@ impl Learner {
         let (transport, inbox) = Transport::new(config);
         let ended = CancellationToken::new();
         let run = {
-            let (transport, port, ended) = (transport.clone(), port.clone(), ended.clone());
+            let transport = transport.clone();
+            let port = port.clone();
+            let ended = ended.clone();
             tokio::spawn(async move { transport.run(port, ended).await })
         };
         Self {

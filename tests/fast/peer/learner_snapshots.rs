@@ -4,12 +4,11 @@
 use std::time::Duration;
 
 use etcd_syncer::etcd::ids::{RaftIndex, Term};
+use etcd_syncer::etcd::log_position::{LogPosition, MemberIds};
 use etcd_syncer::etcd::pb::raftpb::{ConfState, Message};
 use etcd_syncer::peer::Refused;
 use etcd_syncer::peer::message_kind::MessageKind;
-use etcd_syncer::source::raft::learner::{
-    Delivery, LearnerEnd, LearnerError, LogStart, conf_state_to_raft,
-};
+use etcd_syncer::source::raft::learner::{Delivery, LearnerEnd, LearnerError, conf_state_to_raft};
 use prost::Message as _;
 use tokio::time::timeout;
 
@@ -60,17 +59,17 @@ fn is_unlisted(end: &LearnerEnd) -> bool {
 }
 
 /// The start of a log whose members are voter 7 and the learner.
-fn log_start(index: u64, term: u64) -> LogStart {
+fn log_start(index: u64, term: u64) -> LogPosition {
     let group = ConfState {
         voters: vec![7],
         learners: vec![US.0],
         ..ConfState::default()
     };
-    LogStart {
+    LogPosition {
         index: RaftIndex(index),
         term: Term(term),
-        members: conf_state_to_raft(&group),
-        ..LogStart::default()
+        members: MemberIds::from(&conf_state_to_raft(&group)),
+        ..LogPosition::default()
     }
 }
 
@@ -221,7 +220,7 @@ async fn stuck_standby_aborts_the_request_and_stops_responses() {
     setup
         .running
         .standby_error
-        .send_replace(Some("no space".into()));
+        .send_replace(Some(etcd_syncer::text::Message::plain("no space").into()));
     setup.post(&beat).await;
     let upload = setup.send(&snapshot_message(leader, 4, 400)).await;
     let snapshot = setup.running.snapshot().await;

@@ -3,11 +3,10 @@
 use std::sync::Arc;
 
 use etcd_syncer::etcd::ids::{MemberId, RaftIndex};
+use etcd_syncer::etcd::log_position::LogPosition;
 use etcd_syncer::peer::snapshot::SpoolFile;
 use etcd_syncer::peer::{Inbound, Transport};
-use etcd_syncer::source::raft::learner::{
-    Channels, Delivery, Installed, Learner, LearnerEnd, LogStart,
-};
+use etcd_syncer::source::raft::learner::{Channels, Delivery, Installed, Learner, LearnerEnd};
 use etcd_syncer::status::LearnerStatus;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
@@ -17,7 +16,7 @@ pub(crate) struct LearnerTask {
     pub(crate) end: JoinHandle<LearnerEnd>,
     pub(crate) deliveries: mpsc::UnboundedReceiver<Delivery>,
     pub(crate) durable: watch::Sender<RaftIndex>,
-    pub(crate) standby_error: watch::Sender<Option<etcd_syncer::text::Message>>,
+    pub(crate) standby_error: watch::Sender<Option<etcd_syncer::replica::WriteFailure>>,
     pub(crate) view: watch::Receiver<LearnerStatus>,
     pub(crate) stop: CancellationToken,
 }
@@ -25,7 +24,7 @@ pub(crate) struct LearnerTask {
 /// A snapshot that the learner delivered for installation.
 pub(crate) struct Delivered {
     pub(crate) database: Arc<SpoolFile>,
-    pub(crate) at: LogStart,
+    pub(crate) at: LogPosition,
     pub(crate) installed: Installed,
 }
 
@@ -33,7 +32,7 @@ impl LearnerTask {
     /// Starts a learner that resumes at `from`, or waits for a snapshot if that is `None`.
     pub(crate) fn start(
         us: MemberId,
-        from: Option<LogStart>,
+        from: Option<LogPosition>,
         (inbox, transport): (mpsc::Receiver<Inbound>, Transport),
     ) -> Self {
         let (deliveries_in, deliveries) = mpsc::unbounded_channel();

@@ -231,7 +231,8 @@ async fn member_that_stops_reading_is_disconnected() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn corrupt_streams_from_a_member_do_no_harm() {
-    let (hostile, other) = (FakeMember::start(7).await, FakeMember::start(8).await);
+    let hostile = FakeMember::start(7).await;
+    let other = FakeMember::start(8).await;
     let mut learner = Learner::joined(&[&hostile, &other]).await;
     let before = resident_bytes();
     let mut random = fastrand::Rng::with_seed(2);
@@ -282,7 +283,8 @@ async fn corrupt_streams_from_a_member_do_no_harm() {
 
 #[tokio::test]
 async fn malformed_responses_to_dials_and_polls_do_no_harm() {
-    let (hostile, other) = (FakeMember::start(7).await, FakeMember::start(8).await);
+    let hostile = FakeMember::start(7).await;
+    let other = FakeMember::start(8).await;
     let learner = Learner::joined(&[&other, &hostile]).await;
     let before = resident_bytes();
     let mut endless = b"HTTP/1.1 200 OK\r\n\r\n".to_vec();

@@ -367,7 +367,8 @@ async fn only_appends_and_heartbeats_reach_the_learner() {
 
 #[tokio::test]
 async fn member_list_follows_the_primary() {
-    let (a, b) = (FakeMember::start(7).await, FakeMember::start(8).await);
+    let a = FakeMember::start(7).await;
+    let b = FakeMember::start(8).await;
     let learner = Learner::joined(&[&a]).await;
     a.list(&[&a, &b], &learner.url());
     b.list(&[&a, &b], &learner.url());

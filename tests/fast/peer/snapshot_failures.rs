@@ -30,7 +30,7 @@ async fn post(learner: &Learner, member: &FakeMember, body: &[u8]) -> Posted {
 fn failure_reason(learner: &Learner) -> String {
     let progress = learner.transport.snapshot_progress();
     match progress.unwrap().phase {
-        TransferPhase::Failed { why, .. } => why,
+        TransferPhase::Failed { why, .. } => why.to_string(),
         other => panic!("{other:?}"),
     }
 }
@@ -152,7 +152,8 @@ async fn without_a_spool_every_snapshot_fails() {
     let (transport, mut inbox) = etcd_syncer::peer::Transport::new(config());
     let ended = tokio_util::sync::CancellationToken::new();
     let run = {
-        let (transport, ended) = (transport.clone(), ended.clone());
+        let transport = transport.clone();
+        let ended = ended.clone();
         tokio::spawn(async move {
             transport
                 .run(crate::fast::peer::harness::port(listener), ended)
@@ -350,7 +351,8 @@ async fn data_field_of_the_snapshot_message_is_not_parsed() {
 
 #[tokio::test]
 async fn unknown_senders_are_refused_before_the_body_is_read() {
-    let (leader, stranger) = (FakeMember::start(7).await, FakeMember::start(9).await);
+    let leader = FakeMember::start(7).await;
+    let stranger = FakeMember::start(9).await;
     let learner = Learner::joined_with(patient(), &[&leader]).await;
     let bytes = body(&stranger, 4, 285, b"database");
     let (reply, _) = post(&learner, &stranger, &bytes).await;

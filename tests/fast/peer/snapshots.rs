@@ -140,7 +140,8 @@ async fn acks_are_allowed_up_to_the_snapshot_index() {
 
 #[tokio::test]
 async fn h13_failed_snapshot_is_aborted_after_a_silent_period() {
-    let (leader, other) = (FakeMember::start(7).await, FakeMember::start(8).await);
+    let leader = FakeMember::start(7).await;
+    let other = FakeMember::start(8).await;
     let mut learner = Learner::joined(&[&leader, &other]).await;
     let upload = send(&learner, &leader, 4, 285).await;
     let received = learner.recv_snapshot().await;
@@ -223,7 +224,8 @@ async fn h13_snapshot_is_aborted_unread_while_muted() {
 
 #[tokio::test]
 async fn newer_term_aborts_a_transfer_without_backoff() {
-    let (old, new) = (FakeMember::start(7).await, FakeMember::start(8).await);
+    let old = FakeMember::start(7).await;
+    let new = FakeMember::start(8).await;
     let mut learner = Learner::joined_with(patient(), &[&old, &new]).await;
     let upload = begin(&learner, &old, 4, 285).await;
     learner.await_spooled(&["4-285-7-0.part"]).await;
@@ -248,7 +250,8 @@ async fn newer_term_aborts_a_transfer_without_backoff() {
 
 #[tokio::test]
 async fn newer_term_cancels_a_held_request() {
-    let (old, new) = (FakeMember::start(7).await, FakeMember::start(8).await);
+    let old = FakeMember::start(7).await;
+    let new = FakeMember::start(8).await;
     let mut learner = Learner::joined_with(patient(), &[&old, &new]).await;
     let upload = send(&learner, &old, 4, 285).await;
     let received = learner.recv_snapshot().await;
@@ -272,7 +275,8 @@ async fn newer_term_cancels_a_held_request() {
 
 #[tokio::test]
 async fn new_leaders_snapshot_replaces_the_previous_one() {
-    let (old, new) = (FakeMember::start(7).await, FakeMember::start(8).await);
+    let old = FakeMember::start(7).await;
+    let new = FakeMember::start(8).await;
     let mut learner = Learner::joined_with(patient(), &[&old, &new]).await;
     // First a held snapshot is replaced, then one that is still being received.
     let first = send(&learner, &old, 4, 285).await;
@@ -328,7 +332,8 @@ async fn second_snapshot_from_a_leader_replaces_the_first() {
 
 #[tokio::test]
 async fn snapshot_from_a_second_leader_in_one_term_is_refused() {
-    let (leader, other) = (FakeMember::start(7).await, FakeMember::start(8).await);
+    let leader = FakeMember::start(7).await;
+    let other = FakeMember::start(8).await;
     let mut learner = Learner::joined(&[&leader, &other]).await;
     let mut upload = begin(&learner, &leader, 4, 285).await;
     let started = Instant::now();
@@ -361,7 +366,8 @@ async fn leader_disconnect_cancels_a_held_request() {
 
 #[tokio::test]
 async fn removing_the_sender_cancels_its_request() {
-    let (leader, other) = (FakeMember::start(7).await, FakeMember::start(8).await);
+    let leader = FakeMember::start(7).await;
+    let other = FakeMember::start(8).await;
     let mut learner = Learner::joined(&[&leader, &other]).await;
     let upload = send(&learner, &leader, 4, 285).await;
     let received = learner.recv_snapshot().await;
@@ -392,7 +398,8 @@ async fn learner_removal_is_reported_after_an_interrupted_transfer() {
 
 #[tokio::test]
 async fn open_snapshot_requests_do_not_block_shutdown() {
-    let (leader, other) = (FakeMember::start(7).await, FakeMember::start(8).await);
+    let leader = FakeMember::start(7).await;
+    let other = FakeMember::start(8).await;
     for is_whole in [true, false] {
         let mut learner = Learner::joined(&[&leader, &other]).await;
         let (upload, received) = if is_whole {

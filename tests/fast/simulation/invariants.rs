@@ -37,7 +37,8 @@ pub(super) async fn check_standby(
     log: Vec<CommittedEntry>,
     connection: &FaultyConnection,
 ) -> Result<u64> {
-    let (primary, last) = (Primary::new(log, &[]), stored(connection)?);
+    let primary = Primary::new(log, &[]);
+    let last = stored(connection)?;
     let moments = connection
         .keys
         .state()
@@ -78,7 +79,8 @@ pub(super) async fn check_standby(
         [],
     ))
     .await?;
-    let (found, wanted) = (ledger(next.state()), ledger(&primary.at(last.index).state));
+    let found = ledger(next.state());
+    let wanted = ledger(&primary.at(last.index).state);
     ensure!(
         found == wanted,
         "the ledger has {found:?}, the primary {wanted:?}"

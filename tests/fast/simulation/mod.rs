@@ -10,11 +10,12 @@ mod voters;
 
 use std::time::Duration;
 
+use etcd_syncer::etcd::log_position::{LogPosition, MemberIds};
 use etcd_syncer::etcd::pb::etcdpb::InternalRaftRequest;
 use etcd_syncer::ledger::LedgerSizes;
 use etcd_syncer::pipeline::{ApplyRules, CommittedEntry, reserved};
 use etcd_syncer::replica::{Input, RevisionMode};
-use etcd_syncer::source::raft::learner::{LogStart, RaftNode, ReceiveBuffer};
+use etcd_syncer::source::raft::learner::{RaftNode, ReceiveBuffer};
 use fastrand::Rng;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep};
@@ -44,7 +45,8 @@ struct Simulation {
 }
 
 fn request(rng: &mut Rng, number: usize) -> InternalRaftRequest {
-    let (key, value) = (rng.char('a'..='e').to_string(), number.to_string());
+    let key = rng.char('a'..='e').to_string();
+    let value = number.to_string();
     match rng.u8(..14) {
         0 => grant(1),
         1 => revoke(1),
@@ -111,23 +113,24 @@ impl Simulation {
     /// Runs one instance from the stored checkpoint until the standby has caught up.
     async fn run_process(&mut self, connection: &FaultyConnection) {
         let mut process = Process::begin(connection.clone(), self.setup).await;
-        let (seed, checkpoint) = (self.seed, process.checkpoint());
-        let cut = LogStart {
+        let seed = self.seed;
+        let checkpoint = process.checkpoint();
+        let cut = LogPosition {
             index: checkpoint.index,
             term: checkpoint.term,
             fingerprint: checkpoint.fingerprint,
-            members: members(),
+            members: MemberIds::from(&members()),
         };
         let node = RaftNode::new(MEMBER, cut, []).unwrap();
         let mut learner = ReceiveBuffer::new(node, self.receive_bytes_max);
         let (deliveries, entries) = mpsc::unbounded_channel();
         let (durable, written) = watch::channel(checkpoint.index);
-        let (_judge, judge) = watch::channel(Ok(ApplyRules::Fixed(rules())));
+        let (_rules, apply_rules) = watch::channel(Ok(ApplyRules::Fixed(rules())));
         let input = Input {
             entries,
             durable,
             primary: None,
-            judge,
+            apply_rules,
             hurry: None,
         };
         let learning = async {
@@ -185,7 +188,9 @@ impl Simulation {
 async fn standby_contains_only_committed_states_and_catches_up() {
     let schedules = std::env::var("ETCD_SYNCER_TEST_SCHEDULES");
     let schedules = schedules.map_or(SCHEDULES, |count| count.parse().unwrap());
-    let (mut crashes, mut terms, mut exact) = (0, 0, 0);
+    let mut crashes = 0;
+    let mut terms = 0;
+    let mut exact = 0;
     for seed in 0..schedules {
         let (mut simulation, connection) = Simulation::draw(seed);
         crashes += simulation.run(&connection).await;

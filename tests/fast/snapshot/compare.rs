@@ -16,7 +16,8 @@ pub(crate) fn assert_equal(contents: &Contents, file: &[u8], expected: &Keyspace
     assert_eq!(contents.keys.len(), expected.keys.len());
     for (key, (name, stored)) in contents.keys.iter().zip(&expected.keys) {
         let value = value(file, key.value).unwrap().to_vec();
-        let (created, modified) = (key.created.0, key.modified.0);
+        let created = key.created.0;
+        let modified = key.modified.0;
         let found = (created, modified, key.version, key.lease.0, value);
         assert_eq!((key.key, &found), (name.as_slice(), stored));
         assert_eq!(contents.keys.find(name), Some(key));

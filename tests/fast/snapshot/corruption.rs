@@ -388,7 +388,8 @@ fn missing_bucket_is_an_error_and_unknown_bucket_is_listed() {
 /// Corrupts a file in one of several random ways.
 fn mutate(built: &mut Built, rng: &mut Rng) {
     let page = built.pages[rng.usize(0..built.pages.len())].clone();
-    let (page_at, length) = (built.at(&page), built.file.len());
+    let page_at = built.at(&page);
+    let length = built.file.len();
     let number = [0, 1, 2, 3, 16, 255, 4096, 65_535, u32::MAX][rng.usize(0..9)].to_le_bytes();
     match rng.usize(0..7) {
         0 => {
@@ -451,7 +452,8 @@ fn mutated_files_are_rejected_or_match_the_reference_reader() {
         fixture("1k-freelist.db", 1024),
         fixture("4k-freelist.db", 4096),
     ];
-    let (mut refused, mut read_rightly) = (0, 0);
+    let mut refused = 0;
+    let mut read_rightly = 0;
     for (seed, base) in (0..1500).zip(bases.iter().cycle()) {
         let mut rng = Rng::with_seed(seed);
         let mut built = base.clone();

@@ -180,7 +180,9 @@ fn walk(file: &[u8], page_bytes: usize, page: &[u8], found: &mut Vec<Pair>) {
             let child = u64_at(element, 8);
             walk(file, page_bytes, &file[child * page_bytes..], found);
         } else {
-            let (pos, key, value) = (u32_at(element, 4), u32_at(element, 8), u32_at(element, 12));
+            let pos = u32_at(element, 4);
+            let key = u32_at(element, 8);
+            let value = u32_at(element, 12);
             let bytes = &element[pos..pos + key + value];
             found.push((bytes[..key].to_vec(), bytes[key..].to_vec()));
         }

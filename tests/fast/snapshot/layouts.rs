@@ -120,7 +120,8 @@ fn files_with_any_layout_are_read() {
             extra_bytes: 512 * rng.usize(0..3),
             seed: round,
         };
-        let (revisions, keys) = (rng.usize(0..400), rng.usize(1..100));
+        let revisions = rng.usize(0..400);
+        let keys = rng.usize(1..100);
         let value_bytes = [0, 20, 300, 3000][rng.usize(0..4)];
         let history = History::random(&mut rng, revisions, keys, value_bytes);
         check(&shape, &history, &mut rng);

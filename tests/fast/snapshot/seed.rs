@@ -78,7 +78,8 @@ pub(super) fn check(file: &[u8], contents: &Contents) {
     assert!(held.leases.is_empty() && held.alarms.is_empty() && held.orphans == 0);
     assert_eq!(held.cluster, Default::default());
     assert_eq!(held.raft, Default::default());
-    let (ours, theirs) = (&held.auth, &contents.auth);
+    let ours = &held.auth;
+    let theirs = &contents.auth;
     assert!(!ours.is_enabled());
     assert_eq!(ours.revision(), theirs.revision());
     assert_eq!(

@@ -10,7 +10,8 @@ use super::*;
 #[tokio::test]
 async fn ends_with_valid_certificates_exchange_data() {
     let issuer = Issuer::new();
-    let (client, server) = (issuer.tls("a", &valid("a")), issuer.tls("b", &valid("b")));
+    let client = issuer.tls("a", &valid("a"));
+    let server = issuer.tls("b", &valid("b"));
     assert_eq!(exchange(Some(&client), Some(&server)).await, ["!", "?"]);
     assert_eq!(exchange(None, None).await, ["!", "?"]);
 }
@@ -72,8 +73,10 @@ async fn untrusted_issuer_is_reported_by_name() {
         ..issuer.settings("unused", &valid("x"))
     };
     let theirs = Tls::load(settings).unwrap();
-    let (ca_file, cert_file) = (issuer.shown("ca.crt"), issuer.shown("theirs.crt"));
-    let (verifying, rejected) = (["another CA", &ca_file], ["another CA", &cert_file]);
+    let ca_file = issuer.shown("ca.crt");
+    let cert_file = issuer.shown("theirs.crt");
+    let verifying = ["another CA", &ca_file];
+    let rejected = ["another CA", &cert_file];
     let [client, server] = exchange(Some(&ours), Some(&theirs)).await;
     let mut errors = line_with(&client, &verifying);
     errors += &line_with(&server, &rejected);
@@ -188,7 +191,8 @@ async fn close_after_handshake_is_diagnosed_as_wrong_address_or_revocation() {
         let mut stream = Stream::connect(&target, Some(&tls), None).await.unwrap();
         stream.read_u8().await.unwrap_err().to_string()
     };
-    let (address, file) = (address.to_string(), issuer.shown("client.crt"));
+    let address = address.to_string();
+    let file = issuer.shown("client.crt");
     let error = connect(&["10.0.0.7", "no-such-host.invalid"]).await;
     let error = line_with(&error, &[&address, &file, "10.0.0.7", " 127.0.0.1"]);
     assert_wording_and_numbers("tls-closed-for-wrong-address", &error);
@@ -249,7 +253,8 @@ fn unusable_files_are_reported_with_option_and_path() {
         ("a.key", "a.key", "--peer-cert-file", "a.key"),
         ("missing", "a.key", "--peer-cert-file", "missing"),
     ] {
-        let (cert, key) = (issuer.path(cert), issuer.path(key));
+        let cert = issuer.path(cert);
+        let key = issuer.path(key);
         let loaded = Tls::load(TlsSettings {
             pair: Some(KeyPairPaths { cert, key }),
             ..settings.clone()

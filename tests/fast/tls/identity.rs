@@ -49,8 +49,10 @@ async fn pem_blocks_without_a_separating_newline_are_all_read() {
     let server = issuer.tls("server", &valid("server"));
     let KeyPairPaths { cert, key } = issuer.settings("client", &valid("client")).pair.unwrap();
     let [cert, key] = [cert, key].map(|path| fs::read_to_string(path).unwrap());
-    let (other, ca) = (Authority::new("another CA").unwrap().pem(), issuer.ca.pem());
-    let (cas, both) = (issuer.path("cas.pem"), issuer.path("both.pem"));
+    let other = Authority::new("another CA").unwrap().pem();
+    let ca = issuer.ca.pem();
+    let cas = issuer.path("cas.pem");
+    let both = issuer.path("both.pem");
     for separator in ["", " ", "\u{feff}", "\r\n\u{feff}"] {
         fs::write(&cas, [other.trim(), &ca].join(separator)).unwrap();
         fs::write(&both, [cert.trim(), &key].join(separator)).unwrap();

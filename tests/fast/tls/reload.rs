@@ -32,7 +32,7 @@ async fn alarm(server: &Tls) -> Option<String> {
         let alarm = server.view(SystemTime::now()).alarm;
         alarm.ok_or_else(|| anyhow::anyhow!("no alarm"))
     });
-    alarmed.await.ok().map(|alarm| alarm.text)
+    alarmed.await.ok().map(|alarm| alarm.text.to_string())
 }
 
 #[tokio::test]
@@ -59,7 +59,8 @@ async fn new_certificate_replaces_the_old_one_once_it_is_valid() {
         .issue(&later, issuer.directory(), "server")
         .unwrap();
     let text = alarm(&server).await.unwrap();
-    let (cert, from) = (issuer.shown("server.crt"), timestamp(later.from));
+    let cert = issuer.shown("server.crt");
+    let from = timestamp(later.from);
     assert_wording_and_numbers(
         "tls-reload-not-yet-valid",
         &line_with(&text, &[&cert, &from]),
@@ -78,7 +79,8 @@ async fn a_certificate_without_its_key_is_not_used() {
     let server = issuer.tls("server", &CertificateSpec::new("server", &["one.example"]));
     let other = issuer.settings("other", &CertificateSpec::new("other", &["two.example"]));
     let other = other.pair.unwrap();
-    let (cert, key) = (issuer.path("server.crt"), issuer.path("server.key"));
+    let cert = issuer.path("server.crt");
+    let key = issuer.path("server.key");
     std::fs::copy(&other.cert, &cert).unwrap();
     let text = alarm(&server).await.unwrap();
     let line = line_with(
@@ -138,7 +140,8 @@ fn expiry_alarm_is_raised_before_and_after_expiry() {
     let end = timestamp(spec.until);
     let alarm = |after: Duration| tls.view(now + after).alarm;
     assert_eq!(alarm(HOUR * 7), None);
-    let (before, after) = (alarm(HOUR * 8).unwrap(), alarm(HOUR * 10).unwrap());
+    let before = alarm(HOUR * 8).unwrap();
+    let after = alarm(HOUR * 10).unwrap();
     assert_eq!((before.is_expired, after.is_expired), (false, true));
     let lines = [before, after].map(|alarm| line_with(&alarm.text, &[&file, &end]));
     assert_wording_and_numbers("tls-expiry-alarms", &lines.concat());

@@ -182,7 +182,8 @@ impl At {
 
 impl Condition {
     fn compare(&self, seen: i64) -> Compare {
-        let (key, op) = (self.span.start(), self.op);
+        let key = self.span.start();
+        let op = self.op;
         let compare = match &self.operand {
             Operand::Value(value) => Compare::value(key, op, value.clone()),
             Operand::Version(version) => Compare::version(key, op, *version),

@@ -100,7 +100,8 @@ impl Worker {
     async fn attempt(&mut self, op: &Op) -> Result<(), Error> {
         match op {
             Op::Put(put) => {
-                let (key, value) = (put.key.clone(), put.value.clone());
+                let key = put.key.clone();
+                let value = put.value.clone();
                 let response = self.client.put(key, value, Some(put.options())).await?;
                 self.record_revision(response.header());
             }

@@ -132,7 +132,8 @@ impl Nodes {
 
     /// Reads the data and the children of each node, one request at a time.
     pub async fn tree(&mut self, root: &str) -> Result<Tree> {
-        let (mut tree, mut due) = (Tree::new(), vec![root.to_owned()]);
+        let mut tree = Tree::new();
+        let mut due = vec![root.to_owned()];
         while let Some(path) = due.pop() {
             let ReadOutcome::Node(node) = self.read(NodePart::Data, &path).await? else {
                 bail!("cannot read {path}");

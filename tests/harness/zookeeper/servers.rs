@@ -67,7 +67,8 @@ impl ZooKeeper {
             )?;
         }
         for id in 0..size {
-            let (home, port) = (ensemble.home(id), free_port()?);
+            let home = ensemble.home(id);
+            let port = free_port()?;
             fs::create_dir(&home)?;
             fs::write(home.join("myid"), (id + 1).to_string())?;
             fs::write(

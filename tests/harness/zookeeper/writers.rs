@@ -49,7 +49,8 @@ struct Writers {
 pub async fn three_writers(version: Version, seed: u64, time: Duration) -> Result<Tally> {
     let (zookeeper, primary, shared) =
         tokio::try_join!(ZooKeeper::start("3.9"), etcd(version), etcd(version))?;
-    let (mut nodes, mut client) = (zookeeper.client().await?, shared.client().await?);
+    let mut nodes = zookeeper.client().await?;
+    let mut client = shared.client().await?;
     nodes.add(&["/dubbo"]).await?;
     let everything = WatchOptions::new()
         .with_all_keys()
@@ -118,7 +119,8 @@ impl Writers {
         let key = format!("{PREFIX}{:02}", self.random.u8(..NAMES));
         let (key, ten_keys) = (key.as_str(), &key[..key.len() - 1]);
         let [z, e, p] = ['z', 'e', 'p'].map(|writer| format!("{writer}{}", self.tally.operations));
-        let (primary, range) = (&mut self.primary, Some(DeleteOptions::new().with_prefix()));
+        let primary = &mut self.primary;
+        let range = Some(DeleteOptions::new().with_prefix());
         match self.random.u8(..100) {
             0..18 if self.in_zookeeper.remove(key).is_some() => {
                 self.nodes.send([delete(key)]).await?
@@ -188,10 +190,8 @@ impl Writers {
     }
 
     async fn compare(&self) -> Result<()> {
-        let (found, in_primary) = (
-            keys(&self.shared, PREFIX).await?,
-            keys(&self.primary, PREFIX).await?,
-        );
+        let found = keys(&self.shared, PREFIX).await?;
+        let in_primary = keys(&self.primary, PREFIX).await?;
         for key in (0..NAMES).map(|name| format!("{PREFIX}{name:02}")) {
             let allowed = match (
                 self.by_hand.get(&key),
@@ -213,19 +213,22 @@ impl Writers {
     /// Checks the history since the last call, and returns the number of changes by streams.
     async fn audit(&mut self) -> Result<usize> {
         self.shared.put(MARKER, "", None).await?;
-        let (mut author, mut changes, mut is_over) = (('p', 0), 0, false);
+        let mut author = ('p', 0);
+        let mut changes = 0;
+        let mut is_over = false;
         while !is_over {
             let response = timeout(PATIENCE, self.history.message()).await??;
             for event in response.context("the watch has ended")?.events() {
                 let kv = event.kv().context("an event without a key")?;
-                let (key, revision) = (kv.key_str()?, kv.mod_revision());
+                let key = kv.key_str()?;
+                let revision = kv.mod_revision();
                 is_over |= key == MARKER;
                 if let Some(record) = kv.key().strip_prefix(AsRef::<[u8]>::as_ref(META_PREFIX)) {
                     author = (char::from(record[0]), revision);
                 } else if key.starts_with(PREFIX) && author.1 == revision {
                     let previous = event.prev_kv().map(|kv| char::from(kv.value()[0]));
                     ensure!(
-                        previous.is_none_or(|it| it == author.0),
+                        previous.is_none_or(|earlier| earlier == author.0),
                         "{author:?} changed {key} of {previous:?}"
                     );
                     *self.tally.changes.entry(author.0).or_default() += 1;

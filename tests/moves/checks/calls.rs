@@ -67,10 +67,16 @@ pub(crate) fn apply(process: &Process, site: Site, call: &Call) -> Reply {
             "the preflight of {process:?} changed a cluster"
         );
         let changes = cluster.lock().store.changes[before.changes..].to_vec();
-        changes.iter().for_each(|it| changed_key(process, site, it));
+        changes
+            .iter()
+            .for_each(|change| changed_key(process, site, change));
         opening::note_chance_to_notice(process);
     }
-    for alarm in after.alarms.iter().filter(|it| !before.alarms.contains(it)) {
+    for alarm in after
+        .alarms
+        .iter()
+        .filter(|alarm| !before.alarms.contains(alarm))
+    {
         require!(
             world,
             is_primary,
@@ -78,7 +84,11 @@ pub(crate) fn apply(process: &Process, site: Site, call: &Call) -> Reply {
         );
         raised_alarm(process, *alarm);
     }
-    for alarm in before.alarms.iter().filter(|it| !after.alarms.contains(it)) {
+    for alarm in before
+        .alarms
+        .iter()
+        .filter(|alarm| !after.alarms.contains(alarm))
+    {
         cleared_alarm(process, *alarm, &before);
     }
     if is_primary && before.accepts_writes != after.accepts_writes {
@@ -191,7 +201,10 @@ fn unfroze(process: &Process) {
     process.notes().has_unfrozen = true;
     history.revived_at = None;
     history.pause = history.pause.or(history.frozen_at.map(|at| at.elapsed()));
-    let is_relied_on = history.openings.values().any(|it| it.relies_on_freeze());
+    let is_relied_on = history
+        .openings
+        .values()
+        .any(|opening| opening.relies_on_freeze());
     // On etcd 3.5, freezing again begins with clearing the old alarms.
     let freezes_again = world.scenario.version.starts_with("3.5.")
         && matches!(process.verb, None | Some(Verb::Promote { fence: true, .. }));

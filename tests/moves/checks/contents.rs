@@ -23,9 +23,14 @@ pub(super) fn tenant_of(key: &[u8]) -> Option<&str> {
 pub(super) fn of_tenant(keys: &Keys, tenant: &str) -> TenantKeys {
     let own = keys
         .values()
-        .filter(|it| tenant_of(&it.key) == Some(tenant));
-    own.map(|it| (String::from_utf8_lossy(&it.key).into_owned(), it.clone()))
-        .collect()
+        .filter(|stored| tenant_of(&stored.key) == Some(tenant));
+    own.map(|stored| {
+        (
+            String::from_utf8_lossy(&stored.key).into_owned(),
+            stored.clone(),
+        )
+    })
+    .collect()
 }
 
 pub(super) fn is_lock(key: &str) -> bool {
@@ -34,8 +39,9 @@ pub(super) fn is_lock(key: &str) -> bool {
 
 /// The keys that only one side has, or whose values differ.
 pub(super) fn differences(one: &TenantKeys, other: &TenantKeys) -> BTreeSet<String> {
-    let differs =
-        |key: &&String| one.get(*key).map(|it| &it.value) != other.get(*key).map(|it| &it.value);
+    let differs = |key: &&String| {
+        one.get(*key).map(|stored| &stored.value) != other.get(*key).map(|stored| &stored.value)
+    };
     one.keys()
         .chain(other.keys())
         .filter(differs)
@@ -50,9 +56,9 @@ pub(super) fn has_key(cluster: &Member, key: impl AsRef<[u8]>) -> bool {
 /// True if an instance can write to this cluster, as opposed to a promoted or an unused one.
 pub(super) fn has_checkpoint(cluster: &Member, stream: &str) -> bool {
     let stored = cluster.store.keys.get(&*reserved::checkpoint_key(stream));
-    stored.is_some_and(|it| {
+    stored.is_some_and(|stored| {
         matches!(
-            StreamRecord::decode(&it.value),
+            StreamRecord::decode(&stored.value),
             Ok(StreamRecord::Following(_))
         )
     })
@@ -65,7 +71,7 @@ pub(super) fn flaw_as_standby(cluster: &Member, stream: &str) -> Option<&'static
         Some("has no checkpoint")
     } else if has_key(cluster, reserved::open_key(stream)) {
         Some("is marked as open")
-    } else if keys.values().any(|it| it.lease != 0) {
+    } else if keys.values().any(|stored| stored.lease != 0) {
         Some("has keys that can expire")
     } else {
         None

@@ -22,7 +22,7 @@ pub(crate) fn confirmed(process: &Process) {
     if world
         .streams()
         .iter()
-        .any(|it| has_checkpoint(&world.primary(), it))
+        .any(|stream| has_checkpoint(&world.primary(), stream))
     {
         return;
     }
@@ -59,8 +59,8 @@ pub(super) fn failed(process: &Process, error: &Fatal) {
     leaves_only_saved_databases(world);
     if error.message.id() == Some("clients-left-behind") {
         let locks = clients::locks(world);
-        let mut stayed = locks.iter().filter(|it| it.habit == Habit::Stays);
-        let is_named = stayed.any(|it| error.message.contains(&it.key));
+        let mut stayed = locks.iter().filter(|lock| lock.habit == Habit::Stays);
+        let is_named = stayed.any(|lock| error.message.contains(&lock.key));
         require!(
             world,
             is_named,
@@ -82,11 +82,15 @@ pub(super) fn failed(process: &Process, error: &Fatal) {
     let mut lost_calls = history
         .incidents
         .iter()
-        .filter(|it| it.fault.is_of_network());
-    let is_reachable = lost_calls.all(|it| world.side(it.site) == Side::Standby);
+        .filter(|injected| injected.fault.is_of_network());
+    let is_reachable = lost_calls.all(|call| world.side(call.site) == Side::Standby);
     if is_reachable && process.notes().has_unfrozen {
         let old = world.primary();
-        let is_safe = old.is_frozen() || world.streams().iter().any(|it| has_checkpoint(&old, it));
+        let is_safe = old.is_frozen()
+            || world
+                .streams()
+                .iter()
+                .any(|stream| has_checkpoint(&old, stream));
         require!(
             world,
             is_safe,
@@ -141,7 +145,7 @@ pub(super) fn succeeded(process: &Process, reports: &[RejoinReport]) {
     if history.incidents.is_empty() {
         let listed = reports
             .iter()
-            .flat_map(|it| it.lost.written.iter().chain(&it.lost.deleted));
+            .flat_map(|report| report.lost.written.iter().chain(&report.lost.deleted));
         let listed: BTreeSet<_> = listed.filter(|key| !is_lock(key)).cloned().collect();
         let lost = &history.lost_keys;
         require!(
@@ -149,7 +153,7 @@ pub(super) fn succeeded(process: &Process, reports: &[RejoinReport]) {
             listed == *lost,
             "a failback lists the wrong losses: {listed:?}, not {lost:?}"
         );
-        let is_needed = reports.iter().any(|it| !it.lost.is_empty());
+        let is_needed = reports.iter().any(|report| !report.lost.is_empty());
         require!(
             world,
             is_needed || files(world).is_empty(),
@@ -167,11 +171,11 @@ pub(crate) fn end(world: &World) {
         .history()
         .lost_keys
         .iter()
-        .filter(|it| it.contains("/key"))
+        .filter(|key| key.contains("/key"))
     {
         let is_saved = saved
             .iter()
-            .any(|it| it.keys.find(key.as_bytes()).is_some());
+            .any(|database| database.keys.find(key.as_bytes()).is_some());
         require!(
             world,
             is_saved,
@@ -180,7 +184,7 @@ pub(crate) fn end(world: &World) {
     }
     for lock in clients::locks(world)
         .iter()
-        .filter(|it| it.is_held_on_old_primary())
+        .filter(|lock| lock.is_held_on_old_primary())
     {
         let has_session = world.primary().granted_ttl(lock.lease).is_some();
         require!(

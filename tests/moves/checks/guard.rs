@@ -93,10 +93,10 @@ fn shows_old_primary(world: &World, page: &PromotionPage) {
 fn shows_clients(world: &World, stream: &str, page: &PromotionPage) {
     for lock in clients::locks(world)
         .iter()
-        .filter(|it| it.stream == stream)
+        .filter(|lock| lock.stream == stream)
     {
         let key = &lock.key;
-        let listed = page.leases.iter().find(|it| it.keys.contains(key));
+        let listed = page.leases.iter().find(|lease| lease.keys.contains(key));
         if lock.habit != Habit::Stays {
             require!(
                 world,
@@ -105,7 +105,7 @@ fn shows_clients(world: &World, stream: &str, page: &PromotionPage) {
             );
         } else if lock.is_held() && lock.ttl.as_secs() == MEDIUM_TTL {
             let has_expired = !has_key(&world.standby(), key);
-            let is_true = listed.is_some_and(|it| it.has_expired || !has_expired);
+            let is_true = listed.is_some_and(|lease| lease.has_expired || !has_expired);
             require!(
                 world,
                 is_true,
@@ -163,7 +163,7 @@ pub(crate) fn exit(world: &World, name: Name) {
     if primary.is_running && !is_recent {
         for lock in clients::locks(world)
             .iter()
-            .filter(|it| it.stream == name.stream)
+            .filter(|lock| lock.stream == name.stream)
         {
             // After an outage, naming an expired lock is all that the guard can do.
             let is_named = history.were_instances_hindered() && history.has_warned_of(&lock.key);

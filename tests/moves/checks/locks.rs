@@ -20,8 +20,9 @@ const GRACE: Duration = Duration::from_millis(250);
 fn expired_at(world: &World, lock: &Lock) -> Option<Instant> {
     let standby = world.standby();
     let changes = standby.store.changes.iter().rev();
-    let mut changes = changes.filter(|it| it.key == lock.key.as_bytes());
-    let (last, previous) = (changes.next()?, changes.next()?);
+    let mut changes = changes.filter(|change| change.key == lock.key.as_bytes());
+    let last = changes.next()?;
+    let previous = changes.next()?;
     (last.version == 0 && previous.lease != 0).then(|| standby.times[&last.mod_revision])
 }
 
@@ -105,7 +106,7 @@ fn missing_lock(world: &World, lock: &Lock) {
     let had_no_witness = history
         .incidents
         .iter()
-        .any(|it| it.fault == Fault::LosePrimary)
+        .any(|injected| injected.fault == Fault::LosePrimary)
         && free_at <= boots_at
         && lock.held_until <= boots_at + 2 * lock.ttl;
     let is_named = history.has_warned_of(key);

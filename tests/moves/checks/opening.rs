@@ -41,7 +41,7 @@ pub(super) fn check(process: &Process, stream: &'static str) {
         .history()
         .openings
         .values()
-        .find(|it| it.process == process.id)
+        .find(|recorded| recorded.process == process.id)
         .cloned();
     let is_blind = match sibling {
         Some(sibling) => sibling.is_blind || is_split,
@@ -96,8 +96,9 @@ fn could_not_know(process: &Process) -> bool {
 }
 
 fn nothing_is_lost(world: &World, stream: &str) {
-    let (primary, standby) = (world.primary(), world.standby());
-    let [old, new] = [&primary, &standby].map(|it| of_tenant(&it.store.keys, stream));
+    let primary = world.primary();
+    let standby = world.standby();
+    let [old, new] = [&primary, &standby].map(|cluster| of_tenant(&cluster.store.keys, stream));
     let mut lost = differences(&old, &new);
     // A lease can expire while the opening is on its way. The report must then say so.
     lost.retain(|key| !is_lock(key));

@@ -132,7 +132,7 @@ fn clients_wait_briefly(process: &Process) {
         let pause = history.pause;
         require!(
             world,
-            pause.is_some_and(|it| it <= ROLLBACK_MAX),
+            pause.is_some_and(|pause| pause <= ROLLBACK_MAX),
             "clients waited for {pause:?}"
         );
     }

@@ -214,7 +214,11 @@ fn hook_ran_once(process: &Process, reports: &[PromotionReport]) {
     let mut expected = format!("{} {from} {to} ", world.streams().join(","));
     let history = world.history();
     // A failover that finishes a switchover can be either.
-    if history.openings.values().all(|it| it.verb == Verb::Switch) {
+    if history
+        .openings
+        .values()
+        .all(|opening| opening.verb == Verb::Switch)
+    {
         expected += "switchover";
     } else if !history.commands.contains(&Verb::Switch) && history.frozen_at.is_none() {
         expected += "failover";
@@ -226,8 +230,8 @@ fn hook_ran_once(process: &Process, reports: &[PromotionReport]) {
         is_right,
         "the hook ran as {runs:?} instead of {expected:?}"
     );
-    let result = reports.iter().find_map(|it| it.on_open.as_ref());
-    let is_true = result.is_some_and(|it| it.error.is_none() == (hook == Hook::Succeeds));
+    let result = reports.iter().find_map(|report| report.on_open.as_ref());
+    let is_true = result.is_some_and(|result| result.error.is_none() == (hook == Hook::Succeeds));
     require!(
         world,
         is_true,

@@ -70,7 +70,8 @@ pub(super) fn not_running() -> Status {
 
 pub(crate) fn service(etcd: FakeEtcd, route: Arc<dyn Route>) -> GrpcService {
     GrpcService::new(tower::service_fn(move |request: http::Request<Body>| {
-        let (etcd, route) = (etcd.clone(), Arc::clone(&route));
+        let etcd = etcd.clone();
+        let route = Arc::clone(&route);
         async move {
             let method = request.uri().path().rsplit('/').next().unwrap().to_owned();
             let requests = Requests {
@@ -168,7 +169,8 @@ impl Call {
     fn apply_to_keys(&self, member: &mut Member) -> Result<Bytes, Status> {
         match self.method.as_str() {
             "Range" => {
-                let (found, header) = (member.store.range(&self.decode())?, member.header());
+                let found = member.store.range(&self.decode())?;
+                let header = member.header();
                 return Ok(encode(&pb::PbRangeResponse { header, ..found }));
             }
             "Txn" => return Ok(encode(&member.txn(&self.decode())?)),
@@ -188,7 +190,8 @@ impl Call {
         Ok(match self.method.as_str() {
             "LeaseGrant" => {
                 let etcdpb::LeaseGrantRequest { id, ttl } = self.decode();
-                let (ttl, error) = (member.grant(id, ttl)?, String::new());
+                let ttl = member.grant(id, ttl)?;
+                let error = String::new();
                 encode(&pb::PbLeaseGrantResponse {
                     header,
                     id,
@@ -203,9 +206,11 @@ impl Call {
             }
             "LeaseTimeToLive" => {
                 let etcdpb::LeaseTimeToLiveRequest { id, keys } = self.decode();
-                let (lease, now) = (member.leases.get(&id), Instant::now());
+                let lease = member.leases.get(&id);
+                let now = Instant::now();
                 let ttl = lease.map_or(-1, |lease| {
-                    let (left, over) = (lease.expires_at - now, now - lease.expires_at);
+                    let left = lease.expires_at - now;
+                    let over = now - lease.expires_at;
                     left.as_secs().cast_signed() - over.as_secs().cast_signed()
                 });
                 encode(&pb::PbLeaseTimeToLiveResponse {

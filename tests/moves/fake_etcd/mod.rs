@@ -303,7 +303,8 @@ impl Member {
         if !self.is_running || self.is_frozen() {
             return;
         }
-        let (now, mut expired) = (Instant::now(), self.leases.clone());
+        let now = Instant::now();
+        let mut expired = self.leases.clone();
         expired.retain(|_, lease| lease.expires_at <= now);
         for id in expired.into_keys() {
             self.revoke(id).expect("an expired lease is revoked");
@@ -323,7 +324,8 @@ impl Member {
             alarm: kind as i32,
         };
         self.append(|entry| entry.alarm = Some(request));
-        let (alarm, before) = ((member_id, kind), self.alarm_types());
+        let alarm = (member_id, kind);
+        let before = self.alarm_types();
         match action {
             AlarmAction::Get => return self.alarms.iter().copied().collect(),
             AlarmAction::Activate => drop(self.alarms.insert(alarm)),

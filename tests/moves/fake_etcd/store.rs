@@ -134,8 +134,10 @@ impl Store {
         let mut found = in_range(keys, &request.key, &request.range_end);
         let count = found.len() as i64;
         let highest = request.max_mod_revision;
-        found.retain(|it| it.mod_revision >= request.min_mod_revision && !request.count_only);
-        found.retain(|it| highest == 0 || it.mod_revision <= highest);
+        found.retain(|stored| {
+            stored.mod_revision >= request.min_mod_revision && !request.count_only
+        });
+        found.retain(|stored| highest == 0 || stored.mod_revision <= highest);
         if request.sort_order == etcd_client::SortOrder::Descend as i32 {
             found.reverse();
         }
@@ -145,7 +147,7 @@ impl Store {
         }
         let mut kvs: Vec<PbKeyValue> = found.into_iter().cloned().collect();
         if request.keys_only {
-            kvs.iter_mut().for_each(|it| it.value.clear());
+            kvs.iter_mut().for_each(|stored| stored.value.clear());
         }
         Ok(PbRangeResponse {
             header: None,
@@ -176,12 +178,12 @@ impl Store {
     }
 
     pub(super) fn leased(&self, lease: i64) -> Vec<Vec<u8>> {
-        let leased = self.keys.values().filter(|it| it.lease == lease);
-        leased.map(|it| it.key.clone()).collect()
+        let leased = self.keys.values().filter(|stored| stored.lease == lease);
+        leased.map(|stored| stored.key.clone()).collect()
     }
 
     fn commit(&mut self) {
-        self.revision = self.changes.last().map_or(1, |it| it.mod_revision);
+        self.revision = self.changes.last().map_or(1, |change| change.mod_revision);
     }
 
     fn choose<'a>(
@@ -196,7 +198,10 @@ impl Store {
             &txn.failure
         };
         let mut operations = Vec::new();
-        for operation in chosen.iter().filter_map(|it| it.request.as_ref()) {
+        for operation in chosen
+            .iter()
+            .filter_map(|operation| operation.request.as_ref())
+        {
             let nested = match operation {
                 Request::RequestTxn(nested) => Some(self.choose(nested, has_lease)?),
                 Request::RequestPut(put) if put.lease != 0 && !has_lease(put.lease) => {
@@ -250,7 +255,7 @@ impl Store {
                 }
                 Request::RequestDeleteRange(range) => {
                     let found = in_range(&self.keys, &range.key, &range.range_end);
-                    let found: Vec<_> = found.iter().map(|it| it.key.clone()).collect();
+                    let found: Vec<_> = found.iter().map(|stored| stored.key.clone()).collect();
                     let deleted = found.len() as i64;
                     found.into_iter().for_each(|key| self.delete(key));
                     PbTxnOpResponse::ResponseDeleteRange(PbDeleteResponse {

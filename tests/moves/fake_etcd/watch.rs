@@ -57,7 +57,10 @@ pub(super) fn serve(
     stream::unfold(watch, async |mut watch| {
         let response = watch.next().await?;
         watch.route.carry_event().await;
-        Some((response.map(|it| it.encode_to_vec().into()), watch))
+        Some((
+            response.map(|response| response.encode_to_vec().into()),
+            watch,
+        ))
     })
 }
 
@@ -101,7 +104,9 @@ impl Watch {
         if !member.is_running || member.starts != self.starts {
             return Some(Err(not_running()));
         }
-        let (range, store, from) = (self.range.as_ref()?, &member.store, self.next_revision);
+        let range = self.range.as_ref()?;
+        let store = &member.store;
+        let from = self.next_revision;
         let response = PbWatchResponse {
             header: member.header(),
             ..PbWatchResponse::default()
@@ -115,19 +120,23 @@ impl Watch {
             }));
         }
         self.next_revision = from.max(store.revision + 1);
-        let first = store.changes.partition_point(|it| it.mod_revision < from);
+        let first = store
+            .changes
+            .partition_point(|change| change.mod_revision < from);
         let changes = store.changes[first..].iter();
-        let events = changes.filter(|it| range.contains(&it.key)).map(|change| {
-            let kind = match change.version {
-                0 => EventType::Delete,
-                _ => EventType::Put,
-            };
-            PbEvent {
-                r#type: kind as i32,
-                kv: Some(change.clone()),
-                prev_kv: None,
-            }
-        });
+        let events = changes
+            .filter(|change| range.contains(&change.key))
+            .map(|change| {
+                let kind = match change.version {
+                    0 => EventType::Delete,
+                    _ => EventType::Put,
+                };
+                PbEvent {
+                    r#type: kind as i32,
+                    kv: Some(change.clone()),
+                    prev_kv: None,
+                }
+            });
         let events: Vec<PbEvent> = events.collect();
         (!events.is_empty()).then_some(Ok(PbWatchResponse { events, ..response }))
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use etcd_syncer::config::Config;
 use etcd_syncer::daemon::{Current, Instance, board_for};
-use etcd_syncer::source::{Configured, Control, Environment};
+use etcd_syncer::source::{Configured, Context, Control};
 use etcd_syncer::status::{Board, Page};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
@@ -58,8 +58,8 @@ async fn supervise(world: &Arc<World>, number: usize) {
         ));
         let current = Current::new(Arc::clone(&control));
         world.state().instances.push(current.clone());
-        let env = Environment::new(config, control, CancellationToken::new());
-        let shutdown = env.shutdown.clone();
+        let env = Context::new(config, control, CancellationToken::new());
+        let shutdown = env.stop.clone();
         let instance =
             Instance::new(env, Box::new(Configured), &prometheus::Registry::new()).unwrap();
         let following = Box::pin(instance.follow_roles(Some(&reverse), &current, Instance::run));

@@ -21,7 +21,8 @@ const NEVER_MERGE: &str = "--exact-replay-max=10m";
 /// Waits until the standby has the primary's revision and every field of every key, except leases.
 /// Up to `merged_max` keys may have later revisions because theirs were merged.
 async fn assert_exact(pair: &Pair, merged_max: usize) -> Result<()> {
-    let (one, other) = (pair.primary.client().await?, pair.standby.client().await?);
+    let one = pair.primary.client().await?;
+    let other = pair.standby.client().await?;
     let (revision, keys, copies) = at_one_revision(&one, &other, PATIENCE).await?;
     println!("{} keys at revision {revision}", keys.len());
     let merged = merged(&keys, &copies)?;
@@ -183,7 +184,8 @@ async fn entries_without_a_revision_add_none_to_the_standby() -> Result<()> {
 async fn changes_of_users_and_a_restart_cost_no_lock() -> Result<()> {
     let pair = Pair::builder(Version::V3_6, Version::V3_6).source(Source::Raft);
     let mut pair = pair.seeded().start().await?;
-    let (mut client, mut standby) = (pair.primary.client().await?, pair.standby.client().await?);
+    let mut client = pair.primary.client().await?;
+    let mut standby = pair.standby.client().await?;
     client.user_add("leaving", "secret", None).await?;
     client.put("a", "", None).await?;
     assert_exact(&pair, 0).await?;
@@ -194,7 +196,7 @@ async fn changes_of_users_and_a_restart_cost_no_lock() -> Result<()> {
     pair.wait_in_sync().await?;
     let mut users = async || -> Result<Vec<String>> {
         let all = standby.user_list().await?.users().to_vec();
-        Ok(all.into_iter().filter(|it| it.ends_with("ing")).collect())
+        Ok(all.into_iter().filter(|key| key.ends_with("ing")).collect())
     };
     eventually("the users are replicated", PATIENCE, async || {
         ensure!(users().await? == ["joining"]);
@@ -211,7 +213,7 @@ async fn changes_of_users_and_a_restart_cost_no_lock() -> Result<()> {
     let watching = async {
         loop {
             match users().await {
-                Ok(found) if !found.iter().any(|it| it == "leaving") => {}
+                Ok(found) if !found.iter().any(|key| key == "leaving") => {}
                 other => return other,
             }
         }
@@ -293,7 +295,8 @@ async fn switch_with_clients(from: Version, to: Version) -> Result<()> {
     // A simple token contains the raft index of its login. On a cluster with a lower index, the
     // requests of a client that only writes would hang.
     let index = |status: StatusResponse| status.raft_index();
-    let (old, new) = (pair.primary.status(0).await?, pair.standby.status(0).await?);
+    let old = pair.primary.status(0).await?;
+    let new = pair.standby.status(0).await?;
     ensure!(index(new) >= index(old), "the raft index is lower");
     let standby = pair.standby.client().await?;
     assert_client_resumes(&standby, &state, &before).await

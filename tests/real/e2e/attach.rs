@@ -139,10 +139,12 @@ async fn mistakes_in_the_primary_urls_are_found() -> Result<()> {
     )?;
     let directory = tempfile::tempdir()?;
     let valid = valid_options(&primary, &standby, &directory)?;
-    let (peer_url, unused) = (primary.peer_urls().concat(), local(free_port()?));
+    let peer_url = primary.peer_urls().concat();
+    let unused = local(free_port()?);
     let two_clusters = format!("{peer_url},{}", other.peer_urls().concat());
     let other_id = format!("{:x}", other.cluster_id().await?);
-    let (peers, endpoints) = ("primary-peer-urls", "primary-endpoints");
+    let peers = "primary-peer-urls";
+    let endpoints = "primary-endpoints";
     let mistakes = vec![
         wrong(peers, primary.endpoints(), Wording("attach-client-port")),
         wrong(peers, unused, Check("primary", "refused".into())),
@@ -189,8 +191,10 @@ async fn mistakes_in_the_learner_urls_are_found() -> Result<()> {
     let (primary, standby) = clusters(single_member(), single_member()).await?;
     let directory = tempfile::tempdir()?;
     let valid = valid_options(&primary, &standby, &directory)?;
-    let (unused, taken) = (local(free_port()?), standby.endpoints());
-    let (advertise, with_path) = ("advertise-peer-url", format!("{unused}/raft"));
+    let unused = local(free_port()?);
+    let taken = standby.endpoints();
+    let advertise = "advertise-peer-url";
+    let with_path = format!("{unused}/raft");
     let mistakes = vec![
         wrong(
             advertise,
@@ -233,7 +237,8 @@ async fn mistakes_in_the_standby_endpoints_are_found() -> Result<()> {
     primary.client().await?.put("k", "", None).await?;
     let directory = tempfile::tempdir()?;
     let valid = valid_options(&primary, &standby, &directory)?;
-    let (name, unused) = ("standby-endpoints", local(free_port()?));
+    let name = "standby-endpoints";
+    let unused = local(free_port()?);
     let two_clusters = format!("{},{}", standby.endpoints(), used.endpoints());
     let swapped = vec![
         ("primary-peer-urls", standby.peer_urls().concat()),
@@ -277,7 +282,8 @@ async fn limits_that_are_too_low_for_the_primary_are_found() -> Result<()> {
     }
     let directory = tempfile::tempdir()?;
     let valid = valid_options(&primary, &standby, &directory)?;
-    let (name, endpoints) = ("standby-endpoints", small.endpoints());
+    let name = "standby-endpoints";
+    let endpoints = small.endpoints();
     let mistakes = vec![
         wrong(
             "snapshot-bytes-max",
@@ -346,10 +352,8 @@ async fn attach_finds_wrong_certificates_and_users() -> Result<()> {
         let mut spec = CertificateSpec::new(name, &["127.0.0.1"]);
         change(&mut spec);
         let files = security.ca.issue(&spec, directory.path(), name)?;
-        let (cert, key) = (
-            files.cert.display().to_string(),
-            files.key.display().to_string(),
-        );
+        let cert = files.cert.display().to_string();
+        let key = files.key.display().to_string();
         anyhow::Ok(vec![("peer-cert-file", cert), ("peer-key-file", key)])
     };
     valid.extend(issue("good", |_| {})?);
@@ -403,10 +407,8 @@ async fn a_learner_is_attached_streams_and_is_detached() -> Result<()> {
         // A busy machine must not cause an election.
         let primary = primary.extra_args(["--election-timeout=5000"]);
         let (mut primary, standby) = clusters(primary, single_member()).await?;
-        let (leader, term) = (
-            primary.leader().await?,
-            primary.status(0).await?.raft_term(),
-        );
+        let leader = primary.leader().await?;
+        let term = primary.status(0).await?.raft_term();
         let builder = Syncer::builder(&primary, &standby)?;
         let directory = tempfile::tempdir()?;
         let mut options = valid_options(&primary, &standby, &directory)?;
@@ -494,7 +496,7 @@ async fn a_second_instance_needs_only_its_own_url() -> Result<()> {
         let (checks, _) = checks(&other_stream).await?;
         let learner = checks.iter().find(|check| check["what"] == "learner");
         ensure!(
-            learner.is_some_and(|it| it["outcome"] == "error"),
+            learner.is_some_and(|check| check["outcome"] == "error"),
             "{checks:?}"
         );
 
@@ -508,7 +510,7 @@ async fn a_second_instance_needs_only_its_own_url() -> Result<()> {
         let members = pair.primary.member_list().await?;
         let learner = members
             .iter()
-            .find(|it| it.is_learner())
+            .find(|member| member.is_learner())
             .context("no learner")?;
         let mut urls = [
             pair.syncer.peer_url(),
@@ -581,7 +583,8 @@ async fn suggested_max_request_bytes_fits_the_largest_requests() -> Result<()> {
 #[tokio::test]
 async fn ordered_writes_are_suggested_and_tested() -> Result<()> {
     let (primary, mut standby) = clusters(single_member(), single_member().members(3)).await?;
-    let (directory, urls) = (tempfile::tempdir()?, standby.peer_urls());
+    let directory = tempfile::tempdir()?;
+    let urls = standby.peer_urls();
     let before = revision(&standby).await?;
     for (case, outcome, fact) in [
         ("unset", "warning", ""),
@@ -606,7 +609,8 @@ async fn ordered_writes_are_suggested_and_tested() -> Result<()> {
                 .iter()
                 .find(|check| check["what"] == "ordered writes");
             let check = check.context("no check of ordered writes")?;
-            let (found, remedy) = (check["found"].to_string(), check["remedy"].to_string());
+            let found = check["found"].to_string();
+            let remedy = check["remedy"].to_string();
             ensure!(
                 has_passed && check["outcome"] == outcome && found.contains(fact),
                 "{check}"

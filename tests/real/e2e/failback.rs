@@ -247,7 +247,9 @@ async fn round_trip(from: Version, to: Version) -> Result<()> {
     println!("{from:?} -> {to:?}");
     let secured = |version| Cluster::builder(version).secured(Login::Passwords);
     let pair = Pair::start(secured(from), secured(to)).await?;
-    let (mut first, mut old, mut new) = (pair.syncer, pair.primary, pair.standby);
+    let mut first = pair.syncer;
+    let mut old = pair.primary;
+    let mut new = pair.standby;
     let directory = tempfile::tempdir()?;
     let back = Box::pin(switch_and_fail_back(&old, &new, directory.path(), from)).await?;
     Box::pin(fail_over_and_back(&old, &mut new, directory.path(), back)).await?;

@@ -284,7 +284,7 @@ async fn a_failback_that_was_overtaken_at_its_prompt_changes_nothing() -> Result
     ensure!(
         error
             .as_ref()
-            .is_some_and(|it| it.cause == Cause::ConcurrentMove),
+            .is_some_and(|error| error.cause == Cause::ConcurrentMove),
         "{error:?}"
     );
     ensure!(read_keys(&old).await?.0 == before);

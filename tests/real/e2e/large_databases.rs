@@ -47,7 +47,8 @@ async fn no_request_walks_all_keys_while_clients_write() -> Result<()> {
     for source in [Source::Raft, Source::Watch] {
         let (primary, standby) = clusters(logging_requests(), logging_requests()).await?;
         fill(&primary, KEYS, |_| (1, 0)).await?;
-        let (before_start, checked) = (spanning_requests(&primary), primary_args(&primary)?);
+        let before_start = spanning_requests(&primary);
+        let checked = primary_args(&primary)?;
         let builder = Syncer::builder(&primary, &standby)?.source(source);
         let builder = builder.args(&checked).args(["--check-every=1s"]);
         let (syncer, _) = Box::pin(attach_within(&primary, builder, PATIENCE)).await?;
@@ -132,13 +133,15 @@ async fn a_switchover_reads_little_while_clients_wait() -> Result<()> {
     };
     pair.wait_in_sync().await?;
     let sent = || pair.standby.metric(0, SENT);
-    let (at_start, args) = (sent().await?, pair.move_args(&[])?);
+    let at_start = sent().await?;
+    let args = pair.move_args(&[])?;
     let args = as_strs(&args);
     let switch = run_until_step("switch", &pair.standby, &args, "primary-frozen").await?;
     let at_freeze = sent().await?;
     let (is_success, stderr) = switch.finish().await?;
     ensure!(is_success && stderr.contains("roughly 0.1 s"), "{stderr}");
-    let (before, during) = (at_freeze - at_start, sent().await? - at_freeze);
+    let before = at_freeze - at_start;
+    let during = sent().await? - at_freeze;
     ensure!(during < before / 4.0, "{before} bytes, then {during}");
     Ok(())
 }
@@ -167,7 +170,8 @@ async fn merge(pair: &mut Pair, keys: Range<u64>) -> Result<()> {
     }
     pair.syncer.respawn()?;
     pair.wait_same().await?;
-    let (primary, standby) = (client, pair.standby.client().await?);
+    let primary = client;
+    let standby = pair.standby.client().await?;
     at_one_revision(&primary, &standby, PATIENCE)
         .await
         .map(drop)

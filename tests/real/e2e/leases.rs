@@ -40,7 +40,9 @@ async fn put(client: &Client, key: &str, lease: i64) -> Result<()> {
 async fn lease_life_cycle(from: Version, to: Version) -> Result<()> {
     let pair = Pair::start(from, to).await?;
     let client = pair.primary.client().await?;
-    let (a, b, c) = (0x77, -5, i64::MAX);
+    let a = 0x77;
+    let b = -5;
+    let c = i64::MAX;
     for id in [a, b, c] {
         grant(&client, id, TTL).await?;
     }

@@ -64,7 +64,8 @@ async fn promotion_cancels_watches_from_the_lost_backlog() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn shutdown_writes_the_backlog_of_a_lost_primary() -> Result<()> {
     let (pair, link, last) = Box::pin(lose_primary(Version::V3_5, false, 600, &PATIENT)).await?;
-    let (mut syncer, standby) = (pair.syncer, pair.standby);
+    let mut syncer = pair.syncer;
+    let standby = pair.standby;
     // A heartbeat that arrived after the signal would make the primary appear healthy.
     let is_lost = |status: &Value| status["raft"]["last_heard_seconds"].as_f64() > Some(1.0);
     syncer
@@ -92,7 +93,8 @@ async fn restart_keeps_the_unfinished_snapshot_of_a_lost_primary() -> Result<()>
     for version in cases(&[Version::V3_7, Version::V3_6, Version::V3_5]) {
         let args = ["--exact-replay-max=1h"];
         let (pair, link, last) = Box::pin(lose_primary(*version, true, 1_000, &args)).await?;
-        let (mut syncer, standby) = (pair.syncer, pair.standby);
+        let mut syncer = pair.syncer;
+        let standby = pair.standby;
         syncer.kill()?;
         link.resume();
         syncer.respawn()?;

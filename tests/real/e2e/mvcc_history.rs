@@ -124,7 +124,8 @@ pub(super) async fn advance_until(
     link: &Link,
     accepts: impl Fn(&Value, i64) -> bool,
 ) -> Result<Value> {
-    let (syncer, mut standby) = (&pair.syncer, pair.standby.client().await?);
+    let syncer = &pair.syncer;
+    let mut standby = pair.standby.client().await?;
     let advancing = async {
         loop {
             link.pause_after(STEP_BYTES);
@@ -182,7 +183,8 @@ async fn standby_has_the_same_events_after_a_backlog() -> Result<()> {
     ]) {
         let (primary, standby, mut syncer) =
             Box::pin(seeded_with_stopped_instance(*version, *compacts_log)).await?;
-        let (one, other) = (primary.client().await?, standby.client().await?);
+        let one = primary.client().await?;
+        let other = standby.client().await?;
         let last = burst(&one, 1_000).await?;
         // The machine's speed must not decide whether revisions are merged.
         syncer.respawn_with(["--exact-replay-max=10m"])?;
@@ -200,7 +202,8 @@ async fn standby_has_the_same_events_after_a_backlog() -> Result<()> {
 async fn merged_revisions_are_compacted_before_clients_arrive() -> Result<()> {
     let (primary, standby, mut syncer) =
         Box::pin(seeded_with_stopped_instance(Version::V3_5, false)).await?;
-    let (one, mut other) = (primary.client().await?, standby.client().await?);
+    let one = primary.client().await?;
+    let mut other = standby.client().await?;
     let merged = burst(&one, 2_000).await?;
     syncer.add_arg("--exact-replay-max=0s");
     syncer.respawn()?;

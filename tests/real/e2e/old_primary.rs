@@ -65,7 +65,7 @@ pub(super) async fn clear_alarms(client: &Client, kinds: &[AlarmType]) -> Result
     for alarm in raised
         .alarms()
         .iter()
-        .filter(|it| kinds.contains(&it.alarm()))
+        .filter(|raised| kinds.contains(&raised.alarm()))
     {
         let mut options = AlarmOptions::new();
         options.with_member(alarm.member_id());

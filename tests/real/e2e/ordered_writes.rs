@@ -53,7 +53,8 @@ async fn hold_proposal(pair: &mut Pair, link: &Link) -> Result<()> {
 }
 
 async fn assert_same_history(pair: &Pair, from: i64) -> Result<()> {
-    let (primary, standby) = (pair.primary.client().await?, pair.standby.client().await?);
+    let primary = pair.primary.client().await?;
+    let standby = pair.standby.client().await?;
     let last = burst(&primary, 2).await?;
     let aligned = Box::pin(assert_aligned(&pair.primary, &pair.standby)).await;
     aligned.with_context(|| pair.syncer.log().unwrap_or_default())?;

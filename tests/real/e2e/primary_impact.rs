@@ -60,7 +60,8 @@ async fn unresponsive_standby_does_not_block_raft_log_compaction() -> Result<()>
     })
     .await?;
 
-    let (skipped_before, received_before) = (skipped()?, received(&pair.syncer.status().await?));
+    let skipped_before = skipped()?;
+    let received_before = received(&pair.syncer.status().await?);
     write(&pair.primary, 2_000).await?;
     // Time for the leader to send what it must not send.
     tokio::time::sleep(Duration::from_secs(2)).await;

@@ -31,7 +31,11 @@ pub(super) async fn hold_lock(
         loop {
             tokio::time::sleep(Duration::from_secs(2)).await;
             keeper.keep_alive().await?;
-            if responses.message().await?.is_some_and(|it| it.ttl() <= 0) {
+            if responses
+                .message()
+                .await?
+                .is_some_and(|response| response.ttl() <= 0)
+            {
                 return Ok(());
             }
         }

@@ -135,10 +135,8 @@ async fn a_lost_primary_is_replaced_by_its_standby() -> Result<()> {
     let mut outputs: [_; 2] = tokio::try_join!(promote(), promote())?.into();
     outputs.sort_by_key(|output| output.status.code());
     // If one command started much later, it finds the promotion complete and reports fewer steps.
-    let (codes, steps) = (
-        outputs.each_ref().map(|it| it.status.code()),
-        format!("{outputs:?}"),
-    );
+    let codes = outputs.each_ref().map(|output| output.status.code());
+    let steps = format!("{outputs:?}");
     ensure!(matches!(codes, [Some(0), Some(0 | 18)]), "{steps}");
     let done: serde_json::Value = serde_json::from_slice(&outputs[0].stdout)?;
     ensure!(done["revision"].as_i64() == Some(seen), "{done}");

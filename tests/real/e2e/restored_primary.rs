@@ -107,19 +107,22 @@ async fn restored(version: Version, copies: bool, lost: History, new: History) -
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn restored_primary_with_lower_term_and_shorter_log_is_refused() -> Result<()> {
-    let (lost, new) = (History::of(60).with_restarts(2), History::of(5));
+    let lost = History::of(60).with_restarts(2);
+    let new = History::of(5);
     Box::pin(restored(Version::V3_5, false, lost, new)).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restored_primary_of_equal_term_and_longer_log_is_copied() -> Result<()> {
-    let (lost, new) = (History::of(20), History::of(150));
+    let lost = History::of(20);
+    let new = History::of(150);
     Box::pin(restored(Version::V3_6, true, lost, new)).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restored_primary_of_higher_term_is_copied() -> Result<()> {
-    let (lost, new) = (History::of(20), History::of(20).with_restarts(2));
+    let lost = History::of(20);
+    let new = History::of(20).with_restarts(2);
     Box::pin(restored(Version::V3_4, true, lost, new)).await
 }
 

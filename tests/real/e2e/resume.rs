@@ -25,14 +25,16 @@ async fn work(mut client: Client, number: usize, is_done: Arc<AtomicBool>) -> Re
     let lease = client.lease_grant(3600, None).await?.id();
     while !is_done.load(Ordering::Relaxed) {
         let mut key = || format!("k/{:03}", rng.usize(..KEYS));
-        let (one, two) = (key(), key());
+        let one = key();
+        let two = key();
         let value = format!("{number}-{done}");
         match done % 10 {
             0 => {
                 client.delete(one, None).await?;
             }
             1 => {
-                let (from, to) = (one.clone().min(two.clone()), one.max(two));
+                let from = one.clone().min(two.clone());
+                let to = one.max(two);
                 let range = DeleteOptions::new().with_range(to);
                 client.delete(from, Some(range)).await?;
             }
@@ -136,10 +138,8 @@ async fn killed(from: Version, to: Version, seed: u64) -> Result<()> {
     }
     println!("{from:?} -> {to:?}: {done} operations");
     stop_and_compare(&mut pair, &dump).await?;
-    let (expected, actual) = (
-        histories(&pair.primary).await?,
-        histories(&pair.standby).await?,
-    );
+    let expected = histories(&pair.primary).await?;
+    let actual = histories(&pair.standby).await?;
     for (key, events) in &expected {
         let replicated = actual.get(key).map(Vec::as_slice).unwrap_or_default();
         ensure!(

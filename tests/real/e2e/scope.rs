@@ -117,14 +117,16 @@ async fn outside(mut client: Client, seed: u64, operations: usize) -> Result<()>
     let lease = client.lease_grant(3600, None).await?.id();
     for number in 0..operations {
         let mut key = || format!("{}{:02}", rng.choice(places).unwrap(), rng.u8(0..15));
-        let (one, two) = (key(), key());
+        let one = key();
+        let two = key();
         let value = number.to_string();
         match number % 12 {
             0 => {
                 client.delete(one, None).await?;
             }
             1 => {
-                let (from, to) = (one.clone().min(two.clone()), one.max(two));
+                let from = one.clone().min(two.clone());
+                let to = one.max(two);
                 let range = DeleteOptions::new().with_range(to);
                 client.delete(from, Some(range)).await?;
             }
@@ -219,7 +221,7 @@ async fn by_log(from: Version, to: Version, seed: u64) -> Result<()> {
         status["scope"].as_str()
             == Some(
                 "--include-prefix=aside/ --include-prefix=work/ --exclude-prefix=aside/x/ \
-             --rewrite-prefix=work/=copy/ --rewrite-prefix=work/05/=five/"
+                 --rewrite-prefix=work/=copy/ --rewrite-prefix=work/05/=five/"
             ),
         "{status}"
     );
@@ -458,7 +460,8 @@ async fn lease_revocation_deletes_only_keys_in_scope() -> Result<()> {
         .args(SCOPE)
         .start()
         .await?;
-    let (client, standby_client) = (pair.primary.client().await?, pair.standby.client().await?);
+    let client = pair.primary.client().await?;
+    let standby_client = pair.standby.client().await?;
     let id = LeaseGrantOptions::new().with_id(7);
     client.lease_client().grant(600, Some(id)).await?;
     for key in ["work/1", "work/05/1", "aside/1", "aside/x/1", "apart/1"] {

@@ -82,7 +82,8 @@ async fn resync_error(endpoint: &str, args: &[String]) -> Result<String> {
 fn certificate(ca: &Authority, directory: &tempfile::TempDir) -> Result<[String; 2]> {
     let spec = CertificateSpec::new("etcd-syncer", &["127.0.0.1"]);
     let Files { cert, key } = ca.issue(&spec, directory.path(), "client")?;
-    let (cert, key) = (cert.display(), key.display());
+    let cert = cert.display();
+    let key = key.display();
     Ok([
         format!("--standby-cert={cert}"),
         format!("--standby-key={key}"),
@@ -96,7 +97,8 @@ async fn rejections_are_explained(version: Version, login: Login) -> Result<()> 
     let standby = Cluster::builder(version).secured(login).start().await?;
     let security = standby.security().context("the standby is not secured")?;
     let cacert = format!("--standby-cacert={}", security.ca_file());
-    let (endpoint, address) = (standby.endpoints(), standby.client_address(0)?);
+    let endpoint = standby.endpoints();
+    let address = standby.client_address(0)?;
     let (without_certificate, with_untrusted) = match login {
         Passwords => (
             vec!["--standby-user", "--standby-password-file"],

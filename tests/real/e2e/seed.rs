@@ -135,7 +135,8 @@ async fn seeded(from: Version, to: Version) -> Result<()> {
     let restored = response.header().context("a header")?.revision();
     ensure!(restored == revision, "{restored} for {report}");
     for revision in revision - HISTORY..=revision {
-        let (expected, found) = (keys(&on_primary, revision), keys(&on_standby, revision));
+        let expected = keys(&on_primary, revision);
+        let found = keys(&on_standby, revision);
         let (expected, found) = tokio::try_join!(expected, found)?;
         ensure!(!expected.is_empty() && expected == found, "at {revision}");
     }
@@ -233,7 +234,8 @@ async fn switchover_to_a_seeded_standby_keeps_lock_revisions() -> Result<()> {
     ensure!(done["clients"] == "same", "{done}");
     let found = standby.client().await?.get("lock", None).await?;
     let lock = found.kvs().first().context("the lock is gone")?;
-    let (created, attached) = (lock.create_revision(), lock.lease());
+    let created = lock.create_revision();
+    let attached = lock.lease();
     ensure!((created, attached) == (acquired, lease), "{lock:?}");
     Ok(())
 }

@@ -97,7 +97,8 @@ async fn attached_late(from: Version, to: Version, seed: u64) -> Result<()> {
 
     // Keep the instance down until the log is compacted. Move the leadership first: a leader does
     // not compact its log for 30 s after sending a snapshot.
-    let (leader, size) = (pair.primary.leader().await?, pair.primary.size());
+    let leader = pair.primary.leader().await?;
+    let size = pair.primary.size();
     pair.primary.move_leader((leader + 1) % size).await?;
     let away = Workload::new(seed + 2).clients(8).operations(800).keys(400);
     away.run(&pair.primary).await?;

@@ -96,7 +96,8 @@ async fn app(cluster: &Cluster) -> Result<Vec<String>> {
     let prefix = etcd_client::GetOptions::new().with_prefix();
     let found = cluster.client().await?.get("app/", Some(prefix)).await?;
     let line = |kv: &etcd_client::KeyValue| {
-        let (key, value) = (kv.key().escape_ascii(), kv.value().escape_ascii());
+        let key = kv.key().escape_ascii();
+        let value = kv.value().escape_ascii();
         format!("{key} {value} {}", kv.lease())
     };
     Ok(found.kvs().iter().map(line).collect())
@@ -161,7 +162,8 @@ async fn idle_standby_is_repaired_before_and_after_a_restart() -> Result<()> {
     write_strays(&pair.standby).await?;
     wait_repaired(&mut pair, 4).await?;
     ensure!(saved(&stray_file(&pair))? == SAVED);
-    let (log, metrics) = (pair.syncer.log()?, pair.syncer.metrics().await?);
+    let log = pair.syncer.log()?;
+    let metrics = pair.syncer.metrics().await?;
     ensure!(log.contains("app/added\\n"), "{log}");
     ensure!(!log.contains("stray-secret") && !metrics.contains("stray-secret"));
 
@@ -240,7 +242,8 @@ async fn without_history_all_keys_are_compared() -> Result<()> {
     compact_all(&mut write_strays(&pair.standby).await?).await?;
     pair.syncer.respawn()?;
     wait_repaired(&mut pair, 4).await?;
-    let (mut saved, mut expected) = (saved(&stray_file(&pair))?, SAVED);
+    let mut saved = saved(&stray_file(&pair))?;
+    let mut expected = SAVED;
     saved.sort();
     expected.sort_unstable();
     ensure!(saved == expected, "{saved:?}");
@@ -301,7 +304,8 @@ async fn a_switch_that_cannot_save_late_writes_unfreezes_the_primary() -> Result
     let args = pair.move_args(&[])?;
     let args = as_strs(&args);
     let missing = pair.syncer.data_dir().join("missing");
-    let (envs, step) = ([("TMPDIR", missing.as_os_str())], "primary-frozen");
+    let envs = [("TMPDIR", missing.as_os_str())];
+    let step = "primary-frozen";
     let switching = run_until_step_with("switch", &pair.standby, &args, &envs, step).await?;
     write_strays(&pair.standby).await?;
     let written = app(&pair.standby).await?;

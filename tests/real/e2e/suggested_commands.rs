@@ -13,7 +13,8 @@ use crate::harness::{
 async fn suggested(syncer: &mut Syncer, words: &str) -> Result<String> {
     let find = |status: &Value| {
         let mut commands = status["commands"].as_array()?.iter();
-        let found = commands.find_map(|it| it.as_str().filter(|it| it.contains(words)));
+        let found =
+            commands.find_map(|command| command.as_str().filter(|text| text.contains(words)));
         found.map(str::to_owned)
     };
     let status = syncer.wait_status(words, PATIENCE, |status| find(status).is_some());

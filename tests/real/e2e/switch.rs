@@ -183,7 +183,8 @@ async fn abort_clears_only_the_freeze_of_its_own_standby() -> Result<()> {
     let pair = Pair::start(three_members(Version::V3_7), Version::V3_6).await?;
     let client = pair.primary.client().await?;
     let urls = format!("--primary-endpoints={}", pair.primary.endpoints());
-    let (args, abort) = (["--yes", &urls], ["--abort", &urls]);
+    let args = ["--yes", &urls];
+    let abort = ["--abort", &urls];
 
     let other = freeze::member(ClusterId(7), STREAM, 1);
     raise(&client, other, &both).await?;
@@ -225,7 +226,8 @@ async fn abort_clears_only_the_freeze_of_its_own_standby() -> Result<()> {
 async fn dry_run_reports_a_user_that_may_not_freeze_the_primary() -> Result<()> {
     let secured = || Cluster::builder(Version::V3_6).secured(Login::Passwords);
     let pair = Pair::start(secured(), secured()).await?;
-    let (primary, standby) = (&pair.primary, &pair.standby);
+    let primary = &pair.primary;
+    let standby = &pair.standby;
     let mut auth = primary.client().await?.auth_client();
     auth.user_add("writer", PASSWORD, None).await?;
     auth.role_add("writer").await?;

@@ -77,7 +77,8 @@ async fn run(standby: &Cluster, args: &[&str], more: &[String]) -> Result<String
 
 /// Writes and reads until it fails, and expects each write on one watch.
 async fn work_as_resident(cluster: &Cluster, name: &str) -> Result<()> {
-    let (mut client, key) = (as_tenant(cluster, name).await?, format!("/{name}/work"));
+    let mut client = as_tenant(cluster, name).await?;
+    let key = format!("/{name}/work");
     let mut watch = client
         .watch(key.as_str(), Some(WatchOptions::new()))
         .await?;
@@ -92,9 +93,9 @@ async fn work_as_resident(cluster: &Cluster, name: &str) -> Result<()> {
             ensure!(is_stale && attempts < 20, "{name}: {error}");
         }
         let seen = watch.message().await?.context("the watch has ended")?;
-        let kv = seen.events().last().and_then(|it| it.kv());
+        let kv = seen.events().last().and_then(|event| event.kv());
         ensure!(
-            kv.is_some_and(|it| it.value() == value.as_bytes()),
+            kv.is_some_and(|kv| kv.value() == value.as_bytes()),
             "{seen:?}"
         );
         tokio::time::sleep(Duration::from_millis(20)).await;
@@ -109,7 +110,8 @@ async fn move_blue(source: &Cluster, target: &Cluster) -> Result<()> {
         "--users=scope",
         "--compaction=none",
     ];
-    let (from, directory) = (as_primary(source)?, tempfile::tempdir()?);
+    let from = as_primary(source)?;
+    let directory = tempfile::tempdir()?;
     let data_dir = format!("--data-dir={}", directory.path().display());
     let attach = ["attach", "--source=watch", "--dry-run", &data_dir];
     let text = run(target, &[&attach[..], &options[..1]].concat(), &from).await?;
@@ -118,7 +120,10 @@ async fn move_blue(source: &Cluster, target: &Cluster) -> Result<()> {
         "--compaction=none",
         "its own user \"root\"",
     ];
-    ensure!(is_announced.iter().all(|it| text.contains(it)), "{text}");
+    ensure!(
+        is_announced.iter().all(|phrase| text.contains(phrase)),
+        "{text}"
+    );
     let text = run(target, &[&attach[..], &options].concat(), &from).await?;
     ensure!(
         text.contains("replicates user \"blue\", role \"blue\";"),
@@ -151,7 +156,10 @@ async fn move_blue(source: &Cluster, target: &Cluster) -> Result<()> {
     ];
     let text = run(target, &preview, &from).await?;
     let is_announced = ["replaces user \"etcd-syncer\"", "freezes it, for all keys"];
-    ensure!(is_announced.iter().all(|it| text.contains(it)), "{text}");
+    ensure!(
+        is_announced.iter().all(|phrase| text.contains(phrase)),
+        "{text}"
+    );
     let args = [&as_strs(&from)[..], &["--force", "--yes"]].concat();
     let done = report("promote", target, &args).await?;
     ensure!(
@@ -225,7 +233,7 @@ async fn a_name_that_both_sides_use_keeps_the_residents_definition() -> Result<(
     let names_red = |warnings: &Value| {
         warnings[0]
             .as_str()
-            .is_some_and(|it| it.contains("\"red\""))
+            .is_some_and(|text| text.contains("\"red\""))
     };
     let is_reported = |status: &Value| names_red(&status["standby_users"]["ownership_warnings"]);
     syncer
@@ -271,7 +279,8 @@ async fn a_stream_that_is_cut_off_does_not_restore_older_users() -> Result<()> {
     wait_users(&standby, &["joined"]).await?;
     blue.kill()?;
     // The request of `check --repair` makes the instance compare the users now.
-    let (mut client, request) = (standby.client().await?, "-etcd-syncer-meta-/green/repair");
+    let mut client = standby.client().await?;
+    let request = "-etcd-syncer-meta-/green/repair";
     client.put(request, "", None).await?;
     eventually("the request is served", PATIENCE, async || {
         ensure!(client.get(request, None).await?.count() == 0);
@@ -294,7 +303,8 @@ async fn a_shared_login_stays_until_its_last_stream_is_promoted_and_forgotten() 
     for syncer in &mut syncers {
         wait_in_sync(syncer, &old).await?;
     }
-    let (from_old, from_new) = (as_primary(&old)?, as_primary(&new)?);
+    let from_old = as_primary(&old)?;
+    let from_new = as_primary(&new)?;
     run(&new, &["switch", "--stream=blue", "--yes"], &from_old).await?;
     ensure!(users(&new).await? == ["blue", "etcd-syncer", "green", "root"]);
     let text = run(&new, &["switch", "--all-streams", "--yes"], &from_old).await?;
@@ -303,7 +313,8 @@ async fn a_shared_login_stays_until_its_last_stream_is_promoted_and_forgotten() 
     drop(syncers);
 
     // The failback follows the deletion of a moved user, and ignores users that never moved.
-    let (mut root, directory) = (new.client().await?, tempfile::tempdir()?);
+    let mut root = new.client().await?;
+    let directory = tempfile::tempdir()?;
     root.user_delete("green").await?;
     add_tenant(&new, "red").await?;
     let dir = format!("--dir={}", directory.path().display());

@@ -148,7 +148,8 @@ impl AuthPair {
     /// auth setting are equal on both clusters.
     pub(super) async fn wait_users_equal(&mut self, what: &str) -> Result<Store> {
         self.puts += 1;
-        let (key, value) = (format!("key/{}", self.puts % 3), self.puts.to_string());
+        let key = format!("key/{}", self.puts % 3);
+        let value = self.puts.to_string();
         self.ctl(&["put", &key, &value]).await?;
         let root = self.root.clone();
         let root = root.as_deref().map(|password| ("root", password));
@@ -308,7 +309,8 @@ async fn everything(from: Version, to: Version) -> Result<()> {
     ensure!(found.kvs().is_empty(), "{found:?}");
 
     // Change passwords, including root's. The old ones must stop working.
-    let (new_root, new_alice) = ("another-of-root", "another-of-alice");
+    let new_root = "another-of-root";
+    let new_alice = "another-of-alice";
     let changed = client(&auth.pair.primary, Some(("root", ROOT_PASSWORD))).await?;
     changed
         .auth_client()
@@ -550,10 +552,8 @@ async fn wait_accepts_hashes(standby: &Cluster) -> Result<()> {
 
 #[tokio::test]
 async fn auth_is_enabled_only_once_a_standby_password_is_configured() -> Result<()> {
-    let (primary, standby) = (
-        Cluster::builder(Version::V3_6),
-        Cluster::builder(Version::V3_6),
-    );
+    let primary = Cluster::builder(Version::V3_6);
+    let standby = Cluster::builder(Version::V3_6);
     let mut auth = AuthPair::start_with(primary, standby, Syncer::builder).await?;
     auth.populate().await?;
     let status = auth
@@ -692,7 +692,8 @@ async fn secrets_of_3_7_appear_in_no_output_file_or_ledger_record() -> Result<()
 
 async fn assert_no_secret_leaks(from: Version) -> Result<()> {
     let directory = tempfile::tempdir()?;
-    let (data, dump) = (directory.path().join("data"), directory.path().join("dump"));
+    let data = directory.path().join("data");
+    let dump = directory.path().join("dump");
     let verbose = |primary: &Cluster, standby: &Cluster| {
         anyhow::Ok(
             builder(primary, standby)?
@@ -709,7 +710,8 @@ async fn assert_no_secret_leaks(from: Version) -> Result<()> {
     .await?;
     auth.populate().await?;
     auth.wait_users_equal("auth is enabled").await?;
-    let (value, new_alice) = ("a-value-of-a-key-8s7d", "another-of-alice-4h2k");
+    let value = "a-value-of-a-key-8s7d";
+    let new_alice = "another-of-alice-4h2k";
     let mut root = client(&auth.pair.primary, Some(("root", ROOT_PASSWORD))).await?;
     root.auth_client()
         .user_change_password("alice", new_alice)

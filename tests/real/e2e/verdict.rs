@@ -238,13 +238,13 @@ async fn an_outage_leaves_no_warning_about_access() -> Result<()> {
             ensure!(
                 statuses
                     .iter()
-                    .all(|it| it["verdict"]["state"] == "in_sync")
+                    .all(|status| status["verdict"]["state"] == "in_sync")
             );
             Ok(())
         })
         .await?;
         ensure!(
-            !warned.iter().any(|it| it.ends_with("_access")),
+            !warned.iter().any(|risk| risk.ends_with("_access")),
             "{warned:?}"
         );
     }
@@ -272,7 +272,9 @@ async fn both_instances_warn_of_logins_that_a_failover_could_not_use() -> Result
     let statuses = eventually("both warn", bound(Duration::from_secs(10)), async || {
         let statuses @ [one, two] = &stream.statuses().await?;
         ensure!(
-            statuses.iter().all(|it| risks(it) == ["primary_access"]),
+            statuses
+                .iter()
+                .all(|status| risks(status) == ["primary_access"]),
             "{one}\n{two}"
         );
         ensure!(one["verdict"] == two["verdict"], "{one}\n{two}");
@@ -331,12 +333,12 @@ async fn a_certificate_does_not_hide_the_wrong_password_of_a_passive_instance() 
     passive.add_arg(format!("--standby-password-file={}", file.display()));
     passive.respawn()?;
     passive
-        .wait_status("the cause", PATIENCE, |it| {
-            risks(it) == ["takeover", "standby_access"]
+        .wait_status("the cause", PATIENCE, |status| {
+            risks(status) == ["takeover", "standby_access"]
         })
         .await?;
     active
-        .wait_status("the risk", PATIENCE, |it| risks(it) == ["takeover"])
+        .wait_status("the risk", PATIENCE, |status| risks(status) == ["takeover"])
         .await
         .map(drop)
 }
@@ -349,13 +351,15 @@ async fn a_report_that_a_restart_of_the_standby_revives_is_not_believed() -> Res
     let [active, passive] = &mut stream.instances;
     active.pause()?;
     passive
-        .wait_status("the outage", PATIENCE, |it| {
-            it["verdict"]["state"] == "standby_unavailable"
+        .wait_status("the outage", PATIENCE, |status| {
+            status["verdict"]["state"] == "standby_unavailable"
         })
         .await?;
     stream.standby.restart(0).await?;
     let status = passive
-        .wait_status("in sync", PATIENCE, |it| it["not_in_sync"].is_null())
+        .wait_status("in sync", PATIENCE, |status| {
+            status["not_in_sync"].is_null()
+        })
         .await?;
     ensure!(status["phase"] == "streaming", "{status}");
     Ok(())

@@ -160,7 +160,8 @@ impl PairPlan {
         let directory = tempfile::tempdir()?;
         let standby = self.start_standby(directory.path());
         let (primary, standby) = tokio::join!(self.history.start(directory.path()), standby);
-        let (mut primary, mut standby) = (primary?, standby?);
+        let mut primary = primary?;
+        let mut standby = standby?;
         let mut syncer = program(&primary, &standby, directory.path())?;
         if self.keeps_history {
             syncer = syncer.args(["--compaction", "none"]);
@@ -318,7 +319,8 @@ impl PairPlan {
             (None, None) => 0,
             _ => {
                 let is = |side: bool| if side { "on" } else { "off" };
-                let (a, b) = (is(theirs.is_some()), is(ours.is_some()));
+                let a = is(theirs.is_some());
+                let b = is(ours.is_some());
                 found.push(format!("auth is {a} on the primary, {b} on the standby"));
                 0
             }

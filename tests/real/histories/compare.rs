@@ -106,7 +106,8 @@ fn each<K: Ord + Debug, V: Debug>(
 ) {
     let all: BTreeSet<&K> = ours.keys().chain(theirs.keys()).collect();
     for key in all {
-        let (a, b) = (ours.get(key), theirs.get(key));
+        let a = ours.get(key);
+        let b = theirs.get(key);
         if !matches!((a, b), (Some(a), Some(b)) if same(a, b)) {
             found.push(format!("{what} {key:?}: ours {a:?}, theirs {b:?}"));
         }
@@ -126,7 +127,8 @@ fn roles(found: &mut Vec<String>, ours: &MemberContents, theirs: &MemberContents
             role.sort_by_key(rank);
             Some(role)
         };
-        let (a, b) = (ours.roles.get(name), theirs.roles.get(name));
+        let a = ours.roles.get(name);
+        let b = theirs.roles.get(name);
         if sorted(a) != sorted(b) {
             found.push(format!("role {name}: ours {a:?}, theirs {b:?}"));
         }
@@ -156,7 +158,8 @@ fn history(ours: &MemberContents, theirs: &MemberContents) -> Vec<(Option<i64>, 
             found.push((Some(revision), text));
             continue;
         }
-        let (a, b) = (a.unwrap_or(&empty), b.unwrap_or(&empty));
+        let a = a.unwrap_or(&empty);
+        let b = b.unwrap_or(&empty);
         let keys: BTreeSet<&Bytes> = a.keys().chain(b.keys()).collect();
         for key in keys {
             let same = match (a.get(key), b.get(key)) {

@@ -95,7 +95,8 @@ impl Fixture {
                 lease,
                 value,
             } = kv;
-            let (key, value) = (hex(key), hex(value));
+            let key = hex(key);
+            let value = hex(value);
             writeln!(
                 text,
                 "key {key} {created} {modified} {version} {lease} {value}"

@@ -145,7 +145,8 @@ impl HistoryCheck {
 }
 
 fn feed(resolver: &mut LogResolver, log: &Log, fed: &mut u64, upto: u64) -> Result<bool> {
-    let (from, to) = (usize::try_from(*fed)?, usize::try_from(upto)?);
+    let from = usize::try_from(*fed)?;
+    let to = usize::try_from(upto)?;
     ensure!(log.entries.len() >= to, "the log ends before entry {to}");
     *fed = upto;
     Ok(resolver.feed_all(&log.entries[from..to])?.is_some())

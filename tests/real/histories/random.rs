@@ -25,7 +25,8 @@ async fn raw_logs(version: Version, short: u64) -> Result<()> {
     let mut injector = Injector::start(version).await?;
     let mut total = Tally::default();
     let mut logs = 0_u64;
-    let (mut poison, mut undecided) = (0, 0);
+    let mut poison = 0;
+    let mut undecided = 0;
     for seed in Budget::new(short) {
         let length = usize::try_from(setting("OPERATIONS").unwrap_or(ENTRIES))?;
         let made = injected_log::make(&injector, seed, length)?;
@@ -104,7 +105,9 @@ async fn minimize_history(version: Version, seed: u64, log: &[Committed]) -> Res
 
 async fn histories(what: &str, short: u64, plan: impl Fn(u64, usize) -> Plan) -> Result<()> {
     let mut total = Tally::default();
-    let (mut count, mut requests, mut done) = (0_u64, 0, 0);
+    let mut count = 0_u64;
+    let mut requests = 0;
+    let mut done = 0;
     let mut wrong = Vec::new();
     for seed in Budget::new(short) {
         let length = usize::try_from(setting("OPERATIONS").unwrap_or(REQUESTS))?;

@@ -58,7 +58,8 @@ async fn pairs(version: Version, plan: fn(Version, u64, usize) -> PairPlan) -> R
                 "Log of etcd {}, history with seed {seed}.",
                 report.full_version
             );
-            let (log, contents) = (&report.log, &report.databases[0]);
+            let log = &report.log;
+            let contents = &report.databases[0];
             Fixture::new(pair.history.members, LEASE_TTL_MIN, log, contents)
                 .write(&path, &about)?;
             let mut lines = vec![format!("seed {seed}, kept in {}:", path.display())];
@@ -102,7 +103,8 @@ async fn histories_of_an_unknown_patch_version_are_replicated() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_recorded_log_is_replicated() -> Result<()> {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/pairs");
-    let (mut count, mut wrong) = (0, Vec::new());
+    let mut count = 0;
+    let mut wrong = Vec::new();
     for file in std::fs::read_dir(directory)? {
         let path = file?.path();
         let name = path.file_stem().and_then(|name| name.to_str());
@@ -113,10 +115,8 @@ async fn every_recorded_log_is_replicated() -> Result<()> {
             let mut all = Version::ALL.into_iter();
             all.find(|version| minor == Some(version.minor()))
         };
-        let (from, to) = (
-            next_version().context("no first version")?,
-            next_version().context("no second version")?,
-        );
+        let from = next_version().context("no first version")?;
+        let to = next_version().context("no second version")?;
         let requests = replicate_log::requests(&Fixture::read(&path)?.log);
         ensure!(!requests.is_empty(), "{name} has no entries");
         let (found, _, _) = Box::pin(replicate_log::differences(from, to, &requests)).await?;

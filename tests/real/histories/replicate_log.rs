@@ -64,8 +64,10 @@ pub(crate) async fn differences(
     syncer.terminate()?;
     syncer.wait_exit(PATIENCE).await?;
     standby.stop(0).await?;
-    let (full_version, dir) = (injector.full_version()?.to_owned(), injector.stop().await?);
-    let (log, contents) = (Log::read(&dir)?.entries, MemberContents::of_database(&dir)?);
+    let full_version = injector.full_version()?.to_owned();
+    let dir = injector.stop().await?;
+    let log = Log::read(&dir)?.entries;
+    let contents = MemberContents::of_database(&dir)?;
     let theirs = MemberContents::of_database(standby.data_dir(0)?)?;
     let mut resolver = LogResolver::new(&full_version, View::Voters(1), LEASE_TTL_MIN)?;
     let (_, mut found) = standby_check::check_each_revision(&mut resolver, &log, &theirs)?;

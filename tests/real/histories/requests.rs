@@ -242,7 +242,8 @@ pub(crate) fn password(name: &str, password: &str, hashed: &str) -> Request {
 }
 
 pub(crate) fn give_role(user: &str, role: &str) -> Request {
-    let (user, role) = (user.to_owned(), role.to_owned());
+    let user = user.to_owned();
+    let role = role.to_owned();
     request!(
         auth_user_grant_role,
         etcdpb::AuthUserGrantRoleRequest { user, role }
@@ -250,7 +251,8 @@ pub(crate) fn give_role(user: &str, role: &str) -> Request {
 }
 
 pub(crate) fn take_role(name: &str, role: &str) -> Request {
-    let (name, role) = (name.to_owned(), role.to_owned());
+    let name = name.to_owned();
+    let role = role.to_owned();
     request!(
         auth_user_revoke_role,
         etcdpb::AuthUserRevokeRoleRequest { name, role }
@@ -282,7 +284,8 @@ pub(crate) fn permit(role: &str, perm_type: i32, key: &str, end: &str) -> Reques
         key: bytes(key),
         range_end: bytes(end),
     };
-    let (name, perm) = (role.to_owned(), Some(perm));
+    let name = role.to_owned();
+    let perm = Some(perm);
     request!(
         auth_role_grant_permission,
         etcdpb::AuthRoleGrantPermissionRequest { name, perm }

@@ -42,7 +42,8 @@ impl AuthReport {
                 .collect::<Result<_>>()?,
             permissions: permissions
                 .map(|one| {
-                    let (role, key) = (text(&one["role"])?, text(&one["key"])?);
+                    let role = text(&one["role"])?;
+                    let key = text(&one["key"])?;
                     Ok((role, key, text(&one["range_end"])?))
                 })
                 .collect::<Result<_>>()?,
@@ -64,7 +65,7 @@ pub(crate) fn differences(
     keys(&mut found, primary, &standby.keys);
     known(&mut found, primary, &standby.keys);
     // The stream's signal leases outlive the instance by two seconds.
-    let signals = [Signal::LeaderContact, Signal::Drained].map(|it| it.lease("test").0);
+    let signals = [Signal::LeaderContact, Signal::Drained].map(|signal| signal.lease("test").0);
     if standby.leases.keys().any(|lease| !signals.contains(lease)) {
         found.push(format!("leases on the standby: {:?}", standby.leases));
     }
@@ -84,7 +85,8 @@ pub(crate) fn differences(
     if ours.is_none_or(|user| !user.roles.iter().any(|role| role == "root")) {
         found.push("etcd-syncer's user lacks role root".to_owned());
     }
-    let (a, b) = (roles(primary, Some(reported)), roles(standby, None));
+    let a = roles(primary, Some(reported));
+    let b = roles(standby, None);
     each(&mut found, "role", &a, &b);
     if primary.enabled != standby.enabled {
         found.push(format!(
@@ -126,7 +128,8 @@ fn known(found: &mut Vec<String>, primary: &MemberContents, standby: &Content) {
         (&key[..], meta)
     });
     let ours = state.keys().map(|(key, meta)| {
-        let (created, modified) = (meta.created.0, meta.modified.0);
+        let created = meta.created.0;
+        let modified = meta.modified.0;
         let meta = (created, modified, meta.version, meta.lease.0, meta.digest);
         (key, meta)
     });
@@ -158,7 +161,8 @@ pub(crate) fn check_each_revision(
     standby: &MemberContents,
 ) -> Result<(usize, Vec<String>)> {
     let key = reserved::checkpoint_key("test");
-    let (mut there, mut compared) = (Content::new(), 0);
+    let mut there = Content::new();
+    let mut compared = 0;
     for (revision, touched) in &standby.history {
         for (key, kv) in touched {
             match kv {
@@ -235,7 +239,8 @@ fn roles(
     let mut all = BTreeMap::new();
     for (name, permissions) in &contents.roles {
         let allowed: &mut BTreeMap<_, u8> = all.entry(name.clone()).or_default();
-        let (mut kinds, is_root) = (permissions.iter(), name == "root");
+        let mut kinds = permissions.iter();
+        let is_root = name == "root";
         kinds
             .by_ref()
             .filter(|_| !is_root)
@@ -264,7 +269,8 @@ fn each<K: Ord + Debug, V: Debug + PartialEq>(
 ) {
     let all: BTreeSet<&K> = primary.keys().chain(standby.keys()).collect();
     for key in all {
-        let (a, b) = (primary.get(key), standby.get(key));
+        let a = primary.get(key);
+        let b = standby.get(key);
         if a != b {
             found.push(format!("{what} {key:?}: primary {a:?}, standby {b:?}"));
         }

@@ -90,7 +90,8 @@ fn each(seed: u64, file: &[u8], check: impl Fn(Vec<u8>, bool) -> Result<bool>) -
         let started = Instant::now();
         let result = check(bytes, shorter).with_context(|| format!("file {number}"))?;
         accepted += usize::from(result);
-        let (took, limit) = (started.elapsed(), bound(Duration::from_secs(2)));
+        let took = started.elapsed();
+        let limit = bound(Duration::from_secs(2));
         ensure!(took < limit, "file {number} took {took:?}");
     }
     // The kernel's figure is approximate, and can decrease.

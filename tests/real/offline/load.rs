@@ -24,7 +24,8 @@ struct Progress {
 
 /// Kills all members while clients are writing, and returns the acknowledged puts.
 pub(super) async fn kill_under_load(cluster: &mut Cluster) -> Result<Acknowledged> {
-    let (client, progress) = (cluster.client().await?, Arc::new(Progress::default()));
+    let client = cluster.client().await?;
+    let progress = Arc::new(Progress::default());
     let mut clients = JoinSet::new();
     for number in 0..CLIENTS {
         clients.spawn(put_until_stopped(

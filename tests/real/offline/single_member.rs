@@ -36,7 +36,7 @@ async fn stopped_and_killed(version: Version) -> Result<()> {
     let dir = &found.dirs()[0];
     ensure!(*dir.wal().end() == WalEnd::Clean, "{:?}", dir.wal().end());
     ensure!(
-        dir.commit() == dir.last().1,
+        dir.commit() == dir.last().index,
         "a clean stop leaves no undetermined entry"
     );
     ensure!(found.bound().0 >= applied && applied > 700, "{applied}");
@@ -52,7 +52,7 @@ async fn stopped_and_killed(version: Version) -> Result<()> {
     let found = recovery(&cluster, &[0])?;
     // A sole voter commits every entry in its log.
     ensure!(matches!(found.basis(), CommitEvidence::Elected { .. }));
-    ensure!(found.bound() == found.dirs()[0].last().1);
+    ensure!(found.bound() == found.dirs()[0].last().index);
     ensure!(found.undetermined().is_empty());
     let from_log = Content::of_log(&cluster, &found)?;
     for (key, revision) in &acknowledged {

@@ -52,7 +52,7 @@ fn one_alone(found: &Recovery, everything: &Recovery) -> Result<()> {
     ensure!(matches!(found.basis(), CommitEvidence::Known));
     let dir = &found.dirs()[0];
     ensure!(found.bound() == dir.commit() && found.bound() <= everything.bound());
-    let open = dir.commit().distance_to(dir.last().1);
+    let open = dir.commit().distance_to(dir.last().index);
     let shown = found.undetermined();
     let shown = shown.iter().map(|tail| tail.last.0 - tail.first.0 + 1);
     ensure!(shown.sum::<u64>() == open);

@@ -18,7 +18,8 @@ async fn resumes_after_restarts(version: Version) -> Result<()> {
     let last = primary.status(0).await?.raft_index();
     learning.follow_to(last).await?;
     ensure!(learning.put.len() >= 400, "{} puts", learning.put.len());
-    let (mut cut, url) = (learning.stop().await?, us.url.clone());
+    let mut cut = learning.stop().await?;
+    let url = us.url.clone();
     us.leave().await?;
     for (round, is_restarted) in [false, true, false].into_iter().enumerate() {
         put(&primary, "held", 300).await?;
@@ -27,7 +28,7 @@ async fn resumes_after_restarts(version: Version) -> Result<()> {
         }
         let (us, inbox) =
             JoinedTransport::rejoin(&primary, TransportConfig::default(), &url).await?;
-        ensure!(cut.members.learners == [us.found.identity.us.0], "{cut:?}");
+        ensure!(cut.members.learners == [us.found.identity.us], "{cut:?}");
         let index = cut.index;
         let mut learning = us.learn(cut, inbox);
         put(&primary, "late", 300).await?;

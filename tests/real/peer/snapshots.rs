@@ -50,7 +50,7 @@ async fn resumes_from_held_snapshot(version: Version) -> Result<()> {
     ensure!(index.0 + 5 > applied, "{index} of {applied}");
     let listed = primary.member_list().await?;
     let listed: BTreeSet<u64> = listed.iter().map(|member| member.id()).collect();
-    let group = &snapshot.at.members;
+    let group = snapshot.at.members.conf_state();
     let members = group.voters.iter().chain(&group.learners);
     ensure!(members.copied().collect::<BTreeSet<_>>() == listed);
     ensure!(group.learners == [us.found.identity.us.0], "{group:?}");
@@ -241,7 +241,7 @@ async fn acknowledges_snapshot_late(version: Version) -> Result<()> {
     let mut learning = us.learn(empty_log(), inbox);
     let snapshot = learning.snapshot().await?;
     let standby_error = &learning.running.standby_error;
-    standby_error.send_replace(Some("no space".into()));
+    standby_error.send_replace(Some(etcd_syncer::text::Message::plain("no space").into()));
     let stats = us.transport.stats();
     eventually("the request is cancelled", PATIENCE, async || {
         ensure!(stats.snapshots_cancelled.value() == 1);

@@ -4,10 +4,10 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail, ensure};
+use etcd_syncer::etcd::log_position::{LogPosition, MemberIds};
 use etcd_syncer::peer::member_lookup::{Enrollment, Lookup, find_self};
 use etcd_syncer::peer::{Inbound, Transport, TransportConfig};
-use etcd_syncer::source::raft::learner::{Delivery, LearnerEnd, LogStart};
-use raft::eraftpb::ConfState;
+use etcd_syncer::source::raft::learner::{Delivery, LearnerEnd};
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
@@ -85,7 +85,8 @@ impl JoinedTransport {
         let (transport, inbox) = Transport::new(config);
         let ended = CancellationToken::new();
         let run = {
-            let (transport, ended) = (transport.clone(), ended.clone());
+            let transport = transport.clone();
+            let ended = ended.clone();
             tokio::spawn(async move {
                 transport
                     .run(crate::fast::peer::harness::port(listener), ended)
@@ -119,7 +120,7 @@ impl JoinedTransport {
     }
 
     /// Starts a learner task that resumes at `from`.
-    pub(crate) fn learn(&self, from: LogStart, inbox: Inbox) -> Learning {
+    pub(crate) fn learn(&self, from: LogPosition, inbox: Inbox) -> Learning {
         let peer = (inbox, self.transport.clone());
         Learning {
             last: from.clone(),
@@ -145,7 +146,7 @@ pub(crate) struct Learning {
     /// A snapshot that was delivered instead of entries.
     snapshot: Option<Delivered>,
     /// The position of the last delivery, from which a new learner can resume.
-    pub(crate) last: LogStart,
+    pub(crate) last: LogPosition,
     /// The keys that the delivered entries wrote through [`put`].
     pub(crate) put: Vec<String>,
 }
@@ -184,7 +185,7 @@ impl Learning {
                 ensure!(entry.index == next, "{} instead of {next}", entry.index);
                 (self.last.index, self.last.term) = (entry.index, entry.term);
                 if let Some(members) = committed.members {
-                    self.last.members = members;
+                    self.last.members = MemberIds::from(&members);
                 }
                 self.put.extend(key_in(&entry.data));
             }
@@ -211,7 +212,7 @@ impl Learning {
     }
 
     /// Stops the learner, and returns its position.
-    pub(crate) async fn stop(mut self) -> Result<LogStart> {
+    pub(crate) async fn stop(mut self) -> Result<LogPosition> {
         self.running.stop.cancel();
         let end = timeout(PATIENCE, &mut self.running.end).await;
         match end.context("the task exits")?? {
@@ -232,11 +233,8 @@ fn key_in(data: &[u8]) -> Option<String> {
 }
 
 /// The position before the cluster's first entry.
-pub(crate) fn empty_log() -> LogStart {
-    LogStart {
-        members: ConfState::default(),
-        ..LogStart::default()
-    }
+pub(crate) fn empty_log() -> LogPosition {
+    LogPosition::default()
 }
 
 /// The revision and key count of a database, according to etcd's `snapshot status`.

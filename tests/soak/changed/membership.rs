@@ -39,10 +39,8 @@ async fn replication_resumes_after_all_members_are_replaced() -> Result<()> {
     }
     // No member is left at the originally configured URLs.
     scene.stop_instance().await?;
-    let (peers, clients) = (
-        scene.primary.peer_urls().join(","),
-        scene.primary.endpoints(),
-    );
+    let peers = scene.primary.peer_urls().join(",");
+    let clients = scene.primary.endpoints();
     scene.syncer.add_arg(format!("--primary-peer-urls={peers}"));
     scene
         .syncer

@@ -223,7 +223,8 @@ async fn judge_moves(writes: Writes) -> Result<()> {
 
 /// Simulates a lost write: reverts the most recently written key in the standby.
 async fn drop_last_write(primary: &Cluster, standby: &Cluster) -> Result<()> {
-    let (mut primary, mut standby) = (primary.client().await?, standby.client().await?);
+    let mut primary = primary.client().await?;
+    let mut standby = standby.client().await?;
     let keys = primary
         .get("judge/0", Some(GetOptions::new().with_prefix()))
         .await?;

@@ -122,7 +122,8 @@ impl Load {
     pub(super) async fn burst(&self, entries: u64) -> Result<()> {
         let mut putting = JoinSet::new();
         for number in 0..16 {
-            let (mut client, shared) = (self.client.clone(), Arc::clone(&self.shared));
+            let mut client = self.client.clone();
+            let shared = Arc::clone(&self.shared);
             putting.spawn(async move {
                 let mut succeeded = 0;
                 for round in 0..entries.div_ceil(16) {
@@ -193,7 +194,8 @@ impl Load {
     /// Stops the workers and writes the final key.
     pub(super) async fn stop(mut self) -> Result<(Counts, Passwords)> {
         self.shared.stop.store(true, Ordering::Relaxed);
-        let (mut counts, mut all) = (Counts::new(), Passwords::new());
+        let mut counts = Counts::new();
+        let mut all = Passwords::new();
         while let Some(ended) = self.workers.join_next().await {
             let (what, done, passwords) = ended?;
             *counts.entry(what).or_default() += done;
@@ -233,7 +235,8 @@ impl Worker {
     async fn keys(mut self) -> (&'static str, usize, Passwords) {
         while self.shared.is_running() {
             let mut client = self.client.clone();
-            let (one, two) = (self.key(), self.key());
+            let one = self.key();
+            let two = self.key();
             let value = self.shared.value();
             match self.rng.u32(..10) {
                 0 => self.send(30, client.delete(one, None)).await,

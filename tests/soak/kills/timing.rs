@@ -220,7 +220,8 @@ async fn store(client: &Client) -> Result<AuthState> {
 
 /// The users and roles of both clusters, without etcd-syncer's own user.
 pub(super) async fn users(primary: &Client, standby: &Client) -> Result<(AuthState, AuthState)> {
-    let (primary_users, mut standby_users) = (store(primary).await?, store(standby).await?);
+    let primary_users = store(primary).await?;
+    let mut standby_users = store(standby).await?;
     standby_users.0.remove(SYNCER_USER);
     Ok((primary_users, standby_users))
 }

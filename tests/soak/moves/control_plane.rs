@@ -147,7 +147,8 @@ async fn there_is_one_leader_across_moves() -> Result<()> {
         format!("--etcd-keyfile={}", files.key.display()),
     ];
     let api = ApiServer::start_from(binaries.clone(), etcd).await?;
-    let (kubeconfig, exits) = (api.kubeconfig()?, AtomicUsize::new(0));
+    let kubeconfig = api.kubeconfig()?;
+    let exits = AtomicUsize::new(0);
     tokio::select! {
         failed = supervise(binaries.join("kube-controller-manager"), &kubeconfig, &exits) => failed,
         failed = supervise(binaries.join("kube-scheduler"), &kubeconfig, &exits) => failed,

@@ -51,7 +51,9 @@ async fn put_during(
 ) -> Result<(i64, Duration)> {
     let left = AtomicI64::new(i64::MAX);
     let putting = async {
-        let (mut ticks, mut last, mut gap) = (interval(PERIOD), Instant::now(), Duration::ZERO);
+        let mut ticks = interval(PERIOD);
+        let mut last = Instant::now();
+        let mut gap = Duration::ZERO;
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             ticks.tick().await;
@@ -87,7 +89,8 @@ async fn all_watchers_reach_the_last_revision() -> Result<()> {
     sites.primary.client().await?.auth_disable().await?;
     let security = sites.primary.security().context("the cluster has no TLS")?;
     let files = security.issue_like(&CertificateSpec::new("", &[]), "proxy")?;
-    let (directory, address) = (tempfile::tempdir()?, format!("127.0.0.1:{}", free_port()?));
+    let directory = tempfile::tempdir()?;
+    let address = format!("127.0.0.1:{}", free_port()?);
     let mut command = Command::new(&sites.primary.binaries()?.etcd);
     command
         .args(["grpc-proxy", "start", "--listen-addr", &address])
@@ -99,9 +102,11 @@ async fn all_watchers_reach_the_last_revision() -> Result<()> {
         .current_dir(directory.path());
     let proxy = Process::spawn("grpc-proxy", command, &directory.path().join("log"))?;
 
-    let (mut tasks, mut watchers) = (JoinSet::<()>::new(), Vec::new());
+    let mut tasks = JoinSet::<()>::new();
+    let mut watchers = Vec::new();
     for _ in 0..WATCHERS {
-        let (watcher, mut client) = (Arc::<Watcher>::default(), connect(&[&address]).await?);
+        let watcher = Arc::<Watcher>::default();
+        let mut client = connect(&[&address]).await?;
         watchers.push(Arc::clone(&watcher));
         tasks.spawn(async move {
             loop {

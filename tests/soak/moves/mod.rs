@@ -54,7 +54,9 @@ async fn perform(sites: &mut Sites, step: usize) -> Result<Instant> {
             sites.run("promote", &["--fence-primary"]).await?
         }
     };
-    let (kind, took, clients) = (TOUR[step], started.elapsed(), &report["clients"]);
+    let kind = TOUR[step];
+    let took = started.elapsed();
+    let clients = &report["clients"];
     println!("move {step}, {kind:?}: the command took {took:.1?}, clients {clients}");
     sites.haproxy.wait_for(&sites.standby).await?;
     if TOUR[step] == Move::Failover {

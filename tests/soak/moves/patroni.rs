@@ -39,10 +39,8 @@ impl Node {
         let patroni = install("tests/patroni/install.sh").await?.join("patroni");
         let directory = tempfile::tempdir()?;
         let port = free_port()?;
-        let (api, address) = (
-            format!("127.0.0.1:{}", free_port()?),
-            format!("127.0.0.1:{port}"),
-        );
+        let api = format!("127.0.0.1:{}", free_port()?);
+        let address = format!("127.0.0.1:{port}");
         let config = json!({
             "scope": "db",
             "name": name,

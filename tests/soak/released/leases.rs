@@ -123,7 +123,8 @@ async fn upgrade_under_load(primary: &Cluster, standby: &Cluster) -> Result<()> 
         sleep(DAY / 6).await;
         let started = Instant::now();
         catch_up(primary, standby).await?;
-        let (lag, left) = (started.elapsed(), old_leases(standby).await?);
+        let lag = started.elapsed();
+        let left = old_leases(standby).await?;
         println!(
             "after {:.0?}: lag {lag:.0?}, {left} old leases",
             upgraded.elapsed()

@@ -63,7 +63,8 @@ struct Writers {
 
 impl Writers {
     async fn start(primary: &Cluster) -> Result<Self> {
-        let (mut tasks, stop) = (JoinSet::new(), CancellationToken::new());
+        let mut tasks = JoinSet::new();
+        let stop = CancellationToken::new();
         let client = primary.client().await?;
         for writer in 0..WRITERS {
             tasks.spawn(write(client.clone(), writer, stop.clone()));

@@ -20,7 +20,7 @@ async fn take_over_reversed_instance(pair: &Installation) -> Result<()> {
         let text = text.replace("data-dir: data", "data-dir: data/reverse");
         let others = text
             .lines()
-            .filter(|it| !it.starts_with("advertise-peer-url"));
+            .filter(|line| !line.starts_with("advertise-peer-url"));
         format!(
             "advertise-peer-url: {url}\n{}",
             Vec::from_iter(others).join("\n")

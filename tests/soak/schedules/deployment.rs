@@ -37,7 +37,8 @@ impl Deployment {
     };
 
     pub(super) fn draw(source: Source, rng: &mut Rng) -> Self {
-        let (balancer, grpc_proxy) = (Some(Proxy::Balancer), Some(Proxy::GrpcProxy));
+        let balancer = Some(Proxy::Balancer);
+        let grpc_proxy = Some(Proxy::GrpcProxy);
         let primary_proxy = pick(rng, [None, balancer, grpc_proxy]);
         // With `Both`, etcd-syncer logs in by password, and the test's clients by certificate.
         let login = pick(

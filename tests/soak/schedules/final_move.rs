@@ -82,7 +82,9 @@ impl Stage {
             (kv.value.clone(), kv.lease, mod_revision)
         };
         for key in expected.keys().chain(found.keys()) {
-            let (expected, found, key) = (expected.get(key), found.get(key), key.escape_ascii());
+            let expected = expected.get(key);
+            let found = found.get(key);
+            let key = key.escape_ascii();
             ensure!(
                 expected.map(seen) == found.map(seen),
                 "{key}: primary {expected:?}, standby {found:?}"

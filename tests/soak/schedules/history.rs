@@ -120,8 +120,9 @@ impl History {
                 continue;
             };
             for key in expected.keys().chain(found.keys()) {
-                let (expected, found, twice) =
-                    (expected.get(key), found.get(key), self.twice.get(key));
+                let expected = expected.get(key);
+                let found = found.get(key);
+                let twice = self.twice.get(key);
                 let is_same = match (expected, found) {
                     (Some(Some(a)), Some(Some(b))) => {
                         let counts = |kv: &Stored| (kv.create_revision, kv.version);

@@ -118,7 +118,9 @@ async fn play_seeds(version: Version, draw: fn(u64) -> Schedule) -> Result<()> {
     let replayed = optional_setting::<u64>("SEED")?;
     let minutes = setting("MINUTES", sized(MINUTES, 0))?;
     disk_and_clock::faketime_library()?;
-    let (started, tally, mut failed) = (Instant::now(), Tally::default(), Vec::new());
+    let started = Instant::now();
+    let tally = Tally::default();
+    let mut failed = Vec::new();
     loop {
         let seed = replayed.unwrap_or_else(|| fastrand::u32(..).into());
         let schedule = draw(seed);

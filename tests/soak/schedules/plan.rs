@@ -220,7 +220,8 @@ impl Schedule {
     pub(super) fn draw_deployed(source: Source, seed: u64) -> Self {
         // Invert the seed, so that these choices are independent of those in `draw`.
         let rng = &mut Rng::with_seed(!seed);
-        let (plain, deployment) = (Self::draw(seed).setup, Deployment::draw(source, rng));
+        let plain = Self::draw(seed).setup;
+        let deployment = Deployment::draw(source, rng);
         let needs_endpoints = source == Source::Watch || deployment.primary_proxy.is_some();
         let setup = Setup {
             primary_members: pick(rng, [1, 3]),

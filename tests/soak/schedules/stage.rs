@@ -87,8 +87,9 @@ impl Stage {
     pub(super) async fn start(version: Version, schedule: &Schedule, tally: Tally) -> Result<Self> {
         let setup = schedule.setup;
         let (primary, mut standby) = start_clusters(version, setup).await?;
-        let (mut proxies, mut fronts, mut client_urls) =
-            (Proxies::default(), HashMap::new(), HashMap::new());
+        let mut proxies = Proxies::default();
+        let mut fronts = HashMap::new();
+        let mut client_urls = HashMap::new();
         for (side, cluster) in [(Side::Primary, &primary), (Side::Standby, &standby)] {
             if let Some(proxy) = setup.deployment.proxy(side) {
                 fronts.insert(side, Front::start(proxy, cluster)?);
@@ -176,7 +177,8 @@ impl Stage {
             let host = Host::new()?;
             let syncer = host.equip(Syncer::builder(&self.primary, &self.standby)?)?;
             self.hosts.push(host);
-            let (own, standby) = (syncer.listen_url(), self.endpoints(Side::Standby));
+            let own = syncer.listen_url();
+            let standby = self.endpoints(Side::Standby);
             let syncer = syncer
                 .source(self.setup.deployment.source)
                 .advertise(self.proxies.open(Route::ToSyncer(number), &own).await?)
@@ -264,10 +266,8 @@ impl Stage {
     pub(super) async fn advertise_proxy(&mut self, member: usize, url: &str) -> Result<String> {
         let route = self.setup.deployment.peer_route();
         let proxy = self.proxies.open(route, url).await?;
-        let (id, mut client) = (
-            self.primary.member_id(member)?,
-            self.primary.client().await?,
-        );
+        let id = self.primary.member_id(member)?;
+        let mut client = self.primary.client().await?;
         eventually("the member has the proxy's URL", PATIENCE, async || {
             let members = self.primary.member_list().await?;
             if !members.iter().any(|one| one.peer_urls().contains(&proxy)) {
@@ -299,7 +299,8 @@ impl Stage {
     /// Waits until the standby has the primary's current revision, and an instance reports "in
     /// sync".
     pub(super) async fn wait_in_sync(&mut self) -> Result<()> {
-        let (primary, standby) = (self.primary.client().await?, self.standby.client().await?);
+        let primary = self.primary.client().await?;
+        let standby = self.standby.client().await?;
         let due = eventually("the primary responds", PATIENCE, async || {
             revision(&primary).await
         })
@@ -343,7 +344,8 @@ impl Stage {
         ensure!(checkpoint.is_aligned(), "the standby is no longer aligned");
         self.standby_history.update(&self.standby).await?;
         self.primary_history.update(&self.primary).await?;
-        let (last, merged) = (checkpoint.revision.0.min(read_at), checkpoint.merged());
+        let last = checkpoint.revision.0.min(read_at);
+        let merged = checkpoint.merged();
         let exact = (self.compared + 1..=last).filter(|revision| {
             merged.is_none_or(|merged| !(merged.first.0..=merged.last.0).contains(revision))
         });

@@ -80,7 +80,8 @@ impl Monitor {
                     .add("/insync: yes, and a side could not be read", 1);
                 continue;
             };
-            let (revision, differences) = (sample.checkpoint.revision.0, sample.differences);
+            let revision = sample.checkpoint.revision.0;
+            let differences = sample.differences;
             ensure!(
                 differences.is_empty(),
                 "in sync at revision {revision}: {differences:?}"

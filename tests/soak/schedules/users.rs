@@ -30,7 +30,8 @@ type Listed = BTreeMap<String, Vec<String>>;
 
 /// Omits etcd-syncer's own user, which is not replicated and which a promotion renames.
 async fn list(client: &Client) -> Result<Listed> {
-    let (mut auth, mut listed) = (client.auth_client(), Listed::new());
+    let mut auth = client.auth_client();
+    let mut listed = Listed::new();
     for user in auth.user_list().await?.users() {
         if !matches!(user.strip_prefix(SYNCER), Some("" | "-promoted")) {
             let roles = auth.user_get(user).await?.roles().to_vec();
@@ -49,7 +50,8 @@ async fn list(client: &Client) -> Result<Listed> {
 impl Users {
     /// Makes the change that this seed determines. Safe to retry after a lost response.
     async fn change(&mut self, client: &Client, seed: u64) -> Result<(), Error> {
-        let (mut auth, mut rng) = (client.auth_client(), Rng::with_seed(seed));
+        let mut auth = client.auth_client();
+        let mut rng = Rng::with_seed(seed);
         let [user, role, prefix] =
             ["user", "role", "prefix"].map(|kind| format!("{kind}-{}", rng.usize(..NAMES)));
         let password = format!("password-{seed:x}");
@@ -104,7 +106,8 @@ fn accept<T>(result: Result<T, Error>) -> Result<(), Error> {
 
 impl Stage {
     pub(super) async fn change_users(&mut self, seed: u64) -> Result<()> {
-        let (client, mut rng) = (self.primary.client().await?, Rng::with_seed(seed));
+        let client = self.primary.client().await?;
+        let mut rng = Rng::with_seed(seed);
         for _ in 0..CHANGES {
             let seed = rng.u64(..);
             eventually("the users are changed", PATIENCE, async || {

@@ -69,7 +69,8 @@ impl Churn {
         etcd: Client,
         until: impl Future<Output = Result<()>>,
     ) -> Result<()> {
-        let (record, is_over) = (RefCell::<Record>::default(), Cell::new(false));
+        let record = RefCell::<Record>::default();
+        let is_over = Cell::new(false);
         let working = async {
             let ending = async { until.await.map(|()| is_over.set(true)) };
             tokio::try_join!(self.work(&record, &is_over), ending)?;
@@ -109,10 +110,8 @@ impl Churn {
             let mut requests = Vec::new();
             while due <= Instant::now() {
                 due += PAIR_EVERY;
-                let (position, mut record) = (
-                    fastrand::usize(STEADY..self.live.len()),
-                    record.borrow_mut(),
-                );
+                let position = fastrand::usize(STEADY..self.live.len());
+                let mut record = record.borrow_mut();
                 let leaver = std::mem::replace(&mut self.live[position], self.next);
                 requests.extend([registration(self.next), delete(&provider(leaver, SERVICES))]);
                 record.registered.insert(self.next, Instant::now());
@@ -157,7 +156,8 @@ impl Churn {
 
 /// Returns only if it finds a violation. Resumes its watch after an etcd outage.
 async fn consume(etcd: Client, record: &RefCell<Record>) -> Result<()> {
-    let (mut watches, mut next) = (etcd.watch_client().max_decoding_message_size(usize::MAX), 1);
+    let mut watches = etcd.watch_client().max_decoding_message_size(usize::MAX);
+    let mut next = 1;
     loop {
         let options = WatchOptions::new().with_prefix().with_start_revision(next);
         if let Ok(mut watch) = watches.watch("/dubbo", Some(options)).await {

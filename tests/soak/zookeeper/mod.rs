@@ -31,10 +31,8 @@ async fn durable_etcd() -> Result<Cluster> {
 
 #[tokio::test]
 async fn three_writers_share_a_prefix() -> Result<()> {
-    let (minutes, seed) = (
-        setting::<u64>("MINUTES", sized(3, 1))?,
-        setting("SEED", fastrand::u64(..))?,
-    );
+    let minutes = setting::<u64>("MINUTES", sized(3, 1))?;
+    let seed = setting("SEED", fastrand::u64(..))?;
     let tally = Box::pin(three_writers(
         Version::V3_6,
         seed,
@@ -57,7 +55,8 @@ async fn no_provider_is_lost_in_ten_minutes_of_faults() -> Result<()> {
     let mut churn = Churn::register(&zookeeper).await?;
     let mut syncer = stream(&servers.join(","), &etcd)?.spawn()?;
     wait_in_sync(&mut syncer).await?;
-    let (client, mut cuts) = (etcd.client().await?, 0);
+    let client = etcd.client().await?;
+    let mut cuts = 0;
     let period = load_duration(sized(600, 300))? / u32::try_from(TICKS)?;
     let ticks_per_cut = usize::try_from(CUT_EVERY.as_micros() / period.as_micros())?.max(1);
     let faults = async {

@@ -22,7 +22,8 @@ async fn check_listing(archive: &Archive, primary: &Client) -> Result<usize> {
     let listing = archive.json(&["archive", "--verify"]).await?;
     let mut last = 0;
     for range in listing["ranges"].as_array().context("no ranges")? {
-        let (from, until) = (time(&range["from"])?, time(&range["until"])?);
+        let from = time(&range["from"])?;
+        let until = time(&range["until"])?;
         for at in [from, Timestamp(fastrand::u64(from.0..=until.0)), until] {
             let found = archive
                 .restore_into(&mut restored, &[&format!("--until-time={at}")])
@@ -40,7 +41,7 @@ async fn check_listing(archive: &Archive, primary: &Client) -> Result<usize> {
         assert_fails(&refused, 1, "not-restorable")?;
         let text = String::from_utf8(refused.stderr)?;
         ensure!(
-            ends.iter().all(|it| text.contains(&it.to_string())),
+            ends.iter().all(|end| text.contains(&end.to_string())),
             "{text}"
         );
     }
@@ -116,7 +117,7 @@ async fn a_full_spool_leaves_one_gap_and_the_standby_in_sync() -> Result<()> {
     ensure!(status["verdict"]["severity"] == "busy", "{status}");
     ensure!(syncer.metric("etcd_syncer_archive_failing").await? == 1.0);
     let files = std::fs::read_dir(syncer.data_dir().join("archive-spool"))?;
-    let bytes: Result<u64> = files.map(|it| Ok(it?.metadata()?.len())).sum();
+    let bytes: Result<u64> = files.map(|file| Ok(file?.metadata()?.len())).sum();
     ensure!(bytes? < (1 << 20) + 310_000);
 
     syncer.respawn()?;
@@ -179,7 +180,8 @@ async fn a_compacted_log_and_a_lost_data_directory_each_leave_a_listed_gap() -> 
     let primary = Cluster::builder(Version::V3_6)
         .snapshot_count(20)
         .catch_up_entries(20);
-    let (primary, archive) = (primary.start().await?, Archive::in_directory()?);
+    let primary = primary.start().await?;
+    let archive = Archive::in_directory()?;
     let mut syncer = archive.attach(&primary, None, &[]).await?;
     for is_lost in [false, true] {
         syncer.kill()?;
@@ -265,10 +267,8 @@ async fn a_resync_of_the_standby_starts_a_timeline() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_short_outage_a_deleted_base_and_an_old_position_are_noticed() -> Result<()> {
-    let (primary, archive) = (
-        Cluster::builder(Version::V3_6).start().await?,
-        Archive::in_directory()?,
-    );
+    let primary = Cluster::builder(Version::V3_6).start().await?;
+    let archive = Archive::in_directory()?;
     let mut syncer = archive.attach(&primary, None, &[]).await?;
     syncer.kill()?;
     let position = syncer.data_dir().join("archive-spool/position.json");
@@ -298,7 +298,8 @@ async fn a_short_outage_a_deleted_base_and_an_old_position_are_noticed() -> Resu
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_logged_command_grants_the_role_that_a_base_needs() -> Result<()> {
     let primary = Cluster::builder(Version::V3_6).secured(Login::Both);
-    let (primary, archive) = (primary.start().await?, Archive::in_directory()?);
+    let primary = primary.start().await?;
+    let archive = Archive::in_directory()?;
     let mut syncer = archive.attach(&primary, None, &[]).await?;
     syncer.kill()?;
     std::fs::remove_dir_all(archive.path("store"))?;

@@ -12,9 +12,10 @@ use crate::harness::{
 };
 
 async fn random_history(version: Version, seed: u64) -> Result<()> {
-    let seed = std::env::var("ETCD_SYNCER_TEST_SEED").map_or(Ok(seed), |it| it.parse())?;
+    let seed = std::env::var("ETCD_SYNCER_TEST_SEED").map_or(Ok(seed), |text| text.parse())?;
     let (primary, mut restored) = clusters(version, version).await?;
-    let (archive, mut client) = (Archive::in_directory()?, primary.client().await?);
+    let archive = Archive::in_directory()?;
+    let mut client = primary.client().await?;
     let first = Workload::new(seed)
         .operations(200)
         .run(&primary)
@@ -101,7 +102,8 @@ async fn the_printed_commands_restore_a_lost_cluster_as_of_a_time() -> Result<()
         .secured(Login::Passwords)
         .start()
         .await?;
-    let (archive, mut client) = (Archive::in_directory()?, primary.client().await?);
+    let archive = Archive::in_directory()?;
+    let mut client = primary.client().await?;
     let mut syncer = archive.attach(&primary, None, &[]).await?;
     let new_url = "https://127.0.0.1:1".to_owned();
     let urls = [primary.peer_urls(), vec![new_url.clone()]].concat();
@@ -110,7 +112,8 @@ async fn the_printed_commands_restore_a_lost_cluster_as_of_a_time() -> Result<()
         .await?;
     client.put("a", "wanted", None).await?;
     flush_archive(&mut syncer, &primary).await?;
-    let (expected, time) = (read_keys(&client).await?, Timestamp::now());
+    let expected = read_keys(&client).await?;
+    let time = Timestamp::now();
     client.put("a", "too late", None).await?;
     flush_archive(&mut syncer, &primary).await?;
     primary.kill(0)?;
@@ -161,7 +164,8 @@ async fn retention_deletes_old_bases_and_each_base_matches_the_log_before_it() -
         .start()
         .await?;
     Load::prepare(&primary).await?;
-    let (archive, _load) = (Archive::in_directory()?, Load::start(&primary).await?);
+    let archive = Archive::in_directory()?;
+    let _load = Load::start(&primary).await?;
     let mut syncer = archive
         .attach(&primary, None, &["--archive-retention=10s"])
         .await?;
@@ -170,7 +174,7 @@ async fn retention_deletes_old_bases_and_each_base_matches_the_log_before_it() -
         archive.files("log")?.remove(0),
     ];
     eventually("the first objects have expired", PATIENCE, async || {
-        ensure!(!first.iter().any(|it| it.exists()));
+        ensure!(!first.iter().any(|path| path.exists()));
         Ok(())
     })
     .await?;
@@ -184,7 +188,9 @@ async fn retention_deletes_old_bases_and_each_base_matches_the_log_before_it() -
         "{listing}"
     );
     ensure!(
-        range["from"].as_str().is_some_and(|it| *it <= *kept_since),
+        range["from"]
+            .as_str()
+            .is_some_and(|from| *from <= *kept_since),
         "{listing}"
     );
     Ok(())

@@ -36,7 +36,8 @@ async fn two_commands_bring_a_deleted_prefix_back() -> Result<()> {
         .secured(Login::Certificates)
         .start()
         .await?;
-    let (archive, mut client) = (Archive::in_directory()?, primary.client().await?);
+    let archive = Archive::in_directory()?;
+    let mut client = primary.client().await?;
     let mut syncer = archive.attach(&primary, None, &[]).await?;
     create_keys(&mut client).await?;
     flush_archive(&mut syncer, &primary).await?;
@@ -55,17 +56,16 @@ async fn two_commands_bring_a_deleted_prefix_back() -> Result<()> {
     assert_contains_all(&shown, &[r#"deleted  "/app/\x1b\x60\xff"  by "root""#])?;
     let summary = archive.text(&["history", "--prefix=/a"]).await?;
     assert_contains_all(&summary, &[r#""root"  152   151      "/app/""#])?;
-    let (login, until) = (primary_args(&primary)?, format!("--until-time={time}"));
+    let login = primary_args(&primary)?;
+    let until = format!("--until-time={time}");
     let selected = [as_strs(&login), vec!["--prefix=/app/"]].concat();
     let by_time = [&["undo", &until], &selected[..]].concat();
     let preview = archive
         .json(&[&by_time[..], &["--dry-run", "--missing-only"]].concat())
         .await?;
     ensure!(preview["keys"]["kept"] == json!(["/app/1"]), "{preview}");
-    let (undo, terminal) = (
-        archive.suggested_undo(&selected).await?,
-        Terminal::new(primary.binaries()?)?,
-    );
+    let undo = archive.suggested_undo(&selected).await?;
+    let terminal = Terminal::new(primary.binaries()?)?;
     ensure!(terminal.run(&undo, "no\n").await.is_err());
     ensure!(read_keys(&client).await? == deleted);
 
@@ -99,11 +99,10 @@ async fn a_key_or_lease_that_changes_after_the_preview_is_left_alone() -> Result
         .extra_args(["--max-txn-ops=4"])
         .start()
         .await?;
-    let (archive, mut client) = (Archive::in_directory()?, primary.client().await?);
-    let (early, late) = (
-        client.lease_grant(600, None).await?.id(),
-        client.lease_grant(600, None).await?.id(),
-    );
+    let archive = Archive::in_directory()?;
+    let mut client = primary.client().await?;
+    let early = client.lease_grant(600, None).await?.id();
+    let late = client.lease_grant(600, None).await?.id();
     for (key, lease) in [
         ("a", 0),
         ("b", 0),
@@ -125,14 +124,12 @@ async fn a_key_or_lease_that_changes_after_the_preview_is_left_alone() -> Result
 
     let store = Store::open(&Location::parse(&archive.url).unwrap(), STREAM).unwrap();
     let reader = Reader::open(store, None, None).await?;
-    let (live, all) = (
-        standby(primary.client_endpoints(), AuthSession::new(None)),
-        Selection::new(&[], &[]).unwrap(),
-    );
+    let live = standby(primary.client_endpoints(), AuthSession::new(None));
+    let all = Selection::new(&[], &[]).unwrap();
     let mut undo = Box::pin(Undo::plan(&reader, &all, Extent::Until(Target::Latest))).await?;
     undo.preview(live.cluster(), Overwrite::Damaged, |_, _| ())
         .await?;
-    let states = |undo: &Undo| undo.items.iter().map(|it| it.state).collect::<Vec<_>>();
+    let states = |undo: &Undo| undo.items.iter().map(|item| item.state).collect::<Vec<_>>();
     use UndoState::{Conflict, Differs, LeaseExpired, Missing, Restored};
     ensure!(states(&undo) == [Missing, Missing, Differs, LeaseExpired, Missing, Missing]);
     for (key, value) in [("b", "newer"), ("c", "newer"), ("f", "old")] {
@@ -151,7 +148,11 @@ async fn a_key_or_lease_that_changes_after_the_preview_is_left_alone() -> Result
                 Restored
             ]
     );
-    let values = read_keys(&client).await?.1.into_values().map(|it| it.value);
+    let values = read_keys(&client)
+        .await?
+        .1
+        .into_values()
+        .map(|stored| stored.value);
     ensure!(values.eq(["old", "newer", "newer", "old"].map(str::as_bytes)));
     Ok(())
 }

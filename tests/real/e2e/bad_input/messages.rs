@@ -100,7 +100,8 @@ async fn suggested_member_add_logs_in_when_the_primary_has_auth() -> Result<()> 
     client.user_grant_role("root", "root").await?;
     client.auth_enable().await?;
     let mut syncer = Syncer::builder(&primary, &standby)?.spawn()?;
-    let (endpoints, url) = (primary.endpoints(), syncer.peer_url());
+    let endpoints = primary.endpoints();
+    let url = syncer.peer_url();
     let command = format!(
         "`etcdctl --endpoints={endpoints} --user=root member add etcd-syncer-test --learner \
          --peer-urls={url}`"

@@ -72,7 +72,7 @@ async fn attach_reports_a_learner_with_a_missing_url_or_of_another_stream() -> R
     ensure!(
         members
             .iter()
-            .any(|it| it.is_learner() && it.peer_urls().len() == 2),
+            .any(|member| member.is_learner() && member.peer_urls().len() == 2),
         "{members:?}"
     );
     syncer.kill()?;
@@ -83,8 +83,11 @@ async fn attach_reports_a_learner_with_a_missing_url_or_of_another_stream() -> R
     assert_wording("attach-learner-of-another-stream", found);
     let builder = Syncer::builder(&primary, &standby)?.stream("new");
     let remedy = check["remedy"].as_str().context("no remedy")?;
-    assert_contains_all(remedy, &[&replica])?;
-    run_quoted_commands(&remedy.replace(&replica, &builder.peer_url())).await?;
+    assert_contains_all(remedy, &["etcd-syncer detach", &replica])?;
+    run_quoted_commands(&remedy.replace(" detach ", " detach --yes ")).await?;
+    let more = format!("--yes --stream=new --include-prefix=a --replica-peer-urls={replica}");
+    let check = attach_with(&primary, &standby, &builder.peer_url(), &more).await?;
+    ensure!(check["outcome"] == "ok", "{check}");
     let mut syncer = builder.args(["--include-prefix=a"]).spawn()?;
     wait_streaming(&mut syncer).await?;
     primary.client().await?.put("a", "", None).await?;
@@ -122,7 +125,8 @@ async fn password_file_bom_is_ignored_and_trailing_space_is_reported() -> Result
         auth.user_grant_role(user, "root").await?;
     }
     auth.auth_enable().await?;
-    let (directory, url) = (tempfile::tempdir()?, &standby.client_endpoints()[0]);
+    let directory = tempfile::tempdir()?;
+    let url = &standby.client_endpoints()[0];
     for (user, file, is_accepted) in [
         ("root", &b"\xef\xbb\xbfword\r\n"[..], true),
         ("earlier", b"\xef\xbb\xbfword\r\n", true),

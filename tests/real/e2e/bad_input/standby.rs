@@ -33,7 +33,8 @@ struct Writer {
 
 impl Writer {
     async fn start(cluster: &Cluster) -> Result<Self> {
-        let (mut client, stop) = (cluster.client().await?, CancellationToken::new());
+        let mut client = cluster.client().await?;
+        let stop = CancellationToken::new();
         let token = stop.clone();
         let task = tokio::spawn(async move {
             for number in (0..u32::MAX).take_while(|_| !token.is_cancelled()) {
@@ -308,10 +309,8 @@ async fn shutdown_under_load_leaves_a_consistent_prefix() -> Result<()> {
     let reported = wait_for_progress(&mut pair.syncer).await?;
     assert_stops(&mut pair.syncer).await?;
     writer.stop().await?;
-    let (primary, standby) = (
-        pair.primary.client_endpoints(),
-        pair.standby.client_endpoints(),
-    );
+    let primary = pair.primary.client_endpoints();
+    let standby = pair.standby.client_endpoints();
     let check = compare_at_checkpoint(&primary, &standby).await;
     ensure!(
         matches!(check, PrefixCheck::Equal(revision) if revision >= reported),

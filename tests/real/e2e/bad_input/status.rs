@@ -11,7 +11,8 @@ use crate::harness::{
 
 /// Runs `status` until it exits with `code` and prints all of `facts`. Returns its output.
 async fn wait_shown(args: &[&str], code: i32, facts: &[&str]) -> Result<String> {
-    let (directory, args) = (tempfile::tempdir()?, [&["status"], args].concat());
+    let directory = tempfile::tempdir()?;
+    let args = [&["status"], args].concat();
     eventually("`status` shows the expected state", PATIENCE, async || {
         let output = run(directory.path(), &args, &[]).await?;
         ensure!(output.status.code() == Some(code), "{output:?}");
@@ -29,7 +30,8 @@ async fn wait_report(
     code: i32,
     accepts: impl Fn(&Value) -> bool,
 ) -> Result<Value> {
-    let (directory, args) = (tempfile::tempdir()?, [&["status", "--json"], args].concat());
+    let directory = tempfile::tempdir()?;
+    let args = [&["status", "--json"], args].concat();
     eventually(
         "`status` reports the expected state",
         PATIENCE,
@@ -48,7 +50,11 @@ async fn wait_report(
 
 /// An instance's rows, without the rows and the estimate that depend on timing.
 fn stable_rows(text: &str) -> String {
-    let rows = text.lines().take_while(|row| !row.starts_with("events"));
+    let evidence = text.lines().skip_while(|row| !row.starts_with("in sync"));
+    let rows = text
+        .lines()
+        .take_while(|row| !row.starts_with("events"))
+        .chain(evidence);
     let rows = rows.filter(|row| !row.starts_with("check") && !row.starts_with("revisions"));
     let rows = rows.map(|row| match (row.split_once(" ("), row.split_once(')')) {
         (Some((before, _)), Some((_, after))) if row.starts_with("headroom") => {
@@ -81,10 +87,8 @@ async fn status_shows_a_running_instance_as_text_and_as_json() -> Result<()> {
         .await?;
     let address = syncer.status_address();
     let args = ["status", "--listen-status", &address];
-    let (url, cluster) = (
-        syncer.peer_url(),
-        format!("{:x}", standby.cluster_id().await?),
-    );
+    let url = syncer.peer_url();
+    let cluster = format!("{:x}", standby.cluster_id().await?);
     let facts = [
         &url,
         &cluster,
@@ -113,7 +117,7 @@ async fn status_shows_a_running_instance_as_text_and_as_json() -> Result<()> {
     );
     let shown = Terminal::new(standby.binaries()?)?.run(&narrow, "").await?;
     ensure!(
-        shown.contains("at risk") && shown.lines().all(|line| line.len() <= 60),
+        shown.contains("at risk") && shown.lines().all(|line| line.chars().count() <= 60),
         "{shown}"
     );
 

@@ -43,11 +43,14 @@ async fn captured(version: Version) -> Result<()> {
     let (mut primary, standby, other) =
         with_two_standbys(primary, [Version::V3_7, Version::V3_5]).await?;
     let directory = tempfile::tempdir()?;
-    let (file, dump) = (directory.path().join("log"), directory.path().join("state"));
-    let (file, dump) = (path(&file)?, path(&dump)?);
+    let file = directory.path().join("log");
+    let dump = directory.path().join("state");
+    let file = path(&file)?;
+    let dump = path(&dump)?;
     let mut syncer = attach(&primary, &standby, &["--capture", file]).await?;
     // The capture must continue across clean restarts, kills and a leader election.
-    let (endpoints, is_writing) = (primary.client_endpoints(), Cell::new(true));
+    let endpoints = primary.client_endpoints();
+    let is_writing = Cell::new(true);
     let writing = async {
         for seed in (12..).take_while(|_| is_writing.get()) {
             let workload = Workload::new(seed).operations(200);

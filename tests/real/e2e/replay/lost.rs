@@ -46,7 +46,8 @@ async fn killed(version: Version, snapshot_count: u64) -> Result<()> {
     killed_under_load(&mut primary, 2).await?;
     let full_version = primary.binaries()?.version.clone();
     let directory = tempfile::tempdir()?;
-    let (with_database, log_only) = (directory.path().join("a"), directory.path().join("b"));
+    let with_database = directory.path().join("a");
+    let log_only = directory.path().join("b");
     let data_dir = primary.data_dir(0)?;
     let report = replay_report(
         &standby,
@@ -111,7 +112,8 @@ async fn drained(version: Version) -> Result<()> {
     let data_dir = path(primary.data_dir(0)?)?.to_owned();
     let args = ["--data-dir", &data_dir, "--primary-version", &full_version];
     let report = replay_report(&standby, &args).await?;
-    let (from, to) = (&report["from_index"], &report["to_index"]);
+    let from = &report["from_index"];
+    let to = &report["to_index"];
     ensure!(
         from.as_u64() > Some(0) && from.as_u64() < to.as_u64(),
         "{report}"
@@ -150,7 +152,8 @@ async fn acknowledged(version: Version) -> Result<()> {
             primary.kill((round + member) % 3)?;
         }
         let pair = [[0, 1], [1, 2], [2, 0]][round % 3];
-        let (one, other) = (primary.data_dir(pair[0])?, primary.data_dir(pair[1])?);
+        let one = primary.data_dir(pair[0])?;
+        let other = primary.data_dir(pair[1])?;
         let args = [
             "--data-dir",
             path(one)?,
@@ -195,7 +198,8 @@ async fn undetermined(version: Version) -> Result<()> {
         tail["count"].as_u64() == Some(listed.len() as u64),
         "{tail}"
     );
-    let (last, bound) = (listed.last().context("no entry")?, &report["to_index"]);
+    let last = listed.last().context("no entry")?;
+    let bound = &report["to_index"];
     ensure!(last["keys"] == serde_json::json!(["\"alone/2\""]), "{tail}");
     ensure!(last["kind"] == "put", "{tail}");
     let first = listed.first().context("no entry")?["index"].as_u64();

@@ -11,7 +11,8 @@ async fn saved(version: Version) -> Result<()> {
     Workload::new(6).operations(300).run(&primary).await?;
     let directory = tempfile::tempdir()?;
     let file = directory.path().join("saved.db");
-    let (file, full_version) = (path(&file)?, primary.binaries()?.version.clone());
+    let file = path(&file)?;
+    let full_version = primary.binaries()?.version.clone();
     primary.etcdctl(&["snapshot", "save", file]).await?;
     let cluster = format!("{:x}", primary.cluster_id().await?);
 

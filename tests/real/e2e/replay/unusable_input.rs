@@ -14,7 +14,8 @@ async fn unusable_data_directories_are_refused() -> Result<()> {
     let primary = Cluster::builder(Version::V3_6).snapshot_count(50);
     let (mut primary, standby, mut other) = with_two_standbys(primary, [Version::V3_6; 2]).await?;
     Workload::new(8).operations(300).run(&primary).await?;
-    let (dir, foreign) = (path(primary.data_dir(0)?)?.to_owned(), other.data_dir(0)?);
+    let dir = path(primary.data_dir(0)?)?.to_owned();
+    let foreign = other.data_dir(0)?;
     let foreign = path(foreign)?.to_owned();
     let of_primary = ["--data-dir", &dir];
     assert_replay_refused(&standby, &of_primary, (21, "database-in-use"), &["db"]).await?;
@@ -87,10 +88,12 @@ async fn replay_removed_member(version: Version) -> Result<()> {
     let (mut primary, standby) = clusters(primary, Version::V3_6).await?;
     Workload::new(11).operations(100).run(&primary).await?;
     let leader = primary.leader().await?;
-    let (removed, id) = ((leader + 1) % 3, primary.member_id((leader + 1) % 3)?);
+    let removed = (leader + 1) % 3;
+    let id = primary.member_id((leader + 1) % 3)?;
     // Without the third member, the removal commits only after the removed member has logged it.
     primary.kill((leader + 2) % 3)?;
-    let (mut client, mut is_removed) = (primary.client_of(leader).await?, false);
+    let mut client = primary.client_of(leader).await?;
+    let mut is_removed = false;
     eventually("the removed member exits", PATIENCE, async || {
         if !primary.is_running(removed)? {
             return Ok(());

@@ -64,10 +64,8 @@ async fn undo_a_deletion(sites: &NamedSites, primary: Site) -> Result<()> {
     sites.put(primary, "/app/a").await?;
     let is_archived = |status: &Value| status["archive"]["restorable_until"].as_f64() > Some(now);
     sites.wait_status("archived", is_archived).await?;
-    let (mut client, all) = (
-        sites[primary].client().await?,
-        DeleteOptions::new().with_prefix(),
-    );
+    let mut client = sites[primary].client().await?;
+    let all = DeleteOptions::new().with_prefix();
     client.delete("/app/", Some(all)).await?;
     let undo = eventually("the deletion is archived", PATIENCE, async || {
         let history = sites.run("history --prefix=/app/").await?;

@@ -19,7 +19,8 @@ async fn the_lock_of_another_instance_is_not_renewed() -> Result<()> {
         standby,
         primary: _primary,
     } = watching_pair(Version::V3_6, &["--lock-ttl=3s"]).await?;
-    let (client, lock) = (standby.client().await?, lock_lease_id(STREAM).0);
+    let client = standby.client().await?;
+    let lock = lock_lease_id(STREAM).0;
     syncer.pause()?;
     eventually("the lock expires", PATIENCE, async || {
         let id = Some(LeaseGrantOptions::new().with_id(lock));

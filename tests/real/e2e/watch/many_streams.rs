@@ -87,7 +87,8 @@ async fn idle_prefixes_cost_the_standby_little_and_stay_in_sync() -> Result<()> 
     const WRITES: i64 = 60;
     let (primary, standby) = clusters(Version::V3_6, Version::V3_7).await?;
     let mut syncers = streams(&primary, &standby, 8).await?;
-    let (mut client, standby_client) = (primary.client().await?, standby.client().await?);
+    let mut client = primary.client().await?;
+    let standby_client = standby.client().await?;
     let (before, _) = read_keys(&standby_client).await?;
     for number in 0..WRITES {
         client.put("/7/key", number.to_string(), None).await?;
@@ -147,7 +148,8 @@ async fn idle_prefixes_cost_the_standby_little_and_stay_in_sync() -> Result<()> 
 async fn status_reads_the_standbys_of_configuration_files() -> Result<()> {
     let (primary, standby) = clusters(Version::V3_6, Version::V3_7).await?;
     let _syncers = streams(&primary, &standby, 2).await?;
-    let (directory, url) = (tempfile::tempdir()?, &standby.client_endpoints()[0]);
+    let directory = tempfile::tempdir()?;
+    let url = &standby.client_endpoints()[0];
     let closed = format!("http://127.0.0.1:{}", crate::harness::free_port()?);
     for (stream, url) in [("s0", url), ("late", url), ("far", &closed)] {
         let text = format!("stream: {stream}\nsource: watch\nstandby-endpoints: {url}\n");
@@ -294,7 +296,8 @@ async fn a_switchover_of_all_streams_loses_no_write() -> Result<()> {
 async fn a_switchover_refuses_to_leave_a_stream_behind() -> Result<()> {
     let (old, new) = clusters(Version::V3_7, Version::V3_7).await?;
     let syncers = streams(&old, &new, 2).await?;
-    let (from_old, from_new) = (endpoints(&old), endpoints(&new));
+    let from_old = endpoints(&old);
+    let from_new = endpoints(&new);
     // The remaining streams can follow a switchover of one.
     for streams in ["--stream=s0", "--all-streams"] {
         let (code, text) = run(&new, &["switch", streams, "--yes", &from_old]).await?;
@@ -304,7 +307,8 @@ async fn a_switchover_refuses_to_leave_a_stream_behind() -> Result<()> {
     let directory = tempfile::tempdir()?;
     let dir = format!("--dir={}", directory.path().display());
     let fail_back = async |(to, from): (&Cluster, &Cluster), number: usize| {
-        let (stream, urls) = (format!("s{number}"), endpoints(from));
+        let stream = format!("s{number}");
+        let urls = endpoints(from);
         let back = [
             "switch", "--back", "--yes", &dir, "--stream", &stream, &urls,
         ];

@@ -263,7 +263,8 @@ async fn k3s_is_recognised_and_its_stream_changes_the_source() -> Result<()> {
     let builder = Syncer::builder(&primary, &standby)?
         .source(Source::Raft)
         .args([&urls]);
-    let (peer_url, peers) = (builder.peer_url(), primary.peer_urls().join(","));
+    let peer_url = builder.peer_url();
+    let peers = primary.peer_urls().join(",");
     let args = [
         "--yes",
         &urls,

@@ -98,7 +98,8 @@ async fn switch_and_promote_report_users_that_a_reader_cannot_replicate() -> Res
 async fn a_reader_of_one_prefix_follows_that_prefix() -> Result<()> {
     on(&[Version::V3_4, Version::V3_7], async |version| {
         let (primary, standby) = limited(version, Permission::read("work/").with_prefix()).await?;
-        let (login, prefix) = (primary_args(&primary)?, "--include-prefix=work/");
+        let login = primary_args(&primary)?;
+        let prefix = "--include-prefix=work/";
         let mut args = as_strs(&login);
         args.push("--source=watch");
         let (is_ready, check) = attach_check(&standby, &args, ("primary", "error")).await?;

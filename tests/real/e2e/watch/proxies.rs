@@ -31,7 +31,8 @@ async fn restore_behind_a_proxy_is_distinguished_from_a_lagging_member() -> Resu
     let mut syncer = through(&proxy, (&primary, &standby), &["--watch-poll-every=100ms"])?;
     wait_in_sync(&mut syncer, &primary).await?;
     let leader = primary.leader().await?;
-    let (mut client, late) = (primary.client_of(leader).await?, (leader + 1) % 3);
+    let mut client = primary.client_of(leader).await?;
+    let late = (leader + 1) % 3;
     for _ in 0..8 {
         primary.pause(late)?;
         for _ in 0..30 {
@@ -158,7 +159,8 @@ async fn standby_keys(standby: &Cluster) -> Result<Vec<String>> {
 async fn only_the_keys_of_a_namespace_reach_the_standby() -> Result<()> {
     let (primary, standby) = clusters(Version::V3_6, Version::V3_7).await?;
     let proxy = GrpcProxy::start(&primary, &["--namespace=tenant/"]).await?;
-    let (mut all, mut tenant) = (primary.client().await?, connect(&[&proxy.url]).await?);
+    let mut all = primary.client().await?;
+    let mut tenant = connect(&[&proxy.url]).await?;
     tenant.put("a", "", None).await?;
     all.put("foreign/secret", "", None).await?;
     let mut syncer = through(&proxy, (&primary, &standby), &["--watch-catch-up-max=1"])?;
@@ -197,7 +199,8 @@ async fn a_data_directory_is_refused_for_the_standby_of_a_namespace() -> Result<
     for tenant_keys in [&["a"][..], &[]] {
         let (mut primary, standby) = clusters(Version::V3_6, Version::V3_7).await?;
         let proxy = GrpcProxy::start(&primary, &["--namespace=tenant/"]).await?;
-        let (mut all, mut tenant) = (primary.client().await?, connect(&[&proxy.url]).await?);
+        let mut all = primary.client().await?;
+        let mut tenant = connect(&[&proxy.url]).await?;
         for key in tenant_keys {
             tenant.put(*key, "", None).await?;
         }

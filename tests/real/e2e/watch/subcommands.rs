@@ -112,7 +112,8 @@ async fn promotion_recovers_writes_from_a_survivor_or_its_data_directory() -> Re
 async fn users_and_a_freeze_are_seen_without_a_revision() -> Result<()> {
     let (primary, mut standby) = clusters(Version::V3_6, Version::V3_7).await?;
     seed(&primary, &mut standby, &["--source=watch"]).await?;
-    let (mut client, mut copy) = (primary.client().await?, standby.client().await?);
+    let mut client = primary.client().await?;
+    let mut copy = standby.client().await?;
     client.role_add("early").await?;
     let mut syncer = watching(&primary, &standby, &["--watch-poll-every=1h"]).await?;
     copy.role_get("early").await?;

@@ -39,7 +39,8 @@ async fn change(nodes: &mut Nodes, round: usize) -> Result<Tree> {
 async fn follows(zookeeper_version: &str, version: Version) -> Result<()> {
     let (zookeeper, mut etcd) =
         tokio::try_join!(ZooKeeper::start(zookeeper_version), etcd(version))?;
-    let (server, mut nodes) = (zookeeper.connect_string(), zookeeper.client().await?);
+    let server = zookeeper.connect_string();
+    let mut nodes = zookeeper.client().await?;
     let relay = Relay::to(&server).await?;
     let mut syncer = stream(&relay.address, &etcd)?.spawn()?;
     wait_not_in_sync(&mut syncer, "zookeeper-no-nodes").await?;
@@ -81,7 +82,8 @@ async fn follows(zookeeper_version: &str, version: Version) -> Result<()> {
     wait_keys(&etcd, &tree).await?;
     // The lock may have expired while etcd was stopping.
     eventually("the first instance holds the lock", PATIENCE, async || {
-        let (mut client, lock) = (etcd.client().await?, lock_lease_id(STREAM).0);
+        let mut client = etcd.client().await?;
+        let lock = lock_lease_id(STREAM).0;
         ensure!(client.lease_time_to_live(lock, None).await?.ttl() > 2);
         Ok(())
     })
@@ -109,10 +111,8 @@ async fn follows(zookeeper_version: &str, version: Version) -> Result<()> {
     // Change the prefixes: new ones are copied, and the keys of removed ones are kept unchanged
     // until their prefix is configured again.
     second.respawn_with(["--zookeeper-prefix=/dubbo-admin"])?;
-    let (admin, later) = (
-        nodes.tree("/dubbo-admin").await?,
-        change(&mut nodes, 6).await?,
-    );
+    let admin = nodes.tree("/dubbo-admin").await?;
+    let later = change(&mut nodes, 6).await?;
     wait_in_sync(&mut second).await?;
     wait_keys(&etcd, &tree.into_iter().chain(admin.clone()).collect()).await?;
     second.respawn_with(["--zookeeper-prefix=/dubbo,/dubbo-admin"])?;
@@ -141,15 +141,11 @@ async fn one_shot_watches_follow_through_outages() -> Result<()> {
 
 #[tokio::test]
 async fn tls_login_and_chroot_work_and_uncopyable_nodes_are_reported() -> Result<()> {
-    let (directory, port, authority) = (
-        tempfile::tempdir()?,
-        free_port()?,
-        Authority::new("zookeeper")?,
-    );
-    let (ca, store) = (
-        authority.write(&directory.path().join("ca.pem"))?,
-        directory.path().join("store.pem"),
-    );
+    let directory = tempfile::tempdir()?;
+    let port = free_port()?;
+    let authority = Authority::new("zookeeper")?;
+    let ca = authority.write(&directory.path().join("ca.pem"))?;
+    let store = directory.path().join("store.pem");
     let pair = authority.issue(
         &CertificateSpec::new("both", &["127.0.0.1"]),
         directory.path(),

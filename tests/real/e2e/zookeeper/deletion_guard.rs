@@ -60,7 +60,8 @@ async fn an_empty_tree_or_another_ensemble_deletes_nothing() -> Result<()> {
     // Ctrl-C withdraws an `allow-deletions` request that is waiting for ZooKeeper.
     relay.redirect_to(None);
     wait_not_in_sync(&mut syncer, "zookeeper-unreachable").await?;
-    let (terminal, client) = (Terminal::new(etcd.binaries()?)?, etcd.client().await?);
+    let terminal = Terminal::new(etcd.binaries()?)?;
+    let client = etcd.client().await?;
     let allow = reason.split('`').nth(1).unwrap_or_default();
     let mut waiting = terminal.start(&format!("{allow} --yes"))?;
     let requests = async || keys(&client, "-etcd-syncer-meta-/test/request/").await;

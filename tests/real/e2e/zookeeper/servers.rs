@@ -17,7 +17,8 @@ use crate::harness::{Cluster, PATIENCE, STREAM, Version, cases, eventually, free
 async fn split_batch_is_marked_as_copied_only_with_its_last_part() -> Result<()> {
     let etcd = Cluster::builder(Version::V3_6).extra_args(["--max-request-bytes=100000"]);
     let (zookeeper, etcd) = tokio::try_join!(ZooKeeper::start("3.9"), etcd.start())?;
-    let (mut nodes, data) = (zookeeper.client().await?, "x".repeat(20_000));
+    let mut nodes = zookeeper.client().await?;
+    let data = "x".repeat(20_000);
     nodes.add(&["/dubbo"]).await?;
     nodes
         .send((0..6).map(|number| create(&format!("/dubbo/{number}"), &data, Kind::Persistent)))
@@ -118,7 +119,8 @@ async fn an_enforced_login_is_reported_with_its_option() -> Result<()> {
 #[tokio::test]
 async fn a_response_above_the_limit_is_refused() -> Result<()> {
     let (zookeeper, etcd) = tokio::try_join!(ZooKeeper::start("3.9"), etcd(Version::V3_6))?;
-    let (mut nodes, name) = (zookeeper.client().await?, "x".repeat(1_000_000));
+    let mut nodes = zookeeper.client().await?;
+    let name = "x".repeat(1_000_000);
     nodes.add(&["/dubbo"]).await?;
     let children = (0..17).map(|number| format!("/dubbo/{number}{name}"));
     nodes
@@ -140,7 +142,8 @@ async fn a_response_above_the_limit_is_refused() -> Result<()> {
 /// alternative name.
 #[tokio::test]
 async fn a_certificate_with_only_a_common_name_is_valid_for_that_host() -> Result<()> {
-    let (directory, port) = (tempfile::tempdir()?, free_port()?);
+    let directory = tempfile::tempdir()?;
+    let port = free_port()?;
     for action in [
         "-genkeypair -keyalg RSA -keysize 2048 -dname cn=zk.test -keypass secret",
         "-exportcert -rfc -file ca.pem",

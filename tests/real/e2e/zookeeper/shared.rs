@@ -25,7 +25,8 @@ async fn two_streams_and_another_client_keep_their_own_keys() -> Result<()> {
 #[tokio::test]
 async fn large_deletions_repairs_and_a_promotion_spare_foreign_keys() -> Result<()> {
     let (mut primary, standby) = clusters(Version::V3_6, Version::V3_7).await?;
-    let (mut writer, mut other_client) = (primary.client().await?, standby.client().await?);
+    let mut writer = primary.client().await?;
+    let mut other_client = standby.client().await?;
     let mut expected = Tree::new();
     for key in [
         provider(7, 1),
@@ -114,7 +115,8 @@ async fn a_promotion_keeps_keys_that_zookeeper_had_too() -> Result<()> {
         etcd(Version::V3_6),
         etcd(Version::V3_6)
     )?;
-    let (mut nodes, mut writer) = (zookeeper.client().await?, primary.client().await?);
+    let mut nodes = zookeeper.client().await?;
+    let mut writer = primary.client().await?;
     nodes
         .add(&["/dubbo", "/dubbo/early", "/dubbo/late", "/dubbo/only"])
         .await?;

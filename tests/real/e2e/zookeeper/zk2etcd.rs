@@ -14,7 +14,8 @@ use crate::harness::{
 #[tokio::test]
 async fn zk2etcd_flags_are_accepted_and_its_keys_are_adopted() -> Result<()> {
     let (zookeeper, etcd) = tokio::try_join!(ZooKeeper::start("3.9"), etcd(Version::V3_6))?;
-    let (mut nodes, mut client) = (zookeeper.client().await?, etcd.client().await?);
+    let mut nodes = zookeeper.client().await?;
+    let mut client = etcd.client().await?;
     let paths = ["/dubbo", "/dubbo/same", "/dubbo/stale", "/dubbo/leased"];
     nodes.add(&paths).await?;
     for key in ["/dubbo", "/dubbo/same", "/dubbo/left", "/dubbo-admin"] {

@@ -39,7 +39,8 @@ impl Ends {
         roots: PathBuf,
         ordinary: KeyPairPaths,
     ) -> Result<Self> {
-        let (binaries, directory) = (version.binaries()?, tempfile::tempdir()?);
+        let binaries = version.binaries()?;
+        let directory = tempfile::tempdir()?;
         serve(&directory, &ordinary)?;
         let url = format!("https://127.0.0.1:{}", free_port()?);
         let peer = format!("http://127.0.0.1:{}", free_port()?);

@@ -28,7 +28,8 @@ async fn compare_verdicts(
         .map(|row| generator.generate(row).context(row.name));
     let pairs = pairs.collect::<Result<Vec<_>>>()?;
     let ends = Ends::start(version, flags, generator.write_roots()?, ordinary).await?;
-    let (mut wrong, mut errors) = (Vec::new(), String::new());
+    let mut wrong = Vec::new();
+    let mut errors = String::new();
     for (row, pair) in rows.iter().zip(&pairs) {
         let as_client = Box::pin(ends.as_client(pair)).await.context(row.name)?;
         let as_server = Box::pin(ends.as_server(pair)).await.context(row.name)?;

@@ -116,7 +116,8 @@ impl Generator {
     pub(super) fn generate(&mut self, row: &Row) -> Result<KeyPairPaths> {
         self.rows += 1;
         let name = |position: usize| format!("row{}-{position}", self.rows);
-        let (mut chain, mut signer) = (Vec::new(), None::<(String, String)>);
+        let mut chain = Vec::new();
+        let mut signer = None::<(String, String)>;
         for (position, link) in row.chain.iter().enumerate() {
             let key = self.key(link, position)?;
             chain.push(self.issue(link, &name(position), &key, signer.as_ref())?);
