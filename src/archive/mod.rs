@@ -11,6 +11,7 @@
 //! Entries are stored as the primary committed them, and are evaluated only when they are read. The
 //! instance therefore reads back what it has stored, and records its findings as notes.
 
+mod base_schedule;
 mod catalog;
 mod leases;
 mod lineage;
@@ -21,7 +22,6 @@ mod range;
 pub mod read;
 mod read_error;
 mod retention;
-mod schedule;
 mod scratch;
 mod segment;
 mod store;

@@ -14,8 +14,9 @@ use super::object::{Base, Object, Timeline};
 use super::range::Range;
 use super::time::{RECORDED_STEP_MAX, Timestamp};
 
-/// A restored cluster may be a copy for a test. The original has this long to write again.
-const COPY_RECOGNISED_WITHIN: Duration = Duration::from_secs(24 * 3600);
+/// How long the instance of a restored cluster keeps the original cluster's objects. The restore
+/// may be only a test: if the original archives more writes in this time, it keeps its objects.
+const KEEP_ORIGINAL_AFTER_RESTORE: Duration = Duration::from_secs(24 * 3600);
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Retention {
@@ -56,7 +57,7 @@ impl Point<'_, '_> {
 }
 
 impl Retention {
-    /// `points` has the newest first.
+    /// Finds the newest state whose age has reached the retention. `points` has the newest first.
     fn horizon<'r, 'a: 'r>(
         &self,
         points: impl Iterator<Item = Point<'r, 'a>>,
@@ -100,15 +101,16 @@ impl Catalog {
     /// The objects of `own` and its predecessors that no state within the retention needs. The
     /// newest state is always kept, and so are all links.
     pub(super) fn expired(&self, own: Timeline, retention: Retention) -> Self {
+        // Follow the history backwards, until another cluster may still need the objects.
         let links = self
             .links_before(own)
-            .take_while(|link| self.passes_ownership(link, retention.now));
-        let owned: Vec<Timeline> = [self.group_of(own)]
+            .take_while(|link| self.may_expire_predecessor(link, retention.now));
+        let owned_groups: Vec<Timeline> = [self.group_of(own)]
             .into_iter()
             .chain(links.map(|link| link.predecessor))
             .collect();
         let mut ranges = self.usable_ranges();
-        ranges.retain(|range| owned.contains(&self.group_of(range.timeline())));
+        ranges.retain(|range| owned_groups.contains(&self.group_of(range.timeline())));
         let groups = ranges.chunk_by(|one, next| self.are_joined(one.timeline(), next.timeline()));
         let Some(mut horizon) = retention.horizon(groups.rev().flat_map(points_of)) else {
             return Self::default();
@@ -116,23 +118,28 @@ impl Catalog {
         horizon.needed.insert(own);
         let since = retention.now.minus(retention.period);
         let oldest = horizon.point.range;
+        // The group that contains the horizon loses only the objects before the horizon.
         let mut expired = self.before(horizon.point, since);
         for sibling in self.members_of(oldest.timeline()) {
             if sibling != oldest.timeline() {
                 expired.extend(self.expired_of_sibling(sibling, &horizon, &ranges));
             }
         }
-        let older = owned
+        // The groups before that group expire entirely.
+        let older = owned_groups
             .iter()
             .rev()
             .take_while(|group| !self.are_joined(**group, oldest.timeline()));
         for timeline in older.flat_map(|group| self.members_of(*group)) {
             expired.extend(self.objects_of(timeline));
         }
-        // A timeline that has never had a base cannot be linked, and restores nothing.
+        // A timeline that has never had a base restores nothing, and no link leads to it. Its
+        // segments therefore expire by their date.
         let abandoned_before = since.min(oldest.start_time().max(horizon.point.base().time));
         for timeline in self.timelines() {
-            if owned.iter().any(|group| group.cluster == timeline.cluster)
+            if owned_groups
+                .iter()
+                .any(|group| group.cluster == timeline.cluster)
                 && self.origin(timeline) <= Some(Origin::Pending)
                 && self.bases_of(timeline).next().is_none()
             {
@@ -194,7 +201,7 @@ impl Catalog {
     }
 
     /// True if no cluster but the successor's can need the predecessor's objects.
-    fn passes_ownership(&self, link: &Link, now: Timestamp) -> bool {
+    fn may_expire_predecessor(&self, link: &Link, now: Timestamp) -> bool {
         let is_sole_successor = || {
             let mut links = self
                 .timelines()
@@ -206,7 +213,7 @@ impl Catalog {
             && match link.relation {
                 Relation::SameCluster | Relation::Promoted => true,
                 Relation::Restored => {
-                    now.since(link.time) > COPY_RECOGNISED_WITHIN && is_sole_successor()
+                    now.since(link.time) > KEEP_ORIGINAL_AFTER_RESTORE && is_sole_successor()
                 }
             }
     }

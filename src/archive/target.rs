@@ -196,7 +196,7 @@ impl Catalog {
         let continued = continued.map(|link| link.predecessor).collect_vec();
         found.retain(|range| !continued.contains(&self.group_of(range.timeline())));
         self.require_one_group(&found)?;
-        // The log has the exact users, and the leases without keys.
+        // Unlike a watch, the log has the exact users, and the leases without keys.
         let found = found.into_iter().rev().unique_by(|range| range.timeline());
         let found = found.sorted_by_key(|range| range.timeline().feed);
         let choices = found.map(|range| self.last_base_of(range, |base| base.revision <= revision));

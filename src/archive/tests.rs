@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use super::base_schedule::BaseReason;
 use super::note::{Note, Verdict};
 use super::object::Tag;
 use super::retention::Retention;
-use super::schedule::BaseReason;
 use super::*;
 use crate::etcd::ids::{RaftIndex, Revision};
 use crate::etcd::pb::archivepb::Record;

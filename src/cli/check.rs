@@ -12,7 +12,7 @@ use crate::config::{self, EnsembleArgs, PrimaryArgs, StandbyArgs, StreamName};
 use crate::etcd::command_hints::{ConnectionFlags, Connections};
 use crate::etcd::plural::pluralize;
 use crate::exit::{Cause, Exit, Fatal};
-use crate::source::zookeeper::control::Request;
+use crate::source::zookeeper::operator_requests::Request;
 use crate::text::{Command, Escape as _, Message, Side, ToMessage, message};
 
 /// Options of `check`.

@@ -15,7 +15,7 @@ use crate::etcd::plural::pluralize;
 use crate::exit::{Cause, Exit, Fatal};
 use crate::pipeline::scope::Scope;
 use crate::source::zookeeper::check::{Finding, compare};
-use crate::source::zookeeper::control::{Request, scope_of};
+use crate::source::zookeeper::operator_requests::{Request, scope_of};
 use crate::text::{Escape as _, Message, message};
 use crate::zookeeper::Ensemble;
 

@@ -4,8 +4,8 @@
 use etcd_client::GetOptions;
 use tokio::time::Instant;
 
+use super::lease_renewal_inference::Observation;
 use super::primary_status::Status;
-use super::renewal_detection::Observation;
 use crate::client::{Cluster, Failure};
 use crate::etcd::ids::{ClusterId, LeaseId};
 use crate::ledger::HistorySample;

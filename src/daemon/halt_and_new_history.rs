@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
+use super::detect_promotion::check_as_promoted_user;
 use super::halt;
 use super::instance::ActiveInstance;
-use super::promotion_watch::check_as_promoted_user;
 use crate::client::{RetryTimer, is_access_error};
 use crate::config::OnNewHistory;
 use crate::exit::{Cause, Fatal, Halt};

@@ -31,8 +31,8 @@ pub(super) struct ActiveInstance {
     /// Its first endpoint has granted the lock.
     pub(super) standby: ClusterConfig,
     pub(super) metrics: Metrics,
-    /// Cancelled on shutdown and after a promotion. Unlike `context.stop`, it outlives the loss of the
-    /// lock, so a halt remains visible.
+    /// Cancelled on shutdown and after a promotion. Unlike `context.stop`, it outlives the loss of
+    /// the lock, so a halt remains visible.
     pub(super) quit: CancellationToken,
     pub(super) holder: Holder,
 }

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
+use super::detect_promotion;
 use super::halt::halt;
 use super::instance::{ActiveInstance, Instance};
 use super::old_primary_guard::Next;
-use super::promotion_watch;
 use crate::config::ClusterConfig;
 use crate::exit::{Cause, Exit, Fatal};
 use crate::replica::Replica;
@@ -132,7 +132,7 @@ impl Instance {
         let mut task = tokio::spawn(async move { active.replicate(&*source).await });
         tokio::select! {
             result = &mut task => result.map_err(|_| Fatal::panicked())?,
-            promoted = promotion_watch::wait(standby, stream, self.context.board()) => {
+            promoted = detect_promotion::wait(standby, stream, self.context.board()) => {
                 quit.cancel();
                 task.await.map_err(|_| Fatal::panicked())?.and(Err(promoted))
             }

@@ -24,12 +24,13 @@ use crate::status::{Board, Phase};
 const CHECK_EVERY: Duration = Duration::from_millis(250);
 /// A silence of this length is only an election, or the interval of an idle watch.
 const NORMAL_SILENCE: Duration = Duration::from_secs(2);
-/// A passive instance finds a lost primary, and withdraws its signal, within this time.
+/// If the primary is down for all instances, a passive one needs up to this long to notice, and to
+/// stop signalling that it could take over. Yielding the lock sooner would be pointless.
 const PASSIVE_NOTICES_WITHIN: Duration = Duration::from_secs(8);
 
 impl Instance {
     /// Waits for the lock. Returns an outcome instead on shutdown, or if the source must be opened
-    /// again.
+    /// again. `is_first` is true for this instance's first wait.
     pub(super) async fn acquire_lock(
         &self,
         standby: &ClusterConfig,
@@ -47,9 +48,10 @@ impl Instance {
             ttl: config.lock_ttl,
         };
         let client = standby.open_without_retries();
-        let mut had_access = !is_first;
-        let publish = |reason| {
-            had_access |= matches!(reason, WaitsFor::Holder(_));
+        // The login has worked if this instance has held the lock, or has seen another holder.
+        let mut has_login_worked = !is_first;
+        let report_wait = |reason| {
+            has_login_worked |= matches!(reason, WaitsFor::Holder(_));
             self.context.control.report(match reason {
                 WaitsFor::Standby(reason) => Event::WaitsForStandby(reason),
                 WaitsFor::Holder(reason) => Event::WaitsForLock(reason.into()),
@@ -58,17 +60,18 @@ impl Instance {
         let mut signals = InstanceSignals::new(standby, &config.replica.stream);
         let identity = source.identity();
         let acquired = tokio::select! {
-            lock = Lock::acquire(client, &request, &self.context.stop, publish) => {
+            lock = Lock::acquire(client, &request, &self.context.stop, report_wait) => {
                 lock.map(|lock| lock.map(Box::new).ok_or(Outcome::ShutDown))
             }
             never = signals.as_passive(board, identity, &request.url) => match never {},
+            // The source must be opened again, which the caller also does after a lost lock.
             () = source.stand_by() => Ok(Err(Outcome::LockLost)),
         };
         signals.withdraw(board).await;
         board.takeover_blocker.send_replace(None);
         // A login that has never worked is an error in the configuration.
         acquired.map_err(|fatal| {
-            if had_access && fatal.cause.is_refusal() {
+            if has_login_worked && fatal.cause.is_refusal() {
                 Fatal::new(Cause::AccessLost, fatal)
             } else {
                 fatal
@@ -200,24 +203,25 @@ impl Instance {
     }
 
     /// Returns once the primary has been unreachable for two TTLs of the lock, while a passive
-    /// instance has signalled throughout that it could take over. A short signal proves nothing:
-    /// that instance's checks of the primary's two ports change at different moments.
+    /// instance has signalled throughout that it could take over. The signal must last, because a
+    /// primary that stops or starts can briefly seem reachable to only the passive instance, which
+    /// checks the client port and the peer port at different moments.
     async fn until_cut_off(&self) {
         let config = &self.context.config;
         let board = self.context.board();
-        let mut since = Instant::now();
+        let mut cut_off_since = Instant::now();
         loop {
             sleep(CHECK_EVERY).await;
             if !waits_for_primary(board) || !board.checks.borrow().others.can_take_over {
-                since = Instant::now();
+                cut_off_since = Instant::now();
             }
             if let Some(heard) = board.last_heard() {
-                since = since.max(heard + NORMAL_SILENCE);
+                cut_off_since = cut_off_since.max(heard + NORMAL_SILENCE);
             }
             let grace_period = board
                 .last_heard()
                 .map_or(Duration::ZERO, |_| PASSIVE_NOTICES_WITHIN);
-            if since.elapsed() > grace_period.max(config.lock_ttl * 2) {
+            if cut_off_since.elapsed() > grace_period.max(config.lock_ttl * 2) {
                 break;
             }
         }

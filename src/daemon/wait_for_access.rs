@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
+use super::detect_promotion::check_access;
 use super::instance::Instance;
-use super::promotion_watch::check_access;
 use crate::config::ClusterConfig;
 use crate::exit::{Fatal, Halt};
 use crate::replica::ContactError;

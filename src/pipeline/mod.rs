@@ -8,7 +8,7 @@
 //! The primary state is ahead of the standby by the updates that are buffered here and the batch in
 //! flight. It covers every key of the primary, in scope or not.
 
-mod alignment;
+mod deferred_batches;
 pub mod entry;
 mod error;
 pub mod freeze;
@@ -37,7 +37,7 @@ use resolver::Resolver;
 use scope::Scope;
 use version_tracking::VersionTracker;
 
-pub use alignment::Alignment;
+pub use deferred_batches::Alignment;
 pub use error::PipelineError;
 pub use input::{CommittedEntry, Feed};
 pub use resolver::Tally;

@@ -2,7 +2,7 @@
 
 use prost::Message as _;
 
-use super::alignment::{BUFFERED_ENTRIES_MAX, FROZEN_CHECKPOINT_DELAY, MERGE_DELAY};
+use super::deferred_batches::{BUFFERED_ENTRIES_MAX, FROZEN_CHECKPOINT_DELAY, MERGE_DELAY};
 use super::*;
 use crate::etcd::ids::{ClusterId, RaftIndex, Term};
 use crate::etcd::pb::etcdpb::{self, InternalRaftRequest};

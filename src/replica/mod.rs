@@ -1,5 +1,5 @@
-//! The only writer of the standby. Every source and every command that changes replicated data goes
-//! through a `Replica`.
+//! The only writer of replicated keys. Every source and every command that changes replicated data
+//! goes through a `Replica`.
 //!
 //! ```text
 //! Claimable::inspect -> Claimable::take -> Replica

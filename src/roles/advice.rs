@@ -2,7 +2,7 @@
 
 use itertools::Itertools as _;
 
-use super::table::{Contents, End, Roles, Site, Survey};
+use super::derive_roles::{Contents, End, Roles, Site, Survey};
 use crate::text::{Command, Message, message};
 
 impl Site {

@@ -1,13 +1,13 @@
 //! Which of two clusters is the primary, according to their records. Commands, the instance and its
 //! status all use this one rule. Pure.
 //!
-//! `table` derives the roles, `advice` describes them, and `permissions` says which command may
-//! run. `command::sites::Surveyor` reads the records.
+//! `derive_roles` derives the roles, `advice` describes them, and `allowed_commands` says which
+//! command may run. `command::sites::Surveyor` reads the records.
 
 mod advice;
-mod permissions;
-mod table;
+mod allowed_commands;
+mod derive_roles;
 #[cfg(test)]
 mod tests;
 
-pub use table::{Contents, End, Position, Roles, Site, SiteState, Survey, Unreadable};
+pub use derive_roles::{Contents, End, Position, Roles, Site, SiteState, Survey, Unreadable};

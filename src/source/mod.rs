@@ -26,7 +26,7 @@ pub use context::Context;
 pub use control::Control;
 pub use interface::{Identity, NewHistory, OpenSource, Outcome, Primary, Session, Source, Stop};
 pub use phase::Event;
-pub(crate) use watch::control::announced_traits;
+pub(crate) use watch::command_signals::announced_traits;
 
 use crate::config::SourceConfig;
 use crate::exit::Fatal;

@@ -125,7 +125,7 @@ fn decode_ahead(
         }
     };
     let thread = tokio::task::spawn_blocking(|| Handle::current().block_on(decoding));
-    // A panic must not pass for the end of the log.
+    // Report a panic of the decoding thread, which would otherwise look like the end of the log.
     let panic = stream::once(thread)
         .filter_map(|joined| ready(joined.err().map(|_| Err(Fatal::panicked().into()))));
     let decoded = stream::poll_fn(move |context| receiver.poll_recv(context));

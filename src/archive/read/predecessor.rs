@@ -167,9 +167,10 @@ struct Restore {
 fn candidates<'r, 'a>(catalog: &Catalog, ranges: &'r [Range<'a>]) -> Vec<&'r Range<'a>> {
     let mut candidates = catalog.ends(ranges);
     candidates.reverse();
-    // An instance has stopped before it could link such a timeline, so that is the newest.
+    // A timeline is still pending if its instance stopped before linking it. It is then the newest,
+    // so try it first.
     candidates.sort_by_key(|range| catalog.origin(range.timeline()) != Some(Origin::Pending));
-    // A replaced cluster may return.
+    // A replaced cluster may become the primary again, so also try each cluster's last range.
     let others = ranges
         .iter()
         .rev()

@@ -187,7 +187,7 @@ impl Replay {
                 .progress
                 .done
                 .fetch_add(source.segment.bytes, Ordering::Relaxed);
-            // An instance uploads on the same thread.
+            // Yield, because an instance runs its uploads on the same thread.
             tokio::task::yield_now().await;
         }
         Ok(self.reached(until))
@@ -409,7 +409,7 @@ impl Replay {
         error: &impl ToMessage,
         remedy: Option<&str>,
     ) -> ReadError {
-        // The errors' own hints are for a standby.
+        // Drop the error's hints, which advise on a standby and not on an archive.
         let mut text = Message::plain(error.to_message().cause());
         if let Some(remedy) = remedy {
             text = text.with_hint(remedy);

@@ -7,9 +7,9 @@ use futures_util::TryStreamExt as _;
 use itertools::Itertools as _;
 
 use super::log::{self, Source};
+use super::read_order::Stretch;
 use super::reader::Reader;
 use super::replay::Step;
-use super::stretch::Stretch;
 use crate::archive::time::Timestamp;
 
 /// By the last revision of each record.

@@ -7,16 +7,16 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::archiver::Archiver;
+use super::close_gap;
 use super::current_primary::PolledUsers;
 use super::fetch_base::{Description, Snapshot};
 use super::kept_base::KeptBase;
-use super::pace::Pace;
 use super::recording::Recording;
-use super::seam;
+use super::snapshot_rate_limit::Pace;
 use super::status::Task;
 use super::upkeep::Upkeep;
 use super::upload_base::{RETRY_AFTER, upload_base};
-use crate::archive::schedule::BaseReason;
+use crate::archive::base_schedule::BaseReason;
 use crate::exit::Fatal;
 use crate::text::message;
 
@@ -190,13 +190,14 @@ impl BaseKeeper {
         let description = Description {
             timeline,
             is_first: reason == BaseReason::Gap,
-            seam: seam::find(inventory, loader, timeline).await,
+            seam: close_gap::find(inventory, loader, timeline).await,
         };
         let disk = loader.disk.lock().await;
         let snapshot = self.take_snapshot(pace, failures).await?;
         let fetched = snapshot.into_base(description, &loader.scratch).await?;
         drop(disk);
-        // Had the primary been restored before the snapshot, the feed would not continue now.
+        // Verify that the snapshot belongs to this timeline: if the primary was restored before the
+        // snapshot, the feed cannot catch up.
         self.recording.catch_up().await;
         upload_base(&self.archiver, fetched, reason).await;
         if matches!(reason, BaseReason::Gap | BaseReason::Handover) {

@@ -6,7 +6,7 @@ use std::io::{self, BufRead as _, BufReader, BufWriter, Seek as _};
 use lz4_flex::frame::FrameEncoder;
 use xxhash_rust::xxh3::Xxh3;
 
-use super::seam::Seam;
+use super::close_gap::Seam;
 use super::spool_file::StoredSegment;
 use crate::archive::object::{Base, Object, Timeline};
 use crate::archive::scratch::{Scratch, ScratchFile, check_space};

@@ -91,7 +91,8 @@ impl Inventory {
         let is_new = self.note_sightings(&listed);
         if is_new {
             self.catalog.send_modify(|catalog| {
-                // A changed tag is left to the listing that then reads the object.
+                // Keep the known tags, so that a later listing still notices an overwritten object,
+                // and reads it again.
                 listed
                     .tags
                     .retain(|object, _| !catalog.tags.contains_key(object));

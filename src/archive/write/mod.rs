@@ -9,20 +9,20 @@
 
 mod archiver;
 mod bases;
+mod close_gap;
 mod current_primary;
 mod feed_policy;
 mod fetch_base;
 mod inventory;
-mod join;
+mod join_timelines;
 mod kept_base;
 mod live_primary;
-mod lookout;
 mod other_instances;
-mod pace;
+mod poll_while_idle;
 mod recorder;
 mod recording;
 mod scrub;
-mod seam;
+mod snapshot_rate_limit;
 mod spool;
 mod spool_file;
 mod status;

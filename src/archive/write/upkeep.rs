@@ -9,7 +9,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::archiver::Archiver;
 use super::inventory::Inventory;
-use super::join::Joiner;
+use super::join_timelines::Joiner;
 use super::recording::Recording;
 use super::status::Task;
 use crate::archive::note::{Course, Link, Note, Origin, Verdict};

@@ -4,13 +4,13 @@ use std::io::ErrorKind;
 use std::time::Duration;
 
 use super::archiver::Archiver;
+use super::close_gap;
 use super::fetch_base::{BaseError, Description, Fetched};
 use super::inventory::Inventory;
 use super::kept_base::KeptBase;
-use super::seam;
 use super::spool_file::StoredSegment;
 use super::status::Task;
-use crate::archive::schedule::BaseReason;
+use crate::archive::base_schedule::BaseReason;
 use crate::exit::Fatal;
 
 pub(super) const RETRY_AFTER: Duration = Duration::from_secs(4);
@@ -89,7 +89,7 @@ async fn upload_kept(archiver: &Archiver, kept: &KeptBase) -> Result<(), Fatal> 
     let description = Description {
         timeline,
         is_first: true,
-        seam: seam::find(inventory, loader, timeline).await,
+        seam: close_gap::find(inventory, loader, timeline).await,
     };
     let disk = loader.disk.lock().await;
     let prepared = match kept.open() {

@@ -57,7 +57,8 @@ impl UserRecorder {
                         .or_id("archive-users-failed")
                 });
                 let polled = Task::Users.report(&shared.inventory.status, polled);
-                // Had the primary been restored before the poll, the watch would not continue now.
+                // Verify that the users belong to this timeline: if the primary was restored before
+                // the poll, the watch cannot catch up.
                 recording.catch_up().await;
                 if let Some(polled) = polled {
                     permit.send(polled);

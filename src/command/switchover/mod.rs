@@ -9,8 +9,8 @@
 mod as_is;
 pub mod back;
 mod context;
-mod deadline;
 pub mod drill;
+mod end_stuck_step;
 mod forget;
 mod move_clients;
 mod preflight;

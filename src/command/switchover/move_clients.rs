@@ -14,7 +14,7 @@ use super::preflight::assess::assess;
 use super::preflight::differences::caveats;
 use super::preflight::elevated_user::elevated_user;
 use super::preflight::pause_and_space::{LeasedSize, SAMPLE_KEYS};
-use super::preflight::{left_behind, other_tenants};
+use super::preflight::{other_tenants, unreplicated_keys};
 use super::report::caveat::Caveat;
 use super::report::client_impact::lost_locks;
 use super::report::promotion::{Forecast, PromotionReport};
@@ -24,9 +24,9 @@ use super::rollback::after_failure::roll_back;
 use super::run_move::run_move;
 use super::step::MoveKind;
 use super::steps::hook;
-use super::steps::margins::failover_impact;
 use super::steps::open_archive::archive_warning;
 use super::steps::prepare_switch::{CatchUpMode, ready_to_switch, switchover_impact};
+use super::steps::revision_margins::failover_impact;
 use super::steps::take_over::preload_ledger;
 use crate::client::log_if_slow;
 use crate::command::primary_status::sort_endpoints;
@@ -132,7 +132,7 @@ impl Move {
         };
         // Clients may have written since the preflight checks, whose result stands if the old
         // primary no longer responds.
-        let left = left_behind::warning(clusters, &check.assessment).await;
+        let left = unreplicated_keys::warning(clusters, &check.assessment).await;
         for (report, check) in reports.iter_mut().zip(&self.checks) {
             let losses = check
                 .forecast
@@ -227,7 +227,7 @@ async fn preflight(streams: &Streams, kind: MoveKind) -> Result<Vec<Preflight>, 
         .await?;
     let representative = streams.representative();
     let clusters = &streams.selected[representative];
-    let left = left_behind::warning(clusters, &checks[representative].assessment).await;
+    let left = unreplicated_keys::warning(clusters, &checks[representative].assessment).await;
     let unknown =
         |why: Fatal| message!["the primary may have keys that no stream replicates: ", why];
     if let Some(text) = left.unwrap_or_else(|why| Some(unknown(why))) {

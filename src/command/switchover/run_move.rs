@@ -7,21 +7,21 @@ use futures_util::future::{self, FutureExt as _, LocalBoxFuture, OptionFuture};
 
 use super::context::assessment::{Assessment, out_of_space};
 use super::context::clusters::Clusters;
-use super::deadline::{from_earlier_step, run_step};
+use super::end_stuck_step::{from_earlier_step, run_step};
 use super::preflight::direction::check_direction;
 use super::report::promotion::PromotionReport;
 use super::report::step_timings::StepLog;
 use super::step::{MoveKind, Step};
-use super::steps::hold_leases::{hand_over_leases, renew_in_background};
-use super::steps::lost_primary::{
+use super::steps::detect_primary_return::{
     LostPrimary, returned_warning, returned_while_opening, unless_returned,
 };
-use super::steps::margins::{outgoing_primary, raise_index_beyond};
+use super::steps::hold_leases::{hand_over_leases, renew_in_background};
 use super::steps::open_standby::{self, Opening, OutgoingPrimary};
 use super::steps::prepare_switch::CatchUpMode;
+use super::steps::revision_margins::{outgoing_primary, raise_index_beyond};
 use super::steps::switch::Switchover;
 use super::steps::thaw_lock::wait_for_thaw;
-use super::steps::{hook, inspect, promote, refuse_stray_writes, take_over};
+use super::steps::{build_report, hook, promote, refuse_stray_writes, take_over};
 use crate::client::log_if_slow;
 use crate::command::sites::Choice;
 use crate::exit::Fatal;
@@ -336,7 +336,7 @@ impl<'a> Run<'a> {
         let opened = from_earlier_step(self.opening.take())?
             .inspect(promoting, primary, &mut self.steps)
             .await?;
-        let reporting = inspect::report(
+        let reporting = build_report::report(
             self.clusters,
             self.assessment,
             promoting,

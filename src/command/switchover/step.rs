@@ -77,7 +77,7 @@ const CLOSED: &[Start] = &[Start::Replicating, Start::Fenced];
 const ANY: &[Start] = &[Start::Replicating, Start::Fenced, Start::Open];
 
 /// Steps whose work grows with the database have minutes. All of them end much sooner if the
-/// standby is lost: see `deadline`.
+/// standby is lost: see `end_stuck_step`.
 #[rustfmt::skip]
 const TABLE: [Rule; 17] = [
     row(Step::Prepare,      SWITCH,  CLOSED, 3_600, Nothing,      "preparing the standby"),

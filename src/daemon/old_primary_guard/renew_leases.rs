@@ -16,9 +16,11 @@ use tokio::time::Instant;
 use super::GuardContext;
 use super::examine::OldPrimaryMembers;
 use super::exit_condition::OldPrimaryFinding;
-use super::outage::{LISTED_LEASES, Outage, SILENT_AFTER, bridge_silence, listed_keys};
+use super::leases_while_unreachable::{
+    LISTED_LEASES, Outage, SILENT_AFTER, bridge_silence, listed_keys,
+};
 use crate::client::{Cluster, Failure};
-use crate::command::renewal_detection::RenewalDetector;
+use crate::command::lease_renewal_inference::RenewalDetector;
 use crate::etcd::ids::LeaseId;
 use crate::replica::Signal;
 use crate::standby::EtcdStandby;

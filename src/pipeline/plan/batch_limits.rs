@@ -1,5 +1,5 @@
 //! The rule for when a batch is full, and the other reasons for which a batch ends before the next
-//! update. `pipeline::alignment` decides how long a batch that has not ended may wait. Pure.
+//! update. `pipeline::deferred_batches` decides how long a batch that has not ended may wait. Pure.
 
 use super::batch::Batch;
 use super::update::Update;

@@ -8,7 +8,7 @@ use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use super::state::PortState;
+use super::expiry_and_takeover::PortState;
 use crate::tls::Target;
 
 const CONNECT_TIME_MAX: Duration = Duration::from_millis(200);

@@ -10,9 +10,12 @@
 //! that another process still has in flight. Each later step is recorded there too, so an
 //! interrupted promotion can be resumed.
 
+mod abort;
 mod grant_and_attach_leases;
 pub(super) mod lease_keeper;
 mod merged_revisions;
+mod open;
+mod raise_revision;
 pub(super) mod rejoin;
 mod repair_stray_writes;
 mod revision_diff;
@@ -30,24 +33,24 @@ use revision_scan::RevisionScan;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use super::align::aligner::AHEAD_MAX;
 use super::exactly_once_writer::StreamWriter;
-use super::inspect::read_checkpoint::{StoredRecord, read_guard_policy};
+use super::inspect::read_checkpoint::StoredRecord;
 use super::inspect::{LedgerParts, load_ledger};
 use super::{Replica, unix_now};
 use crate::client::RetryTimer;
 use crate::etcd::ids::MemberId;
 use crate::exit::Fatal;
+use crate::ledger::Ledger;
 use crate::ledger::checkpoint::{Checkpoint, Holder, Promotion, PromotionStep};
-use crate::ledger::{HistorySample, Ledger};
-use crate::pipeline::freeze::GuardPolicy;
 use crate::pipeline::plan::{Write, list_max, nest};
 use crate::pipeline::reserved;
 use crate::pipeline::resolve::PrimaryState;
 use crate::pipeline::scope::Scope;
 use crate::replica::WriteError;
-use crate::standby::{Auth, Failure, Standby};
+use crate::standby::{Failure, Standby};
 use crate::text::message;
+
+pub use raise_revision::PADDING_MAX;
 
 /// A promotion in progress: the stream is fenced, and the standby is not yet open for clients.
 #[derive(Debug)]
@@ -92,8 +95,6 @@ pub struct Attached {
 const WRITE_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long to retry a request that the standby responds to but does not apply.
 const RETRY_FOR: Duration = Duration::from_secs(60);
-/// The most revisions that a promotion pads. Padding writes about 4,000 per second.
-pub const PADDING_MAX: i64 = 200_000;
 
 impl<S: Standby> Replica<S> {
     /// Ends the stream. Afterwards no instance can write it, not even with a request that is
@@ -295,126 +296,5 @@ impl<S: Standby> Promoting<S> {
     #[must_use]
     pub fn keeps_history(&self) -> bool {
         self.keeps_history
-    }
-
-    /// Raises the standby's revision above `seen` and compacts there, so that watches that resume
-    /// from a revision of the primary are cancelled instead of hanging. `None` if that would take
-    /// too long.
-    pub async fn raise_revision(&mut self, seen: i64) -> Result<Option<i64>, WriteError> {
-        self.retry(async |this| this.try_raise_revision(seen).await)
-            .await
-    }
-
-    async fn try_raise_revision(&mut self, seen: i64) -> Result<Option<i64>, Failure> {
-        let padding = reserved::padding_key(&self.stream);
-        let record = reserved::checkpoint_key(&self.stream);
-        let guard = self.writer.written_at().map(|at| (record, at));
-        let standby = self.writer.standby();
-        // etcd does not cancel a watch that starts exactly at the compact revision, and a watch
-        // resumes at `seen + 1`.
-        let merged = self.record.checkpoint.merged();
-        let to = (seen + 2).max(merged.map_or(0, |merged| merged.required_compaction().0));
-        if to - standby.about().await?.revision > PADDING_MAX {
-            return Ok(None);
-        }
-        let raised = standby.raise_revision(&padding, guard.as_ref(), to).await?;
-        if raised < to {
-            return Err(Failure::NotApplied(
-                "the promotion's record has changed".into(),
-            ));
-        }
-        if !self.keeps_history {
-            standby.compact(raised).await?;
-        }
-        self.record.raised_to = raised;
-        Ok(Some(raised))
-    }
-
-    /// Lets `run` freeze the old primary whenever it accepts writes, as after a switchover. Also
-    /// works once the standby is open, but returns false if the guard has been lifted since.
-    pub async fn fence_primary(&mut self) -> Result<bool, WriteError> {
-        self.fences_primary = true;
-        if !self.record.is_open() {
-            return Ok(true);
-        }
-        let key = reserved::guard_key(&self.stream);
-        let stored = self.retry(async |this| this.standby().read(&key).await);
-        if stored.await?.is_none() {
-            return Ok(false);
-        }
-        self.write_step(PromotionStep::Open, vec![self.guard_policy_write()])
-            .await?;
-        Ok(true)
-    }
-
-    /// True if `run` may freeze the old primary of this open standby.
-    pub async fn is_primary_fenced(&mut self) -> Result<bool, Failure> {
-        let policy = read_guard_policy(self.writer.standby(), &self.stream).await?;
-        Ok(policy == Some(GuardPolicy::Freeze))
-    }
-
-    fn guard_policy_write(&self) -> Write {
-        let policy = if self.fences_primary || self.record.checkpoint.frozen.is_some() {
-            GuardPolicy::Freeze
-        } else {
-            GuardPolicy::Alert
-        };
-        let policy = Bytes::from_static(policy.encode());
-        Write::put(reserved::guard_key(&self.stream), policy)
-    }
-
-    /// Sets what the opening records about the operator's choice.
-    pub fn set_choice(&mut self, site: Option<&str>, chosen_at: u64) {
-        self.site = site.map(str::to_owned);
-        self.chosen_at = chosen_at;
-    }
-
-    /// Opens the standby for clients, and signals load balancers in the same transaction.
-    pub async fn open(&mut self) -> Result<(), WriteError> {
-        let now = Bytes::from(unix_now().max(self.chosen_at).to_string());
-        let sample = HistorySample::of(&self.state).encode();
-        let mut writes = vec![
-            Write::put(reserved::open_key(&self.stream), now),
-            self.guard_policy_write(),
-            Write::put(reserved::sample_key(&self.stream), sample),
-        ];
-        writes.extend(super::site_write(&self.stream, self.site.as_deref()));
-        // Shared keys now belong to the clients, so the private copies are deleted.
-        if self.scope.is_shared() {
-            writes.push(Write::Delete(reserved::copies(&self.stream)));
-        }
-        self.write_step(PromotionStep::Open, writes).await
-    }
-}
-
-impl<S: Standby + Auth> Promoting<S> {
-    /// Aborts the promotion and restores the checkpoint, so that replication can resume. `own_user`
-    /// is the stream's user, if it has a password. Returns true if a snapshot of the primary is
-    /// needed to restore keys whose leases expired.
-    ///
-    /// # Errors
-    /// If another process has resumed the promotion, or the standby rejects a request. The
-    /// promotion can then be aborted again, or finished.
-    pub async fn abort(mut self, own_user: Option<&str>) -> Result<bool, Fatal> {
-        // No instance has written this checkpoint.
-        let mut checkpoint = Checkpoint {
-            holder: None,
-            ..self.record.checkpoint.clone()
-        };
-        if self.record.step > PromotionStep::Fenced && self.detach_keys().await? > 0 {
-            checkpoint.request_resync();
-        }
-        if let Some(own_user) = own_user.filter(|_| !self.scope.is_shared()) {
-            users::restore_stream_user(self.writer.standby(), own_user).await?;
-        }
-        // The revision may have been raised and compacted before the record was updated.
-        let at = self.writer.written_at().unwrap_or_default();
-        if at > checkpoint.revision.0 + AHEAD_MAX {
-            checkpoint.note_merged(checkpoint.revision, at);
-        }
-        checkpoint.writer = fastrand::u64(1..);
-        checkpoint.batch = 0;
-        self.writer.write(Vec::new(), checkpoint.encode()).await?;
-        Ok(checkpoint.resync || checkpoint.is_by_content())
     }
 }

@@ -21,7 +21,7 @@ mod archive_feed;
 mod archive_leases;
 mod archive_users;
 mod archived_updates;
-pub mod control;
+pub mod command_signals;
 pub mod discover_urls;
 mod events;
 mod follower;

@@ -1,5 +1,5 @@
 //! The state of the watch source while its instance holds the lock, shared by `replicate`,
-//! `control` and `status`.
+//! `command_signals` and `status`.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;

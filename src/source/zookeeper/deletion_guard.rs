@@ -14,18 +14,18 @@ const WINDOW: Duration = Duration::from_secs(60);
 /// Losing at most this many nodes never delays deletions.
 const SMALL_LOSS_MAX: u64 = 10;
 /// Sessions expire in waves, one `tickTime` (2 s) apart. A trend is over after a longer pause.
-const PAUSE: Duration = Duration::from_secs(3);
+const STABLE_AFTER: Duration = Duration::from_secs(3);
 /// The waves of one outage take a third of a session timeout, which is 40 s at most by default.
 const DECLINE_MAX: Duration = Duration::from_secs(15);
 /// A longer gap between two counts is an outage. Providers get a grace period afterwards to
 /// register again.
 const OUTAGE: Duration = Duration::from_secs(10);
 
-/// True if the count of any kind of node has dropped by more than `1 / share`, and by more than
+/// True if the count of any kind of node has dropped by more than `1 / divisor`, and by more than
 /// `SMALL_LOSS_MAX`.
-fn has_lost(before: Census, now: Census, share: u64) -> bool {
+fn has_lost(before: Census, now: Census, divisor: u64) -> bool {
     let is_many =
-        |before: u64, now: u64| before.saturating_sub(now) > SMALL_LOSS_MAX.max(before / share);
+        |before: u64, now: u64| before.saturating_sub(now) > SMALL_LOSS_MAX.max(before / divisor);
     is_many(before.nodes, now.nodes)
         || is_many(before.ephemeral, now.ephemeral)
         || is_many(before.providers, now.providers)
@@ -44,7 +44,7 @@ fn highest(left: Census, right: Census) -> Census {
 struct Trend {
     began: Duration,
     nodes: u64,
-    reached: Duration,
+    last_moved: Duration,
 }
 
 #[derive(Debug)]
@@ -100,9 +100,11 @@ impl DeletionGuard {
             self.grace_until = now + self.hold_for.min(WINDOW);
         }
         if let Some(hold) = self.hold {
-            let is_back = !has_lost(hold.before.unwrap_or_default(), live, 10);
-            let recovery = self.track(is_back, live.nodes, now, u64::gt);
-            let is_over = recovery.is_some_and(|trend| now >= trend.reached + PAUSE)
+            // A hold ends once 90 % of the nodes are back and their count has stopped rising, or at
+            // its deadline.
+            let has_recovered = !has_lost(hold.before.unwrap_or_default(), live, 10);
+            let recovery = self.update_trend(has_recovered, live.nodes, now, u64::gt);
+            let is_over = recovery.is_some_and(|trend| now >= trend.last_moved + STABLE_AFTER)
                 || self.deadline().is_some_and(|deadline| now >= deadline);
             if is_over {
                 self.reset(live);
@@ -119,26 +121,31 @@ impl DeletionGuard {
             });
             return false;
         }
-        // Wait out a decline, or half of the keys would be deleted before the hold starts.
-        let fall = self.track(has_lost(peak, live, 10), live.nodes, now, u64::lt);
-        fall.is_none_or(|fall| now >= (fall.reached + PAUSE).min(fall.began + DECLINE_MAX))
+        // A loss of over 10 % may be the start of a mass deletion. Wait until the count stops
+        // falling, or half of the keys would be deleted before the hold starts.
+        let decline = self.update_trend(has_lost(peak, live, 10), live.nodes, now, u64::lt);
+        decline.is_none_or(|decline| {
+            now >= (decline.last_moved + STABLE_AFTER).min(decline.began + DECLINE_MAX)
+        })
     }
 
-    fn track(
+    /// Records when the count last reached a new low (in a decline) or high (in a recovery). If the
+    /// count was stable before that, a new trend starts. Clears the trend unless `is_trending`.
+    fn update_trend(
         &mut self,
-        is_on: bool,
+        is_trending: bool,
         nodes: u64,
         now: Duration,
-        is_further: fn(&u64, &u64) -> bool,
+        is_new_extreme: fn(&u64, &u64) -> bool,
     ) -> Option<Trend> {
         let new = |began| Trend {
             began,
             nodes,
-            reached: now,
+            last_moved: now,
         };
-        self.trend = is_on.then(|| match self.trend {
-            Some(trend) if !is_further(&nodes, &trend.nodes) => trend,
-            Some(trend) if now < trend.reached + PAUSE => new(trend.began),
+        self.trend = is_trending.then(|| match self.trend {
+            Some(trend) if !is_new_extreme(&nodes, &trend.nodes) => trend,
+            Some(trend) if now < trend.last_moved + STABLE_AFTER => new(trend.began),
             Some(_) | None => new(now),
         });
         self.trend

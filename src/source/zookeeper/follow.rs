@@ -10,8 +10,8 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::ZooKeeperView;
-use super::control::{PendingRequest, Request};
 use super::mirror::Mirror;
+use super::operator_requests::{PendingRequest, Request};
 use super::write::{SkippedKey, recover, stored_mark, write};
 use crate::client::Failure;
 use crate::config::ZooKeeperSettings;

@@ -10,15 +10,15 @@
 //! ```
 //!
 //! The keys are always shared with other writers ([`crate::standby::shared`]). [`check`]
-//! compares both sides from a separate process, and [`control`] passes an operator's request to the
-//! running instance.
+//! compares both sides from a separate process, and [`operator_requests`] passes an operator's
+//! request to the running instance.
 
 pub mod check;
-pub mod control;
 mod deletion_guard;
 mod follow;
 mod mirror;
 mod name_clash;
+pub mod operator_requests;
 mod read_queue;
 pub mod session;
 mod status;

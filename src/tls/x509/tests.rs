@@ -1,9 +1,12 @@
 //! Tests with corrupt or pathological certificates that no tool produces. The tests against real
 //! etcd cover ordinary certificates.
 
+use std::time::SystemTime;
+
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 
 use super::*;
+use crate::tls::certificate::TlsRole;
 
 fn params(name: &str) -> CertificateParams {
     let mut params = CertificateParams::new(["etcd.example".to_owned()]).unwrap();

@@ -6,7 +6,7 @@ use futures_util::future::join_all;
 use indicatif::HumanBytes;
 use tokio::time::timeout;
 
-use super::plan::Undo;
+use super::read_archive::Undo;
 use crate::client::{Cluster, Failure, parse_alarm};
 use crate::command::sites::Surveyor;
 use crate::config::ClusterConfig;

@@ -6,7 +6,7 @@
 use itertools::Itertools as _;
 
 use super::live_keys::look_up;
-use super::plan::Undo;
+use super::read_archive::Undo;
 use crate::archive::Timeline;
 use crate::archive::read::{PastState, Reader, promoted_timeline};
 use crate::client::Cluster;

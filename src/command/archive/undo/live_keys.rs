@@ -11,8 +11,8 @@ use etcd_client::{Compare, CompareOp, KeyValue, PutOptions, Txn, TxnOp, TxnOpRes
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use itertools::Itertools as _;
 
-use super::item::{LiveKey, Overwrite, UndoItem, UndoState};
-use super::plan::Undo;
+use super::read_archive::Undo;
+use super::restore_or_skip::{LiveKey, Overwrite, UndoItem, UndoState};
 use crate::archive::read::{DeletionMark, PastState};
 use crate::client::{Cluster, Failure};
 use crate::etcd::ids::{LeaseId, Revision};

@@ -1,18 +1,19 @@
 //! Puts past values of keys back on a running cluster.
 //!
-//! `revert` finds each key's last good value in the archive, and `item` decides from the live key
-//! whether to write it. Both are pure. `plan` reads the archive, `live_keys` reads and writes the
-//! cluster, and `checks` and `descent` protect the cluster before anything is written.
+//! `last_good_value` finds each key's last good value in the archive, and `restore_or_skip` decides
+//! from the live key whether to write it. Both are pure. `read_archive` reads the archive,
+//! `live_keys` reads and writes the cluster, and `checks` and `descent` protect the cluster before
+//! anything is written.
 
 mod checks;
 mod descent;
-mod item;
+mod last_good_value;
 mod live_keys;
-mod plan;
-mod revert;
+mod read_archive;
+mod restore_or_skip;
 
 pub use checks::{check_is_not_replaced, check_is_primary, check_space};
 pub use descent::descends;
-pub use item::{LiveKey, Overwrite, UndoItem, UndoState};
-pub use plan::{Extent, Undo};
-pub use revert::{Revert, Reverted};
+pub use last_good_value::{Revert, Reverted};
+pub use read_archive::{Extent, Undo};
+pub use restore_or_skip::{LiveKey, Overwrite, UndoItem, UndoState};

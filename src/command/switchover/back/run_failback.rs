@@ -14,7 +14,7 @@ use super::report::RejoinReport;
 use crate::client::log_if_slow;
 use crate::command::held_signals::HeldSignals;
 use crate::command::sites::{Choice, lock_choice, note_other_choice};
-use crate::command::switchover::deadline::{from_earlier_step, limit};
+use crate::command::switchover::end_stuck_step::{from_earlier_step, limit};
 use crate::command::switchover::step::FailbackStep;
 use crate::command::switchover::step_timings::{FinishedStep, StepLog};
 use crate::command::temporary_database::TemporaryDatabase;

@@ -5,7 +5,7 @@ pub(super) mod assess;
 pub(super) mod differences;
 pub(super) mod direction;
 pub(super) mod elevated_user;
-pub(super) mod left_behind;
 pub(super) mod other_tenants;
 pub(super) mod pause_and_space;
 pub(super) mod remaining_clients;
+pub(super) mod unreplicated_keys;

@@ -9,7 +9,7 @@ use itertools::Itertools as _;
 use tokio::time::{Instant, sleep};
 
 use crate::client::Cluster;
-use crate::command::renewal_detection::{AWAITED_TTL_MAX, Observation, RenewalDetector};
+use crate::command::lease_renewal_inference::{AWAITED_TTL_MAX, Observation, RenewalDetector};
 use crate::etcd::ids::LeaseId;
 use crate::etcd::plural::pluralize;
 use crate::exit::Fatal;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::command::primary_status::PrimaryStatus;
 use crate::command::switchover::context::clusters::{Clusters, StandbyConnection};
 use crate::command::switchover::context::freezes::disarm_hint;
-use crate::command::switchover::deadline::limit;
+use crate::command::switchover::end_stuck_step::limit;
 use crate::command::switchover::report::step_timings::{FinishedStep, StepLog};
 use crate::command::switchover::step::MoveKind;
 use crate::command::switchover::steps::take_over;

@@ -1,11 +1,10 @@
 //! The work of the steps of a failover and a switchover. `run_move` calls them in order.
 
 pub(super) mod borrowed_login;
+pub(super) mod build_report;
+pub(super) mod detect_primary_return;
 pub(super) mod hold_leases;
 pub(super) mod hook;
-pub(super) mod inspect;
-pub(super) mod lost_primary;
-pub(super) mod margins;
 pub(super) mod open_archive;
 pub mod open_standby;
 mod pacer;
@@ -18,6 +17,7 @@ mod recover_users;
 mod recovery_room;
 pub(super) mod refuse_live_primary;
 pub(super) mod refuse_stray_writes;
+pub(super) mod revision_margins;
 pub(super) mod switch;
 pub(super) mod take_over;
 pub(super) mod thaw_lock;

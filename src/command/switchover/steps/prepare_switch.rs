@@ -7,9 +7,9 @@ use std::time::Duration;
 use etcd_client::AlarmType;
 use tokio::time::Instant;
 
-use super::margins::{SWITCHOVER_ENTRIES_MAX, raise_index};
 use super::pacer::Pacer;
 use super::refuse_stray_writes;
+use super::revision_margins::{SWITCHOVER_ENTRIES_MAX, raise_index};
 use super::wait_for_instance;
 use crate::client::{Cluster, log_if_slow};
 use crate::command::switchover::context::assessment::{Assessment, diverged_history_message};

@@ -1,7 +1,7 @@
 //! The steps that only a failover has: recovers what is left of a lost primary, and keeps a primary
 //! that is not lost from accepting writes.
 
-use super::lost_primary::{LostPrimary, returned, unless_returned};
+use super::detect_primary_return::{LostPrimary, returned, unless_returned};
 use super::recover_entries::recover_entries;
 use super::recover_from_archive::recover_from_archive;
 use super::refuse_live_primary::check_primary_is_lost;

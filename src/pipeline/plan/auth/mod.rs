@@ -1,6 +1,6 @@
 //! Plans the calls that make the standby's users, roles and permissions match the primary's; the
 //! replica executes them. `reconcile` compares the wanted state with the standby's `standby_store`
-//! and the passwords in `passwords`, instead of replaying the primary's requests. Pure.
+//! and the passwords in `known_passwords`, instead of replaying the primary's requests. Pure.
 //!
 //! ```text
 //! AuthState (the primary's), KnownPasswords (set so far), Store (as the standby reports it)
@@ -14,26 +14,26 @@
 //! etcd reveals neither a password nor whether a user has one, so both are known only if this
 //! stream set them: see [`KnownPasswords`]. Any other user is recreated.
 //!
-//! In a standby that others use too, `share` first narrows the wanted state to the names that the
-//! stream owns, according to `owners` and `selection`.
+//! In a standby that others use too, `tenant_rules` first narrows the wanted state to the names
+//! that the stream owns, according to `owners` and `selection`.
 //!
 //! Permissions are compared by the access that they grant. As in etcd, several permissions of a
 //! role for the same range count as their union.
 
+mod known_passwords;
 mod owners;
-mod passwords;
 mod reconcile;
 mod selection;
-mod share;
 mod standby_store;
+mod tenant_rules;
 
 pub use crate::pipeline::resolve::ROOT;
+pub use known_passwords::KnownPasswords;
 pub use owners::{Owners, Version};
-pub use passwords::KnownPasswords;
 pub use reconcile::{AuthNotReplicated, Plan, ReconcileOptions, StandbyLogin, reconcile};
 pub use selection::{Name, Names, UserSelection, list_of_names, names_of};
-pub use share::{Neighbour, Neighbours, Share, Tenant};
 pub use standby_store::{Permissions, Store};
+pub use tenant_rules::{Neighbour, Neighbours, Share, Tenant};
 
 use bytes::Bytes;
 

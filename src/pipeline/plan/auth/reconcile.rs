@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
-use super::passwords::{StandbyPassword, may_log_in};
+use super::known_passwords::{StandbyPassword, may_log_in};
 use super::{
     AuthCall, FirstPassword, KnownPasswords, Name, Names, NewPassword, Permissions, ROOT, Store,
 };

@@ -19,9 +19,9 @@ use crate::service_files;
 use crate::source::Control;
 use crate::status::{Board, Health, Phase};
 
-/// Exact replay may take the outage's length divided by this number.
-const SHARE: u32 = 5;
-/// The limit of an outage that only the checkpoint's age suggests.
+/// An outage of 50 s allows 10 s of exact replay. A backlog that needs longer is merged.
+const OUTAGE_TO_REPLAY_RATIO: u32 = 5;
+/// The longest outage that is assumed without the file, because the primary may have been idle.
 const UNVERIFIED_MAX: Duration = Duration::from_secs(150);
 /// A primary that is silent for longer is unreachable. A watch hears from it once a second.
 const SILENT_AFTER: Duration = Duration::from_secs(3);
@@ -54,7 +54,7 @@ impl Outage {
             self.length += elapsed;
             self.end = now;
         }
-        let deadline = self.end + self.length / SHARE;
+        let deadline = self.end + self.length / OUTAGE_TO_REPLAY_RATIO;
         let is_settled = !self.length.is_zero() && now - self.end >= SETTLED_AFTER;
         if is_settled && (now >= deadline || is_in_sync()) {
             self.length = Duration::ZERO;

@@ -6,7 +6,8 @@ use crate::etcd::ids::{ClusterId, MemberId};
 use crate::pipeline::freeze::{self, GuardPolicy};
 use crate::text::Message;
 
-/// Behind a load balancer, a site's index may come from a member that lags by many entries.
+/// The smallest jump of the revision that counts as a restore with `--bump-revision`. It is large,
+/// because behind a load balancer, a site's index may come from a member that lags by many entries.
 const BUMP_MIN: u64 = 100_000;
 
 /// One end of the direction in which a command or an instance would replicate or move clients.
@@ -93,7 +94,7 @@ pub struct Survey {
     pub has_names: bool,
 }
 
-/// Each `End` is the primary.
+/// The roles of both sites. The `End` in a variant identifies the site that is the primary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Roles {
     /// The other site is its standby.
@@ -157,7 +158,8 @@ impl SiteState {
             && !self.has_diverged
     }
 
-    /// Proves another history, if `primary` was read after this site.
+    /// True if this standby's position cannot be in `primary`'s history, as after a restore of the
+    /// primary. Read `primary` after this site, or ordinary replication could appear to be ahead.
     #[must_use]
     pub fn is_ahead_of(&self, primary: &Self) -> bool {
         let Position { revision, index } = self.replicated;
@@ -174,27 +176,34 @@ impl SiteState {
         if !self.is_candidate() && !is_new {
             return None;
         }
-        // With an alarm, a promotion can be neither finished nor aborted.
+        // The other site is being promoted. If it has a freeze alarm, that promotion can be neither
+        // finished nor aborted, so it does not count as a move.
         if other.contents == Contents::Promoting && other.alarm_by.is_none() {
             return Some(Roles::Moving(end));
         }
         if let Some(member) = self.frozen_by.or(self.alarm_by) {
-            // Any other freeze came with a backup, or from a later move.
+            // A frozen site is still the primary only during a switchover to its own standby.
+            // Otherwise it was restored from a frozen backup, or a later move has replaced it.
             let is_for_other = freeze::is_for(member, other.cluster, stream);
             return (is_followed && is_for_other).then_some(Roles::Moving(end));
         }
         match other.contents {
-            // An older claim came with a backup.
+            // This site was promoted and still guards the other, whose rejoin is unfinished. But if
+            // the other does not follow this site, and wrote its checkpoint after this site was
+            // chosen, the key `guard` is stale: it was restored from a backup.
             Contents::Checkpoint | Contents::Promoting if self.guard.is_some() => (is_followed
                 || self.chosen_at > Some(other.written_at))
             .then_some(Roles::Rejoining(end)),
-            // After a restore or a rebuild of this site, the standby may have the better data.
+            // The standby follows another cluster or history, because this site was restored or
+            // rebuilt. The standby may have the only copy of the data, so an operator must choose.
             Contents::Checkpoint | Contents::Promoting if !is_followed => None,
             Contents::Checkpoint | Contents::Promoting => Some(match other.alarm_by {
                 Some(_) => Roles::Rejoining(end),
                 None => Roles::Protected(end),
             }),
-            // The time alone would revive a stale site once the chosen one is emptied.
+            // Neither site is a standby, so the later choice wins, provided that its site still
+            // claims the role. Otherwise emptying the primary, which erases its `chosen_at`, would
+            // make the outdated site the primary again.
             Contents::Empty | Contents::Data | Contents::Promoted => {
                 (self.claims() && self.chosen_at > other.chosen_at).then_some(Roles::Replaced(end))
             }
@@ -298,7 +307,8 @@ impl Survey {
     /// The site whose writes the archive needs. `before` is the last result.
     #[must_use]
     pub fn archived(&self, before: Option<End>) -> Option<End> {
-        // Beside a standby, a candidate without a role has lost data, and may be abandoned.
+        // If the roles are undecided although the other site is a standby, this site has lost data.
+        // The operator may discard it, so it is not archived.
         let is_eligible = |end: &End| {
             self.state(*end)
                 .is_some_and(SiteState::is_writable_candidate)
@@ -322,15 +332,18 @@ impl Survey {
             && states.iter().flatten().any(|state| state.claims())
     }
 
-    /// The time for a new choice, which a wrong clock cannot put before one that was read.
+    /// The `chosen_at` for a new primary: `now`, or later if this host's clock is behind a choice
+    /// that either site has recorded.
     #[must_use]
     pub fn next_choice(&self, now: u64) -> u64 {
         let earlier = End::BOTH.into_iter().filter_map(|end| {
             let state = self.state(end)?;
-            let is_orphan = self
+            let is_not_following = self
                 .state(end.other())
                 .is_some_and(|other| !state.follows(other));
-            let own = state.chosen_at.or(is_orphan.then_some(state.written_at));
+            let own = state
+                .chosen_at
+                .or(is_not_following.then_some(state.written_at));
             own.max(state.other_chosen_at)
         });
         earlier

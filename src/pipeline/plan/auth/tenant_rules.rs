@@ -8,8 +8,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::known_passwords::may_log_in;
 use super::owners::{Entry, Owner, Owners, Version};
-use super::passwords::may_log_in;
 use super::selection::{Name, Names, Selection, UserSelection, list_of_names, names_of};
 use super::{KnownPasswords, ROOT, Store};
 use crate::etcd::ids::ClusterId;

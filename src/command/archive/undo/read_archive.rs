@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, HashSet};
 
 use bytes::Bytes;
 
-use super::item::{Replaces, UndoItem, UndoState};
-use super::revert::{Revert, Reverted};
+use super::last_good_value::{Revert, Reverted};
+use super::restore_or_skip::{Replaces, UndoItem, UndoState};
 use crate::archive::Target;
 use crate::archive::read::{ArchivedState, PastState, Reached, Reader, Selection, aftermath};
 use crate::command::archive::key_path::{directory_name, name};

@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::client::{Cluster, Failure};
-use crate::command::renewal_detection::{AWAITED_TTL_MAX, RenewalDetector, seconds};
+use crate::command::lease_renewal_inference::{AWAITED_TTL_MAX, RenewalDetector, seconds};
 use crate::etcd::ids::LeaseId;
 use crate::status::LeaseLeftBehind;
 use crate::text::{Escape as _, message};

@@ -24,10 +24,11 @@ const INTERVAL_MAX: Duration = Duration::from_secs(5);
 pub(crate) const AWAITED_TTL_MAX: i64 = 120;
 /// How long a lease with a longer TTL is observed: some clients renew at a fixed interval.
 const LONG_TTL_OBSERVED: Duration = Duration::from_secs(15);
-/// A new leader resets every lease, which hides any renewal before the next observation. A lease
-/// gets the benefit of that doubt this many times in a row, counting the first observation.
-/// Otherwise an old primary that keeps restarting would keep the locks of dead clients alive.
-const DOUBTS_MAX: u8 = 2;
+/// The first observation of a lease cannot show whether a client has renewed it. Neither can the
+/// first after a leader change, which resets every TTL. A renewal is then assumed, but at most this
+/// many times in a row. Otherwise an old primary that keeps restarting would keep the locks of dead
+/// clients alive.
+const ASSUMED_RENEWALS_MAX: u8 = 2;
 const SECOND: Duration = Duration::from_secs(1);
 
 /// A response to `LeaseTimeToLive`.
@@ -43,7 +44,7 @@ pub(crate) struct Observation {
 
 #[derive(Debug)]
 pub(crate) struct RenewalDetector {
-    /// For each lease, how often its expiry time was forgotten since a renewal was last seen.
+    /// For each lease, the number of assumed renewals since the last observed renewal.
     all: BTreeMap<LeaseId, u8>,
     /// The next observation of each lease that may be alive on the old primary.
     schedule: BTreeSet<(Instant, LeaseId)>,
@@ -110,13 +111,15 @@ impl RenewalDetector {
 
     /// The leases that a client renews on the old primary, and then those that one may renew.
     pub(crate) fn possibly_renewed(&self, now: Instant) -> impl Iterator<Item = LeaseId> {
-        let undecided = self.all.iter().filter(move |(lease, doubts)| {
+        let undecided = self.all.iter().filter(move |(lease, assumed_renewals)| {
             let is_early = self.is_suspended
                 || self
                     .watched
                     .get(lease)
                     .is_some_and(|observed| observed.is_early(now));
-            is_early && **doubts <= DOUBTS_MAX && !self.left_behind.contains(lease)
+            is_early
+                && **assumed_renewals <= ASSUMED_RENEWALS_MAX
+                && !self.left_behind.contains(lease)
         });
         self.left_behind
             .iter()
@@ -186,7 +189,7 @@ impl RenewalDetector {
         let latest = seen.received + remaining + SECOND;
         // A remaining TTL of 0 is also reported for up to a second after the expiry.
         let is_later = |by: Instant| seen.remaining > 0 && seen.sent + remaining > by;
-        let doubts = self.all.entry(lease).or_default();
+        let assumed_renewals = self.all.entry(lease).or_default();
         let mut is_owed = seen.granted <= SHORT_TTL && seen.remaining > 0;
         let expires_by = match before.expires_by {
             Some(by) if !is_later(by) && seen.remaining <= seen.granted => by.min(latest),
@@ -194,15 +197,15 @@ impl RenewalDetector {
                 is_owed = true;
                 // A remaining TTL above the granted TTL is caused by a new leader, not by a client.
                 if earlier.is_none() {
-                    *doubts = doubts.saturating_add(1);
+                    *assumed_renewals = assumed_renewals.saturating_add(1);
                 } else if seen.remaining <= seen.granted {
-                    *doubts = 0;
+                    *assumed_renewals = 0;
                     self.left_behind.insert(lease);
                 }
                 latest
             }
         };
-        if is_owed && *doubts <= DOUBTS_MAX {
+        if is_owed && *assumed_renewals <= ASSUMED_RENEWALS_MAX {
             self.owed.insert(lease);
         }
         let interval = (seconds(seen.granted) / OBSERVATIONS).clamp(INTERVAL_MIN, INTERVAL_MAX);

@@ -117,7 +117,8 @@ impl Seam {
     ) -> io::Result<Vec<StoredSegment>> {
         let opening = self.find_opening(database, contents)?;
         let (wanted, is_seamless) = match opening {
-            // What a cluster had as a standby is no state of the primary.
+            // The watched cluster was promoted. Its revisions from before the promotion are a
+            // standby's, and must not be archived as the primary's.
             Some(opening) if self.cluster != self.watched.timeline.cluster => {
                 let Opening {
                     revision,

@@ -1,7 +1,7 @@
 //! Which command the roles allow. Each command acts from the source on the target. Pure.
 
-use super::table::End::{Source, Target};
-use super::table::{Contents, Roles, SiteState, Survey};
+use super::derive_roles::End::{Source, Target};
+use super::derive_roles::{Contents, Roles, SiteState, Survey};
 use crate::exit::{Cause, Fatal};
 use crate::pipeline::freeze::GuardPolicy;
 use crate::text::message;
@@ -43,7 +43,7 @@ impl Survey {
                     &format!("{what}, which a later move froze (DO NOT CLEAR ITS ALARMS)"),
                 );
             }
-            // The earliest versions wrote neither of the two keys.
+            // The target was promoted by an early version, which wrote neither `open` nor `guard`.
             Contents::Promoted if target.chosen_at.is_none() => roles.primary() != Some(Source),
             Contents::Promoted if self.repeats_blindly() => !is_switchover,
             Contents::Promoted => target.claims() && self.unprotected() == Some(Target),
@@ -52,14 +52,15 @@ impl Survey {
         self.require(is_allowed, &what)
     }
 
-    /// True if a repeated promotion is a new choice, because the source may have been chosen since.
+    /// True if a promotion is repeated while the old primary is unreadable. It then counts as a new
+    /// failover, because an operator may have chosen the old primary in the meantime.
     #[must_use]
     pub fn repeats_blindly(&self) -> bool {
         self.has_names && self.state(Source).is_none() && self.unprotected() == Some(Target)
     }
 
     /// True if the target is a standby with alarms from an earlier move, which a failover clears.
-    /// Without names, the target may be frozen for a standby of its own.
+    /// With a flat file, the alarms may instead belong to a switchover to a third cluster.
     #[must_use]
     pub fn has_leftover_freeze(&self) -> bool {
         self.has_names

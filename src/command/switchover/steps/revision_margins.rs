@@ -112,16 +112,18 @@ pub(crate) fn outgoing_primary(
     let revision = checkpoint.revision.0;
     let is_frozen = checkpoint.frozen.is_some();
     let received = revision + i64::from(u32::try_from(checkpoint.backlog).unwrap_or(u32::MAX));
-    let seen = assessment
+    let last_known = assessment
         .primary
         .revision()
         .unwrap_or_default()
         .max(received);
     OutgoingPrimary {
+        // If the standby has replicated the freeze, no client has seen a later revision. Otherwise
+        // the primary may have accepted writes after its last known revision, so add a margin.
         seen_revision: if is_frozen {
             revision
         } else {
-            seen + i64::from(clusters.margins.unseen_revisions)
+            last_known + i64::from(clusters.margins.unseen_revisions)
         },
         can_resume: is_frozen && assessment.primary.has_quorum() && !clusters.recovery.accepts_loss,
     }

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 
 use bytes::Bytes;
 
-use super::item::{Replaces, UndoItem, UndoState};
+use super::restore_or_skip::{Replaces, UndoItem, UndoState};
 use crate::archive::read::{
     DeletionMark, KeyChange, KeyChanges, KeyVersion, Observer, RequestKind, Resumption,
 };

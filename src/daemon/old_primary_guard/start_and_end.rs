@@ -1,0 +1,392 @@
+//! Follows the records of a promotion: starts the guard once the standby is open, and ends it when
+//! the instance exits or resumes replication (`--after-promotion`). IO.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+
+use super::exit_condition::GuardDuties;
+use super::{GuardContext, examine, refreeze, renew_leases};
+use crate::client::{Failure, RetryTimer};
+use crate::command::sites::Surveyor;
+use crate::command::switchover::{Clusters, StandbyConnection};
+use crate::config::{AfterPromotion, ClusterConfig};
+use crate::daemon::instance::Instance;
+use crate::daemon::known_members;
+use crate::exit::{Cause, Exit, Fatal};
+use crate::ledger::checkpoint::{Promotion, StreamRecord};
+use crate::pipeline::freeze::GuardPolicy;
+use crate::pipeline::reserved;
+use crate::replica::{Signal, StoredRecord, read_guard_policy, read_valid_record};
+use crate::source::Event;
+use crate::standby::{Guard, Leases as _, Standby as _, lock_lease_id};
+use crate::status::{OldPrimaryState, PromotionPage};
+use crate::text::{ToMessage, message};
+
+/// Leases with a short TTL must be renewed within a second after the standby opens to clients.
+const POLL_WHILE_PROMOTING: Duration = Duration::from_millis(100);
+const POLL_WHILE_PROMOTED: Duration = Duration::from_millis(500);
+/// How long to wait for the standby to show whether a promotion has ended replication.
+const FIRST_RESPONSE_WITHIN: Duration = Duration::from_secs(10);
+/// Each login attempt costs the cluster a bcrypt hash.
+const RETRY_REFUSED_AFTER: Duration = Duration::from_secs(20);
+/// A command whose signal lease has expired on a busy standby grants it again within this time.
+const COMMAND_ENDED_AFTER: Duration = Duration::from_secs(2);
+/// `switch --back` has finished when the checkpoint has not changed for this long.
+const REJOINED_AFTER: Duration = Duration::from_secs(10);
+
+pub(in crate::daemon) enum Next {
+    Replicate,
+    End(Result<Exit, Fatal>),
+}
+
+enum GuardEnd {
+    /// The promoted cluster is a standby again.
+    IsStandbyAgain,
+    RecordChanged,
+    /// The old primary has, or may have, another use by now. It may even be the live primary.
+    Released,
+    StillReplaced,
+}
+
+/// The stream's records, as read from the standby in one poll.
+struct Records {
+    stored: Option<StoredRecord>,
+    /// `promote` or `switch` is running.
+    has_command: bool,
+    is_locked: bool,
+    policy: Option<GuardPolicy>,
+}
+
+/// A version of the checkpoint, and when it was first read.
+struct UnchangedCheckpoint {
+    guard: Guard,
+    since: Instant,
+}
+
+/// A connection to the former standby, as whichever of the stream's two users can log in.
+struct NewPrimary {
+    clusters: Clusters,
+    default_policy: GuardPolicy,
+    session: Option<StandbyConnection>,
+}
+
+impl NewPrimary {
+    /// A promotion or its abort replaces the user, so only a second rejection is an error.
+    async fn read(&mut self) -> Result<Records, Failure> {
+        match self.read_once().await {
+            Err(Failure::Refused(_)) => self.read_once().await,
+            read => read,
+        }
+    }
+
+    async fn read_once(&mut self) -> Result<Records, Failure> {
+        let mut session = match self.session.take() {
+            Some(session) => session,
+            None => self.clusters.connect_standby().await?,
+        };
+        let etcd = &mut session.standby;
+        let stream = &self.clusters.stream;
+        // Read the signal first: a command clears it only after its last write.
+        let has_command = Signal::Promoting.is_raised(etcd, stream).await?;
+        let stored = read_valid_record(etcd, stream).await?;
+        let mut policy = read_guard_policy(etcd, stream).await?;
+        if policy == Some(GuardPolicy::Alert) && policy != Some(self.default_policy) {
+            let is_named = etcd.read(&reserved::site_key(stream)).await?.is_some();
+            policy = policy.map(|stored| stored.in_effect(is_named, self.default_policy));
+        }
+        let is_locked = etcd.is_granted(lock_lease_id(stream)).await?;
+        self.session = Some(session);
+        Ok(Records {
+            stored,
+            has_command,
+            is_locked,
+            policy,
+        })
+    }
+}
+
+impl Records {
+    fn promotion(&self) -> Option<&Promotion> {
+        match &self.stored.as_ref()?.record {
+            StreamRecord::Promoted(promotion) => Some(promotion),
+            StreamRecord::Following(_) => None,
+        }
+    }
+}
+
+impl Instance {
+    /// Decides what follows the end of replication. The instance exits with `ended` unless a
+    /// promotion was the cause.
+    pub(in crate::daemon) async fn after_replication(
+        &self,
+        standby: &ClusterConfig,
+        ended: Result<Option<Cause>, Fatal>,
+    ) -> Next {
+        let (cause, ended) = match ended {
+            Ok(None) => return Next::End(Ok(Exit::Ok)),
+            Ok(Some(cause)) => (cause, Ok(Exit::Stopped(cause))),
+            Err(fatal) => (fatal.cause, Err(fatal)),
+        };
+        // A promotion removes the stream's user.
+        if !cause.is_fenced() && !cause.is_refusal() && cause != Cause::AlreadyPromoted {
+            return Next::End(ended);
+        }
+        let guard = Box::pin(self.follow_promotion(standby.clone(), cause, ended));
+        let next = self.context.stop.run_until_cancelled(guard).await;
+        self.context
+            .board()
+            .promotion
+            .send_replace(PromotionPage::default());
+        next.unwrap_or(Next::End(Ok(Exit::Ok)))
+    }
+
+    async fn follow_promotion(
+        &self,
+        standby: ClusterConfig,
+        cause: Cause,
+        ended: Result<Exit, Fatal>,
+    ) -> Next {
+        let mut new = NewPrimary {
+            // With a flat file, only the promotion decides.
+            default_policy: if self.context.config.fences_primary && standby.site().is_some() {
+                GuardPolicy::Freeze
+            } else {
+                GuardPolicy::Alert
+            },
+            clusters: Clusters::of_standby(standby, self.context.config.replica.stream.clone()),
+            session: None,
+        };
+        let records = read_first_records(&mut new, cause).await;
+        // An abort or a failback may have undone the promotion since this instance saw it.
+        let was_promoted = matches!(cause, Cause::Promoted | Cause::AlreadyPromoted);
+        let is_promoting = |records: &Records| {
+            records.promotion().is_some()
+                || (was_promoted && records.stored.is_some())
+                || (records.has_command && cause.is_fenced())
+        };
+        let Some(mut records) = records.filter(is_promoting) else {
+            if cause.is_fenced() && ended.is_ok() {
+                tracing::error!("stopping: another instance or command has taken over the stream");
+            }
+            return Next::End(ended);
+        };
+        self.context.control.clear();
+        self.context.control.report(Event::PromotionBegan);
+        tracing::info!("the standby is being promoted");
+        let promotion = loop {
+            match records.promotion() {
+                Some(promotion) if promotion.is_open() => break promotion.clone(),
+                None if !records.has_command => {
+                    tracing::info!("the promotion was aborted: resuming replication");
+                    return Next::Replicate;
+                }
+                Some(_) | None => sleep(POLL_WHILE_PROMOTING).await,
+            }
+            let Some(next) = self.read_records_with_retry(&mut new).await else {
+                return Next::End(ended);
+            };
+            records = next;
+        };
+        self.context.control.report(Event::StandbyOpened);
+        tracing::info!("the standby was promoted and accepts writes");
+        let exiting = message![
+            "exiting: the standby was promoted, and the guard of the old primary has ended"
+        ];
+        let message = match self.guard(&mut new, &promotion, records).await {
+            GuardEnd::IsStandbyAgain => {
+                tracing::info!("the cluster is a standby again: resuming replication");
+                return Next::Replicate;
+            }
+            GuardEnd::RecordChanged => return Next::Replicate,
+            GuardEnd::Released => exiting,
+            GuardEnd::StillReplaced => {
+                exiting.with_hint("stop the old primary's members, and do not clear its alarms")
+            }
+        };
+        tracing::info!("{message}");
+        Next::End(if cause.is_fenced() {
+            Ok(Exit::Stopped(cause))
+        } else {
+            ended
+        })
+    }
+
+    /// Retries until the records are read. Returns `None` if the cluster rejects both users and the
+    /// instance is configured to exit, as when a promotion has enabled auth and no credentials are
+    /// set.
+    async fn read_records_with_retry(&self, new: &mut NewPrimary) -> Option<Records> {
+        let mut refused_since = None;
+        loop {
+            let read = new.read().await;
+            let error = read.as_ref().err().map(ToMessage::to_message);
+            self.context.board().promotion.send_modify(|page| {
+                if let Some(error) = error.as_deref().filter(|_| page.error.is_none()) {
+                    tracing::info!(error, "cannot read the state of the promotion, retrying");
+                }
+                // The old primary is never frozen without first reading the guard policy.
+                page.keeps_frozen &= error.is_none();
+                page.error = error;
+            });
+            match read {
+                Ok(records) => return Some(records),
+                Err(Failure::Refused(why)) => {
+                    let since = *refused_since.get_or_insert_with(Instant::now);
+                    if since.elapsed() > FIRST_RESPONSE_WITHIN {
+                        if self.context.config.after_promotion == AfterPromotion::Exit {
+                            tracing::warn!(
+                                reason = %self.context.board().connections.complete(&why),
+                                "cannot guard the old primary"
+                            );
+                            return None;
+                        }
+                        sleep(RETRY_REFUSED_AFTER).await;
+                    }
+                }
+                Err(_) => refused_since = None,
+            }
+            sleep(POLL_WHILE_PROMOTED).await;
+        }
+    }
+
+    /// Guards the old primary until the instance may exit, or the promoted cluster is a standby
+    /// again.
+    async fn guard(
+        &self,
+        new: &mut NewPrimary,
+        promotion: &Promotion,
+        records: Records,
+    ) -> GuardEnd {
+        let Some(session) = &new.session else {
+            return GuardEnd::Released;
+        };
+        let is_planned = promotion.checkpoint.frozen.is_some();
+        let has_endpoints = self.context.config.primary.is_some();
+        let context = GuardContext {
+            new_primary: session.config.clone(),
+            new_id: session.cluster,
+            last: &promotion.checkpoint,
+            stream: &self.context.config.replica.stream,
+            default_policy: new.default_policy,
+            page: &self.context.board().promotion,
+            duties: watch::Sender::new(GuardDuties::new(is_planned, records.policy, has_endpoints)),
+        };
+        self.context
+            .board()
+            .standby
+            .send_replace(Some(context.new_id));
+        let standby = new.clusters.standby.clone();
+        tokio::select! {
+            end = self.supervise(new, &context, records) => end,
+            never = self.run_duties(&standby, &context) => match never {},
+        }
+    }
+
+    /// Runs the freeze guard and the lease guard while the new primary has a guard policy.
+    async fn run_duties(&self, standby: &ClusterConfig, context: &GuardContext<'_>) -> Infallible {
+        let mut duties = context.duties.subscribe();
+        loop {
+            let show = |state| context.page.send_modify(|page| page.stop_guarding(state));
+            let Some(primary) = known_members::primary(&self.context) else {
+                tracing::warn!("the old primary is not guarded: --primary-endpoints is not set");
+                show(OldPrimaryState::Unknown);
+                return std::future::pending().await;
+            };
+            if duties.borrow().policy.is_none() {
+                show(OldPrimaryState::Released);
+            }
+            // `context` keeps the sender alive, so neither `wait_for` can fail.
+            drop(duties.wait_for(|duties| duties.policy.is_some()).await);
+            let surveyor = Surveyor::new(Some(&primary), standby, context.stream);
+            let members = examine::OldPrimaryMembers::new(&primary, surveyor);
+            let released = async { drop(duties.wait_for(|duties| duties.policy.is_none()).await) };
+            tokio::select! {
+                never = refreeze::guard(context, &members) => match never {},
+                never = renew_leases::guard(context, &members) => match never {},
+                () = released => tracing::info!("the old primary is no longer guarded"),
+            }
+        }
+    }
+
+    async fn supervise(
+        &self,
+        new: &mut NewPrimary,
+        context: &GuardContext<'_>,
+        first: Records,
+    ) -> GuardEnd {
+        let mut records = first;
+        let mut unchanged: Option<UnchangedCheckpoint> = None;
+        let mut command_seen: Option<Instant> = None;
+        loop {
+            command_seen = records.has_command.then(Instant::now).or(command_seen);
+            let has_command = command_seen.is_some_and(|at| at.elapsed() < COMMAND_ENDED_AFTER);
+            let policy = records.policy;
+            context.duties.send_modify(|duties| {
+                duties.policy = policy;
+                duties.has_command = has_command;
+            });
+            let freezes =
+                policy == Some(GuardPolicy::Freeze) && self.context.config.primary.is_some();
+            context.page.send_modify(|page| page.keeps_frozen = freezes);
+            let is_over = !has_command && context.duties.borrow().are_done(Instant::now());
+            if is_over && self.context.config.after_promotion == AfterPromotion::Exit {
+                return if context.duties.borrow().is_released() {
+                    GuardEnd::Released
+                } else {
+                    GuardEnd::StillReplaced
+                };
+            }
+            // The cluster was promoted or chosen again, with another ledger.
+            if records
+                .promotion()
+                .is_some_and(|now| now.checkpoint.ledger != context.last.ledger)
+            {
+                return GuardEnd::RecordChanged;
+            }
+            if let Some(StoredRecord {
+                record: StreamRecord::Following(_),
+                guard,
+            }) = &records.stored
+            {
+                unchanged = unchanged.filter(|seen| seen.guard == *guard);
+                let seen = unchanged.get_or_insert_with(|| UnchangedCheckpoint {
+                    guard: *guard,
+                    since: Instant::now(),
+                });
+                if records.is_locked || seen.since.elapsed() > REJOINED_AFTER {
+                    return GuardEnd::IsStandbyAgain;
+                }
+            }
+            sleep(POLL_WHILE_PROMOTED).await;
+            match self.read_records_with_retry(new).await {
+                Some(next) => records = next,
+                None => return GuardEnd::Released,
+            }
+        }
+    }
+}
+
+/// Returns `None` if the standby rejects the reads, or has rejected this instance and then does not
+/// respond in time.
+async fn read_first_records(new: &mut NewPrimary, cause: Cause) -> Option<Records> {
+    let mut wait = RetryTimer::new(FIRST_RESPONSE_WITHIN);
+    loop {
+        let failure = match new.read().await {
+            Ok(records) => return Some(records),
+            Err(failure) => failure,
+        };
+        let is_refused = matches!(failure, Failure::Refused(_));
+        if !is_refused && wait.wait_for_retry("the standby", &failure).await {
+            continue;
+        }
+        if !failure.is_retryable() || cause.is_refusal() {
+            tracing::debug!(%failure, "cannot determine whether the standby was promoted");
+            return None;
+        }
+        // Exiting now could leave the old primary without a guard.
+        tracing::warn!(%failure, "cannot determine whether the standby was promoted, retrying");
+        wait = RetryTimer::new(FIRST_RESPONSE_WITHIN);
+    }
+}

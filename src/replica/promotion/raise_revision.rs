@@ -1,0 +1,44 @@
+//! Raises the standby's revision during a promotion, up to a limit, and compacts the history.
+
+use super::Promoting;
+use crate::pipeline::reserved;
+use crate::replica::WriteError;
+use crate::standby::{Failure, Standby};
+
+/// The most revisions that a promotion pads. Padding writes about 4,000 per second.
+pub const PADDING_MAX: i64 = 200_000;
+
+impl<S: Standby> Promoting<S> {
+    /// Raises the standby's revision above `seen` and compacts there, so that watches that resume
+    /// from a revision of the primary are cancelled instead of hanging. `None` if that would take
+    /// too long.
+    pub async fn raise_revision(&mut self, seen: i64) -> Result<Option<i64>, WriteError> {
+        self.retry(async |this| this.try_raise_revision(seen).await)
+            .await
+    }
+
+    async fn try_raise_revision(&mut self, seen: i64) -> Result<Option<i64>, Failure> {
+        let padding = reserved::padding_key(&self.stream);
+        let record = reserved::checkpoint_key(&self.stream);
+        let guard = self.writer.written_at().map(|at| (record, at));
+        let standby = self.writer.standby();
+        // etcd does not cancel a watch that starts exactly at the compact revision, and a watch
+        // resumes at `seen + 1`.
+        let merged = self.record.checkpoint.merged();
+        let to = (seen + 2).max(merged.map_or(0, |merged| merged.required_compaction().0));
+        if to - standby.about().await?.revision > PADDING_MAX {
+            return Ok(None);
+        }
+        let raised = standby.raise_revision(&padding, guard.as_ref(), to).await?;
+        if raised < to {
+            return Err(Failure::NotApplied(
+                "the promotion's record has changed".into(),
+            ));
+        }
+        if !self.keeps_history {
+            standby.compact(raised).await?;
+        }
+        self.record.raised_to = raised;
+        Ok(Some(raised))
+    }
+}
