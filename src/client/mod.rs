@@ -372,29 +372,21 @@ impl Cluster {
             self.log_in(&connection).await?;
             return Ok(connection);
         }
-        if self.session.has_unused_password() {
-            let _only_login = self.session.lock_login().await;
-            // The advice is taken only after the attempt, which a caller's timeout may cancel.
-            // Otherwise all later requests would run as the client certificate's user.
-            if self.session.is_login_advised() {
-                self.try_to_log_in(&connection).await;
-                let _was_advised = self.session.take_login_advice();
+        let _first_login = if self.session.has_unused_password() {
+            Some(self.session.lock_login().await)
+        } else {
+            None
+        };
+        if self.session.take_login_advice()
+            && let Err(failure) = self.log_in(&connection).await
+        {
+            // Send the request anyway, with the old token or as the client certificate's user.
+            match self.rejected_password_warning() {
+                Some(warning) => tracing::warn!(event = "primary-password-rejected", "{warning}"),
+                None => tracing::debug!(%failure, "cannot log in"),
             }
-        } else if self.session.take_login_advice() {
-            self.try_to_log_in(&connection).await;
         }
         Ok(connection)
-    }
-
-    /// After a failure, requests are sent with the old token, or as the client certificate's user.
-    async fn try_to_log_in(&self, connection: &Connection) {
-        let Err(failure) = self.log_in(connection).await else {
-            return;
-        };
-        match self.rejected_password_warning() {
-            Some(warning) => tracing::warn!(event = "primary-password-rejected", "{warning}"),
-            None => tracing::debug!(%failure, "cannot log in"),
-        }
     }
 
     /// Like `connection`, but never logs in. A member without a quorum cannot serve a login.

@@ -70,10 +70,10 @@ impl PeerUrls {
                     Side::Primary => "use the members' scheme in --advertise-peer-url",
                     Side::Standby => "list the URLs in --standby-peer-urls",
                 };
-                return Err(Message::plain(message![
+                return Err(message![
                     "no member of the {name} has an {scheme}:// peer URL",
-                    hint = "{remedy}"
-                ]));
+                    hint = remedy
+                ]);
             }
             *self.known.lock().unwrap_or_else(PoisonError::into_inner) = urls;
             Ok(())

@@ -71,6 +71,10 @@ impl MemberClients {
         Box::pin(async move {
             let asked = self.0.iter().map(|member| async move {
                 let asked = tokio::time::timeout(patience, member.read_status_twice()).await;
+                // The timeout may have cancelled the only attempt to use the password.
+                if asked.is_err() && member.session().has_unused_password() {
+                    member.session().forget_login();
+                }
                 let (cluster, _) = asked.ok()?.ok()?;
                 Some((member.endpoint().to_owned(), cluster))
             });

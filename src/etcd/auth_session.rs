@@ -270,12 +270,6 @@ impl AuthSession {
         std::mem::take(&mut self.token.lock_state().is_login_advised)
     }
 
-    /// Like `take_login_advice`, but leaves the advice in place.
-    #[must_use]
-    pub fn is_login_advised(&self) -> bool {
-        self.token.lock_state().is_login_advised
-    }
-
     /// True if requests may run as a client certificate's user although a password is configured.
     #[must_use]
     pub fn has_unused_password(&self) -> bool {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
 use etcd_client::{Client, ConnectOptions};
+use etcd_syncer::client::MemberClients;
 use etcd_syncer::etcd::auth_session::AuthSession;
 use etcd_syncer::etcd::ids::LeaseId;
 use etcd_syncer::etcd::secret::{Credentials, Secret};
@@ -528,7 +529,7 @@ async fn real_etcd_passes_the_auth_suite() -> Result<()> {
 /// etcd accepts the certificate too, so no rejection would lead to another login.
 #[tokio::test]
 async fn a_cancelled_first_login_is_repeated() -> Result<()> {
-    let cluster = Cluster::builder(Version::V3_6)
+    let mut cluster = Cluster::builder(Version::V3_6)
         .secured(Login::Both)
         .start()
         .await?;
@@ -547,13 +548,16 @@ async fn a_cancelled_first_login_is_repeated() -> Result<()> {
         password: Secret::new(crate::harness::PASSWORD),
     };
     let session = AuthSession::new(Some(root)).with_tls(Some(tls));
-    let standby = standby(cluster.client_endpoints(), session);
-    let client = standby.cluster();
-    client.connection_without_login().await?;
-    let polled_once = futures_util::FutureExt::now_or_never(client.connection());
-    ensure!(polled_once.is_none() && !client.session().has_token());
-    client.connection().await?;
-    ensure!(client.session().has_token());
+    let members = MemberClients::new(cluster.client_endpoints(), &session);
+    for member in members.each() {
+        member.connection_without_login().await?;
+    }
+    cluster.pause(0)?;
+    let found = members.clusters(Duration::from_millis(100)).await;
+    ensure!(found.is_empty() && !session.has_token());
+    cluster.resume(0)?;
+    members.clusters(PATIENCE).await;
+    ensure!(session.has_token());
     Ok(())
 }
 
