@@ -23,6 +23,18 @@ pub(super) enum BaseReason {
     LogSize,
 }
 
+impl BaseReason {
+    pub(super) fn describe(self) -> &'static str {
+        match self {
+            Self::Gap => "no earlier base leads to the latest writes",
+            Self::Upgrade => "the primary's version has changed",
+            Self::Handover => "the raft log takes over from a watch",
+            Self::Age => "the previous base is old",
+            Self::LogSize => "the log since the previous base is long",
+        }
+    }
+}
+
 impl Catalog {
     pub(super) fn why_base_is_due(
         &self,

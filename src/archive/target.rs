@@ -269,14 +269,14 @@ impl Catalog {
             Target::Time(time) => format!("the state at {time}"),
             Target::Revision(revision) => format!("revision {revision}"),
         };
-        let mut text = format!("the archive does not contain {what}");
+        let mut text = message!["the archive does not contain {what}"];
         if let Target::Revision(_) = target
             && let Some(next) = later.first()
         {
             let revision = next.first.content.revision;
-            text += &message![hint = "the next revision that it contains is {revision}"];
+            text = text.with_hint(format!("the next revision that it contains is {revision}"));
         }
-        text += &message![hint = "the nearest --until-time that works is {nearest}"];
+        text = text.with_hint(format!("the nearest --until-time that works is {nearest}"));
         refusal("not-restorable", text)
     }
 }

@@ -157,7 +157,8 @@ impl Seam {
         let Some((open, record)) = open.zip(record) else {
             return Ok(None);
         };
-        let record = snapshot::value(database, record.value).map_err(io::Error::other)?;
+        let record = snapshot::value(database, record.value)
+            .map_err(|error| snapshot::DatabaseError::from(error).into_io())?;
         let promotion = StreamRecord::decode(&record)
             .ok()
             .and_then(StreamRecord::promotion);
@@ -195,7 +196,7 @@ impl Seam {
                 result = backlog.add(changes);
             }
         });
-        read.map_err(io::Error::other)?;
+        read.map_err(snapshot::DatabaseError::into_io)?;
         result.and_then(|()| backlog.end_segment())?;
         let is_complete = backlog.last.0.unsigned_abs() >= self.watched.content.after.0;
         Ok(is_complete.then_some(backlog.segments))

@@ -71,7 +71,7 @@ pub(super) struct Fetched {
 pub(super) enum BaseError {
     /// The same snapshot would fail again.
     Unusable(Fatal),
-    /// A local file could not be opened or written, for example because the disk is full.
+    /// A local file could not be read or written, for example because the disk is full.
     Disk(Fatal),
 }
 
@@ -120,9 +120,13 @@ impl Snapshot {
             .map_err(|error| BaseError::Disk(scratch.failed(&error)))?;
         let scratch = scratch.clone();
         let task = tokio::task::spawn_blocking(move || {
-            let DescribedBase { base, backlog } = description
-                .apply_to(&self)
-                .map_err(|error| BaseError::Unusable(unreadable(error)))?;
+            let DescribedBase { base, backlog } = description.apply_to(&self).map_err(|error| {
+                if error.raw_os_error().is_some() {
+                    BaseError::Disk(unreadable(error))
+                } else {
+                    BaseError::Unusable(unreadable(error))
+                }
+            })?;
             let stored = compress(&self.file, compressed).and_then(|file| {
                 let bytes = file.metadata()?.len();
                 let base = Object::new(description.timeline, base, hash(&file)?, bytes);
@@ -145,12 +149,11 @@ fn unreadable(error: impl ToMessage) -> Fatal {
 
 impl Description {
     fn apply_to(&self, snapshot: &Snapshot) -> io::Result<DescribedBase> {
-        let invalid = |error: DatabaseError| io::Error::other(error.to_message());
         let database = DbFile::of(snapshot.file.try_clone()?)?;
-        if snapshot::check_hash(&database).map_err(invalid)? != FileForm::Saved {
+        if snapshot::check_hash(&database).map_err(DatabaseError::into_io)? != FileForm::Saved {
             return Err(io::Error::other("the snapshot is incomplete"));
         }
-        let contents = snapshot::read(&database).map_err(invalid)?;
+        let contents = snapshot::read(&database).map_err(DatabaseError::into_io)?;
         let index = if self.timeline.is_watch() {
             RaftIndex(contents.revision.0.unsigned_abs())
         } else if let Some(applied) = snapshot.applied

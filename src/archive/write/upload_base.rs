@@ -35,7 +35,7 @@ pub(super) async fn upload_base(archiver: &Archiver, fetched: Fetched, reason: B
         event = "base-stored",
         revision,
         bytes = base.bytes,
-        ?reason,
+        reason = reason.describe(),
         "archived a base"
     );
 }
