@@ -55,6 +55,7 @@ pub struct HttpServer {
     refused: AtomicU64,
     /// The last error of each address, so that a repeated error is logged once.
     refusals: Mutex<HashMap<IpAddr, Message>>,
+    logs_refusals: bool,
     /// The pairs of address and certificate hosts that were already checked in warn-only mode.
     compared: Mutex<HashSet<(IpAddr, String)>>,
 }
@@ -75,7 +76,17 @@ impl HttpServer {
             open: Mutex::default(),
             refused: AtomicU64::new(0),
             refusals: Mutex::default(),
+            logs_refusals: true,
             compared: Mutex::default(),
+        }
+    }
+
+    /// For a caller that reports [`Self::refusals`] itself.
+    #[must_use]
+    pub fn without_warnings(self) -> Self {
+        Self {
+            logs_refusals: false,
+            ..self
         }
     }
 
@@ -190,7 +201,9 @@ impl HttpServer {
             refusals.clear();
         }
         if refusals.get(&address) != Some(&why) {
-            tracing::warn!(port = self.name, "{why}");
+            if self.logs_refusals {
+                tracing::warn!(port = self.name, "{why}");
+            }
             refusals.insert(address, why);
         }
     }

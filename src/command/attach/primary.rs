@@ -234,10 +234,10 @@ async fn query_voter(
                     flags,
                 });
             }
-            Err(error) => why = crate::exit::with_causes(&error),
+            Err(error) => why = error.with_causes(),
         }
     }
-    Err(message![member.name.escaped(), " (", why, ")"])
+    Err(message![member.name.escaped(), " (", why].with_detail(")"))
 }
 
 /// A connection to the primary's client API.

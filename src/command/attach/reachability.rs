@@ -16,7 +16,6 @@ use super::primary::{PrimaryMembers, RESPONSE_TIMEOUT, Voter};
 use crate::config::RaftSettings;
 use crate::etcd::ids::MemberId;
 use crate::etcd::plural::pluralize;
-use crate::exit::with_causes;
 use crate::peer::reachability::ReachabilityProbe;
 use crate::peer::{self, Transport};
 use crate::text::{Escape as _, Message, ToMessage, message};
@@ -40,7 +39,8 @@ impl TestListener {
     fn open(peers: &RaftSettings, listener: TcpListener) -> Self {
         let tls = peers.tls.clone().filter(|_| peers.listens_with_tls);
         let port = HttpServer::new("--listen-peer-url", listener, tls, CONNECTIONS_MAX);
-        let port = Arc::new(port);
+        // An old primary still connects to its learner's URL, and may not trust this certificate.
+        let port = Arc::new(port.without_warnings());
         // No raft messages arrive before the learner exists.
         let (transport, _inbox) = Transport::new(peer::TransportConfig {
             tls: peers.tls.clone(),
@@ -236,7 +236,7 @@ async fn check_self_reachable(
                 "cannot reach ",
                 probe.url,
                 " from this host: ",
-                with_causes(&error)
+                error.with_causes()
             ];
             let remedy = "unless the instance runs on another host, check the address, and that \
                           its port is the port of --listen-peer-url or is forwarded to it";
@@ -268,7 +268,7 @@ async fn probe_voters(
         let why = match callback {
             Err(error) => message![
                 "the request for a test connection failed: ",
-                with_causes(&error)
+                error.with_causes()
             ],
             Ok(()) if listener.wait_for(&[member.id], since).await.is_empty() => {
                 reached += 1;

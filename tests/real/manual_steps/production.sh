@@ -117,4 +117,6 @@ admin paris 10.0.0 auth enable
 page docs/start/production.md
 run_page
 after_page
+# The old primary does not trust the other site's certificate, which is no fault of the rejoin.
+if grep -r BadCertificate "$top/.steps" --include='*.out' >&2; then exit 1; fi
 test "$(stat -c %a etc/etcd-syncer/berlin-password)" = 600
