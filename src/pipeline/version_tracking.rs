@@ -413,7 +413,7 @@ mod tests {
     const A: MemberId = MemberId(1);
     const B: MemberId = MemberId(2);
 
-    fn first(version: Version) -> Option<VersionRange> {
+    fn exactly(version: Version) -> Option<VersionRange> {
         Some(VersionRange::exactly(version))
     }
 
@@ -458,7 +458,7 @@ mod tests {
     #[test]
     fn version_is_unknown_after_a_restart_until_the_member_responds() {
         let mut tracker = VersionTracker::new(VersionRange::exactly(OLD), &[A, B], RaftIndex(10));
-        assert_eq!(of(&mut tracker, 11), first(OLD));
+        assert_eq!(of(&mut tracker, 11), exactly(OLD));
         assert_eq!(pending(&tracker), []);
         tracker.note_start(A, RaftIndex(15));
         assert_eq!(of(&mut tracker, 16), None);
@@ -467,7 +467,7 @@ mod tests {
         respond(&mut tracker, B, OLD, 15);
         assert_eq!(of(&mut tracker, 16), None, "asked before it started");
         respond(&mut tracker, A, OLD, 15);
-        assert_eq!(of(&mut tracker, 16), first(OLD), "it runs what it ran");
+        assert_eq!(of(&mut tracker, 16), exactly(OLD), "it runs what it ran");
         assert_eq!(
             (pending(&tracker), tracker.span()),
             (vec![], VersionRange::exactly(OLD))
@@ -499,7 +499,7 @@ mod tests {
         tracker.set_voters(&[A.0]);
         tracker.note_start(A, RaftIndex(3));
         assert_eq!(tracker.span(), VersionRange::exactly(NEW));
-        assert_eq!(tracker.unknown()[&A].before, first(NEW));
+        assert_eq!(tracker.unknown()[&A].before, exactly(NEW));
     }
 
     #[test]
@@ -509,11 +509,11 @@ mod tests {
         tracker.note_start(A, RaftIndex(3));
         respond(&mut tracker, A, NEW, 20);
         tracker.note_cluster_version(Version::new(3, 0, 0));
-        assert_eq!(of(&mut tracker, 4), first(NEW));
+        assert_eq!(of(&mut tracker, 4), exactly(NEW));
         tracker.note_cluster_version(OLD);
         assert_eq!(of(&mut tracker, 5), Some(BOTH));
         tracker.note_start(A, RaftIndex(10));
-        assert_eq!(of(&mut tracker, 20), first(NEW));
+        assert_eq!(of(&mut tracker, 20), exactly(NEW));
     }
 
     #[test]
@@ -524,13 +524,13 @@ mod tests {
         assert_eq!(of(&mut tracker, 13), Some(BOTH));
         assert_eq!(tracker.unconfirmed(), BTreeMap::from([(A, RaftIndex(20))]));
         let mut again = tracker.clone();
-        assert_eq!(of(&mut tracker, 20), first(NEW));
+        assert_eq!(of(&mut tracker, 20), exactly(NEW));
         assert_eq!(tracker.unconfirmed(), BTreeMap::new());
 
         again.note_start(A, RaftIndex(14));
         assert_eq!(of(&mut again, 15), Some(BOTH));
         respond(&mut again, A, NEW, 21);
-        assert_eq!(of(&mut again, 21), first(NEW));
+        assert_eq!(of(&mut again, 21), exactly(NEW));
     }
 
     /// While the stream lags, a member's response may reflect restarts that have not been read from
@@ -539,9 +539,9 @@ mod tests {
     fn response_does_not_apply_to_entries_before_the_restart() {
         let mut tracker = VersionTracker::new(VersionRange::exactly(OLD), &[A], RaftIndex(10));
         respond(&mut tracker, A, NEW, 40);
-        assert_eq!(of(&mut tracker, 20), first(OLD));
+        assert_eq!(of(&mut tracker, 20), exactly(OLD));
         tracker.note_start(A, RaftIndex(30));
-        assert_eq!(of(&mut tracker, 41), first(NEW));
+        assert_eq!(of(&mut tracker, 41), exactly(NEW));
     }
 
     #[test]
@@ -554,7 +554,7 @@ mod tests {
         assert_eq!(of(&mut tracker, 16), Some(BOTH));
         tracker.note_start(A, RaftIndex(20));
         respond(&mut tracker, A, NEW, 21);
-        assert_eq!(of(&mut tracker, 21), first(NEW));
+        assert_eq!(of(&mut tracker, 21), exactly(NEW));
     }
 
     #[test]
@@ -566,9 +566,9 @@ mod tests {
             runs: None,
             queried_at: RaftIndex(15),
         });
-        assert_eq!(of(&mut tracker, 16), first(NEW));
+        assert_eq!(of(&mut tracker, 16), exactly(NEW));
         tracker.note_start(MemberId(3), RaftIndex(17));
-        assert_eq!(of(&mut tracker, 18), first(NEW), "a learner");
+        assert_eq!(of(&mut tracker, 18), exactly(NEW), "a learner");
         assert_eq!(pending(&tracker), [(MemberId(3), 17)]);
         respond(&mut tracker, MemberId(3), OLD, 18);
         tracker.set_voters(&[1, 3]);

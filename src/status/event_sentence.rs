@@ -13,8 +13,8 @@ use tracing::field::{Field, Visit};
 use crate::etcd::plural::pluralize;
 use crate::text::{Escape as _, Message, printable};
 
-/// The fields that say why something happened.
-const CAUSES: [&str; 4] = ["error", "failure", "reason", "what"];
+/// The fields that say what happened, or why.
+const CAUSES: [&str; 5] = ["change", "error", "failure", "reason", "what"];
 /// The fields that only the log shows, because an operator does not act on them.
 const INTERNAL: [&str; 3] = ["ledger_bytes", "same_value", "value_bytes"];
 

@@ -7,7 +7,8 @@
 
 use std::fmt::Write as _;
 
-use super::message::HINT_PREFIX;
+/// Precedes each hint in the one-line form of a message, which logs and JSON contain.
+pub(super) const HINT_PREFIX: &str = "; hint: ";
 
 pub trait Escape {
     fn escaped(&self) -> String;

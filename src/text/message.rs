@@ -8,9 +8,7 @@ use std::ops::{Deref, Range};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::command::Command;
-
-/// Precedes each hint in the one-line form of a message, which logs and JSON contain.
-pub(super) const HINT_PREFIX: &str = "; hint: ";
+use super::escape::HINT_PREFIX;
 
 /// Builds a message from format strings and [`ToMessage`] values. Each `hint =` starts a hint:
 /// `message!["entry {index} is lost", hint = "run ", Command::syncer("resync")]`.

@@ -76,7 +76,11 @@ fn details(page: &Page, screen: Screen, room: usize) -> Vec<String> {
         let text = screen.wrapped(&warning.with_hint_lines(), INDENT);
         format!("{}     {text}", screen.warning("WARNING"))
     }));
-    let events = page.events.iter().take(free_lines(&lines).min(EVENTS_MAX));
+    let events = page
+        .events
+        .iter()
+        .filter(|event| !repeats_verdict(event, page))
+        .take(free_lines(&lines).min(EVENTS_MAX));
     for (number, event) in events.enumerate() {
         let label = if number == 0 { "events" } else { "" };
         let text = screen.clipped(&event_line(event), INDENT);
@@ -137,6 +141,13 @@ fn sync_state(page: &Page, screen: Screen) -> Message {
     };
     if page.phase == PhaseName::Waiting && page.verdict.state == State::Unknown {
         return message!["unknown: ", why, hint = "query the active instance"];
+    }
+    // The row `stream` has the snapshot's progress.
+    if page.not_in_sync_id.as_deref() == Some("snapshot-needed") {
+        return message![
+            screen.bad("no"),
+            ": the standby needs a snapshot of the primary"
+        ];
     }
     message![screen.bad("no"), ": ", why]
 }
@@ -369,6 +380,16 @@ fn certificates(page: &Page) -> Option<String> {
         .map(|(date, links)| format!("{date} ({})", links.join(", ")))
         .join(", ");
     (!dates.is_empty()).then(|| format!("certificate expiry: {dates}"))
+}
+
+/// True for the event that logged the problem which the verdict reports.
+fn repeats_verdict(event: &EventPage, page: &Page) -> bool {
+    page.halted
+        .as_ref()
+        .map(|halted| &halted.reason)
+        .or(page.waiting_for.as_ref())
+        .or(page.not_in_sync.as_ref())
+        .is_some_and(|reason| event.text.contains(reason.cause()))
 }
 
 fn event_line(event: &EventPage) -> String {

@@ -240,9 +240,9 @@ mod tests {
                 ],
             ),
         ];
-        for (name, probes_needed) in cases {
+        for (name, observations) in cases {
             let mut line = LockWaiter::new(us);
-            for (is_free, checkpoint, expected) in *probes_needed {
+            for (is_free, checkpoint, expected) in *observations {
                 assert_eq!(line.next(*is_free, *checkpoint), *expected, "{name}");
             }
         }

@@ -17,6 +17,9 @@ const SMALL_LOSS_MAX: u64 = 10;
 const STABLE_AFTER: Duration = Duration::from_secs(3);
 /// The waves of one outage take a third of a session timeout, which is 40 s at most by default.
 const DECLINE_MAX: Duration = Duration::from_secs(15);
+/// Shares of the nodes, as divisors.
+const ONE_TENTH: u64 = 10;
+const ONE_HALF: u64 = 2;
 /// A longer gap between two counts is an outage. Providers get a grace period afterwards to
 /// register again.
 const OUTAGE: Duration = Duration::from_secs(10);
@@ -102,7 +105,7 @@ impl DeletionGuard {
         if let Some(hold) = self.hold {
             // A hold ends once 90 % of the nodes are back and their count has stopped rising, or at
             // its deadline.
-            let has_recovered = !has_lost(hold.before.unwrap_or_default(), live, 10);
+            let has_recovered = !has_lost(hold.before.unwrap_or_default(), live, ONE_TENTH);
             let recovery = self.update_trend(has_recovered, live.nodes, now, u64::gt);
             let is_over = recovery.is_some_and(|trend| now >= trend.last_moved + STABLE_AFTER)
                 || self.deadline().is_some_and(|deadline| now >= deadline);
@@ -113,7 +116,7 @@ impl DeletionGuard {
         }
         self.record_count(live, now);
         let peak = self.peak();
-        if has_lost(peak, live, 2) {
+        if has_lost(peak, live, ONE_HALF) {
             self.trend = None;
             self.hold = Some(Hold {
                 since: now.as_secs(),
@@ -123,7 +126,7 @@ impl DeletionGuard {
         }
         // A loss of over 10 % may be the start of a mass deletion. Wait until the count stops
         // falling, or half of the keys would be deleted before the hold starts.
-        let decline = self.update_trend(has_lost(peak, live, 10), live.nodes, now, u64::lt);
+        let decline = self.update_trend(has_lost(peak, live, ONE_TENTH), live.nodes, now, u64::lt);
         decline.is_none_or(|decline| {
             now >= (decline.last_moved + STABLE_AFTER).min(decline.began + DECLINE_MAX)
         })

@@ -139,7 +139,8 @@ impl UndoItem {
         }
     }
 
-    /// The key of etcd's mutex has no value, unlike a registration. Other locks show by a release.
+    /// The key of etcd's mutex has no value, unlike a registration. Other locks are recognised by
+    /// a client's later attempt to delete the key.
     fn is_lock(&self) -> bool {
         self.is_named_after_lease() && self.wanted.value.bytes == 0
             || self.wanted.lease.0 != 0 && self.was_released
