@@ -73,8 +73,8 @@ fn built(literals: &[(&str, String)]) -> Vec<Command> {
     for (before, text) in literals {
         let (before, words) = (before.trim_end(), &*text.clone().leak());
         let call = before.rsplit_once('(').map_or(before, |(call, _)| call);
-        // The advice on the roles builds its commands with `to`.
-        if before.ends_with("Command::syncer(") || before.ends_with("self.to(") {
+        // The advice on the roles builds its commands with `command_to`.
+        if before.ends_with("Command::syncer(") || before.ends_with("self.command_to(") {
             commands.push(Command::syncer(words));
         } else if before.ends_with("Command::etcdutl(") {
             commands.push(Command::etcdutl(words));

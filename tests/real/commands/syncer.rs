@@ -411,7 +411,10 @@ async fn commands_of_etcd_syncer_are_executed() -> Result<()> {
         .iter()
         .filter(|documented| documented.shape.program == SYNCER);
     let in_scenarios = manual_steps::commands_run()?;
-    let shapes = in_scenarios.iter().filter_map(|text| Shape::of(text));
-    scene.operator.covered.extend(shapes);
+    let shapes = Vec::from_iter(in_scenarios.iter().filter_map(|text| Shape::of(text)));
+    // A command in a message must be run in the situation for which it is printed.
+    let expected = expected.filter(|documented| {
+        documented.place.starts_with("src/") || !shapes.contains(&documented.shape)
+    });
     scene.operator.assert_covered(expected)
 }

@@ -1,5 +1,7 @@
 //! Compares the output that a page shows with the output that its commands printed.
 
+use itertools::Itertools as _;
+
 /// Stands for omitted words or lines in the output that a page shows.
 pub(super) const OMISSION: &str = "...";
 /// The unit of a duration or a size depends on its value.
@@ -8,8 +10,19 @@ const UNITS: [&str; 10] = [
 ];
 
 /// Replaces numbers, IDs, times and sizes, which differ between runs, with `#`. Ignores spacing.
+/// URLs stay as they are.
 fn without_numbers(text: &str) -> String {
-    let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
+    let words = text.split_whitespace();
+    let runs = words.chunk_by(|word| word.contains("http://") || word.contains("https://"));
+    runs.into_iter()
+        .map(|(are_urls, mut words)| {
+            let run = words.join(" ");
+            if are_urls { run } else { mask_numbers(&run) }
+        })
+        .join(" ")
+}
+
+fn mask_numbers(text: &str) -> String {
     let is_separator = |c: char| !c.is_alphanumeric();
     let mut result = String::new();
     for piece in text.split_inclusive(is_separator) {
@@ -62,5 +75,6 @@ fn shown_output_may_omit_lines_and_differ_in_numbers() {
         printed,
         "id=1c at 2027-01-01T00:00:00Z: 7 keys in 1.2 s."
     ));
+    assert!(!is_shown("at http://a:2379", "at http://a:2380"));
     assert!(!is_shown(printed, "... 7 leases in 1.2 s."));
 }

@@ -85,7 +85,8 @@ async fn attach_reports_a_learner_with_a_missing_url_or_of_another_stream() -> R
     let remedy = check["remedy"].as_str().context("no remedy")?;
     assert_contains_all(remedy, &["etcd-syncer detach", &replica])?;
     run_quoted_commands(&remedy.replace(" detach ", " detach --yes ")).await?;
-    let more = format!("--yes --stream=new --include-prefix=a --replica-peer-urls={replica}");
+    let (_, advised) = remedy.rsplit_once(" with ").context("no option")?;
+    let more = format!("--yes --stream=new --include-prefix=a {advised}");
     let check = attach_with(&primary, &standby, &builder.peer_url(), &more).await?;
     ensure!(check["outcome"] == "ok", "{check}");
     let mut syncer = builder.args(["--include-prefix=a"]).spawn()?;
