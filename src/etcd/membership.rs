@@ -283,6 +283,9 @@ pub(crate) fn check(group: &eraftpb::ConfState) -> Result<(), &'static str> {
     }
 }
 
+/// Raft's entry type of a conf change.
+pub const CONF_CHANGE: u32 = 1;
+
 /// Decodes the data of a conf change entry.
 pub fn conf_change(
     index: RaftIndex,

@@ -16,10 +16,11 @@ use crate::archive::read_error::ReadError;
 use crate::archive::segment;
 use crate::archive::store::{Store, Tail};
 use crate::archive::users::ArchivedUsers;
-use crate::etcd::ids::{RaftIndex, Revision};
+use crate::etcd::ids::{MemberId, RaftIndex, Revision};
+use crate::etcd::membership::{CONF_CHANGE, conf_change};
 use crate::etcd::pb::archivepb::Record;
 use crate::exit::{Cause, Fatal};
-use crate::ledger::checkpoint::Checkpoint;
+use crate::ledger::checkpoint::{Checkpoint, RecordedLearner};
 use crate::pipeline::resolve::PrimaryState;
 use crate::pipeline::scope::Scope;
 
@@ -103,12 +104,52 @@ impl LaterWrites {
             let text = format!("{} has nothing of the primary", store.location);
             return Err(Fatal::new(Cause::Failed, text));
         }
-        Ok(Self {
+        let mut archive = Self {
             notes,
             own,
             confirmed: Vec::new(),
             store,
-        })
+        };
+        if checkpoint.member == RecordedLearner::None && checkpoint.source.traits().has_raft_index {
+            archive.own = archive
+                .log_of_first_learner(checkpoint)
+                .await?
+                .unwrap_or(own);
+        }
+        Ok(archive)
+    }
+
+    /// A seed's checkpoint records its learner only with the first replicated write. Until then,
+    /// that learner is either a member at the checkpoint, or is added by the entries after it.
+    async fn log_of_first_learner(
+        &self,
+        checkpoint: &Checkpoint,
+    ) -> Result<Option<Timeline>, Fatal> {
+        for log in self.remainders(Feed::Log, checkpoint.index).await? {
+            let first_segments = &log.segments[..log.segments.len().min(REQUESTS_MAX)];
+            let records = self.read(first_segments).await?;
+            let changed_members = records
+                .into_iter()
+                .flat_map(|record| record.entries)
+                .filter(|entry| entry.r#type == CONF_CHANGE)
+                .map(|entry| conf_change(RaftIndex(entry.index), entry.data))
+                .map_ok(|change| MemberId(change.node_id))
+                .collect::<Result<Vec<_>, _>>()
+                .map_err(|error| Fatal::new(Cause::Failed, error.to_string()))?;
+            let has_recorded_log = |learner: &MemberId| {
+                Timeline::new(checkpoint.primary, *learner, &checkpoint.ledger.digest_key)
+                    == log.timeline
+            };
+            if checkpoint
+                .learners
+                .iter()
+                .chain(&changed_members)
+                .any(has_recorded_log)
+            {
+                return Ok(Some(log.timeline));
+            }
+        }
+        Ok(None)
     }
 
     /// The log after `index`, if it has any entry.

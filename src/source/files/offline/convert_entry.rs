@@ -1,11 +1,9 @@
 //! Converts WAL entries to the form in which the learner delivers committed entries. Pure.
 
+use crate::etcd::membership::CONF_CHANGE;
 use crate::pipeline::CommittedEntry;
 use crate::pipeline::entry::Committed;
 use crate::source::raft::learner::{Membership, MembershipError, conf_change};
-
-/// Raft's entry type of a conf change.
-pub(super) const CONF_CHANGE: u32 = 1;
 
 /// Applies a conf change to `membership`, and attaches the new members to the entry if they
 /// changed.

@@ -4,11 +4,11 @@
 use std::path::{Path, PathBuf};
 
 use super::choose_log::EntryId;
-use super::convert_entry::CONF_CHANGE;
 use super::error::RecoveryError;
 use super::snap_dir::{MemberDatabase, SnapDir};
 use super::snap_file::SnapName;
 use crate::etcd::ids::{ClusterId, MemberId, RaftIndex};
+use crate::etcd::membership::CONF_CHANGE;
 use crate::etcd::pb::raftpb;
 use crate::etcd::wal::{self, Directory, Segments, Wal, WalEnd};
 use crate::pipeline::entry::Committed;

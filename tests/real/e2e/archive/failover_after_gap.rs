@@ -269,13 +269,29 @@ async fn the_hint_for_an_unavailable_archive_works_once_it_returns() -> Result<(
 
 /// The standby is seeded, and then misses `writes` puts, of which the log has the first.
 async fn aligned_scene(writes: usize) -> Result<Scene> {
+    seeded_scene(&["second"], writes).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_seed_that_has_replicated_nothing_gets_the_archived_writes() -> Result<()> {
+    let mut scene = seeded_scene(&[], 3).await?;
+    let (_, expected) = read_keys(&scene.primary.client().await?).await?;
+    let report = scene.promote(&[]).await?;
+    let (_, found) = read_keys(&scene.standby.client().await?).await?;
+    ensure!(values(found) == values(expected), "{report}");
+    Ok(())
+}
+
+async fn seeded_scene(replicated_keys: &[&str], writes: usize) -> Result<Scene> {
     let (primary, mut standby) = clusters(Version::V3_6, Version::V3_6).await?;
     let mut client = primary.client().await?;
     client.put("first", "", None).await?;
     seed(&primary, &mut standby, &[]).await?;
     let archive = Archive::in_directory()?;
     let mut syncer = archive.attach(&primary, Some(&standby), &[]).await?;
-    client.put("second", "", None).await?;
+    for key in replicated_keys {
+        client.put(*key, "", None).await?;
+    }
     wait_in_sync(&mut syncer, &primary).await?;
     standby.kill(0)?;
     for number in 0..writes {
