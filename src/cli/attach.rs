@@ -351,9 +351,9 @@ pub(super) fn detach(args: Detach, connections: &mut Connections) -> Result<Exit
 }
 
 const REMOVED: &str = "The learner is removed, and its slot is free. The standby and its \
-     checkpoint are unchanged. An instance that still replicates as this learner exits with code \
-     17.\nTo resume this replication, run `etcd-syncer attach` with the same options, and restart \
-     etcd-syncer (--source watch needs neither step).";
+     checkpoint are unchanged. Without sites, an instance that still replicates as this learner \
+     exits with code 17.\nTo resume this replication, run `etcd-syncer attach` with the same \
+     options, and start etcd-syncer unless it is running (--source watch needs neither step).";
 
 fn describe_learner(found: &FoundLearner) -> String {
     let state = if found.is_alive {

@@ -86,7 +86,7 @@ pub(super) struct Promote {
     /// is left. Failback with `switch --back` is then no longer possible.
     #[arg(long, conflicts_with = "abort")]
     forget: bool,
-    /// Make a cluster the primary that is no standby, with the data that it has: when the roles are
+    /// Make a cluster the primary with its current data, and copy nothing: when the roles are
     /// undecided, or the new primary was lost before the old one rejoined.
     #[arg(long, conflicts_with_all = ["abort", "forget", "all_streams", "data_dir"])]
     as_is: bool,

@@ -31,7 +31,7 @@ pub struct HookArgs {
 pub struct FenceArgs {
     /// In a failover, freeze the old primary if it accepts writes, now or when it returns. Freezing
     /// it later requires a running etcd-syncer with role root there, which `run` checks. Can also
-    /// be set by repeating `promote`.
+    /// be set by repeating `promote`. With sites, this is the default.
     #[arg(long, env = "ETCD_SYNCER_FENCE_PRIMARY")]
     pub fence_primary: bool,
 }

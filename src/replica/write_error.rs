@@ -38,10 +38,8 @@ impl ToMessage for WriteError {
                 hint = "unless a promotion is in progress, stop one of the two instances"
             ]
             .with_id("checkpoint-fenced"),
-            Self::Promoted => message![
-                "the standby was promoted or is being promoted, so replication has stopped"
-            ]
-            .with_id("standby-promoted"),
+            Self::Promoted => message!["the standby was promoted or is being promoted"]
+                .with_id("standby-promoted"),
             Self::Emptied { key } => message![
                 format!(
                     "the standby was emptied: its checkpoint {} is missing, and it has no record \

@@ -248,7 +248,10 @@ fn reads_span_few_keys() {
         ("replica/install/standby_keys", "there is no ledger"),
         ("source/watch/primary", "before the first copy"),
         ("source/zookeeper/check", "other writers' keys are unknown"),
-        ("source/zookeeper/operator_requests", "a few requests of operators"),
+        (
+            "source/zookeeper/operator_requests",
+            "a few requests of operators",
+        ),
         ("standby/etcd/mod", "the standby should be empty"),
         ("standby/shared/mod", "the deletion walks these keys too"),
         ("standby/shared/other_writers", "before the first survey"),

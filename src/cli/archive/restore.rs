@@ -135,6 +135,6 @@ fn print(report: &Report<'_>, out: &mut impl Write) -> io::Result<()> {
         .try_for_each(|command| writeln!(out, "    {command}"))?;
     writeln!(
         out,
-        "\nThe new cluster is not archived until you stop, attach and start etcd-syncer."
+        "\nThe new cluster is not archived until you finish the steps of runbook restore.md."
     )
 }
