@@ -18,11 +18,6 @@ use crate::real::manual_steps;
 const ELSEWHERE: &[(&str, &str, &[&str])] = &[
     (
         "e2e/archive/undo_safety.rs",
-        "real_values_return_over_defaults_but_not_silently_across_a_gap",
-        &["undo --deletions --overwrite"],
-    ),
-    (
-        "e2e/archive/undo_safety.rs",
         "the_printed_command_reverts_only_the_accident",
         &[
             "undo --deletions --prefix",

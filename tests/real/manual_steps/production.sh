@@ -66,12 +66,6 @@ start_standby() {
 start_service() {
   env -i "$(command -v etcd-syncer)" run --config "$top/etc/etcd-syncer.yaml" \
     --after-promotion stay >> "$top/etcd-syncer.log" 2>&1 &
-  service=$!
-}
-
-stop_service() {
-  kill "$service"
-  wait "$service"
 }
 
 # After the page's round trip, paris is the primary again, and berlin has its revisions and users.
@@ -90,8 +84,7 @@ after_page() {
 systemctl() {
   case "$*" in
     "start etcd") start_standby ;;
-    "enable --now etcd-syncer" | "start etcd-syncer") start_service ;;
-    "stop etcd-syncer") stop_service ;;
+    "enable --now etcd-syncer") start_service ;;
     *) return 1 ;;
   esac
 }

@@ -26,6 +26,9 @@ at_site berlin put services/web/1 stray
 cd var/lib/etcd-syncer || exit
 run_block "jq -c" until_prints "services/web/1"
 run_block "status" until_prints "^in sync +yes"
+# The last stray write of a key may be a deletion, which has no value.
+last_put=$(grep services/web/1 stray-writes.jsonl | tail -n 1)
+jq -c '.operation = "delete" | .value_base64 = null' <<< "$last_put" >> stray-writes.jsonl
 run_block "put services"
 prints stray at_site paris get services/web/1
 cd - || exit

@@ -50,3 +50,29 @@ restore_site paris seed.db
 run_block "rejoin"
 wait_in_sync
 run_block "check"
+
+# The learner is replaced while the instance runs, as in the production setup. The archive has no gap.
+stop_syncer
+mkdir archive
+echo "archive: file://$top/archive" >> "$ETCD_SYNCER_CONFIG"
+start_syncer
+wait_in_sync
+archive_key() {
+  at_site berlin put "$1" value
+  eventually prints created etcd-syncer history --prefix "$1"
+}
+eventually prints "^restorable" etcd-syncer archive
+archive_key /attached
+etcd-syncer detach --yes
+archive_key /detached
+etcd-syncer attach --yes
+wait_in_sync
+archive_key /attached-again
+etcd-syncer archive --json | jq -e '.gaps == []'
+
+# A failover without the file, with the options that its runbook lists.
+kill_site berlin
+ETCD_SYNCER_CONFIG="" etcd-syncer promote --standby-endpoints http://10.0.0.1:2379 \
+  --primary-endpoints http://10.1.0.1:2379 --fence-primary --archive "file://$top/archive" 2>&1
+start_site berlin
+eventually prints "space exceeded" at_site berlin put /late value
