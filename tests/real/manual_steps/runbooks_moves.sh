@@ -75,4 +75,4 @@ kill_site berlin
 ETCD_SYNCER_CONFIG="" etcd-syncer promote --standby-endpoints http://10.0.0.1:2379 \
   --primary-endpoints http://10.1.0.1:2379 --fence-primary --archive "file://$top/archive" 2>&1
 start_site berlin
-eventually prints "space exceeded" at_site berlin put /late value
+eventually prints "corrupt cluster" at_site berlin put /late value
