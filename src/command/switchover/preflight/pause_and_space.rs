@@ -23,8 +23,8 @@ const RECORD_BYTES: u64 = 64;
 /// The pause without leased keys, and what each key and each KiB add: see
 /// docs/reference/performance.md.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
-const MICROS_PER_KEY: u64 = 20;
-const MICROS_PER_KIB: u64 = 7;
+const MICROS_PER_KEY: u64 = 30;
+const MICROS_PER_KIB: u64 = 20;
 
 /// The leased keys of one or more streams.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -108,6 +108,16 @@ fn sample(state: &PrimaryState, scope: &Scope, size: usize) -> LeasedKeys {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// The measurements are those of docs/reference/performance.md.
+    #[test]
+    fn the_forecast_is_within_a_fifth_of_the_measured_pauses() {
+        for (keys, bytes_per_key, measured) in [(50_000, 100, 1.8), (30_000, 5_100, 4.0)] {
+            let bytes = keys * bytes_per_key;
+            let ratio = LeasedSize { keys, bytes }.pause(0).as_secs_f64() / measured;
+            assert!((0.8..1.2).contains(&ratio), "{keys} keys: {ratio}");
+        }
+    }
 
     #[test]
     fn the_advised_quota_is_enough() {
