@@ -126,29 +126,20 @@ async fn move_learner(options: &RejoinOptions, config: &Config) -> Result<bool, 
     };
     let standby = options.standby.connect(Role::STANDBY).await?;
     let members = standby.member_list().await?;
+    let recorded = options.recorded_instances().await?;
     let old = members.iter().find(|member| {
-        member.is_learner
-            && peers
-                .learner_urls
-                .iter()
-                .any(|url| member.has_peer_url(url))
+        let mut urls = peers.learner_urls.iter().chain(&recorded);
+        member.is_learner && urls.any(|url| member.has_peer_url(url))
     });
-    let urls = match old {
-        Some(old) => old.peer_urls.clone(),
-        None => options.recorded_instances().await?,
-    };
+    let urls = old.map_or(&recorded, |old| &old.peer_urls);
     // A list without this instance is from before the instances were moved.
     let is_current = urls
         .iter()
         .any(|url| peers.learner_urls.contains(&canonical(url)));
-    let urls = if is_current || old.is_some() {
-        &urls[..]
-    } else {
-        &[]
-    };
+    let urls = if is_current { &urls[..] } else { &[] };
     attach::for_failback(config.clone(), urls, false).await?;
     if let Some(old) = old {
         standby.remove_member(old.id).await?;
     }
-    Ok(old.is_some() || urls.len() > 1)
+    Ok(is_current && (old.is_some() || urls.len() > 1))
 }

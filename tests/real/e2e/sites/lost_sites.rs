@@ -235,3 +235,32 @@ async fn a_rejoin_changes_nothing_while_the_primary_would_refuse_the_learner() -
     ensure!(sites.put(Paris, "late").await.is_err());
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_rejoin_from_a_new_host_removes_the_learner_of_the_lost_host() -> Result<()> {
+    let directory = tempfile::tempdir()?;
+    let archive = &format!("archive: {}", directory.path().display());
+    let both = clusters(Version::V3_6, Version::V3_6).await?;
+    let mut sites = NamedSites::configure(both, Source::Raft, archive)?;
+    sites.protect_paris().await?;
+    eventually("the archive is restorable", PATIENCE, async || {
+        sites.run("restore latest.db").await
+    })
+    .await?;
+    sites.kill_instance(0);
+    sites[Paris].kill_all()?;
+    sites.report("promote --to berlin").await?;
+    sites[Paris].restart(0).await?;
+
+    sites.configure_instance(Source::Raft, archive)?;
+    let output = sites
+        .try_run("rejoin paris --yes --config=instance-1.yaml")
+        .await?;
+    ensure!(output.status.success(), "{output:?}");
+    let warnings = String::from_utf8(output.stderr)?;
+    ensure!(!warnings.contains("may not continue"), "{warnings}");
+    ensure!(sites.learners(Paris).await?.is_empty());
+    ensure!(sites.learners(Berlin).await? == [1]);
+    sites.restart_instance(1)?;
+    sites.wait_protected(Berlin).await
+}
