@@ -261,22 +261,27 @@ pub async fn require_one_cluster(
     Ok(())
 }
 
-/// Moves the endpoints that serve no linearizable read to the end.
-pub(crate) async fn sort_endpoints(cluster: &mut ClusterConfig) {
+/// The endpoints that serve no linearizable read.
+pub(crate) async fn failing_endpoints(cluster: &ClusterConfig) -> Vec<String> {
     let all = cluster.cluster(Role::PRIMARY, Duration::ZERO);
     let checks = cluster.endpoints.iter().map(async |endpoint| {
         let member = all.member(endpoint);
         let served = tokio::time::timeout(RESPONSE_TIMEOUT, has_quorum(&member)).await;
-        (served == Ok(true)).then(|| endpoint.clone())
+        (served != Ok(true)).then(|| endpoint.clone())
     });
-    let serving: Vec<_> = future::join_all(checks)
+    future::join_all(checks)
         .await
         .into_iter()
         .flatten()
-        .collect();
+        .collect()
+}
+
+/// Moves the failing endpoints to the end.
+pub(crate) async fn sort_endpoints(cluster: &mut ClusterConfig) {
+    let failing = failing_endpoints(cluster).await;
     cluster
         .endpoints
-        .sort_by_key(|endpoint| !serving.contains(endpoint));
+        .sort_by_key(|endpoint| failing.contains(endpoint));
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ use itertools::Itertools as _;
 
 use super::other_tenants;
 use crate::client::Failure;
+use crate::command::primary_status::failing_endpoints;
 use crate::command::switchover::context::assessment::Assessment;
 use crate::command::switchover::context::clusters::Clusters;
 use crate::command::switchover::report::caveat::Caveat;
@@ -45,6 +46,8 @@ pub(crate) async fn caveats(
     if !is_planned || assessment.checkpoint.frozen.is_some() {
         let stray_writes = refuse_stray_writes::caveat(clusters).await?;
         caveats.extend(stray_writes.map(|text| Caveat::new("keys", text)));
+    } else {
+        caveats.extend(degraded_standby(clusters).await);
     }
     let mut tenant_caveats = None;
     if !scope.is_shared() && !scope.is_whole() {
@@ -66,6 +69,21 @@ pub(crate) async fn caveats(
     }
     caveats.extend(tenant_caveats.into_iter().flatten());
     Ok(caveats)
+}
+
+/// Warns of members that are down, because a switchover can wait for their repair.
+async fn degraded_standby(clusters: &Clusters) -> Option<Caveat> {
+    // The preflight checks have just read through a single endpoint.
+    if clusters.standby.endpoints.len() == 1 {
+        return None;
+    }
+    let failing = failing_endpoints(&clusters.standby).await.join(", ");
+    let text = message![
+        "the standby serves no reads at {failing}. With a member down, it tolerates fewer \
+         failures, and etcd may refuse to add the learner for replication back",
+        hint = "repair the standby first, unless the switchover is urgent"
+    ];
+    (!failing.is_empty()).then(|| Caveat::new("standby", text))
 }
 
 /// A failover does not stop because a caveat cannot be determined.

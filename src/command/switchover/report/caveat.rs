@@ -4,8 +4,8 @@ use crate::text::Message;
 
 #[derive(Clone, Debug, serde::Serialize)]
 pub struct Caveat {
-    /// `archive`, `history`, `hook`, `keys`, `ownership`, `primary`, `scope`, `space`, `streams`
-    /// or `users`.
+    /// `archive`, `history`, `hook`, `keys`, `locks`, `ownership`, `primary`, `roles`, `scope`,
+    /// `space`, `standby`, `streams` or `users`.
     pub subject: &'static str,
     pub text: Message,
     /// True if keys of the primary will not be in the promoted standby.

@@ -264,3 +264,19 @@ async fn a_rejoin_from_a_new_host_removes_the_learner_of_the_lost_host() -> Resu
     sites.restart_instance(1)?;
     sites.wait_protected(Berlin).await
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_switchover_warns_of_a_standby_member_that_is_down() -> Result<()> {
+    let berlin = Cluster::builder(Version::V3_6).members(3);
+    let mut sites =
+        NamedSites::configure(clusters(Version::V3_6, berlin).await?, Source::Raft, "")?;
+    sites.protect_paris().await?;
+    let summary = sites.run("switch --to berlin --dry-run").await?;
+    ensure!(!summary.contains("serves no reads"), "{summary}");
+
+    let follower = (sites[Berlin].leader().await? + 1) % 3;
+    sites[Berlin].kill(follower)?;
+    let summary = sites.run("switch --to berlin --dry-run").await?;
+    ensure!(summary.contains("serves no reads"), "{summary}");
+    Ok(())
+}
