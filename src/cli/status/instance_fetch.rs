@@ -70,6 +70,10 @@ impl StatusClient {
             Ok(reply) if reply.status.is_success() => Ok(reply.body),
             Ok(reply) => Err(format!("HTTP status {}", reply.status).into()),
             Err(HttpError::Timeout { waited }) => Err(message!["no response within {waited:?}"]),
+            Err(HttpError::Exchange(error)) if self.tls.is_none() => Err(message![
+                with_causes(&error),
+                hint = "if the instance has --status-cert-file, pass that certificate's CA as --cacert"
+            ]),
             Err(HttpError::Exchange(error)) => Err(with_causes(&error)),
             Err(error) => Err(with_causes(&error)),
         }

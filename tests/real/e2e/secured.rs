@@ -199,5 +199,7 @@ async fn the_status_address_speaks_tls_if_it_has_a_certificate() -> Result<()> {
     .await?;
     let plain = query(&[]).await?;
     ensure!(!plain.status.success(), "{plain:?}");
+    let error = String::from_utf8(plain.stderr)?;
+    ensure!(error.contains("--cacert"), "{error}");
     Ok(())
 }
