@@ -182,7 +182,7 @@ tests:
             exp_annotations:
               summary: >-
                 Stream orders is close to the end of the primary's retained raft log and may need a
-                snapshot. The standby cannot be promoted while a snapshot is being installed.
+                snapshot. The standby may be inconsistent while a snapshot is being installed.
               runbook: headroom-low.md
 
   - name: a learner, then a voter
@@ -854,7 +854,7 @@ tests:
             exp_annotations:
               summary: >-
                 Stream stalled is close to the end of the primary's retained raft log and may need a
-                snapshot. The standby cannot be promoted while a snapshot is being installed.
+                snapshot. The standby may be inconsistent while a snapshot is being installed.
               runbook: headroom-low.md
       - alertname: EtcdSyncerCheckOld
         eval_time: 6h

@@ -230,7 +230,7 @@ spec:
           annotations:
             summary: >-
               Stream {{ or $labels.stream $labels.job }} is close to the end of the primary's retained
-              raft log and may need a snapshot. The standby cannot be promoted while a snapshot is
+              raft log and may need a snapshot. The standby may be inconsistent while a snapshot is
               being installed.
             runbook: headroom-low.md
 
