@@ -164,6 +164,8 @@ pub(super) async fn for_failback(
     dry_run: bool,
 ) -> Result<(), Fatal> {
     config.is_failback = true;
+    // The standby does not depend on the archive, whose problems the instance reports.
+    config.archive = None;
     let Some(mut peers) = config.source.learner().cloned() else {
         return Ok(());
     };

@@ -63,7 +63,6 @@ fn rejoin(options: &RejoinOptions, config: &Config, args: &Dialogue) -> Result<E
         // The site is no standby yet, so only the primary is checked.
         let of_primary = Config {
             standby: None,
-            archive: None,
             ..config.clone()
         };
         runtime.block_on(attach::for_failback(of_primary, &[], true))?;

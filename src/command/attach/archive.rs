@@ -17,8 +17,7 @@ pub(super) async fn check(config: &Config, primary: Option<&Cluster>, report: &m
     let url = &archive.store.location;
     let bases = pluralize(catalog.bases.len(), "base");
     report.ok("archive", format!("{url} is writable, and has {bases}"));
-    // Soon after a move, the archive still ends with the timeline of the old primary.
-    if let Some(primary) = primary.filter(|_| !config.is_failback) {
+    if let Some(primary) = primary {
         check_history(&catalog, primary, report).await;
     }
 }

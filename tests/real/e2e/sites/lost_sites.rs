@@ -280,3 +280,14 @@ async fn a_switchover_warns_of_a_standby_member_that_is_down() -> Result<()> {
     ensure!(summary.contains("serves no reads"), "{summary}");
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_rejoin_does_not_need_the_archive() -> Result<()> {
+    let mut sites = configured(Version::V3_6, Source::Raft).await?;
+    sites.protect_paris().await?;
+    sites.report("switch --to berlin").await?;
+    let below_a_file = sites.path("instance-0.yaml/archive");
+    let rejoin = format!("rejoin paris --archive={}", below_a_file.display());
+    sites.report(&rejoin).await?;
+    sites.wait_protected(Berlin).await
+}
