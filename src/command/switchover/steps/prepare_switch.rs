@@ -437,7 +437,8 @@ fn check_alarms(alarms: &[(MemberId, AlarmType)]) -> Result<(), Fatal> {
     }
     let message = message![
         "the primary has an alarm ({alarm:?} on member {member})",
-        hint = "clear it first with ",
+        hint = "repair the primary first (for NOSPACE, see runbook database-nearly-full.md), then \
+                run ",
         Command::etcdctl(Side::Primary, "alarm disarm")
     ];
     Err(Fatal::new(Cause::Failed, message))
