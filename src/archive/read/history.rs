@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::deletion_mark::{DeletionMark, namespace_of};
-use super::key_changes::{KeyChange, KeyChanges, KeyVersions, Resumption, Vanished};
+use super::key_changes::{KeyChange, KeyChanges, KeyVersions, RequestKind, Resumption, Vanished};
 use super::past_state::PastState;
 use super::read_order::{Stretch, take_next};
 use super::reader::{Reader, Replayed};
@@ -66,6 +66,8 @@ pub struct Aftermath {
     pub before: Reached,
     /// Each hides some of the changes after the revisions.
     pub problems: Vec<Message>,
+    /// False if a watch or a gap may hide a request that has changed nothing.
+    pub shows_all_requests: bool,
 }
 
 /// Reads the revisions, and all that followed them in the cluster and in its successors.
@@ -101,6 +103,8 @@ pub async fn aftermath(
         catalog.are_joined(other.timeline(), timeline)
             || catalog.replaces(other.timeline(), timeline)
     });
+    let is_watched = |range: &Range<'_>| range.timeline().is_watch() && range.until >= before.time;
+    let has_watch = timeline.is_watch() || later.clone().any(is_watched);
     walk.read_all(later.flat_map(Stretch::all_of).collect())
         .await;
     for gap in catalog.gaps().iter().filter(|gap| gap.until > before.time) {
@@ -110,6 +114,7 @@ pub async fn aftermath(
     Ok(Aftermath {
         past: replay.past,
         before,
+        shows_all_requests: !has_watch && walk.problems.is_empty(),
         problems: walk.problems,
     })
 }
@@ -340,8 +345,17 @@ fn changes_of(
         is_late: step.is_late,
         user: user.unwrap_or_default(),
         request: step.request,
+        may_be_release: may_be_release(step),
         keys,
     }))
+}
+
+fn may_be_release(step: &Step<'_>) -> bool {
+    let is_conditional = |request: &Op| matches!(request, Op::Txn(txn) if !txn.compare.is_empty());
+    step.request == RequestKind::Keys
+        && step.change.puts.is_empty()
+        && step.change.deletes.iter().count() == 1
+        && step.entry.is_none_or(|entry| is_conditional(&entry.op))
 }
 
 /// An update there is a part of the deletion: it marks an encrypted object, or fails a Job.

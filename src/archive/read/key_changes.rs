@@ -77,8 +77,24 @@ pub struct KeyChanges {
     /// Empty without auth, and on the timeline of a watch.
     pub user: String,
     pub request: RequestKind,
+    /// The request only deleted one key, under a condition. A watch does not show conditions, so
+    /// there it is true for every such deletion.
+    pub may_be_release: bool,
     /// The deletions precede the puts.
     pub keys: Vec<KeyChange>,
+}
+
+/// These keys have leases, and are deleted under a condition, but are no locks.
+const KUBERNETES_EVENTS: &[u8] = b"/registry/events/";
+
+impl KeyChanges {
+    /// The key, if the revision looks like a holder's release of its lock.
+    #[must_use]
+    pub fn released_lock(&self) -> Option<&Bytes> {
+        let change = self.keys.first().filter(|_| self.may_be_release)?;
+        let is_lock = change.before?.lease.0 != 0 && !change.key.starts_with(KUBERNETES_EVENTS);
+        is_lock.then_some(&change.key)
+    }
 }
 
 /// The log starts with these keys, or resumes with them after a gap or on another timeline.

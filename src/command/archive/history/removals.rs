@@ -98,6 +98,8 @@ impl Removals {
         if last_sample.is_none_or(|sample| request.time.since(sample.time) >= AGE_PRECISION) {
             self.stretch.clock.push(Rc::clone(&request));
         }
+        let is_expected =
+            request.kind == RequestKind::LeaseEnd || changes.released_lock().is_some();
         for change in &changes.keys {
             match (change.before, change.after) {
                 (Some(before), None) if before.is_marked() => match self.missing.get(&change.key) {
@@ -106,7 +108,7 @@ impl Removals {
                     }
                     None => self.marked_earlier += 1,
                 },
-                (Some(before), None) if request.kind != RequestKind::LeaseEnd => {
+                (Some(before), None) if !is_expected => {
                     self.add(change, before, &request);
                 }
                 (_, None) => drop(self.stretch.encrypted.take(&change.key, &request)),

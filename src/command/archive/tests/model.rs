@@ -98,6 +98,7 @@ impl Model {
             is_late: self.is_late,
             user: self.user.to_owned(),
             request,
+            may_be_release: false,
             keys,
         });
     }

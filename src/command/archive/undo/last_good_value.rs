@@ -62,13 +62,14 @@ impl Observer for Revert {
                 Reverted::Changes => self.add(change, change.before),
             }
         }
+        if let Some(key) = changes.released_lock() {
+            self.note_release(key);
+        }
         Ok(())
     }
 
     fn observe_futile_deletion(&mut self, key: &Bytes) {
-        if let Some(index) = self.indexes.get(key) {
-            self.items[*index].was_released = true;
-        }
+        self.note_release(key);
     }
 
     fn resume(&mut self, resumption: &Resumption<'_>) {
@@ -107,6 +108,12 @@ impl Revert {
             item.state != UndoState::Created || matches!(item.replaces, Replaces::Value(_))
         });
         self.items
+    }
+
+    fn note_release(&mut self, key: &Bytes) {
+        if let Some(index) = self.indexes.get(key) {
+            self.items[*index].may_be_released = true;
+        }
     }
 
     fn note_deletion(&mut self, change: &KeyChange, request: RequestKind) {

@@ -40,7 +40,8 @@ impl Undo {
         selection: &Selection,
         extent: Extent,
     ) -> Result<Self, Fatal> {
-        let undo = match extent {
+        let mut shows_releases = false;
+        let mut undo = match extent {
             Extent::Until(target) => {
                 let ArchivedState { past, reached: at } = reader.state_at(target).await?;
                 let items = past
@@ -52,12 +53,19 @@ impl Undo {
             Extent::Range(reverted, revisions) => {
                 let mut revert = Revert::new(reverted, revisions.last);
                 let read = aftermath(reader, selection, revisions, &mut revert).await?;
+                shows_releases = read.shows_all_requests;
                 Self {
                     unseen: read.problems,
                     ..Self::new(read.past, read.before, revert.into_items())
                 }
             }
         };
+        if !shows_releases {
+            // A candidate may have resigned unseen, and kept its lease.
+            for item in &mut undo.items {
+                item.may_be_released |= item.is_named_after_lease();
+            }
+        }
         if !undo.items.is_empty() {
             return Ok(undo);
         }

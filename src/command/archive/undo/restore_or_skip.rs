@@ -81,8 +81,9 @@ pub struct UndoItem {
     pub state: UndoState,
     pub wanted: KeyVersion,
     pub(super) replaces: Replaces,
-    /// A client has tried to delete the key while it was missing.
-    pub(super) was_released: bool,
+    /// A client has deleted the key as a lock's holder does, or may have tried to delete it while
+    /// it was missing.
+    pub(super) may_be_released: bool,
     /// The mod revision at the preview; 0 for a missing key.
     pub(super) seen: i64,
 }
@@ -94,7 +95,7 @@ impl UndoItem {
             state: UndoState::Missing,
             wanted,
             replaces,
-            was_released: false,
+            may_be_released: false,
             seen: 0,
         }
     }
@@ -140,10 +141,10 @@ impl UndoItem {
     }
 
     /// The key of etcd's mutex has no value, unlike a registration. Other locks are recognised by
-    /// a client's later attempt to delete the key.
+    /// their release.
     fn is_lock(&self) -> bool {
         self.is_named_after_lease() && self.wanted.value.bytes == 0
-            || self.wanted.lease.0 != 0 && self.was_released
+            || self.wanted.lease.0 != 0 && self.may_be_released
     }
 
     /// True for the keys of etcd's locks and elections.

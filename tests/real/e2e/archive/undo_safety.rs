@@ -4,7 +4,7 @@
 use std::process::Output;
 
 use anyhow::{Context, Result, ensure};
-use etcd_client::{Client, DeleteOptions, PutOptions};
+use etcd_client::{Client, DeleteOptions, PutOptions, ResignOptions};
 use serde_json::{Value, json};
 
 use crate::harness::program::assert_contains_all;
@@ -410,5 +410,51 @@ async fn a_user_of_one_prefix_does_not_write_to_a_possible_standby() -> Result<(
     assert_fails(&scene.run_on(&other, undo).await?, 1, "not-the-primary")?;
     let forced = scene.run_on(&other, &format!("{undo} --force")).await?;
     ensure!(forced.status.success(), "{forced:?}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_that_has_resigned_does_not_return() -> Result<()> {
+    for is_watched in [false, true] {
+        let primary = Cluster::builder(Version::V3_6).start().await?;
+        let mut client = primary.client().await?;
+        client.put("/app/a", "good", None).await?;
+        let archive = Archive::in_directory()?;
+        let syncer = if is_watched {
+            archive.watch(&primary, None).await?
+        } else {
+            archive.attach(&primary, None, &[]).await?
+        };
+        let mut scene = Scene {
+            syncer,
+            archive,
+            client,
+            primary,
+        };
+        let lease = scene.client.lease_grant(600, None).await?.id();
+        for election in ["/app/early", "/app/late"] {
+            let mut won = scene.client.campaign(election, "node", lease).await?;
+            if election == "/app/late" {
+                scene.delete_all().await?;
+            }
+            let leader = won.take_leader().context("no leader")?;
+            scene
+                .client
+                .resign(Some(ResignOptions::new().with_leader(leader)))
+                .await?;
+        }
+        scene.client.put("/other", "other", None).await?;
+        scene.archive.wait_for(&scene.primary).await?;
+
+        let shown = scene.text("history").await?;
+        ensure!(
+            shown.contains("--deletions=6") && !shown.contains("--deletions=4"),
+            "{shown}"
+        );
+        for extent in ["--deletions=4-6", "--until-revision=5"] {
+            scene.text(&format!("undo {extent} --yes")).await?;
+            ensure!(scene.values().await? == ["good", "other"], "{extent}");
+        }
+    }
     Ok(())
 }
