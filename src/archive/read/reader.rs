@@ -8,13 +8,14 @@ use super::loader::{Loader, Progress};
 use super::past_state::PastState;
 use super::replay::{ArchivedState, Reached, Replay, Until};
 use crate::archive::catalog::Catalog;
+use crate::archive::note::Relation;
 use crate::archive::object::{Base, Object, ObjectId, Timeline};
 use crate::archive::range::Range;
 use crate::archive::read_error::{Obstacle, ReadError};
 use crate::archive::store::Store;
 use crate::archive::target::{Choice, Choices, Target};
 use crate::archive::time::Timestamp;
-use crate::etcd::ids::Revision;
+use crate::etcd::ids::{ClusterId, Revision};
 use crate::etcd::version::Version;
 use crate::exit::Fatal;
 use crate::text::message;
@@ -78,6 +79,24 @@ impl Reader {
     #[must_use]
     pub fn whole_catalog(&self) -> &Catalog {
         self.unfiltered.as_ref().unwrap_or(&self.catalog)
+    }
+
+    /// The cluster in which the history continues, if a promotion has taken it from `cluster`.
+    #[must_use]
+    pub fn replacement_of(&self, cluster: ClusterId) -> Option<ClusterId> {
+        let catalog = self.whole_catalog();
+        let ranges = catalog.ranges();
+        let mut ends = catalog.ends(&ranges).into_iter().map(Range::timeline);
+        if ends.clone().any(|end| end.cluster == cluster) {
+            return None;
+        }
+        let successor = ends.rfind(|end| {
+            let mut links = catalog.links_before(*end);
+            links.any(|link| {
+                link.relation == Relation::Promoted && link.predecessor.cluster == cluster
+            })
+        });
+        successor.map(|end| end.cluster)
     }
 
     pub async fn state_of_base(&self, base: Object<Base>) -> Result<PastState, Fatal> {

@@ -158,7 +158,15 @@ async fn run(
         tracing::warn!("WARNING: the free space is unknown, because no member reports a quota");
     }
     if !is_final {
-        confirm_and_write(args, &mut undo, &cluster, &name, &report).await?;
+        if !args.yes {
+            let question = format!("\nWrite {} to {name}?", pluralize(pending, "key"));
+            confirm(&question, "undo cancelled: nothing was changed")?;
+            // The prompt may have waited for hours.
+            check_standby(args, primary, id).await?;
+            check_is_primary(&undo, &cluster, stream).await?;
+            check_space(&undo, &cluster).await?;
+        }
+        write(&mut undo, &cluster, &report).await?;
     }
     let is_complete = undo.count(UndoState::Conflict) == 0 && undo.errors.is_empty();
     Ok(if is_complete {
@@ -168,24 +176,7 @@ async fn run(
     })
 }
 
-async fn confirm_and_write(
-    args: &Args,
-    undo: &mut Undo,
-    cluster: &Cluster,
-    name: &str,
-    report: &Report,
-) -> Result<(), Fatal> {
-    let stream = &args.reader.stream.name;
-    if !args.yes {
-        let question = format!(
-            "\nWrite {} to {name}?",
-            pluralize(undo.pending().count(), "key")
-        );
-        confirm(&question, "undo cancelled: nothing was changed")?;
-        // The prompt may have waited for hours.
-        check_is_primary(undo, cluster, stream).await?;
-        check_space(undo, cluster).await?;
-    }
+async fn write(undo: &mut Undo, cluster: &Cluster, report: &Report) -> Result<(), Fatal> {
     undo.items
         .retain(|item| report.as_json || item.state.is_pending());
     let applied = log_if_slow("writing the keys", undo.apply(cluster)).await;
@@ -195,18 +186,30 @@ async fn confirm_and_write(
     applied
 }
 
-/// This host need not have the standby's certificates.
+/// This host need not have the standby's certificates. The archive may then show the promotion.
 async fn check_standby(args: &Args, cluster: &ClusterConfig, id: ClusterId) -> Result<(), Fatal> {
-    match args.standby.clone().check_optional() {
+    let is_known = match args.standby.clone().check_optional() {
         Ok(Some(standby)) if !args.force => {
-            check_is_not_replaced(cluster, id, &standby, &args.reader.stream.name).await
+            check_is_not_replaced(cluster, id, &standby, &args.reader.stream.name).await?
         }
-        Ok(_) => Ok(()),
+        Ok(_) => return Ok(()),
         Err(error) => {
             tracing::warn!("WARNING: cannot check whether the standby was promoted: {error}");
-            Ok(())
+            false
         }
+    };
+    if is_known || args.force {
+        return Ok(());
     }
+    let Some(successor) = args.reader.open().await?.replacement_of(id) else {
+        return Ok(());
+    };
+    let text = message![
+        "the archive shows that the cluster was replaced by cluster {successor}",
+        hint = "run the command where that cluster can be reached",
+        hint = "if the clients do use this cluster, pass --force"
+    ];
+    Err(Fatal::new(Cause::Failed, text).with_id("not-the-primary"))
 }
 
 /// Only a range depends on what happened later.

@@ -65,22 +65,23 @@ pub async fn check_is_primary(undo: &Undo, cluster: &Cluster, stream: &str) -> R
 }
 
 /// An old primary that returns after a failover does not know of it. Only the standby does.
+/// Returns false if the standby cannot be read.
 pub async fn check_is_not_replaced(
     cluster: &ClusterConfig,
     id: ClusterId,
     standby: &ClusterConfig,
     stream: &str,
-) -> Result<(), Fatal> {
+) -> Result<bool, Fatal> {
     let survey = Surveyor::new(Some(cluster), standby, stream).read().await;
     let Some(standby) = survey.state(End::Target) else {
         tracing::warn!("WARNING: the standby cannot be read, so it may have been promoted");
-        return Ok(());
+        return Ok(false);
     };
     if standby.partner != Some(id)
         || standby.contents == Contents::Checkpoint
         || survey.unprotected() == Some(End::Source)
     {
-        return Ok(());
+        return Ok(true);
     }
     let text = message![
         "the cluster was replaced by the promotion of its standby: ",

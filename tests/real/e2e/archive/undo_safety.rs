@@ -9,8 +9,8 @@ use serde_json::{Value, json};
 
 use crate::harness::program::assert_contains_all;
 use crate::harness::{
-    Archive, Cluster, Syncer, Terminal, Version, assert_fails, clusters, flush_archive, read_keys,
-    report,
+    Archive, Cluster, PATIENCE, STREAM, Syncer, Terminal, Version, assert_fails, clusters,
+    eventually, flush_archive, read_keys, report,
 };
 
 struct Scene {
@@ -456,5 +456,55 @@ async fn a_leader_that_has_resigned_does_not_return() -> Result<()> {
             ensure!(scene.values().await? == ["good", "other"], "{extent}");
         }
     }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_failover_is_noticed_after_the_prompt_and_without_the_new_primary() -> Result<()> {
+    let (primary, mut standby) = clusters(Version::V3_6, Version::V3_6).await?;
+    let mut client = primary.client().await?;
+    client.put("/app/a", "1", None).await?;
+    let archive = Archive::in_directory()?;
+    let syncer = archive.attach(&primary, Some(&standby), &[]).await?;
+    let mut scene = Scene {
+        syncer,
+        archive,
+        client,
+        primary,
+    };
+    scene.client.put("/app/a", "2", None).await?;
+    scene.flush().await?;
+    scene.syncer.kill()?;
+    let undo = format!(
+        "undo --until-revision=2 --standby-endpoints={}",
+        standby.endpoints()
+    );
+    let command = format!(
+        "etcd-syncer {undo} --prefix=/app/ --stream={STREAM} --archive={} --primary-endpoints={}",
+        scene.archive.url,
+        scene.primary.endpoints()
+    );
+    let terminal = Terminal::new(scene.primary.binaries()?)?;
+    let file = |name: &str| terminal.directory().join(name);
+    std::fs::write(file("typed"), "")?;
+    let _undo = terminal.start(&format!(
+        "script -qfec '{command}' /dev/null < <(tail --pid=$$ -f typed)"
+    ))?;
+    let shows = async |text: &str| {
+        let has_text =
+            async || assert_contains_all(&std::fs::read_to_string(file("log"))?, &[text]);
+        eventually("undo prints the text", PATIENCE, has_text).await
+    };
+    shows("Type yes").await?;
+    report("promote", &standby, &["--yes", "--force"]).await?;
+    std::fs::write(file("typed"), "yes\n")?;
+    shows("not-the-primary").await?;
+
+    scene.syncer = scene.archive.attach(&standby, None, &[]).await?;
+    scene.archive.wait_for(&standby).await?;
+    standby.kill_all()?;
+    let refusal = scene.run(&format!("{undo} --yes")).await?;
+    assert_fails(&refusal, 1, "not-the-primary")?;
+    ensure!(scene.values().await? == ["2"]);
     Ok(())
 }
