@@ -150,7 +150,7 @@ impl Group<'_> {
             updates.rfind(|update| *update < self.start.revision)
         });
         let visible = self.first.request.revision;
-        let encrypted = history.encrypted_updates();
+        let encrypted = history.encrypted_updates(self.last.stretch);
         let mut possibly_marked = self.possibly_marked(encrypted);
         let is_uninstalled = |object: &mut Activity| {
             let namespace = directory_name(&object.prefix);

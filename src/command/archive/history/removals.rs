@@ -53,38 +53,70 @@ pub struct Removals {
     /// The index in `all` of each key that is missing or marked.
     missing: HashMap<Bytes, usize>,
     stretch: Stretch,
+    /// The updates of each stretch that has ended, by its number.
+    earlier_updates: Vec<EncryptedUpdates>,
+    clock: Clock,
 }
 
 /// What is known of the log since its last interruption.
 #[derive(Debug, Default)]
 struct Stretch {
-    number: usize,
-    began: Timestamp,
-    /// Samples from which a key's age follows.
-    clock: Vec<Rc<Request>>,
     last_creations: HashMap<Vec<u8>, Revision>,
     encrypted: EncryptedUpdates,
 }
 
-impl Stretch {
+/// Samples from which a key's age follows. They outlast a move, which keeps the revisions.
+#[derive(Debug, Default)]
+struct Clock {
+    samples: Vec<Sample>,
+    /// The highest revision that was seen.
+    reached: Revision,
+    resumed: Timestamp,
+}
+
+#[derive(Debug)]
+struct Sample {
+    revision: Revision,
+    time: Timestamp,
+}
+
+impl Clock {
+    fn resume(&mut self, keys: &KeyVersions, time: Timestamp) {
+        let revision = Revision(self.reached.0 + 1);
+        self.samples.push(Sample { revision, time });
+        self.resumed = time;
+        let creations = keys.values().map(|version| version.created);
+        self.reached = creations.fold(self.reached, Revision::max);
+    }
+
+    fn note(&mut self, revision: Revision, time: Timestamp) {
+        if revision <= self.reached {
+            // Another timeline uses the same revisions again.
+            self.samples.clear();
+        }
+        self.reached = revision;
+        let last = self.samples.last();
+        if last.is_none_or(|sample| time.since(sample.time) >= AGE_PRECISION) {
+            self.samples.push(Sample { revision, time });
+        }
+    }
+
     fn time_of(&self, revision: Revision) -> Timestamp {
         let earlier = self
-            .clock
+            .samples
             .partition_point(|sample| sample.revision <= revision);
-        self.clock[..earlier]
+        self.samples[..earlier]
             .last()
-            .map_or(self.began, |sample| sample.time)
+            .map_or(self.resumed, |sample| sample.time)
     }
 }
 
 impl Removals {
     /// The log starts or resumes with these keys.
     pub fn resume(&mut self, keys: &KeyVersions, time: Timestamp) {
-        self.stretch = Stretch {
-            number: self.stretch.number + 1,
-            began: time,
-            ..Stretch::default()
-        };
+        let ended = std::mem::take(&mut self.stretch);
+        self.earlier_updates.push(ended.encrypted);
+        self.clock.resume(keys, time);
         self.missing.retain(|key, index| {
             let is_missing = keys.get(key).is_none_or(|version| version.is_marked());
             self.all[*index].is_missing = is_missing;
@@ -94,10 +126,7 @@ impl Removals {
 
     pub fn note(&mut self, changes: &KeyChanges) {
         let request = Request::of(changes);
-        let last_sample = self.stretch.clock.last();
-        if last_sample.is_none_or(|sample| request.time.since(sample.time) >= AGE_PRECISION) {
-            self.stretch.clock.push(Rc::clone(&request));
-        }
+        self.clock.note(request.revision, request.time);
         let is_expected =
             request.kind == RequestKind::LeaseEnd || changes.released_lock().is_some();
         for change in &changes.keys {
@@ -133,8 +162,10 @@ impl Removals {
         self.stretch.encrypted.note_put(change, request);
     }
 
-    pub(super) fn encrypted_updates(&self) -> &EncryptedUpdates {
-        &self.stretch.encrypted
+    pub(super) fn encrypted_updates(&self, stretch: usize) -> &EncryptedUpdates {
+        self.earlier_updates
+            .get(stretch)
+            .unwrap_or(&self.stretch.encrypted)
     }
 
     fn add(&mut self, change: &KeyChange, before: KeyVersion, request: &Rc<Request>) {
@@ -146,9 +177,9 @@ impl Removals {
             key: change.key.clone(),
             request: Rc::clone(request),
             ended: change.after.is_none().then_some(request.revision),
-            stretch: stretch.number,
+            stretch: self.earlier_updates.len(),
             created: before.created,
-            age: request.time.since(stretch.time_of(before.created)),
+            age: request.time.since(self.clock.time_of(before.created)),
             last_creation: last_creation.copied().unwrap_or_default(),
             possible_marks,
             value: before.digest,

@@ -256,3 +256,33 @@ fn two_bad_writes_are_undone_from_the_newest() {
     model.undo(Reverted::Changes, first);
     assert_eq!(model.value("a"), good);
 }
+
+#[test]
+fn a_key_keeps_its_age_across_a_move() {
+    let mut model = Model::default();
+    model.put("dns/mail");
+    for name in 'a'..='z' {
+        model.wait(2);
+        model.put(&format!("dns/{name}"));
+        model.delete(&format!("dns/{name}"));
+    }
+    model.switch_over();
+    model.delete("dns/mail");
+    assert_eq!(sizes(&model), [1]);
+}
+
+#[test]
+fn an_uninstalled_release_is_remembered_across_a_move() {
+    let record = "/registry/secrets/shop/sh.helm.release.v1.web.v1";
+    let mut model = Model::default();
+    model.put_with(record, 0, Hidden);
+    model.put(POD);
+    let good = model.put_with(record, 0, Hidden);
+    model.wait(3);
+    model.put_with(record, 0, Hidden);
+    model.delete(POD);
+    model.put_with(record, 0, Hidden);
+    model.switch_over();
+    model.undo_suggested();
+    assert_eq!(model.value(record), good);
+}

@@ -1,5 +1,7 @@
 //! A key space that records its changes, and on which the pure parts of `history` and `undo` run.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 
 use crate::archive::read::{
@@ -20,6 +22,8 @@ pub(super) struct Model {
     pub(super) user: &'static str,
     pub(super) is_late: bool,
     log: Vec<KeyChanges>,
+    /// The keys with which `history` resumes before a revision.
+    moves: BTreeMap<Revision, KeyVersions>,
 }
 
 impl Model {
@@ -27,6 +31,11 @@ impl Model {
         self.log
             .last()
             .map_or(Revision(2), |last| Revision(last.revision.0 + 1))
+    }
+
+    pub(super) fn switch_over(&mut self) {
+        self.moves.insert(self.next_revision(), self.keys.clone());
+        self.put("moved");
     }
 
     pub(super) fn wait(&mut self, seconds: u64) {
@@ -105,7 +114,12 @@ impl Model {
 
     pub(super) fn deletions(&self) -> Deletions {
         let mut removals = Removals::default();
-        self.log.iter().for_each(|changes| removals.note(changes));
+        for changes in &self.log {
+            if let Some(keys) = self.moves.get(&changes.revision) {
+                removals.resume(keys, changes.time);
+            }
+            removals.note(changes);
+        }
         Deletions::of(&removals, Timestamp(0))
     }
 
