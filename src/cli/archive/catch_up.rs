@@ -24,14 +24,14 @@ pub(super) struct Opened {
 
 pub(super) async fn open(args: &ReaderArgs, primary: Option<&Cluster>) -> Result<Opened, Fatal> {
     let committed = match primary {
-        Some(primary) => committed(primary).await,
+        Some(primary) => read_head(primary).await.map(|head| (primary, head)),
         None => Err("--primary-endpoints is not set".to_owned()),
     };
     match committed {
-        Ok(committed) => {
+        Ok((primary, committed)) => {
             log_if_slow(
                 "waiting for the archive to have the latest writes",
-                wait(args, committed),
+                wait(args, primary, committed),
             )
             .await
         }
@@ -44,7 +44,7 @@ pub(super) async fn open(args: &ReaderArgs, primary: Option<&Cluster>) -> Result
     }
 }
 
-async fn committed(primary: &Cluster) -> Result<Head, String> {
+async fn read_head(primary: &Cluster) -> Result<Head, String> {
     let time_limit = RESPONSE_WITHIN * u32::try_from(primary.endpoints().len()).unwrap_or(1);
     match log_if_slow(
         "connecting to the primary",
@@ -57,7 +57,7 @@ async fn committed(primary: &Cluster) -> Result<Head, String> {
     }
 }
 
-async fn wait(args: &ReaderArgs, committed: Head) -> Result<Opened, Fatal> {
+async fn wait(args: &ReaderArgs, primary: &Cluster, committed: Head) -> Result<Opened, Fatal> {
     let deadline = Instant::now() + STORED_WITHIN;
     loop {
         let is_last_attempt = Instant::now() >= deadline;
@@ -76,6 +76,13 @@ async fn wait(args: &ReaderArgs, committed: Head) -> Result<Opened, Fatal> {
                 "the primary, cluster {}, is not being archived",
                 committed.cluster
             )),
+            Some(range) if is_ahead(range, committed) => {
+                // A busy primary has advanced since `committed` was read.
+                let head = read_head(primary).await;
+                head.is_ok_and(|head| is_ahead(range, head)).then(|| {
+                    "the primary is behind the archive, so it was emptied or restored".to_owned()
+                })
+            }
             Some(range) if range.reaches(committed) => None,
             Some(range) if is_last_attempt => Some(format!(
                 "the archive ends at {}, {} behind the primary",
@@ -89,6 +96,14 @@ async fn wait(args: &ReaderArgs, committed: Head) -> Result<Opened, Fatal> {
         };
         drop(ranges);
         return Ok(Opened { reader, doubt });
+    }
+}
+
+fn is_ahead(range: &Range<'_>, head: Head) -> bool {
+    if range.timeline().is_watch() {
+        range.revision_bound() > head.revision
+    } else {
+        range.last > head.index
     }
 }
 

@@ -508,3 +508,17 @@ async fn a_failover_is_noticed_after_the_prompt_and_without_the_new_primary() ->
     ensure!(scene.values().await? == ["2"]);
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn history_warns_of_an_emptied_primary() -> Result<()> {
+    let mut scene = Scene::start(Version::V3_6, &[]).await?;
+    for _ in 0..20 {
+        scene.client.put("/app/a", "1", None).await?;
+    }
+    scene.flush().await?;
+    scene.syncer.kill()?;
+    scene.primary.rebuild().await?;
+    scene.primary.wait_ready().await?;
+    let warning = String::from_utf8(scene.run("history").await?.stderr)?;
+    assert_contains_all(&warning, &["emptied"])
+}
