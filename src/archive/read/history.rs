@@ -90,19 +90,19 @@ pub async fn aftermath(
         .follow_through(&mut replay, &ranges, revisions.last)
         .await;
     let reached = replay.past.state.position().revision;
-    if reached < revisions.last {
-        followed?;
-        let text = message![
-            "the log of timeline {timeline} ends or is interrupted after revision {reached}",
-            hint = "end the range there, and undo any later revisions with a second command"
-        ];
-        return Err(Fatal::new(Cause::Failed, text).with_id("not-restorable"));
-    }
-    walk.failure = followed.err().map(|error| error.message);
     let later = ranges.iter().filter(|other| {
         catalog.are_joined(other.timeline(), timeline)
             || catalog.replaces(other.timeline(), timeline)
     });
+    if reached < revisions.last {
+        followed?;
+        let next = later.clone().find(|range| {
+            !range.bases.contains(&&replay.base)
+                && (reached..revisions.last).contains(&range.first.content.revision)
+        });
+        return Err(interrupted(timeline, reached, next));
+    }
+    walk.failure = followed.err().map(|error| error.message);
     let is_watched = |range: &Range<'_>| range.timeline().is_watch() && range.until >= before.time;
     let has_watch = timeline.is_watch() || later.clone().any(is_watched);
     walk.read_all(later.flat_map(Stretch::all_of).collect())
@@ -117,6 +117,22 @@ pub async fn aftermath(
         shows_all_requests: !has_watch && walk.problems.is_empty(),
         problems: walk.problems,
     })
+}
+
+fn interrupted(timeline: Timeline, reached: Revision, next: Option<&Range<'_>>) -> Fatal {
+    let mut text = message![
+        "the log of timeline {timeline} ends or is interrupted after revision {reached}",
+        hint = "end the range there, and undo any later revisions with a second command"
+    ];
+    if let Some(next) = next {
+        text = text.with_hint(format!(
+            "start the later range at revision {}, and pass --timeline={} with it",
+            next.first.content.revision.0 + 1,
+            next.timeline()
+        ));
+    }
+    let text = text.with_hint("with --changes, undo the later range first");
+    Fatal::new(Cause::Failed, text).with_id("not-restorable")
 }
 
 struct Walk<'a> {

@@ -74,6 +74,11 @@ pub async fn descends(
     let newest = reader.state_of_base(*successor.last_base()).await?;
     // After `detach`, only the keys are left as evidence.
     let has_no_learner = !members.iter().any(|member| member.is_learner);
+    // A restore may have dropped writes that `undo.past` has.
+    let is_later_cluster = !catalog.are_joined(successor.timeline(), archived);
+    if has_no_learner && is_later_cluster && shares_a_write(&newest, cluster).await? {
+        return Ok(true);
+    }
     Ok(has_learner_of(&newest) || has_no_learner && shares_a_write(&undo.past, cluster).await?)
 }
 

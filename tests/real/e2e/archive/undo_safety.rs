@@ -522,3 +522,42 @@ async fn history_warns_of_an_emptied_primary() -> Result<()> {
     let warning = String::from_utf8(scene.run("history").await?.stderr)?;
     assert_contains_all(&warning, &["emptied"])
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn bad_writes_on_both_sides_of_a_restore_are_undone_as_the_hint_says() -> Result<()> {
+    let mut scene = Scene::start(Version::V3_6, &[]).await?;
+    for (key, value) in [
+        ("/other", "kept"),
+        ("/app/a", "good"),
+        ("/app/a", "bad"),
+        ("/other", "dropped"),
+    ] {
+        scene.client.put(key, value, None).await?;
+    }
+    scene.flush().await?;
+    scene.syncer.kill()?;
+    scene
+        .archive
+        .restore_into(&mut scene.primary, &["--until-revision=4"])
+        .await?;
+    scene.syncer = scene.archive.watch(&scene.primary, None).await?;
+    scene.archive.wait_for(&scene.primary).await?;
+    scene.client = scene.primary.client().await?;
+    scene.client.put("/app/a", "worse", None).await?;
+    let last = scene.archive.wait_for(&scene.primary).await?;
+
+    let refusal = scene.run(&format!("undo --changes=4-{last} --yes")).await?;
+    assert_fails(&refusal, 1, "not-restorable")?;
+    let hints = String::from_utf8(refusal.stderr)?;
+    assert_contains_all(&hints, &[&format!("{last},")])?;
+    let mut words = hints.split_whitespace();
+    let timeline = words
+        .find(|word| word.starts_with("--timeline="))
+        .context("no timeline")?;
+    scene
+        .text(&format!("undo --changes={last} {timeline} --yes"))
+        .await?;
+    scene.text("undo --changes=4-5 --yes").await?;
+    ensure!(scene.values().await? == ["good", "kept"]);
+    Ok(())
+}
