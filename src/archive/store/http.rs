@@ -32,6 +32,8 @@ const REPORT_EVERY: Duration = Duration::from_secs(10);
 pub(super) enum Patience {
     /// For a caller that reports the failure, and has its own retries.
     Brief,
+    /// For a caller whose silence limit ends the retries.
+    Seconds,
     Minutes,
 }
 
@@ -42,6 +44,15 @@ impl Patience {
                 max_retries: 2,
                 retry_timeout: Duration::from_secs(10),
                 ..RetryConfig::default()
+            },
+            Self::Seconds => RetryConfig {
+                max_retries: 150,
+                retry_timeout: Duration::from_secs(15),
+                backoff: BackoffConfig {
+                    init_backoff: Duration::from_millis(100),
+                    max_backoff: Duration::from_millis(250),
+                    base: 2.0,
+                },
             },
             // object_store counts its timeout from the start of a transfer, which would keep a
             // long download from resuming. `Waiting` ends the retries instead.
@@ -105,7 +116,7 @@ pub(super) struct Connector {
 impl HttpConnector for Connector {
     fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
         Ok(match self.patience {
-            Patience::Brief => self.client.clone(),
+            Patience::Brief | Patience::Seconds => self.client.clone(),
             Patience::Minutes => HttpClient::new(Waiting {
                 client: self.client.clone(),
                 outage: Mutex::default(),

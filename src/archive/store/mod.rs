@@ -128,6 +128,14 @@ impl Store {
         }
     }
 
+    /// The same store, for a failover, which has only one chance to read it.
+    pub(crate) fn retrying(self) -> Self {
+        Self {
+            patience: Patience::Seconds,
+            ..self
+        }
+    }
+
     /// The same store, whose listings and reads all fail once it has been silent for `limit`.
     pub(super) fn with_silence_limit(self, limit: Duration) -> Self {
         Self {

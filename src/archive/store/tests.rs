@@ -1,7 +1,13 @@
-//! Tests how credentials are found, and that no message shows them.
+//! Tests how credentials are found, that no message shows them, and the retries of a failover.
 
-use super::bucket::Clients;
+use std::io::{BufRead as _, BufReader, ErrorKind, Write as _};
+use std::net::TcpListener;
+
+use object_store::ObjectStoreExt as _;
+
+use super::bucket::{Clients, Operation};
 use super::credentials::{CredentialsFile, Variables};
+use super::http::Patience;
 use super::location::Bucket;
 use super::response::explain;
 use crate::text::Message;
@@ -79,4 +85,29 @@ fn errors_show_no_credentials() {
         explain(response, &["SECRET".to_owned()]),
         "403: Denied: Key '[hidden]' or [hidden]"
     );
+}
+
+#[tokio::test]
+async fn a_failover_outlasts_a_short_outage() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let endpoint = format!("http://{}", listener.local_addr().unwrap());
+    std::thread::spawn(move || {
+        for status in ["503 Unavailable"; 6].into_iter().chain(["404 Not Found"]) {
+            let (mut socket, _) = listener.accept().unwrap();
+            let mut request = BufReader::new(&socket).lines();
+            assert!(request.any(|line| line.unwrap().is_empty()));
+            let headers = "content-length: 0\r\nconnection: close";
+            write!(socket, "HTTP/1.1 {status}\r\n{headers}\r\n\r\n").unwrap();
+        }
+    });
+    let given = [
+        ("AWS_ACCESS_KEY_ID", "id"),
+        ("AWS_SECRET_ACCESS_KEY", "secret"),
+        ("AWS_ENDPOINT_URL", endpoint.as_str()),
+    ];
+    let clients = clients(&given).unwrap();
+    let reading = clients.request(Operation::Other, Patience::Seconds, |objects| async move {
+        Ok(objects.get(&"absent".into()).await.map(drop)?)
+    });
+    assert_eq!(reading.await.unwrap_err().kind(), ErrorKind::NotFound);
 }

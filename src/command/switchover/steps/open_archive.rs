@@ -11,8 +11,16 @@ use crate::ledger::checkpoint::Checkpoint;
 use crate::text::{Command, Message, message};
 
 /// The time limit for each response of the archive. It is short, because clients are waiting.
-pub(super) const RESPONSE_WITHIN: Duration = Duration::from_secs(3);
+const RESPONSE_WITHIN: Duration = Duration::from_secs(3);
 const PREFLIGHT_RESPONSE_WITHIN: Duration = Duration::from_secs(2);
+
+#[derive(Clone, Copy)]
+pub(super) enum Purpose {
+    /// Reports the store's own error at once.
+    Preflight,
+    /// Retries a failing store until the time limit.
+    Recovery,
+}
 
 pub(super) struct OpenArchive {
     pub(super) writes: LaterWrites,
@@ -28,10 +36,14 @@ fn store_of(clusters: &Clusters) -> Result<Option<Store>, Fatal> {
 pub(super) async fn open(
     clusters: &Clusters,
     checkpoint: &Checkpoint,
-    response_within: Duration,
+    purpose: Purpose,
 ) -> Result<Option<OpenArchive>, Fatal> {
     let Some(store) = store_of(clusters)? else {
         return Ok(None);
+    };
+    let (store, response_within) = match purpose {
+        Purpose::Preflight => (store, PREFLIGHT_RESPONSE_WITHIN),
+        Purpose::Recovery => (store.retrying(), RESPONSE_WITHIN),
     };
     let writes = LaterWrites::open(store, checkpoint, response_within).await?;
     let successor = writes.restored_successor(checkpoint.revision).await?;
@@ -44,7 +56,7 @@ pub(crate) async fn archive_warning(
     clusters: &Clusters,
     checkpoint: &Checkpoint,
 ) -> Option<Message> {
-    match open(clusters, checkpoint, PREFLIGHT_RESPONSE_WITHIN).await {
+    match open(clusters, checkpoint, Purpose::Preflight).await {
         Ok(opened) => Some(successor_warning(clusters, opened?.successor?)),
         Err(error) => Some(message![
             "writes that only the archive has may be lost: ",
@@ -60,7 +72,7 @@ pub(crate) async fn archive_can_complete(clusters: &Clusters, checkpoint: &Check
         return false;
     }
     let finding = async {
-        match open(clusters, checkpoint, RESPONSE_WITHIN).await? {
+        match open(clusters, checkpoint, Purpose::Recovery).await? {
             Some(archive) if !archive.is_abandoned() => {
                 candidates(&archive.writes, checkpoint).await
             }

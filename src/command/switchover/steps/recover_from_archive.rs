@@ -5,9 +5,7 @@
 //! What is not recovered is reported, and stays restorable. The failover continues without it,
 //! unless the standby is left with a half-installed state.
 
-use super::open_archive::{
-    RESPONSE_WITHIN, open, restore_hint, successor_warning, unchecked_warning,
-};
+use super::open_archive::{Purpose, open, restore_hint, successor_warning, unchecked_warning};
 use super::recover_state::{self, Candidate, accepts_state, candidates, index_in_primary};
 use super::recover_users::MissingUsers;
 use super::write_archived::{OTHER_HISTORY, write_entries, write_revisions};
@@ -75,7 +73,7 @@ pub(crate) async fn recover_from_archive(
             unchecked_warning(clusters, &checkpoint, error),
         );
     };
-    let opened = open(clusters, &checkpoint, RESPONSE_WITHIN).await;
+    let opened = open(clusters, &checkpoint, Purpose::Recovery).await;
     let Ok(Some(opened)) = opened.inspect_err(|error| warn_unchecked(error, steps)) else {
         return Ok(FromArchive::default());
     };
