@@ -24,7 +24,7 @@ use super::rollback::after_failure::roll_back;
 use super::run_move::run_move;
 use super::step::MoveKind;
 use super::steps::hook;
-use super::steps::open_archive::archive_warning;
+use super::steps::open_archive::{archive_warning, check_before_resuming};
 use super::steps::prepare_switch::{CatchUpMode, ready_to_switch, switchover_impact};
 use super::steps::revision_margins::failover_impact;
 use super::steps::take_over::preload_ledger;
@@ -382,9 +382,18 @@ async fn forecast(
     let mut caveats = caveats(clusters, assessment, mode.is_some()).await?;
     let elevated = elevated_user(clusters, assessment).await?;
     caveats.extend(elevated.map(|user| Caveat::new("users", user.warning())));
-    if mode.is_none() && assessment.promotion.is_none() && assessment.checkpoint.frozen.is_none() {
-        let warning = archive_warning(clusters, &assessment.checkpoint).await;
-        caveats.extend(warning.map(|text| Caveat::new("archive", text)));
+    if mode.is_none() && !assessment.is_open() && assessment.checkpoint.frozen.is_none() {
+        let checkpoint = &assessment.checkpoint;
+        let warnings = if assessment.promotion.is_some() {
+            Box::pin(check_before_resuming(clusters, checkpoint)).await?
+        } else {
+            Vec::from_iter(archive_warning(clusters, checkpoint).await)
+        };
+        caveats.extend(
+            warnings
+                .into_iter()
+                .map(|text| Caveat::new("archive", text)),
+        );
     }
     let mut findings = replica::ClientImpact::default();
     let clients = match mode {

@@ -6,7 +6,8 @@ use super::recover_state::{accepts_state, candidates};
 use crate::archive::read::{LaterWrites, Successor, timeline_of};
 use crate::archive::{Store, Timeline};
 use crate::command::switchover::context::clusters::Clusters;
-use crate::exit::Fatal;
+use crate::etcd::ids::Revision;
+use crate::exit::{Cause, Fatal};
 use crate::ledger::checkpoint::Checkpoint;
 use crate::text::{Command, Message, message};
 
@@ -58,12 +59,52 @@ pub(crate) async fn archive_warning(
 ) -> Option<Message> {
     match open(clusters, checkpoint, Purpose::Preflight).await {
         Ok(opened) => Some(successor_warning(clusters, opened?.successor?)),
-        Err(error) => Some(message![
-            "writes that only the archive has may be lost: ",
-            error.message.cause(),
-            hint = "if the standby was not in sync, repair the access to the archive first"
-        ]),
+        Err(error) => Some(unavailable_warning(&error)),
     }
+}
+
+fn unavailable_warning(error: &Fatal) -> Message {
+    message![
+        "writes that only the archive has may be lost: ",
+        error.message.cause(),
+        hint = "if the standby was not in sync, repair the access to the archive first"
+    ]
+}
+
+/// Like `archive_warning`, for a fenced standby, to which nothing can be recovered. Fails if the
+/// archive is ahead of it, and an abort would allow a recovery.
+pub(crate) async fn check_before_resuming(
+    clusters: &Clusters,
+    checkpoint: &Checkpoint,
+) -> Result<Vec<Message>, Fatal> {
+    let archive = match open(clusters, checkpoint, Purpose::Preflight).await {
+        Ok(Some(archive)) => archive,
+        Ok(None) => return Ok(Vec::new()),
+        Err(error) => return Ok(vec![unavailable_warning(&error)]),
+    };
+    let restored = archive
+        .successor
+        .map(|successor| successor_warning(clusters, successor));
+    let mut warnings = Vec::from_iter(restored);
+    let cause = "an earlier command has ended replication without the archive's later entries";
+    match archive.timeline_ahead_of(checkpoint).await {
+        Ok(Some(_)) if !clusters.recovery.accepts_loss && clusters.group.can_abort() => {
+            let text = message![
+                "{cause}",
+                hint = "to recover them, run ",
+                Command::syncer("promote --abort"),
+                ", and then this command again",
+                hint = "to continue without them, pass --accept-loss"
+            ];
+            return Err(Fatal::new(Cause::Failed, text).with_id("archive-ahead"));
+        }
+        Ok(Some(timeline)) => {
+            warnings.push(message!["{cause}", restore_hint(clusters, Some(timeline))]);
+        }
+        Ok(None) => {}
+        Err(error) => warnings.push(unavailable_warning(&error)),
+    }
+    Ok(warnings)
 }
 
 /// True if the archive has a state with which a half-installed snapshot can be completed.
@@ -91,6 +132,24 @@ pub(crate) async fn archive_can_complete(clusters: &Clusters, checkpoint: &Check
 }
 
 impl OpenArchive {
+    /// A timeline from which a new failover would try to recover writes.
+    async fn timeline_ahead_of(&self, checkpoint: &Checkpoint) -> Result<Option<Timeline>, Fatal> {
+        if self.is_abandoned() {
+            return Ok(None);
+        }
+        let next = Revision(checkpoint.revision.0 + 1);
+        if let Some(watched) = self.writes.watches_after(next).await?.first() {
+            return Ok(Some(watched.timeline));
+        }
+        if checkpoint.source.traits().has_raft_index
+            && let Some(log) = self.writes.log_after(checkpoint.index).await?
+        {
+            return Ok(Some(log.timeline));
+        }
+        let later = candidates(&self.writes, checkpoint).await?;
+        Ok(later.first().map(|candidate| candidate.remainder.timeline))
+    }
+
     /// True if the later writes may include the accident that a restore has undone.
     pub(super) fn is_abandoned(&self) -> bool {
         self.successor

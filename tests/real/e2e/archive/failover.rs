@@ -9,7 +9,8 @@ use serde_json::Value;
 use crate::harness::program::assert_contains_all;
 use crate::harness::{
     Archive, Cluster, Keys, Link, META_PREFIX, PATIENCE, S3, Source, Syncer, Terminal, Version,
-    attach, bound, clusters, eventually, read_keys, report, wait_in_sync,
+    assert_fails, attach, bound, clusters, command, eventually, read_keys, report,
+    run_quoted_commands, run_until_step, wait_in_sync,
 };
 
 pub(super) struct Scene {
@@ -80,6 +81,23 @@ impl Scene {
             Ok(())
         })
         .await
+    }
+
+    /// Loses the primary and the instance, and starts the standby. Returns the primary's keys.
+    async fn lose_primary(&mut self) -> Result<Keys> {
+        let (_, keys) = read_keys(&self.primary.client().await?).await?;
+        self.syncer.kill()?;
+        self.primary.kill(0)?;
+        self.standby.restart(0).await?;
+        Ok(keys)
+    }
+
+    async fn assert_promotes_with(&self, expected: Keys) -> Result<Value> {
+        let url = format!("--archive={}", self.archive.url);
+        let report = report("promote", &self.standby, &["--yes", &url]).await?;
+        let (_, found) = read_keys(&self.standby.client().await?).await?;
+        ensure!(values(found) == values(expected), "{report}");
+        Ok(report)
     }
 
     /// Loses the primary and the instance, and promotes the standby that has returned.
@@ -362,4 +380,20 @@ async fn the_entry_that_stops_a_recovery_is_reported_as_its_cause() -> Result<()
         "{warning}"
     );
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_promotion_is_not_resumed_while_the_archive_is_ahead() -> Result<()> {
+    let mut scene = Box::pin(Scene::after_outage(Source::Raft, 20)).await?;
+    let expected = scene.lose_primary().await?;
+    let standby = &scene.standby;
+    drop(run_until_step("promote", standby, &["--yes"], "standby-fenced").await?);
+    let url = format!("--archive={}", scene.archive.url);
+    let preview = report("promote", standby, &["--dry-run", "--accept-loss", &url]).await?;
+    assert_contains_all(&preview["caveats"].to_string(), &["later entries"])?;
+    let refusal = command("promote", standby, &["--yes", &url]).await?;
+    assert_fails(&refusal, 1, "archive-ahead")?;
+    run_quoted_commands(&String::from_utf8(refusal.stderr)?).await?;
+    drop(run_until_step("promote", standby, &["--yes", &url], "standby-fenced").await?);
+    scene.assert_promotes_with(expected).await.map(drop)
 }
