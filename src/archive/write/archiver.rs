@@ -17,7 +17,7 @@ use super::snapshot_rate_limit::Pace;
 use super::spool::{Closing, Spool};
 use super::spool_file::{SpoolFile, StoredSegment};
 use super::status::{ArchiveStatus, Task};
-use crate::archive::range::Range;
+use crate::archive::range::{Head, Range};
 use crate::archive::read::{Loader, Reached};
 use crate::archive::scratch::Scratch;
 use crate::archive::store::Store;
@@ -293,4 +293,75 @@ pub fn spooled_after(data_dir: &Path, restored: &Reached) -> std::io::Result<u64
         }
     }
     Ok(most)
+}
+
+/// True if entries or revisions of a cluster after `head` wait for their upload in `data_dir`.
+pub fn has_spooled_after(data_dir: &Path, head: Head) -> std::io::Result<bool> {
+    let directory = data_dir.join(SPOOL_DIRECTORY);
+    let kept = KeptBase::timeline_in(&directory)?;
+    for file in SpoolFile::find_all(&directory)?.iter().rev() {
+        let timeline = file.origin.timeline;
+        if timeline.cluster != head.cluster {
+            continue;
+        }
+        let reached = if timeline.is_watch() {
+            RaftIndex(head.revision.0.unsigned_abs())
+        } else {
+            head.index
+        };
+        let Some(StoredSegment { segment, .. }) = file.seal()? else {
+            continue;
+        };
+        // A kept base has the writes from before its watch.
+        let has_writes = segment.content.last > segment.content.after || kept == Some(timeline);
+        if has_writes && segment.content.last > reached {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+    use crate::archive::object::Timeline;
+    use crate::etcd::ids::Revision;
+    use crate::etcd::pb::archivepb::Record;
+    use crate::etcd::pb::storagepb::KeyValue;
+
+    #[test]
+    fn only_later_writes_of_the_same_cluster_count_as_spooled() {
+        let data_dir = tempfile::tempdir().unwrap();
+        let spool = data_dir.path().join(SPOOL_DIRECTORY);
+        fs::create_dir(&spool).unwrap();
+        let is_ahead = |cluster, revision| {
+            let head = Head {
+                cluster: ClusterId(cluster),
+                index: RaftIndex(100),
+                revision: Revision(revision),
+            };
+            has_spooled_after(data_dir.path(), head).unwrap()
+        };
+        let timeline = Timeline::of_watch(ClusterId(1), 1);
+        let mut record = Record {
+            after: 5,
+            ..Record::default()
+        };
+        fs::write(spool.join(format!("0_{timeline}")), record.framed()).unwrap();
+        assert!(!is_ahead(1, 4));
+
+        let base = spool.join(format!("base_{timeline}_1"));
+        fs::write(&base, "").unwrap();
+        assert!(is_ahead(1, 4) && !is_ahead(1, 5));
+        fs::remove_file(base).unwrap();
+
+        record.events.push(KeyValue {
+            mod_revision: 6,
+            ..KeyValue::default()
+        });
+        fs::write(spool.join(format!("1_{timeline}")), record.framed()).unwrap();
+        assert!(is_ahead(1, 5) && !is_ahead(1, 6) && !is_ahead(2, 5));
+    }
 }

@@ -29,6 +29,15 @@ impl KeptBase {
     /// Also removes the file of an interrupted `save`.
     pub(super) fn find(directory: &Path) -> io::Result<Option<Self>> {
         remove_if_present(&directory.join(PARTIAL))?;
+        Self::read(directory)
+    }
+
+    /// Unlike `find`, this changes nothing, so it may run beside an instance.
+    pub(super) fn timeline_in(directory: &Path) -> io::Result<Option<Timeline>> {
+        Ok(Self::read(directory)?.map(|kept| kept.timeline))
+    }
+
+    fn read(directory: &Path) -> io::Result<Option<Self>> {
         fs::read_dir(directory)?
             .process_results(|mut entries| entries.find_map(|entry| Self::parse(entry.path())))
     }

@@ -35,7 +35,7 @@ mod verifier;
 mod watch_position;
 mod watch_recorder;
 
-pub use archiver::{Archiver, SPOOL_DIRECTORY, Settings, Setup, spooled_after};
+pub use archiver::{Archiver, SPOOL_DIRECTORY, Settings, Setup, has_spooled_after, spooled_after};
 pub use current_primary::{
     CurrentPrimary, Delivery, EventStream, OpenWatch, PolledUsers, UserPolls, WatchEnd,
 };

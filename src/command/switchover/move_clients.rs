@@ -24,7 +24,7 @@ use super::rollback::after_failure::roll_back;
 use super::run_move::run_move;
 use super::step::MoveKind;
 use super::steps::hook;
-use super::steps::open_archive::{archive_warning, check_before_resuming};
+use super::steps::open_archive::{archive_warning, check_before_resuming, spool_warning};
 use super::steps::prepare_switch::{CatchUpMode, ready_to_switch, switchover_impact};
 use super::steps::revision_margins::failover_impact;
 use super::steps::take_over::preload_ledger;
@@ -384,6 +384,9 @@ async fn forecast(
     caveats.extend(elevated.map(|user| Caveat::new("users", user.warning())));
     if mode.is_none() && !assessment.is_open() && assessment.checkpoint.frozen.is_none() {
         let checkpoint = &assessment.checkpoint;
+        // The spool comes first, so that an upload between the two checks escapes neither.
+        let spooled = spool_warning(clusters, checkpoint);
+        caveats.extend(spooled.map(|text| Caveat::new("archive", text)));
         let warnings = if assessment.promotion.is_some() {
             Box::pin(check_before_resuming(clusters, checkpoint)).await?
         } else {

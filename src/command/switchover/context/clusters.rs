@@ -1,6 +1,7 @@
 //! `Clusters`, the input of `promote`, `switch` and `drill`: the primary, the standby and the
 //! options, with helpers to log in, read the stream's record and take over the stream.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -37,6 +38,8 @@ pub struct Clusters {
     /// `None` without `--primary-endpoints`. In a failover, its members may be unreachable.
     pub primary: Option<ClusterConfig>,
     pub recovery: RecoveryOptions,
+    /// etcd-syncer's own data directory, which has the archive's spool.
+    pub instance_data_dir: Option<PathBuf>,
     /// Continue even if the primary accepts writes.
     pub force: bool,
     pub handover: Handover,
@@ -74,6 +77,7 @@ impl Clusters {
             stream,
             primary: None,
             recovery: RecoveryOptions::default(),
+            instance_data_dir: None,
             force: false,
             handover: Handover::default(),
             margins: Margins::default(),

@@ -1,10 +1,12 @@
 //! Opens the archive for a failover, and describes what the operator should know beforehand.
 
+use std::io::ErrorKind;
 use std::time::Duration;
 
-use super::recover_state::{accepts_state, candidates};
+use super::recover_state::{accepts_state, candidates, index_in_primary};
 use crate::archive::read::{LaterWrites, Successor, timeline_of};
-use crate::archive::{Store, Timeline};
+use crate::archive::write::has_spooled_after;
+use crate::archive::{Head, Store, Timeline};
 use crate::command::switchover::context::clusters::Clusters;
 use crate::etcd::ids::Revision;
 use crate::exit::{Cause, Fatal};
@@ -105,6 +107,29 @@ pub(crate) async fn check_before_resuming(
         Err(error) => warnings.push(unavailable_warning(&error)),
     }
     Ok(warnings)
+}
+
+/// The warning about writes that have reached neither the standby nor the store.
+pub(crate) fn spool_warning(clusters: &Clusters, checkpoint: &Checkpoint) -> Option<Message> {
+    clusters.recovery.archive.as_ref()?;
+    let data_dir = clusters.instance_data_dir.as_ref()?;
+    let head = Head {
+        cluster: checkpoint.primary,
+        index: index_in_primary(checkpoint),
+        revision: checkpoint.revision,
+    };
+    let shown = data_dir.display();
+    match has_spooled_after(data_dir, head) {
+        Ok(true) => Some(message![
+            "THE STANDBY LACKS ENTRIES that {shown} has not uploaded to the archive yet",
+            hint = "to recover them, first run the instance until its status shows no pending \
+                    upload"
+        ]),
+        Err(error) if error.kind() != ErrorKind::NotFound => Some(message![
+            "cannot check {shown} for pending uploads: {error}"
+        ]),
+        Ok(false) | Err(_) => None,
+    }
 }
 
 /// True if the archive has a state with which a half-installed snapshot can be completed.
