@@ -63,6 +63,13 @@ pub struct Successor {
     pub has_diverged: bool,
 }
 
+/// The records of consecutive segments, up to the first segment that cannot be read.
+pub(crate) struct Readable {
+    pub(crate) records: Vec<Record>,
+    /// The error of that segment, if there is one.
+    pub(crate) end: Result<(), Fatal>,
+}
+
 pub struct LaterWrites {
     store: Store,
     notes: Catalog,
@@ -127,7 +134,7 @@ impl LaterWrites {
     ) -> Result<Option<Timeline>, Fatal> {
         for log in self.remainders(Feed::Log, checkpoint.index).await? {
             let first_segments = &log.segments[..log.segments.len().min(REQUESTS_MAX)];
-            let records = self.read(first_segments).await?;
+            let Readable { records, end } = self.read_until_failure(first_segments).await;
             let changed_members = records
                 .into_iter()
                 .flat_map(|record| record.entries)
@@ -148,6 +155,7 @@ impl LaterWrites {
             {
                 return Ok(Some(log.timeline));
             }
+            end?;
         }
         Ok(None)
     }
@@ -379,15 +387,23 @@ impl LaterWrites {
     }
 
     /// The records of these segments, in order.
-    pub async fn read(&self, segments: &[Object<Segment>]) -> Result<Vec<Record>, Fatal> {
+    async fn read(&self, segments: &[Object<Segment>]) -> Result<Vec<Record>, Fatal> {
+        let Readable { records, end } = self.read_until_failure(segments).await;
+        end.map(|()| records)
+    }
+
+    pub(crate) async fn read_until_failure(&self, segments: &[Object<Segment>]) -> Readable {
         let reads = segments
             .iter()
             .map(|segment| self.read_one(*segment))
             .collect_vec();
-        stream::iter(reads)
+        let mut records = Vec::new();
+        let end = stream::iter(reads)
             .buffered(REQUESTS_MAX)
-            .try_concat()
-            .await
+            .map_ok(|of_segment| records.extend(of_segment))
+            .try_collect()
+            .await;
+        Readable { records, end }
     }
 
     async fn read_one(&self, object: Object<Segment>) -> Result<Vec<Record>, Fatal> {

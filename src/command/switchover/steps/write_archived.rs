@@ -34,8 +34,9 @@ pub(super) async fn write_entries(
     for segments in by_version.flat_map(|same| same.chunks(SEGMENTS_AT_ONCE)) {
         let rules = rules_of(&segments[0])?;
         let mut reached = replica.checkpoint().index.0;
-        let records = archive.read(segments).await?;
-        let entries = records
+        let readable = archive.read_until_failure(segments).await;
+        let entries = readable
+            .records
             .into_iter()
             .flat_map(|record| record.entries)
             .filter(|entry| {
@@ -48,6 +49,7 @@ pub(super) async fn write_entries(
             .collect::<Result<Vec<_>, _>>()
             .map_err(|error| Fatal::new(Cause::Failed, error.to_string()))?;
         write(&mut replica, committed, rules).await?;
+        readable.end?;
     }
     Ok(())
 }
@@ -68,8 +70,11 @@ pub(super) async fn write_revisions(
     let mut archived = ArchivedUpdates::new(replica.state(), is_same_history);
     let standby = clusters.standby().await?;
     let mut room = Room::measure(standby, &scope).await?;
+    let mut end = Ok(());
     for segments in watched.segments.chunks(SEGMENTS_AT_ONCE) {
-        let records = archive.read(segments).await?;
+        let readable = archive.read_until_failure(segments).await;
+        let records = readable.records;
+        end = readable.end;
         let sizes = Vec::from_iter(records.iter().map(bytes_of));
         let mut done = 0;
         while done < records.len() {
@@ -86,11 +91,12 @@ pub(super) async fn write_revisions(
                 write(&mut replica, updates, Rules::newest()).await?;
             }
         }
-        if !archived.is_same_history {
+        if !archived.is_same_history || end.is_err() {
             break;
         }
     }
     if !archived.is_same_history {
+        end?;
         return Err(Fatal::new(Cause::Failed, OTHER_HISTORY));
     }
     for update in archived.finish() {
@@ -100,7 +106,7 @@ pub(super) async fn write_revisions(
             .await
             .map_err(|error| Fatal::new(error.cause(), error))?;
     }
-    Ok(())
+    end
 }
 
 fn rules_of(segment: &Object<Segment>) -> Result<Rules, Fatal> {

@@ -8,8 +8,8 @@ use serde_json::Value;
 
 use crate::harness::program::assert_contains_all;
 use crate::harness::{
-    Archive, Cluster, Keys, Link, META_PREFIX, PATIENCE, S3, Source, Syncer, Terminal, Version,
-    assert_fails, attach, bound, clusters, command, eventually, read_keys, report,
+    Archive, Cluster, Keys, Link, META_PREFIX, PATIENCE, S3, STREAM, Source, Syncer, Terminal,
+    Version, assert_fails, attach, bound, clusters, command, eventually, read_keys, report,
     run_quoted_commands, run_until_step, wait_in_sync,
 };
 
@@ -395,5 +395,27 @@ async fn a_promotion_is_not_resumed_while_the_archive_is_ahead() -> Result<()> {
     assert_fails(&refusal, 1, "archive-ahead")?;
     run_quoted_commands(&String::from_utf8(refusal.stderr)?).await?;
     drop(run_until_step("promote", standby, &["--yes", &url], "standby-fenced").await?);
+    scene.assert_promotes_with(expected).await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_segments_before_a_damaged_one_are_recovered() -> Result<()> {
+    let mut scene = Box::pin(Scene::after_outage(Source::Raft, 20)).await?;
+    let mut client = scene.primary.client().await?;
+    let (_, expected) = read_keys(&client).await?;
+    let intact = scene.archive.files("log")?;
+    client.put("damaged", "", None).await?;
+    scene.archive.wait_for(&scene.primary).await?;
+    scene.lose_primary().await?;
+    for file in scene.archive.files("log")? {
+        if !intact.contains(&file) {
+            std::fs::write(file, "damaged")?;
+        }
+    }
+    // A watch may have begun, with a second copy of the writes.
+    let watches = scene.archive.path(&format!("store/{STREAM}/v3"));
+    if watches.exists() {
+        std::fs::remove_dir_all(watches)?;
+    }
     scene.assert_promotes_with(expected).await.map(drop)
 }
