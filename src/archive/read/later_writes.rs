@@ -117,18 +117,20 @@ impl LaterWrites {
             confirmed: Vec::new(),
             store,
         };
-        if checkpoint.member == RecordedLearner::None && checkpoint.source.traits().has_raft_index {
+        let names_learner = matches!(checkpoint.member, RecordedLearner::Member(_));
+        if !names_learner && checkpoint.source.traits().has_raft_index {
             archive.own = archive
-                .log_of_first_learner(checkpoint)
+                .log_of_unnamed_learner(checkpoint)
                 .await?
                 .unwrap_or(own);
         }
         Ok(archive)
     }
 
-    /// A seed's checkpoint records its learner only with the first replicated write. Until then,
-    /// that learner is either a member at the checkpoint, or is added by the entries after it.
-    async fn log_of_first_learner(
+    /// A seed's checkpoint records its learner only with the first replicated write, and the mark
+    /// of a diverged primary replaces it. That learner is either a member at the checkpoint, or is
+    /// added by the entries after it.
+    async fn log_of_unnamed_learner(
         &self,
         checkpoint: &Checkpoint,
     ) -> Result<Option<Timeline>, Fatal> {

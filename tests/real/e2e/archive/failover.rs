@@ -4,6 +4,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::PutOptions;
+use etcd_syncer::ledger::checkpoint::Checkpoint;
+use etcd_syncer::pipeline::reserved;
 use serde_json::Value;
 
 use crate::harness::program::assert_contains_all;
@@ -417,5 +419,19 @@ async fn the_segments_before_a_damaged_one_are_recovered() -> Result<()> {
     if watches.exists() {
         std::fs::remove_dir_all(watches)?;
     }
+    scene.assert_promotes_with(expected).await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_standby_whose_primary_has_diverged_recovers_its_own_log() -> Result<()> {
+    let mut scene = Box::pin(Scene::after_outage(Source::Raft, 20)).await?;
+    let expected = scene.lose_primary().await?;
+    let mut client = scene.standby.client().await?;
+    let key = reserved::checkpoint_key(STREAM);
+    let stored = client.get(key.clone(), None).await?;
+    let stored = stored.kvs().first().context("no checkpoint")?;
+    let mut checkpoint = Checkpoint::decode(stored.value())?;
+    checkpoint.mark_diverged();
+    client.put(key, checkpoint.encode(), None).await?;
     scene.assert_promotes_with(expected).await.map(drop)
 }
