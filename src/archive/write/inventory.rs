@@ -68,6 +68,11 @@ impl Inventory {
             .send_modify(|catalog| catalog.add(name, bytes, tag));
     }
 
+    /// False until a listing of this process has succeeded.
+    pub(super) fn is_listed(&self) -> bool {
+        self.is_listed.load(Ordering::Relaxed)
+    }
+
     pub(super) fn own_watch(&self) -> Option<Timeline> {
         self.timeline
             .borrow()
@@ -111,7 +116,7 @@ impl Inventory {
 
     /// Returns true if the listing has a new segment of another process.
     fn note_sightings(&self, listed: &Catalog) -> bool {
-        if !self.is_listed.load(Ordering::Relaxed) {
+        if !self.is_listed() {
             return false;
         }
         let known = self.catalog.borrow();

@@ -74,7 +74,10 @@ impl Lookout {
             .last_sighting(head.cluster)
             .filter(|sighting| sighting.at >= started);
         others.observe(sighting, head, self.is_stored(head), now);
-        others.is_neglected |= is_complete && others.is_overdue(now);
+        // An instance that has never reached the store knows of no other that records. It spares an
+        // empty primary, which may have lost the data that the archive has.
+        let may_be_alone = is_due && !self.archiver.inventory.is_listed() && head.revision.0 > 1;
+        others.is_neglected |= (is_complete || may_be_alone) && others.is_overdue(now);
         Ok(others)
     }
 

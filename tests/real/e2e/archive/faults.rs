@@ -313,3 +313,19 @@ async fn the_logged_command_grants_the_role_that_a_base_needs() -> Result<()> {
     terminal.run(grant, &format!("{PASSWORD}\n")).await?;
     syncer.wait_logged("archive-recovered").await.map(drop)
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_instance_that_starts_without_standby_and_store_records_a_watch() -> Result<()> {
+    let (mut s3, archive) = bucket().await?;
+    let (primary, mut standby) = clusters(Version::V3_6, Version::V3_6).await?;
+    let mut syncer = archive.attach(&primary, Some(&standby), &[]).await?;
+    syncer.kill()?;
+    standby.kill(0)?;
+    s3.process.kill()?;
+    primary.client().await?.put("late", "", None).await?;
+    syncer.respawn()?;
+    syncer.wait_logged("archive-watch-started").await?;
+    syncer.wait_logged("base-kept").await?;
+    s3.restart().await?;
+    archive.wait_for(&primary).await.map(drop)
+}
