@@ -144,7 +144,8 @@ impl Recovery<'_> {
             return Ok(None);
         };
         if self.may_write(&log) {
-            let written = write_entries(self.clusters, &self.archive, &log).await;
+            let written =
+                write_entries(self.clusters, &self.archive, &log, &mut self.compacted).await;
             self.record_attempt(written).await?;
         }
         self.result.recovered += before.distance_to(self.checkpoint.index);

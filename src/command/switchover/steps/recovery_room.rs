@@ -1,5 +1,5 @@
-//! Keeps the revisions that a failover recovers from a watch within the standby's quota. A watch
-//! does not record the compactions that made room for them in the primary. IO.
+//! Keeps the writes that a failover recovers from the archive within the standby's quota. It does
+//! not repeat the compactions that made room for them in the primary. IO.
 
 use std::time::Duration;
 
@@ -8,6 +8,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::etcd::pb::archivepb::Record;
 use crate::exit::{Cause, Fatal};
+use crate::pipeline::entry::Committed;
 use crate::pipeline::scope::Scope;
 use crate::standby::{EtcdStandby, Space, Standby as _};
 
@@ -61,6 +62,10 @@ impl Room {
                 }
                 space = later;
             }
+        } else if fitting(sizes, space) == 0 {
+            // The estimate includes the writes outside of the stream's scope.
+            sleep(POLL_EVERY).await;
+            space = read_space(&self.standby).await?.unwrap_or(space);
         }
         let count = fitting(sizes, space);
         if count == 0 {
@@ -85,6 +90,10 @@ async fn read_space(standby: &EtcdStandby) -> Result<Option<Space>, Fatal> {
 
 pub(super) fn bytes_of(record: &Record) -> u64 {
     record.encoded_len() as u64 + record.events.len() as u64 * EVENT_BYTES
+}
+
+pub(super) fn bytes_of_entry(entry: &Committed) -> u64 {
+    entry.data.len() as u64 + EVENT_BYTES
 }
 
 /// How many of the first writes fit.

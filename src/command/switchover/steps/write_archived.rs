@@ -3,7 +3,7 @@
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
-use super::recovery_room::{Room, bytes_of};
+use super::recovery_room::{Room, bytes_of, bytes_of_entry};
 use crate::archive::read::{LaterWrites, Remainder};
 use crate::archive::{Object, Segment};
 use crate::command::switchover::context::clusters::Clusters;
@@ -21,13 +21,18 @@ use crate::standby::EtcdStandby;
 const SEGMENTS_AT_ONCE: usize = 32;
 pub(super) const OTHER_HISTORY: &str = "they are not known to continue the standby's history";
 
+/// Sets `compacted` if the standby had to be compacted.
 pub(super) async fn write_entries(
     clusters: &Clusters,
     archive: &LaterWrites,
     log: &Remainder,
+    compacted: &mut Option<i64>,
 ) -> Result<(), Fatal> {
     let mut replica = clusters.continue_stream().await?;
     let mut membership = Membership::new([], &replica.checkpoint().conf_state());
+    let scope = replica.checkpoint().checked_scope()?;
+    let standby = clusters.standby().await?;
+    let mut room = Room::measure(standby, &scope).await?;
     let by_version = log
         .segments
         .chunk_by(|previous, next| previous.content.versions == next.content.versions);
@@ -44,11 +49,18 @@ pub(super) async fn write_entries(
                 reached += u64::from(is_next);
                 is_next
             });
-        let committed = entries
+        let mut committed = entries
             .map(|entry| with_members(&mut membership, Committed::from(entry)))
             .collect::<Result<Vec<_>, _>>()
             .map_err(|error| Fatal::new(Cause::Failed, error.to_string()))?;
-        write(&mut replica, committed, rules).await?;
+        let sizes = Vec::from_iter(committed.iter().map(|next| bytes_of_entry(&next.entry)));
+        let mut done = 0;
+        while done < sizes.len() {
+            let count = room.make_for(&sizes[done..], compacted).await?;
+            done += count;
+            let fitting = Vec::from_iter(committed.drain(..count));
+            write(&mut replica, fitting, rules).await?;
+        }
         readable.end?;
     }
     Ok(())

@@ -435,3 +435,17 @@ async fn a_standby_whose_primary_has_diverged_recovers_its_own_log() -> Result<(
     client.put(key, checkpoint.encode(), None).await?;
     scene.assert_promotes_with(expected).await.map(drop)
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_log_with_more_history_than_the_quota_does_not_fill_the_standby() -> Result<()> {
+    let mut scene = Box::pin(Scene::after_outage(Source::Raft, 1)).await?;
+    let mut client = scene.primary.client().await?;
+    for number in 0..100 {
+        client.put("large", vec![number; 100_000], None).await?;
+    }
+    scene.archive.wait_for(&scene.primary).await?;
+    let expected = scene.lose_primary().await?;
+    let report = scene.assert_promotes_with(expected).await?;
+    scene.standby.client().await?.put("new", "", None).await?;
+    step(&report, "standby-compacted").map(drop)
+}
