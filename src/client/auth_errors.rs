@@ -26,10 +26,10 @@ impl Cluster {
         let mut text = message![
             "{what}: the {name} rejected the login of user {user}",
             hint = "the password is wrong, or the user does not exist: check {options}user and \
-                    {options}password-file, which a running instance reads only at start-up"
+                    {options}password-file"
         ];
-        if let Some(credentials) = self.session.credentials() {
-            let password = String::from_utf8_lossy(credentials.password.expose());
+        if let Some(secret) = self.session.password() {
+            let password = String::from_utf8_lossy(secret.expose());
             if password.trim() != password {
                 text = text.with_hint(
                     "the password starts or ends with whitespace: remove it if it is unintended",
@@ -85,7 +85,7 @@ impl Cluster {
             "cannot log in to the primary as {user} (wrong password, or no such user), so requests \
              are sent as {certified} of the client certificate, which may be unable to repair keys \
              or freeze the primary",
-            hint = "correct --primary-user or --primary-password-file, and restart etcd-syncer"
+            hint = "correct --primary-password-file, or --primary-user and restart etcd-syncer"
         ])
     }
 

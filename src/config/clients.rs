@@ -458,6 +458,7 @@ impl ClientOptions {
             access,
             session: AuthSession::new(credentials)
                 .with_fallback_password(former_password)
+                .with_password_file(self.password_file.and_then(login::rereadable))
                 .with_tls(tls),
             timeout: self.timeout,
             connection_flags,

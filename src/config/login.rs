@@ -5,6 +5,7 @@
 use std::path::{Path, PathBuf};
 
 use super::{ConfigError, encoding};
+use crate::etcd::password_file::PasswordFile;
 use crate::etcd::secret::Secret;
 use crate::pipeline::plan::auth::StandbyLogin;
 use crate::text::{ToMessage, message};
@@ -95,6 +96,13 @@ pub(super) fn password(
         Some(path) => from_file(&path, place.name).map(Some),
         None => from_environment(place.variable),
     }
+}
+
+/// `None` for a pipe or a terminal, where a second read could block.
+pub(super) fn rereadable(path: PathBuf) -> Option<PasswordFile> {
+    // The caller reports the rejected login, whatever is wrong with the file.
+    path.is_file()
+        .then(|| PasswordFile::new(move || Some(from_file(&path, "password").ok()?.secret)))
 }
 
 fn from_environment(variable: &'static str) -> Result<Option<Password>, ConfigError> {

@@ -29,6 +29,7 @@ use tonic::{Code, Status};
 use crate::etcd::auth_token::{AUTHENTICATE, Token, TokenState, WithToken};
 use crate::etcd::grpc_channel::{ChannelTimeouts, EndpointChannel, GrpcService, Network};
 use crate::etcd::grpc_codec::{self, Encode, RawCodec};
+use crate::etcd::password_file::PasswordFile;
 use crate::etcd::pb::etcdpb;
 use crate::etcd::secret::{Credentials, Secret};
 use crate::tls::Tls;
@@ -47,6 +48,7 @@ pub const RESPONSE_BYTES_MAX: usize = 512 << 20;
 pub struct AuthSession {
     credentials: Option<Credentials>,
     second_password: Option<Secret>,
+    password_file: Option<PasswordFile>,
     second_user: Option<String>,
     tls: Option<Tls>,
     network: Option<Arc<dyn Network>>,
@@ -78,6 +80,7 @@ impl AuthSession {
         Self {
             credentials,
             second_password: None,
+            password_file: None,
             second_user: None,
             tls: None,
             network: None,
@@ -114,6 +117,15 @@ impl AuthSession {
         }
     }
 
+    /// Sets the file that is read again whenever the cluster rejects the password.
+    #[must_use]
+    pub fn with_password_file(self, password_file: Option<PasswordFile>) -> Self {
+        Self {
+            password_file,
+            ..self
+        }
+    }
+
     /// Sets a user with the same password, which is tried if the cluster rejects the first.
     #[must_use]
     pub fn with_fallback_user(self, name: String) -> Self {
@@ -134,6 +146,7 @@ impl AuthSession {
         });
         let session = Self::new(credentials)
             .with_fallback_password(self.second_password.clone())
+            .with_password_file(self.password_file.clone())
             .with_tls(self.tls.clone());
         let is_other = self
             .credentials
@@ -154,9 +167,18 @@ impl AuthSession {
     pub fn with_login_of(&self, other: &Self) -> Self {
         Self::new(other.credentials.clone())
             .with_fallback_password(other.second_password.clone())
+            .with_password_file(other.password_file.clone())
             .with_tls(self.tls.clone())
     }
 
+    /// The password in use, which follows a rotation.
+    #[must_use]
+    pub fn password(&self) -> Option<Secret> {
+        let rotated = self.password_file.as_ref().and_then(PasswordFile::accepted);
+        rotated.or_else(|| Some(self.credentials.as_ref()?.password.clone()))
+    }
+
+    /// The login as it was configured at start-up.
     #[must_use]
     pub fn credentials(&self) -> Option<&Credentials> {
         self.credentials.as_ref()
@@ -310,7 +332,7 @@ impl AuthSession {
     /// Obtains a new token, and keeps the old one on failure. With only a client certificate there
     /// is nothing to send: the certificate authenticates the next request.
     pub async fn log_in(&self, connection: &Connection) -> Result<LoginOutcome, Status> {
-        let Some(credentials) = &self.credentials else {
+        let (Some(credentials), Some(password)) = (&self.credentials, &self.password()) else {
             if self.has_user() {
                 self.clear_token();
                 return Ok(LoginOutcome::Done);
@@ -318,7 +340,6 @@ impl AuthSession {
             return Err(Status::unauthenticated("no user is configured"));
         };
         let mut user = &credentials.name;
-        let password = &credentials.password;
         let mut answer = self.authenticate(connection, user, password).await;
         if let Some(second) = &self.second_user
             && answer.as_ref().is_err_and(is_rejected)
@@ -345,7 +366,7 @@ impl AuthSession {
         Ok(LoginOutcome::Done)
     }
 
-    /// Tries `password`, and then the fallback password.
+    /// Tries `password`, then a changed password in the file, and then the fallback password.
     async fn authenticate(
         &self,
         connection: &Connection,
@@ -357,7 +378,16 @@ impl AuthSession {
             password: String::from_utf8_lossy(password.expose()).into_owned(),
             simple_token: String::new(),
         };
-        let answer = connection.call(AUTHENTICATE, request(password)).await;
+        let mut answer = connection.call(AUTHENTICATE, request(password)).await;
+        if answer.as_ref().is_err_and(is_rejected)
+            && let Some(file) = &self.password_file
+            && let Some(changed) = file.read().filter(|stored| stored != password)
+        {
+            answer = connection.call(AUTHENTICATE, request(&changed)).await;
+            if answer.is_ok() {
+                file.note_accepted(changed);
+            }
+        }
         match &self.second_password {
             Some(second) if answer.as_ref().is_err_and(is_rejected) => {
                 connection.call(AUTHENTICATE, request(second)).await

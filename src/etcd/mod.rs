@@ -16,6 +16,7 @@ pub mod log_position;
 pub mod member;
 pub mod membership;
 pub mod pager;
+pub mod password_file;
 pub mod pb;
 pub mod plural;
 pub mod range;

@@ -78,6 +78,30 @@ async fn a_password_is_used_although_the_certificate_names_another_user() -> Res
         .map(drop)
 }
 
+/// The restart of the standby ends every token that was issued for the old password.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_running_instance_reads_a_rotated_password_from_its_file() -> Result<()> {
+    let secured = || Cluster::builder(Version::V3_6).secured(Login::Passwords);
+    let (primary, mut standby) = clusters(secured(), secured()).await?;
+    let directory = tempfile::tempdir()?;
+    let file = directory.path().join("password");
+    std::fs::write(&file, PASSWORD)?;
+    let option = format!("--standby-password-file={}", file.display());
+    let mut syncer = attach(&primary, &standby, &[&option, "--lock-ttl=1m"]).await?;
+    primary.client().await?.put("a", "1", None).await?;
+    wait_in_sync(&mut syncer, &primary).await?;
+    std::fs::write(&file, "rotated\n")?;
+    let mut client = standby.client().await?;
+    client
+        .user_change_password("etcd-syncer", "rotated")
+        .await?;
+    standby.stop(0).await?;
+    standby.restart(0).await?;
+    primary.client().await?.put("a", "2", None).await?;
+    let same = wait_same_keys_and_values(&primary, &standby, PATIENCE).await;
+    same.with_context(|| syncer.log().unwrap_or_default())
+}
+
 /// etcd accepts the certificate, and then denies the requests of the certificate's user.
 #[tokio::test]
 async fn a_wrong_password_for_the_standby_is_not_reported_as_a_missing_role() -> Result<()> {

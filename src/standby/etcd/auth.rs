@@ -369,10 +369,10 @@ impl EtcdStandby {
     }
 
     fn own_password(&self) -> Result<String, Failure> {
-        let credentials = self.cluster.session().credentials().ok_or_else(|| {
+        let password = self.cluster.session().password().ok_or_else(|| {
             Failure::Refused("no password is configured for etcd-syncer's user".into())
         })?;
-        text(credentials.password.expose())
+        text(password.expose())
     }
 
     /// Verifies, right after auth was enabled, that the standby accepts etcd-syncer's credentials.
