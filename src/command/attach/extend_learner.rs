@@ -91,7 +91,11 @@ pub(super) async fn find<'a>(
     let recorded = stream.checkpoint?.member.stored_id();
     match learners[..] {
         // An idle, aligned standby has not recorded the learner yet.
-        [only] if stream.is_connected => Some(only),
+        [only] if stream.is_connected && only.id != recorded => {
+            learner_use::stays_connected(config, primary.cluster)
+                .await
+                .then_some(only)
+        }
         _ => learners.into_iter().find(|learner| learner.id == recorded),
     }
 }

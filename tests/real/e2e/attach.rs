@@ -7,8 +7,10 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::{Txn, TxnOp};
+use etcd_syncer::replica::Signal;
 use serde_json::Value;
 
+use super::mvcc_history::wait_signal;
 use crate::harness::{
     CertificateSpec, Cluster, ClusterBuilder, Login, PASSWORD, PATIENCE, Pair, Source, Syncer,
     Version, assert_wording, attach, binary, cases, clusters, eventually, free_port, wait_phase,
@@ -528,6 +530,25 @@ async fn a_second_instance_needs_only_its_own_url() -> Result<()> {
         pair.wait_same().await?;
     }
     Ok(())
+}
+
+/// The instance's signal outlives its learner, and a member that has not started has no name.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_learner_of_a_new_etcd_member_is_not_taken_over() -> Result<()> {
+    let pair = Pair::builder(Version::V3_6, Version::V3_6).source(Source::Raft);
+    let mut pair = pair.start().await?;
+    pair.wait_in_sync().await?;
+    let directory = tempfile::tempdir()?;
+    let valid = valid_options(&pair.primary, &pair.standby, &directory)?;
+    let members = pair.primary.member_list().await?;
+    let learner = members.iter().find(|member| member.is_learner());
+    let learner = learner.context("no learner")?.id();
+    wait_signal(&pair.standby, Signal::LeaderContact).await?;
+    pair.syncer.kill()?;
+    pair.primary.remove_member(learner).await?;
+    pair.primary.add_learner(&local(free_port()?)).await?;
+    let mistake = (vec![], Mentions("--max-learners"));
+    assert_found(&pair.primary, &valid, vec![mistake]).await
 }
 
 /// `attach` must detect the standby's request limit even if no flag sets it. The limit that it
