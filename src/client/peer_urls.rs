@@ -49,12 +49,25 @@ impl PeerUrls {
         Ok(self.known())
     }
 
+    /// Like `get`, but discovers with the login of `client`.
+    pub async fn get_with(&self, client: &Cluster) -> Result<Vec<String>, Message> {
+        if self.known().is_empty() {
+            self.discover(Some(client)).await?;
+        }
+        Ok(self.known())
+    }
+
     /// Reads the member list again, unless the URLs are configured. Call it when they have failed.
     pub fn refresh(&self) -> BoxFuture<'_, Result<(), Message>> {
+        self.discover(None)
+    }
+
+    fn discover<'a>(&'a self, client: Option<&'a Cluster>) -> BoxFuture<'a, Result<(), Message>> {
         Box::pin(async move {
-            let Some((cluster, is_tls)) = &self.discovery else {
+            let Some((configured, is_tls)) = &self.discovery else {
                 return Ok(());
             };
+            let cluster = client.unwrap_or(configured);
             let lists = cluster.endpoints().iter().map(|endpoint| {
                 Box::pin(async move { cluster.member(endpoint).member_list().await })
             });

@@ -107,7 +107,10 @@ impl PeerPort {
     pub(super) async fn connect(&self, cluster: &Cluster) -> Result<Leader, LeaderError> {
         let status = LeaderStatus::of(cluster).await?;
         self.state().cluster = Some(status.cluster);
-        let member = self.find_leader(status.cluster).await?;
+        // A promotion deletes the configured user, so only the writer's login is known to work.
+        let urls = self.urls().get_with(cluster).await;
+        let urls = urls.map_err(LeaderError::NotDiscovered)?;
+        let member = Member::find_leader(&urls, self.tls(), status.cluster).await?;
         Ok(Leader::new(member, &status, read_login(cluster).await?))
     }
 

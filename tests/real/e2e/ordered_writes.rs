@@ -275,6 +275,24 @@ async fn a_promotion_with_a_certificate_and_a_password_completes() -> Result<()>
     Ok(())
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_promotion_discovers_the_peer_urls_as_its_new_user() -> Result<()> {
+    let cluster = || Cluster::builder(Version::V3_6).secured(Login::Passwords);
+    let mut pair = Pair::builder(cluster(), cluster()).start().await?;
+    burst(&pair.primary.client().await?, 50).await?;
+    pair.wait_in_sync().await?;
+    pair.primary.kill(0)?;
+    let ordered = pair.standby.ordered_args_via(&["auto".to_owned()])?;
+    let args = [as_strs(&ordered), vec!["--yes", "--verbose"]].concat();
+    let done = command("promote", &pair.standby, &args).await?;
+    let printed = String::from_utf8_lossy(&done.stderr);
+    ensure!(
+        done.status.success() && !printed.contains("cannot discover"),
+        "{printed}"
+    );
+    Ok(())
+}
+
 /// etcd rejects a proposal from before a change of users, as it would reject a member's. etcd 3.4
 /// reports its auth revision only as a metric.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
