@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use super::instance::ActiveInstance;
+use super::known_members;
 use crate::client::MemberClients;
 use crate::command::sites::Surveyor;
 use crate::config::OnNewHistory;
@@ -89,8 +90,9 @@ impl ActiveInstance {
         if self.standby.site().is_none() {
             return Ok(());
         }
+        // The configured members may all have been replaced.
         let surveyor = Surveyor::new(
-            config.primary.as_ref(),
+            known_members::primary(&self.context).as_ref(),
             &self.standby,
             &config.replica.stream,
         );

@@ -53,7 +53,7 @@ pub(super) fn primary(context: &Context) -> Option<ClusterConfig> {
                 .collect();
         }
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            tracing::warn!(%error, "cannot read {FILE}: only --primary-endpoints are guarded");
+            tracing::warn!(%error, "cannot read {FILE}: only --primary-endpoints are used");
         }
         Ok(_) | Err(_) => {}
     }

@@ -4,6 +4,7 @@
 mod advice;
 mod flat_files;
 mod lost_sites;
+mod replaced_members;
 mod round_trips;
 mod second_accidents;
 
