@@ -93,11 +93,15 @@ impl Material {
             (Some(path), Some(bytes)) => {
                 let option = settings.link.options().trusted_ca;
                 let roots = certificates(option, path, bytes)?;
-                // Only the CA that expires last is monitored, since expired CAs may remain in the
-                // file.
+                // Unused CAs may expire and remain in the file, so only two are monitored: the one
+                // that expires last, and the one that the local certificate depends on.
                 let name = format!("the CA in {}", path.display());
                 let last = named(&name, &roots).max_by_key(|(_, root)| root.not_after);
                 dated.extend(last);
+                let issuer = own
+                    .as_ref()
+                    .and_then(|own| issuer_of(&own.key.cert, &roots));
+                dated.extend(issuer.map(|issuer| (name, issuer)));
                 Some(trust(settings, path, roots, files.revoked.as_deref())?)
             }
             _ => None,
@@ -226,6 +230,18 @@ fn named<'a>(
     read.map(|certificate| (name.to_owned(), certificate))
 }
 
+/// The CA that has signed a certificate of `chain`. Of several, as after a renewal with the same
+/// key, the one that expires last.
+fn issuer_of(chain: &[CertificateDer<'_>], roots: &[CertificateDer<'_>]) -> Option<Certificate> {
+    let chain = Vec::from_iter(chain.iter().filter_map(|der| Parsed::new(der)));
+    roots
+        .iter()
+        .filter_map(|der| Parsed::new(der))
+        .filter(|root| chain.iter().any(|link| link.is_signed_by(root)))
+        .map(|root| root.summary)
+        .max_by_key(|root| root.not_after)
+}
+
 impl LocalIdentity {
     /// Generates a self-signed certificate, for peers that do not verify it.
     pub(super) fn generate(link: Link) -> Result<Self, FilesError> {
@@ -347,4 +363,47 @@ fn serials(
         serials.extend(revoked.map(|revoked| without_zeros(revoked.raw_serial()).to_vec()));
     }
     Ok(serials)
+}
+
+#[cfg(test)]
+mod tests {
+    use rcgen::{CertificateParams, CertifiedIssuer, KeyPair, date_time_ymd};
+
+    use super::*;
+
+    #[test]
+    fn the_ca_in_use_is_monitored_among_others_of_the_same_name() {
+        let [retired, in_use, next] = [2020, 2030, 2040].map(|year| {
+            let mut params = CertificateParams::default();
+            params.not_after = date_time_ymd(year, 1, 1);
+            CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap()
+        });
+        let key = KeyPair::generate().unwrap();
+        let own = CertificateParams::default()
+            .signed_by(&key, &in_use)
+            .unwrap();
+        let files = PemFiles {
+            cert: Some(own.pem().into_bytes()),
+            key: Some(key.serialize_pem().into_bytes()),
+            trusted_ca: Some(
+                [retired.pem(), in_use.pem(), next.pem()]
+                    .concat()
+                    .into_bytes(),
+            ),
+            revoked: None,
+        };
+        let settings = TlsSettings {
+            pair: Some(KeyPairPaths {
+                cert: "own.crt".into(),
+                key: "own.key".into(),
+            }),
+            trusted_ca: Some("ca.crt".into()),
+            ..TlsSettings::new(Link::Peer)
+        };
+        let monitored = Material::of(&settings, &files).unwrap().monitored;
+        let expiries = monitored
+            .iter()
+            .map(|(_, certificate)| certificate.not_after);
+        assert_eq!(expiries.min(), Some(date_time_ymd(2030, 1, 1).into()));
+    }
 }

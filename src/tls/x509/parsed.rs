@@ -17,6 +17,7 @@ use x509_parser::prelude::FromDer as _;
 use x509_parser::x509::X509Version;
 
 use super::name_constraints::Name;
+use super::signature;
 use crate::tls::certificate::Certificate;
 
 /// A well-formed certificate.
@@ -85,6 +86,11 @@ impl<'a> Parsed<'a> {
 
     pub(in crate::tls) fn constrains_names(&self) -> bool {
         !(self.extensions.permitted_names.is_empty() && self.extensions.excluded_names.is_empty())
+    }
+
+    pub(in crate::tls) fn is_signed_by(&self, issuer: &Self) -> bool {
+        self.names_as_issuer(issuer)
+            && signature::verify_certificate(&self.x509, &issuer.x509).is_ok()
     }
 
     pub(super) fn names_as_issuer(&self, issuer: &Self) -> bool {
