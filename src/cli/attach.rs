@@ -105,7 +105,11 @@ pub(super) fn attach(
             ],
         ));
     };
-    let options = AttachOptions { config, peers };
+    let options = AttachOptions {
+        config,
+        peers,
+        checks_archive: true,
+    };
     let flags = args.flags;
     let runtime = super::runtime()?;
     let mut show = check_printer(&flags);
@@ -164,8 +168,6 @@ pub(super) async fn for_failback(
     dry_run: bool,
 ) -> Result<(), Fatal> {
     config.is_failback = true;
-    // The standby does not depend on the archive, whose problems the instance reports.
-    config.archive = None;
     let Some(mut peers) = config.source.learner().cloned() else {
         return Ok(());
     };
@@ -176,7 +178,11 @@ pub(super) async fn for_failback(
         .unique()
         .cloned()
         .collect();
-    let options = AttachOptions { config, peers };
+    let options = AttachOptions {
+        config,
+        peers,
+        checks_archive: false,
+    };
     let flags = ChangeFlags {
         dry_run,
         yes: true,

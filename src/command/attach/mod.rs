@@ -50,6 +50,8 @@ pub struct AttachOptions {
     /// The configuration of `run`.
     pub config: Config,
     pub peers: RaftSettings,
+    /// False in a rejoin, which must give the primary a standby even while the archive is down.
+    pub checks_archive: bool,
 }
 
 pub struct Preflight {
@@ -100,7 +102,9 @@ impl AttachOptions {
         let used_bytes = connection.as_ref().map(|connection| connection.used_bytes);
         data_dir::check(config, used_bytes, &mut report);
         let cluster = connection.as_ref().map(|connection| &connection.cluster);
-        archive::check(config, cluster, &mut report).await;
+        if self.checks_archive {
+            archive::check(config, cluster, &mut report).await;
+        }
         if let Some(primary) = &primary {
             if let Some(standby) = &config.standby {
                 let replacement = extension.as_ref().and_then(|change| change.replacement);
