@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::data_dir;
 use super::primary::PrimaryMembers;
 use crate::archive::{Catalog, Timeline};
+use crate::client::log_if_slow;
 use crate::config::Config;
 use crate::etcd::ids::{ClusterId, MemberId, RaftIndex};
 use crate::ledger::checkpoint::{Checkpoint, StreamRecord};
@@ -67,7 +68,7 @@ pub(super) async fn stays_connected(config: &Config, primary: ClusterId) -> bool
         tokio::time::sleep(Duration::from_secs(signal.ttl.unsigned_abs()) + CONTACT_MARGIN).await;
         StandbyStream::read(config, primary).await
     };
-    Box::pin(later)
+    log_if_slow("checking whether an instance uses the learner", later)
         .await
         .is_some_and(|stream| stream.is_connected)
 }
