@@ -212,7 +212,9 @@ fn execute(
         Command::Status(args) => status::main(&args, sources),
         Command::Replay(args) => replay::main(*args, connections),
         Command::Seed(args) => seed::main(*args, sources, connections),
-        Command::Promote(args) => switchover::promote(args, file, connections),
+        Command::Promote(args) => {
+            switchover::promote(args, file, sources.data_dir.clone(), connections)
+        }
         Command::Switch(args) => switchover::switch(args, file, connections),
         Command::Rejoin(args) => switchover::rejoin::main(*args, connections),
         Command::Drill(args) => switchover::drill(args, connections),

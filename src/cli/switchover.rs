@@ -205,6 +205,7 @@ pub(super) fn drill(args: Drill, connections: &mut Connections) -> Result<Exit, 
 pub(super) fn promote(
     args: Promote,
     file: Option<ConfigFile>,
+    instance_data_dir: Option<PathBuf>,
     connections: &mut Connections,
 ) -> Result<Exit, Fatal> {
     if args.forget {
@@ -221,6 +222,7 @@ pub(super) fn promote(
             accepts_loss: args.accept_loss,
             archive: Some(args.archive).filter(ArchiveUrl::is_given),
         },
+        instance_data_dir,
         force: args.force,
         ..options(&args.common)?
     };
