@@ -72,7 +72,7 @@ impl StatusClient {
             Err(HttpError::Timeout { waited }) => Err(message!["no response within {waited:?}"]),
             Err(HttpError::Exchange(error)) if self.tls.is_none() => Err(message![
                 with_causes(&error),
-                hint = "if the instance has --status-cert-file, pass that certificate's CA as --cacert"
+                hint = "if the instance has --status-cert-file, pass its CA as --cacert"
             ]),
             Err(HttpError::Exchange(error)) => Err(with_causes(&error)),
             Err(error) => Err(with_causes(&error)),
