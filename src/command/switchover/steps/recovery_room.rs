@@ -27,13 +27,17 @@ pub(super) struct Room {
     /// With an estimate of the writes since it was read, because etcd reports those late. `None`
     /// if the quota is disabled or unknown.
     space: Option<Space>,
+    /// The bytes that are kept free. `space` counts them as used.
+    reserve: u64,
 }
 
 impl Room {
     pub(super) async fn measure(standby: EtcdStandby, scope: &Scope) -> Result<Self, Fatal> {
+        let reserve = read_space(&standby, 0).await?.map_or(0, reserve_of);
         Ok(Self {
+            reserve,
             may_compact: scope.is_whole() && !scope.is_shared(),
-            space: read_space(&standby).await?,
+            space: read_space(&standby, reserve).await?,
             standby,
         })
     }
@@ -56,7 +60,9 @@ impl Room {
             let mut freed_at = Instant::now();
             while fitting(sizes, space) < sizes.len() && freed_at.elapsed() < COMPACTION_IDLE_MAX {
                 sleep(POLL_EVERY).await;
-                let later = read_space(&self.standby).await?.unwrap_or(space);
+                let later = read_space(&self.standby, self.reserve)
+                    .await?
+                    .unwrap_or(space);
                 if later.used < space.used {
                     freed_at = Instant::now();
                 }
@@ -65,7 +71,9 @@ impl Room {
         } else if fitting(sizes, space) == 0 {
             // The estimate includes the writes outside of the stream's scope.
             sleep(POLL_EVERY).await;
-            space = read_space(&self.standby).await?.unwrap_or(space);
+            space = read_space(&self.standby, self.reserve)
+                .await?
+                .unwrap_or(space);
         }
         let count = fitting(sizes, space);
         if count == 0 {
@@ -78,12 +86,17 @@ impl Room {
     }
 }
 
-async fn read_space(standby: &EtcdStandby) -> Result<Option<Space>, Fatal> {
+/// A standby that is nearly full from the start still recovers some writes.
+fn reserve_of(space: Space) -> u64 {
+    (space.quota / RESERVE_DIVISOR).min(space.free() / 2)
+}
+
+async fn read_space(standby: &EtcdStandby, reserve: u64) -> Result<Option<Space>, Fatal> {
     let cluster = standby.cluster();
     let status = cluster.status().await?;
     let space = Space::of(cluster, &status).await;
     Ok(space.map(|space| Space {
-        used: space.used + space.quota / RESERVE_DIVISOR,
+        used: space.used + reserve,
         ..space
     }))
 }
@@ -104,4 +117,15 @@ fn fitting(sizes: &[u64], space: Space) -> usize {
         space.has_room_for(bytes)
     };
     sizes.iter().take_while(fits).count()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_reserve_never_takes_all_free_space() {
+        let reserves = [0, 800, 950, 1_100].map(|used| reserve_of(Space { used, quota: 1_000 }));
+        assert_eq!(reserves, [100, 100, 25, 0]);
+    }
 }
