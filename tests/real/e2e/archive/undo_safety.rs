@@ -487,8 +487,9 @@ async fn a_failover_is_noticed_after_the_prompt_and_without_the_new_primary() ->
     let terminal = Terminal::new(scene.primary.binaries()?)?;
     let file = |name: &str| terminal.directory().join(name);
     std::fs::write(file("typed"), "")?;
+    // `tail` is detached, because `script` waits for all of its children before its last output.
     let _undo = terminal.start(&format!(
-        "script -qfec '{command}' /dev/null < <(tail --pid=$$ -f typed)"
+        "script -qfec '{command}' /dev/null < <(tail --pid=$$ -f typed &)"
     ))?;
     let shows = async |text: &str| {
         let has_text =
