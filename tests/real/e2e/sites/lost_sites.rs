@@ -265,18 +265,24 @@ async fn a_rejoin_from_a_new_host_removes_the_learner_of_the_lost_host() -> Resu
     sites.wait_protected(Berlin).await
 }
 
+async fn switchover_summary(sites: &NamedSites) -> Result<String> {
+    let output = sites.try_run("switch --to berlin --dry-run").await?;
+    ensure!(output.status.success(), "{output:?}");
+    Ok(String::from_utf8(output.stderr)?)
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_switchover_warns_of_a_standby_member_that_is_down() -> Result<()> {
     let berlin = Cluster::builder(Version::V3_6).members(3);
     let mut sites =
         NamedSites::configure(clusters(Version::V3_6, berlin).await?, Source::Raft, "")?;
     sites.protect_paris().await?;
-    let summary = sites.run("switch --to berlin --dry-run").await?;
+    let summary = switchover_summary(&sites).await?;
     ensure!(!summary.contains("serves no reads"), "{summary}");
 
     let follower = (sites[Berlin].leader().await? + 1) % 3;
     sites[Berlin].kill(follower)?;
-    let summary = sites.run("switch --to berlin --dry-run").await?;
+    let summary = switchover_summary(&sites).await?;
     ensure!(summary.contains("serves no reads"), "{summary}");
     Ok(())
 }
