@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
-# Prints the path of MinIO, the S3 server of the archive's tests. It is the one on PATH, or
-# conda-forge's, which is installed into the cache that also holds etcd.
+# Prints the path of MinIO, the S3 server of the archive's tests. Unless MinIO is on PATH, it is
+# installed into the cache that also holds etcd: from conda-forge if micromamba is installed, and
+# with Go otherwise.
 set -euo pipefail
 
 if command -v minio; then
@@ -11,13 +12,15 @@ mkdir -p "$cache"
 exec 9> "$cache/.lock"
 flock 9
 if [[ ! -e "$cache/env/complete" ]]; then
-  if ! command -v micromamba > /dev/null; then
-    echo "MinIO is missing: put minio or micromamba on PATH" >&2
-    exit 1
-  fi
   rm -rf "$cache/env"
-  micromamba create --yes --quiet --prefix "$cache/env" --override-channels --channel conda-forge \
-    minio-server >&2
+  if command -v micromamba > /dev/null; then
+    micromamba create --yes --quiet --prefix "$cache/env" --override-channels --channel conda-forge \
+      minio-server >&2
+  else
+    echo "install.sh: building MinIO with Go, which takes a few minutes" >&2
+    CGO_ENABLED=0 GOBIN="$cache/env/bin" go install -trimpath -ldflags="-s -w" \
+      github.com/minio/minio@v0.0.0-20260212201848-7aac2a2c5b7c >&2
+  fi
   touch "$cache/env/complete"
 fi
 echo "$cache/env/bin/minio"
