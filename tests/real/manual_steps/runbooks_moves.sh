@@ -54,7 +54,7 @@ run_block "check"
 # The learner is replaced while the instance runs, as in the production setup. The archive has no gap.
 stop_syncer
 mkdir archive
-echo "archive: file://$top/archive" >> "$ETCD_SYNCER_CONFIG"
+echo "archive: file://${top:?}/archive" >> "$ETCD_SYNCER_CONFIG"
 start_syncer
 wait_in_sync
 archive_key() {
