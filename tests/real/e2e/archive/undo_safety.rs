@@ -486,11 +486,10 @@ async fn a_failover_is_noticed_after_the_prompt_and_without_the_new_primary() ->
     );
     let terminal = Terminal::new(scene.primary.binaries()?)?;
     let file = |name: &str| terminal.directory().join(name);
-    std::fs::write(file("typed"), "")?;
-    // `tail` is detached, because `script` waits for all of its children before its last output.
-    let _undo = terminal.start(&format!(
-        "script -qfec '{command}' /dev/null < <(tail --pid=$$ -f typed &)"
-    ))?;
+    // The input is a named pipe, not a process: `script` stops relaying output as soon as any of
+    // its children exits, including one that it inherited from the shell.
+    terminal.run("mkfifo typed", "").await?;
+    let _undo = terminal.start(&format!("script -qfec '{command}' /dev/null <> typed"))?;
     let shows = async |text: &str| {
         let has_text =
             async || assert_contains_all(&std::fs::read_to_string(file("log"))?, &[text]);
