@@ -148,6 +148,8 @@ pub struct Fatal {
     pub message: Message,
     /// What the message states about the clusters after a failed move.
     pub aftermath: Option<Aftermath>,
+    /// The option that is at fault, without its leading dashes.
+    pub option: Option<Box<str>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -167,7 +169,15 @@ impl Fatal {
             cause,
             message: message.to_message(),
             aftermath: None,
+            option: None,
         }
+    }
+
+    /// Lets the error show the line of the configuration file that sets `option`.
+    #[must_use]
+    pub fn about_option(self, option: &str) -> Self {
+        let option = Some(option.trim_start_matches('-').into());
+        Self { option, ..self }
     }
 
     #[must_use]

@@ -165,20 +165,18 @@ impl Sources {
 
     /// Adds to a usage error where the file sets the option.
     pub(super) fn locate(&self, error: Fatal) -> Fatal {
+        let Some(option) = error.option.as_deref() else {
+            return error;
+        };
         let file = if self.file.direction.is_some() {
             &self.whole_file
         } else {
             &self.file
         };
-        let place = file
-            .locate(&error.message)
-            .filter(|_| error.cause == Cause::Usage);
-        let names_role = ["--primary-", "--standby-", "--peer-"]
-            .iter()
-            .any(|start| error.message.contains(start));
-        match (place, &file.direction) {
+        match (file.locate(option), &file.direction) {
             (Some(place), _) => error.with_detail(&place),
-            (None, Some(Direction { primary, standby })) if names_role => {
+            (None, Some(direction)) if direction.origin_of(option).is_some() => {
+                let Direction { primary, standby } = direction;
                 error.with_hint(message![
                     "in the file, the primary's options are those of {primary}, and the standby's \
                      those of {standby}"
@@ -271,8 +269,16 @@ fn file_error(file: &File, mut error: clap::Error) -> Fatal {
     let text = error.render().to_string();
     let without_tips = text.split("\n\n").next().unwrap_or_default();
     let fatal = with_parser_hints(without_tips, &error);
-    let place = file.locate(&fatal.message).unwrap_or_default();
-    fatal.with_detail(&place)
+    let place = invalid_option(&error).and_then(|option| file.locate(option));
+    fatal.with_detail(&place.unwrap_or_default())
+}
+
+/// clap identifies an option by its usage, such as `--stream <NAME>` or `--yes[=<BOOL>]`.
+fn invalid_option(error: &clap::Error) -> Option<&str> {
+    let ContextValue::String(usage) = error.get(ContextKind::InvalidArg)? else {
+        return None;
+    };
+    usage.strip_prefix("--")?.split([' ', '[', '=']).next()
 }
 
 /// Makes clap ignore environment variables that are set to an empty value.

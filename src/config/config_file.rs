@@ -204,16 +204,14 @@ impl File {
         Some(entry.line)
     }
 
-    /// Returns a line for an error message, with the file and line of the first option that the
-    /// message mentions. `None` if the file does not contain that option.
+    /// Returns a line for an error message, with the file and line of an option. `None` if the file
+    /// does not contain that option.
     #[must_use]
-    pub fn locate(&self, message: &str) -> Option<String> {
-        let mut words = message.split(|c: char| !c.is_ascii_lowercase() && c != '-');
-        let named = words.find_map(|word| word.strip_prefix("--"));
+    pub fn locate(&self, option: &str) -> Option<String> {
         let mut entries = self.entries.iter();
         let Entry {
             name, line, values, ..
-        } = entries.find(|entry| named == Some(&entry.name) && entry.line > 0)?;
+        } = entries.find(|entry| entry.name == option && entry.line > 0)?;
         let state = if values.is_empty() {
             "has no value"
         } else {

@@ -50,7 +50,10 @@ pub enum ConfigError {
         given: String,
         certified: String,
     },
-    NotWithSites(Message),
+    NotWithSites {
+        option: &'static str,
+        value: &'static str,
+    },
     Archive(Message),
     /// The prefix options are inconsistent.
     Scope(#[from] scope::ScopeError),
@@ -58,6 +61,11 @@ pub enum ConfigError {
     Read {
         /// The path, in a form that is safe to print.
         place: String,
+        source: std::io::Error,
+    },
+    /// The path is omitted, because it may be the password itself.
+    NoPasswordFile {
+        option: String,
         source: std::io::Error,
     },
     /// A password is unreadable or invalid.
@@ -87,6 +95,34 @@ impl ConfigError {
         Self::Needs {
             given: given.to_owned(),
             needed,
+        }
+    }
+
+    /// The option that is at fault.
+    fn option(&self) -> Option<&str> {
+        match self {
+            Self::Needs { given, .. } if given.starts_with("--") => Some(given),
+            Self::Missing { option, .. }
+            | Self::Value { option, .. }
+            | Self::NotForZooKeeper { option, .. }
+            | Self::PlainUrls(option)
+            | Self::Needs { needed: option, .. }
+            | Self::NoTrustedCa {
+                trusted_ca: option, ..
+            }
+            | Self::NotWithSites { option, .. }
+            | Self::Tls(
+                tls::FilesError::Read { option, .. } | tls::FilesError::Content { option, .. },
+            ) => Some(option),
+            Self::NoPasswordFile { option, .. } => Some(option),
+            Self::Archive(_) => Some("archive"),
+            Self::Scope(error) => Some(error.problem().option()),
+            Self::Misspelt { .. }
+            | Self::Tls(_)
+            | Self::OtherUser { .. }
+            | Self::Read { .. }
+            | Self::Password { .. }
+            | Self::Parse { .. } => None,
         }
     }
 }
@@ -129,12 +165,19 @@ impl ToMessage for ConfigError {
                  a certificate whose common name is {certified:?}",
                 hint = "use that name, or set a password"
             ],
-            Self::NotWithSites(why) => why.clone(),
+            Self::NotWithSites { option, value } => message![
+                "--{option}={value} cannot be combined with sites",
+                hint = "remove it"
+            ],
             Self::Archive(why) => message!["--archive: ", why],
             Self::Scope(error) => error.to_message(),
             Self::Read { place, source } => {
                 message!["cannot read the configuration {place}: ", source]
             }
+            Self::NoPasswordFile { option, source } => message![
+                "cannot use the password in the file of --{option}: {source}",
+                hint = "pass the path of a file that contains only the password"
+            ],
             Self::Password { place, why } => message!["cannot use the password in {place}: ", why],
             Self::Parse { path, why } => {
                 let path = path.display();
@@ -146,6 +189,10 @@ impl ToMessage for ConfigError {
 
 impl From<ConfigError> for Fatal {
     fn from(error: ConfigError) -> Self {
-        Self::new(Cause::Usage, error)
+        let fatal = Self::new(Cause::Usage, &error);
+        match error.option() {
+            Some(option) => fatal.about_option(option),
+            None => fatal,
+        }
     }
 }

@@ -8,7 +8,7 @@ use super::{ConfigError, encoding};
 use crate::etcd::password_file::PasswordFile;
 use crate::etcd::secret::Secret;
 use crate::pipeline::plan::auth::StandbyLogin;
-use crate::text::{ToMessage, message};
+use crate::text::ToMessage;
 
 /// The longest password that bcrypt accepts.
 const PASSWORD_BYTES_MAX: usize = 72;
@@ -120,19 +120,14 @@ fn from_environment(variable: &'static str) -> Result<Option<Password>, ConfigEr
 
 /// Reads a file that contains the password as its only line.
 fn from_file(path: &Path, name: &str) -> Result<Password, ConfigError> {
-    let read = std::fs::read(path);
-    // Do not print a path that does not exist: it may be the password itself.
-    if !path.exists()
-        && let Err(error) = &read
-    {
-        let why = message![
-            "{error}",
-            hint = "pass the path of a file that contains only the password"
-        ];
-        return Err(unusable(&format!("the file of --{name}-file"), why));
-    }
     let place = path.display().to_string();
-    let bytes = read.map_err(|error| unusable(&place, error))?;
+    let bytes = std::fs::read(path).map_err(|source| {
+        if path.exists() {
+            return unusable(&place, source);
+        }
+        let option = format!("{name}-file");
+        ConfigError::NoPasswordFile { option, source }
+    })?;
     let text = encoding::decode(&bytes).map_err(|error| unusable(&place, error))?;
     let has_bom = bytes.starts_with(BOM.as_bytes());
     checked(text.trim_end_matches(['\r', '\n']), has_bom, &place)

@@ -218,14 +218,15 @@ pub(super) fn check_overrides(overridden: &[String]) -> Result<(), Message> {
 impl Config {
     /// The service of two sites keeps running, and leaves the choice of a history to the operator.
     pub(super) fn check_sites(self) -> Result<Self, ConfigError> {
-        let option = match self.standby_site() {
-            Some(_) if self.after_promotion == AfterPromotion::Exit => "--after-promotion=exit",
-            Some(_) if self.on_new_history == OnNewHistory::Copy => "--on-new-history=copy",
-            Some(_) | None => return Ok(self),
-        };
-        Err(ConfigError::NotWithSites(message![
-            "{option} cannot be combined with sites",
-            hint = "remove it"
-        ]))
+        let refuse = |option, value| Err(ConfigError::NotWithSites { option, value });
+        match self.standby_site() {
+            Some(_) if self.after_promotion == AfterPromotion::Exit => {
+                refuse("after-promotion", "exit")
+            }
+            Some(_) if self.on_new_history == OnNewHistory::Copy => {
+                refuse("on-new-history", "copy")
+            }
+            Some(_) | None => Ok(self),
+        }
     }
 }

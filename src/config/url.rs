@@ -73,6 +73,7 @@ impl<T: Clone + Send + Sync + 'static> TypedValueParser for Url<T> {
             let text = format!("invalid value{value} for '{option}': {}\n", why.cause());
             let hints = why.hints().map(|hint| hint.to_string()).collect();
             let mut error = clap::Error::raw(ErrorKind::ValueValidation, text).with_cmd(command);
+            error.insert(ContextKind::InvalidArg, ContextValue::String(option));
             error.insert(ContextKind::Custom, ContextValue::Strings(hints));
             error
         })

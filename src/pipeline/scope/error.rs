@@ -70,6 +70,25 @@ pub enum ScopeProblem {
     },
 }
 
+impl ScopeProblem {
+    /// The option to correct first.
+    #[must_use]
+    pub fn option(&self) -> &'static str {
+        match self {
+            Self::Empty { option } => option,
+            Self::TooLong { .. } | Self::IncludesReserved(_) | Self::Excluded(_) => {
+                "include-prefix"
+            }
+            Self::NothingToExclude(_) | Self::Nothing => "exclude-prefix",
+            Self::NothingToRewrite { .. }
+            | Self::NoName { .. }
+            | Self::Ambiguous(..)
+            | Self::Reserved { .. }
+            | Self::Collision { .. } => "rewrite-prefix",
+        }
+    }
+}
+
 impl ToMessage for ScopeProblem {
     fn to_message(&self) -> Message {
         match self {

@@ -46,7 +46,7 @@ pub async fn check(hook: &Hook) -> Result<(), Fatal> {
         Ok(checked) => String::from_utf8_lossy(&checked.stderr).trim().to_owned(),
         Err(error) => format!("cannot run {SHELL}: {error}"),
     };
-    Err(Fatal::new(Cause::Usage, format!("--on-open: {why}")))
+    Err(Fatal::new(Cause::Usage, format!("--on-open: {why}")).about_option("on-open"))
 }
 
 /// Runs the command with these variables, and kills its process group at the time limit.
