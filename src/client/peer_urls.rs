@@ -41,18 +41,11 @@ impl PeerUrls {
         known.unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// The known URLs; discovers them if there are none.
-    pub async fn get(&self) -> Result<Vec<String>, Message> {
+    /// The known URLs. If there are none, discovers them with `client`, or else with the configured
+    /// login.
+    pub async fn get(&self, client: Option<&Cluster>) -> Result<Vec<String>, Message> {
         if self.known().is_empty() {
-            self.refresh().await?;
-        }
-        Ok(self.known())
-    }
-
-    /// Like `get`, but discovers with the login of `client`.
-    pub async fn get_with(&self, client: &Cluster) -> Result<Vec<String>, Message> {
-        if self.known().is_empty() {
-            self.discover(Some(client)).await?;
+            self.discover(client).await?;
         }
         Ok(self.known())
     }

@@ -220,7 +220,7 @@ pub(super) async fn explain_refusal(
     if refused.cause != Cause::StandbyRefuses {
         return refused;
     }
-    for url in &peers.urls.get().await.unwrap_or_default() {
+    for url in &peers.urls.get(None).await.unwrap_or_default() {
         let listing = member_queries::fetch_members(peers.tls.as_ref(), url, JOIN_TIMEOUT).await;
         if let Ok(listing) = listing
             && let Some(same) = same_cluster(config, listing.cluster, &listing.members)
@@ -254,7 +254,11 @@ fn join_cause(error: &JoinError) -> Option<Cause> {
 pub(crate) async fn look_up(peers: &RaftSettings) -> Result<Lookup, JoinError> {
     let tls = peers.tls.as_ref();
     let own_url = &peers.advertise;
-    let urls = peers.urls.get().await.map_err(JoinError::NotDiscovered)?;
+    let urls = peers
+        .urls
+        .get(None)
+        .await
+        .map_err(JoinError::NotDiscovered)?;
     let found = member_lookup::find_self(tls, &urls, own_url, JOIN_TIMEOUT).await;
     // The members may have been replaced. The next attempt uses the new ones.
     if found.is_err()

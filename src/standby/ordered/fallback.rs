@@ -88,7 +88,7 @@ impl PeerPort {
 
     /// One error for each URL that does not reach a member of `cluster`.
     pub async fn unreachable(&self, cluster: ClusterId) -> Vec<Message> {
-        let urls = match self.urls().get().await {
+        let urls = match self.urls().get(None).await {
             Ok(urls) => urls,
             Err(error) => return vec![error.without_id()],
         };
@@ -108,7 +108,7 @@ impl PeerPort {
         let status = LeaderStatus::of(cluster).await?;
         self.state().cluster = Some(status.cluster);
         // A promotion deletes the configured user, so only the writer's login is known to work.
-        let urls = self.urls().get_with(cluster).await;
+        let urls = self.urls().get(Some(cluster)).await;
         let urls = urls.map_err(LeaderError::NotDiscovered)?;
         let member = Member::find_leader(&urls, self.tls(), status.cluster).await?;
         Ok(Leader::new(member, &status, read_login(cluster).await?))
