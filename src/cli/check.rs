@@ -58,7 +58,7 @@ fn usage(message: impl ToMessage) -> Fatal {
 
 /// Maps a general failure to `CannotTell`, so that scripts can distinguish it from a difference by
 /// the exit code.
-fn cannot_tell(mut fatal: Fatal) -> Fatal {
+pub(super) fn cannot_tell(mut fatal: Fatal) -> Fatal {
     if fatal.cause == Cause::Failed {
         fatal.cause = Cause::CannotTell;
     }

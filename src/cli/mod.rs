@@ -141,7 +141,11 @@ pub fn main() -> Result<Exit, Fatal> {
     };
     let mut reverse = directions.next();
     let primary = sites::choose(&given.options.command.direction(), &given.sources)
-        .map_err(|error| given.sources.locate(error))?;
+        .map_err(|error| given.sources.locate(error))
+        .map_err(|error| match given.options.command {
+            Command::Check(_) => check::cannot_tell(error),
+            _ => error,
+        })?;
     if primary == End::Target
         && let Some(reverse) = &mut reverse
     {

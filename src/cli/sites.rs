@@ -134,9 +134,15 @@ pub(super) fn choose(wanted: &Wanted<'_>, sources: &Sources) -> Result<End, Fata
         } else {
             "primary"
         };
+        let is_readable = |end| survey.state(end).is_some();
+        let finding = if End::BOTH.into_iter().all(is_readable) {
+            "found no"
+        } else {
+            "cannot identify the"
+        };
         Fatal::new(
             Cause::Failed,
-            message!["found no {role}: ", survey.advice()],
+            message!["{finding} {role}: ", survey.advice()],
         )
         .completed(&pair.connections)
     })

@@ -8,7 +8,7 @@ use etcd_client::PutOptions;
 use super::{configured, failing_status};
 use crate::harness::Site::{Berlin, Paris};
 use crate::harness::program::assert_contains_all;
-use crate::harness::{NamedSites, Source, Version};
+use crate::harness::{NamedSites, Source, Version, assert_fails};
 
 async fn both_sites_are_new(sites: &mut NamedSites) -> Result<()> {
     sites.restart_instance(0)?;
@@ -52,6 +52,7 @@ async fn the_standby_is_restored_from_an_older_seed(sites: &mut NamedSites) -> R
     sites.wait_protected(Paris).await?;
     let file = sites.path("older.db");
     sites[Berlin].kill_all()?;
+    assert_fails(&sites.try_run("check").await?, 2, "site-unreadable")?;
     sites[Berlin].restore(&file).await?;
     sites
         .wait_status("halted", |status| status["phase"] == "halted")
