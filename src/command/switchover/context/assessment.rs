@@ -102,8 +102,10 @@ pub(crate) fn diverged_history_message() -> Message {
 #[must_use]
 pub fn unguarded_warning() -> Message {
     message![
-        "no instance of this stream is active, so NOTHING WILL FREEZE a primary that returns",
-        hint = "start etcd-syncer with a working login"
+        "no instance of this stream is active at the moment, and without one NOTHING WILL FREEZE \
+         a primary that returns",
+        hint = "unless etcd-syncer is starting or changing its direction, start it with a working \
+                login"
     ]
 }
 
