@@ -120,7 +120,9 @@ impl Page {
         (alone > ALONE_MAX && learner.peer_urls.len() > 1).then(|| {
             message![
                 "the learner has several peer URLs, but no passive instance was seen for a minute",
-                hint = "check that one is running and can log in to the standby"
+                hint = "check that one is running and can log in to the standby",
+                hint = "if its host was retired, remove its URL with `etcd-syncer detach`, and \
+                        then run `etcd-syncer attach` on each remaining host"
             ]
         })
     }
