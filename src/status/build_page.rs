@@ -269,7 +269,18 @@ impl Page {
         ];
         let mut commands = Vec::new();
         let risks = self.failover_risks.iter_mut().map(|risk| &mut risk.text);
-        for message in messages.into_iter().flatten().chain(risks) {
+        let of_guard = self.promotion.iter_mut().flat_map(|promotion| {
+            promotion
+                .warnings
+                .iter_mut()
+                .chain([&mut promotion.summary])
+        });
+        let alarms = self
+            .certificates
+            .iter_mut()
+            .filter_map(|connection| connection.alarm.as_mut());
+        let warnings = risks.chain(of_guard).chain(alarms);
+        for message in messages.into_iter().flatten().chain(warnings) {
             *message = connections.complete(message);
             commands.extend(message.commands().map(ToString::to_string));
         }
@@ -380,6 +391,24 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
+    use crate::etcd::command_hints::{ConfigFile, NamedSite};
+
+    #[test]
+    fn the_guards_warnings_name_the_options_of_a_site() {
+        let mut board = Board::new("test", String::new(), Vec::new());
+        board.connections.standby.site = Some(NamedSite {
+            name: "berlin".to_owned(),
+            file: ConfigFile::default(),
+        });
+        let mut page = Page::of(&board, Instant::now());
+        page.add_promotion(&PromotionPage {
+            error: Some("check --standby-user".into()),
+            ..PromotionPage::default()
+        });
+        page.complete_commands(&board.connections);
+        let warnings = page.promotion.unwrap().warnings;
+        assert!(warnings[0].ends_with("sites.berlin.user"), "{warnings:?}");
+    }
 
     /// A watch channel blocks new readers while a writer waits, so a reader that takes a second
     /// guard of the same channel deadlocks with that writer.
