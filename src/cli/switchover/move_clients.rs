@@ -103,23 +103,20 @@ pub(super) fn run(
         confirm(&format!("{verb} to the standby at {host}?"), &refusal)?;
     }
     let signal = runtime.block_on(plan.announce());
-    let execution = execute(args, connections.failback(), &plan, hold);
-    let result = match args.hook.hook() {
-        None => runtime.block_on(execution),
-        Some(_) => runtime.block_on(unless_interrupted(execution)),
-    };
+    let result = runtime.block_on(execute(args, connections.failback(), &plan, hold));
     runtime.block_on(signal.end());
     result
 }
 
-/// The hook runs in its own process group, which a signal to this command does not reach.
+/// Turns a signal into an error, because the primary may be frozen by then. That also kills the
+/// hook, whose process group the signal does not reach.
 pub(super) async fn unless_interrupted<T>(
     execution: impl Future<Output = Result<T, Fatal>>,
 ) -> Result<T, Fatal> {
     let stop = stop_on_signals(std::future::ready(()))?;
     let interrupted = message![
-        "interrupted, and the --on-open command was killed if it was running",
-        hint = "run this command again"
+        "interrupted: until the move is finished, clients may be unable to write to either cluster",
+        hint = "run this command again, which also repeats any --on-open command"
     ];
     let result = stop.run_until_cancelled(execution).await;
     result.unwrap_or_else(|| Err(Fatal::new(Cause::Failed, interrupted)))
@@ -205,7 +202,7 @@ async fn execute(
     let progress = RefCell::new(SharedProgress::new(args.dialogue.verbose, args.all_streams));
     let execution = plan.execute(|stream, step| progress.borrow_mut().show(stream, step));
     let streams = &plan.streams;
-    let reports = several::with_common_figures(execution.await?);
+    let reports = several::with_common_figures(unless_interrupted(execution).await?);
     output::print(
         &json(args, streams, &reports),
         args.dialogue.json,
@@ -268,12 +265,18 @@ fn print_result(
 }
 
 async fn hold(streams: &Streams, time: Duration) -> Result<(), Fatal> {
+    // The move's signal handlers stay installed, so a signal no longer ends the process.
+    let stop = stop_on_signals(std::future::ready(()))?;
     let mut err = io::stderr();
     // Continue even if the terminal is closed.
     let text = humantime::format_duration(time);
     let _gone = writeln!(err, "\nRenewing leases for {text}: move the clients now.");
     let renewal = streams.check(async |clusters| switchover::hold_leases(clusters, time).await);
-    let left = renewal.await?.into_iter().max().unwrap_or_default();
+    let Some(counts) = stop.run_until_cancelled(renewal).await else {
+        let message = "interrupted: the standby accepts writes, and --hold has ended early";
+        return Err(Fatal::new(Cause::Failed, message));
+    };
+    let left = counts?.into_iter().max().unwrap_or_default();
     let _gone = writeln!(err, "Stopped renewing {}.", pluralize(left, "lease"));
     Ok(())
 }
