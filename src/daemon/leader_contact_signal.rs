@@ -14,30 +14,34 @@ const CHECK_EVERY: Duration = Duration::from_millis(100);
 const RENEW_EVERY: Duration = Duration::from_millis(500);
 
 impl ActiveInstance {
-    /// Keeps the signal raised that describes the primary's leader, if there is one.
+    /// Keeps the signals raised that describe the contact with the primary's leader.
     pub(super) async fn signal_leader_contact(&self, silence_max: Duration) -> Infallible {
         let mut standby = self.standby.open_without_retries();
         let stream = &self.context.config.replica.stream;
-        let mut raised = None;
+        let mut raised: Vec<Signal> = Vec::new();
         let mut renewed = tokio::time::Instant::now();
         loop {
             tokio::time::sleep(CHECK_EVERY).await;
-            let wanted = self.leader_signal(silence_max);
+            let wanted = self.leader_signals(silence_max);
             if wanted == raised && renewed.elapsed() < RENEW_EVERY {
                 continue;
             }
             let mut result = Ok(());
-            if let Some(outdated) = raised.filter(|_| raised != wanted) {
-                result = outdated.lower(&mut standby, stream).await;
+            for outdated in raised.iter().filter(|signal| !wanted.contains(signal)) {
+                result = result.and(outdated.lower(&mut standby, stream).await);
             }
-            let kept = match wanted {
-                // A promotion revokes this signal, which must not reappear among clients' leases.
-                Some(signal @ Signal::Drained) if raised == wanted => {
-                    signal.renew(&mut standby, stream).await.map(drop)
+            let kept = async {
+                for signal in &wanted {
+                    // A promotion revokes `Drained`, which must not reappear among clients' leases.
+                    if *signal == Signal::Drained && raised == wanted {
+                        signal.renew(&mut standby, stream).await?;
+                    } else {
+                        signal.keep(&mut standby, stream).await?;
+                    }
                 }
-                Some(signal) => signal.keep(&mut standby, stream).await,
-                None => Ok(()),
-            };
+                Ok(())
+            }
+            .await;
             // After a failure a signal expires by itself, and the contact is granted again.
             raised = wanted;
             renewed = tokio::time::Instant::now();
@@ -52,12 +56,23 @@ impl ActiveInstance {
         }
     }
 
-    fn leader_signal(&self, silence_max: Duration) -> Option<Signal> {
+    fn leader_signals(&self, silence_max: Duration) -> Vec<Signal> {
         let board = self.context.board();
-        if board.last_heard()?.elapsed() > silence_max {
-            return board.is_drained().then_some(Signal::Drained);
+        let Some(heard) = board.last_heard() else {
+            return Vec::new();
+        };
+        if heard.elapsed() > silence_max {
+            return Vec::from_iter(board.is_drained().then_some(Signal::Drained));
         }
-        let is_frozen = board.replica.follow.borrow().is_frozen || board.source.borrow().is_frozen;
-        (!is_frozen).then_some(Signal::LeaderContact)
+        if board.replica.follow.borrow().is_frozen || board.source.borrow().is_frozen {
+            return Vec::new();
+        }
+        let joined = board.joined.borrow();
+        let identity = joined
+            .as_ref()
+            .and_then(|joined| joined.transport.identity());
+        let learner = identity.map(|identity| Signal::Learner(identity.us));
+        // Whoever sees the contact also finds the learner.
+        learner.into_iter().chain([Signal::LeaderContact]).collect()
     }
 }

@@ -5,7 +5,7 @@
 //! each transaction. The safety of a move does: for example, `LeaderContact` makes `promote` refuse
 //! a split brain, and `Freezing` and `Choosing` are locks.
 
-use crate::etcd::ids::LeaseId;
+use crate::etcd::ids::{LeaseId, MemberId};
 use crate::standby::{Failure, Leases, lock_lease_id};
 
 /// A signal's TTL in seconds.
@@ -28,6 +28,9 @@ pub enum Signal {
     /// From an instance, while it has contact with the primary's leader and the primary is not
     /// frozen.
     LeaderContact,
+    /// Accompanies `LeaderContact`, and names the learner that has the contact. The checkpoint of
+    /// an idle, aligned standby does not record it yet.
+    Learner(MemberId),
     /// From an instance that has lost the leader, and has written every committed entry.
     Drained,
     /// From `promote` or `switch` while the command is running. `run` must not exit meanwhile.
@@ -53,6 +56,11 @@ impl Signal {
             Self::Poll => format!("{stream}\0poll"),
             Self::Busy => format!("{stream}\0busy"),
             Self::LeaderContact => format!("{stream}\0leader-contact"),
+            Self::Learner(member) => {
+                // The upper half identifies the signal in a list of leases, whatever the member.
+                let base = lock_lease_id(&format!("{stream}\0learner"));
+                return LeaseId(base.0 ^ (member.0 & u64::from(u32::MAX)).cast_signed());
+            }
             Self::Drained => format!("{stream}\0drained"),
             Self::Promoting => format!("{stream}\0promoting"),
             Self::Freezing => format!("{stream}\0freezing"),
@@ -79,7 +87,7 @@ impl Signal {
     /// Raises the signal unless it is already raised. True if this call raised it.
     pub async fn claim(self, standby: &mut impl Leases, stream: &str) -> Result<bool, Failure> {
         let ttl = match self {
-            Self::LeaderContact | Self::Drained => CONTACT_TTL,
+            Self::LeaderContact | Self::Learner(_) | Self::Drained => CONTACT_TTL,
             Self::Hurry
             | Self::Busy
             | Self::Watching

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use etcd_client::{Client, GetOptions, LeaseTimeToLiveOptions};
+use etcd_syncer::etcd::ids::MemberId;
 use etcd_syncer::pipeline::liveness_probe;
 use etcd_syncer::replica::Signal;
 use etcd_syncer::standby::lock_lease_id;
@@ -111,13 +112,22 @@ pub async fn read_leases(client: &Client) -> Result<Leases> {
     Ok(leases)
 }
 
+/// True for the leases by which stream `test` signals its contact with the primary's leader.
+#[must_use]
+pub fn is_leader_signal(lease: i64) -> bool {
+    let id = |signal: Signal| signal.lease("test").0;
+    [Signal::LeaderContact, Signal::Drained]
+        .map(id)
+        .contains(&lease)
+        || lease >> 32 == id(Signal::Learner(MemberId(0))) >> 32
+}
+
 /// Like [`read_leases`], but omits the leases that etcd-syncer uses for stream `test`: the lock,
 /// the signals about the leader, and its replies to probes of whether the stream has caught up.
 pub async fn read_standby_leases(client: &Client) -> Result<Leases> {
     let mut leases = read_leases(client).await?;
     leases.remove(&lock_lease_id("test").0);
-    leases.remove(&Signal::LeaderContact.lease("test").0);
-    leases.remove(&Signal::Drained.lease("test").0);
+    leases.retain(|id, _| !is_leader_signal(*id));
     let first_reply = liveness_probe::ack_lease(liveness_probe::member(0)).0;
     leases.retain(|id, _| id >> 32 != first_reply >> 32);
     Ok(leases)

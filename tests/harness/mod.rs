@@ -76,8 +76,9 @@ pub use cluster::Cluster;
 pub use cluster_builder::ClusterBuilder;
 pub use compare::{
     Keys, LeaseInfo, Leases, META_PREFIX, Stored, assert_same_keys_and_values, assert_same_leases,
-    damage_standby, key_differences, known_leases, lease_differences, put_last, read_keys,
-    read_keys_at, read_leases, read_standby_leases, wait_same, wait_same_keys_and_values,
+    damage_standby, is_leader_signal, key_differences, known_leases, lease_differences, put_last,
+    read_keys, read_keys_at, read_leases, read_standby_leases, wait_same,
+    wait_same_keys_and_values,
 };
 pub use fill::fill;
 pub use grpc_proxy::GrpcProxy;

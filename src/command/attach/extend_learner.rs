@@ -89,15 +89,10 @@ pub(super) async fn find<'a>(
     learners.first()?;
     let stream = StandbyStream::read(config, primary.cluster).await?;
     let recorded = stream.checkpoint?.member.stored_id();
-    match learners[..] {
-        // An idle, aligned standby has not recorded the learner yet.
-        [only] if stream.is_connected && only.id != recorded => {
-            learner_use::stays_connected(config, primary.cluster)
-                .await
-                .then_some(only)
-        }
-        _ => learners.into_iter().find(|learner| learner.id == recorded),
-    }
+    // An idle, aligned standby has not recorded the learner yet.
+    let connected = learner_use::connected_learner(config, &learners).await;
+    let id = connected.unwrap_or(recorded);
+    learners.into_iter().find(|learner| learner.id == id)
 }
 
 impl AttachOptions {

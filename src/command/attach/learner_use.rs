@@ -1,21 +1,14 @@
 //! Finds out what an existing learner was used for: to feed this standby, or only the archive. IO.
 
-use std::time::Duration;
-
 use super::data_dir;
 use super::primary::PrimaryMembers;
 use crate::archive::{Catalog, Timeline};
-use crate::client::log_if_slow;
 use crate::config::Config;
 use crate::etcd::ids::{ClusterId, MemberId, RaftIndex};
+use crate::etcd::member::Member;
 use crate::ledger::checkpoint::{Checkpoint, StreamRecord};
 use crate::replica::{Signal, read_record};
 use crate::source::raft::archive_only_learner;
-use crate::standby::Leases as _;
-
-/// Added to the TTL of the leader-contact signal: an instance renews the signal until it notices
-/// the leader's silence, and etcd revokes an expired lease within half a second.
-const CONTACT_MARGIN: Duration = Duration::from_secs(3);
 
 /// What the standby knows about the stream.
 pub(super) struct StandbyStream {
@@ -57,20 +50,18 @@ impl StandbyStream {
     }
 }
 
-/// True if an instance is still connected once the signal of a removed learner would have expired.
-/// The signal names no member, and a new etcd member may already have taken the learner slot.
-pub(super) async fn stays_connected(config: &Config, primary: ClusterId) -> bool {
-    let later = async {
-        let mut standby = config.standby.as_ref()?.open_without_retries();
-        standby.cluster().find_reachable_endpoint().await.ok()?;
-        let lease = Signal::LeaderContact.lease(&config.replica.stream);
-        let signal = standby.query_leases(&[lease]).await.ok()?.pop()??;
-        tokio::time::sleep(Duration::from_secs(signal.ttl.unsigned_abs()) + CONTACT_MARGIN).await;
-        StandbyStream::read(config, primary).await
-    };
-    log_if_slow("checking whether an instance uses the learner", later)
-        .await
-        .is_some_and(|stream| stream.is_connected)
+/// The one of `learners` as which an instance of this stream hears the leader. `None` also if the
+/// standby cannot be read, which its checks report.
+pub(super) async fn connected_learner(config: &Config, learners: &[&Member]) -> Option<MemberId> {
+    let mut standby = config.standby.as_ref()?.open_without_retries();
+    standby.cluster().find_reachable_endpoint().await.ok()?;
+    for learner in learners {
+        let reading = Signal::Learner(learner.id).is_raised(&mut standby, &config.replica.stream);
+        if reading.await.ok()? {
+            return Some(learner.id);
+        }
+    }
+    None
 }
 
 /// The index after which a standby needs the primary's log. `None` if it waits for a snapshot.

@@ -10,10 +10,9 @@ use etcd_syncer::ledger::checkpoint::{Checkpoint, Phase};
 use etcd_syncer::pipeline::entry::Committed;
 use etcd_syncer::pipeline::reserved;
 use etcd_syncer::pipeline::resolve::DEFAULT_LEASE_TTL_MIN;
-use etcd_syncer::replica::Signal;
 use serde_json::Value;
 
-use crate::harness::ledger;
+use crate::harness::{is_leader_signal, ledger};
 use crate::real::histories::log_resolver::LogResolver;
 use crate::real::histories::member_contents::{Kv, MemberContents, Permission, Secret, User};
 use crate::real::histories::secret_leaks::SYNCER_USER;
@@ -65,8 +64,7 @@ pub(crate) fn differences(
     keys(&mut found, primary, &standby.keys);
     known(&mut found, primary, &standby.keys);
     // The stream's signal leases outlive the instance by two seconds.
-    let signals = [Signal::LeaderContact, Signal::Drained].map(|signal| signal.lease("test").0);
-    if standby.leases.keys().any(|lease| !signals.contains(lease)) {
+    if standby.leases.keys().any(|lease| !is_leader_signal(*lease)) {
         found.push(format!("leases on the standby: {:?}", standby.leases));
     }
     each(&mut found, "user", &users(primary), &users(standby));
