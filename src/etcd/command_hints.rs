@@ -293,6 +293,14 @@ impl Connections {
             None => command,
             Some(Target::Cluster(Side::Primary)) => self.primary.connect(command),
             Some(Target::Cluster(Side::Standby)) => self.standby.connect(command),
+            // Only a file with sites is known to have every option that `attach` needs.
+            Some(Target::NewLearner) if self.standby.site.is_some() => {
+                let mut attach = Command::syncer("attach");
+                if self.peer_urls.contains(',') {
+                    attach = attach.option("replica-peer-urls", &self.peer_urls);
+                }
+                self.connect(attach)
+            }
             Some(Target::NewLearner) => self.primary.add_learner(&self.stream, &self.peer_urls),
             Some(Target::Primary) => self.with_options(command, primary()),
             Some(Target::Stream) => self.with_options(command, stream()),

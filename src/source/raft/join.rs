@@ -170,11 +170,12 @@ async fn how_to_add(
         members,
         url: &peers.advertise,
         listen_port: peers.listen.port(),
-        learner_urls: &config.learner_urls(),
-        stream: &config.replica.stream,
         version,
         is_waiting,
-        primary: &primary_connection_flags(config, members).await,
+        connections: &Connections {
+            primary: primary_connection_flags(config, members).await,
+            ..config.connections()
+        },
     };
     not_listed.to_message()
 }

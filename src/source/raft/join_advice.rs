@@ -1,11 +1,11 @@
 //! Builds the message that tells an operator how to add or update the learner, when the primary's
 //! member list lacks this instance's peer URL. Pure.
 
-use crate::etcd::command_hints::ConnectionFlags;
+use crate::etcd::command_hints::Connections;
 use crate::etcd::ids::ClusterId;
 use crate::etcd::member::Member;
 use crate::etcd::version::Version;
-use crate::text::{Escape as _, Message, ToMessage, message};
+use crate::text::{Command, Escape as _, Message, ToMessage, message};
 
 /// No member of the primary has this instance's peer URL.
 #[derive(Debug)]
@@ -14,13 +14,10 @@ pub(super) struct NotListed<'a> {
     pub(super) members: &'a [Member],
     /// This instance's peer URL.
     pub(super) url: &'a str,
-    /// The peer URLs of all instances, separated by commas.
-    pub(super) learner_urls: &'a str,
     pub(super) listen_port: u16,
-    pub(super) stream: &'a str,
     /// The primary's etcd version, if known.
     pub(super) version: Option<Version>,
-    pub(super) primary: &'a ConnectionFlags,
+    pub(super) connections: &'a Connections,
     /// Another instance holds the lock, so the learner must keep that instance's URL.
     pub(super) is_waiting: bool,
 }
@@ -29,10 +26,15 @@ impl ToMessage for NotListed<'_> {
     fn to_message(&self) -> Message {
         let cluster = self.cluster;
         let url = self.url;
-        let stream = self.stream;
+        let Connections {
+            primary,
+            stream,
+            peer_urls,
+            ..
+        } = self.connections;
         let mut advice = message!["no member of the primary {cluster} has the peer URL {url}"];
         let Some(learner) = self.members.iter().find(|member| member.is_learner) else {
-            let add = self.primary.add_learner(stream, self.learner_urls);
+            let add = self.connections.connect(Command::add_learner());
             return message![advice, hint = "add the learner with ", add]
                 .with_id("learner-not-added");
         };
@@ -51,15 +53,13 @@ impl ToMessage for NotListed<'_> {
             ]);
         }
         if !self.is_waiting {
-            let replace = self
-                .primary
-                .set_urls(self.version, id, stream, self.learner_urls);
+            let replace = primary.set_urls(self.version, id, stream, peer_urls);
             advice.push(&message![
                 hint = "if that learner is this instance, run ",
                 replace
             ]);
         }
-        let add = self.primary.add_urls(self.version, learner, stream, url);
+        let add = primary.add_urls(self.version, learner, stream, url);
         message![
             advice,
             hint = "if that learner is another instance of this stream, ",
@@ -72,6 +72,7 @@ impl ToMessage for NotListed<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::etcd::command_hints::ConnectionFlags;
     use crate::etcd::ids::MemberId;
 
     fn member(id: u64, url: &str, is_learner: bool) -> Member {
@@ -93,15 +94,18 @@ mod tests {
             cluster: ClusterId(0xc),
             members,
             url: "http://us:2390",
-            learner_urls: "http://us:2390",
             listen_port: 2391,
-            stream: "s",
             is_waiting,
             version: Version::parse(release),
-            primary: &ConnectionFlags {
-                endpoints: vec!["http://a:2379".to_owned()],
-                user: wants_user.then(|| "root".to_owned()),
-                ..ConnectionFlags::default()
+            connections: &Connections {
+                stream: "s".to_owned(),
+                peer_urls: "http://us:2390".to_owned(),
+                primary: ConnectionFlags {
+                    endpoints: vec!["http://a:2379".to_owned()],
+                    user: wants_user.then(|| "root".to_owned()),
+                    ..ConnectionFlags::default()
+                },
+                ..Connections::default()
             },
         };
         not_listed.to_message().to_string()

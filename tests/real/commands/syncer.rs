@@ -98,6 +98,11 @@ const ELSEWHERE: &[(&str, &str, &[&str])] = &[
         &["attach --dry-run", "detach --member"],
     ),
     (
+        "e2e/attach.rs",
+        "attach_accepts_an_instance_that_waits_at_another_url_of_the_learner",
+        &["attach --replica-peer-urls"],
+    ),
+    (
         "e2e/failback.rs",
         "clients_move_to_the_standby_and_fail_back",
         &["promote --forget", "switch --back"],

@@ -17,6 +17,19 @@ async fn both_sites_are_new(sites: &mut NamedSites) -> Result<()> {
     sites.wait_protected(Paris).await
 }
 
+async fn the_learner_is_removed(sites: &mut NamedSites) -> Result<()> {
+    sites.run("detach --yes").await?;
+    sites.restart_instance(0)?;
+    let status = sites
+        .wait_status("no learner", |status| {
+            status["waiting_for_id"] == "learner-not-added"
+        })
+        .await?;
+    let advice = status["waiting_for"].as_str().unwrap_or_default();
+    sites.paste(advice, &["attach", "--to=berlin"]).await?;
+    sites.wait_protected(Paris).await
+}
+
 async fn a_switchover_is_interrupted(sites: &NamedSites) -> Result<()> {
     sites
         .interrupt("switch --yes --to berlin", "primary-frozen")
@@ -97,6 +110,7 @@ async fn the_primary_is_restored(sites: &mut NamedSites) -> Result<()> {
 async fn suggested_commands_give_the_primary_a_standby() -> Result<()> {
     let mut sites = configured(Version::V3_6, Source::Raft).await?;
     both_sites_are_new(&mut sites).await?;
+    the_learner_is_removed(&mut sites).await?;
     a_switchover_is_interrupted(&sites).await?;
     the_standby_is_emptied(&mut sites).await?;
     the_standby_is_seeded_again(&mut sites).await?;
