@@ -8,6 +8,7 @@ use std::process::{Output, Stdio};
 
 use anyhow::{Context, Result, bail, ensure};
 use rustix::pipe::{PipeFlags, fcntl_setpipe_size, pipe_with};
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt as _, BufReader, Lines};
 use tokio::net::unix::pipe;
@@ -163,6 +164,18 @@ impl BlockedCommand {
     /// Kills the subcommand with SIGKILL, and waits for it to exit.
     pub async fn kill(mut self) -> Result<()> {
         Ok(self.child.kill().await?)
+    }
+
+    /// Sends SIGINT, as Ctrl-C does.
+    pub fn interrupt(&self) -> Result<()> {
+        let pid = self
+            .child
+            .id()
+            .and_then(|id| Pid::from_raw(id.cast_signed()));
+        Ok(kill_process(
+            pid.context("the subcommand has exited")?,
+            Signal::INT,
+        )?)
     }
 
     /// Lets the subcommand run to its end. Returns whether it succeeded, and its complete stderr.

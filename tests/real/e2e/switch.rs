@@ -154,6 +154,22 @@ async fn lease_revoked_during_a_switchover_stays_revoked() -> Result<()> {
     Ok(())
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_interrupt_after_the_freeze_is_reported() -> Result<()> {
+    let mut pair = Pair::start(Version::V3_6, Version::V3_6).await?;
+    pair.primary.client().await?.put("key", "", None).await?;
+    wait_same_keys_and_values(&pair.primary, &pair.standby, PATIENCE).await?;
+    let args = pair.move_args(&[])?;
+    let args = as_strs(&args);
+    let switching = run_until_step("switch", &pair.standby, &args, "primary-frozen").await?;
+    switching.interrupt()?;
+    // The command must not finish before it notices the signal.
+    pair.standby.kill_all()?;
+    let (is_done, printed) = switching.finish().await?;
+    ensure!(!is_done && printed.contains("interrupted:"), "{printed}");
+    Ok(())
+}
+
 /// Freezes the cluster by raising alarms, as a switchover does.
 async fn raise(client: &Client, member: MemberId, kinds: &[AlarmType]) -> Result<()> {
     for kind in kinds {
