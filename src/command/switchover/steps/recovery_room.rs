@@ -27,17 +27,18 @@ pub(super) struct Room {
     /// With an estimate of the writes since it was read, because etcd reports those late. `None`
     /// if the quota is disabled or unknown.
     space: Option<Space>,
-    /// The bytes that are kept free. `space` counts them as used.
+    /// The bytes that are kept free.
     reserve: u64,
 }
 
 impl Room {
     pub(super) async fn measure(standby: EtcdStandby, scope: &Scope) -> Result<Self, Fatal> {
-        let reserve = read_space(&standby, 0).await?.map_or(0, reserve_of);
+        let space = read_space(&standby).await?;
+        let reserve = space.map_or(0, reserve_of);
         Ok(Self {
             reserve,
             may_compact: scope.is_whole() && !scope.is_shared(),
-            space: read_space(&standby, reserve).await?,
+            space,
             standby,
         })
     }
@@ -52,30 +53,28 @@ impl Room {
         let Some(mut space) = self.space else {
             return Ok(sizes.len());
         };
-        if fitting(sizes, space) == 0 && self.may_compact {
+        if fitting(sizes, space, self.reserve) == 0 && self.may_compact {
             // A compaction also commits all earlier writes, so the size is then up to date.
             let revision = self.standby.about().await?.revision;
             self.standby.compact(revision).await?;
             *compacted = Some(revision);
             let mut freed_at = Instant::now();
-            while fitting(sizes, space) < sizes.len() && freed_at.elapsed() < COMPACTION_IDLE_MAX {
+            while fitting(sizes, space, self.reserve) < sizes.len()
+                && freed_at.elapsed() < COMPACTION_IDLE_MAX
+            {
                 sleep(POLL_EVERY).await;
-                let later = read_space(&self.standby, self.reserve)
-                    .await?
-                    .unwrap_or(space);
+                let later = read_space(&self.standby).await?.unwrap_or(space);
                 if later.used < space.used {
                     freed_at = Instant::now();
                 }
                 space = later;
             }
-        } else if fitting(sizes, space) == 0 {
+        } else if fitting(sizes, space, self.reserve) == 0 {
             // The estimate includes the writes outside of the stream's scope.
             sleep(POLL_EVERY).await;
-            space = read_space(&self.standby, self.reserve)
-                .await?
-                .unwrap_or(space);
+            space = read_space(&self.standby).await?.unwrap_or(space);
         }
-        let count = fitting(sizes, space);
+        let count = fitting(sizes, space, self.reserve);
         if count == 0 {
             let text = "they do not fit into the standby's quota";
             return Err(Fatal::new(Cause::Failed, text));
@@ -91,14 +90,10 @@ fn reserve_of(space: Space) -> u64 {
     (space.quota / RESERVE_DIVISOR).min(space.free() / 2)
 }
 
-async fn read_space(standby: &EtcdStandby, reserve: u64) -> Result<Option<Space>, Fatal> {
+async fn read_space(standby: &EtcdStandby) -> Result<Option<Space>, Fatal> {
     let cluster = standby.cluster();
     let status = cluster.status().await?;
-    let space = Space::of(cluster, &status).await;
-    Ok(space.map(|space| Space {
-        used: space.used + reserve,
-        ..space
-    }))
+    Ok(Space::of(cluster, &status).await)
 }
 
 pub(super) fn bytes_of(record: &Record) -> u64 {
@@ -110,7 +105,8 @@ pub(super) fn bytes_of_entry(entry: &Committed) -> u64 {
 }
 
 /// How many of the first writes fit.
-fn fitting(sizes: &[u64], space: Space) -> usize {
+fn fitting(sizes: &[u64], mut space: Space, reserve: u64) -> usize {
+    space.used += reserve;
     let mut bytes = 0;
     let fits = |size: &&u64| {
         bytes += **size;
