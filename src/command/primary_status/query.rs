@@ -262,7 +262,7 @@ pub async fn require_one_cluster(
 }
 
 /// The endpoints that serve no linearizable read.
-pub(crate) async fn failing_endpoints(cluster: &ClusterConfig) -> Vec<String> {
+async fn failing_endpoints(cluster: &ClusterConfig) -> Vec<String> {
     let all = cluster.cluster(Role::PRIMARY, Duration::ZERO);
     let checks = cluster.endpoints.iter().map(async |endpoint| {
         let member = all.member(endpoint);
@@ -276,12 +276,13 @@ pub(crate) async fn failing_endpoints(cluster: &ClusterConfig) -> Vec<String> {
         .collect()
 }
 
-/// Moves the failing endpoints to the end.
-pub(crate) async fn sort_endpoints(cluster: &mut ClusterConfig) {
+/// Moves the failing endpoints to the end, and returns them.
+pub(crate) async fn sort_endpoints(cluster: &mut ClusterConfig) -> Vec<String> {
     let failing = failing_endpoints(cluster).await;
     cluster
         .endpoints
         .sort_by_key(|endpoint| failing.contains(endpoint));
+    failing
 }
 
 #[cfg(test)]

@@ -180,7 +180,9 @@ impl Move {
 async fn select(mut options: Clusters, kind: MoveKind, is_all: bool) -> Result<Streams, Fatal> {
     match kind {
         // The preflight checks query the primary anyway, and each query can take seconds.
-        MoveKind::Failover => sort_endpoints(&mut options.standby).await,
+        MoveKind::Failover => {
+            options.failing_standby_endpoints = sort_endpoints(&mut options.standby).await;
+        }
         MoveKind::Switchover => options.order_endpoints().await,
     }
     let wanted = match kind {

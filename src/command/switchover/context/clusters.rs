@@ -34,6 +34,8 @@ use crate::text::{Command, message};
 #[derive(Clone, Debug)]
 pub struct Clusters {
     pub standby: ClusterConfig,
+    /// The endpoints that served no read when the command began.
+    pub failing_standby_endpoints: Vec<String>,
     pub stream: String,
     /// `None` without `--primary-endpoints`. In a failover, its members may be unreachable.
     pub primary: Option<ClusterConfig>,
@@ -74,6 +76,7 @@ impl Clusters {
     pub fn of_standby(standby: ClusterConfig, stream: String) -> Self {
         Self {
             standby,
+            failing_standby_endpoints: Vec::new(),
             stream,
             primary: None,
             recovery: RecoveryOptions::default(),
@@ -96,10 +99,10 @@ impl Clusters {
     /// cost a timeout at each step, even while the primary is frozen.
     pub async fn order_endpoints(&mut self) {
         let standby = sort_endpoints(&mut self.standby);
-        match &mut self.primary {
-            Some(primary) => drop(future::join(standby, sort_endpoints(primary)).await),
+        self.failing_standby_endpoints = match &mut self.primary {
+            Some(primary) => future::join(standby, sort_endpoints(primary)).await.0,
             None => standby.await,
-        }
+        };
     }
 
     /// Like `connect_standby`, for a caller that needs only the client.

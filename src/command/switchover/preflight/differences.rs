@@ -5,7 +5,6 @@ use itertools::Itertools as _;
 
 use super::other_tenants;
 use crate::client::Failure;
-use crate::command::primary_status::failing_endpoints;
 use crate::command::switchover::context::assessment::Assessment;
 use crate::command::switchover::context::clusters::Clusters;
 use crate::command::switchover::report::caveat::Caveat;
@@ -47,7 +46,7 @@ pub(crate) async fn caveats(
         let stray_writes = refuse_stray_writes::caveat(clusters).await?;
         caveats.extend(stray_writes.map(|text| Caveat::new("keys", text)));
     } else {
-        caveats.extend(degraded_standby(clusters).await);
+        caveats.extend(degraded_standby(clusters));
     }
     let mut tenant_caveats = None;
     if !scope.is_shared() && !scope.is_whole() {
@@ -72,12 +71,12 @@ pub(crate) async fn caveats(
 }
 
 /// Warns of members that are down, because a switchover can wait for their repair.
-async fn degraded_standby(clusters: &Clusters) -> Option<Caveat> {
+fn degraded_standby(clusters: &Clusters) -> Option<Caveat> {
     // The preflight checks have just read through a single endpoint.
     if clusters.standby.endpoints.len() == 1 {
         return None;
     }
-    let failing = failing_endpoints(&clusters.standby).await.join(", ");
+    let failing = clusters.failing_standby_endpoints.join(", ");
     let text = message![
         "the standby serves no reads at {failing}. With a member down, it tolerates fewer \
          failures, and etcd may refuse to add the learner for replication back",
