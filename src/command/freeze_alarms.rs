@@ -70,6 +70,11 @@ pub fn nospace_lifts_corrupt(version: &str) -> bool {
     Version::parse(version).is_none_or(|version| version.major_minor() < (3, 6))
 }
 
+/// True for the alarm of a full member, as opposed to the same alarm of a freeze.
+pub(crate) fn is_out_of_space((member, kind): &(MemberId, AlarmType)) -> bool {
+    *kind == AlarmType::Nospace && !freeze::is_member(*member)
+}
+
 /// The member ids whose alarms prevent all changes to keys. See also [`nospace_lifts_corrupt`].
 #[must_use]
 pub fn write_blocking_members(alarms: &[(MemberId, AlarmType)], can_thaw: bool) -> Vec<MemberId> {

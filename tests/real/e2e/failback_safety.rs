@@ -219,6 +219,19 @@ async fn a_killed_failback_leaves_no_database() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_full_old_primary_needs_only_the_advised_quota() -> Result<()> {
+    Box::pin(leave_a_full_primary(
+        "promote",
+        &["--force", "--fence-primary"],
+    ))
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_full_primary_is_switched_over() -> Result<()> {
+    Box::pin(leave_a_full_primary("switch", &[])).await
+}
+
+async fn leave_a_full_primary(subcommand: &str, args: &[&str]) -> Result<()> {
     let small = Cluster::builder(Version::V3_6).extra_args(["--quota-backend-bytes=1000000"]);
     let pair = Pair::builder(small, Version::V3_6).with_primary_endpoints();
     let pair = Box::pin(pair.start()).await?;
@@ -228,7 +241,8 @@ async fn a_full_old_primary_needs_only_the_advised_quota() -> Result<()> {
         Ok(())
     })
     .await?;
-    let mut moved = Moved::by(pair, "promote", &["--force", "--fence-primary"]).await?;
+    let mut moved = Moved::by(pair, subcommand, args).await?;
+    ensure!(old.delete("a", None).await.is_err(), "it is not frozen");
     let printed = moved.refusal("standby-too-small").await?;
     moved
         .restart_old_with(printed.split_whitespace().last().context("no advice")?)

@@ -5,7 +5,7 @@ use etcd_client::AlarmType;
 
 use super::clusters::Clusters;
 use crate::client::Cluster;
-use crate::command::freeze_alarms::{frozen_by, half_frozen_by};
+use crate::command::freeze_alarms::{frozen_by, half_frozen_by, is_out_of_space};
 use crate::etcd::ids::{ClusterId, MemberId};
 use crate::exit::{Cause, Fatal};
 use crate::pipeline::freeze;
@@ -59,7 +59,8 @@ impl Clusters {
         primary: &Cluster,
         standby: ClusterId,
     ) -> Result<EarlierFreezes, Fatal> {
-        let alarms = primary.alarms().await?;
+        let mut alarms = primary.alarms().await?;
+        alarms.retain(|alarm| !is_out_of_space(alarm));
         let is_own = |member: &MemberId| self.owns_freeze(*member, standby);
         let whole = frozen_by(&alarms);
         if !whole.iter().all(is_own) {

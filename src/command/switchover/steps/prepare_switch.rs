@@ -11,7 +11,8 @@ use super::pacer::Pacer;
 use super::refuse_stray_writes;
 use super::revision_margins::{SWITCHOVER_ENTRIES_MAX, raise_index};
 use super::wait_for_instance;
-use crate::client::{Cluster, log_if_slow};
+use crate::client::{Cluster, MemberClients, log_if_slow};
+use crate::command::freeze_alarms::{is_out_of_space, nospace_lifts_corrupt};
 use crate::command::switchover::context::assessment::{Assessment, diverged_history_message};
 use crate::command::switchover::context::clusters::Clusters;
 use crate::command::switchover::report::client_impact::ClientImpact;
@@ -193,7 +194,11 @@ async fn wait_for_low_lag(clusters: &Clusters, primary: &Cluster) -> Result<(), 
         let probed_at = Instant::now();
         // The alarm query is itself a log entry, so it marks the point that the standby must reach.
         let probe = liveness_probe::member(fastrand::u32(..));
-        check_alarms(&primary.alarms_tagged_with(probe).await?)?;
+        let mut alarms = primary.alarms_tagged_with(probe).await?;
+        if alarms.iter().any(is_out_of_space) && can_freeze_when_full(primary).await {
+            alarms.retain(|alarm| !is_out_of_space(alarm));
+        }
+        check_alarms(&alarms)?;
         let source = wait_for_stream::source_traits(&mut standby, &clusters.stream).await?;
         let goal = if source.sees_probes {
             Goal::Entry(probe, primary.index().await?)
@@ -419,6 +424,18 @@ async fn raise_revision(
         .await?;
     let what = format!("raised the standby's revision to {raised}");
     Ok(Some(Outcome::detail("revision-raised-early", what)))
+}
+
+/// Up to etcd 3.5, a rollback would lift the remaining NOSPACE alarm on each member until that
+/// member restarts, so the members could apply different writes.
+async fn can_freeze_when_full(primary: &Cluster) -> bool {
+    let members = MemberClients::new(primary.endpoints().to_vec(), primary.session());
+    let responses = members.statuses().await;
+    let mut statuses = responses
+        .iter()
+        .flat_map(|(_, response)| response)
+        .peekable();
+    statuses.peek().is_some() && statuses.all(|status| !nospace_lifts_corrupt(status.version()))
 }
 
 /// Fails if the primary has an alarm, because it cannot be frozen then.
