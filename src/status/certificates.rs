@@ -18,6 +18,9 @@ pub struct CertificatesPage {
     pub expires: Option<u64>,
     /// The action that an operator must take on the certificates.
     pub alarm: Option<Message>,
+    /// True if the changed files are unusable, or the other side will reject them.
+    #[serde(default)]
+    pub is_renewal_faulty: bool,
 }
 
 impl CertificatesPage {
@@ -29,6 +32,7 @@ impl CertificatesPage {
             is_verified: view.is_verified,
             expires: view.expires.and_then(since_1970).map(|time| time.as_secs()),
             alarm: view.alarm.map(|alarm| alarm.text),
+            is_renewal_faulty: view.is_renewal_faulty,
         }
     }
 }

@@ -47,10 +47,11 @@ impl Page {
             .access_error
             .clone()
             .or_else(|| self.primary_login_error.clone());
-        let expired = self.certificates.iter().find(|connection| {
-            connection
-                .expires
-                .is_some_and(|expires| (expires as f64) < self.unix_time)
+        let faulty = self.certificates.iter().find(|connection| {
+            connection.is_renewal_faulty
+                || connection
+                    .expires
+                    .is_some_and(|expires| (expires as f64) < self.unix_time)
         });
         let space = self
             .standby_space
@@ -63,7 +64,7 @@ impl Page {
             checks.primary.role_error.clone(),
             with_standby(checks.standby.access_error.clone()),
             checks.standby.role_error.clone(),
-            expired.and_then(|connection| connection.alarm.clone()),
+            faulty.and_then(|connection| connection.alarm.clone()),
             space,
             checks.hook_error.clone(),
         ];
@@ -132,8 +133,26 @@ impl Page {
 mod tests {
     use super::*;
     use crate::etcd::ids::RaftIndex;
+    use crate::status::certificates::CertificatesPage;
     use crate::status::members::MemberPage;
     use crate::status::{Board, Phase, Reach};
+
+    #[test]
+    fn a_faulty_renewal_is_a_risk_and_an_approaching_expiry_is_not() {
+        let now = Instant::now();
+        let mut page = Page::of(&Board::new("test", String::new(), Vec::new()), now);
+        for is_renewal_faulty in [false, true] {
+            page.certificates = vec![CertificatesPage {
+                link: "peer".to_owned(),
+                is_verified: true,
+                expires: Some(u64::MAX),
+                alarm: Some("an alarm".into()),
+                is_renewal_faulty,
+            }];
+            let risks = page.find_risks(State::InSync, &Checks::default(), now);
+            assert_eq!(risks.len(), usize::from(is_renewal_faulty));
+        }
+    }
 
     #[test]
     fn a_registered_instance_that_stays_absent_is_a_risk() {

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! each handshake, a timer --> read the files --unchanged--> keep the current certificates
-//!                                +--changed and valid--> replace them
+//!                                +--changed and valid--> replace them; an alarm if they are unfit
 //!                                +--unusable or not yet valid--> keep them, raise an alarm
 //! ```
 //!
@@ -33,6 +33,8 @@ struct TlsState {
     read_at: Instant,
     /// Why the changed files cannot be used, and since when.
     unusable: Option<(Message, Instant)>,
+    /// Why the remote end will reject the reloaded certificate. Open connections hide that.
+    unfit: Option<Message>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,6 +45,8 @@ pub struct CertificateStatus {
     /// The earliest expiry among the monitored certificates.
     pub expires: Option<SystemTime>,
     pub alarm: Option<CertificateAlarm>,
+    /// True if the changed files are unusable, or the remote end will reject them.
+    pub is_renewal_faulty: bool,
 }
 
 /// A certificate problem that needs an operator.
@@ -74,6 +78,7 @@ impl Tls {
             digest: files.digest(),
             read_at: Instant::now(),
             unusable: None,
+            unfit: None,
         };
         Ok(Self {
             settings: Arc::new(settings),
@@ -122,6 +127,7 @@ impl Tls {
         let expires = material.expires().map(shown).unwrap_or_default();
         let link = self.settings.link.name();
         tracing::info!(link, expires, "reloaded the certificates");
+        state.unfit = material.why_unfit(&self.settings, SystemTime::now());
         state.digest = files.digest();
         state.material = Arc::new(material);
         Ok(())
@@ -164,15 +170,24 @@ impl Tls {
         let state = self.state();
         let unusable = state.unusable.as_ref();
         let unusable = unusable.filter(|(_, since)| since.elapsed() >= REPLACEMENT_GRACE);
-        let unusable = unusable.map(|(why, _)| CertificateAlarm {
+        let unusable = unusable.map(|(why, _)| message!["cannot use the new certificates: ", why]);
+        let unfit = state
+            .unfit
+            .as_ref()
+            .map(|why| message!["new connections will fail: ", why]);
+        let renewal = unusable.or(unfit).map(|text| CertificateAlarm {
             is_expired: false,
-            text: message!["cannot use the new certificates: ", why],
+            text,
         });
         CertificateStatus {
             link: self.settings.link,
             is_verified: state.material.trust.is_some(),
             expires: state.material.expires(),
-            alarm: state.material.alarm(now).or(unusable),
+            is_renewal_faulty: renewal.is_some(),
+            alarm: match state.material.alarm(now) {
+                Some(expiry) if expiry.is_expired => Some(expiry),
+                expiry => renewal.or(expiry),
+            },
         }
     }
 }

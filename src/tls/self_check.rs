@@ -10,7 +10,7 @@ use super::certificate::TlsRole;
 use super::certificate_error::CertificateFault;
 use super::pem_files::{LocalIdentity, Material};
 use super::reload::Tls;
-use super::settings::TlsSettings;
+use super::settings::{Link, TlsSettings};
 use super::trust::Presenter;
 use crate::text::{Message, message};
 
@@ -20,19 +20,25 @@ impl Tls {
     pub async fn check_own_certificate(&self, seen_at: Option<IpAddr>) -> Option<Message> {
         let material = self.current().await;
         let own = material.own.as_ref()?;
-        let now = SystemTime::now();
-        let fault = [TlsRole::Client, TlsRole::Server]
-            .into_iter()
-            .find_map(|role| material.check_own_certificate(&self.settings, role, now));
-        let fault = match (fault, seen_at) {
-            (None, Some(seen_at)) => own.check_address(seen_at).await,
-            (fault, _) => fault,
-        };
-        fault.map(|fault| message![own.name, " ", fault])
+        if let Some(why) = material.why_unfit(&self.settings, SystemTime::now()) {
+            return Some(why);
+        }
+        let fault = own.check_address(seen_at?).await?;
+        Some(message![own.name, " ", fault])
     }
 }
 
 impl Material {
+    /// The first problem of the local certificate in any of the link's roles.
+    pub(super) fn why_unfit(&self, settings: &TlsSettings, now: SystemTime) -> Option<Message> {
+        let own = self.own.as_ref()?;
+        let fault = [TlsRole::Client, TlsRole::Server]
+            .into_iter()
+            .filter(|role| *role == TlsRole::Server || settings.link != Link::Status)
+            .find_map(|role| self.check_own_certificate(settings, role, now))?;
+        Some(message![own.name, " ", fault])
+    }
+
     /// Ignores problems with the CA, because the remote end may trust different CAs.
     pub(super) fn check_own_certificate(
         &self,

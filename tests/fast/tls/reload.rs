@@ -42,7 +42,7 @@ async fn new_certificate_replaces_the_old_one_once_it_is_valid() {
     assert!(is_for(&server, &issuer, "one.example").await);
     let soon = CertificateSpec {
         from: SystemTime::now() + Duration::from_secs(2),
-        ..CertificateSpec::new("server", &["two.example"])
+        ..CertificateSpec::new("server", &["two.example", "127.0.0.1"])
     };
     issuer
         .ca
@@ -67,7 +67,7 @@ async fn new_certificate_replaces_the_old_one_once_it_is_valid() {
     );
     assert!(is_for(&server, &issuer, "two.example").await);
 
-    let now = CertificateSpec::new("server", &["four.example"]);
+    let now = CertificateSpec::new("server", &["four.example", "127.0.0.1"]);
     issuer.ca.issue(&now, issuer.directory(), "server").unwrap();
     wait_until_for(&server, &issuer, "four.example").await;
     assert_eq!(server.view(SystemTime::now()).alarm, None);
@@ -77,7 +77,10 @@ async fn new_certificate_replaces_the_old_one_once_it_is_valid() {
 async fn a_certificate_without_its_key_is_not_used() {
     let issuer = Issuer::new();
     let server = issuer.tls("server", &CertificateSpec::new("server", &["one.example"]));
-    let other = issuer.settings("other", &CertificateSpec::new("other", &["two.example"]));
+    let other = issuer.settings(
+        "other",
+        &CertificateSpec::new("other", &["two.example", "127.0.0.1"]),
+    );
     let other = other.pair.unwrap();
     let cert = issuer.path("server.crt");
     let key = issuer.path("server.key");
@@ -92,6 +95,23 @@ async fn a_certificate_without_its_key_is_not_used() {
     std::fs::copy(&other.key, &key).unwrap();
     wait_until_for(&server, &issuer, "two.example").await;
     assert_eq!(server.view(SystemTime::now()).alarm, None);
+}
+
+#[tokio::test]
+async fn a_renewal_without_the_advertised_host_raises_an_alarm() {
+    let issuer = Issuer::new();
+    let server = issuer.tls("server", &valid("server"));
+    for (host, is_faulty) in [("one.example", true), ("127.0.0.1", false)] {
+        let spec = CertificateSpec::new("server", &[host]);
+        issuer
+            .ca
+            .issue(&spec, issuer.directory(), "server")
+            .unwrap();
+        wait_until_for(&server, &issuer, host).await;
+        let view = server.view(SystemTime::now());
+        assert_eq!(view.is_renewal_faulty, is_faulty, "{view:?}");
+        assert_eq!(view.alarm.is_some(), is_faulty, "{view:?}");
+    }
 }
 
 /// Mimics a Kubernetes secret volume: the files are symlinks into a directory that is itself a
