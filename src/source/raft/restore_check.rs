@@ -3,12 +3,13 @@
 
 use std::time::Duration;
 
+use super::join::look_up;
 use super::shared_state::ActiveLearner;
 use crate::etcd::backoff::Backoff;
 use crate::etcd::ids::{MemberId, RaftIndex};
 use crate::exit::{Cause, Halt};
 use crate::ledger::checkpoint::{self, Checkpoint, RecordedLearner};
-use crate::peer::member_lookup::Enrollment;
+use crate::peer::member_lookup::{Enrollment, Lookup};
 use crate::peer::removed_member::{self, MemberHistory};
 use crate::source::Event;
 use crate::source::raft::learner::{self, NewHistory};
@@ -40,7 +41,7 @@ impl ActiveLearner<'_> {
                     .context
                     .unless_stopped(query)
                     .await
-                    .ok_or(Stop::Cancelled)?;
+                    .ok_or(Stop::Cancelled)??;
                 self.context.contacting("contacting the standby");
                 learner::check_member_history(us, former, index, history)
             }
@@ -56,14 +57,27 @@ impl ActiveLearner<'_> {
         }))
     }
 
-    async fn query_former_member(&self, joined: &Enrollment, former: MemberId) -> MemberHistory {
+    async fn query_former_member(
+        &self,
+        joined: &Enrollment,
+        former: MemberId,
+    ) -> Result<MemberHistory, Stop> {
         let mut backoff = Backoff::new(FIRST_WAIT, LONGEST_WAIT);
         let tls = self.peers.tls.as_ref();
         loop {
             if let Some(known) =
                 removed_member::query_member_history(tls, joined, former, RESPONSE_TIMEOUT).await
             {
-                return known;
+                return Ok(known);
+            }
+            // Only a member that lists the learner gives a conclusive response.
+            match look_up(self.peers).await {
+                Ok(Lookup::Found(found)) if found.identity == joined.identity => {}
+                Ok(Lookup::Found(_) | Lookup::NotListed { .. }) => {
+                    tracing::info!("the primary no longer lists this learner, joining again");
+                    return Err(Stop::Yield);
+                }
+                Err(error) => tracing::debug!(%error, "cannot look up the learner"),
             }
             // Another instance may be able to reach members that know the former member id.
             let step = "checking whether the primary still has the standby's history";

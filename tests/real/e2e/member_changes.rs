@@ -63,6 +63,35 @@ async fn restarted_learner_finds_a_primary_with_all_members_replaced() -> Result
     Ok(())
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_learner_that_is_removed_during_the_claim_joins_again() -> Result<()> {
+    // Losing the lock would make the instance join again too.
+    let pair = Pair::builder(Version::V3_6, Version::V3_6).args(["--lock-ttl=10m"]);
+    let mut pair = Box::pin(pair.key("before", "").start()).await?;
+    let status = pair.wait_in_sync().await?;
+    let first = u64::from_str_radix(status["member_id"].as_str().context("no learner")?, 16)?;
+    pair.syncer.terminate()?;
+    pair.syncer.wait_exit(PATIENCE).await?;
+    pair.primary.remove_member(first).await?;
+    pair.syncer.respawn()?;
+    let is_waiting = |status: &Value| status["waiting_for_id"] == "learner-not-added";
+    pair.syncer
+        .wait_status("no learner", PATIENCE, is_waiting)
+        .await?;
+
+    pair.standby.pause(0)?;
+    let second = pair.primary.add_learner(&pair.syncer.peer_url()).await?;
+    let has_joined = |status: &Value| status["member_id"].is_string();
+    pair.syncer
+        .wait_status("the second learner", PATIENCE, has_joined)
+        .await?;
+    pair.primary.remove_member(second).await?;
+    pair.primary.add_learner(&pair.syncer.peer_url()).await?;
+    pair.standby.resume(0)?;
+    pair.primary.client().await?.put("after", "", None).await?;
+    pair.wait_same().await
+}
+
 /// Waits until the instance has read the member list from this member of a secured cluster.
 async fn wait_polled(primary: &Cluster, member: usize) -> Result<()> {
     let security = primary.security().context("the primary is not secured")?;
