@@ -4,15 +4,16 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use etcd_client::{AlarmType, StatusResponse};
+use etcd_client::StatusResponse;
 use tokio::time::{Instant, sleep};
 
 use crate::client::{Cluster, Failure, MemberClients, Role, parse_alarm};
+use crate::command::freeze_alarms::is_out_of_space;
 use crate::command::switchover::check_may_compact;
 use crate::config::{ClusterConfig, Config};
 use crate::etcd::auth_session::AuthSession;
 use crate::pipeline::plan::CompactionPolicy;
-use crate::pipeline::{freeze, reserved};
+use crate::pipeline::reserved;
 use crate::source::Control;
 use crate::status::{Board, Checks, ClusterChecks, Phase, Reach};
 use crate::text::{Message, Side, join_by_cause, message};
@@ -36,6 +37,7 @@ pub(super) async fn run(config: &Config, control: &Control) -> Infallible {
         };
         tokio::select! {
             never = primary_reach(primary, control) => never,
+            never = primary_endpoints(primary, control) => never,
             never = primary_access(primary, config, control) => never,
         }
     };
@@ -114,6 +116,21 @@ async fn primary_reach(primary: &ClusterConfig, control: &Control) -> Infallible
     }
 }
 
+/// The other checks also use the discovered URLs, but a command has only the configured ones.
+async fn primary_endpoints(primary: &ClusterConfig, control: &Control) -> Infallible {
+    let board = control.board();
+    let configured = MemberClients::new(primary.endpoints.clone(), &primary.session);
+    loop {
+        pause(board, ACCESS_EVERY).await;
+        let has_discovered = !control.discovered_endpoints.borrow().is_empty();
+        let are_outdated =
+            has_discovered && matches!(reach_of(configured.statuses().await), Reach::Silent(_));
+        board
+            .checks
+            .send_modify(|checks| checks.are_primary_endpoints_outdated = are_outdated);
+    }
+}
+
 /// A leader has all committed entries. A restored cluster has a short log too, but more revisions
 /// than entries.
 fn leads_emptied_cluster(status: &StatusResponse, committed: u64) -> bool {
@@ -161,7 +178,7 @@ fn reach_of(responses: Vec<(String, Result<StatusResponse, Failure>)>) -> Reach 
         .flat_map(|status| status.errors())
         .filter_map(|error| parse_alarm(error));
     // A freeze raises the same alarm, which must not be cleared.
-    if alarms.any(|(by, alarm)| alarm == AlarmType::Nospace && !freeze::is_member(by)) {
+    if alarms.any(|alarm| is_out_of_space(&alarm)) {
         Reach::Full
     } else if statuses().any(|status| status.leader() != 0) {
         Reach::Serving

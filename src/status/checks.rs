@@ -62,6 +62,8 @@ pub struct Checks {
     pub primary_peers: Reach,
     /// The primary is a new cluster, whose log is shorter than the one that was replicated.
     pub is_primary_emptied: bool,
+    /// The source has discovered other client URLs, and none of the configured ones responds.
+    pub are_primary_endpoints_outdated: bool,
     /// True while the standby is known to have no checkpoint, and so cannot be promoted.
     pub is_standby_new: bool,
     /// Since when a voter has been sending to this instance without connecting to its peer port.

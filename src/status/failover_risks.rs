@@ -22,9 +22,10 @@ const ALONE_MAX: Duration = Duration::from_secs(60);
 pub(super) const PEER_PORT: &str = "peer_port";
 
 /// The names in JSON and in metrics.
-pub(super) const CHECKS: [&str; 9] = [
+pub(super) const CHECKS: [&str; 10] = [
     PEER_PORT,
     "takeover",
+    "primary_endpoints",
     "primary_access",
     "primary_role",
     "standby_access",
@@ -57,9 +58,16 @@ impl Page {
             .standby_space
             .as_ref()
             .and_then(|space| space.warning.clone());
+        let outdated = checks.are_primary_endpoints_outdated.then(|| {
+            message![
+                "no member responds at --primary-endpoints, so commands cannot reach the primary",
+                hint = "if its members were replaced, update the URLs and restart etcd-syncer"
+            ]
+        });
         let found: [_; CHECKS.len()] = [
             with_primary(self.why_port_blocked(checks, now)),
             with_primary(self.why_no_takeover(checks, now)),
+            with_primary(outdated),
             with_primary(login),
             checks.primary.role_error.clone(),
             with_standby(checks.standby.access_error.clone()),

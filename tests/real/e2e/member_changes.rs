@@ -60,6 +60,10 @@ async fn restarted_learner_finds_a_primary_with_all_members_replaced() -> Result
     for id in ["primary-peer-urls-outdated", "primary-endpoints-outdated"] {
         ensure!(pair.syncer.has_logged(id)?, "{}", pair.syncer.log()?);
     }
+    let is_at_risk = |status: &Value| status["failover_risks"][0]["check"] == "primary_endpoints";
+    pair.syncer
+        .wait_status("the risk", PATIENCE, is_at_risk)
+        .await?;
     Ok(())
 }
 
