@@ -3,7 +3,7 @@
 use crate::etcd::ids::Revision;
 use crate::ledger::checkpoint::Checkpoint;
 use crate::pipeline::plan::{CompactionPolicy, RevisionMap};
-use crate::standby::Standby;
+use crate::standby::{Standby, compact_within_quota};
 
 #[derive(Debug)]
 pub(super) struct Compactor {
@@ -63,7 +63,7 @@ impl Compactor {
         compaction: Compaction,
     ) -> bool {
         let revision = compaction.standby;
-        match standby.compact(revision).await {
+        match compact_within_quota(standby, revision, revision).await {
             Ok(()) => {
                 self.compacted = compaction.primary;
                 true

@@ -7,6 +7,7 @@
 //! ordered writes through the peer port, and support for keys that are shared with other writers.
 
 mod auth;
+mod compaction;
 mod etcd;
 mod lease_ids;
 mod leases;
@@ -21,6 +22,7 @@ use std::future::Future;
 
 pub use auth::{Auth, read_store, read_users};
 use bytes::Bytes;
+pub use compaction::compact_within_quota;
 pub use etcd::EtcdStandby;
 use futures_util::future::BoxFuture;
 pub use lease_ids::{lock_lease_id, thaw_lease_id};

@@ -17,7 +17,7 @@ use crate::replica::WriteError;
 use crate::replica::lease_attach::LeaseAttacher;
 use crate::replica::promotion::revision_diff::RevisionDiff;
 use crate::replica::promotion::revision_scan::{Expected, RevisionScan};
-use crate::standby::Standby;
+use crate::standby::{Standby, compact_within_quota};
 
 /// Up to this many keys get one revision each, which takes about a second. More keys are written
 /// together and compacted with the merged revisions, which cancels every watch.
@@ -115,7 +115,7 @@ impl<S: Standby> Promoting<S> {
         };
         let revision = merged.required_compaction().0;
         self.writer.raise_revision(&self.stream, revision).await?;
-        self.retry(async |this| this.standby().compact(revision).await)
+        self.retry(async |this| compact_within_quota(this.standby(), revision, revision).await)
             .await?;
         Ok(Some(revision))
     }

@@ -3,7 +3,7 @@
 use super::Promoting;
 use crate::pipeline::reserved;
 use crate::replica::WriteError;
-use crate::standby::{Failure, Standby};
+use crate::standby::{Failure, Standby, compact_within_quota};
 
 /// The most revisions that a promotion pads. Padding writes about 4,000 per second.
 pub const PADDING_MAX: i64 = 200_000;
@@ -26,7 +26,8 @@ impl<S: Standby> Promoting<S> {
         // resumes at `seen + 1`.
         let merged = self.record.checkpoint.merged();
         let to = (seen + 2).max(merged.map_or(0, |merged| merged.required_compaction().0));
-        if to - standby.about().await?.revision > PADDING_MAX {
+        let current = standby.about().await?.revision;
+        if to - current > PADDING_MAX {
             return Ok(None);
         }
         let raised = standby.raise_revision(&padding, guard.as_ref(), to).await?;
@@ -36,7 +37,14 @@ impl<S: Standby> Promoting<S> {
             ));
         }
         if !self.keeps_history {
-            standby.compact(raised).await?;
+            // An earlier step has padded an aligned standby.
+            let checkpoint = &self.record.checkpoint;
+            let last_write = if checkpoint.is_aligned() {
+                checkpoint.revision.0
+            } else {
+                current
+            };
+            compact_within_quota(standby, raised, last_write).await?;
         }
         self.record.raised_to = raised;
         Ok(Some(raised))

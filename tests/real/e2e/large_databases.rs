@@ -4,7 +4,7 @@
 use std::ops::Range;
 
 use anyhow::{Context as _, Result, ensure};
-use etcd_client::GetOptions;
+use etcd_client::{CompactionOptions, GetOptions};
 use etcd_syncer::etcd::auth_session::AuthSession;
 use etcd_syncer::replica::{
     ClientImpact, LedgerParts, RevisionScan, Signal, client_impact, read_recorded_state,
@@ -273,6 +273,31 @@ async fn a_switchover_that_may_fill_the_standby_is_refused() -> Result<()> {
         ensure!(version().await? == attached, "the keys were stored again");
         pair.standby.client().await?.put("open", "", None).await?;
     }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_compaction_of_a_failover_does_not_fill_the_standby() -> Result<()> {
+    let standby = Cluster::builder(Version::V3_6).extra_args(["--quota-backend-bytes=16000000"]);
+    let mut pair = Box::pin(Pair::builder(Version::V3_6, standby).seeded().start()).await?;
+    pair.wait_in_sync().await?;
+    let mut client = pair.primary.client().await?;
+    for number in 0..90 {
+        client
+            .put(format!("large/{number}"), vec![number; 100_000], None)
+            .await?;
+    }
+    pair.wait_same().await?;
+    pair.primary.kill(0)?;
+    pair.run_move("promote", &["--force"]).await?;
+    let mut client = pair.standby.client().await?;
+    let written = client.put("open", "", None).await?;
+    let revision = written.header().context("no header")?.revision();
+    // This waits for the earlier compactions.
+    client
+        .compact(revision, Some(CompactionOptions::new().with_physical()))
+        .await?;
+    client.put("large", vec![0; 1_000_000], None).await?;
     Ok(())
 }
 

@@ -10,7 +10,7 @@ use crate::etcd::pb::archivepb::Record;
 use crate::exit::{Cause, Fatal};
 use crate::pipeline::entry::Committed;
 use crate::pipeline::scope::Scope;
-use crate::standby::{EtcdStandby, Space, Standby as _};
+use crate::standby::{EtcdStandby, Space, Standby as _, compact_within_quota};
 
 /// What etcd, the ledger and the checkpoint add to one event.
 const EVENT_BYTES: u64 = 608;
@@ -56,7 +56,7 @@ impl Room {
         if fitting(sizes, space, self.reserve) == 0 && self.may_compact {
             // A compaction also commits all earlier writes, so the size is then up to date.
             let revision = self.standby.about().await?.revision;
-            self.standby.compact(revision).await?;
+            compact_within_quota(&mut self.standby, revision, revision).await?;
             *compacted = Some(revision);
             let mut freed_at = Instant::now();
             while fitting(sizes, space, self.reserve) < sizes.len()
