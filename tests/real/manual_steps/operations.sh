@@ -51,8 +51,11 @@ export ETCD_SYNCER_LISTEN_STATUS=127.0.0.2:2391 ETCD_SYNCER_DATA_DIR=$top/second
 run_block "sed -i"
 run_block "etcd-syncer attach"
 run_block "etcd-syncer status" until_prints "ready to take over"
-stop_syncer
-syncer_pid=$first_instance
+kill "$first_instance"
+wait "$first_instance" || true
+wait_in_sync
+run_section "Retiring a host"
+prints ", http://10.0.0.9:2390, " at_site paris member list
 stop_syncer
 unset "${!ETCD_SYNCER_@}"
 
