@@ -79,11 +79,15 @@ impl Cluster {
     /// # Errors
     /// [`Fatal`]. The file may contain part of the snapshot.
     pub async fn save(&self, file: File) -> Result<u64, Fatal> {
-        self.download(file, u64::MAX).await.map_err(|why| {
-            let name = self.role().name;
-            let message = message!["cannot save a snapshot of the {name}: ", why];
-            Fatal::new(Cause::Failed, message)
-        })
+        let saved = self.download(file, u64::MAX).await;
+        saved.map_err(|error| self.not_saved(&error))
+    }
+
+    /// The error for a caller that gives up after a failed `download`.
+    pub(crate) fn not_saved(&self, error: &SnapshotError) -> Fatal {
+        let name = self.role().name;
+        let message = message!["cannot save a snapshot of the {name}: ", error];
+        Fatal::new(Cause::Failed, message)
     }
 
     /// Like `save`, with a size limit and an error that the caller can match on.

@@ -20,7 +20,10 @@ pub(crate) async fn fetch(
     temp_dir: &Path,
 ) -> Result<DatabaseOrigin, Fatal> {
     match kind {
-        SourceKind::Raft => fetch_snapshot::fetch(primary, file, None).await,
+        SourceKind::Raft => {
+            let fetched = fetch_snapshot::fetch(primary, file, None, u64::MAX).await;
+            fetch_snapshot::with_root_hint(primary, fetched).await
+        }
         SourceKind::Watch => copy(primary, file, temp_dir).await,
     }
 }

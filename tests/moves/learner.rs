@@ -122,7 +122,7 @@ impl LearnerSession<'_> {
             .control
             .report(Event::WaitsForSnapshot("waiting for a snapshot".into()));
         let target = loop {
-            match fetch_target(primary, file.as_file(), file.path(), None).await {
+            match fetch_target(primary, file.as_file(), file.path(), None, u64::MAX).await {
                 Ok(target) => break target,
                 Err(_) => sleep(HEARTBEAT_EVERY).await,
             }

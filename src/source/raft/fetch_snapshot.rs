@@ -19,6 +19,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use etcd_client::{ResponseHeader, StatusResponse, Txn, TxnOp};
+use futures_util::future::join_all;
 use tokio::time::Instant;
 
 use crate::client::{Cluster, Role};
@@ -68,19 +69,13 @@ struct MemberStatus {
 const WRITTEN_WITHIN: Duration = Duration::from_secs(10);
 const POLL_EVERY: Duration = Duration::from_millis(50);
 
-/// etcd's error messages for a user that lacks permission to take a snapshot.
-const REFUSALS: [&str; 3] = [
-    "permission denied",
-    "user name is empty",
-    "invalid user ID or password",
-];
-
 /// Fetches a snapshot from the first member that serves one. `own_key` is a key that etcd-syncer
 /// may write in the primary, which on etcd 3.4 avoids waiting for a client's write.
 pub(crate) async fn fetch(
     primary: &ClusterConfig,
     file: &File,
     own_key: Option<&Bytes>,
+    bytes_max: u64,
 ) -> Result<DatabaseOrigin, Fatal> {
     let mut causes = Vec::new();
     for endpoint in &primary.endpoints {
@@ -88,20 +83,35 @@ pub(crate) async fn fetch(
             endpoints: vec![endpoint.clone()],
             ..primary.clone()
         };
-        match fetch_from(&member, file, own_key).await {
+        match fetch_from(&member, file, own_key, bytes_max).await {
             Ok(origin) => return Ok(origin),
             Err(fatal) => causes.push(fatal.message),
         }
     }
-    let mut message = join_failures(causes);
-    if REFUSALS.iter().any(|text| message.contains(text)) {
-        message.push(&message![
-            hint = "set --primary-user and --primary-password-file to a user with role root, or \
-                    --primary-cert to that user's certificate",
-            hint = "with --source watch, `seed` and `run` need only permission to read all keys"
-        ]);
+    Err(Fatal::new(Cause::Failed, join_failures(causes)))
+}
+
+/// Adds the remedy to the error of a fetch, if the primary does not grant role root to its login.
+pub(crate) async fn with_root_hint<T>(
+    primary: &ClusterConfig,
+    fetched: Result<T, Fatal>,
+) -> Result<T, Fatal> {
+    let error = match fetched {
+        Ok(fetched) => return Ok(fetched),
+        Err(error) => error,
+    };
+    let cluster = primary.cluster(Role::PRIMARY, Duration::ZERO);
+    let members = Vec::from_iter(primary.endpoints.iter().map(|url| cluster.member(url)));
+    let denials = join_all(members.iter().map(Cluster::root_denial)).await;
+    if denials.iter().all(Option::is_none) {
+        return Err(error);
     }
-    Err(Fatal::new(Cause::Failed, message))
+    Err(error
+        .with_hint(
+            "set --primary-user and --primary-password-file to a user with role root, or \
+             --primary-cert to that user's certificate",
+        )
+        .with_hint("with --source watch, `seed` and `run` need only permission to read all keys"))
 }
 
 /// Fetches a snapshot and determines its position in the raft log, ready for installation.
@@ -110,8 +120,9 @@ pub async fn fetch_target(
     file: &File,
     path: &Path,
     own_key: Option<&Bytes>,
+    bytes_max: u64,
 ) -> Result<SnapshotFile, Fatal> {
-    let origin = fetch(primary, file, own_key).await?;
+    let origin = fetch(primary, file, own_key, bytes_max).await?;
     let unreadable = |error: &dyn ToMessage| {
         let message = message!["cannot read the primary's database: ", error];
         Fatal::new(Cause::Failed, message)
@@ -125,6 +136,7 @@ async fn fetch_from(
     member: &ClusterConfig,
     file: &File,
     own_key: Option<&Bytes>,
+    bytes_max: u64,
 ) -> Result<DatabaseOrigin, Fatal> {
     let cluster = member.connect(Role::PRIMARY).await?;
     let before = MemberStatus::of(&cluster).await?;
@@ -133,7 +145,8 @@ async fn fetch_from(
         let message = format!("cannot write the primary's snapshot to a file: {error}");
         Fatal::new(Cause::Failed, message)
     })?;
-    cluster.save(copy).await?;
+    let saved = cluster.download(copy, bytes_max).await;
+    saved.map_err(|error| cluster.not_saved(&error))?;
     // Log in again: the auth token may have expired during the transfer.
     let cluster = member.connect(Role::PRIMARY).await?;
     let after = MemberStatus::of(&cluster).await?;

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 
-use super::fetch_snapshot::fetch_target;
+use super::fetch_snapshot::{fetch_target, with_root_hint};
 use super::shared_state::ActiveLearner;
 use super::shared_state::{LearnerChannels, ReplicationState};
 use super::unfinished_snapshot;
@@ -101,7 +101,9 @@ impl ActiveLearner<'_> {
                 format!("cannot write to --data-dir: {error}"),
             )
         })?;
-        let target = fetch_target(primary, file.as_file(), file.path(), None).await?;
+        let bytes_max = config.snapshot_bytes_max;
+        let fetched = fetch_target(primary, file.as_file(), file.path(), None, bytes_max).await;
+        let target = with_root_hint(primary, fetched).await?;
         self.context.control.report(Event::InstallsSnapshot);
         replica
             .install(target, rules)

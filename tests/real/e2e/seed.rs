@@ -258,3 +258,21 @@ async fn seed_of_an_idle_3_4_primary_fails_and_suggests_a_write() -> Result<()> 
     ensure!(std::fs::read_dir(directory.path())?.next().is_none());
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn seed_without_the_root_role_suggests_the_watch_source() -> Result<()> {
+    let primary = Cluster::builder(Version::V3_6).start().await?;
+    for line in [
+        &format!("user add root:{ROOT_PASSWORD}"),
+        &format!("user add plain:{ROOT_PASSWORD}"),
+        "user grant-role root root",
+        "auth enable",
+    ] {
+        let args: Vec<&str> = line.split(' ').collect();
+        primary.etcdctl(&args).await?;
+    }
+    let directory = tempfile::tempdir()?;
+    let file = directory.path().join("seed.db");
+    let output = seed(&primary, &file, &["--primary-user=plain"]).await?;
+    assert_refused(&output, 1, "--source watch")
+}

@@ -126,7 +126,14 @@ impl Run<'_> {
             .config;
         let file = database::create(&options.dir)?;
         let padding = reserved::padding_key(&options.stream);
-        let target = fetch_target(&primary, file.as_file(), file.path(), Some(&padding)).await?;
+        let target = fetch_target(
+            &primary,
+            file.as_file(),
+            file.path(),
+            Some(&padding),
+            u64::MAX,
+        )
+        .await?;
         let what = format!(
             "fetched the new primary's database, up to index {}",
             target.index

@@ -69,6 +69,28 @@ async fn a_slow_transfer_to_the_learner_does_not_block_a_defragmentation() -> Re
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_snapshot_for_a_change_to_the_raft_source_is_limited_in_size() -> Result<()> {
+    let (primary, mut standby) = clusters(Version::V3_6, Version::V3_6).await?;
+    put_last(&primary.client().await?).await?;
+    seed(&primary, &mut standby, &["--source=watch"]).await?;
+    let builder = Syncer::builder(&primary, &standby)?
+        .source(Source::Raft)
+        .args([endpoints(&primary)])
+        .args(["--snapshot-bytes-max=1000"]);
+    primary.add_learner(&builder.peer_url()).await?;
+    let syncer = builder.spawn()?;
+    eventually("the snapshot is refused", PATIENCE, async || {
+        let log = syncer.log()?;
+        ensure!(
+            log.contains("cannot save a snapshot") && log.contains("1000 bytes"),
+            "{log}"
+        );
+        Ok(())
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_snapshot_is_limited_in_size_and_repeated_after_a_failure() -> Result<()> {
     let (primary, mut standby) = clusters(Version::V3_6, Version::V3_7).await?;
     put_last(&primary.client().await?).await?;
