@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use itertools::Itertools as _;
 
 use super::catalog::Catalog;
-use super::note::{Course, Link, Relation};
+use super::note::{Course, Link, Note, Origin, Relation};
 use super::object::{Object, Segment, Timeline};
 use super::range::Range;
 use super::time::{RECORDED_STEP_MAX, SEGMENT_STEP_MAX, Timestamp};
@@ -52,6 +52,38 @@ impl Catalog {
             }
             None => branch.relation == Relation::Promoted || !self.is_fork(&branch),
         }
+    }
+
+    /// A primary that has lost its data may be archived again before its standby is promoted. These
+    /// links make such timelines forks, which lose against the promotion and never expire.
+    pub(super) fn links_of_returned_primary(&self, successor: Timeline, link: Link) -> Vec<Note> {
+        let times = |group| {
+            self.segments_of_group(group)
+                .map(|segment| segment.content.time)
+        };
+        let Some(lost_at) = times(link.predecessor).max() else {
+            return Vec::new();
+        };
+        let history = self.lineage(link.predecessor);
+        let groups = self.bases.iter().map(|base| self.group_of(base.timeline));
+        let returned = groups.unique().filter(|group| {
+            link.relation == Relation::Promoted
+                && group.cluster == link.predecessor.cluster
+                && group.cluster != successor.cluster
+                && !history.contains(group)
+                && self.link(*group).is_none()
+                && times(*group)
+                    .min()
+                    .is_some_and(|start| lost_at < start && start <= link.time)
+        });
+        let origin = Origin::Follows(Link {
+            relation: Relation::SameCluster,
+            course: Course::Forks,
+            ..link
+        });
+        returned
+            .map(|timeline| Note::Link { timeline, origin })
+            .collect()
     }
 
     /// The last range of each history. There are several if the archive has unrelated clusters, or

@@ -57,7 +57,8 @@ pub enum Course {
     /// The successor shares all of the predecessor's revisions.
     Continues,
     Diverges,
-    /// The predecessor's instance has seen the link while its primary was still running.
+    /// The predecessor's instance has seen the link while its primary was still running, or the
+    /// successor is a primary that has returned without its data.
     Forks,
 }
 
@@ -66,7 +67,7 @@ pub enum Course {
 pub enum Relation {
     /// The cluster has the predecessor's keys. It may also be a copy for a test.
     Restored,
-    /// The cluster has, or has removed, the predecessor's learner.
+    /// The cluster has, or has removed, the predecessor's learner. A fork may have only its ID.
     SameCluster,
     /// The cluster's promotion record identifies the predecessor.
     Promoted,

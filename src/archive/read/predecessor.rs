@@ -18,7 +18,7 @@ use crate::archive::read_error::ReadError;
 use crate::archive::time::Timestamp;
 use crate::etcd::ids::Revision;
 use crate::exit::Fatal;
-use crate::ledger::checkpoint::{Checkpoint, StreamRecord};
+use crate::ledger::checkpoint::{Checkpoint, RecordedLearner, StreamRecord};
 use crate::pipeline::reserved;
 use crate::pipeline::resolve::{KeyMeta, PrimaryState};
 
@@ -37,11 +37,18 @@ pub(in crate::archive) async fn find_origin(
     new.values = None;
     let is_copy = new.began_with_snapshot || !promoted_from.is_empty();
     let mut restores = Vec::new();
+    let mut promotion: Option<Promotion> = None;
     for candidate in candidates(catalog, &ranges) {
         let predecessor = candidate.timeline();
+        if promotion.is_some_and(|found| found.link.predecessor.cluster != predecessor.cluster) {
+            continue;
+        }
         let mut end = Replay::start(loader, *candidate.last_base()).await?;
         let has_same_learner =
             predecessor.cluster == first.timeline.cluster && shares_learner(&end.past, &new);
+        let is_named = promoted_from.iter().any(|record| {
+            logs_beside(record, &end.past).any(|log| catalog.are_joined(log, predecessor))
+        });
         end.roll(&candidate.segments, Until::End).await?;
         let end = end.past.state;
         let link = |relation| Link {
@@ -54,11 +61,23 @@ pub(in crate::archive) async fn find_origin(
                 Course::Diverges
             },
         };
-        if promoted_from
-            .iter()
-            .any(|record| is_first_promotion(catalog, *record, predecessor))
-        {
-            return Ok(Origin::Follows(link(Relation::Promoted)));
+        let may_be_primary = is_named
+            || promoted_from
+                .iter()
+                .any(|record| may_be_watch_of(catalog, record, predecessor));
+        // The record outlives the promotion, and is also in every copy of the promoted cluster.
+        if may_be_primary && !has_promoted_successor(catalog, predecessor) {
+            let link = link(Relation::Promoted);
+            if is_named {
+                return Ok(Origin::Follows(link));
+            }
+            let equal_values = count_equal_values(&new.state, &end);
+            if promotion.is_none_or(|found| equal_values > found.equal_values) {
+                promotion = Some(Promotion { equal_values, link });
+            }
+        }
+        if promotion.is_some() {
+            continue;
         }
         // A cluster that has returned with old data files must not replace its own later state.
         if has_same_learner && continues(&new.state, &end) {
@@ -88,12 +107,13 @@ pub(in crate::archive) async fn find_origin(
             });
         }
     }
-    let best = restores.into_iter().max();
-    Ok(best.map_or(Origin::Unrelated, |best| Origin::Follows(best.link)))
+    let restored = restores.into_iter().max().map(|best| best.link);
+    let link = promotion.map(|best| best.link).or(restored);
+    Ok(link.map_or(Origin::Unrelated, Origin::Follows))
 }
 
-/// True if `own` records the history that `other` does. `own` must have everything that the primary
-/// had when `other` was listed, or a cluster that has gone back to old data would pass.
+/// True if `own` records the history that `other` does, and has reached the end of `other`. A
+/// cluster that has gone back to old data therefore does not pass as `own`.
 pub(in crate::archive) async fn is_same_history(
     loader: &Loader,
     own: &Range<'_>,
@@ -153,6 +173,21 @@ fn earlier_ranges(catalog: &Catalog, first: Object<Base>) -> Vec<Range<'_>> {
     ranges
 }
 
+/// A watch from whose cluster the new one may have been promoted. A primary that was emptied has
+/// two such timelines, and the standby has the values of the right one.
+#[derive(Clone, Copy)]
+struct Promotion {
+    equal_values: usize,
+    link: Link,
+}
+
+/// Ignores the revisions, which a standby need not preserve.
+fn count_equal_values(new: &PrimaryState, old: &PrimaryState) -> usize {
+    keys_until(new, new.position().revision)
+        .filter(|(key, meta)| old.key(key).is_some_and(|old| old.digest == meta.digest))
+        .count()
+}
+
 /// A timeline from which the new cluster may have been restored. A cluster and its copy for a test
 /// can both qualify, and the greatest is chosen.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -188,10 +223,10 @@ fn shares_learner(old: &PastState, new: &PastState) -> bool {
     learners.any(|learner| new.membership.has_ever_had(learner.id))
 }
 
-/// The timelines of the streams that were promoted in this cluster. A cluster that has received
+/// The checkpoints of the streams that were promoted in this cluster. A cluster that has received
 /// only some prefixes does not replace its primary, whose backup must neither expire nor be hidden.
-fn promoted_from(past: &PastState) -> Result<Vec<Timeline>, Fatal> {
-    let mut timelines = Vec::new();
+fn promoted_from(past: &PastState) -> Result<Vec<Checkpoint>, Fatal> {
+    let mut checkpoints = Vec::new();
     for (key, meta) in past.state.keys_in(&reserved::range()) {
         if reserved::stream_of(key).is_none_or(|stream| reserved::checkpoint_key(stream) != key) {
             continue;
@@ -200,9 +235,9 @@ fn promoted_from(past: &PastState) -> Result<Vec<Timeline>, Fatal> {
             let scope = &checkpoint.scope;
             scope.include.is_empty() && scope.rewrite.is_empty()
         });
-        timelines.extend(promoted.as_ref().map(timeline_of));
+        checkpoints.extend(promoted);
     }
-    Ok(timelines)
+    Ok(checkpoints)
 }
 
 /// The timeline that a stream followed, if its record is that of a promotion. A record that cannot
@@ -216,14 +251,31 @@ fn promoted_checkpoint(record: &Bytes) -> Option<Checkpoint> {
     Some(StreamRecord::decode(record).ok()?.promotion()?.checkpoint)
 }
 
-/// True if a promotion's record identifies the predecessor, which has no promoted successor yet.
-/// The record outlives the promotion, and is also in every copy of the promoted cluster.
-fn is_first_promotion(catalog: &Catalog, record: Timeline, predecessor: Timeline) -> bool {
-    let members = catalog.members_of(predecessor);
-    // A record names a log, which may never have had a base beside a watch.
-    let is_named = members.contains(&record)
-        || record.cluster == predecessor.cluster && members.iter().any(|member| member.is_watch());
-    is_named && !has_promoted_successor(catalog, predecessor)
+/// The logs that may have been recorded beside a checkpoint. If that does not name its learner, as
+/// after the primary has diverged, the learners in the checkpoint and in `base` are tried.
+fn logs_beside(record: &Checkpoint, base: &PastState) -> impl Iterator<Item = Timeline> {
+    let mut learners = vec![record.member.stored_id()];
+    if !matches!(record.member, RecordedLearner::Member(_)) {
+        let of_base = base.membership.members().filter(|member| member.is_learner);
+        learners.extend(of_base.map(|member| member.id));
+        learners.extend(&record.learners);
+    }
+    learners
+        .into_iter()
+        .map(|learner| Timeline::new(record.primary, learner, &record.ledger.digest_key))
+}
+
+/// A record names a log, which may never have had a base beside a watch.
+fn may_be_watch_of(catalog: &Catalog, record: &Checkpoint, timeline: Timeline) -> bool {
+    let is_replaced_primary = catalog.link(timeline).is_some_and(|link| {
+        link.relation == Relation::SameCluster && has_promoted_successor(catalog, link.predecessor)
+    });
+    record.primary == timeline.cluster
+        && !is_replaced_primary
+        && catalog
+            .members_of(timeline)
+            .iter()
+            .any(|member| member.is_watch())
 }
 
 fn has_promoted_successor(catalog: &Catalog, predecessor: Timeline) -> bool {

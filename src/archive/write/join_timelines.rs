@@ -1,51 +1,97 @@
-//! Joins the instance's timeline with those that the other feed, or another instance, has recorded
-//! of the same history. IO.
+//! Joins a timeline with those that the other feed, or another instance, has recorded of the same
+//! history. IO.
 
 use std::collections::BTreeSet;
 
+use tokio::time::timeout;
+
 use super::archiver::Archiver;
+use super::feed_policy::STOPPED_AFTER;
 use super::recording::Recording;
 use crate::archive::catalog::Catalog;
 use crate::archive::object::Timeline;
+use crate::archive::range::Range;
 use crate::archive::read::is_same_history;
+use crate::archive::read_error::ReadError;
 use crate::exit::Fatal;
 
 pub(super) struct Joiner<'a> {
-    pub(super) archiver: &'a Archiver,
-    pub(super) recording: &'a Recording,
+    archiver: &'a Archiver,
+    timeline: Timeline,
+    /// `None` to use only what the store has of the timeline.
+    recording: Option<&'a Recording>,
     /// The groups that have turned out to be other histories.
-    pub(super) others: BTreeSet<Timeline>,
+    others: BTreeSet<Timeline>,
 }
 
-impl Joiner<'_> {
+impl<'a> Joiner<'a> {
+    pub(super) fn new(
+        archiver: &'a Archiver,
+        timeline: Timeline,
+        recording: Option<&'a Recording>,
+    ) -> Self {
+        Self {
+            archiver,
+            timeline,
+            recording,
+            others: BTreeSet::new(),
+        }
+    }
+
     pub(super) async fn join_all(&mut self) -> Result<(), Fatal> {
         let inventory = &self.archiver.inventory;
-        let own = self.recording.timeline;
-        while self.next_candidate(&inventory.catalog.borrow()).is_some() {
+        while self.has_work() {
             let earlier = inventory.catalog.borrow().clone();
-            self.recording.catch_up().await;
+            // The primary may be lost. Only a mismatch needs its latest writes to be certain.
+            let has_caught_up = timeout(STOPPED_AFTER, self.catch_up()).await.is_ok();
             self.archiver.upload_all().await?;
             let later = inventory.catalog.borrow().clone();
             let other = self
                 .next_candidate(&earlier)
                 .and_then(|other| earlier.last_usable_range(other));
-            let current = later
-                .last_usable_range(own)
-                .filter(|range| later.reaches_end_of_log(range));
-            let Some((current, other)) = current.zip(other) else {
+            let own = later
+                .last_usable_range(self.timeline)
+                .filter(|range| self.recording.is_none() || later.reaches_end_of_log(range));
+            let Some((own, other)) = own.zip(other) else {
                 break;
             };
-            match is_same_history(&self.archiver.loader, &current, &other).await {
+            if later.are_joined(self.timeline, other.timeline()) {
+                continue;
+            }
+            match self.matches(&own, &other).await {
                 Ok(true) => {
-                    inventory
-                        .store_link(later.join_of(own, other.timeline()))
-                        .await?
+                    let join = later.join_of(self.timeline, other.timeline());
+                    inventory.store_link(join).await?;
                 }
-                Ok(false) => self.others.extend([later.group_of(other.timeline())]),
+                Ok(false) if has_caught_up => {
+                    self.others.extend([later.group_of(other.timeline())])
+                }
+                Ok(false) => self.catch_up().await,
                 Err(failure) => inventory.learn_from(failure).await?,
             }
         }
         Ok(())
+    }
+
+    async fn catch_up(&self) {
+        if let Some(recording) = self.recording {
+            recording.catch_up().await;
+        }
+    }
+
+    async fn matches(&self, own: &Range<'_>, other: &Range<'_>) -> Result<bool, ReadError> {
+        let loader = &self.archiver.loader;
+        if self.recording.is_some() {
+            return is_same_history(loader, own, other).await;
+        }
+        // Either of two stored timelines may be ahead. However, a timeline that is behind although
+        // it began after the other's end belongs to a cluster that has gone back to old data.
+        for [ahead, behind] in [[own, other], [other, own]] {
+            if behind.start_time() <= ahead.until && is_same_history(loader, ahead, behind).await? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// True while a timeline remains to be compared.
@@ -56,7 +102,7 @@ impl Joiner<'_> {
 
     /// Two logs never overlap, so only a link connects them.
     fn next_candidate(&self, catalog: &Catalog) -> Option<Timeline> {
-        let own = self.recording.timeline;
+        let own = self.timeline;
         let has_watch = |member| {
             catalog
                 .members_of(member)

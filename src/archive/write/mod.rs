@@ -16,6 +16,7 @@ mod fetch_base;
 mod inventory;
 mod join_timelines;
 mod kept_base;
+mod link_timelines;
 mod live_primary;
 mod other_instances;
 mod poll_while_idle;

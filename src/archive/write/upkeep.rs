@@ -1,7 +1,6 @@
 //! The work on stored objects: joins and links the timeline that the instance archives, compares
 //! each base with the log before it, and deletes expired objects. IO.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use itertools::Itertools as _;
@@ -9,12 +8,12 @@ use tokio::time::{Instant, timeout_at};
 
 use super::archiver::Archiver;
 use super::inventory::Inventory;
-use super::join_timelines::Joiner;
+use super::link_timelines::Linker;
 use super::recording::Recording;
 use super::status::Task;
 use crate::archive::note::{Course, Link, Note, Origin, Verdict};
 use crate::archive::object::{Base, Object, Segment, Timeline};
-use crate::archive::read::{CONFIRMED_WITHIN, compare_with_log, differs, find_origin};
+use crate::archive::read::{CONFIRMED_WITHIN, compare_with_log, differs};
 use crate::archive::read_error::ReadError;
 use crate::archive::retention::Retention;
 use crate::etcd::backoff::Backoff;
@@ -45,14 +44,10 @@ impl Upkeep<'_> {
         let mut backoff = Backoff::new(RETRY_AFTER_MIN, RETRY_AFTER_MAX);
         let expire_every = EXPIRE_EVERY.min(self.archiver.settings.retention / 2);
         let mut next_expiry = Instant::now();
-        let mut joiner = Joiner {
-            archiver: self.archiver,
-            recording: self.recording,
-            others: BTreeSet::new(),
-        };
+        let mut linker = Linker::new(self.archiver, self.timeline, Some(self.recording));
         loop {
             changes.mark_unchanged();
-            let linked = self.link(&mut joiner).await;
+            let linked = self.link(&mut linker).await;
             let linked = linked.map_err(|error| message!["cannot link the timeline: ", error]);
             let mut has_failed = Task::Link.report(status, linked).is_none();
             let compared = self.compare().await;
@@ -78,27 +73,8 @@ impl Upkeep<'_> {
         &self.archiver.inventory
     }
 
-    /// Also links the predecessors that an earlier instance has left without a link.
-    async fn link(&self, joiner: &mut Joiner<'_>) -> Result<(), Fatal> {
-        joiner.join_all().await?;
-        while self.first_unlinked_base().is_some() {
-            self.inventory().refresh().await?;
-            joiner.join_all().await?;
-            let Some(first) = self.first_unlinked_base().filter(|_| !joiner.has_work()) else {
-                break;
-            };
-            let catalog = self.inventory().catalog.borrow().clone();
-            match find_origin(&self.archiver.loader, &catalog, first).await {
-                Ok(origin) => {
-                    let timeline = first.timeline;
-                    self.inventory()
-                        .store_link(Note::Link { timeline, origin })
-                        .await?;
-                    tracing::debug!(%timeline, %origin, "linked a timeline");
-                }
-                Err(failure) => self.inventory().learn_from(failure).await?,
-            }
-        }
+    async fn link(&self, linker: &mut Linker<'_>) -> Result<(), Fatal> {
+        linker.link().await?;
         for note in self.forks() {
             self.inventory().store_link(note).await?;
         }
@@ -124,19 +100,6 @@ impl Upkeep<'_> {
             (link.course != Course::Forks).then_some(Note::Link { timeline, origin })
         });
         forks.collect()
-    }
-
-    fn first_unlinked_base(&self) -> Option<Object<Base>> {
-        let catalog = self.inventory().catalog.borrow();
-        let oldest = catalog.lineage(self.timeline).pop()?;
-        if catalog.origin(oldest) > Some(Origin::Pending) {
-            return None;
-        }
-        let unusable = catalog.unusable();
-        let members = catalog.members_of(oldest).into_iter();
-        let bases = members.flat_map(|member| catalog.bases_of(member));
-        let usable = bases.filter(|base| !unusable.contains(&base.id()));
-        usable.min_by_key(|base| base.content.revision).copied()
     }
 
     async fn compare(&self) -> Result<(), Fatal> {

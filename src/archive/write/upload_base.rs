@@ -8,12 +8,15 @@ use super::close_gap;
 use super::fetch_base::{BaseError, Description, Fetched};
 use super::inventory::Inventory;
 use super::kept_base::KeptBase;
+use super::link_timelines::Linker;
 use super::spool_file::StoredSegment;
 use super::status::Task;
 use crate::archive::base_schedule::BaseReason;
 use crate::exit::Fatal;
 
 pub(super) const RETRY_AFTER: Duration = Duration::from_secs(4);
+/// Later bases wait for the link of a kept base, so a lasting error must not block them.
+const LINK_ATTEMPTS: u32 = 5;
 
 pub(super) async fn upload_base(archiver: &Archiver, fetched: Fetched, reason: BaseReason) {
     let Fetched {
@@ -64,12 +67,27 @@ pub(super) async fn upload_kept_bases(archiver: &Archiver) {
         .map(|kept| kept.clone())
     {
         until_stored(&archiver.inventory, || upload_kept(archiver, &kept)).await;
+        // The file stays until then, so that a restarted instance repeats this step.
+        link_kept(archiver, &kept).await;
         if let Err(error) = kept.remove() {
             tracing::warn!(%error, "cannot remove the base in --data-dir");
         }
         archiver
             .kept_base
             .send_if_modified(|current| current.take_if(|current| *current == kept).is_some());
+    }
+}
+
+/// If the primary is lost, no recording will link the timeline.
+async fn link_kept(archiver: &Archiver, kept: &KeptBase) {
+    let mut linker = Linker::new(archiver, kept.timeline, None);
+    for attempt in 1..=LINK_ATTEMPTS {
+        let Err(error) = linker.link().await else {
+            return;
+        };
+        let timeline = kept.timeline;
+        tracing::warn!(%error, %timeline, attempt, "cannot link the timeline of a kept base");
+        archiver.inventory.pause(RETRY_AFTER * attempt).await;
     }
 }
 

@@ -347,6 +347,23 @@ async fn a_standby_that_fails_every_minute_causes_at_most_three_bases() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_base_that_is_uploaded_after_the_loss_of_the_primary_continues_the_history() {
+    let mut pair = Pair::start(0, 1, true, HOUR).await;
+    pair.settled_at = Instant::now() + HOUR;
+    pair.set_health(Health::Down);
+    pair.stop_log();
+    pair.pass(20 * SECOND).await;
+    sleep(20 * SECOND).await;
+    assert_eq!(pair.primary.lock().snapshots, 2);
+    pair.instances[0].can_watch = false;
+    pair.restart(0, false).await;
+    pair.set_health(Health::Up);
+    sleep(MINUTE).await;
+    let (latest, _) = restore(&pair.objects, None, Target::Latest).await.unwrap();
+    assert_eq!(latest, pair.primary.lock().state);
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_timelines_of_both_feeds_expire() {
     let retention = 10 * MINUTE;
     let mut pair = Pair::start(0, 1, true, retention).await;

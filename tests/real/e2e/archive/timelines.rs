@@ -5,8 +5,8 @@ use serde_json::Value;
 
 use crate::harness::program::assert_contains_all;
 use crate::harness::{
-    Archive, Cluster, PATIENCE, Terminal, Version, Workload, assert_fails, clusters, flush_archive,
-    read_keys, report,
+    Archive, Cluster, PATIENCE, STREAM, Terminal, Version, Workload, assert_fails, clusters,
+    flush_archive, read_keys, report, wait_in_sync,
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -85,4 +85,36 @@ async fn a_promoted_standby_stays_the_latest_state_when_the_old_primary_returns(
         &restored["timeline"].to_string(),
         &[&format!("{:x}", new.cluster_id().await?)],
     )
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_promotion_replaces_an_unjoined_timeline_and_an_emptied_primary() -> Result<()> {
+    let (mut old, new) = clusters(Version::V3_6, Version::V3_6).await?;
+    let archive = Archive::in_directory()?;
+    old.client().await?.put("key", "value", None).await?;
+    archive.watch(&old, None).await?.kill()?;
+    let mut syncer = archive.attach(&old, Some(&new), &[]).await?;
+    wait_in_sync(&mut syncer, &old).await?;
+    syncer.kill()?;
+    // As if the log had ended before it was joined with the watch, whose base has no learner.
+    let notes = std::fs::read_dir(archive.path(&format!("store/{STREAM}/v2")))?;
+    let mut joins = notes
+        .flatten()
+        .map(|timeline| timeline.path().join("joins"));
+    std::fs::remove_dir_all(joins.find(|path| path.exists()).context("no join")?)?;
+
+    old.rebuild().await?;
+    old.wait_ready().await?;
+    old.client().await?.put("after the loss", "", None).await?;
+    archive.watch(&old, None).await?.kill()?;
+    old.kill(0)?;
+    let before = archive.json(&["archive"]).await?;
+    ensure!(
+        before["latest"].as_array().map(Vec::len) == Some(2),
+        "{before}"
+    );
+
+    report("promote", &new, &["--yes"]).await?;
+    let _syncer = archive.watch(&new, None).await?;
+    archive.wait_for(&new).await.map(drop)
 }
