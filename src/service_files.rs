@@ -6,16 +6,61 @@
 use std::fs::DirBuilder;
 use std::io;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, lchown};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
 /// Set only if this process runs as root, and the service as another user.
 static SERVICE_USER: OnceLock<u32> = OnceLock::new();
 
+const SEARCH: u32 = 0o1;
+const WRITE: u32 = 0o2;
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ServiceUser {
+    pub(crate) uid: u32,
+    gid: u32,
+}
+
+impl ServiceUser {
+    /// `None` unless this process runs as root, and another user owns `data_dir`.
+    pub(crate) fn of(data_dir: &Path) -> io::Result<Option<Self>> {
+        if !rustix::process::geteuid().is_root() || !data_dir.try_exists()? {
+            return Ok(None);
+        }
+        let metadata = data_dir.metadata()?;
+        Ok((metadata.uid() != 0).then_some(Self {
+            uid: metadata.uid(),
+            gid: metadata.gid(),
+        }))
+    }
+
+    /// The directory whose mode keeps this user from creating `directory`, or files in it. An ACL
+    /// or a further group may grant the access nevertheless.
+    pub(crate) fn denied_by(self, directory: &Path) -> io::Result<Option<PathBuf>> {
+        let existing = directory.ancestors().find(|path| path.exists());
+        let existing = existing.unwrap_or(directory).canonicalize()?;
+        let mut needed = WRITE | SEARCH;
+        for path in existing.ancestors() {
+            let metadata = path.metadata()?;
+            let granted = if metadata.uid() == self.uid {
+                metadata.mode() >> 6
+            } else if metadata.gid() == self.gid {
+                metadata.mode() >> 3
+            } else {
+                metadata.mode()
+            };
+            if granted & needed != needed {
+                return Ok(Some(path.to_owned()));
+            }
+            needed = SEARCH;
+        }
+        Ok(None)
+    }
+}
+
 pub(crate) fn find_service_user(data_dir: &Path) -> io::Result<()> {
-    let owner = data_dir.metadata()?.uid();
-    if owner != 0 && rustix::process::geteuid().is_root() {
-        SERVICE_USER.get_or_init(|| owner);
+    if let Some(user) = ServiceUser::of(data_dir)? {
+        SERVICE_USER.get_or_init(|| user.uid);
     }
     Ok(())
 }

@@ -327,6 +327,12 @@ impl Store {
         tokio::task::spawn_blocking(move || action(&path)).await?
     }
 
+    /// The local directories in which an instance creates objects. A bucket has none.
+    pub(crate) fn directories(&self) -> impl Iterator<Item = PathBuf> {
+        let roots = self.directory.iter();
+        roots.flat_map(|root| [OBJECTS, NOTES, WATCHED].map(|name| root.join(name)))
+    }
+
     /// Lists the archive, and tests that objects can be written, read and deleted.
     pub async fn check_access(&self) -> Result<Catalog, Fatal> {
         let catalog = self.list().await?;

@@ -1,10 +1,14 @@
 //! The checks of `attach` that the archive can be written, and belongs to this primary. IO.
 
+use std::io;
+use std::path::Path;
+
 use super::checklist::Checklist;
-use crate::archive::{Catalog, Head};
+use crate::archive::{Catalog, Head, Store};
 use crate::client::Cluster;
 use crate::config::Config;
 use crate::etcd::plural::pluralize;
+use crate::service_files::ServiceUser;
 
 pub(super) async fn check(config: &Config, primary: Option<&Cluster>, report: &mut Checklist<'_>) {
     let Some(archive) = &config.archive else {
@@ -16,10 +20,40 @@ pub(super) async fn check(config: &Config, primary: Option<&Cluster>, report: &m
     };
     let url = &archive.store.location;
     let bases = pluralize(catalog.bases.len(), "base");
-    report.ok("archive", format!("{url} is writable, and has {bases}"));
+    match denial_for_service(&archive.store, &config.data_dir) {
+        Ok(None) => report.ok("archive", format!("{url} is writable, and has {bases}")),
+        // Not an error, because the service may run as root too, or have access through an ACL.
+        Ok(Some(denial)) => {
+            let remedy = "create the archive's directory, and give it to the user that runs \
+                          etcd-syncer";
+            report.warning("archive", denial, Some(remedy.into()));
+        }
+        Err(error) => {
+            let found = format!("cannot check the service's access to {url}: {error}");
+            report.warning("archive", found, None);
+        }
+    }
     if let Some(primary) = primary {
         check_history(&catalog, primary, report).await;
     }
+}
+
+/// Root can write anywhere, which says nothing about the service's user.
+fn denial_for_service(store: &Store, data_dir: &Path) -> io::Result<Option<String>> {
+    let Some(user) = ServiceUser::of(data_dir)? else {
+        return Ok(None);
+    };
+    for directory in store.directories() {
+        if let Some(denying) = user.denied_by(&directory)? {
+            return Ok(Some(format!(
+                "the permissions of {} keep user {}, who owns --data-dir, from writing to {}",
+                denying.display(),
+                user.uid,
+                store.location
+            )));
+        }
+    }
+    Ok(None)
 }
 
 /// Warns of a timeline that the primary may not continue. This check uses only the archive's

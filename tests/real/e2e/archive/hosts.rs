@@ -65,15 +65,23 @@ async fn all_files_belong_to_the_owner_of_the_data_directory() -> Result<()> {
     }
     let endpoints = format!("--primary-endpoints={}", primary.endpoints());
     let own_url = format!("--advertise-peer-url=http://127.0.0.1:{}", free_port()?);
-    archive
-        .text(&[
-            "attach",
-            "--dry-run",
-            "--data-dir=data",
-            &endpoints,
-            &own_url,
-        ])
-        .await?;
+    let attach = [
+        "attach",
+        "--dry-run",
+        "--json",
+        "--data-dir=data",
+        &endpoints,
+        &own_url,
+    ];
+    let store = archive.path("store");
+    std::fs::set_permissions(archive.path("."), std::fs::Permissions::from_mode(0o755))?;
+    std::fs::set_permissions(&store, std::fs::Permissions::from_mode(0o755))?;
+    for owner in [user.as_raw(), service] {
+        std::os::unix::fs::chown(&store, Some(owner), None)?;
+        let checks = archive.text(&attach).await?;
+        let is_denied = checks.contains(&format!("/store keep user {service}"));
+        ensure!(is_denied == (owner != service), "{checks}");
+    }
     ensure!(std::fs::read_dir(archive.path("store"))?.next().is_none());
 
     let builder = archive
