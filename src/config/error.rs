@@ -50,10 +50,11 @@ pub enum ConfigError {
         given: String,
         certified: String,
     },
-    NotWithSites {
+    ValueNotWithSites {
         option: &'static str,
         value: &'static str,
     },
+    NotWithSites(Message),
     Archive(Message),
     /// The prefix options are inconsistent.
     Scope(#[from] scope::ScopeError),
@@ -110,7 +111,7 @@ impl ConfigError {
             | Self::NoTrustedCa {
                 trusted_ca: option, ..
             }
-            | Self::NotWithSites { option, .. }
+            | Self::ValueNotWithSites { option, .. }
             | Self::Tls(
                 tls::FilesError::Read { option, .. } | tls::FilesError::Content { option, .. },
             ) => Some(option),
@@ -119,6 +120,7 @@ impl ConfigError {
             Self::Scope(error) => Some(error.problem().option()),
             Self::Misspelt { .. }
             | Self::Tls(_)
+            | Self::NotWithSites(_)
             | Self::OtherUser { .. }
             | Self::Read { .. }
             | Self::Password { .. }
@@ -165,10 +167,11 @@ impl ToMessage for ConfigError {
                  a certificate whose common name is {certified:?}",
                 hint = "use that name, or set a password"
             ],
-            Self::NotWithSites { option, value } => message![
+            Self::ValueNotWithSites { option, value } => message![
                 "--{option}={value} cannot be combined with sites",
                 hint = "remove it"
             ],
+            Self::NotWithSites(why) => why.clone(),
             Self::Archive(why) => message!["--archive: ", why],
             Self::Scope(error) => error.to_message(),
             Self::Read { place, source } => {

@@ -218,7 +218,7 @@ pub(super) fn check_overrides(overridden: &[String]) -> Result<(), Message> {
 impl Config {
     /// The service of two sites keeps running, and leaves the choice of a history to the operator.
     pub(super) fn check_sites(self) -> Result<Self, ConfigError> {
-        let refuse = |option, value| Err(ConfigError::NotWithSites { option, value });
+        let refuse = |option, value| Err(ConfigError::ValueNotWithSites { option, value });
         match self.standby_site() {
             Some(_) if self.after_promotion == AfterPromotion::Exit => {
                 refuse("after-promotion", "exit")

@@ -143,7 +143,7 @@ impl PeerPort {
     async fn find_leader(&self, cluster: ClusterId) -> Result<Member, LeaderError> {
         let urls = self
             .urls()
-            .get()
+            .get(None)
             .await
             .map_err(LeaderError::NotDiscovered)?;
         Member::find_leader(&urls, self.tls(), cluster).await
