@@ -7,10 +7,9 @@ use std::path::Path;
 use anyhow::{Context, Result, ensure};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use etcd_syncer::archive::read::{Reader, Selection, aftermath};
-use etcd_syncer::archive::{Location, Store};
+use etcd_syncer::archive::{Location, Store, Target};
 use etcd_syncer::command::archive::undo::{Revert, Reverted};
 use etcd_syncer::etcd::ids::Revision;
-use etcd_syncer::etcd::revision_range::RevisionRange;
 use etcd_syncer::snapshot::{self, DbFile};
 use serde_json::{Value, json};
 
@@ -322,6 +321,7 @@ async fn an_undo_knows_of_a_gap_after_its_range() -> Result<()> {
     let revision = Revision(reader.catalog.ranges()[0].first.content.revision.0 + 1);
     let mut revert = Revert::new(Reverted::Changes, revision);
     let all = Selection::new(&[], &[]).unwrap();
-    let read = aftermath(&reader, &all, RevisionRange::single(revision), &mut revert).await?;
+    let start = Target::Revision(Revision(revision.0 - 1));
+    let read = aftermath(&reader, &all, start, revision, &mut revert).await?;
     assert_contains_all(&format!("{:?}", read.problems), &["has a gap"])
 }

@@ -12,8 +12,9 @@ use super::reader::{Reader, Replayed};
 use super::replay::{Reached, Replay, Step, Until};
 use super::selection::Selection;
 use super::watched_times::WatchedTimes;
+use crate::archive::catalog::Catalog;
 use crate::archive::note::Relation;
-use crate::archive::object::Timeline;
+use crate::archive::object::{Base, Object, Timeline};
 use crate::archive::range::Range;
 use crate::archive::target::Target;
 use crate::archive::time::Timestamp;
@@ -47,6 +48,12 @@ pub async fn history(
 ) -> Result<Vec<Message>, Fatal> {
     let mut walk = Walk::new(reader, selection, observer);
     let ranges = reader.catalog.required_ranges()?;
+    // Only the state before a gap shows which keys have disappeared in it.
+    let gaps = reader.catalog.gaps().into_iter();
+    let since = gaps
+        .filter(|gap| gap.until >= since)
+        .map(|gap| gap.from)
+        .fold(since, Timestamp::min);
     let recent = ranges.iter().filter(|range| range.until >= since);
     let stretches = recent.flat_map(|range| {
         let first = range
@@ -55,7 +62,7 @@ pub async fn history(
             .rposition(|base| base.content.time < since.minus(LOOK_BACK));
         Stretch::all_of(range).skip(first.unwrap_or(0))
     });
-    walk.read_all(stretches.collect()).await;
+    walk.read_all(stretches.collect(), None).await;
     walk.problems.dedup();
     Ok(walk.problems)
 }
@@ -70,14 +77,15 @@ pub struct Aftermath {
     pub shows_all_requests: bool,
 }
 
-/// Reads the revisions, and all that followed them in the cluster and in its successors.
+/// Reads the revisions after `start` up to `last`, and all that followed them in the cluster and in
+/// its successors. An interruption of the log within those revisions is observed as one change.
 pub async fn aftermath(
     reader: &Reader,
     selection: &Selection,
-    revisions: RevisionRange,
+    start: Target,
+    last: Revision,
     observer: &mut dyn Observer,
 ) -> Result<Aftermath, Fatal> {
-    let start = Target::Revision(Revision(revisions.first.0 - 1));
     let Replayed {
         mut replay,
         reached: before,
@@ -86,53 +94,94 @@ pub async fn aftermath(
     let timeline = before.timeline;
     let ranges = catalog.ranges();
     let mut walk = Walk::new(reader, selection, observer);
-    let followed = walk
-        .follow_through(&mut replay, &ranges, revisions.last)
-        .await;
-    let reached = replay.past.state.position().revision;
-    let later = ranges.iter().filter(|other| {
-        catalog.are_joined(other.timeline(), timeline)
-            || catalog.replaces(other.timeline(), timeline)
-    });
-    if reached < revisions.last {
-        followed?;
-        let next = later.clone().find(|range| {
-            !range.bases.contains(&&replay.base)
-                && (reached..revisions.last).contains(&range.first.content.revision)
-        });
-        return Err(interrupted(timeline, reached, next));
-    }
-    walk.failure = followed.err().map(|error| error.message);
+    let followed = walk.follow_through(&mut replay, &ranges, last).await;
+    walk.failure = followed.as_ref().err().map(|error| error.message.clone());
+    let mut span = Span {
+        last,
+        timeline,
+        reached: replay.past.state.position().revision,
+        past: replay.past,
+        resumed_at: None,
+        obstacle: None,
+    };
+    let later = ranges
+        .iter()
+        .filter(|other| succeeds(catalog, other.timeline(), timeline));
     let is_watched = |range: &Range<'_>| range.timeline().is_watch() && range.until >= before.time;
     let has_watch = timeline.is_watch() || later.clone().any(is_watched);
-    walk.read_all(later.flat_map(Stretch::all_of).collect())
+    walk.read_all(later.flat_map(Stretch::all_of).collect(), Some(&mut span))
         .await;
-    for gap in catalog.gaps().iter().filter(|gap| gap.until > before.time) {
+    if span.reached < last {
+        followed?;
+        return Err(span.interruption(walk.problems.first()));
+    }
+    let since = span.resumed_at.unwrap_or(before.time);
+    for gap in catalog.gaps().iter().filter(|gap| gap.until > since) {
         walk.problems
             .push(format!("the archive has a gap from {} to {}", gap.from, gap.until).into());
     }
     Ok(Aftermath {
-        past: replay.past,
+        past: span.past,
         before,
-        shows_all_requests: !has_watch && walk.problems.is_empty(),
+        shows_all_requests: !has_watch && !walk.has_resumed && walk.problems.is_empty(),
         problems: walk.problems,
     })
 }
 
-fn interrupted(timeline: Timeline, reached: Revision, next: Option<&Range<'_>>) -> Fatal {
-    let mut text = message![
-        "the log of timeline {timeline} ends or is interrupted after revision {reached}",
-        hint = "end the range there, and undo any later revisions with a second command"
-    ];
-    if let Some(next) = next {
-        text = text.with_hint(format!(
-            "start the later range at revision {}, and pass --timeline={} with it",
-            next.first.content.revision.0 + 1,
-            next.timeline()
-        ));
+/// True if `later` records the same history as `earlier`, or the cluster that has taken over.
+fn succeeds(catalog: &Catalog, later: Timeline, earlier: Timeline) -> bool {
+    catalog.are_joined(later, earlier) || catalog.replaces(later, earlier)
+}
+
+/// The progress through the revisions whose values must stay readable.
+struct Span {
+    last: Revision,
+    timeline: Timeline,
+    reached: Revision,
+    /// The first state, which adopts the values of the later ones.
+    past: PastState,
+    /// The end of the last interruption within the revisions.
+    resumed_at: Option<Timestamp>,
+    /// The base after an interruption that the revisions cannot include.
+    obstacle: Option<Object<Base>>,
+}
+
+impl Span {
+    fn extend(&mut self, replay: Replay) {
+        self.timeline = replay.base.timeline;
+        self.reached = replay.past.state.position().revision;
+        if let Some((values, later)) = self.past.values.as_mut().zip(replay.past.values) {
+            values.adopt(later);
+        }
     }
-    let text = text.with_hint("with --changes, undo the later range first");
-    Fatal::new(Cause::Failed, text).with_id("not-restorable")
+
+    fn interruption(&self, problem: Option<&Message>) -> Fatal {
+        let Self {
+            timeline, reached, ..
+        } = self;
+        let why = problem
+            .map(|problem| format!(": {}", problem.cause()))
+            .unwrap_or_default();
+        let text = message![
+            "the log of timeline {timeline} ends or is interrupted after revision {reached}{why}",
+            hint = "end the range there"
+        ];
+        let text = match self.obstacle {
+            Some(next) if next.content.revision > self.last => text.with_hint(format!(
+                "or end it at revision {}, to include the whole interruption",
+                next.content.revision
+            )),
+            Some(next) => text
+                .with_hint(format!(
+                    "start a second range at revision {}, and pass --timeline={} with it",
+                    next.content.revision.0 + 1,
+                    next.timeline
+                ))
+                .with_hint("with --changes, undo the later range first"),
+            None => text,
+        };
+        Fatal::new(Cause::Failed, text).with_id("not-restorable")
+    }
 }
 
 struct Walk<'a> {
@@ -143,6 +192,7 @@ struct Walk<'a> {
     /// Why the last stretch has ended early. It is no problem if another timeline continues there.
     failure: Option<Message>,
     end: Option<End>,
+    has_resumed: bool,
 }
 
 /// The last state that was observed.
@@ -153,15 +203,29 @@ struct End {
 }
 
 impl End {
-    fn vanished_from(self, later: &KeyVersions) -> Option<Vanished> {
+    /// True if one range of revisions can reach from this state to the base.
+    fn leads_to(&self, base: &Object<Base>, catalog: &Catalog) -> bool {
+        base.content.revision >= self.revision && succeeds(catalog, base.timeline, self.timeline)
+    }
+
+    fn vanished_from(
+        &self,
+        later: &KeyVersions,
+        base: &Object<Base>,
+        catalog: &Catalog,
+    ) -> Option<Vanished> {
         let permanent = self.keys.iter().filter(|(_, version)| version.lease.0 == 0);
         let keys = permanent
             .filter(|(key, _)| !later.contains_key(*key))
             .count();
-        (keys > 0).then_some(Vanished {
+        let first = Revision(self.revision.0 + 1);
+        let last = base.content.revision;
+        (keys > 0).then(|| Vanished {
             keys,
             timeline: self.timeline,
             revision: self.revision,
+            revisions: (first <= last && self.leads_to(base, catalog))
+                .then_some(RevisionRange { first, last }),
         })
     }
 }
@@ -175,19 +239,30 @@ impl<'a> Walk<'a> {
             problems: Vec::new(),
             failure: None,
             end: None,
+            has_resumed: false,
         }
     }
 
     /// `stretches` is in the order of the ranges.
-    async fn read_all(&mut self, stretches: Vec<Stretch<'_, '_>>) {
+    async fn read_all(&mut self, stretches: Vec<Stretch<'_, '_>>, mut span: Option<&mut Span>) {
         let catalog = self.reader.whole_catalog();
         let groups = stretches
             .chunk_by(|one, next| catalog.are_joined(one.base.timeline, next.base.timeline));
-        for group in groups {
+        'groups: for group in groups {
             let mut unread = group.to_vec();
             let timeline = group[0].base.timeline;
             while let Some(stretch) = take_next(&mut unread, self.seen_of(timeline)) {
-                if let Err(error) = self.read(stretch).await {
+                let mut open = span.as_deref_mut().filter(|span| span.reached < span.last);
+                if let Some((span, end)) = open.as_deref_mut().zip(self.end.as_ref()) {
+                    let first = stretch.first_revision();
+                    let is_reachable =
+                        self.seen_of(timeline).is_some() || end.leads_to(stretch.base, catalog);
+                    if !is_reachable || first > span.last {
+                        span.obstacle = Some(*stretch.base);
+                        break 'groups;
+                    }
+                }
+                if let Err(error) = self.read(stretch, open).await {
                     self.problems.extend(self.failure.replace(error.message));
                 }
             }
@@ -206,12 +281,21 @@ impl<'a> Walk<'a> {
     }
 
     /// Starting again at each base bounds the temporary file.
-    async fn read(&mut self, stretch: Stretch<'_, '_>) -> Result<(), Fatal> {
-        let catalog = self.reader.whole_catalog();
+    async fn read(
+        &mut self,
+        stretch: Stretch<'_, '_>,
+        mut span: Option<&mut Span>,
+    ) -> Result<(), Fatal> {
         let base = stretch.base;
-        let mut replay = self.reader.start(catalog, base).await?;
-        let seen = self.seen_of(base.timeline);
-        if let Some(seen) = seen.filter(|seen| *seen >= base.content.revision) {
+        let mut replay = self.reader.start(self.reader.whole_catalog(), base).await?;
+        let earlier = span.as_ref().and_then(|span| span.past.values.as_ref());
+        if let Some((values, earlier)) = replay.past.values.as_mut().zip(earlier) {
+            values.start_after(earlier);
+        }
+        let seen = self
+            .seen_of(base.timeline)
+            .filter(|seen| *seen >= base.content.revision);
+        if let Some(seen) = seen {
             replay
                 .roll(&stretch.range.segments, Until::Revision(seen))
                 .await?;
@@ -219,64 +303,98 @@ impl<'a> Walk<'a> {
                 return Ok(());
             }
             self.failure = None;
-            let keys = replay.past.versions(self.selection)?;
-            return self.follow(&mut replay, keys, stretch).await;
         }
-        self.problems.extend(self.failure.take());
         let keys = replay.past.versions(self.selection)?;
-        let end = self.end.take();
-        let link = catalog
-            .link(base.timeline)
-            .filter(|_| end.is_some() && seen.is_none());
-        self.observer.resume(&Resumption {
-            keys: &keys,
-            time: base.content.time,
-            is_restored: link.is_some_and(|link| link.relation == Relation::Restored),
-            vanished: end.and_then(|end| end.vanished_from(&keys)),
-        });
-        self.follow(&mut replay, keys, stretch).await
+        if seen.is_none() {
+            self.problems.extend(self.failure.take());
+            self.has_resumed = true;
+            if let Some(span) = &mut span {
+                span.resumed_at = Some(base.content.time);
+                self.observe_interruption(base, &keys)?;
+            } else {
+                self.resume(base, &keys);
+            }
+        }
+        let followed = self.follow(&mut replay, keys, stretch).await;
+        if let Some(span) = span {
+            span.extend(replay);
+        }
+        followed
     }
 
-    /// Rolls one state to `last` or further, so that it has the values of all those revisions.
-    /// Where its timeline ends before, a watch of the same group may continue.
+    /// Attributes to the base's revision whatever has changed since the last observed state.
+    fn observe_interruption(
+        &mut self,
+        base: &Object<Base>,
+        keys: &KeyVersions,
+    ) -> Result<(), Fatal> {
+        let Some(end) = self.end.take() else {
+            return Ok(());
+        };
+        let revision = base.content.revision;
+        let keys = KeyChange::between(&end.keys, keys);
+        if keys.is_empty() {
+            return Ok(());
+        }
+        tracing::warn!(
+            "WARNING: the archive has no values between revisions {} and {revision}, so a key that \
+             was deleted there gets its last archived value",
+            end.revision
+        );
+        self.observer.observe(&KeyChanges {
+            timeline: base.timeline,
+            revision,
+            time: base.content.time,
+            is_late: true,
+            user: String::new(),
+            request: RequestKind::Keys,
+            may_be_release: false,
+            keys,
+        })
+    }
+
+    fn resume(&mut self, base: &Object<Base>, keys: &KeyVersions) {
+        let catalog = self.reader.whole_catalog();
+        let link = catalog
+            .link(base.timeline)
+            .filter(|_| self.seen_of(base.timeline).is_none());
+        let relation = link.map(|link| link.relation);
+        let end = self.end.take();
+        let end = end.as_ref();
+        let rolled_back = end
+            .filter(|_| matches!(relation, Some(Relation::Restored | Relation::Promoted)))
+            .map(|end| KeyChange::between(&end.keys, keys));
+        let vanished = end.and_then(|end| end.vanished_from(keys, base, catalog));
+        self.observer.resume(&Resumption {
+            keys,
+            time: base.content.time,
+            rolled_back: &rolled_back.unwrap_or_default(),
+            is_continuous: relation == Some(Relation::Promoted)
+                && vanished.is_none()
+                && end.is_some_and(|end| end.leads_to(base, catalog)),
+            vanished,
+        });
+    }
+
+    /// Rolls one state past `last`, or to the end of its range, without loading another base.
     async fn follow_through(
         &mut self,
         replay: &mut Replay,
         ranges: &[Range<'_>],
         last: Revision,
     ) -> Result<(), Fatal> {
-        let catalog = self.reader.whole_catalog();
         let base = replay.base;
-        let own = ranges.iter().filter(|range| range.bases.contains(&&base));
-        let watches = ranges.iter().filter(|range| {
-            range.timeline().is_watch() && catalog.are_joined(range.timeline(), base.timeline)
-        });
-        let mut followed = Ok(());
-        for range in own.chain(watches) {
-            let reached = replay.past.state.position().revision;
-            if !range.bases.contains(&&base) {
-                if reached >= last
-                    || !(range.first.content.revision..range.revision_bound()).contains(&reached)
-                {
-                    continue;
-                }
-                replay.continue_with_watch();
-            } else if self.end.is_some() {
-                continue;
-            }
-            let stretch = Stretch {
-                range,
-                base: range.first,
-                next: range
-                    .bases
-                    .iter()
-                    .copied()
-                    .find(|next| next.content.revision >= last),
-            };
-            let keys = replay.past.versions(self.selection)?;
-            followed = self.follow(replay, keys, stretch).await;
-        }
-        followed
+        let Some(range) = ranges.iter().find(|range| range.bases.contains(&&base)) else {
+            return Ok(());
+        };
+        let mut bases = range.bases.iter().copied();
+        let stretch = Stretch {
+            range,
+            base: range.first,
+            next: bases.find(|next| next.content.revision > last),
+        };
+        let keys = replay.past.versions(self.selection)?;
+        self.follow(replay, keys, stretch).await
     }
 
     async fn follow(

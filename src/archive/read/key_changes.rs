@@ -3,11 +3,13 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use itertools::Itertools as _;
 
 use super::deletion_mark::DeletionMark;
 use crate::archive::object::Timeline;
 use crate::archive::time::Timestamp;
 use crate::etcd::ids::{LeaseId, Revision};
+use crate::etcd::revision_range::RevisionRange;
 use crate::pipeline::resolve::{Change, Digest};
 use crate::snapshot::ValueAt;
 
@@ -27,6 +29,11 @@ impl KeyVersion {
     pub fn is_marked(self) -> bool {
         self.mark == DeletionMark::Present
     }
+
+    #[must_use]
+    pub fn may_be_lock(self, key: &[u8]) -> bool {
+        self.lease.0 != 0 && !key.starts_with(KUBERNETES_EVENTS)
+    }
 }
 
 pub type KeyVersions = BTreeMap<Bytes, KeyVersion>;
@@ -39,6 +46,21 @@ pub struct KeyChange {
 }
 
 impl KeyChange {
+    /// The keys whose values differ in two states. The deletions come first.
+    #[must_use]
+    pub fn between(earlier: &KeyVersions, later: &KeyVersions) -> Vec<Self> {
+        let digest = |version: Option<KeyVersion>| version.map(|version| version.digest);
+        let deleted = earlier.keys().filter(|key| !later.contains_key(*key));
+        let changes = deleted.chain(later.keys()).map(|key| Self {
+            key: key.clone(),
+            before: earlier.get(key).copied(),
+            after: later.get(key).copied(),
+        });
+        changes
+            .filter(|change| digest(change.before) != digest(change.after))
+            .collect_vec()
+    }
+
     /// True for the update with which Kubernetes begins to delete an object.
     #[must_use]
     pub fn adds_mark(&self) -> bool {
@@ -92,8 +114,10 @@ impl KeyChanges {
     #[must_use]
     pub fn released_lock(&self) -> Option<&Bytes> {
         let change = self.keys.first().filter(|_| self.may_be_release)?;
-        let is_lock = change.before?.lease.0 != 0 && !change.key.starts_with(KUBERNETES_EVENTS);
-        is_lock.then_some(&change.key)
+        change
+            .before?
+            .may_be_lock(&change.key)
+            .then_some(&change.key)
     }
 }
 
@@ -101,8 +125,10 @@ impl KeyChanges {
 pub struct Resumption<'a> {
     pub keys: &'a KeyVersions,
     pub time: Timestamp,
-    /// The cluster was restored, which may have dropped the last changes that were observed.
-    pub is_restored: bool,
+    /// How a restore or a failover has changed the keys, by dropping writes that were observed.
+    pub rolled_back: &'a [KeyChange],
+    /// The clients have moved with all their keys, so one accident may span both timelines.
+    pub is_continuous: bool,
     pub vanished: Option<Vanished>,
 }
 
@@ -112,4 +138,7 @@ pub struct Vanished {
     pub keys: usize,
     pub timeline: Timeline,
     pub revision: Revision,
+    /// The revisions that cover the interruption. `None` if the log resumes in another history, or
+    /// without a higher revision.
+    pub revisions: Option<RevisionRange>,
 }

@@ -130,11 +130,7 @@ impl Loader {
         });
         let values = self.keeps_values.load(Ordering::Relaxed).then(|| {
             let places = contents.keys.iter().map(|key| key.value);
-            ValueFile {
-                places: digests.into_iter().zip(places).collect(),
-                file,
-                bytes,
-            }
+            ValueFile::new(file, bytes, digests.into_iter().zip(places).collect())
         });
         let raft_index = if base.timeline.is_watch() {
             contents.raft.index

@@ -85,7 +85,7 @@ impl PastState {
     }
 
     /// Sets the position as the timeline of a watch counts it.
-    pub(super) fn index_by_revision(&mut self, revision: Revision) {
+    fn index_by_revision(&mut self, revision: Revision) {
         self.state.restore_position(Position {
             index: RaftIndex(revision.0.unsigned_abs()),
             revision,

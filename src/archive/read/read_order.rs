@@ -33,6 +33,10 @@ impl<'r, 'a> Stretch<'r, 'a> {
         self.base.content.revision
     }
 
+    fn has_entries(&self) -> bool {
+        self.next.map_or(self.range.last, |next| next.content.index) > self.base.content.index
+    }
+
     pub(super) fn revision_bound(&self) -> Revision {
         self.next
             .map_or(self.range.revision_bound(), |next| next.content.revision)
@@ -45,7 +49,11 @@ pub(super) fn take_next<'r, 'a>(
     unread: &mut Vec<Stretch<'r, 'a>>,
     seen: Option<Revision>,
 ) -> Option<Stretch<'r, 'a>> {
-    unread.retain(|stretch| Some(stretch.revision_bound()) > seen);
+    unread.retain(|stretch| {
+        // A request without a revision may be an attempt to release a lock.
+        Some(stretch.revision_bound()) > seen
+            || Some(stretch.first_revision()) == seen && stretch.has_entries()
+    });
     let earliest = unread.iter().map(Stretch::first_revision).min();
     let start = seen.max(earliest)?;
     let places = (0..unread.len()).filter(|place| unread[*place].first_revision() <= start);

@@ -232,12 +232,6 @@ impl Replay {
         }
     }
 
-    /// Prepares to roll through the segments of a watch in the same group, which needs no base.
-    pub(super) fn continue_with_watch(&mut self) {
-        self.past
-            .index_by_revision(self.past.state.position().revision);
-    }
-
     fn apply_events(
         &mut self,
         record: &Record,

@@ -6,7 +6,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::options::ReaderArgs;
 use crate::archive::read::Reader;
-use crate::archive::{Head, Range};
+use crate::archive::{Head, Origin, Range, Timestamp};
 use crate::client::{Cluster, log_if_slow};
 use crate::etcd::plural::pluralize;
 use crate::exit::Fatal;
@@ -14,12 +14,30 @@ use crate::exit::Fatal;
 const RESPONSE_WITHIN: Duration = Duration::from_secs(3);
 /// Twice the time within which a write is stored.
 const STORED_WITHIN: Duration = Duration::from_secs(10);
+/// An archive that has ended this recently may be about to continue with a promoted standby.
+const MOVED_WITHIN: Duration = Duration::from_secs(60);
 const LIST_EVERY: Duration = Duration::from_millis(500);
 
 pub(super) struct Opened {
     pub(super) reader: Reader,
-    /// Why the latest writes may be missing.
-    pub(super) doubt: Option<String>,
+    pub(super) coverage: Coverage,
+}
+
+/// Whether the archive has the primary's latest writes, and if not, why.
+pub(super) enum Coverage {
+    Reaches(Head),
+    MayBeBehind(String),
+    /// The primary may also lack writes that the archive has.
+    OtherHistory(String),
+}
+
+impl Coverage {
+    pub(super) fn doubt(&self) -> Option<&str> {
+        match self {
+            Self::Reaches(_) => None,
+            Self::MayBeBehind(why) | Self::OtherHistory(why) => Some(why),
+        }
+    }
 }
 
 pub(super) async fn open(args: &ReaderArgs, primary: Option<&Cluster>) -> Result<Opened, Fatal> {
@@ -37,14 +55,14 @@ pub(super) async fn open(args: &ReaderArgs, primary: Option<&Cluster>) -> Result
         }
         Err(why) => Ok(Opened {
             reader: args.open().await?,
-            doubt: Some(format!(
+            coverage: Coverage::MayBeBehind(format!(
                 "the archive was not compared with the primary: {why}"
             )),
         }),
     }
 }
 
-async fn read_head(primary: &Cluster) -> Result<Head, String> {
+pub(super) async fn read_head(primary: &Cluster) -> Result<Head, String> {
     let time_limit = RESPONSE_WITHIN * u32::try_from(primary.endpoints().len()).unwrap_or(1);
     match log_if_slow(
         "connecting to the primary",
@@ -71,31 +89,43 @@ async fn wait(args: &ReaderArgs, primary: &Cluster, committed: Head) -> Result<O
         let group = of_primary
             .filter(|range| last.is_some_and(|last| catalog.are_joined(last, range.timeline())));
         let newest = group.max_by_key(|range| (range.reaches(committed), range.until));
-        let doubt = match newest {
-            None => Some(format!(
+        let is_recent = |range: &Range<'_>| Timestamp::now().since(range.until) < MOVED_WITHIN;
+        let coverage = match newest {
+            None => Coverage::OtherHistory(format!(
                 "the primary, cluster {}, is not being archived",
                 committed.cluster
             )),
-            Some(range) if is_ahead(range, committed) => {
-                // A busy primary has advanced since `committed` was read.
-                let head = read_head(primary).await;
-                head.is_ok_and(|head| is_ahead(range, head)).then(|| {
-                    "the primary is behind the archive, so it was emptied or restored".to_owned()
-                })
+            // A busy primary has advanced since `committed` was read.
+            Some(range)
+                if is_ahead(range, committed)
+                    && read_head(primary)
+                        .await
+                        .is_ok_and(|head| is_ahead(range, head)) =>
+            {
+                let why = "the primary is behind the archive, so it was emptied or restored";
+                Coverage::OtherHistory(why.to_owned())
             }
-            Some(range) if range.reaches(committed) => None,
-            Some(range) if is_last_attempt => Some(format!(
+            Some(range) if !range.reaches(committed) => Coverage::MayBeBehind(format!(
                 "the archive ends at {}, {} behind the primary",
                 range.until,
                 distance(range, committed)
             )),
-            Some(_) => {
-                sleep(LIST_EVERY).await;
-                continue;
+            Some(range)
+                if ranges.len() > 1
+                    && catalog.origin(range.timeline()) == Some(Origin::Pending) =>
+            {
+                let why = "the primary's timeline is not linked with the earlier ones yet";
+                Coverage::MayBeBehind(why.to_owned())
             }
+            Some(_) => Coverage::Reaches(committed),
         };
+        let may_catch_up = matches!(coverage, Coverage::MayBeBehind(_))
+            || newest.is_none() && ranges.iter().any(is_recent);
         drop(ranges);
-        return Ok(Opened { reader, doubt });
+        if is_last_attempt || !may_catch_up {
+            return Ok(Opened { reader, coverage });
+        }
+        sleep(LIST_EVERY).await;
     }
 }
 

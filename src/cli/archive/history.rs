@@ -77,7 +77,7 @@ impl Observer for Listing {
     }
 
     fn resume(&mut self, resumption: &Resumption<'_>) {
-        self.removals.resume(resumption.keys, resumption.time);
+        self.removals.resume(resumption);
         self.vanished.extend(
             resumption
                 .vanished
@@ -141,7 +141,7 @@ pub(in crate::cli) fn main(args: &Args, file: Option<ConfigFile>) -> Result<Exit
     let selection = args.keys.selection()?;
     let primary = args.primary.clone().check(args.tls.min_version)?;
     let runtime = crate::cli::runtime()?;
-    let Opened { reader, doubt } = runtime.block_on(async {
+    let Opened { reader, coverage } = runtime.block_on(async {
         let cluster = primary
             .as_ref()
             .map(|primary| primary.cluster(Role::PRIMARY, Duration::ZERO));
@@ -178,7 +178,7 @@ pub(in crate::cli) fn main(args: &Args, file: Option<ConfigFile>) -> Result<Exit
             .print(&deletions, &vanished)?
         }
     }
-    if let Some(doubt) = doubt {
+    if let Some(doubt) = coverage.doubt() {
         tracing::warn!("WARNING: the latest changes may not be listed, because {doubt}");
     }
     Ok(report_unlisted(&reader, args.since, &problems))

@@ -29,22 +29,8 @@ impl Advice<'_> {
         print_wrapped(&format!(
             "To undo bad writes or any other revisions: `{undo}`"
         ))?;
-        for Vanished {
-            keys,
-            timeline,
-            revision,
-        } in vanished
-        {
-            let undo = self.undo_command(
-                "until-revision",
-                &revision.to_string(),
-                self.if_ambiguous(*timeline, *revision),
-            );
-            print_wrapped(&format!(
-                "\nAfter revision {revision}, {} disappeared in a gap or with a restore. To get \
-                 back whatever is missing since then: `{undo} --missing-only`",
-                pluralize(keys, "key")
-            ))?;
+        for vanished in vanished {
+            self.print_vanished(vanished)?;
         }
         if deletions.marked_earlier > 0 {
             print_wrapped(&format!(
@@ -63,6 +49,25 @@ impl Advice<'_> {
             ))?;
         }
         self.print_unusual(deletions)
+    }
+
+    fn print_vanished(&self, vanished: &Vanished) -> Result<(), Fatal> {
+        let revision = vanished.revision;
+        let timeline = self.if_ambiguous(vanished.timeline, revision);
+        let remedy = if let Some(revisions) = vanished.revisions {
+            let undo = self.undo_command("deletions", &revisions.to_string(), timeline);
+            format!("To undo that: `{undo}`")
+        } else {
+            let undo = self.undo_command("until-revision", &revision.to_string(), timeline);
+            format!(
+                "The later revisions belong to another history. To get back every missing key, \
+                 even one that was deleted on purpose since: `{undo} --missing-only`"
+            )
+        };
+        print_wrapped(&format!(
+            "\nAfter revision {revision}, {} disappeared in a gap or with a restore. {remedy}",
+            pluralize(vanished.keys, "key")
+        ))
     }
 
     fn print_unusual(&self, deletions: &Deletions) -> Result<(), Fatal> {

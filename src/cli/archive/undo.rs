@@ -1,6 +1,6 @@
 //! The arguments and the sequence of `etcd-syncer undo`: preview, checks, prompt and writes.
 
-use super::catch_up;
+use super::catch_up::{self, Coverage, Opened};
 use super::options::{KeyArgs, ReaderArgs, TargetArgs};
 use super::progress::with_progress;
 use super::undo_report::{CurrentValues, Report};
@@ -8,8 +8,8 @@ use crate::archive::read::{Reader, Selection};
 use crate::cli::confirm::confirm;
 use crate::client::{Cluster, Role, log_if_slow};
 use crate::command::archive::undo::{
-    Extent, Overwrite, Reverted, Undo, UndoState, check_is_not_replaced, check_is_primary,
-    check_space, descends,
+    Extent, Overwrite, Reverted, Undo, UndoItem, UndoState, check_is_not_replaced,
+    check_is_primary, check_space, descends,
 };
 use crate::config::{ClusterConfig, PrimaryArgs, StandbyArgs};
 use crate::etcd::command_hints::Connections;
@@ -121,13 +121,19 @@ async fn run(
         .cluster;
     let name = primary.connection_flags.name(id);
     check_standby(args, primary, id).await?;
-    let reader = open(args, &cluster, extent).await?;
-    let mut undo = with_progress(&reader, Undo::plan(&reader, selection, extent)).await?;
-
     let stream = &args.reader.stream.name;
+    // The archive would never catch up with a frozen cluster.
+    check_is_primary(&[], &cluster, primary, stream).await?;
+    let read_plan = || Box::pin(plan(args, &cluster, selection, extent));
+    let Plan {
+        mut undo,
+        reader,
+        coverage,
+    } = read_plan().await?;
+
     let mut values = args.show_values.then(CurrentValues::new);
     let preview = async {
-        if !check_is_primary(&undo, &cluster, stream).await? {
+        if !check_is_primary(&undo.items, &cluster, primary, stream).await? {
             check_is_archived(&reader, id, &name, args.force)?;
         }
         undo.preview(&cluster, args.overwrite(), |item, value| {
@@ -139,6 +145,9 @@ async fn run(
         descends(&undo, &reader, &cluster, id, stream).await
     };
     let is_related = log_if_slow("reading the keys", preview).await?;
+    if let Some(Coverage::OtherHistory(_)) = coverage {
+        undo.include_lost_repairs();
+    }
     let report = Report {
         extent,
         values,
@@ -158,12 +167,20 @@ async fn run(
         tracing::warn!("WARNING: the free space is unknown, because no member reports a quota");
     }
     if !is_final {
+        undo.items
+            .retain(|item| report.as_json || item.state.is_pending());
         if !args.yes {
             let question = format!("\nWrite {} to {name}?", pluralize(pending, "key"));
             confirm(&question, "undo cancelled: nothing was changed")?;
             // The prompt may have waited for hours.
             check_standby(args, primary, id).await?;
-            check_is_primary(&undo, &cluster, stream).await?;
+            check_is_primary(&undo.items, &cluster, primary, stream).await?;
+            if let Some(Coverage::Reaches(head)) = coverage
+                && undo.count(UndoState::Missing) > 0
+                && catch_up::read_head(&cluster).await != Ok(head)
+            {
+                undo.narrow_to(&read_plan().await?.undo, args.overwrite());
+            }
             check_space(&undo, &cluster).await?;
         }
         write(&mut undo, &cluster, &report).await?;
@@ -177,8 +194,6 @@ async fn run(
 }
 
 async fn write(undo: &mut Undo, cluster: &Cluster, report: &Report) -> Result<(), Fatal> {
-    undo.items
-        .retain(|item| report.as_json || item.state.is_pending());
     let applied = log_if_slow("writing the keys", undo.apply(cluster)).await;
     undo.items
         .retain(|item| report.as_json || !item.state.is_pending());
@@ -212,16 +227,64 @@ async fn check_standby(args: &Args, cluster: &ClusterConfig, id: ClusterId) -> R
     Err(Fatal::new(Cause::Failed, text).with_id("not-the-primary"))
 }
 
-/// Only a range depends on what happened later.
-async fn open(args: &Args, cluster: &Cluster, extent: Extent) -> Result<Reader, Fatal> {
-    if let Extent::Until(_) = extent {
-        return args.reader.open().await;
+struct Plan {
+    undo: Undo,
+    reader: Reader,
+    /// `None` if the plan does not depend on the latest writes.
+    coverage: Option<Coverage>,
+}
+
+/// Only a range and locks depend on what happened later.
+async fn plan(
+    args: &Args,
+    cluster: &Cluster,
+    selection: &Selection,
+    extent: Extent,
+) -> Result<Plan, Fatal> {
+    let open_latest = async || {
+        let opened = catch_up::open(&args.reader, Some(cluster)).await?;
+        if let Some(doubt) = opened.coverage.doubt() {
+            tracing::warn!(
+                "WARNING: a later deletion of these keys may go unnoticed, because {doubt}"
+            );
+        }
+        Ok::<_, Fatal>(opened)
+    };
+    let mut undo;
+    let Opened { reader, coverage } = if let Extent::Until(target) = extent {
+        let mut reader = args.reader.open().await?;
+        if reader.catalog.choose(target).is_err() {
+            reader = open_latest().await?.reader;
+        }
+        undo = with_progress(&reader, Undo::plan(&reader, selection, extent)).await?;
+        if !undo.items.iter().any(UndoItem::may_be_lock) {
+            return Ok(Plan {
+                undo,
+                reader,
+                coverage: None,
+            });
+        }
+        let latest = open_latest().await?;
+        let releases = undo.find_releases(&latest.reader, selection, target);
+        with_progress(&latest.reader, releases).await?;
+        latest
+    } else {
+        let latest = open_latest().await?;
+        undo = with_progress(
+            &latest.reader,
+            Undo::plan(&latest.reader, selection, extent),
+        )
+        .await?;
+        latest
+    };
+    if coverage.doubt().is_some() {
+        undo.assume_releases();
     }
-    let opened = catch_up::open(&args.reader, Some(cluster)).await?;
-    if let Some(doubt) = opened.doubt {
-        tracing::warn!("WARNING: a later deletion of these keys may go unnoticed, because {doubt}");
-    }
-    Ok(opened.reader)
+    Ok(Plan {
+        undo,
+        reader,
+        coverage: Some(coverage),
+    })
 }
 
 /// For a user who cannot read whether the cluster is a standby, which would revert the writes.

@@ -83,7 +83,7 @@ impl Report {
         if undo.items.iter().any(|item| kept.contains(&item.state)) {
             print_wrapped(
                 "\n--show-values shows the old values. To restore a key that has changed since, \
-                 select that key, and pass --overwrite.",
+                 or that is not a lock, select that key, and pass --overwrite.",
             )?;
         }
         Ok(())
@@ -143,7 +143,7 @@ fn title(state: UndoState) -> &'static str {
         UndoState::Created => "Created in these revisions, and kept, because undo deletes nothing",
         UndoState::DeletedLater => "Skipped, because deleted after these revisions",
         UndoState::Marked => "Skipped, because marked for deletion earlier",
-        UndoState::Lock => "Skipped, because the owner of this lock may have released it",
+        UndoState::Lock => "Skipped, because the key may be a lock that its owner has released",
         UndoState::LeaseExpired => "Skipped, because the lease has expired",
         UndoState::Conflict => "NOT RESTORED, because changed since the preview",
         UndoState::Failed => "NOT RESTORED, because the primary refuses",

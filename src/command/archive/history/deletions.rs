@@ -111,9 +111,7 @@ impl Group<'_> {
     }
 
     fn is_near(&self, update: &Request) -> bool {
-        update.timeline == self.start.timeline
-            && self.start.time.since(update.time) < MARKS_WITHIN
-            && self.pause_before(update) < PAUSE_MAX
+        self.start.time.since(update.time) < MARKS_WITHIN && self.pause_before(update) < PAUSE_MAX
     }
 
     fn possibly_marked(&self, encrypted: &EncryptedUpdates) -> Vec<Activity> {
@@ -140,6 +138,7 @@ impl Group<'_> {
         let removals = &all[indexes.clone()];
         let mut activity = summarise(removals)?;
         activity.revisions.first = self.start.revision;
+        activity.timeline = self.start.timeline;
         let routine =
             indexes.filter(|index| verdicts[*index] != Verdict::Unusual && all[*index].is_missing);
         let earlier = removals.iter().filter_map(|removal| {

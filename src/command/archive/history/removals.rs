@@ -1,6 +1,6 @@
 //! Collects each deleted key of a history, with the facts by which deletions are grouped. Pure.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{HashMap, HashSet, VecDeque};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -9,7 +9,9 @@ use bytes::Bytes;
 use super::activity::Request;
 use super::encrypted::{EncryptedUpdates, PossibleMark};
 use crate::archive::Timestamp;
-use crate::archive::read::{KeyChange, KeyChanges, KeyVersion, KeyVersions, RequestKind};
+use crate::archive::read::{
+    KeyChange, KeyChanges, KeyVersion, KeyVersions, RequestKind, Resumption,
+};
 use crate::command::archive::key_path::collection;
 use crate::etcd::ids::Revision;
 use crate::pipeline::resolve::Digest;
@@ -24,7 +26,7 @@ pub(super) struct Removal {
     pub(super) request: Rc<Request>,
     /// `None` while the marked key exists.
     pub(super) ended: Option<Revision>,
-    /// Counts the gaps and the changes of the timeline before the request.
+    /// Counts the interruptions before the request, except the moves that have lost no key.
     pub(super) stretch: usize,
     pub(super) created: Revision,
     pub(super) age: Duration,
@@ -112,11 +114,25 @@ impl Clock {
 }
 
 impl Removals {
-    /// The log starts or resumes with these keys.
-    pub fn resume(&mut self, keys: &KeyVersions, time: Timestamp) {
-        let ended = std::mem::take(&mut self.stretch);
-        self.earlier_updates.push(ended.encrypted);
-        self.clock.resume(keys, time);
+    pub fn resume(&mut self, resumption: &Resumption<'_>) {
+        let keys = resumption.keys;
+        if !resumption.is_continuous {
+            let ended = std::mem::take(&mut self.stretch);
+            self.earlier_updates.push(ended.encrypted);
+        }
+        self.clock.resume(keys, resumption.time);
+        // A key whose repair was lost is missing again.
+        let lost = resumption
+            .rolled_back
+            .iter()
+            .filter(|change| change.after.is_none());
+        let mut lost: HashSet<_> = lost.map(|change| &change.key).collect();
+        for (index, removal) in self.all.iter_mut().enumerate().rev() {
+            if lost.remove(&removal.key) {
+                removal.is_replaced = false;
+                self.missing.insert(removal.key.clone(), index);
+            }
+        }
         self.missing.retain(|key, index| {
             let is_missing = keys.get(key).is_none_or(|version| version.is_marked());
             self.all[*index].is_missing = is_missing;

@@ -266,7 +266,7 @@ fn a_key_keeps_its_age_across_a_move() {
         model.put(&format!("dns/{name}"));
         model.delete(&format!("dns/{name}"));
     }
-    model.switch_over();
+    model.fail_over(model.keys.clone());
     model.delete("dns/mail");
     assert_eq!(sizes(&model), [1]);
 }
@@ -282,7 +282,40 @@ fn an_uninstalled_release_is_remembered_across_a_move() {
     model.put_with(record, 0, Hidden);
     model.delete(POD);
     model.put_with(record, 0, Hidden);
-    model.switch_over();
+    model.fail_over(model.keys.clone());
     model.undo_suggested();
     assert_eq!(model.value(record), good);
+}
+
+#[test]
+fn an_encrypted_object_that_was_marked_before_a_move_returns_unmarked() {
+    let mut model = Model::default();
+    let good = model.put_with(SECRET, 0, Hidden);
+    model.wait(60);
+    model.put_with(SECRET, 0, Hidden);
+    model.switch_over();
+    model.wait(3);
+    model.delete(SECRET);
+    assert_eq!(model.undo_suggested(), 1);
+    assert_eq!(model.value(SECRET), good);
+}
+
+#[test]
+fn an_undo_that_a_failover_has_lost_works_again() {
+    let mut model = Model::default();
+    let good = model.put("lost");
+    model.put("revoked");
+    model.delete("lost");
+    model.delete("revoked");
+    let replicated = model.keys.clone();
+    model.undo_suggested();
+    model.delete("revoked");
+    model.fail_over(replicated);
+    let accident = model.deletions().unusual.remove(0).activity;
+    assert_eq!(accident.missing, 1);
+    model.undo(Reverted::Deletions, accident.revisions);
+    assert_eq!(
+        ["lost", "revoked"].map(|key| model.value(key)),
+        [good, None]
+    );
 }

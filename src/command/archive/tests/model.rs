@@ -6,6 +6,7 @@ use bytes::Bytes;
 
 use crate::archive::read::{
     DeletionMark, KeyChange, KeyChanges, KeyVersion, KeyVersions, Observer as _, RequestKind,
+    Resumption,
 };
 use crate::archive::{Timeline, Timestamp};
 use crate::command::archive::history::{Deletions, Removals};
@@ -22,8 +23,14 @@ pub(super) struct Model {
     pub(super) user: &'static str,
     pub(super) is_late: bool,
     log: Vec<KeyChanges>,
-    /// The keys with which `history` resumes before a revision.
-    moves: BTreeMap<Revision, KeyVersions>,
+    /// By the first revision after each.
+    moves: BTreeMap<Revision, Move>,
+}
+
+struct Move {
+    keys: KeyVersions,
+    rolled_back: Vec<KeyChange>,
+    is_continuous: bool,
 }
 
 impl Model {
@@ -34,8 +41,34 @@ impl Model {
     }
 
     pub(super) fn switch_over(&mut self) {
-        self.moves.insert(self.next_revision(), self.keys.clone());
+        self.move_to(self.keys.clone(), true);
+    }
+
+    /// Promotes a standby that has these keys.
+    pub(super) fn fail_over(&mut self, keys: KeyVersions) {
+        self.move_to(keys, false);
+    }
+
+    fn move_to(&mut self, keys: KeyVersions, is_continuous: bool) {
+        let rolled_back = KeyChange::between(&self.keys, &keys);
+        self.keys.clone_from(&keys);
+        let moved = Move {
+            keys,
+            rolled_back,
+            is_continuous,
+        };
+        self.moves.insert(self.next_revision(), moved);
         self.put("moved");
+    }
+
+    fn resumption_before(&self, changes: &KeyChanges) -> Option<Resumption<'_>> {
+        self.moves.get(&changes.revision).map(|moved| Resumption {
+            keys: &moved.keys,
+            time: changes.time,
+            rolled_back: &moved.rolled_back,
+            is_continuous: moved.is_continuous,
+            vanished: None,
+        })
     }
 
     pub(super) fn wait(&mut self, seconds: u64) {
@@ -115,8 +148,8 @@ impl Model {
     pub(super) fn deletions(&self) -> Deletions {
         let mut removals = Removals::default();
         for changes in &self.log {
-            if let Some(keys) = self.moves.get(&changes.revision) {
-                removals.resume(keys, changes.time);
+            if let Some(resumption) = self.resumption_before(changes) {
+                removals.resume(&resumption);
             }
             removals.note(changes);
         }
@@ -142,6 +175,11 @@ impl Model {
             .iter()
             .filter(|changes| changes.revision >= revisions.first)
         {
+            if let Some(resumption) = self.resumption_before(changes)
+                && changes.revision > revisions.last
+            {
+                revert.resume(&resumption);
+            }
             revert.observe(changes).unwrap();
         }
         let mut states = Vec::new();

@@ -7,6 +7,7 @@ use indicatif::HumanBytes;
 use tokio::time::timeout;
 
 use super::read_archive::Undo;
+use super::restore_or_skip::UndoItem;
 use crate::client::{Cluster, Failure, parse_alarm};
 use crate::command::sites::Surveyor;
 use crate::config::ClusterConfig;
@@ -25,7 +26,12 @@ const STATUS_WITHIN: Duration = Duration::from_secs(3);
 
 /// After a move, a configuration file still calls the old primary its primary. Returns false if the
 /// user lacks the permissions to tell.
-pub async fn check_is_primary(undo: &Undo, cluster: &Cluster, stream: &str) -> Result<bool, Fatal> {
+pub async fn check_is_primary(
+    items: &[UndoItem],
+    cluster: &Cluster,
+    config: &ClusterConfig,
+    stream: &str,
+) -> Result<bool, Fatal> {
     let unless_denied = |failure: Failure| {
         if failure.is_access_denied() {
             Ok(false)
@@ -43,7 +49,7 @@ pub async fn check_is_primary(undo: &Undo, cluster: &Cluster, stream: &str) -> R
     let is_standby = find_checkpoint(cluster, stream).await.map(|checkpoint| {
         let scope = checkpoint.and_then(|checkpoint| checkpoint.checked_scope().ok());
         scope.is_some_and(|scope| {
-            undo.items
+            items
                 .iter()
                 .any(|item| scope.to_primary(&item.key).is_some())
         })
@@ -56,10 +62,14 @@ pub async fn check_is_primary(undo: &Undo, cluster: &Cluster, stream: &str) -> R
     } else {
         return Ok(is_known);
     };
+    let remedy = if config.connection_flags.site.is_some() {
+        "run the command again once the move has finished; it then finds the new primary"
+    } else {
+        "set --primary-endpoints to the current primary, or with --config add or remove --reverse"
+    };
     let text = message![
         format!("the cluster at {} {what}", cluster.endpoint()),
-        hint = "set --primary-endpoints to the current primary, or with --config add or remove \
-                --reverse"
+        hint = "{remedy}"
     ];
     Err(Fatal::new(Cause::Failed, text).with_id("not-the-primary"))
 }

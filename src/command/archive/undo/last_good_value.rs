@@ -75,8 +75,12 @@ impl Observer for Revert {
     fn resume(&mut self, resumption: &Resumption<'_>) {
         // Another timeline may use the same revisions again.
         self.is_after_range = true;
-        if resumption.is_restored {
-            self.later.retain(|_, later| !later.exists);
+        for change in resumption.rolled_back {
+            if let Some(index) = self.indexes.get(&change.key)
+                && change.before.is_some()
+            {
+                self.later.remove(index);
+            }
         }
     }
 }
@@ -99,6 +103,7 @@ impl Revert {
     pub fn into_items(mut self) -> Vec<UndoItem> {
         for (index, later) in self.later {
             let item = &mut self.items[index];
+            item.was_recreated = later.exists && item.replaces == Replaces::Absence;
             // The undo of a later accident may have brought the bad value back.
             if later.was_repaired || !matches!(item.replaces, Replaces::Value(_)) {
                 item.replaces = Replaces::Nothing;

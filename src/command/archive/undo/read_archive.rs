@@ -1,14 +1,18 @@
 //! Reads from the archive the keys that an undo concerns. IO.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use bytes::Bytes;
 
 use super::last_good_value::{Revert, Reverted};
-use super::restore_or_skip::{Replaces, UndoItem, UndoState};
+use super::restore_or_skip::{Overwrite, Replaces, UndoItem, UndoState};
 use crate::archive::Target;
-use crate::archive::read::{ArchivedState, PastState, Reached, Reader, Selection, aftermath};
+use crate::archive::read::{
+    ArchivedState, KeyChanges, Observer, PastState, Reached, Reader, Resumption, Selection,
+    aftermath,
+};
 use crate::command::archive::key_path::{directory_name, name};
+use crate::etcd::ids::Revision;
 use crate::etcd::revision_range::RevisionRange;
 use crate::exit::{Cause, Fatal};
 use crate::text::{Message, message};
@@ -33,15 +37,41 @@ pub struct Undo {
     pub unseen: Vec<Message>,
 }
 
+/// Notes the releases of these possible locks.
+struct Releases<'a>(HashMap<Bytes, &'a mut UndoItem>);
+
+impl Releases<'_> {
+    fn note(&mut self, key: &Bytes) {
+        if let Some(item) = self.0.get_mut(key) {
+            item.may_be_released = true;
+        }
+    }
+}
+
+impl Observer for Releases<'_> {
+    fn observe(&mut self, changes: &KeyChanges) -> Result<(), Fatal> {
+        if let Some(key) = changes.released_lock() {
+            self.note(key);
+        }
+        Ok(())
+    }
+
+    fn observe_futile_deletion(&mut self, key: &Bytes) {
+        self.note(key);
+    }
+
+    fn resume(&mut self, _resumption: &Resumption<'_>) {}
+}
+
 impl Undo {
-    /// The items have their states only after [`Undo::preview`].
+    /// The items have their states only after [`Undo::preview`]. A past state that may have locks
+    /// first needs [`Undo::find_releases`].
     pub async fn plan(
         reader: &Reader,
         selection: &Selection,
         extent: Extent,
     ) -> Result<Self, Fatal> {
-        let mut shows_releases = false;
-        let mut undo = match extent {
+        let undo = match extent {
             Extent::Until(target) => {
                 let ArchivedState { past, reached: at } = reader.state_at(target).await?;
                 let items = past
@@ -52,20 +82,16 @@ impl Undo {
             }
             Extent::Range(reverted, revisions) => {
                 let mut revert = Revert::new(reverted, revisions.last);
-                let read = aftermath(reader, selection, revisions, &mut revert).await?;
-                shows_releases = read.shows_all_requests;
-                Self {
-                    unseen: read.problems,
-                    ..Self::new(read.past, read.before, revert.into_items())
+                let start = Target::Revision(Revision(revisions.first.0 - 1));
+                let read = aftermath(reader, selection, start, revisions.last, &mut revert).await?;
+                let mut undo = Self::new(read.past, read.before, revert.into_items());
+                undo.unseen = read.problems;
+                if !read.shows_all_requests {
+                    undo.assume_releases();
                 }
+                undo
             }
         };
-        if !shows_releases {
-            // A candidate may have resigned unseen, and kept its lease.
-            for item in &mut undo.items {
-                item.may_be_released |= item.is_named_after_lease();
-            }
-        }
         if !undo.items.is_empty() {
             return Ok(undo);
         }
@@ -92,6 +118,67 @@ impl Undo {
             errors: BTreeMap::new(),
             written: None,
             unseen: Vec::new(),
+        }
+    }
+
+    /// Reads which locks of the past state at `target` were released since.
+    pub async fn find_releases(
+        &mut self,
+        reader: &Reader,
+        selection: &Selection,
+        target: Target,
+    ) -> Result<(), Fatal> {
+        let locks = self.items.iter_mut().filter(|item| item.may_be_lock());
+        let mut releases = Releases(locks.map(|item| (item.key.clone(), item)).collect());
+        let read = aftermath(reader, selection, target, self.at.revision, &mut releases).await?;
+        if !read.shows_all_requests {
+            self.assume_releases();
+        }
+        Ok(())
+    }
+
+    /// Where requests are unknown, any holder may have released its lock, and kept its lease.
+    pub fn assume_releases(&mut self) {
+        for item in &mut self.items {
+            item.may_be_released = true;
+        }
+    }
+
+    /// For a previewed cluster that does not continue the archive: a key that the archive has but
+    /// the cluster lacks may have been lost in a restore or a failover, and not deleted.
+    pub fn include_lost_repairs(&mut self) {
+        let mut has_any = false;
+        for item in &mut self.items {
+            if item.state == UndoState::DeletedLater && item.was_recreated && !item.may_be_lock() {
+                item.state = UndoState::Missing;
+                has_any = true;
+            }
+        }
+        if has_any {
+            self.unseen.push(message![
+                "the archive does not have this cluster's latest changes"
+            ]);
+        }
+    }
+
+    /// Skips the missing keys that a later plan would not create. etcd cannot make a write
+    /// conditional on what has happened to a key that does not exist.
+    pub fn narrow_to(&mut self, later: &Self, overwrite: Overwrite) {
+        let skipped: HashMap<_, _> = later
+            .items
+            .iter()
+            .map(|item| (&item.key, item.decide(None, overwrite)))
+            .filter(|(_, state)| !state.is_pending())
+            .collect();
+        for item in &mut self.items {
+            match skipped
+                .get(&item.key)
+                .filter(|_| item.state == UndoState::Missing)
+            {
+                Some(UndoState::Lock) => item.state = UndoState::Lock,
+                Some(_) => item.state = UndoState::Conflict,
+                None => {}
+            }
         }
     }
 

@@ -26,7 +26,7 @@ pub enum UndoState {
     DeletedLater,
     /// The key's deletion had begun earlier, so the value is no good one.
     Marked,
-    /// The key was a lock. Its owner may have left it since, and would then never release it.
+    /// The key may be a lock. An owner that has left it since would never release it.
     Lock,
     LeaseExpired,
     /// A client has changed the key since the preview.
@@ -84,6 +84,8 @@ pub struct UndoItem {
     /// A client has deleted the key as a lock's holder does, or may have tried to delete it while
     /// it was missing.
     pub(super) may_be_released: bool,
+    /// The deleted key exists again at the end of the archive.
+    pub(super) was_recreated: bool,
     /// The mod revision at the preview; 0 for a missing key.
     pub(super) seen: i64,
 }
@@ -96,6 +98,7 @@ impl UndoItem {
             wanted,
             replaces,
             may_be_released: false,
+            was_recreated: false,
             seen: 0,
         }
     }
@@ -144,7 +147,12 @@ impl UndoItem {
     /// their release.
     fn is_lock(&self) -> bool {
         self.is_named_after_lease() && self.wanted.value.bytes == 0
-            || self.wanted.lease.0 != 0 && self.may_be_released
+            || self.may_be_lock() && self.may_be_released
+    }
+
+    #[must_use]
+    pub fn may_be_lock(&self) -> bool {
+        self.wanted.may_be_lock(&self.key)
     }
 
     /// True for the keys of etcd's locks and elections.

@@ -307,12 +307,14 @@ async fn a_change_is_undone_after_a_round_trip() -> Result<()> {
     let revision = archive.wait_for(&sites[Paris]).await?;
     for site in [Berlin, Paris] {
         sites.report(&format!("switch --to {site}")).await?;
+        sites.put(site, "first").await?;
         archive.wait_for(&sites[site]).await?;
         sites.report(&format!("rejoin {}", site.other())).await?;
         sites.wait_protected(site).await?;
     }
+    let last = archive.wait_for(&sites[Paris]).await?;
     sites
-        .report(&format!("undo --prefix=first --changes={revision}"))
+        .report(&format!("undo --prefix=first --changes={revision}-{last}"))
         .await?;
     let found = read_keys(&sites[Paris].client().await?).await?.1;
     ensure!(found[&b"first"[..]].value == good[&b"first"[..]].value);

@@ -13,5 +13,6 @@ mod stores;
 mod timelines;
 mod undo;
 mod undo_safety;
+mod undo_unseen;
 mod watched_leases;
 mod watched_users;

@@ -5,6 +5,7 @@ use std::process::Output;
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::{Client, DeleteOptions, PutOptions, ResignOptions};
+use etcd_syncer::archive::Timestamp;
 use serde_json::{Value, json};
 
 use crate::harness::program::assert_contains_all;
@@ -299,18 +300,25 @@ async fn a_write_that_a_restore_has_dropped_counts_for_nothing() -> Result<()> {
     scene.client.put("/other", "other", None).await?;
     scene.client.put("/app/a", "good", None).await?;
     scene.delete_all().await?;
+    scene.client.put("/app/token", "revoked", None).await?;
     scene.client.put("/app/a", "dropped", None).await?;
     scene.client.put("/app/b", "vanished", None).await?;
     scene.flush().await?;
     scene.syncer.kill()?;
     scene
         .archive
-        .restore_into(&mut scene.primary, &["--until-revision=4"])
+        .restore_into(&mut scene.primary, &["--until-revision=5"])
         .await?;
+    let in_gap = Timestamp::now();
+    let preview = scene.text("undo --deletions=4 --dry-run --json").await?;
+    let preview: Value = serde_json::from_str(&preview)?;
+    ensure!(preview["keys"]["missing"] == json!(["/app/a"]), "{preview}");
     scene.syncer = scene.archive.attach(&scene.primary, None, &[]).await?;
     scene.client = scene.primary.client().await?;
+    scene.client.delete("/app/token", None).await?;
+    scene.flush().await?;
 
-    let shown = scene.text("history").await?;
+    let shown = scene.text(&format!("history --since={in_gap}")).await?;
     let command = |word| {
         shown
             .split('`')
@@ -321,7 +329,7 @@ async fn a_write_that_a_restore_has_dropped_counts_for_nothing() -> Result<()> {
     terminal
         .run(&command("FIRST-LAST")?.replace("FIRST-LAST", "4"), "yes\n")
         .await?;
-    terminal.run(command("--missing-only")?, "yes\n").await?;
+    terminal.run(command("--deletions=8-")?, "yes\n").await?;
     ensure!(scene.values().await? == ["good", "vanished", "other"]);
     Ok(())
 }
@@ -524,7 +532,7 @@ async fn history_warns_of_an_emptied_primary() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn bad_writes_on_both_sides_of_a_restore_are_undone_as_the_hint_says() -> Result<()> {
+async fn bad_writes_on_both_sides_of_a_restore_are_undone_with_one_range() -> Result<()> {
     let mut scene = Scene::start(Version::V3_6, &[]).await?;
     for (key, value) in [
         ("/other", "kept"),
@@ -546,18 +554,13 @@ async fn bad_writes_on_both_sides_of_a_restore_are_undone_as_the_hint_says() -> 
     scene.client.put("/app/a", "worse", None).await?;
     let last = scene.archive.wait_for(&scene.primary).await?;
 
-    let refusal = scene.run(&format!("undo --changes=4-{last} --yes")).await?;
+    let refusal = scene.run("undo --changes=4-100 --yes").await?;
     assert_fails(&refusal, 1, "not-restorable")?;
     let hints = String::from_utf8(refusal.stderr)?;
-    assert_contains_all(&hints, &[&format!("{last},")])?;
-    let mut words = hints.split_whitespace();
-    let timeline = words
-        .find(|word| word.starts_with("--timeline="))
-        .context("no timeline")?;
+    assert_contains_all(&hints, &[&format!("{},", last - 1)])?;
     scene
-        .text(&format!("undo --changes={last} {timeline} --yes"))
+        .text(&format!("undo --changes=4-{last} --yes"))
         .await?;
-    scene.text("undo --changes=4-5 --yes").await?;
     ensure!(scene.values().await? == ["good", "kept"]);
     Ok(())
 }

@@ -85,6 +85,8 @@ async fn restores_and_undoes(version: Version) -> Result<()> {
             "undo",
             "--prefix=service/",
             "--deletions=5-6",
+            // After a watch, a registration cannot be told from a released lock.
+            "--overwrite",
             "--yes",
             &endpoints,
         ])
