@@ -202,9 +202,10 @@ impl Reader {
             .store(bytes_to_read(choice), Ordering::Relaxed);
         progress.done.store(0, Ordering::Relaxed);
         let mut replay = self.start(catalog, choice.base).await?;
+        let rolled = replay.roll(&choice.range.segments, until).await;
         let reached = Reached {
             is_time_ambiguous: choice.is_time_ambiguous,
-            ..replay.roll(&choice.range.segments, until).await?
+            ..rolled.map_err(|failure| with_intact_revision(failure, &replay))?
         };
         match target {
             Target::Revision(wanted) if wanted != reached.revision => {
@@ -227,6 +228,15 @@ impl Reader {
         replay.may_omit_users = true;
         Ok(replay)
     }
+}
+
+fn with_intact_revision(mut failure: ReadError, replay: &Replay) -> ReadError {
+    if let Obstacle::Damaged(_) = failure.obstacle {
+        let revision = replay.past.state.position().revision;
+        let hint = format!("the last state before it is at --until-revision={revision}");
+        failure.error = failure.error.with_hint(hint);
+    }
+    failure
 }
 
 fn may_improve(reached: &Reached, other: &Choice<'_>, target: Target) -> bool {
