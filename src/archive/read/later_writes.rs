@@ -8,11 +8,11 @@ use itertools::Itertools as _;
 
 use super::loader::Loader;
 use super::past_state::PastState;
-use super::replay::{ArchivedState, Replay, Until};
+use super::replay::{Reached, Replay, Until};
 use crate::archive::catalog::Catalog;
 use crate::archive::note::{Course, Link, Note, Origin, Relation};
 use crate::archive::object::{Base, Feed, Object, Segment, Timeline};
-use crate::archive::read_error::ReadError;
+use crate::archive::read_error::{Obstacle, ReadError};
 use crate::archive::segment;
 use crate::archive::store::{Store, Tail};
 use crate::archive::users::ArchivedUsers;
@@ -24,14 +24,19 @@ use crate::ledger::checkpoint::{Checkpoint, RecordedLearner};
 use crate::pipeline::resolve::PrimaryState;
 use crate::pipeline::scope::Scope;
 
-/// A store that has responded once may have writes, which are worth a few retries.
-const SILENCE_MAX: Duration = Duration::from_secs(10);
 const REQUESTS_MAX: usize = 32;
 /// By this factor a listing starts further back, until it has the segment with a given index.
 const LOOK_BACK_FACTOR: u64 = 64;
 /// A watch repeats the users within this many segments, and usually within the first few.
 const USERS_WITHIN_SEGMENTS: usize = 256;
 const USERS_READ_AHEAD: usize = 4;
+
+/// How long the store may take to respond.
+#[derive(Clone, Copy, Debug)]
+pub struct ResponseLimits {
+    pub first: Duration,
+    pub later: Duration,
+}
 
 /// The end of a timeline, from some index on.
 #[derive(Clone, Debug)]
@@ -70,6 +75,14 @@ pub(crate) struct Readable {
     pub(crate) end: Result<(), Fatal>,
 }
 
+/// The last state of a timeline, or the one before a damaged segment.
+pub(crate) struct IntactState {
+    pub(crate) past: PastState,
+    pub(crate) reached: Reached,
+    /// The error of that segment, if there is one.
+    pub(crate) end: Result<(), Fatal>,
+}
+
 pub struct LaterWrites {
     store: Store,
     notes: Catalog,
@@ -90,14 +103,14 @@ impl LaterWrites {
     pub async fn open(
         store: Store,
         checkpoint: &Checkpoint,
-        response_within: Duration,
+        limits: ResponseLimits,
     ) -> Result<Self, Fatal> {
         let notes = store
             .clone()
-            .with_silence_limit(response_within)
+            .with_silence_limit(limits.first)
             .list_notes()
             .await?;
-        let store = store.with_silence_limit(SILENCE_MAX);
+        let store = store.with_silence_limit(limits.later);
         let own = timeline_of(checkpoint);
         let is_announced = notes.notes.iter().any(
             |note| matches!(note, Note::Link { timeline, .. } if timeline.cluster == own.cluster),
@@ -194,6 +207,8 @@ impl LaterWrites {
     async fn remainders(&self, feed: Feed, index: RaftIndex) -> Result<Vec<Remainder>, Fatal> {
         let listings = self
             .announced()
+            .chain([self.own])
+            .unique()
             .filter(|timeline| timeline.feed == feed && timeline.cluster == self.own.cluster)
             .map(|timeline| self.remainder(timeline, index))
             .collect_vec();
@@ -339,18 +354,38 @@ impl LaterWrites {
     }
 
     /// Evaluates the state as `restore` does.
-    pub async fn restore(&self, state: LastState) -> Result<ArchivedState, Fatal> {
+    pub(crate) async fn restore(&self, state: LastState) -> Result<IntactState, Fatal> {
         let base = state.base;
         let log = self.remainder(base.timeline, base.content.index).await?;
         let segments = log.iter().flat_map(|log| &log.segments).collect_vec();
         let loader = Loader::for_command(self.store.clone(), None);
         let mut replay = Replay::start(&loader, base).await?;
         replay.may_omit_users = true;
-        let reached = replay.roll(&segments, Until::End).await?;
-        Ok(ArchivedState {
+        let end = match replay.roll(&segments, Until::End).await {
+            Ok(_) => Ok(()),
+            Err(failure) if matches!(failure.obstacle, Obstacle::Damaged(_)) => Err(failure.error),
+            Err(failure) => return Err(failure.error),
+        };
+        Ok(IntactState {
+            reached: replay.reached(Until::End),
             past: replay.past,
-            reached,
+            end,
         })
+    }
+
+    /// True if a cluster with the same ID was archived after this state, and is not known to have
+    /// its history. The cluster may have been emptied in between.
+    pub(crate) async fn is_superseded(&self, reached: &Reached) -> Result<bool, Fatal> {
+        let others = self.announced().filter(|other| {
+            other.cluster == self.own.cluster && !self.notes.are_joined(*other, reached.timeline)
+        });
+        for other in others.collect_vec() {
+            let bases = self.store.list_bases(other).await?.bases;
+            if bases.iter().any(|base| base.content.time > reached.time) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// The users that a watch has recorded last.

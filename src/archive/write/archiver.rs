@@ -1,7 +1,7 @@
 //! The state that the archive's tasks share for as long as the process runs, and the upload of the
 //! spool. IO.
 
-use std::collections::BTreeSet;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,8 +17,9 @@ use super::snapshot_rate_limit::Pace;
 use super::spool::{Closing, Spool};
 use super::spool_file::{SpoolFile, StoredSegment};
 use super::status::{ArchiveStatus, Task};
-use crate::archive::range::{Head, Range};
-use crate::archive::read::{Loader, Reached};
+use crate::archive::object::{Object, Segment};
+use crate::archive::range::Range;
+use crate::archive::read::Loader;
 use crate::archive::scratch::Scratch;
 use crate::archive::store::Store;
 use crate::archive::time::{Clock, Timestamp};
@@ -271,54 +272,32 @@ impl Archiver {
     }
 }
 
-/// How many entries or revisions after a restored state wait for their upload in `data_dir`.
-pub fn spooled_after(data_dir: &Path, restored: &Reached) -> std::io::Result<u64> {
-    let files = SpoolFile::find_all(&data_dir.join(SPOOL_DIRECTORY))?;
-    let mut seen = BTreeSet::new();
-    let mut most = 0;
-    for file in files.iter().rev() {
-        let timeline = file.origin.timeline;
-        let reached = if timeline == restored.timeline {
-            restored.index
-        } else if timeline.is_watch() && timeline.cluster == restored.timeline.cluster {
-            RaftIndex(restored.revision.0.unsigned_abs())
-        } else {
-            continue;
-        };
-        if !seen.contains(&timeline)
-            && let Some(StoredSegment { segment, .. }) = file.seal()?
-        {
-            seen.insert(timeline);
-            most = most.max(reached.distance_to(segment.content.last));
-        }
-    }
-    Ok(most)
-}
-
-/// True if entries or revisions of a cluster after `head` wait for their upload in `data_dir`.
-pub fn has_spooled_after(data_dir: &Path, head: Head) -> std::io::Result<bool> {
+/// For each timeline, the last segment with writes that waits for its upload in `data_dir`. An
+/// instance may be running.
+pub fn last_spooled(data_dir: &Path) -> io::Result<Vec<Object<Segment>>> {
     let directory = data_dir.join(SPOOL_DIRECTORY);
+    let mut found: Vec<Object<Segment>> = Vec::new();
+    if !directory.try_exists()? {
+        return Ok(found);
+    }
     let kept = KeptBase::timeline_in(&directory)?;
     for file in SpoolFile::find_all(&directory)?.iter().rev() {
         let timeline = file.origin.timeline;
-        if timeline.cluster != head.cluster {
+        if found.iter().any(|later| later.timeline == timeline) {
             continue;
         }
-        let reached = if timeline.is_watch() {
-            RaftIndex(head.revision.0.unsigned_abs())
-        } else {
-            head.index
-        };
-        let Some(StoredSegment { segment, .. }) = file.seal()? else {
-            continue;
+        let segment = match file.seal() {
+            Ok(Some(sealed)) => sealed.segment,
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+            // The file is empty, or has just been uploaded.
+            Ok(None) | Err(_) => continue,
         };
         // A kept base has the writes from before its watch.
-        let has_writes = segment.content.last > segment.content.after || kept == Some(timeline);
-        if has_writes && segment.content.last > reached {
-            return Ok(true);
+        if segment.content.last > segment.content.after || kept == Some(timeline) {
+            found.push(segment);
         }
     }
-    Ok(false)
+    Ok(found)
 }
 
 #[cfg(test)]
@@ -327,22 +306,17 @@ mod tests {
 
     use super::*;
     use crate::archive::object::Timeline;
-    use crate::etcd::ids::Revision;
     use crate::etcd::pb::archivepb::Record;
     use crate::etcd::pb::storagepb::KeyValue;
 
     #[test]
-    fn only_later_writes_of_the_same_cluster_count_as_spooled() {
+    fn only_segments_with_writes_count_as_spooled() {
         let data_dir = tempfile::tempdir().unwrap();
         let spool = data_dir.path().join(SPOOL_DIRECTORY);
         fs::create_dir(&spool).unwrap();
-        let is_ahead = |cluster, revision| {
-            let head = Head {
-                cluster: ClusterId(cluster),
-                index: RaftIndex(100),
-                revision: Revision(revision),
-            };
-            has_spooled_after(data_dir.path(), head).unwrap()
+        let ends = || {
+            let segments = last_spooled(data_dir.path()).unwrap();
+            Vec::from_iter(segments.iter().map(|segment| segment.content.last.0))
         };
         let timeline = Timeline::of_watch(ClusterId(1), 1);
         let mut record = Record {
@@ -350,11 +324,11 @@ mod tests {
             ..Record::default()
         };
         fs::write(spool.join(format!("0_{timeline}")), record.framed()).unwrap();
-        assert!(!is_ahead(1, 4));
+        assert!(ends().is_empty());
 
         let base = spool.join(format!("base_{timeline}_1"));
         fs::write(&base, "").unwrap();
-        assert!(is_ahead(1, 4) && !is_ahead(1, 5));
+        assert_eq!(ends(), [5]);
         fs::remove_file(base).unwrap();
 
         record.events.push(KeyValue {
@@ -362,6 +336,6 @@ mod tests {
             ..KeyValue::default()
         });
         fs::write(spool.join(format!("1_{timeline}")), record.framed()).unwrap();
-        assert!(is_ahead(1, 5) && !is_ahead(1, 6) && !is_ahead(2, 5));
+        assert_eq!(ends(), [6]);
     }
 }

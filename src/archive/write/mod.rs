@@ -36,7 +36,7 @@ mod verifier;
 mod watch_position;
 mod watch_recorder;
 
-pub use archiver::{Archiver, SPOOL_DIRECTORY, Settings, Setup, has_spooled_after, spooled_after};
+pub use archiver::{Archiver, SPOOL_DIRECTORY, Settings, Setup, last_spooled};
 pub use current_primary::{
     CurrentPrimary, Delivery, EventStream, OpenWatch, PolledUsers, UserPolls, WatchEnd,
 };

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use super::options::{ReaderArgs, TargetArgs, warn_if_incomplete};
 use super::progress::with_progress;
 use crate::archive::read::Reached;
-use crate::archive::write::spooled_after;
-use crate::archive::{Target, Timestamp};
+use crate::archive::write::last_spooled;
+use crate::archive::{Object, Segment, Target, Timestamp};
 use crate::cli::initial_cluster::{self, restore_commands};
 use crate::cli::output;
 use crate::command::archive::{InitialMember, Restored, restore};
@@ -85,20 +85,29 @@ pub(in crate::cli) fn main(args: &Args, data_dir: Option<&Path>) -> Result<Exit,
 
 fn warn_of_spool(data_dir: &Path, restored: &Reached) {
     let shown = data_dir.display();
-    match spooled_after(data_dir, restored) {
-        Ok(count @ 1..) => {
-            let entries = pluralize(count, "entry");
+    match last_spooled(data_dir) {
+        Ok(spooled) if spooled.iter().any(|segment| is_later(segment, restored)) => {
             let warning = message![
-                "the file lacks {entries} that {shown} has not uploaded yet",
+                "the file lacks entries that {shown} has not uploaded yet",
                 hint =
                     "run the instance until its status shows no pending upload, and restore again"
             ];
             tracing::warn!("WARNING: {warning}");
         }
-        Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            tracing::warn!("cannot check {shown} for pending uploads: {error}");
-        }
-        Ok(_) | Err(_) => {}
+        Ok(_) => {}
+        Err(error) => tracing::warn!("cannot check {shown} for pending uploads: {error}"),
+    }
+}
+
+fn is_later(segment: &Object<Segment>, restored: &Reached) -> bool {
+    let timeline = segment.timeline;
+    if timeline == restored.timeline {
+        segment.content.last > restored.index
+    } else if timeline.is_watch() && timeline.cluster == restored.timeline.cluster {
+        segment.content.last.0 > restored.revision.0.unsigned_abs()
+    } else {
+        // Until its upload, no link orders a timeline such as that of a new primary.
+        segment.content.time > restored.time
     }
 }
 
@@ -137,4 +146,32 @@ fn print(report: &Report<'_>, out: &mut impl Write) -> io::Result<()> {
         out,
         "\nThe new cluster is not archived until you finish the steps of runbook restore.md."
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::archive::{Catalog, Timeline};
+    use crate::etcd::ids::{ClusterId, RaftIndex, Revision};
+
+    #[test]
+    fn the_spool_of_another_cluster_counts_if_it_is_newer() {
+        let name = "8cc9da78b36d1115-wca3bace83d7c593e/log/\
+                    0000000000000003-0000000000000005-1798626972514-f0ed393f97609e13.log.lz4";
+        let mut catalog = Catalog::default();
+        catalog.add(name, 1, Default::default());
+        let spooled = catalog.segments.first().unwrap();
+        let restored_at = |time| Reached {
+            timeline: Timeline::of_watch(ClusterId(1), 1),
+            revision: Revision(9),
+            index: RaftIndex(9),
+            time: Timestamp(time),
+            complete_until: None,
+            users_until: None,
+            users_polled_at: None,
+            is_time_ambiguous: false,
+        };
+        assert!(is_later(spooled, &restored_at(1_798_626_972_000)));
+        assert!(!is_later(spooled, &restored_at(1_798_626_973_000)));
+    }
 }

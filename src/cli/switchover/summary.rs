@@ -214,15 +214,15 @@ impl Summary<'_> {
                 "unreplicated entries in --data-dir are recovered first",
             )?;
         }
-        if self.recovery.archive.is_some()
-            && !self.recovery.accepts_loss
-            && checkpoint.frozen.is_none()
-        {
-            row(
-                out,
-                "",
-                "writes that only the archive has are recovered first, or else reported",
-            )?;
+        if let Some(end) = self.forecast.archive {
+            let bound = if end.is_exact { "" } else { " at most" };
+            let fate = if self.recovery.accepts_loss {
+                "are NOT RECOVERED, because --accept-loss is set"
+            } else {
+                "are recovered first, if they continue the standby's history"
+            };
+            let text = format!("writes up to revision {}{bound} {fate}", end.revision);
+            row(out, "Archive", text)?;
         }
         let Some(backlog) = self.assessment.backlog() else {
             return Ok(());

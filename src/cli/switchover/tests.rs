@@ -165,6 +165,7 @@ impl Input {
                 caveats: self.caveats,
                 is_primary_checked: self.assessment.primary.writability().is_known(),
                 pause_seconds: None,
+                archive: None,
             },
             locked_out: &self.locked_out,
             recovery: &self.recovery,

@@ -114,6 +114,7 @@ pub async fn drill(
         &assessment,
         MoveKind::Failover,
         CatchUpMode::Exact,
+        None,
         StepLog::new(&mut show),
     )
     .await

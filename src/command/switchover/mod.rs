@@ -35,7 +35,7 @@ pub use preflight::assess::check_may_compact;
 pub use report::caveat::Caveat;
 pub use report::client_impact::ClientImpact;
 pub use report::elevated_user::ElevatedUser;
-pub use report::promotion::{DataLoss, Forecast, HookReport, PromotionReport};
+pub use report::promotion::{ArchiveEnd, DataLoss, Forecast, HookReport, PromotionReport};
 pub use report::step_timings;
 pub use step::MoveKind;
 pub use steps::hold_leases::hold_leases;

@@ -24,7 +24,7 @@ use super::rollback::after_failure::roll_back;
 use super::run_move::run_move;
 use super::step::MoveKind;
 use super::steps::hook;
-use super::steps::open_archive::{archive_warning, check_before_resuming, spool_warning};
+use super::steps::open_archive::{ArchiveFindings, check_archive};
 use super::steps::prepare_switch::{CatchUpMode, ready_to_switch, switchover_impact};
 use super::steps::revision_margins::failover_impact;
 use super::steps::take_over::preload_ledger;
@@ -112,9 +112,16 @@ impl Move {
         let runs = streams().map(async |(clusters, check)| {
             let mut show = |step: &FinishedStep| show(&clusters.stream, step);
             let steps = StepLog::new(&mut show);
-            run_move(clusters, &check.assessment, self.kind, check.mode, steps)
-                .await
-                .map_err(|error| with_stream_name(clusters, error))
+            run_move(
+                clusters,
+                &check.assessment,
+                self.kind,
+                check.mode,
+                check.forecast.archive,
+                steps,
+            )
+            .await
+            .map_err(|error| with_stream_name(clusters, error))
         });
         // The first error cancels the other streams, which is no different from a crash for them.
         let moved = try_join_all(runs).await;
@@ -384,22 +391,13 @@ async fn forecast(
     let mut caveats = caveats(clusters, assessment, mode.is_some()).await?;
     let elevated = elevated_user(clusters, assessment).await?;
     caveats.extend(elevated.map(|user| Caveat::new("users", user.warning())));
+    let mut archive = ArchiveFindings::default();
     if mode.is_none() && !assessment.is_open() && assessment.checkpoint.frozen.is_none() {
-        let checkpoint = &assessment.checkpoint;
-        // The spool comes first, so that an upload between the two checks escapes neither.
-        let spooled = spool_warning(clusters, checkpoint);
-        caveats.extend(spooled.map(|text| Caveat::new("archive", text)));
-        let warnings = if assessment.promotion.is_some() {
-            Box::pin(check_before_resuming(clusters, checkpoint)).await?
-        } else {
-            Vec::from_iter(archive_warning(clusters, checkpoint).await)
-        };
-        caveats.extend(
-            warnings
-                .into_iter()
-                .map(|text| Caveat::new("archive", text)),
-        );
+        let is_fenced = assessment.promotion.is_some();
+        archive = Box::pin(check_archive(clusters, &assessment.checkpoint, is_fenced)).await?;
     }
+    let warnings = archive.warnings.into_iter();
+    caveats.extend(warnings.map(|text| Caveat::new("archive", text)));
     let mut findings = replica::ClientImpact::default();
     let clients = match mode {
         _ if assessment.promotion.is_some() => None,
@@ -424,6 +422,7 @@ async fn forecast(
         caveats,
         is_primary_checked: assessment.primary.writability().is_known(),
         pause_seconds: None,
+        archive: archive.end,
     };
     Ok(Prediction { forecast, findings })
 }

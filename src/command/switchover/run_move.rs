@@ -9,7 +9,7 @@ use super::context::assessment::{Assessment, out_of_space};
 use super::context::clusters::Clusters;
 use super::end_stuck_step::{from_earlier_step, run_step};
 use super::preflight::direction::check_direction;
-use super::report::promotion::PromotionReport;
+use super::report::promotion::{ArchiveEnd, PromotionReport};
 use super::report::step_timings::StepLog;
 use super::step::{MoveKind, Step};
 use super::steps::detect_primary_return::{
@@ -35,6 +35,8 @@ struct Run<'a> {
     clusters: &'a Clusters,
     assessment: &'a Assessment,
     mode: CatchUpMode,
+    /// What the operator was told that the archive has.
+    archive_end: Option<ArchiveEnd>,
     steps: StepLog<'a>,
     keeper: LeaseKeeper,
     /// `None` in a failover, and if the standby is already open.
@@ -55,6 +57,7 @@ pub(super) async fn run_move<'a>(
     assessment: &'a Assessment,
     kind: MoveKind,
     mode: CatchUpMode,
+    archive_end: Option<ArchiveEnd>,
     mut steps: StepLog<'a>,
 ) -> Result<PromotionReport, Fatal> {
     if assessment.is_open() {
@@ -71,7 +74,7 @@ pub(super) async fn run_move<'a>(
             "cleared the standby's alarms from an earlier move",
         );
     }
-    let mut run = Run::new(clusters, assessment, kind, mode, steps);
+    let mut run = Run::new(clusters, assessment, kind, mode, archive_end, steps);
     let _renewing = renew_in_background(clusters, &run.keeper);
     for step in Step::sequence(kind, assessment.start()) {
         run_step(clusters, step, run.perform(step)).await?;
@@ -122,6 +125,7 @@ impl<'a> Run<'a> {
         assessment: &'a Assessment,
         kind: MoveKind,
         mode: CatchUpMode,
+        archive_end: Option<ArchiveEnd>,
         steps: StepLog<'a>,
     ) -> Self {
         let lost_primary = if kind == MoveKind::Failover && !assessment.is_open() {
@@ -133,6 +137,7 @@ impl<'a> Run<'a> {
             clusters,
             assessment,
             mode,
+            archive_end,
             steps,
             keeper: LeaseKeeper::default(),
             switchover: None,
@@ -196,6 +201,7 @@ impl<'a> Run<'a> {
         self.recovered = promote::recover(
             self.clusters,
             self.assessment,
+            self.archive_end,
             self.lost_primary.as_ref(),
             &mut self.steps,
         )
@@ -213,7 +219,7 @@ impl<'a> Run<'a> {
                     .take_stream(self.clusters, &mut self.steps)
                     .await?
             }
-            None => promote::take_stream(self.clusters, self.recovered, &mut self.steps).await?,
+            None => promote::take_stream(self.clusters, &self.recovered, &mut self.steps).await?,
         };
         self.clusters.group.note_writer(replica.checkpoint().writer);
         self.replica = Some(Box::new(replica));

@@ -45,8 +45,8 @@ const ELSEWHERE: &[(&str, &str, &[&str])] = &[
     ),
     (
         "e2e/archive/failover.rs",
-        "writes_that_are_not_recovered_are_counted_and_restorable",
-        &["restore --archive --stream --timeline"],
+        "the_segments_before_a_damaged_one_are_recovered",
+        &["restore --archive --stream --timeline --until-revision"],
     ),
     (
         "e2e/archive/failover_after_gap.rs",

@@ -5,7 +5,8 @@ use super::caveat::Caveat;
 use super::client_impact::ClientImpact;
 use super::elevated_user::ElevatedUser;
 use super::step_timings::FinishedStep;
-use crate::etcd::ids::ClusterId;
+use crate::archive::Timeline;
+use crate::etcd::ids::{ClusterId, RaftIndex, Revision};
 use crate::replica::Attached;
 use crate::text::Message;
 
@@ -124,4 +125,17 @@ pub struct Forecast {
     pub is_primary_checked: bool,
     /// An estimate of `seconds_without_writes`. None unless a switchover will freeze the primary.
     pub pause_seconds: Option<f64>,
+    /// None unless a new failover has found the archive to be ahead of the standby.
+    pub archive: Option<ArchiveEnd>,
+}
+
+/// The end of the furthest timeline from which a failover expects to recover writes.
+#[derive(Clone, Copy, Debug, serde::Serialize)]
+pub struct ArchiveEnd {
+    pub timeline: Timeline,
+    #[serde(skip)]
+    pub last: RaftIndex,
+    pub revision: Revision,
+    /// False for an upper bound: a listing does not show which entries of a log are writes.
+    pub is_exact: bool,
 }

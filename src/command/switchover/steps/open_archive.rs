@@ -1,21 +1,28 @@
 //! Opens the archive for a failover, and describes what the operator should know beforehand.
 
-use std::io::ErrorKind;
 use std::time::Duration;
 
-use super::recover_state::{accepts_state, candidates, index_in_primary};
-use crate::archive::read::{LaterWrites, Successor, timeline_of};
-use crate::archive::write::has_spooled_after;
-use crate::archive::{Head, Store, Timeline};
+use super::recover_state::{Candidate, accepts_state, candidates, index_in};
+use crate::archive::read::{LaterWrites, ResponseLimits, Successor, timeline_of};
+use crate::archive::write::last_spooled;
+use crate::archive::{Object, Segment, Store, Timeline};
 use crate::command::switchover::context::clusters::Clusters;
+use crate::command::switchover::report::promotion::ArchiveEnd;
 use crate::etcd::ids::Revision;
 use crate::exit::{Cause, Fatal};
 use crate::ledger::checkpoint::Checkpoint;
 use crate::text::{Command, Message, message};
 
-/// The time limit for each response of the archive. It is short, because clients are waiting.
-const RESPONSE_WITHIN: Duration = Duration::from_secs(3);
-const PREFLIGHT_RESPONSE_WITHIN: Duration = Duration::from_secs(2);
+/// The limits are short, because clients are waiting. A store that has responded once may have
+/// writes, which are worth a few retries.
+const RECOVERY_LIMITS: ResponseLimits = ResponseLimits {
+    first: Duration::from_secs(3),
+    later: Duration::from_secs(10),
+};
+const PREFLIGHT_LIMITS: ResponseLimits = ResponseLimits {
+    first: Duration::from_secs(2),
+    later: Duration::from_secs(2),
+};
 
 #[derive(Clone, Copy)]
 pub(super) enum Purpose {
@@ -44,24 +51,87 @@ pub(super) async fn open(
     let Some(store) = store_of(clusters)? else {
         return Ok(None);
     };
-    let (store, response_within) = match purpose {
-        Purpose::Preflight => (store, PREFLIGHT_RESPONSE_WITHIN),
-        Purpose::Recovery => (store.retrying(), RESPONSE_WITHIN),
+    let (store, limits) = match purpose {
+        Purpose::Preflight => (store, PREFLIGHT_LIMITS),
+        Purpose::Recovery => (store.retrying(), RECOVERY_LIMITS),
     };
-    let writes = LaterWrites::open(store, checkpoint, response_within).await?;
+    let writes = LaterWrites::open(store, checkpoint, limits).await?;
     let successor = writes.restored_successor(checkpoint.revision).await?;
     Ok(Some(OpenArchive { writes, successor }))
 }
 
-/// The warning about archived writes that a failover would lose. It is shown in advance, because
-/// nothing can be recovered once the standby is open.
-pub(crate) async fn archive_warning(
+/// What a failover shows in advance, because nothing can be recovered once the standby is open.
+#[derive(Default)]
+pub(crate) struct ArchiveFindings {
+    pub(crate) end: Option<ArchiveEnd>,
+    pub(crate) warnings: Vec<Message>,
+}
+
+/// Nothing can be recovered to a fenced standby, so this fails if the archive or the spool is ahead
+/// of one, and an abort would allow a recovery.
+pub(crate) async fn check_archive(
     clusters: &Clusters,
     checkpoint: &Checkpoint,
-) -> Option<Message> {
-    match open(clusters, checkpoint, Purpose::Preflight).await {
-        Ok(opened) => Some(successor_warning(clusters, opened?.successor?)),
-        Err(error) => Some(unavailable_warning(&error)),
+    is_fenced: bool,
+) -> Result<ArchiveFindings, Fatal> {
+    let mut warnings = Vec::new();
+    // The spool comes first, so that an upload between the two checks escapes neither.
+    let spooled = read_spool(clusters).unwrap_or_else(|warning| {
+        warnings.push(warning);
+        Vec::new()
+    });
+    let not_uploaded = spool_warning(&spooled, checkpoint);
+    let searching = async {
+        let Some(archive) = open(clusters, checkpoint, Purpose::Preflight).await? else {
+            return Ok(Vec::new());
+        };
+        let restored = archive.successor;
+        warnings.extend(restored.map(|successor| successor_warning(clusters, successor)));
+        archive.candidates(checkpoint).await
+    };
+    let later = searching.await.unwrap_or_else(|error| {
+        warnings.push(unavailable_warning(&error));
+        Vec::new()
+    });
+    let ends = later.iter().map(|candidate| end_of(candidate, checkpoint));
+    let mut end = ends.max_by_key(|end| (end.revision, end.is_exact));
+    let is_ahead = end.is_some() || not_uploaded.is_some();
+    let cause = "an earlier command has ended replication without the archive's later entries";
+    if is_fenced && is_ahead && !clusters.recovery.accepts_loss && clusters.group.can_abort() {
+        let text = message![
+            "{cause}",
+            hint = "to recover them, run ",
+            Command::syncer("promote --abort"),
+            ", and then this command again",
+            hint = "to continue without them, pass --accept-loss"
+        ];
+        return Err(Fatal::new(Cause::Failed, text).with_id("archive-ahead"));
+    }
+    if let Some(lost) = end.take_if(|_| is_fenced) {
+        warnings.push(message![
+            "{cause}",
+            restore_hint(clusters, Some(lost.timeline), None)
+        ]);
+    }
+    warnings.extend(not_uploaded);
+    Ok(ArchiveFindings { end, warnings })
+}
+
+fn end_of(candidate: &Candidate, checkpoint: &Checkpoint) -> ArchiveEnd {
+    let timeline = candidate.remainder.timeline;
+    let last = candidate.remainder.last;
+    // An entry creates at most one revision.
+    let entries = index_in(timeline, checkpoint).distance_to(last);
+    let bound = Revision(checkpoint.revision.0.saturating_add_unsigned(entries));
+    let bound = candidate
+        .state
+        .map_or(bound, |state| bound.min(state.revision_bound));
+    let certain = candidate.certain_revision();
+    ArchiveEnd {
+        timeline,
+        last,
+        revision: bound.max(certain),
+        is_exact: bound <= certain,
     }
 }
 
@@ -73,63 +143,33 @@ fn unavailable_warning(error: &Fatal) -> Message {
     ]
 }
 
-/// Like `archive_warning`, for a fenced standby, to which nothing can be recovered. Fails if the
-/// archive is ahead of it, and an abort would allow a recovery.
-pub(crate) async fn check_before_resuming(
-    clusters: &Clusters,
-    checkpoint: &Checkpoint,
-) -> Result<Vec<Message>, Fatal> {
-    let archive = match open(clusters, checkpoint, Purpose::Preflight).await {
-        Ok(Some(archive)) => archive,
-        Ok(None) => return Ok(Vec::new()),
-        Err(error) => return Ok(vec![unavailable_warning(&error)]),
+/// The pending uploads of the instance on this host.
+pub(super) fn read_spool(clusters: &Clusters) -> Result<Vec<Object<Segment>>, Message> {
+    let data_dir = clusters.instance_data_dir.as_ref();
+    let Some(data_dir) = data_dir.filter(|_| clusters.recovery.archive.is_some()) else {
+        return Ok(Vec::new());
     };
-    let restored = archive
-        .successor
-        .map(|successor| successor_warning(clusters, successor));
-    let mut warnings = Vec::from_iter(restored);
-    let cause = "an earlier command has ended replication without the archive's later entries";
-    match archive.timeline_ahead_of(checkpoint).await {
-        Ok(Some(_)) if !clusters.recovery.accepts_loss && clusters.group.can_abort() => {
-            let text = message![
-                "{cause}",
-                hint = "to recover them, run ",
-                Command::syncer("promote --abort"),
-                ", and then this command again",
-                hint = "to continue without them, pass --accept-loss"
-            ];
-            return Err(Fatal::new(Cause::Failed, text).with_id("archive-ahead"));
-        }
-        Ok(Some(timeline)) => {
-            warnings.push(message!["{cause}", restore_hint(clusters, Some(timeline))]);
-        }
-        Ok(None) => {}
-        Err(error) => warnings.push(unavailable_warning(&error)),
-    }
-    Ok(warnings)
+    let shown = data_dir.display();
+    last_spooled(data_dir)
+        .map_err(|error| message!["cannot check {shown} for pending uploads: {error}"])
 }
 
 /// The warning about writes that have reached neither the standby nor the store.
-pub(crate) fn spool_warning(clusters: &Clusters, checkpoint: &Checkpoint) -> Option<Message> {
-    clusters.recovery.archive.as_ref()?;
-    let data_dir = clusters.instance_data_dir.as_ref()?;
-    let head = Head {
-        cluster: checkpoint.primary,
-        index: index_in_primary(checkpoint),
-        revision: checkpoint.revision,
-    };
-    let shown = data_dir.display();
-    match has_spooled_after(data_dir, head) {
-        Ok(true) => Some(message![
-            "THE STANDBY LACKS ENTRIES that {shown} has not uploaded to the archive yet",
-            hint = "to recover them, first run the instance until its status shows no pending \
-                    upload"
-        ]),
-        Err(error) if error.kind() != ErrorKind::NotFound => Some(message![
-            "cannot check {shown} for pending uploads: {error}"
-        ]),
-        Ok(false) | Err(_) => None,
-    }
+pub(super) fn spool_warning(
+    spooled: &[Object<Segment>],
+    checkpoint: &Checkpoint,
+) -> Option<Message> {
+    let is_ahead = spooled.iter().any(|segment| {
+        segment.timeline.cluster == checkpoint.primary
+            && segment.content.last > index_in(segment.timeline, checkpoint)
+    });
+    is_ahead.then(|| {
+        message![
+            "THE STANDBY LACKS ENTRIES that the instance has not uploaded to the archive yet",
+            hint = "to recover them, run the instance until its status shows no pending upload, \
+                    and then this command again"
+        ]
+    })
 }
 
 /// True if the archive has a state with which a half-installed snapshot can be completed.
@@ -139,10 +179,8 @@ pub(crate) async fn archive_can_complete(clusters: &Clusters, checkpoint: &Check
     }
     let finding = async {
         match open(clusters, checkpoint, Purpose::Recovery).await? {
-            Some(archive) if !archive.is_abandoned() => {
-                candidates(&archive.writes, checkpoint).await
-            }
-            Some(_) | None => Ok(Vec::new()),
+            Some(archive) => archive.candidates(checkpoint).await,
+            None => Ok(Vec::new()),
         }
     };
     match finding.await {
@@ -157,22 +195,12 @@ pub(crate) async fn archive_can_complete(clusters: &Clusters, checkpoint: &Check
 }
 
 impl OpenArchive {
-    /// A timeline from which a new failover would try to recover writes.
-    async fn timeline_ahead_of(&self, checkpoint: &Checkpoint) -> Result<Option<Timeline>, Fatal> {
+    /// The timelines from which a failover would try to recover writes.
+    async fn candidates(&self, checkpoint: &Checkpoint) -> Result<Vec<Candidate>, Fatal> {
         if self.is_abandoned() {
-            return Ok(None);
+            return Ok(Vec::new());
         }
-        let next = Revision(checkpoint.revision.0 + 1);
-        if let Some(watched) = self.writes.watches_after(next).await?.first() {
-            return Ok(Some(watched.timeline));
-        }
-        if checkpoint.source.traits().has_raft_index
-            && let Some(log) = self.writes.log_after(checkpoint.index).await?
-        {
-            return Ok(Some(log.timeline));
-        }
-        let later = candidates(&self.writes, checkpoint).await?;
-        Ok(later.first().map(|candidate| candidate.remainder.timeline))
+        candidates(&self.writes, checkpoint).await
     }
 
     /// True if the later writes may include the accident that a restore has undone.
@@ -187,7 +215,7 @@ pub(super) fn successor_warning(clusters: &Clusters, successor: Successor) -> Me
     message![
         "THE STANDBY LACKS ALL WRITES of cluster {cluster}, which was restored from the primary's \
          data",
-        restore_hint(clusters, Some(successor.timeline))
+        restore_hint(clusters, Some(successor.timeline), None)
     ]
 }
 
@@ -200,24 +228,35 @@ pub(super) fn unchecked_warning(
     message![
         "cannot tell whether the archive has writes that the standby lacks: ",
         error.message.cause(),
-        restore_hint(clusters, has_log.then(|| timeline_of(checkpoint)))
+        restore_hint(clusters, has_log.then(|| timeline_of(checkpoint)), None)
     ]
 }
 
 /// The hint is empty if the archive's options are invalid, which the warning then says.
-pub(super) fn restore_hint(clusters: &Clusters, timeline: Option<Timeline>) -> Message {
+/// `until` is for a timeline that cannot be read to its end.
+pub(super) fn restore_hint(
+    clusters: &Clusters,
+    timeline: Option<Timeline>,
+    until: Option<Revision>,
+) -> Message {
     let Ok(Some(store)) = store_of(clusters) else {
         return Message::default();
     };
     match timeline {
-        Some(timeline) => message![
-            hint = "get the primary's last state with ",
-            Command::syncer("restore")
+        Some(timeline) => {
+            let restore = Command::syncer("restore")
                 .arg("archived.db")
                 .option("archive", &store.location)
                 .option("stream", &clusters.stream)
-                .option("timeline", timeline)
-        ],
+                .option("timeline", timeline);
+            match until {
+                Some(revision) => message![
+                    hint = "get the last intact state with ",
+                    restore.option("until-revision", revision)
+                ],
+                None => message![hint = "get the primary's last state with ", restore],
+            }
+        }
         None => message![
             hint = "find the primary's last timeline for a restore with ",
             Command::syncer("archive")

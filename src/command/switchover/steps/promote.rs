@@ -13,6 +13,7 @@ use crate::command::switchover::context::assessment::{
     Assessment, require_free_space, unguarded_warning,
 };
 use crate::command::switchover::context::clusters::Clusters;
+use crate::command::switchover::report::promotion::ArchiveEnd;
 use crate::command::switchover::report::step_timings::StepLog;
 use crate::etcd::ids::Revision;
 use crate::exit::{Cause, Fatal};
@@ -21,24 +22,27 @@ use crate::roles::{End, Survey};
 use crate::source::watch;
 use crate::standby::EtcdStandby;
 use crate::status::Writability;
-use crate::text::message;
+use crate::text::{Message, message};
 
 const NOT_GUARDED: &str = "ignored --fence-primary: the old primary was made a standby, or an \
                            earlier version promoted this cluster";
 
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Debug, Default)]
 pub(crate) struct Recovered {
     pub(crate) entries: u64,
     /// The primary is known to have reached this revision.
     pub(crate) revision: Revision,
     /// What the archive has, and the standby still lacks.
     pub(crate) missing: u64,
+    /// A loss that the operator has not accepted.
+    shortfall: Option<Message>,
 }
 
 /// Writes what is left of the primary to the standby.
 pub(crate) async fn recover(
     clusters: &Clusters,
     assessment: &Assessment,
+    archive_end: Option<ArchiveEnd>,
     lost_primary: Option<&LostPrimary>,
     steps: &mut StepLog<'_>,
 ) -> Result<Recovered, Fatal> {
@@ -71,11 +75,17 @@ pub(crate) async fn recover(
     let mut recovered = Recovered {
         entries: recover_entries(clusters, assessment, steps).await?,
         revision: Revision(assessment.primary.revision().unwrap_or_default()),
-        missing: 0,
+        ..Recovered::default()
     };
     // A frozen primary has accepted no later write. One that accepts writes may have lost its data.
     if assessment.checkpoint.frozen.is_none() {
-        let archived = recover_from_archive(clusters, steps).await?;
+        let archived = recover_from_archive(clusters, archive_end, steps).await?;
+        // The archive of a primary that continues is always ahead, which --force has accepted.
+        let continues = assessment.primary.accepts_writes()
+            && recovered.revision >= assessment.checkpoint.revision;
+        if !clusters.recovery.accepts_loss && !continues {
+            recovered.shortfall = archived.shortfall;
+        }
         recovered.missing = archived.missing;
         recovered.entries += archived.recovered;
         recovered.revision = recovered.revision.max(archived.revision);
@@ -85,9 +95,18 @@ pub(crate) async fn recover(
 
 pub(crate) async fn take_stream(
     clusters: &Clusters,
-    recovered: Recovered,
+    recovered: &Recovered,
     steps: &mut StepLog<'_>,
 ) -> Result<Replica<EtcdStandby>, Fatal> {
+    // A failure in the previous step would cancel the recovery of other streams, which a second
+    // attempt with --accept-loss would then skip.
+    if let Some(shortfall) = &recovered.shortfall {
+        let text = message![
+            shortfall,
+            hint = "to open the standby with what has been recovered, pass --accept-loss"
+        ];
+        return Err(Fatal::new(Cause::Failed, text).with_id("recovery-incomplete"));
+    }
     let mut replica = take_over::take_stream(clusters, steps).await?;
     // Record how far the primary was: its members may be gone at a second attempt.
     replica.record_backlog_to(recovered.revision);

@@ -2,32 +2,39 @@
 //! away: first the log's entries, then the revisions of a watch, then any later state that those do
 //! not lead to, and then the users.
 //!
-//! What is not recovered is reported, and stays restorable. The failover continues without it,
-//! unless the standby is left with a half-installed state.
+//! What is not recovered is reported, and stays restorable. Unless it belongs to another history,
+//! it is also a shortfall, which the operator must accept.
 
-use super::open_archive::{Purpose, open, restore_hint, successor_warning, unchecked_warning};
-use super::recover_state::{self, Candidate, accepts_state, candidates, index_in_primary};
+use super::compare_history::{History, compare_history};
+use super::open_archive::{
+    OpenArchive, Purpose, open, read_spool, restore_hint, spool_warning, successor_warning,
+    unchecked_warning,
+};
+use super::recover_state::{self, Candidate, accepts_state, candidates, index_in};
 use super::recover_users::MissingUsers;
 use super::write_archived::{OTHER_HISTORY, write_entries, write_revisions};
-use crate::archive::read::{ArchivedState, LastState, LaterWrites, Remainder};
+use crate::archive::read::{IntactState, LastState, LaterWrites, Reached, Remainder};
 use crate::archive::{ArchivedUsers, Timeline, Timestamp};
 use crate::command::switchover::context::clusters::Clusters;
+use crate::command::switchover::report::promotion::ArchiveEnd;
 use crate::command::switchover::report::step_timings::StepLog;
 use crate::etcd::ids::{RaftIndex, Revision};
 use crate::etcd::plural::pluralize;
 use crate::exit::{Cause, Fatal};
 use crate::ledger::checkpoint::{Checkpoint, Phase};
-use crate::text::message;
+use crate::text::{Message, message};
 
 const GAP: &str = "the archive has a gap before them";
 
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Debug, Default)]
 pub(crate) struct FromArchive {
     pub(crate) recovered: u64,
     /// The primary is known to have reached this revision.
     pub(crate) revision: Revision,
     /// How many entries or revisions of the standby's history were not recovered.
     pub(crate) missing: u64,
+    /// Set if the archive or the spool has writes that the standby should have received.
+    pub(crate) shortfall: Option<Message>,
 }
 
 struct Recovery<'a> {
@@ -36,6 +43,14 @@ struct Recovery<'a> {
     checkpoint: Checkpoint,
     result: FromArchive,
     missing: Option<Missing>,
+    /// The revision that the standby should reach.
+    expected: Revision,
+    /// True if a log continues after the standby's present position, to an unknown revision.
+    lacks_entries: bool,
+    /// The last intact states of the timelines that cannot be read to their end.
+    intact: Vec<Reached>,
+    /// A restored cluster has the primary's keys, so they are no evidence of its history.
+    was_restored: bool,
     /// What has stopped the recovery at the standby's present position. Later attempts fail too,
     /// but only as a consequence.
     obstacle: Option<String>,
@@ -59,54 +74,76 @@ struct Missing {
     is_same_history: bool,
 }
 
+/// What is known of a candidate, even if its installation fails.
+struct Attempt {
+    history: History,
+    /// The standby's position in the candidate's timeline.
+    index: RaftIndex,
+    /// The candidate reaches at least this revision.
+    revision: Revision,
+}
+
+/// `forecast` is what the preflight checks have found, which counts if the store has failed since.
 pub(crate) async fn recover_from_archive(
     clusters: &Clusters,
+    forecast: Option<ArchiveEnd>,
     steps: &mut StepLog<'_>,
 ) -> Result<FromArchive, Fatal> {
     if clusters.recovery.archive.is_none() {
         return Ok(FromArchive::default());
     }
-    let checkpoint = read_checkpoint(clusters).await?;
-    let warn_unchecked = |error: &Fatal, steps: &mut StepLog<'_>| {
+    // The spool comes first, so that an upload during the recovery does not go unnoticed.
+    let spooled = read_spool(clusters).unwrap_or_else(|warning| {
+        steps.warning("spool-not-checked", warning);
+        Vec::new()
+    });
+    let before = read_checkpoint(clusters).await?;
+    let mut result = FromArchive::default();
+    let checked = match open(clusters, &before, Purpose::Recovery).await {
+        Ok(Some(opened)) => {
+            if let Some(successor) = opened.successor {
+                steps.warning(
+                    "primary-was-restored",
+                    successor_warning(clusters, successor),
+                );
+            }
+            if opened.is_abandoned() {
+                return Ok(result);
+            }
+            let mut recovery = Box::new(Recovery::new(clusters, opened, &before));
+            let checked = recovery.run().await;
+            recovery.report(steps);
+            let users = recovery.recover_users().await;
+            recovery.report_users(users, steps);
+            recovery.report_missing(steps);
+            result = recovery.result;
+            checked
+        }
+        other => other.map(drop),
+    };
+    let reached = read_checkpoint(clusters).await?;
+    if let Err(error) = checked {
         steps.warning(
             "archive-not-checked",
-            unchecked_warning(clusters, &checkpoint, error),
+            unchecked_warning(clusters, &before, &error),
         );
-    };
-    let opened = open(clusters, &checkpoint, Purpose::Recovery).await;
-    let Ok(Some(opened)) = opened.inspect_err(|error| warn_unchecked(error, steps)) else {
-        return Ok(FromArchive::default());
-    };
-    if let Some(successor) = opened.successor {
-        steps.warning(
-            "primary-was-restored",
-            successor_warning(clusters, successor),
-        );
+        if forecast.is_some_and(|end| end.last > index_in(end.timeline, &reached)) {
+            result.shortfall = Some(shortfall(&reached, error.message.cause()));
+        }
     }
-    if opened.is_abandoned() {
-        return Ok(FromArchive::default());
-    }
-    let mut recovery = Box::new(Recovery {
-        clusters,
-        archive: opened.writes,
-        users_as_of: Timestamp(checkpoint.time.saturating_mul(1000)),
-        checkpoint: checkpoint.clone(),
-        result: FromArchive::default(),
-        missing: None,
-        obstacle: None,
-        watches: Vec::new(),
-        installed_users: None,
-        compacted: None,
-    });
-    let checked = recovery.run().await;
-    recovery.report(steps);
-    let users = recovery.recover_users().await;
-    recovery.report_users(users, steps);
-    recovery.report_missing(steps);
-    if let Err(error) = checked {
-        warn_unchecked(&error, steps);
-    }
-    Ok(recovery.result)
+    // A standby that cannot be promoted at all has a more important error.
+    result.shortfall = spool_warning(&spooled, &reached)
+        .or(result.shortfall)
+        .filter(|_| reached.is_promotable());
+    Ok(result)
+}
+
+fn shortfall(reached: &Checkpoint, obstacle: &str) -> Message {
+    let revision = reached.revision;
+    message![
+        "the archive's writes after revision {revision} were not recovered: {obstacle}",
+        hint = "if you can remove the cause, run this command again"
+    ]
 }
 
 async fn read_checkpoint(clusters: &Clusters) -> Result<Checkpoint, Fatal> {
@@ -114,9 +151,29 @@ async fn read_checkpoint(clusters: &Clusters) -> Result<Checkpoint, Fatal> {
     clusters.checkpoint(&mut standby).await
 }
 
-impl Recovery<'_> {
+impl<'a> Recovery<'a> {
+    fn new(clusters: &'a Clusters, opened: OpenArchive, checkpoint: &Checkpoint) -> Self {
+        Self {
+            clusters,
+            archive: opened.writes,
+            users_as_of: Timestamp(checkpoint.time.saturating_mul(1000)),
+            checkpoint: checkpoint.clone(),
+            result: FromArchive::default(),
+            missing: None,
+            expected: checkpoint.revision,
+            lacks_entries: false,
+            intact: Vec::new(),
+            was_restored: opened.successor.is_some(),
+            obstacle: None,
+            watches: Vec::new(),
+            installed_users: None,
+            compacted: None,
+        }
+    }
+
     async fn run(&mut self) -> Result<(), Fatal> {
         self.missing = self.replay_log().await?;
+        self.lacks_entries = self.missing.is_some();
         self.replay_watches().await?;
         for candidate in candidates(&self.archive, &self.checkpoint).await? {
             let before = self.checkpoint.revision;
@@ -163,15 +220,24 @@ impl Recovery<'_> {
         candidate: &Candidate,
     ) -> Result<Option<Missing>, Fatal> {
         let before = self.checkpoint.revision;
-        let mut index = index_in_primary(&self.checkpoint);
+        let Remainder { timeline, last, .. } = candidate.remainder;
         let may_install = !self.clusters.recovery.accepts_loss && accepts_state(&self.checkpoint);
+        let may_compare = may_install && candidate.state.is_some() && !self.was_restored;
+        let mut attempt = Attempt {
+            history: if candidate.is_related {
+                History::Same
+            } else {
+                History::Unknown
+            },
+            index: index_in(timeline, &self.checkpoint),
+            revision: candidate.certain_revision(),
+        };
         match candidate.state {
             Some(state) if state.revision_bound <= before => return Ok(None),
-            Some(state) if may_install && candidate.is_related => {
-                let installed = self.install(state).await;
+            Some(state) if may_install && candidate.is_related || may_compare => {
+                let installed = self.install(state, last, &mut attempt).await;
                 self.obstacle.take_if(|_| installed.is_err());
-                index = *installed.as_ref().unwrap_or(&index);
-                self.record_attempt(installed.map(drop)).await?;
+                self.record_attempt(installed).await?;
                 self.result.recovered += self.checkpoint.revision.0.abs_diff(before.0);
             }
             Some(_) | None => {
@@ -184,27 +250,53 @@ impl Recovery<'_> {
                 self.obstacle.get_or_insert_with(|| why.to_owned());
             }
         }
-        let Remainder { timeline, last, .. } = candidate.remainder;
-        Ok((!timeline.is_watch() && index < last).then(|| Missing {
+        let lacks_entries = !timeline.is_watch() && attempt.index < last;
+        let is_same_history = attempt.history == History::Same;
+        if is_same_history {
+            self.result.revision = self.result.revision.max(attempt.revision);
+        }
+        if is_same_history || may_compare && attempt.history == History::Unknown {
+            self.expected = self.expected.max(attempt.revision);
+            // Without a base, only the standby's own log is of use, which `replay_log` has tried.
+            self.lacks_entries |= lacks_entries && candidate.state.is_some();
+        }
+        Ok(lacks_entries.then(|| Missing {
             timeline,
             restorable: candidate.state.and(Some(timeline)),
-            count: index.distance_to(last),
-            is_same_history: candidate.is_related,
+            count: attempt.index.distance_to(last),
+            is_same_history,
         }))
     }
 
-    /// Returns the index of the state in its timeline.
-    async fn install(&mut self, state: LastState) -> Result<RaftIndex, Fatal> {
-        let ArchivedState { past, reached } = self.archive.restore(state).await?;
-        if reached.revision > self.checkpoint.revision {
-            self.result.revision = self.result.revision.max(reached.revision);
+    /// `last` is the end of the state's timeline.
+    async fn install(
+        &mut self,
+        state: LastState,
+        last: RaftIndex,
+        attempt: &mut Attempt,
+    ) -> Result<(), Fatal> {
+        let archived = self.archive.restore(state).await?;
+        let is_later = archived.reached.revision > self.checkpoint.revision;
+        if is_later && attempt.history == History::Unknown {
+            attempt.history = compare_history(self.clusters, &self.archive, &archived).await?;
+        }
+        let IntactState { past, reached, end } = archived;
+        attempt.revision = attempt.revision.max(reached.revision);
+        if reached.index < last {
+            self.intact.push(reached);
+        }
+        if is_later {
+            if attempt.history != History::Same {
+                return Err(Fatal::new(Cause::Failed, OTHER_HISTORY));
+            }
             let users = recover_state::users_of(&past, &reached, state);
             recover_state::install(self.clusters, &self.checkpoint, past, &mut self.compacted)
                 .await?;
             self.archive.confirm(reached.timeline);
             self.installed_users = Some(users);
         }
-        Ok(reached.index)
+        attempt.index = attempt.index.max(reached.index);
+        end
     }
 
     async fn write_revisions(&mut self, watched: &Remainder) -> Result<(), Fatal> {
@@ -236,6 +328,10 @@ impl Recovery<'_> {
                         has_learned = true;
                     }
                     self.record_attempt(written).await?;
+                    // Even an attempt that fails writes only what has the standby's history.
+                    if self.checkpoint.revision != before {
+                        self.archive.confirm(watched.timeline);
+                    }
                 }
             }
             self.result.recovered += self.checkpoint.revision.0.abs_diff(before.0);
@@ -257,6 +353,9 @@ impl Recovery<'_> {
         let revision = Revision(watched.last.0.cast_signed());
         // Clients have seen this revision, whichever history it belongs to.
         self.result.revision = self.result.revision.max(revision);
+        if watched.is_same_history {
+            self.expected = self.expected.max(revision);
+        }
         Missing {
             timeline: watched.timeline,
             restorable,
@@ -291,6 +390,7 @@ impl Recovery<'_> {
         let reached = read_checkpoint(self.clusters).await?;
         if reached.revision != self.checkpoint.revision {
             self.obstacle = None;
+            self.lacks_entries = false;
         }
         self.checkpoint = reached;
         if let Err(error) = written {
@@ -319,6 +419,10 @@ impl Recovery<'_> {
     }
 
     fn report_missing(&mut self, steps: &mut StepLog<'_>) {
+        let obstacle = self.obstacle.as_deref().unwrap_or(GAP);
+        if self.lacks_entries || self.checkpoint.revision < self.expected {
+            self.result.shortfall = Some(shortfall(&self.checkpoint, obstacle));
+        }
         let Some(missing) = self.missing else {
             return;
         };
@@ -331,8 +435,10 @@ impl Recovery<'_> {
             "entry"
         };
         let amount = pluralize(missing.count, unit);
-        let obstacle = self.obstacle.as_deref().unwrap_or(GAP);
-        let hint = restore_hint(self.clusters, missing.restorable);
+        let mut intact = self.intact.iter();
+        let intact = intact.find(|state| Some(state.timeline) == missing.restorable);
+        let until = intact.map(|state| state.revision);
+        let hint = restore_hint(self.clusters, missing.restorable, until);
         let text = message![
             "THE STANDBY LACKS {amount} that the archive has, because {obstacle}",
             hint

@@ -7,8 +7,8 @@ use std::io::{self, BufWriter, Write as _};
 use etcd_client::{Compare, CompareOp, Txn, TxnOp};
 
 use super::recovery_room::Room;
-use crate::archive::ArchivedUsers;
 use crate::archive::read::{LastState, LaterWrites, PastState, Reached, Remainder};
+use crate::archive::{ArchivedUsers, Timeline};
 use crate::command::switchover::context::clusters::Clusters;
 use crate::command::temporary_database::TemporaryDatabase;
 use crate::etcd::ids::{RaftIndex, Revision};
@@ -32,8 +32,29 @@ pub(super) struct Candidate {
     pub(super) is_related: bool,
 }
 
+impl Candidate {
+    /// The timeline reaches at least this revision.
+    pub(super) fn certain_revision(&self) -> Revision {
+        if self.remainder.timeline.is_watch() {
+            return Revision(self.remainder.last.0.cast_signed());
+        }
+        self.state
+            .map(|state| state.base.content.revision)
+            .unwrap_or_default()
+    }
+}
+
+/// The standby's position, as a timeline of its primary counts it.
+pub(super) fn index_in(timeline: Timeline, checkpoint: &Checkpoint) -> RaftIndex {
+    if timeline.is_watch() {
+        RaftIndex(checkpoint.revision.0.unsigned_abs())
+    } else {
+        index_in_primary(checkpoint)
+    }
+}
+
 /// The primary's raft index at the checkpoint, or a lower bound of it.
-pub(super) fn index_in_primary(checkpoint: &Checkpoint) -> RaftIndex {
+fn index_in_primary(checkpoint: &Checkpoint) -> RaftIndex {
     if checkpoint.source.traits().has_raft_index {
         return checkpoint.index;
     }
@@ -72,7 +93,7 @@ pub(super) async fn candidates(
         let may_be_later = match state {
             Some(state) => state.revision_bound > checkpoint.revision,
             // A lower bound of the standby's index would count entries that it has.
-            None => checkpoint.source.traits().has_raft_index,
+            None => remainder.timeline.is_watch() || checkpoint.source.traits().has_raft_index,
         };
         if may_be_later {
             candidates.push(Candidate {

@@ -4,11 +4,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::PutOptions;
-use etcd_syncer::ledger::checkpoint::Checkpoint;
+use etcd_syncer::ledger::checkpoint::{Checkpoint, StreamRecord};
 use etcd_syncer::pipeline::reserved;
 use serde_json::Value;
 
-use crate::harness::program::assert_contains_all;
+use crate::harness::program::{self, assert_contains_all};
 use crate::harness::{
     Archive, Cluster, Keys, Link, META_PREFIX, PATIENCE, S3, STREAM, Source, Syncer, Terminal,
     Version, assert_fails, attach, bound, clusters, command, eventually, read_keys, report,
@@ -35,6 +35,31 @@ pub(super) fn step<'a>(report: &'a Value, id: &str) -> Result<&'a str> {
     let step = steps.find(|step| step["id"] == id);
     step.and_then(|step| step["what"].as_str())
         .with_context(|| format!("no {id} in {report}"))
+}
+
+/// Runs a failover that must stop before the fence, and returns its stderr.
+pub(super) async fn stopped_failover(standby: &Cluster, archive: &Archive) -> Result<String> {
+    let url = format!("--archive={}", archive.url);
+    let output = command("promote", standby, &["--yes", &url]).await?;
+    assert_fails(&output, 1, "recovery-incomplete")?;
+    let key = reserved::checkpoint_key(STREAM);
+    let stored = standby.client().await?.get(key, None).await?;
+    let stored = stored.kvs().first().context("no checkpoint")?;
+    ensure!(StreamRecord::decode(stored.value())?.promotion().is_none());
+    Ok(String::from_utf8(output.stderr)?)
+}
+
+pub(super) async fn accept_loss(standby: &Cluster, archive: &Archive) -> Result<Value> {
+    let url = format!("--archive={}", archive.url);
+    report("promote", standby, &["--yes", "--accept-loss", &url]).await
+}
+
+/// The line about the archived writes that the standby lacks.
+pub(super) fn missing_writes(stderr: &str) -> Result<&str> {
+    let mut lines = stderr.lines();
+    lines
+        .find(|line| line.contains("that the archive has"))
+        .context(stderr.to_owned())
 }
 
 impl Scene {
@@ -86,7 +111,7 @@ impl Scene {
     }
 
     /// Loses the primary and the instance, and starts the standby. Returns the primary's keys.
-    async fn lose_primary(&mut self) -> Result<Keys> {
+    pub(super) async fn lose_primary(&mut self) -> Result<Keys> {
         let (_, keys) = read_keys(&self.primary.client().await?).await?;
         self.syncer.kill()?;
         self.primary.kill(0)?;
@@ -94,7 +119,7 @@ impl Scene {
         Ok(keys)
     }
 
-    async fn assert_promotes_with(&self, expected: Keys) -> Result<Value> {
+    pub(super) async fn assert_promotes_with(&self, expected: Keys) -> Result<Value> {
         let url = format!("--archive={}", self.archive.url);
         let report = report("promote", &self.standby, &["--yes", &url]).await?;
         let (_, found) = read_keys(&self.standby.client().await?).await?;
@@ -291,9 +316,10 @@ async fn a_store_that_is_lost_with_the_standby_gets_every_write_when_both_return
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_base_that_waits_for_the_store_outlasts_the_process() -> Result<()> {
-    lose_store_and_standby(async |syncer, s3| {
-        syncer.kill()?;
-        syncer.respawn()?;
+    lose_store_and_standby(async |scene, s3| {
+        scene.syncer.kill()?;
+        assert_spool_stops_failover(scene).await?;
+        scene.syncer.respawn()?;
         s3.restart().await
     })
     .await
@@ -301,7 +327,8 @@ async fn a_base_that_waits_for_the_store_outlasts_the_process() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_base_that_waits_for_the_store_outlasts_an_error_of_the_disk() -> Result<()> {
-    lose_store_and_standby(async |syncer, s3| {
+    lose_store_and_standby(async |scene, s3| {
+        let syncer = &mut scene.syncer;
         let kept = std::fs::read_dir(syncer.data_dir().join("archive-spool"))?
             .flatten()
             .find(|entry| entry.file_name().to_string_lossy().starts_with("base_"))
@@ -322,9 +349,25 @@ async fn a_base_that_waits_for_the_store_outlasts_an_error_of_the_disk() -> Resu
     .await
 }
 
+/// The standby runs only during this check.
+async fn assert_spool_stops_failover(scene: &mut Scene) -> Result<()> {
+    scene.standby.restart(0).await?;
+    let data_dir = scene.syncer.data_dir().display().to_string();
+    let envs = [
+        ("ETCD_SYNCER_ARCHIVE", &*scene.archive.url),
+        ("ETCD_SYNCER_DATA_DIR", &data_dir),
+        ("ETCD_SYNCER_STREAM", STREAM),
+    ];
+    let standby = format!("--standby-endpoints={}", scene.standby.endpoints());
+    let args = ["promote", "--yes", &standby];
+    let refusal = program::run(&scene.archive.path(""), &args, &envs).await?;
+    assert_fails(&refusal, 1, "recovery-incomplete")?;
+    scene.standby.kill(0)
+}
+
 /// `restart_store` runs once the primary is lost too.
 async fn lose_store_and_standby(
-    restart_store: impl AsyncFnOnce(&mut Syncer, &mut S3) -> Result<()>,
+    restart_store: impl AsyncFnOnce(&mut Scene, &mut S3) -> Result<()>,
 ) -> Result<()> {
     let (primary, mut standby) = clusters(Version::V3_6, Version::V3_6).await?;
     let mut s3 = S3::start().await?;
@@ -348,7 +391,7 @@ async fn lose_store_and_standby(
         syncer,
     };
     scene.primary.kill(0)?;
-    restart_store(&mut scene.syncer, &mut s3).await?;
+    restart_store(&mut scene, &mut s3).await?;
     eventually("the kept base is stored", PATIENCE, async || {
         ensure!(scene.syncer.events("base-stored")?.len() == 2);
         Ok(())
@@ -374,14 +417,17 @@ async fn the_entry_that_stops_a_recovery_is_reported_as_its_cause() -> Result<()
     archive.wait_for(&primary).await?;
     syncer.kill()?;
     primary.kill(0)?;
-    let url = format!("--archive={}", archive.url);
-    let report = report("promote", &standby, &["--yes", &url]).await?;
-    let warning = step(&report, "archived-writes-missing")?;
+    let stderr = stopped_failover(&standby, &archive).await?;
+    let warning = missing_writes(&stderr)?;
     ensure!(
         warning.contains("too large") && !warning.contains("gap"),
         "{warning}"
     );
-    Ok(())
+    step(
+        &accept_loss(&standby, &archive).await?,
+        "archived-writes-missing",
+    )
+    .map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -404,7 +450,7 @@ async fn a_promotion_is_not_resumed_while_the_archive_is_ahead() -> Result<()> {
 async fn the_segments_before_a_damaged_one_are_recovered() -> Result<()> {
     let mut scene = Box::pin(Scene::after_outage(Source::Raft, 20)).await?;
     let mut client = scene.primary.client().await?;
-    let (_, expected) = read_keys(&client).await?;
+    let (revision, expected) = read_keys(&client).await?;
     let intact = scene.archive.files("log")?;
     client.put("damaged", "", None).await?;
     scene.archive.wait_for(&scene.primary).await?;
@@ -419,7 +465,18 @@ async fn the_segments_before_a_damaged_one_are_recovered() -> Result<()> {
     if watches.exists() {
         std::fs::remove_dir_all(watches)?;
     }
-    scene.assert_promotes_with(expected).await.map(drop)
+    let stderr = stopped_failover(&scene.standby, &scene.archive).await?;
+    let until = format!("--until-revision={revision}");
+    let restore = stderr.split('`').find(|part| part.contains(&until));
+    let terminal = Terminal::new(scene.standby.binaries()?)?;
+    terminal.run(restore.context(stderr.clone())?, "").await?;
+    let refusal = scene.archive.run(&["restore", "damaged.db"]).await?;
+    assert_contains_all(&String::from_utf8(refusal.stderr)?, &[&until])?;
+
+    let report = accept_loss(&scene.standby, &scene.archive).await?;
+    let (_, found) = read_keys(&scene.standby.client().await?).await?;
+    ensure!(values(found) == values(expected), "{report}");
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 use etcd_client::{DeleteOptions, PutOptions};
 use serde_json::Value;
 
-use super::failover::{Scene, step, values};
+use super::failover::{Scene, accept_loss, missing_writes, step, stopped_failover, values};
 use crate::harness::program::assert_contains_all;
 use crate::harness::{
     Archive, Cluster, Link, META_PREFIX, PATIENCE, Quirks, S3, S3Front, Source, Terminal, Version,
@@ -88,6 +88,19 @@ async fn a_watch_after_a_gap_is_recovered() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_state_without_a_link_to_the_standbys_timeline_is_recovered() -> Result<()> {
+    let mut scene = Box::pin(Scene::with_gap(Source::Raft)).await?;
+    scene.archive = Archive::in_directory()?;
+    Box::pin(scene.watch_again()).await?;
+    let revision = scene.archive.wait_for(&scene.primary).await?;
+    let expected = scene.lose_primary().await?;
+    let url = format!("--archive={}", scene.archive.url);
+    let preview = report("promote", &scene.standby, &["--dry-run", &url]).await?;
+    ensure!(preview["archive"]["revision"] == revision, "{preview}");
+    scene.assert_promotes_with(expected).await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_log_that_was_recorded_without_the_standby_is_recovered() -> Result<()> {
     let mut scene = Box::pin(Scene::with_gap(Source::Raft)).await?;
     Box::pin(scene.log_with_another_learner()).await?;
@@ -99,11 +112,10 @@ async fn a_state_that_does_not_fit_is_reported_and_not_begun() -> Result<()> {
     let mut scene = Box::pin(Scene::with_gap(Source::Raft)).await?;
     scene.put_large_keys(90).await?;
     Box::pin(scene.log_with_another_learner()).await?;
-    let report = scene.promote(&[]).await?;
-    ensure!(
-        step(&report, "archived-writes-missing")?.contains("quota"),
-        "{report}"
-    );
+    scene.lose_primary().await?;
+    let stderr = stopped_failover(&scene.standby, &scene.archive).await?;
+    assert_contains_all(missing_writes(&stderr)?, &["quota"])?;
+    let report = accept_loss(&scene.standby, &scene.archive).await?;
     ensure!(report["missing_at_least"].as_u64() > Some(90), "{report}");
     let (_, found) = read_keys(&scene.standby.client().await?).await?;
     ensure!(values(found).len() == 21, "{report}");

@@ -1,0 +1,113 @@
+//! Decides from the standby's ledger whether an archived state continues its history, if no link
+//! between timelines says so. A cluster ID is no evidence: an emptied cluster gets it again.
+
+use crate::archive::read::{IntactState, LaterWrites, PastState};
+use crate::command::switchover::context::clusters::Clusters;
+use crate::exit::Fatal;
+use crate::pipeline::resolve::PrimaryState;
+use crate::pipeline::scope::Scope;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum History {
+    Same,
+    Different,
+    Unknown,
+}
+
+#[derive(Clone, Copy)]
+struct Evidence {
+    keys: History,
+    /// Whether the archived cluster has had one of the checkpoint's learners. `None` if the
+    /// checkpoint has no learner, or the state has no members.
+    shares_learner: Option<bool>,
+    /// See [`LaterWrites::is_superseded`].
+    is_superseded: bool,
+}
+
+impl Evidence {
+    /// etcd derives a learner's ID from the time, whereas a script can create equal keys again.
+    fn verdict(self) -> History {
+        match self.shares_learner {
+            _ if self.keys == History::Different => History::Different,
+            Some(true) => History::Same,
+            None if !self.is_superseded => self.keys,
+            Some(false) | None => History::Unknown,
+        }
+    }
+}
+
+/// `archived` must have a later revision than the standby.
+pub(super) async fn compare_history(
+    clusters: &Clusters,
+    archive: &LaterWrites,
+    archived: &IntactState,
+) -> Result<History, Fatal> {
+    let is_superseded = archive.is_superseded(&archived.reached).await?;
+    let mut standby = clusters.standby().await?;
+    let ledger = clusters.ledger();
+    let recorded = ledger.read(&mut standby, &clusters.stream).await?;
+    let scope = recorded.checkpoint.checked_scope()?;
+    let learners = &recorded.checkpoint.learners;
+    let membership = &archived.past.membership;
+    let knows_members = !learners.is_empty() && membership.members().next().is_some();
+    let evidence = Evidence {
+        keys: compare_keys(&archived.past, &recorded.state, &scope)?,
+        shares_learner: knows_members
+            .then(|| learners.iter().any(|id| membership.has_ever_had(*id))),
+        is_superseded,
+    };
+    Ok(evidence.verdict())
+}
+
+/// The standby must have each key that was created by its revision. Only a key that is unchanged
+/// since then is evidence of the same history.
+fn compare_keys(
+    later: &PastState,
+    replicated: &PrimaryState,
+    scope: &Scope,
+) -> Result<History, Fatal> {
+    let revision = replicated.position().revision;
+    let mut history = History::Unknown;
+    for (key, archived) in later.state.keys() {
+        if archived.created > revision || !scope.contains(key) {
+            continue;
+        }
+        let known = replicated.key(key);
+        let Some(known) = known.filter(|known| known.created == archived.created) else {
+            return Ok(History::Different);
+        };
+        if archived.modified <= revision {
+            let digest = replicated.digest_key().digest(&later.value(archived)?);
+            if known.modified != archived.modified || known.digest != digest {
+                return Ok(History::Different);
+            }
+            history = History::Same;
+        }
+    }
+    Ok(history)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::History::{Different, Same, Unknown};
+    use super::*;
+
+    #[test]
+    fn equal_keys_suffice_only_if_nothing_suggests_an_emptied_cluster() {
+        for (keys, shares_learner, is_superseded, expected) in [
+            (Same, None, false, Same),
+            (Same, None, true, Unknown),
+            (Same, Some(false), false, Unknown),
+            (Unknown, None, false, Unknown),
+            (Unknown, Some(true), true, Same),
+            (Different, Some(true), false, Different),
+        ] {
+            let evidence = Evidence {
+                keys,
+                shares_learner,
+                is_superseded,
+            };
+            assert_eq!(evidence.verdict(), expected);
+        }
+    }
+}
