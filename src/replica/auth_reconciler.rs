@@ -381,7 +381,8 @@ impl AuthReconciler {
         })
     }
 
-    /// A primary that can also be the standby has etcd-syncer's user, which needs no warning.
+    /// A primary that can also be the standby has etcd-syncer's user, which needs no warning
+    /// unless it is root: operators log in as that user too.
     pub(super) fn expecting_own_user(self, expects_own_user: bool) -> Self {
         Self {
             expects_own_user,

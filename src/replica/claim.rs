@@ -26,7 +26,7 @@ use crate::etcd::ids::{ClusterId, MemberId};
 use crate::exit::Fatal;
 use crate::ledger;
 use crate::ledger::checkpoint::{Checkpoint, Holder, Numbering};
-use crate::pipeline::plan::auth::KnownPasswords;
+use crate::pipeline::plan::auth::{KnownPasswords, ROOT};
 use crate::pipeline::plan::{Nested, Write};
 use crate::pipeline::reserved;
 use crate::pipeline::resolve::Rules;
@@ -381,7 +381,7 @@ fn auth_reconciler(
     let write_error = status.write_error.clone();
     AuthReconciler::new(&options.user, options.access, passwords, view, write_error)
         .within(tenancy)
-        .expecting_own_user(options.site.is_some())
+        .expecting_own_user(options.site.is_some() && options.user != ROOT)
 }
 
 /// The first checkpoint to write. If a resync is only requested, the stored checkpoint continues to
