@@ -14,6 +14,8 @@ mod output_file;
 pub mod primary_status;
 pub mod seed;
 pub mod sites;
+mod stray_users;
 pub mod switchover;
 mod temporary_database;
+mod user_differences;
 pub mod wait_for_stream;

@@ -13,17 +13,21 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::CheckOptions;
 use crate::client::{Cluster, Role};
+use crate::command::stray_users::ReplicatedUsers;
+use crate::command::user_differences::{
+    Finding, ROUND_INTERVAL, ROUNDS, differing_users, store_of,
+};
 use crate::command::wait_for_stream::{self, Goal};
 use crate::config::ClusterConfig;
 use crate::etcd::ids::{LeaseId, RaftIndex, Revision};
 use crate::etcd::plural::pluralize;
 use crate::exit::{Cause, Fatal};
 use crate::pipeline::liveness_probe;
-use crate::pipeline::plan::auth::{Name, Permissions, ROOT, Store, UserSelection};
-use crate::pipeline::resolve::{AuthState, PrimaryState};
+use crate::pipeline::plan::auth::{Name, Store, UserSelection};
+use crate::pipeline::resolve::PrimaryState;
 use crate::replica::{LedgerParts, RecordedState, Tenancy, read_recorded_state};
 use crate::standby::{Auth, EtcdStandby, Failure, read_users};
-use crate::text::{Escape as _, message};
+use crate::text::message;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct State {
@@ -33,6 +37,8 @@ pub(super) struct State {
     pub(super) standby: BTreeSet<Finding>,
     /// The differences between the ledger and the primary.
     pub(super) ledger: BTreeSet<Finding>,
+    /// `None` if the stream does not own the standby's users.
+    pub(super) replicated: Option<ReplicatedUsers>,
     /// Set if no client wrote to the primary during the comparison.
     pub(super) quiet: Option<IdleRange>,
 }
@@ -52,16 +58,6 @@ struct UserDifferences {
     ledger: BTreeSet<Finding>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Finding {
-    pub(super) text: String,
-    /// The content on both sides. If it changes between rounds, the finding is a different one.
-    content: String,
-}
-
-/// The number of rounds in which a difference must persist before it is reported.
-const ROUNDS: u32 = 3;
-const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a request is retried.
 const RETRY_FOR: Duration = Duration::from_secs(15);
 
@@ -151,6 +147,7 @@ impl CheckOptions {
                 .await?;
             state.standby.extend(differences.standby);
             state.ledger.extend(differences.ledger);
+            state.replicated = ReplicatedUsers::of(&known, &self.standby);
         }
         let is_quiet = is_quiet && primary.index().await? == last;
         state.quiet = is_quiet.then_some(IdleRange { after: first, last });
@@ -212,6 +209,7 @@ impl CheckOptions {
             differing.insert(Finding {
                 text: "auth is enabled on the primary, but not on the standby".to_owned(),
                 content: String::new(),
+                name: None,
             });
         }
         Ok(UserDifferences {
@@ -327,122 +325,8 @@ fn differing_leases(
         Finding {
             text: format!("lease {id}: {expected} on the primary, {actual} in the ledger{what}"),
             content: format!("{sides:?}"),
+            name: None,
         }
     })
     .collect()
-}
-
-fn store_of(auth: &AuthState) -> Store {
-    let users = auth.users().iter();
-    let roles = auth.roles().iter();
-    Store {
-        enabled: auth.is_enabled(),
-        accepts_hashes: false,
-        users: users
-            .map(|(name, user)| (name.clone(), user.roles.iter().cloned().collect()))
-            .collect(),
-        roles: roles
-            .map(|(name, role)| (name.clone(), role.permissions().to_vec()))
-            .collect(),
-    }
-}
-
-/// Compares effective permissions, not their stored form. Skips etcd-syncer's own user,
-/// which is not replicated from the primary.
-fn differing_users(
-    primary: &Store,
-    other: &Store,
-    own_user: &str,
-    place: &str,
-) -> BTreeSet<Finding> {
-    // A role that does not exist grants no permission.
-    let exists = |role: &&String| *role == ROOT || primary.roles.contains_key(*role);
-    let roles_of = |store: &Store, name: &String| {
-        let roles = store.users.get(name)?.iter().filter(exists);
-        Some(roles.cloned().collect::<Vec<_>>())
-    };
-    let mut found = BTreeSet::new();
-    let mut compare =
-        |what: &str, name: &String, expected: Option<String>, actual: Option<String>| {
-            let how = match (&expected, &actual) {
-                (None, None) => return,
-                (Some(_), None) => "is missing in",
-                (None, Some(_)) => "is only in",
-                (Some(expected), Some(actual)) if expected == actual => return,
-                (Some(_), Some(_)) => "has different permissions in",
-            };
-            found.insert(Finding {
-                text: format!("{what} {} {how} {place}", name.in_quotes()),
-                content: format!("{what} {name:?} {expected:?} {actual:?}"),
-            });
-        };
-    let users: BTreeSet<&String> = primary.users.keys().chain(other.users.keys()).collect();
-    for name in users.into_iter().filter(|name| *name != own_user) {
-        let roles = |store| roles_of(store, name).map(|roles| format!("{roles:?}"));
-        compare("user", name, roles(primary), roles(other));
-    }
-    // Role root permits everything, whether or not it exists as a role.
-    let roles: BTreeSet<&String> = primary.roles.keys().chain(other.roles.keys()).collect();
-    for name in roles.into_iter().filter(|name| *name != ROOT) {
-        let permissions = |store: &Store| {
-            let stored = store.roles.get(name)?;
-            let allowed: Vec<_> = Permissions::of(stored).iter().collect();
-            Some(format!("{allowed:?}"))
-        };
-        compare("role", name, permissions(primary), permissions(other));
-    }
-    found
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::pipeline::resolve::Permission;
-
-    fn texts(found: &BTreeSet<Finding>) -> Vec<&str> {
-        found.iter().map(|finding| finding.text.as_str()).collect()
-    }
-
-    #[test]
-    fn effective_permissions_are_compared_except_for_own_user() {
-        let may = |kind, key: &'static str| Permission {
-            kind,
-            key: key.into(),
-            range_end: "".into(),
-        };
-        let users = |list: &[(&str, &[&str])]| {
-            let users = list.iter().map(|(name, roles)| {
-                let roles = roles.iter().map(ToString::to_string);
-                ((*name).to_owned(), roles.collect())
-            });
-            users.collect()
-        };
-        let primary = Store {
-            users: users(&[("a", &["r", "gone"]), ("b", &["r"]), ("c", &[])]),
-            roles: [
-                ("r".to_owned(), vec![may(0, "k"), may(1, "k")]),
-                ("s".to_owned(), vec![may(0, "k")]),
-            ]
-            .into(),
-            ..Store::default()
-        };
-        let other = Store {
-            users: users(&[("a", &["r"]), ("b", &[]), ("us", &["root"]), ("d", &[])]),
-            roles: [
-                ("r".to_owned(), vec![may(2, "k")]),
-                ("s".to_owned(), vec![may(0, "l")]),
-                (ROOT.to_owned(), vec![]),
-            ]
-            .into(),
-            ..Store::default()
-        };
-        let found = differing_users(&primary, &other, "us", "x");
-        let expected = [
-            "role \"s\" has different permissions in x",
-            "user \"b\" has different permissions in x",
-            "user \"c\" is missing in x",
-            "user \"d\" is only in x",
-        ];
-        assert_eq!(texts(&found), expected);
-    }
 }

@@ -29,7 +29,9 @@ pub use self::difference::{DifferenceGroup, Differences, Kind};
 use self::reader::{PAGE_SIZE, PageAndRecord, PageError, Reader, bytes_of};
 use crate::client::{RetryTimer, Role};
 use crate::command::primary_status::require_one_cluster;
+use crate::command::stray_users::{ReplicatedUsers, StrayPasswords};
 use crate::command::switchover::diverged_history_message;
+use crate::command::user_differences::Finding;
 use crate::command::wait_for_stream::with_direction_hint;
 use crate::config::ClusterConfig;
 use crate::etcd::ids::LeaseId;
@@ -82,6 +84,8 @@ pub struct CheckReport {
     pub seconds: f64,
     #[serde(skip)]
     quiet: Option<leases_and_users::IdleRange>,
+    #[serde(skip)]
+    passwords: StrayPasswords,
 }
 
 #[derive(Clone, Debug, serde::Serialize)]
@@ -160,7 +164,7 @@ impl CheckOptions {
         match self.compare_leases_and_users(quiet).await {
             Ok(state) => {
                 report.quiet = state.quiet;
-                let texts = |found: BTreeSet<leases_and_users::Finding>| {
+                let texts = |found: BTreeSet<Finding>| {
                     found
                         .into_iter()
                         .map(|finding| finding.text)
@@ -168,6 +172,9 @@ impl CheckOptions {
                 };
                 report.leases = state.leases;
                 report.users = texts(state.standby);
+                if let Some(replicated) = &state.replicated {
+                    Box::pin(self.compare_passwords(replicated, &mut report)).await?;
+                }
                 report
                     .ledger
                     .extend(texts(state.ledger).into_iter().map(Message::from));
@@ -183,6 +190,29 @@ impl CheckOptions {
         Ok(report)
     }
 
+    /// A snapshot contains all values, and its rate cannot be limited.
+    async fn compare_passwords(
+        &self,
+        replicated: &ReplicatedUsers,
+        report: &mut CheckReport,
+    ) -> Result<(), Fatal> {
+        if self.quick || self.bytes_per_second_max.is_some() {
+            return Ok(());
+        }
+        let standby = self.standby.connect(Role::STANDBY).await?;
+        match replicated
+            .stray_passwords(&standby, &self.primary, u64::MAX)
+            .await
+        {
+            Ok(passwords) => {
+                report.users.extend(passwords.descriptions());
+                report.passwords = passwords;
+            }
+            Err(error) => tracing::warn!(%error, "passwords were not compared"),
+        }
+        Ok(())
+    }
+
     /// Repairs the differences in `found`, and compares again.
     pub async fn repair(
         &self,
@@ -190,6 +220,8 @@ impl CheckOptions {
         show: impl FnMut(&CheckReport),
     ) -> Result<CheckReport, Fatal> {
         let by = self.run_repair(found.bytes).await?;
+        let mut standby = leases_and_users::open_standby(&self.standby).await?;
+        Box::pin(found.passwords.repair(&mut standby, &self.primary)).await?;
         let report = self.check_after(found.quiet, show).await?;
         Ok(CheckReport {
             repaired: Some(Repaired {

@@ -175,7 +175,12 @@ impl UserPoller {
             })
     }
 
-    async fn snapshot(&mut self, member: &Cluster, bytes_max: u64) -> Result<AuthState, Message> {
+    /// Reads the users with their password hashes from a snapshot of `member`.
+    pub async fn snapshot(
+        &mut self,
+        member: &Cluster,
+        bytes_max: u64,
+    ) -> Result<AuthState, Message> {
         let status = member.status().await.map_err(|error| error.to_message())?;
         let unwritable = |error: std::io::Error| {
             message![

@@ -3,7 +3,7 @@
 
 use itertools::Itertools as _;
 
-use super::other_tenants;
+use super::{changed_users, other_tenants};
 use crate::client::Failure;
 use crate::command::switchover::context::assessment::Assessment;
 use crate::command::switchover::context::clusters::Clusters;
@@ -65,6 +65,9 @@ pub(crate) async fn caveats(
             Some(polled_users_caveat(standby.is_auth_enabled().await?))
         };
         caveats.extend(users.map(|text| Caveat::new("users", text)));
+    }
+    if scope.is_whole() {
+        caveats.extend(Box::pin(changed_users::check(clusters, assessment, is_planned)).await?);
     }
     caveats.extend(tenant_caveats.into_iter().flatten());
     Ok(caveats)

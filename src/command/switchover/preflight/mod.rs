@@ -2,6 +2,7 @@
 //! nothing.
 
 pub(super) mod assess;
+mod changed_users;
 pub(super) mod differences;
 pub(super) mod direction;
 pub(super) mod elevated_user;
