@@ -135,6 +135,7 @@ impl Step {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FailbackStep {
+    DeleteOldLogin,
     Fetch,
     Freeze,
     SaveLostWrites,
@@ -157,7 +158,8 @@ pub(crate) struct FailbackRule {
 
 impl FailbackStep {
     /// These run once, and overwrite nothing.
-    pub(crate) const FOR_ALL_STREAMS: [Self; 4] = [
+    pub(crate) const FOR_ALL_STREAMS: [Self; 5] = [
+        Self::DeleteOldLogin,
         Self::Fetch,
         Self::Freeze,
         Self::SaveLostWrites,
@@ -179,6 +181,7 @@ impl FailbackStep {
             FailbackRule { deadline: Duration::from_secs(seconds), needs_writes, doing }
         };
         match self {
+            Self::DeleteOldLogin => row(90,     false, "deleting an earlier promotion's user"),
             Self::Fetch =>          row(14_400, false, "fetching the new primary's database"),
             Self::Freeze =>         row(60,     false, "freezing the old primary"),
             Self::SaveLostWrites => row(14_400, false, "saving the old primary's database"),

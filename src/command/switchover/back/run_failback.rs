@@ -21,11 +21,14 @@ use crate::command::temporary_database::TemporaryDatabase;
 use crate::etcd::ids::{ClusterId, Revision};
 use crate::exit::{Cause, Fatal};
 use crate::pipeline::freeze::GuardPolicy;
+use crate::pipeline::plan::auth::AuthCall;
 use crate::pipeline::{freeze, reserved};
 use crate::replica::install::SnapshotFile;
+use crate::replica::promoted_user;
 use crate::roles::{Contents, End, Roles};
 use crate::source::raft::fetch_snapshot::fetch_target;
-use crate::text::{Command, Message, message};
+use crate::standby::Auth as _;
+use crate::text::{Command, Escape as _, Message, message};
 
 struct Run<'a> {
     plan: Failback,
@@ -101,6 +104,7 @@ impl Run<'_> {
 
     fn perform(&mut self, step: FailbackStep) -> LocalBoxFuture<'_, Result<(), Fatal>> {
         match step {
+            FailbackStep::DeleteOldLogin => self.delete_old_login().boxed_local(),
             FailbackStep::Fetch => self.fetch().boxed_local(),
             FailbackStep::Freeze => self.freeze().boxed_local(),
             FailbackStep::SaveLostWrites => self.save_lost_writes().boxed_local(),
@@ -111,6 +115,33 @@ impl Run<'_> {
             FailbackStep::Install => self.install().boxed_local(),
             FailbackStep::Inspect => self.inspect().boxed_local(),
         }
+    }
+
+    /// Deletes the primary's copy of the user that the old site's promotion created, which has role
+    /// root and outlasts a rotation of the password. The database is fetched afterwards, so the
+    /// user does not return to the old site.
+    async fn delete_old_login(&mut self) -> Result<(), Fatal> {
+        let StreamPlan {
+            options, records, ..
+        } = self.stream();
+        let name = promoted_user(&options.standby.user);
+        let primary = &options.primary;
+        let is_in_use = primary.user == name || promoted_user(&primary.user) == name;
+        // With a flat file or other tenants, an unknown configuration may log in as that user.
+        let is_own = records.survey.has_names
+            && records.scope.is_whole()
+            && options.standby.session.credentials().is_some();
+        if is_in_use || !is_own || !self.plan.both.new_keys.users().await?.contains(&name) {
+            return Ok(());
+        }
+        self.require_same_records().await?;
+        let what = format!("deleted user {} in the primary", name.in_quotes());
+        let deletion = [AuthCall::DeleteUser { name }];
+        for response in self.plan.both.new_keys.change_auth(&deletion).await {
+            response?;
+        }
+        self.steps.detail("old-login-deleted", what);
+        Ok(())
     }
 
     async fn fetch(&mut self) -> Result<(), Fatal> {
