@@ -28,6 +28,9 @@ pub struct PromotionPage {
     pub leases: Vec<LeaseLeftBehind>,
     /// Why the leases cannot be observed or renewed.
     pub lease_error: Option<Message>,
+    /// Why the guard's login could not freeze the old primary.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub login_error: Option<Message>,
     /// Why the promotion's records cannot be read.
     pub error: Option<Message>,
     /// A readable sentence on the old primary. `warnings` has a sentence for each problem.
@@ -82,14 +85,19 @@ impl PromotionPage {
     }
 
     pub(super) fn is_interrupted(&self) -> bool {
-        self.old_primary != OldPrimaryState::Released
-            && (self.error.is_some() || self.lease_error.is_some())
+        self.old_primary != OldPrimaryState::Released && self.errors().next().is_some()
+    }
+
+    fn errors(&self) -> impl Iterator<Item = &Message> {
+        [&self.error, &self.lease_error, &self.login_error]
+            .into_iter()
+            .flatten()
     }
 
     pub(super) fn summarize(&self) -> Message {
         let mut summary = Message::plain(self.old_primary.name());
         if self.old_primary == OldPrimaryState::Unreachable {
-            if self.keeps_frozen {
+            if self.keeps_frozen && self.login_error.is_none() {
                 summary.push(", and will be frozen if it returns");
             }
             summary.push(&self.detail_after_colon());
@@ -135,7 +143,7 @@ impl PromotionPage {
             ]);
         }
         warnings.extend(self.leases.iter().map(|lease| self.describe_lease(lease)));
-        let errors = [&self.error, &self.lease_error].into_iter().flatten();
+        let errors = self.errors();
         warnings.extend(errors.map(|error| message!["the guard is interrupted: ", error]));
         warnings
     }

@@ -11,6 +11,7 @@
 //! The promotion stores the guard policy in a key of the new primary; `switch --back` and `promote
 //! --forget` delete that key. A restarted or second instance therefore behaves the same.
 
+mod check_login;
 mod examine;
 mod exit_condition;
 mod leases_while_unreachable;

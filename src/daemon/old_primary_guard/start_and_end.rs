@@ -8,7 +8,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use super::exit_condition::GuardDuties;
-use super::{GuardContext, examine, refreeze, renew_leases};
+use super::{GuardContext, check_login, examine, refreeze, renew_leases};
 use crate::client::{Failure, RetryTimer};
 use crate::command::sites::Surveyor;
 use crate::command::switchover::{Clusters, StandbyConnection};
@@ -305,6 +305,7 @@ impl Instance {
             tokio::select! {
                 never = refreeze::guard(context, &members) => match never {},
                 never = renew_leases::guard(context, &members) => match never {},
+                never = check_login::run(context, &members, &primary) => match never {},
                 () = released => tracing::info!("the old primary is no longer guarded"),
             }
         }
