@@ -60,8 +60,11 @@ impl Survey {
     /// The summary, with what the operator can do.
     #[must_use]
     pub fn advice(&self) -> Message {
-        self.hints()
+        End::BOTH
             .into_iter()
+            .filter_map(|end| self[end].reading.as_ref().err()?.login_hint.as_deref())
+            .cloned()
+            .chain(self.hints())
             .fold(self.summary(), Message::with_hint)
     }
 

@@ -76,6 +76,8 @@ pub struct Unreadable {
     pub is_refused: bool,
     /// The cluster is one of the pair, and its records give it another name.
     pub is_misnamed: bool,
+    /// How to create the login that the site has rejected.
+    pub login_hint: Option<Box<Message>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -29,6 +29,7 @@ fn sites(name: &str, cluster: u64) -> Vec<Site> {
         why: "no response".into(),
         is_refused: false,
         is_misnamed: false,
+        login_hint: None,
     });
     states
         .map(Ok)

@@ -18,7 +18,7 @@ use crate::pipeline::freeze::{self, GuardPolicy};
 use crate::pipeline::reserved;
 use crate::replica::promoted_user;
 use crate::roles::{Contents, Position, Roles, Site, SiteState, Survey, Unreadable};
-use crate::text::{Escape as _, Message};
+use crate::text::{Command, Escape as _, Message, Side, message};
 
 /// How long the member that responded last is asked alone.
 const HEAD_START: Duration = Duration::from_millis(300);
@@ -35,6 +35,7 @@ struct SiteReader {
     stream: String,
     members: Vec<MemberLogins>,
     preferred: AtomicUsize,
+    login_hint: Option<Box<Message>>,
 }
 
 /// An interrupted move can leave either user, or both, of which only one has its role.
@@ -147,6 +148,7 @@ impl Reading {
                 )),
                 is_refused: false,
                 is_misnamed: true,
+                login_hint: None,
             }),
             Some(_) | None => Ok(self.state),
         }
@@ -184,7 +186,31 @@ fn unreachable(why: &str) -> Unreadable {
         why: why.into(),
         is_refused: false,
         is_misnamed: false,
+        login_hint: None,
     }
+}
+
+/// A site can lack its login after a restore, or if auth was enabled after its promotion.
+fn login_hint(config: &ClusterConfig) -> Option<Message> {
+    let site = config.site().filter(|_| config.session.has_user())?;
+    let user = config.user.as_str();
+    let connect = |command: Command| config.connection_flags.connect(command.as_root());
+    let (add, password) = match config.session.credentials() {
+        Some(_) => (
+            Command::etcdctl(Side::Standby, "user add"),
+            " with the site's password",
+        ),
+        None => (
+            Command::etcdctl(Side::Standby, "user add --no-password"),
+            "",
+        ),
+    };
+    Some(message![
+        "if {site} lacks etcd-syncer's user, run ",
+        connect(add.names([user])),
+        "{password}, and then ",
+        connect(Command::etcdctl(Side::Standby, "user grant-role").names([user, "root"]))
+    ])
 }
 
 impl SiteReader {
@@ -214,6 +240,7 @@ impl SiteReader {
             stream: stream.to_owned(),
             members: members.collect(),
             preferred: AtomicUsize::new(0),
+            login_hint: login_hint(config).map(Box::new),
         }
     }
 
@@ -263,6 +290,10 @@ impl SiteReader {
             }
             Ok(Err(failure)) => Unreadable {
                 why: failure.detail(),
+                login_hint: self
+                    .login_hint
+                    .clone()
+                    .filter(|_| failure.is_login_rejected() || failure.is_access_denied()),
                 is_misnamed: false,
                 is_refused: matches!(
                     failure,

@@ -21,6 +21,26 @@ impl<S: Standby + Auth> Promoting<S> {
             .await
     }
 
+    /// Sets the password of the stream's user while auth is disabled. A seed may have brought a
+    /// user of that name with the other site's password, and no instance corrects that if an
+    /// operator enables auth after the promotion.
+    pub async fn set_own_password(&mut self, own_user: &str) -> Result<(), WriteError> {
+        // Root's password is the operator's too.
+        if own_user == ROOT {
+            return Ok(());
+        }
+        self.retry(async |this| {
+            let standby = this.writer.standby();
+            let name = own_user.to_owned();
+            if standby.is_auth_enabled().await? || !standby.users().await?.contains(&name) {
+                return Ok(());
+            }
+            let password = NewPassword::OwnUser;
+            change(standby, AuthCall::SetPassword { name, password }).await
+        })
+        .await
+    }
+
     /// Switches to the user that another stream's promotion has created.
     pub fn adopt_user(&mut self, name: &str) {
         self.writer.standby().log_in_as_user(name);

@@ -117,6 +117,10 @@ pub(crate) async fn replace_user(
         let what = format!("replaced etcd-syncer's user with {}", new.in_quotes());
         steps.detail("user-replaced", what);
     }
+    // With a flat file, the new primary is reached with the old primary's password.
+    if new.is_none() && clusters.standby.site().is_some() {
+        promoting.set_own_password(user).await?;
+    }
     Ok(())
 }
 

@@ -3,6 +3,7 @@
 
 mod advice;
 mod flat_files;
+mod logins;
 mod lost_sites;
 mod replaced_members;
 mod round_trips;

@@ -1,0 +1,97 @@
+//! Keeps the users, and etcd-syncer's own logins, correct across moves.
+
+use anyhow::{Result, ensure};
+use serde_json::Value;
+
+use crate::harness::Site::{Berlin, Paris};
+use crate::harness::{Cluster, HOST, Login, NamedSites, Source, Version, clusters};
+
+/// Berlin has a password of its own.
+async fn secured(paris: Login) -> Result<NamedSites> {
+    let cluster = |login| Cluster::builder(Version::V3_6).secured(login);
+    let both = clusters(cluster(paris), cluster(Login::ProductionStandby)).await?;
+    NamedSites::configure(both, Source::Raft, "")
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_round_trip_leaves_no_stray_user_or_password() -> Result<()> {
+    let mut sites = secured(Login::ProductionPrimary).await?;
+    let mut paris = sites[Paris].client().await?;
+    paris.user_add("app", "right", None).await?;
+    sites.protect_paris().await?;
+    let mut berlin = sites[Berlin].client().await?;
+    berlin.user_change_password("app", "stray").await?;
+    sites
+        .refusal("switch --yes --to berlin", "standby-users-changed")
+        .await?;
+
+    // A running instance could delete this user at any time.
+    sites.kill_instance(0);
+    berlin.user_add("stray", "stray", None).await?;
+    let forecast = sites
+        .run("promote --to berlin --force --dry-run --json")
+        .await?;
+    ensure!(forecast.contains("is only in the standby"), "{forecast}");
+    sites.restart_instance(0)?;
+    sites.wait_protected(Paris).await?;
+    sites.run("check --repair").await?;
+    sites[Berlin]
+        .etcdctl(&["--user=app:right", "user", "get", "app"])
+        .await?;
+
+    for to in [Berlin, Paris] {
+        sites.report(&format!("switch --to {to}")).await?;
+        sites.report(&format!("rejoin {}", to.other())).await?;
+        sites.wait_protected(to).await?;
+    }
+    let users = sites[Paris].client().await?.user_list().await?;
+    ensure!(users.users() == ["app", HOST, "root"], "{users:?}");
+    let users = sites[Berlin].client().await?.user_list().await?;
+    ensure!(
+        users.users() == ["app", "etcd-syncer", HOST, "root"],
+        "{users:?}"
+    );
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn root_as_a_login_and_a_guard_without_its_role_are_reported() -> Result<()> {
+    let mut sites = secured(Login::ProductionPrimary).await?;
+    let file = sites.path("instance-0.yaml");
+    let text = std::fs::read_to_string(&file)?;
+    std::fs::write(
+        file,
+        text.replace("  berlin:\n", "  berlin:\n    user: root\n"),
+    )?;
+    sites.protect_paris().await?;
+    let skips_root = |status: &Value| status["standby_users"]["our_name_is_taken"] == true;
+    sites.wait_status("root is skipped", skips_root).await?;
+    let forecast = sites.run("switch --to berlin --dry-run --json").await?;
+    ensure!(forecast.contains("ROOT'S PASSWORD"), "{forecast}");
+
+    sites.report("switch --to berlin").await?;
+    let mut paris = sites[Paris].client().await?;
+    paris.user_revoke_role(HOST, "root").await?;
+    // A new instance checks at once.
+    sites.restart_instance(0)?;
+    let is_denied = |status: &Value| status["promotion"]["login_error"].is_string();
+    sites.wait_status("the denial", is_denied).await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn auth_can_be_enabled_after_a_move() -> Result<()> {
+    let mut sites = secured(Login::Both).await?;
+    sites[Paris].client().await?.auth_disable().await?;
+    sites.protect_paris().await?;
+    sites.report("switch --to berlin").await?;
+    let mut berlin = sites[Berlin].client().await?;
+    berlin.auth_enable().await?;
+    sites.run("rejoin paris --dry-run").await?;
+
+    berlin.user_delete("etcd-syncer").await?;
+    let printed = sites
+        .refusal("rejoin paris --yes", "roles-undecided")
+        .await?;
+    ensure!(printed.contains("user add etcd-syncer"), "{printed}");
+    Ok(())
+}
