@@ -3,6 +3,7 @@
 
 use std::error::Error;
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use crate::etcd::command_hints::Connections;
 use crate::text::{Message, ToMessage, message};
@@ -148,8 +149,9 @@ pub struct Fatal {
     pub message: Message,
     /// What the message states about the clusters after a failed move.
     pub aftermath: Option<Aftermath>,
-    /// The option that is at fault, without its leading dashes.
-    pub option: Option<Box<str>>,
+    /// The option that is at fault, without its leading dashes. Most results contain this type, so
+    /// the name is behind a thin pointer.
+    pub option: Option<Arc<String>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -176,7 +178,7 @@ impl Fatal {
     /// Lets the error show the line of the configuration file that sets `option`.
     #[must_use]
     pub fn about_option(self, option: &str) -> Self {
-        let option = Some(option.trim_start_matches('-').into());
+        let option = Some(Arc::new(option.trim_start_matches('-').to_owned()));
         Self { option, ..self }
     }
 

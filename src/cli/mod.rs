@@ -142,9 +142,12 @@ pub fn main() -> Result<Exit, Fatal> {
     let mut reverse = directions.next();
     let primary = sites::choose(&given.options.command.direction(), &given.sources)
         .map_err(|error| given.sources.locate(error))
-        .map_err(|error| match given.options.command {
-            Command::Check(_) => check::cannot_tell(error),
-            _ => error,
+        .map_err(|error| {
+            if let Command::Check(_) = given.options.command {
+                check::cannot_tell(error)
+            } else {
+                error
+            }
         })?;
     if primary == End::Target
         && let Some(reverse) = &mut reverse
