@@ -16,6 +16,7 @@ use crate::ledger::checkpoint::{Basis, Numbering, Phase};
 use crate::pipeline::Alignment;
 use crate::pipeline::plan::{Update, UpdateOrigin};
 use crate::pipeline::resolve::{ResolverSettings, Rules};
+use crate::pipeline::scope::Scope;
 use crate::replica::align::chain::Chain;
 use crate::replica::align::merge_policy::Decision;
 use crate::replica::{CommitError, Replica};
@@ -32,8 +33,8 @@ struct Pending {
     revision: Revision,
     /// Revisions of the snapshot's history, collected for the next chain.
     chain: Chain,
-    /// Revisions that the standby's own revision has already passed, and at most one difference
-    /// that only changes the ledger. They are merged into the next update.
+    /// Revisions that the standby's own revision has already passed, and differences that only
+    /// change the ledger. They are merged into the next update.
     merged: Vec<Update>,
     /// Cleared to stop the replay, so that the remaining history is written as a diff.
     replays: Arc<AtomicBool>,
@@ -42,6 +43,14 @@ struct Pending {
 impl Pending {
     fn with(&mut self, update: Update) -> Vec<Update> {
         self.merged.drain(..).chain([update]).collect()
+    }
+
+    fn difference_bytes(&self, scope: &Scope) -> usize {
+        self.merged
+            .iter()
+            .filter(|update| update.origin == UpdateOrigin::Difference)
+            .map(|update| update.change.size(scope).bytes)
+            .sum()
     }
 }
 
@@ -215,10 +224,10 @@ impl<S: Standby + Auth + Leases> Replica<S> {
             }
             // A promoted primary has records that its history does not explain. Written alone,
             // they would take the number of the snapshot's last revision.
-            let is_difference = |waiting: &Update| waiting.origin == UpdateOrigin::Difference;
+            let scope = &self.options.scope;
             let can_wait = self.checkpoint.is_aligned()
-                && !update.change.has_writes(&self.options.scope)
-                && !pending.merged.iter().any(is_difference);
+                && !update.change.has_writes(scope)
+                && pending.difference_bytes(scope) < self.options.batch_bytes_max;
             if can_wait {
                 pending.merged.push(update);
             } else {

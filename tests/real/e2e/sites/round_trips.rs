@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use etcd_client::{AlarmType, DeleteOptions, PutOptions};
+use etcd_client::{AlarmType, DeleteOptions, GetOptions, PutOptions};
+use etcd_syncer::pipeline::reserved;
 use serde_json::Value;
 
 use super::super::old_primary::clear_alarms;
@@ -157,7 +158,16 @@ async fn a_rejoin_under_writes_keeps_their_revisions_without_ordered_writes() ->
     sites.protect_paris().await?;
     let status = sites.wait_status("any", |_| true).await?;
     ensure!(status["ordered_writes"].is_null(), "{status}");
+    // Each revision leaves a journal in Berlin. Together they exceed one part of a snapshot's diff.
+    let mut paris = sites[Paris].client().await?;
+    for _ in 0..1_100 {
+        paris.put("counter", "", None).await?;
+    }
     sites.report("switch --to berlin").await?;
+    let mut berlin = sites[Berlin].client().await?;
+    let count_only = GetOptions::new().with_prefix().with_count_only();
+    let records = berlin.get(reserved::PREFIX, Some(count_only)).await?;
+    ensure!(records.count() > 1_000, "{} records", records.count());
     let rejoining = Box::pin(async {
         sites.report("rejoin paris").await?;
         sites.wait_replicating(Berlin).await
