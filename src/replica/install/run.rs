@@ -16,7 +16,6 @@ use crate::ledger::checkpoint::{Basis, Numbering, Phase};
 use crate::pipeline::Alignment;
 use crate::pipeline::plan::{Update, UpdateOrigin};
 use crate::pipeline::resolve::{ResolverSettings, Rules};
-use crate::pipeline::scope::Scope;
 use crate::replica::align::chain::Chain;
 use crate::replica::align::merge_policy::Decision;
 use crate::replica::{CommitError, Replica};
@@ -25,6 +24,10 @@ use crate::standby::{Auth, Leases, Standby};
 /// The most padding, about ten seconds, with which an installation gives locks the primary's create
 /// revisions. Later locks keep only their order.
 const PADDED_FOR_LOCKS_MAX: u64 = 100_000;
+
+/// The most ledger rows that wait for the next write. A promoted primary can have 65,536 journals
+/// of its former ledger. At about 20 bytes each, their rows fit into etcd's default request size.
+const DEFERRED_ROWS_MAX: usize = 70_000;
 
 /// Updates that have been read but not written.
 #[derive(Default)]
@@ -45,11 +48,11 @@ impl Pending {
         self.merged.drain(..).chain([update]).collect()
     }
 
-    fn difference_bytes(&self, scope: &Scope) -> usize {
+    fn difference_rows(&self) -> usize {
         self.merged
             .iter()
             .filter(|update| update.origin == UpdateOrigin::Difference)
-            .map(|update| update.change.size(scope).bytes)
+            .map(|update| update.change.puts.len() + update.change.deletes.len())
             .sum()
     }
 }
@@ -224,10 +227,9 @@ impl<S: Standby + Auth + Leases> Replica<S> {
             }
             // A promoted primary has records that its history does not explain. Written alone,
             // they would take the number of the snapshot's last revision.
-            let scope = &self.options.scope;
             let can_wait = self.checkpoint.is_aligned()
-                && !update.change.has_writes(scope)
-                && pending.difference_bytes(scope) < self.options.batch_bytes_max;
+                && !update.change.has_writes(&self.options.scope)
+                && pending.difference_rows() < DEFERRED_ROWS_MAX;
             if can_wait {
                 pending.merged.push(update);
             } else {
