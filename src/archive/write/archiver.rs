@@ -65,7 +65,8 @@ pub struct Archiver {
     /// The spool's directory.
     pub directory: PathBuf,
     pub(super) spool: Spool,
-    pub(super) kept_base: watch::Sender<Option<KeptBase>>,
+    /// The oldest first.
+    pub(super) kept_bases: watch::Sender<Vec<KeptBase>>,
     pub(super) inventory: Arc<Inventory>,
     pub(super) loader: Loader,
     pub(super) upload_now: Notify,
@@ -97,10 +98,10 @@ impl Archiver {
         let directory = data_dir.join(SPOOL_DIRECTORY);
         let scratch = Scratch::of_instance(data_dir.to_owned());
         let spool = Spool::start(directory.clone(), settings.spool_bytes_max, status.clone())?;
-        let kept_base = KeptBase::find(&directory).map_err(|error| scratch.failed(&error))?;
+        let kept_bases = KeptBase::find(&directory).map_err(|error| scratch.failed(&error))?;
         Ok(Arc::new(Self {
             spool,
-            kept_base: watch::Sender::new(kept_base),
+            kept_bases: watch::Sender::new(kept_bases),
             inventory: Arc::new(Inventory::new(settings.store.clone(), status)),
             loader: Loader::for_instance(settings.store.clone(), scratch),
             settings,
@@ -280,7 +281,7 @@ pub fn last_spooled(data_dir: &Path) -> io::Result<Vec<Object<Segment>>> {
     if !directory.try_exists()? {
         return Ok(found);
     }
-    let kept = KeptBase::timeline_in(&directory)?;
+    let kept = KeptBase::list(&directory)?;
     for file in SpoolFile::find_all(&directory)?.iter().rev() {
         let timeline = file.origin.timeline;
         if found.iter().any(|later| later.timeline == timeline) {
@@ -293,7 +294,9 @@ pub fn last_spooled(data_dir: &Path) -> io::Result<Vec<Object<Segment>>> {
             Ok(None) | Err(_) => continue,
         };
         // A kept base has the writes from before its watch.
-        if segment.content.last > segment.content.after || kept == Some(timeline) {
+        if segment.content.last > segment.content.after
+            || kept.iter().any(|base| base.timeline == timeline)
+        {
             found.push(segment);
         }
     }

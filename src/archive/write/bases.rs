@@ -51,8 +51,8 @@ impl BaseKeeper {
         let mut pace = self.archiver.pace.lock().await;
         self.snapshot_if_store_is_down(&mut pace).await;
         // Bases are stored in their order, so that each can be linked to the one before it.
-        let mut kept = self.archiver.kept_base.subscribe();
-        if kept.wait_for(Option::is_none).await.is_err() {
+        let mut kept = self.archiver.kept_bases.subscribe();
+        if kept.wait_for(Vec::is_empty).await.is_err() {
             return;
         }
         let mut failures = 0;
@@ -84,13 +84,9 @@ impl BaseKeeper {
     async fn snapshot_if_store_is_down(&self, pace: &mut Pace) {
         let is_waiting =
             || !self.has_base() && !self.archiver.has_uploaded_since(self.recording.started);
-        let kept = self
-            .archiver
-            .kept_base
-            .borrow()
-            .as_ref()
-            .map(|kept| kept.timeline);
-        if !self.recording.timeline.is_watch() || kept == Some(self.recording.timeline) {
+        let is_own = |kept: &KeptBase| kept.timeline == self.recording.timeline;
+        let is_kept = self.archiver.kept_bases.borrow().iter().any(is_own);
+        if !self.recording.timeline.is_watch() || is_kept {
             return;
         }
         let mut changes = self.archiver.inventory.catalog.subscribe();
@@ -123,7 +119,10 @@ impl BaseKeeper {
             let _disk = disk;
             let kept = KeptBase::save(&archiver.directory, timeline, &snapshot);
             let kept = kept.map_err(|error| archiver.loader.scratch.failed(&error))?;
-            archiver.kept_base.send_replace(Some(kept));
+            archiver.kept_bases.send_modify(|all| {
+                all.retain(|earlier| earlier.timeline.cluster != timeline.cluster);
+                all.push(kept);
+            });
             Ok::<_, Fatal>(())
         });
         saving.await.map_err(|_| Fatal::panicked())??;

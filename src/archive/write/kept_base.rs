@@ -27,19 +27,17 @@ pub(super) struct KeptBase {
 
 impl KeptBase {
     /// Also removes the file of an interrupted `save`.
-    pub(super) fn find(directory: &Path) -> io::Result<Option<Self>> {
+    pub(super) fn find(directory: &Path) -> io::Result<Vec<Self>> {
         remove_if_present(&directory.join(PARTIAL))?;
-        Self::read(directory)
+        Self::list(directory)
     }
 
-    /// Unlike `find`, this changes nothing, so it may run beside an instance.
-    pub(super) fn timeline_in(directory: &Path) -> io::Result<Option<Timeline>> {
-        Ok(Self::read(directory)?.map(|kept| kept.timeline))
-    }
-
-    fn read(directory: &Path) -> io::Result<Option<Self>> {
-        fs::read_dir(directory)?
-            .process_results(|mut entries| entries.find_map(|entry| Self::parse(entry.path())))
+    /// The oldest first. Unlike `find`, this changes nothing, so it may run beside an instance.
+    pub(super) fn list(directory: &Path) -> io::Result<Vec<Self>> {
+        fs::read_dir(directory)?.process_results(|entries| {
+            let bases = entries.filter_map(|entry| Self::parse(entry.path()));
+            bases.sorted_by_key(|base| base.time).collect()
+        })
     }
 
     fn parse(path: PathBuf) -> Option<Self> {
@@ -52,7 +50,7 @@ impl KeptBase {
         })
     }
 
-    /// Replaces the base of an earlier watch, so that a long outage does not fill the disk.
+    /// Replaces an earlier base of the same cluster, so that a long outage does not fill the disk.
     pub(super) fn save(
         directory: &Path,
         timeline: Timeline,
@@ -63,7 +61,10 @@ impl KeptBase {
         if let Err(error) = copy(&snapshot.file, &partial) {
             return remove_if_present(&partial).and(Err(error));
         }
-        earlier.iter().try_for_each(Self::remove)?;
+        earlier
+            .iter()
+            .filter(|base| base.timeline.cluster == timeline.cluster)
+            .try_for_each(Self::remove)?;
         let time = snapshot.time;
         let path = directory.join(format!("base_{timeline}_{}", time.0));
         fs::rename(partial, &path)?;
@@ -103,6 +104,7 @@ fn copy(mut source: &File, path: &Path) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::etcd::ids::ClusterId;
 
     #[test]
     fn the_file_of_an_earlier_process_is_found_and_replaced() {
@@ -118,13 +120,18 @@ mod tests {
         ] {
             fs::copy(stored, directory.join(name)).unwrap();
         }
-        let earlier = KeptBase::find(directory).unwrap().unwrap();
+        let earlier = KeptBase::find(directory).unwrap().remove(0);
         assert_eq!(earlier.time, Timestamp(1_798_667_883_147));
 
         let timeline = Timeline::of_watch(earlier.timeline.cluster, 1);
         let later = KeptBase::save(directory, timeline, &earlier.open().unwrap()).unwrap();
         assert_eq!(fs::read_dir(directory).unwrap().count(), 1);
         assert_eq!(fs::read(&later.path).unwrap(), fs::read(stored).unwrap());
-        assert_eq!(KeptBase::find(directory).unwrap(), Some(later));
+
+        let mut snapshot = later.open().unwrap();
+        snapshot.time.0 += 1;
+        let of_other_site = Timeline::of_watch(ClusterId(1), 1);
+        let moved = KeptBase::save(directory, of_other_site, &snapshot).unwrap();
+        assert_eq!(KeptBase::find(directory).unwrap(), [later, moved]);
     }
 }

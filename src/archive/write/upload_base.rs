@@ -60,11 +60,11 @@ async fn until_stored<T, F: Future<Output = Result<T, Fatal>>>(
 
 /// Needs no primary.
 pub(super) async fn upload_kept_bases(archiver: &Archiver) {
-    let mut waiting = archiver.kept_base.subscribe();
+    let mut waiting = archiver.kept_bases.subscribe();
     while let Ok(Some(kept)) = waiting
-        .wait_for(Option::is_some)
+        .wait_for(|all| !all.is_empty())
         .await
-        .map(|kept| kept.clone())
+        .map(|all| all.first().cloned())
     {
         until_stored(&archiver.inventory, || upload_kept(archiver, &kept)).await;
         // The file stays until then, so that a restarted instance repeats this step.
@@ -73,8 +73,8 @@ pub(super) async fn upload_kept_bases(archiver: &Archiver) {
             tracing::warn!(%error, "cannot remove the base in --data-dir");
         }
         archiver
-            .kept_base
-            .send_if_modified(|current| current.take_if(|current| *current == kept).is_some());
+            .kept_bases
+            .send_modify(|all| all.retain(|other| *other != kept));
     }
 }
 
@@ -100,7 +100,7 @@ async fn upload_kept(archiver: &Archiver, kept: &KeptBase) -> Result<(), Fatal> 
     archiver.upload_all().await?;
     inventory.refresh().await?;
     inventory.announce(timeline).await?;
-    let is_replaced = archiver.kept_base.borrow().as_ref() != Some(kept);
+    let is_replaced = !archiver.kept_bases.borrow().contains(kept);
     if is_replaced || is_obsolete(inventory, kept) {
         return Ok(());
     }
