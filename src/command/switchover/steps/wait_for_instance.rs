@@ -22,10 +22,40 @@ const POLL_EVERY: Duration = Duration::from_millis(100);
 /// A checkpoint that keeps changing for this long indicates a running primary, unless the primary
 /// is known to be lost.
 const PROGRESS_MAX: Duration = Duration::from_secs(10);
-/// How long the checkpoint may stay unchanged while the instance signals that it has more to write.
+/// How long the standby may stay unchanged while the instance signals that it has more to write.
 const BUSY_MAX: Duration = Duration::from_secs(60);
 /// The time limit for writing the backlog of a lost primary.
 const BACKLOG_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// Notices that the instance is changing users. The checkpoint stands still meanwhile, for minutes
+/// if the standby has many passwords to hash.
+struct AuthProgress {
+    revision: Option<u64>,
+    polled_at: Instant,
+    changed_at: Instant,
+}
+
+impl AuthProgress {
+    /// Each poll is an entry in the standby's log.
+    const POLL_EVERY: Duration = Duration::from_secs(10);
+
+    async fn poll_if_due(&mut self, standby: &EtcdStandby) {
+        if self.polled_at.elapsed() < Self::POLL_EVERY {
+            return;
+        }
+        match standby.cluster().auth_status().await {
+            Ok(status) => {
+                let revision = status.map(|(_, revision)| revision);
+                if self.revision.is_some() && revision > self.revision {
+                    self.changed_at = Instant::now();
+                }
+                self.revision = self.revision.max(revision);
+            }
+            Err(failure) => tracing::warn!(%failure, "cannot read the standby's auth revision"),
+        }
+        self.polled_at = Instant::now();
+    }
+}
 
 /// Asks the instance to merge its backlog, and waits until the instance has finished or the
 /// checkpoint stops changing. Returns the checkpoint's index.
@@ -41,6 +71,11 @@ pub(crate) async fn wait_until_idle(
     let mut last_change = started;
     let mut last_busy = started;
     let mut idle_polls = 0;
+    let mut auth = AuthProgress {
+        revision: None,
+        polled_at: started,
+        changed_at: started,
+    };
     loop {
         idle_polls += 1;
         if request_merging(standby, stream).await {
@@ -61,7 +96,8 @@ pub(crate) async fn wait_until_idle(
         if is_drained || is_idle || (force && started.elapsed() >= PROGRESS_MAX) {
             return Ok(checkpoint.index);
         }
-        if last_change.elapsed() >= BUSY_MAX {
+        auth.poll_if_due(standby).await;
+        if last_change.max(auth.changed_at).elapsed() >= BUSY_MAX {
             let message = message![
                 "an instance has buffered entries of the primary, but has written none for \
                  {BUSY_MAX:?}",
