@@ -11,7 +11,8 @@ use super::super::old_primary::clear_alarms;
 use super::{configured, drill, failing_status};
 use crate::harness::Site::{self, Berlin, Paris};
 use crate::harness::{
-    Archive, Cluster, Login, NamedSites, PATIENCE, Source, Version, clusters, eventually,
+    Archive, Cluster, Login, NamedSites, PATIENCE, Source, Version, assert_fails, clusters,
+    eventually,
 };
 
 /// Switches over, and checks what the missing standby rules out.
@@ -26,11 +27,10 @@ async fn switch(sites: &NamedSites, to: Site) -> Result<()> {
         format!("rejoin --yes {to}"),
         format!("seed --to {to} stale.db"),
         drill(&sites[to])?,
-        "check".to_owned(),
     ] {
         sites.refusal(&words, "no-standby").await?;
     }
-    Ok(())
+    assert_fails(&sites.try_run("check").await?, 2, "no-standby")
 }
 
 /// Runs the command that `status` suggests. It makes the commands of the move stale.
