@@ -1,5 +1,5 @@
 //! Measures replication lag with auth enabled on both clusters, while users, passwords and roles
-//! change under load.
+//! change under load. Also tests a failover during a long backlog of users.
 
 use std::time::{Duration, Instant};
 
@@ -7,7 +7,7 @@ use anyhow::{Context, Result, ensure};
 use etcd_client::{Client, ConnectOptions, Permission};
 use tokio::task::JoinSet;
 
-use crate::harness::{Cluster, PATIENCE, Pair, Version};
+use crate::harness::{Cluster, PATIENCE, Pair, Version, eventually, report};
 use crate::lag_recorder::{delays, observe, show};
 use crate::settings::{setting, sized};
 
@@ -138,4 +138,38 @@ async fn users_under_load_3_5_to_3_6() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn users_under_load_3_7() -> Result<()> {
     Box::pin(under_load(Version::V3_7, Version::V3_7)).await
+}
+
+/// `promote` gives up on an instance that makes no progress for a minute.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_failover_waits_while_passwords_are_hashed_for_over_a_minute() -> Result<()> {
+    let slow = Cluster::builder(Version::V3_6).extra_args(["--bcrypt-cost", "14"]);
+    let mut pair = Pair::builder(Version::V3_6, slow)
+        .args(["--revisions=any", "--standby-timeout=1m"])
+        .start()
+        .await?;
+    let mut client = pair.primary.client().await?;
+    for number in 0..100 {
+        client
+            .user_add(format!("user-{number}"), PASSWORD, None)
+            .await?;
+    }
+    let index = pair.primary.status(0).await?.raft_index();
+    let has_all = |status: &serde_json::Value| status["raft"]["committed"].as_u64() >= Some(index);
+    pair.syncer
+        .wait_status("all entries", PATIENCE, has_all)
+        .await?;
+    // The instance needs the primary's version before it can apply the first user.
+    let mut standby = pair.standby.client().await?;
+    eventually("the first user", PATIENCE, async || {
+        Ok(standby.user_get("user-0").await?)
+    })
+    .await?;
+    pair.primary.kill(0)?;
+
+    let started = Instant::now();
+    report("promote", &pair.standby, &["--yes"]).await?;
+    ensure!(started.elapsed().as_secs() > 60, "the standby was too fast");
+    ensure!(standby.user_list().await?.users().len() == 100);
+    Ok(())
 }
