@@ -1,6 +1,7 @@
 //! The entry point of `etcd-syncer run`: sets up logging, status and signal handling, and starts
 //! the daemon.
 
+use std::io::IsTerminal as _;
 use std::time::Duration;
 
 use super::parse::Sources;
@@ -60,6 +61,10 @@ pub(super) fn main(sources: &Sources, reverse: Option<&Sources>) -> Result<Exit,
     let runtime = super::runtime()?;
     let log_format = config.log_format;
     let result = runtime.block_on(async {
+        // systemd counts death by SIGHUP as a clean exit, and would not restart the service.
+        if !std::io::stdin().is_terminal() {
+            super::signals_and_logging::survive_hangups()?;
+        }
         for hook in hook
             .iter()
             .chain(reverse.iter().flat_map(|reverse| &reverse.hook))

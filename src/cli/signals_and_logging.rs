@@ -4,7 +4,7 @@ use std::fmt;
 use std::io::IsTerminal;
 use std::sync::OnceLock;
 
-use tokio::signal::unix::{SignalKind, signal};
+use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 use tracing::field::{Field, Visit as _};
 use tracing_subscriber::EnvFilter;
@@ -25,14 +25,8 @@ pub(super) fn stop_on_signals(
     safe_to_stop: impl Future<Output = ()> + Send + 'static,
 ) -> Result<CancellationToken, Fatal> {
     let stop = CancellationToken::new();
-    let install_error = |error: std::io::Error| {
-        Fatal::new(
-            Cause::Failed,
-            format!("cannot install signal handlers: {error}"),
-        )
-    };
-    let mut terminate = signal(SignalKind::terminate()).map_err(install_error)?;
-    let mut interrupt = signal(SignalKind::interrupt()).map_err(install_error)?;
+    let mut terminate = listen_for(SignalKind::terminate())?;
+    let mut interrupt = listen_for(SignalKind::interrupt())?;
     let trigger = stop.clone();
     let mut next_signal = async move || {
         tokio::select! {
@@ -50,6 +44,26 @@ pub(super) fn stop_on_signals(
         trigger.cancel();
     });
     Ok(stop)
+}
+
+/// Keeps SIGHUP from ending the process, for the rest of its life.
+pub(super) fn survive_hangups() -> Result<(), Fatal> {
+    let mut hangups = listen_for(SignalKind::hangup())?;
+    tokio::spawn(async move {
+        while hangups.recv().await.is_some() {
+            tracing::info!("ignored SIGHUP: a changed configuration needs a restart");
+        }
+    });
+    Ok(())
+}
+
+fn listen_for(kind: SignalKind) -> Result<Signal, Fatal> {
+    signal(kind).map_err(|error| {
+        Fatal::new(
+            Cause::Failed,
+            format!("cannot install signal handlers: {error}"),
+        )
+    })
 }
 
 /// Sets up minimal logging to standard error, without timestamps, so that an interactive command

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::process::{Command, Output};
 
 use anyhow::{Context, Result, ensure};
+use rustix::process::Signal;
 use serde_json::Value;
 
 use super::cluster::Cluster;
@@ -228,9 +229,29 @@ impl NamedSites {
 
     /// Starts a subcommand, and kills it at the step with this identifier.
     pub async fn interrupt(&self, words: &str, step: &str) -> Result<()> {
+        self.run_until_step(words, step).await?.kill().await
+    }
+
+    /// Sends SIGHUP to the instances and to a subcommand after `step`. The subcommand must succeed.
+    pub async fn hang_up(&mut self, words: &str, step: &str) -> Result<()> {
+        let command = self.run_until_step(words, step).await?;
+        command.signal(Signal::HUP)?;
+        for process in self
+            .instances
+            .iter_mut()
+            .flat_map(|instance| &mut instance.process)
+        {
+            process.signal(Signal::HUP)?;
+        }
+        let (is_success, stderr) = command.finish().await?;
+        ensure!(is_success, "{words}: {stderr}");
+        Ok(())
+    }
+
+    async fn run_until_step(&self, words: &str, step: &str) -> Result<BlockedCommand> {
         let mut command = BlockedCommand::start(self.subcommand(words))?;
         while command.next_step().await?.context(step.to_owned())? != step {}
-        command.kill().await
+        Ok(command)
     }
 
     /// [`Terminal::paste`], in the commands' working directory.

@@ -168,13 +168,17 @@ impl BlockedCommand {
 
     /// Sends SIGINT, as Ctrl-C does.
     pub fn interrupt(&self) -> Result<()> {
+        self.signal(Signal::INT)
+    }
+
+    pub(super) fn signal(&self, signal: Signal) -> Result<()> {
         let pid = self
             .child
             .id()
             .and_then(|id| Pid::from_raw(id.cast_signed()));
         Ok(kill_process(
             pid.context("the subcommand has exited")?,
-            Signal::INT,
+            signal,
         )?)
     }
 

@@ -13,7 +13,7 @@ use super::summary::{Summary, row};
 use super::{Common, report_text, several};
 use crate::cli::confirm::confirm;
 use crate::cli::output::{self, output_error};
-use crate::cli::signals_and_logging::stop_on_signals;
+use crate::cli::signals_and_logging::{stop_on_signals, survive_hangups};
 use crate::command::switchover::{
     self, Clusters, Forecast, Move, MoveKind, Preflight, PromotionReport, Streams, list_of_streams,
 };
@@ -109,11 +109,13 @@ pub(super) fn run(
 }
 
 /// Turns a signal into an error, because the primary may be frozen by then. That also kills the
-/// hook, whose process group the signal does not reach.
+/// hook, whose process group the signal does not reach. A lost terminal does not interrupt the
+/// move, because the operator could not repeat it.
 pub(super) async fn unless_interrupted<T>(
     execution: impl Future<Output = Result<T, Fatal>>,
 ) -> Result<T, Fatal> {
     let stop = stop_on_signals(std::future::ready(()))?;
+    survive_hangups()?;
     let interrupted = message![
         "interrupted: until the move is finished, clients may be unable to write to either cluster",
         hint = "run this command again, which also repeats any --on-open command"
@@ -203,14 +205,16 @@ async fn execute(
     let execution = plan.execute(|stream, step| progress.borrow_mut().show(stream, step));
     let streams = &plan.streams;
     let reports = several::with_common_figures(unless_interrupted(execution).await?);
-    output::print(
+    let printed = output::print(
         &json(args, streams, &reports),
         args.dialogue.json,
         |_, out| print_result(args, failback.as_ref(), streams, &reports, out),
-    )?;
+    );
+    // The leases must be renewed even if the terminal is closed.
     if let Some(time) = hold_for {
         hold(streams, time).await?;
     }
+    printed?;
     let site = streams
         .selected
         .first()
