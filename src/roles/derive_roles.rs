@@ -74,7 +74,7 @@ pub struct Unreadable {
     pub why: Message,
     /// The cluster runs, and rejects the login or the connection.
     pub is_refused: bool,
-    /// The cluster is one of the pair, and its records give it another name.
+    /// The cluster is one of the pair, and its records give it or the stream another name.
     pub is_misnamed: bool,
     /// How to create the login that the site has rejected.
     pub login_hint: Option<Box<Message>>,

@@ -18,6 +18,7 @@ use crate::pipeline::freeze::{self, GuardPolicy};
 use crate::pipeline::reserved;
 use crate::replica::promoted_user;
 use crate::roles::{Contents, Position, Roles, Site, SiteState, Survey, Unreadable};
+use crate::standby::shared::stream_names;
 use crate::text::{Command, Escape as _, Message, Side, message};
 
 /// How long the member that responded last is asked alone.
@@ -91,8 +92,39 @@ impl Surveyor {
                 later_source.has_diverged |= source.is_ahead_of(later_target);
                 later_target.has_diverged |= target.is_ahead_of(later_source);
             }
+            self.check_stream_name(&mut second).boxed().await;
             second
         })
+    }
+
+    /// Under a wrong stream name, a healthy pair seems to have no records. Choosing a primary would
+    /// then freeze the other site, so both sites count as misnamed.
+    async fn check_stream_name(&self, survey: &mut Survey) {
+        let (Some(source_reader), &Ok(source), &Ok(target)) =
+            (&self.source, &survey.source.reading, &survey.target.reading)
+        else {
+            return;
+        };
+        let lacks_records = source.contents == Contents::Data && target.contents == Contents::Data;
+        if !survey.has_names || !lacks_records || survey.roles() != Roles::Undecided {
+            return;
+        }
+        let search = future::try_join(
+            self.target.other_stream_from(source.cluster).boxed(),
+            source_reader.other_stream_from(target.cluster).boxed(),
+        );
+        match timeout(READ_WITHIN, search).await {
+            Ok(Ok((Some(stream), _) | (_, Some(stream)))) => {
+                let error = misnamed(format!(
+                    "the sites' stream is called {}, so check --stream",
+                    stream.in_quotes()
+                ));
+                survey.source.reading = Err(error.clone());
+                survey.target.reading = Err(error);
+            }
+            // A failed search must not keep the operator from choosing a primary.
+            result => tracing::debug!(?result, "found no other stream between the sites"),
+        }
     }
 
     /// Reads only the target, for a failover that has already waited for the source in vain.
@@ -141,15 +173,10 @@ impl Reading {
     /// Records of a replication from the `other` site cannot have come with a backup of that site.
     fn checked(self, other: Option<ClusterId>) -> Result<SiteState, Unreadable> {
         match self.foreign {
-            Some(foreign) if other.is_some() && foreign.partner == other => Err(Unreadable {
-                why: Message::plain(format!(
-                    "its records call it {}, so check the sites' names and endpoints in the file",
-                    foreign.name.in_quotes()
-                )),
-                is_refused: false,
-                is_misnamed: true,
-                login_hint: None,
-            }),
+            Some(foreign) if other.is_some() && foreign.partner == other => Err(misnamed(format!(
+                "its records call it {}, so check the sites' names and endpoints in the file",
+                foreign.name.in_quotes()
+            ))),
             Some(_) | None => Ok(self.state),
         }
     }
@@ -186,6 +213,15 @@ fn unreachable(why: &str) -> Unreadable {
         why: why.into(),
         is_refused: false,
         is_misnamed: false,
+        login_hint: None,
+    }
+}
+
+fn misnamed(why: String) -> Unreadable {
+    Unreadable {
+        why: Message::plain(why),
+        is_refused: false,
+        is_misnamed: true,
         login_hint: None,
     }
 }
@@ -316,8 +352,11 @@ impl SiteReader {
         let header = member
             .read_header_via_key(&reserved::open_key(&self.stream))
             .await?;
-        let (keys, status) =
-            future::try_join(self.read_keys(member, header.revision), member.try_status()).await?;
+        let (keys, status) = future::try_join(
+            Self::read_keys(member, &self.stream, header.revision),
+            member.try_status(),
+        )
+        .await?;
         let alarms = Vec::from_iter(
             status
                 .errors()
@@ -367,6 +406,22 @@ impl SiteReader {
         Ok(self.without_foreign_records(state, keys.site))
     }
 
+    /// Another stream under which this site is the standby of `primary`.
+    async fn other_stream_from(&self, primary: ClusterId) -> Result<Option<String>, Failure> {
+        let member = &self.members[self.preferred.load(Ordering::Relaxed)].own;
+        let mut streams = stream_names(member).await?;
+        streams.retain(|stream| *stream != self.stream);
+        for stream in streams {
+            // Revision 0 is the latest.
+            let keys = Self::read_keys(member, &stream, 0).await?;
+            if matches!(keys.record, Some(StreamRecord::Following(last)) if last.primary == primary)
+            {
+                return Ok(Some(stream));
+            }
+        }
+        Ok(None)
+    }
+
     fn without_foreign_records(&self, state: SiteState, stored_name: Option<Bytes>) -> Reading {
         match (&self.site, stored_name) {
             (Some(own), Some(stored)) if own.as_bytes() != stored => Reading {
@@ -388,19 +443,23 @@ impl SiteReader {
     }
 
     /// Reads the stream's keys one by one, because a full cluster would reject a transaction.
-    async fn read_keys(&self, member: &Cluster, revision: i64) -> Result<StoredKeys, Failure> {
+    async fn read_keys(
+        member: &Cluster,
+        stream: &str,
+        revision: i64,
+    ) -> Result<StoredKeys, Failure> {
         let read = |key: Bytes| async move {
             let options = GetOptions::new().with_revision(revision);
             let found = member.get_large(&key, options).await?.take_kvs().pop();
             Ok::<_, Failure>(found.map(|found| Bytes::copy_from_slice(found.value())))
         };
         let (record, separate, open, other_open, guard, site) = tokio::try_join!(
-            read(reserved::checkpoint_key(&self.stream)),
-            read(reserved::promotion_key(&self.stream)),
-            read(reserved::open_key(&self.stream)),
-            read(reserved::other_open_key(&self.stream)),
-            read(reserved::guard_key(&self.stream)),
-            read(reserved::site_key(&self.stream)),
+            read(reserved::checkpoint_key(stream)),
+            read(reserved::promotion_key(stream)),
+            read(reserved::open_key(stream)),
+            read(reserved::other_open_key(stream)),
+            read(reserved::guard_key(stream)),
+            read(reserved::site_key(stream)),
         )?;
         let separate =
             separate.map(|bytes| Promotion::decode_separate(&bytes, 0).map(StreamRecord::Promoted));

@@ -92,6 +92,13 @@ async fn a_host_misspells_the_standbys_name(sites: &NamedSites) -> Result<()> {
     sites.wait_protected(Paris).await
 }
 
+async fn a_host_has_another_stream_name(sites: &NamedSites) -> Result<()> {
+    let choice = "promote --as-is --yes --to paris --stream other";
+    let error = sites.refusal(choice, "roles-undecided").await?;
+    assert_contains_all(&error, &["stream is called"])?;
+    sites.wait_protected(Paris).await
+}
+
 /// The restored cluster has its old ID, but lacks a write that the standby has.
 async fn the_primary_is_restored(sites: &mut NamedSites) -> Result<()> {
     let backup = sites.path("paris.db");
@@ -116,6 +123,7 @@ async fn suggested_commands_give_the_primary_a_standby() -> Result<()> {
     the_standby_is_seeded_again(&mut sites).await?;
     the_standby_is_restored_from_an_older_seed(&mut sites).await?;
     a_host_misspells_the_standbys_name(&sites).await?;
+    a_host_has_another_stream_name(&sites).await?;
     the_primary_is_restored(&mut sites).await?;
     sites.assert_hooks(&[])
 }
