@@ -14,6 +14,7 @@ static SERVICE_USER: OnceLock<u32> = OnceLock::new();
 
 const SEARCH: u32 = 0o1;
 const WRITE: u32 = 0o2;
+const READ: u32 = 0o4;
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ServiceUser {
@@ -38,9 +39,16 @@ impl ServiceUser {
     /// or a further group may grant the access nevertheless.
     pub(crate) fn denied_by(self, directory: &Path) -> io::Result<Option<PathBuf>> {
         let existing = directory.ancestors().find(|path| path.exists());
-        let existing = existing.unwrap_or(directory).canonicalize()?;
-        let mut needed = WRITE | SEARCH;
-        for path in existing.ancestors() {
+        self.first_denial(existing.unwrap_or(directory), WRITE | SEARCH)
+    }
+
+    /// The file or directory whose mode keeps this user from reading `file`.
+    pub(crate) fn reading_denied_by(self, file: &Path) -> io::Result<Option<PathBuf>> {
+        self.first_denial(file, READ)
+    }
+
+    fn first_denial(self, target: &Path, mut needed: u32) -> io::Result<Option<PathBuf>> {
+        for path in target.canonicalize()?.ancestors() {
             let metadata = path.metadata()?;
             let granted = if metadata.uid() == self.uid {
                 metadata.mode() >> 6

@@ -9,6 +9,7 @@
 //!
 //! Changes are detected by content, so it does not matter how the files were replaced.
 
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
@@ -136,6 +137,15 @@ impl Tls {
     #[must_use]
     pub fn has_certificate(&self) -> bool {
         self.settings.pair.is_some()
+    }
+
+    pub fn files(&self) -> impl Iterator<Item = &PathBuf> {
+        let settings = &*self.settings;
+        let pair = settings
+            .pair
+            .iter()
+            .flat_map(|pair| [&pair.cert, &pair.key]);
+        pair.chain(&settings.trusted_ca).chain(&settings.revoked)
     }
 
     /// The local certificate's common name, which etcd uses as the user name.

@@ -1,12 +1,16 @@
 //! The data directory check of `attach`: verifies that `--data-dir` is writable and has room for a
-//! snapshot of the primary.
+//! snapshot of the primary, and that its owner can read the certificates and passwords.
 
+use std::collections::BTreeSet;
 use std::fs::File;
-use std::path::Path;
+use std::io;
+use std::path::{Path, PathBuf};
 
 use super::checklist::Checklist;
 use super::primary::size;
 use crate::config::Config;
+use crate::service_files::ServiceUser;
+use crate::tls::Tls;
 
 /// The space that must remain free after a snapshot is stored.
 const FREE_BYTES_MIN: u64 = 256 << 20;
@@ -38,6 +42,10 @@ pub(super) fn check(config: &Config, used_bytes: Option<u64>, report: &mut Check
         let remedy = "make the directory writable for the user that runs etcd-syncer, or specify \
                       another directory";
         return report.error("data directory", found, Some(remedy.into()));
+    }
+    if let Err(error) = check_owner_access(config, report) {
+        let found = format!("cannot check the service's access to its files: {error}");
+        report.warning("files", found, None);
     }
     if is_in_use(directory) {
         report.ok(
@@ -80,6 +88,45 @@ pub(super) fn check(config: &Config, used_bytes: Option<u64>, report: &mut Check
         return report.error("data directory", found, Some(remedy.into()));
     }
     report.ok("data directory", found);
+}
+
+/// Only warns, because the service may run as root too, or have access through an ACL or a group.
+fn check_owner_access(config: &Config, report: &mut Checklist<'_>) -> io::Result<()> {
+    let Some(user) = ServiceUser::of(&config.data_dir)? else {
+        return Ok(());
+    };
+    let mut denying = BTreeSet::new();
+    // A password may come from a pipe.
+    for file in credential_files(config).filter(|file| file.is_file()) {
+        denying.extend(user.reading_denied_by(file)?);
+    }
+    for path in denying {
+        let found = format!(
+            "the permissions of {} keep user {}, who owns --data-dir, from reading it",
+            path.display(),
+            user.uid
+        );
+        let remedy = "make it readable for the user that runs etcd-syncer";
+        report.warning("files", found, Some(remedy.into()));
+    }
+    Ok(())
+}
+
+fn credential_files(config: &Config) -> impl Iterator<Item = &PathBuf> {
+    let clusters = config.primary.iter().chain(&config.standby);
+    let of_clients = clusters.clone().flat_map(|cluster| {
+        let flags = &cluster.connection_flags;
+        flags
+            .files
+            .iter()
+            .map(|(_, path)| path)
+            .chain(&flags.password_file)
+    });
+    let other_links = clusters
+        .filter_map(|cluster| cluster.peer_port.as_ref()?.tls())
+        .chain(config.source.learner().and_then(|peers| peers.tls.as_ref()))
+        .chain(&config.status_tls);
+    of_clients.chain(other_links.flat_map(Tls::files))
 }
 
 pub(super) fn is_in_use(directory: &Path) -> bool {

@@ -70,17 +70,25 @@ async fn all_files_belong_to_the_owner_of_the_data_directory() -> Result<()> {
         "--dry-run",
         "--json",
         "--data-dir=data",
+        "--primary-user=syncer",
+        "--primary-password-file=password",
         &endpoints,
         &own_url,
     ];
+    let password = archive.path("password");
+    std::fs::write(&password, "unused")?;
+    std::fs::set_permissions(&password, std::fs::Permissions::from_mode(0o600))?;
     let store = archive.path("store");
     std::fs::set_permissions(archive.path("."), std::fs::Permissions::from_mode(0o755))?;
     std::fs::set_permissions(&store, std::fs::Permissions::from_mode(0o755))?;
     for owner in [user.as_raw(), service] {
         std::os::unix::fs::chown(&store, Some(owner), None)?;
+        std::os::unix::fs::chown(&password, Some(owner), None)?;
         let checks = archive.text(&attach).await?;
-        let is_denied = checks.contains(&format!("/store keep user {service}"));
-        ensure!(is_denied == (owner != service), "{checks}");
+        for name in ["store", "password"] {
+            let is_denied = checks.contains(&format!("/{name} keep user {service}"));
+            ensure!(is_denied == (owner != service), "{checks}");
+        }
     }
     ensure!(std::fs::read_dir(archive.path("store"))?.next().is_none());
 
