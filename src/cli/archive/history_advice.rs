@@ -7,7 +7,7 @@ use super::options::{KeyArgs, ReaderArgs};
 use crate::archive::read::{Reader, Vanished};
 use crate::archive::{Target, Timeline};
 use crate::cli::output::print_wrapped;
-use crate::command::archive::history::{Deletion, Deletions};
+use crate::command::archive::history::{Activity, Deletion, Deletions};
 use crate::etcd::command_hints::Connections;
 use crate::etcd::ids::Revision;
 use crate::etcd::plural::pluralize;
@@ -15,12 +15,23 @@ use crate::exit::Fatal;
 use crate::text::{Command, Escape as _};
 
 const COMMANDS_MAX: usize = 8;
+const KEYS_IN_COMMAND_MAX: usize = 20;
 
 pub(super) struct Advice<'a> {
     pub(super) keys: &'a KeyArgs,
     pub(super) args: &'a ReaderArgs,
     pub(super) reader: &'a Reader,
     pub(super) connections: Connections,
+}
+
+fn select_exactly(keys: &[impl AsRef<[u8]>]) -> KeyArgs {
+    let printed = keys.iter().map(|key| key.as_ref().escaped());
+    KeyArgs {
+        prefix: Vec::new(),
+        pattern: printed
+            .map(|key| key.replace('*', r"\x2a").replace('?', r"\x3f"))
+            .collect(),
+    }
 }
 
 impl Advice<'_> {
@@ -77,7 +88,7 @@ impl Advice<'_> {
         };
         let open = earlier
             .iter()
-            .filter(|deletion| deletion.activity.missing + deletion.replaced > 0)
+            .filter(|deletion| deletion.activity.missing + deletion.replaced.len() > 0)
             .chain([last])
             .collect_vec();
         let shown = most_important(&open, COMMANDS_MAX, |deletion| deletion.activity.missing);
@@ -122,34 +133,25 @@ impl Advice<'_> {
             missing if missing == activity.keys => format!("To undo {what}"),
             missing => format!("To undo {what} ({missing} still missing)"),
         };
-        let undo = self.undo_command(
-            "deletions",
-            &activity.revisions.to_string(),
-            self.if_ambiguous(activity.timeline, Revision(activity.revisions.first.0 - 1)),
-        );
+        let undo = self.undo_of_activity("deletions", activity, self.keys);
         print_wrapped(&format!("\n{purpose}:\n\n    {undo}"))?;
-        if deletion.replaced > 0 {
+        if !deletion.replaced.is_empty() {
+            let remedy = if deletion.replaced.len() <= KEYS_IN_COMMAND_MAX {
+                let keys = select_exactly(&deletion.replaced);
+                let undo = self.undo_of_activity("deletions", activity, &keys);
+                format!("get the real values back with `{undo} --overwrite`")
+            } else {
+                "select only those keys, and pass --overwrite. With a wider selection, that \
+                 option also restores released locks."
+                    .to_owned()
+            };
             print_wrapped(&format!(
-                "\nAfterwards, {} got other values. If those were defaults, get the real values \
-                 back with `{undo} --overwrite`",
-                pluralize(deletion.replaced, "key")
+                "\nAfterwards, {} got other values. If those were defaults, {remedy}",
+                pluralize(deletion.replaced.len(), "key")
             ))?;
         }
         for record in &deletion.uninstalled {
-            let keys = KeyArgs {
-                prefix: Vec::new(),
-                pattern: vec![record.prefix.escaped()],
-            };
-            let advice = Advice {
-                keys: &keys,
-                connections: self.connections.clone(),
-                ..*self
-            };
-            let undo = advice.undo_command(
-                "changes",
-                &record.revisions.to_string(),
-                self.if_ambiguous(record.timeline, Revision(record.revisions.first.0 - 1)),
-            );
+            let undo = self.undo_of_activity("changes", record, &select_exactly(&[&record.prefix]));
             print_wrapped(&format!(
                 "\nTo mark its Helm release as deployed again:\n\n    {undo}"
             ))?;
@@ -202,6 +204,25 @@ impl Advice<'_> {
         let is_implied =
             choice.is_ok_and(|choice| catalog.are_joined(choice.range.timeline(), timeline));
         (!is_implied).then_some(timeline)
+    }
+
+    fn undo_of_activity(
+        &self,
+        option: &'static str,
+        activity: &Activity,
+        keys: &KeyArgs,
+    ) -> Command {
+        let advice = Advice {
+            keys,
+            connections: self.connections.clone(),
+            ..*self
+        };
+        let before = Revision(activity.revisions.first.0 - 1);
+        advice.undo_command(
+            option,
+            &activity.revisions.to_string(),
+            self.if_ambiguous(activity.timeline, before),
+        )
     }
 
     fn undo_command(

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
 use std::time::Duration;
 
+use bytes::Bytes;
 use itertools::Itertools as _;
 
 use super::activity::{Activity, PAUSE_MAX, Request};
@@ -23,8 +24,8 @@ const MARKS_WITHIN: Duration = Duration::from_secs(1);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Deletion {
     pub activity: Activity,
-    /// How many of the keys were created again with other values.
-    pub replaced: usize,
+    /// The keys without a lease that were created again with other values.
+    pub replaced: Vec<Bytes>,
     /// The updates with which Helm has marked an encrypted release as uninstalled, and kept it.
     pub uninstalled: Vec<Activity>,
     /// The updates of other encrypted objects that still exist, which may have been marks.
@@ -164,7 +165,8 @@ impl Group<'_> {
             replaced: removals
                 .iter()
                 .filter(|removal| removal.is_replaced)
-                .count(),
+                .map(|removal| removal.key.clone())
+                .collect(),
             possibly_marked,
             routine_inside: summarise(routine.map(|index| &all[index])),
             later_start: (self.start.revision < visible).then_some(visible),

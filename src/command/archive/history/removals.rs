@@ -34,7 +34,8 @@ pub(super) struct Removal {
     pub(super) last_creation: Revision,
     /// The recent updates of an encrypted object, oldest first.
     pub(super) possible_marks: VecDeque<PossibleMark>,
-    value: Digest,
+    /// `None` for a key with a lease, whose next value is its owner's and not a default.
+    value: Option<Digest>,
     /// The key was created again with another value.
     pub(super) is_replaced: bool,
     pub(super) is_missing: bool,
@@ -167,7 +168,9 @@ impl Removals {
     fn note_put(&mut self, change: &KeyChange, after: KeyVersion, request: &Rc<Request>) {
         if let Some(index) = self.missing.remove(&change.key) {
             self.all[index].is_missing = false;
-            self.all[index].is_replaced = after.digest != self.all[index].value;
+            self.all[index].is_replaced = self.all[index]
+                .value
+                .is_some_and(|value| value != after.digest);
             self.all[index].ended.get_or_insert(request.revision);
         }
         if change.before.is_none() {
@@ -198,7 +201,7 @@ impl Removals {
             age: request.time.since(self.clock.time_of(before.created)),
             last_creation: last_creation.copied().unwrap_or_default(),
             possible_marks,
-            value: before.digest,
+            value: (before.lease.0 == 0).then_some(before.digest),
             is_replaced: false,
             is_missing: true,
         });

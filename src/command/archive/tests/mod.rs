@@ -224,7 +224,7 @@ fn keys_that_always_came_back_are_missed() {
                     .deletions()
                     .unusual
                     .iter()
-                    .map(|deletion| deletion.replaced)
+                    .map(|deletion| deletion.replaced.len())
                     .eq([2, 0])
             );
         }

@@ -1,7 +1,7 @@
 //! `undo` where the archived log does not show everything: while a watch records, while the prompt
 //! waits, and before an upload.
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use etcd_client::{Client, DeleteOptions, PutOptions};
 use etcd_syncer::archive::Timestamp;
 use serde_json::{Value, json};
@@ -129,5 +129,35 @@ async fn a_time_that_is_not_archived_yet_is_awaited() -> Result<()> {
     )
     .await?;
     ensure!(keys["restored"] == json!(["/app/a"]), "{keys}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_former_leader_does_not_return_with_the_configuration() -> Result<()> {
+    let primary = Cluster::builder(Version::V3_6).start().await?;
+    let client = &mut primary.client().await?;
+    // As a pattern, this key would also select the lock.
+    client.put("/app/*", "real", None).await?;
+    put_leased(client, "/app/leader").await?;
+    let archive = Archive::in_directory()?;
+    let mut syncer = archive.attach(&primary, None, &[]).await?;
+    delete_all(client).await?;
+    client.put("/app/*", "default", None).await?;
+    let lease = client.lease_grant(600, None).await?.id();
+    let leased = PutOptions::new().with_lease(lease);
+    client.put("/app/leader", "successor", Some(leased)).await?;
+    client.lease_revoke(lease).await?;
+    flush_archive(&mut syncer, &primary).await?;
+
+    let endpoints = format!("--primary-endpoints={}", primary.endpoints());
+    let shown = archive
+        .text(&["history", "--prefix=/app/", &endpoints])
+        .await?;
+    let command = shown.split('`').find(|part| part.ends_with("--overwrite"));
+    Terminal::new(primary.binaries()?)?
+        .run(command.context("no command")?, "yes\n")
+        .await?;
+    let (_, keys) = read_keys(client).await?;
+    ensure!(keys.into_values().map(|key| key.value).eq([b"real"]));
     Ok(())
 }
