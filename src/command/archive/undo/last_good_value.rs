@@ -45,6 +45,7 @@ impl Observer for Revert {
         for change in &changes.keys {
             if let Some(&index) = self.indexes.get(&change.key) {
                 let item = &mut self.items[index];
+                item.note_holder(change);
                 let is_finalized = matches!(item.replaces, Replaces::MarkedValue(_))
                     && change.after.is_none_or(KeyVersion::is_marked)
                     && !self.later.contains_key(&index);
@@ -139,6 +140,7 @@ impl Revert {
             return;
         };
         let mut item = UndoItem::new(change.key.clone(), version, result_of(change));
+        item.note_holder(change);
         if good.is_none() {
             item.state = UndoState::Created;
         }

@@ -50,6 +50,11 @@ impl Releases<'_> {
 
 impl Observer for Releases<'_> {
     fn observe(&mut self, changes: &KeyChanges) -> Result<(), Fatal> {
+        for change in &changes.keys {
+            if let Some(item) = self.0.get_mut(&change.key) {
+                item.note_holder(change);
+            }
+        }
         if let Some(key) = changes.released_lock() {
             self.note(key);
         }

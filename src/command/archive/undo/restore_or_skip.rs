@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::archive::read::KeyVersion;
+use crate::archive::read::{KeyChange, KeyVersion};
 use crate::etcd::ids::{LeaseId, Revision};
 use crate::etcd::lock_key::is_lock_key;
 use crate::pipeline::resolve::Digest;
@@ -81,8 +81,8 @@ pub struct UndoItem {
     pub state: UndoState,
     pub wanted: KeyVersion,
     pub(super) replaces: Replaces,
-    /// A client has deleted the key as a lock's holder does, or may have tried to delete it while
-    /// it was missing.
+    /// A client has deleted the key as a lock's holder does, may have tried to delete it while
+    /// it was missing, or has written it under another lease.
     pub(super) may_be_released: bool,
     /// The deleted key exists again at the end of the archive.
     pub(super) was_recreated: bool,
@@ -101,6 +101,17 @@ impl UndoItem {
             was_recreated: false,
             seen: 0,
         }
+    }
+
+    /// A holder that has lost its lock to another lease will never release it.
+    pub(super) fn note_holder(&mut self, change: &KeyChange) {
+        self.may_be_released |= change
+            .after
+            .is_some_and(|after| self.is_other_lease(after.lease));
+    }
+
+    fn is_other_lease(&self, lease: LeaseId) -> bool {
+        lease.0 != 0 && lease != self.wanted.lease
     }
 
     pub(super) fn is_wanted(&self, live: LiveKey) -> bool {
@@ -128,8 +139,7 @@ impl UndoItem {
     }
 
     fn has_other_holder(&self, live: LiveKey) -> bool {
-        live.lease.0 != 0 && live.lease != self.wanted.lease
-            || self.key.starts_with(KUBERNETES_LEASES)
+        self.is_other_lease(live.lease) || self.key.starts_with(KUBERNETES_LEASES)
     }
 
     fn may_overwrite(&self, live: LiveKey) -> bool {

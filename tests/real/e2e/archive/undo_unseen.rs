@@ -149,6 +149,10 @@ async fn a_former_leader_does_not_return_with_the_configuration() -> Result<()> 
     client.lease_revoke(lease).await?;
     flush_archive(&mut syncer, &primary).await?;
 
+    for extent in ["--until-revision=3", "--changes=4-7"] {
+        let keys = undo(&archive, &primary, &[extent, "--dry-run"]).await?;
+        ensure!(keys["lock"] == json!(["/app/leader"]), "{extent}: {keys}");
+    }
     let endpoints = format!("--primary-endpoints={}", primary.endpoints());
     let shown = archive
         .text(&["history", "--prefix=/app/", &endpoints])
