@@ -319,3 +319,22 @@ fn an_undo_that_a_failover_has_lost_works_again() {
         [good, None]
     );
 }
+
+#[test]
+fn a_namespace_returns_after_a_rollback_into_its_deletion() {
+    for is_deleted_again in [false, true] {
+        let mut model = Model::default();
+        let good = [model.put(NAMESPACE), model.put(POD)];
+        model.put_with(NAMESPACE, 0, Present);
+        let halfway = model.keys.clone();
+        model.delete(POD);
+        model.delete(NAMESPACE);
+        model.fail_over(halfway);
+        if is_deleted_again {
+            model.delete(POD);
+            model.delete(NAMESPACE);
+        }
+        model.undo_suggested();
+        assert_eq!([NAMESPACE, POD].map(|key| model.value(key)), good);
+    }
+}

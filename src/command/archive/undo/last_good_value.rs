@@ -77,9 +77,19 @@ impl Observer for Revert {
         // Another timeline may use the same revisions again.
         self.is_after_range = true;
         for change in resumption.rolled_back {
-            if let Some(index) = self.indexes.get(&change.key)
-                && change.before.is_some()
-            {
+            let Some(index) = self.indexes.get(&change.key) else {
+                continue;
+            };
+            let item = &mut self.items[*index];
+            // The cluster is back in the middle of the deletion, and will finish it again.
+            let is_unfinished = item.replaces == Replaces::Absence
+                && change
+                    .after
+                    .is_some_and(|after| after.is_marked() && after.created == item.wanted.created);
+            if is_unfinished {
+                item.replaces = result_of(change);
+            }
+            if is_unfinished || change.before.is_some() {
                 self.later.remove(index);
             }
         }
