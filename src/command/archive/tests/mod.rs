@@ -338,3 +338,16 @@ fn a_namespace_returns_after_a_rollback_into_its_deletion() {
         assert_eq!([NAMESPACE, POD].map(|key| model.value(key)), good);
     }
 }
+
+#[test]
+fn a_bad_write_is_undone_again_after_a_restore_that_the_archive_does_not_show() {
+    let mut model = Model::default();
+    let good = model.put("a");
+    let accident = RevisionRange::single(model.next_revision());
+    model.put("a");
+    let backup = model.keys.clone();
+    model.undo(Reverted::Changes, accident);
+    model.keys = backup;
+    model.undo(Reverted::Changes, accident);
+    assert_eq!(model.value("a"), good);
+}

@@ -186,6 +186,7 @@ impl Model {
         for item in revert.into_items() {
             let live = self.keys.get(&item.key).map(|live| LiveKey {
                 created: live.created,
+                modified: live.modified,
                 lease: live.lease,
                 digest: live.digest,
                 is_marked: live.is_marked(),

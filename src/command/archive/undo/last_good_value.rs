@@ -51,6 +51,7 @@ impl Observer for Revert {
                     && !self.later.contains_key(&index);
                 if is_finalized || self.reverted == Reverted::Changes && !self.is_after_range {
                     item.replaces = result_of(change);
+                    item.bad_write = change.after;
                     continue;
                 }
                 let later = self.later.entry(index).or_default();
@@ -151,6 +152,7 @@ impl Revert {
         };
         let mut item = UndoItem::new(change.key.clone(), version, result_of(change));
         item.note_holder(change);
+        item.bad_write = change.after;
         if good.is_none() {
             item.state = UndoState::Created;
         }

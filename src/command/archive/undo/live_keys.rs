@@ -76,6 +76,7 @@ fn halves<T>(batch: &[T]) -> [&[T]; 2] {
 fn describe(past: &PastState, live: &KeyValue) -> LiveKey {
     LiveKey {
         created: Revision(live.create_revision()),
+        modified: Revision(live.mod_revision()),
         lease: LeaseId(live.lease()),
         digest: past.state.digest_key().digest(live.value()),
         is_marked: DeletionMark::of(live.value()) == DeletionMark::Present,

@@ -70,6 +70,7 @@ pub(super) enum Replaces {
 #[derive(Clone, Copy, Debug)]
 pub struct LiveKey {
     pub created: Revision,
+    pub modified: Revision,
     pub lease: LeaseId,
     pub digest: Digest,
     pub is_marked: bool,
@@ -81,6 +82,8 @@ pub struct UndoItem {
     pub state: UndoState,
     pub wanted: KeyVersion,
     pub(super) replaces: Replaces,
+    /// The accident's last write. A cluster that still has it has lost every later one.
+    pub(super) bad_write: Option<KeyVersion>,
     /// A client has deleted the key as a lock's holder does, may have tried to delete it while
     /// it was missing, or has written it under another lease.
     pub(super) may_be_released: bool,
@@ -97,6 +100,7 @@ impl UndoItem {
             state: UndoState::Missing,
             wanted,
             replaces,
+            bad_write: None,
             may_be_released: false,
             was_recreated: false,
             seen: 0,
@@ -149,7 +153,10 @@ impl UndoItem {
             Replaces::MarkedValue(digest) => {
                 live.digest == digest || live.is_marked && live.created == self.wanted.created
             }
-            Replaces::Absence | Replaces::Nothing => false,
+            Replaces::Nothing => self
+                .bad_write
+                .is_some_and(|bad| bad.modified == live.modified && bad.digest == live.digest),
+            Replaces::Absence => false,
         }
     }
 
