@@ -122,7 +122,7 @@ pub(super) fn choose(wanted: &Wanted<'_>, sources: &Sources) -> Result<End, Fata
         },
         Wanted::ToPrimary => |survey| survey.roles().primary().map(End::other),
         Wanted::FromPrimary => |survey| survey.roles().primary(),
-        Wanted::FromPrimaryIfAny => |survey| survey.roles().primary().or(Some(End::Source)),
+        Wanted::FromPrimaryIfAny => |survey| survey.archived(None).or(Some(End::Source)),
     };
     let Some(pair) = Pair::of(sources)? else {
         return Ok(End::Source);

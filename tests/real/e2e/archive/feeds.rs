@@ -320,3 +320,21 @@ async fn a_change_is_undone_after_a_round_trip() -> Result<()> {
     ensure!(found[&b"first"[..]].value == good[&b"first"[..]].value);
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn history_compares_with_the_writable_site_after_its_records_are_deleted() -> Result<()> {
+    let archive = Archive::in_directory()?;
+    let both = clusters(Version::V3_6, Version::V3_6).await?;
+    let mut sites =
+        NamedSites::configure(both, Source::Raft, &format!("archive: {}", archive.url))?;
+    sites.protect_paris().await?;
+    archive.wait_for(&sites[Paris]).await?;
+    sites.report("switch --to berlin").await?;
+    sites.put(Berlin, "moved").await?;
+    archive.wait_for(&sites[Berlin]).await?;
+    sites.kill_instance(0);
+    let all = DeleteOptions::new().with_all_keys();
+    sites[Berlin].client().await?.delete("", Some(all)).await?;
+    let warning = String::from_utf8(sites.try_run("history").await?.stderr)?;
+    assert_contains_all(&warning, &["behind the primary"])
+}
