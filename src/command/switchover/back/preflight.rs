@@ -195,7 +195,10 @@ impl Failback {
             };
             let state = Arc::clone(&comparison.state);
             let scope = stream.records.scope.clone();
-            let can_replay = comparison.is_unchanged && stream.records.promoted_at.is_aligned();
+            let can_replay = comparison.is_unchanged
+                && stream
+                    .records
+                    .can_align(self.old.revision, self.new_revision);
             let adding = database::read(file, move |source| {
                 growth.add(source, &state, &scope, can_replay)?;
                 Ok(growth)
@@ -207,7 +210,7 @@ impl Failback {
 
     fn warn_of_own_revisions(&mut self) {
         let records = &self.streams[0].records;
-        let is_aligned = records.promoted_at.is_aligned() && self.old.revision <= self.new_revision;
+        let is_aligned = records.can_align(self.old.revision, self.new_revision);
         if let Some(site) = self
             .options
             .standby

@@ -7,6 +7,7 @@ use super::options::RejoinOptions;
 use super::space::require_space_again;
 use crate::client::{Cluster, Role};
 use crate::command::switchover::steps::borrowed_login::OLD_PRIMARY;
+use crate::command::switchover::steps::prepare_switch::RAISED_MAX;
 use crate::etcd::ids::{ClusterId, MemberId, RaftIndex};
 use crate::exit::{Cause, Fatal};
 use crate::ledger::checkpoint::{Checkpoint, Numbering, Phase, Promotion, StreamRecord};
@@ -62,6 +63,12 @@ impl Records {
     pub(super) fn was_old_primary_emptied(&self) -> bool {
         self.survey.contents(End::Target) == Some(Contents::Empty)
             && self.promoted_at.revision.0 != 1
+    }
+
+    /// True if the old primary can get the new primary's revisions. It cannot be promoted until it
+    /// has written each revision in between, and a restore skips a billion of them.
+    pub(super) fn can_align(&self, old_revision: i64, new_revision: i64) -> bool {
+        self.promoted_at.is_aligned() && (0..=RAISED_MAX).contains(&(new_revision - old_revision))
     }
 
     /// True if the command writes a new ledger to the old primary.

@@ -312,7 +312,7 @@ impl Run<'_> {
             }
             return Ok(());
         };
-        let is_aligned = records.promoted_at.is_aligned() && plan.old.revision <= plan.new_revision;
+        let is_aligned = records.can_align(plan.old.revision, plan.new_revision);
         let aligned_at = is_aligned.then_some(Revision(plan.old.revision));
         let checkpoint = first_checkpoint(
             plan.both.new_id,

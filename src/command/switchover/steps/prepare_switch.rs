@@ -51,7 +51,7 @@ const EXACT_WITHIN: Duration = Duration::from_secs(45);
 const FRESH_ENTRIES: u64 = 10_000;
 const PREPARED_MAX: usize = 3;
 /// Raising the revision by more than this would take longer than ten minutes.
-const RAISED_MAX: i64 = 2_000_000;
+pub(crate) const RAISED_MAX: i64 = 2_000_000;
 
 /// How the standby catches up with the primary before a switchover.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -151,6 +151,27 @@ async fn a_bumped_revision_shows_another_history_at_any_time() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_site_that_rejoins_a_restored_primary_can_be_promoted() -> Result<()> {
+    let mut sites = Box::pin(protected()).await?;
+    sites.report("switch --to berlin").await?;
+    sites.kill_instance(0);
+    let backup = sites.path("backup.db");
+    sites[Berlin].save(0, &backup).await?;
+    sites[Berlin].kill_all()?;
+    let flags = ["--bump-revision=1000000000", "--mark-compacted"];
+    sites[Berlin].restore_with(&backup, &flags).await?;
+    sites.report("promote --to berlin --as-is").await?;
+    sites.restart_instance(0)?;
+    let report = sites.report("rejoin paris").await?;
+    ensure!(report["is_aligned"] == false, "{report}");
+    sites.wait_protected(Berlin).await?;
+    sites[Berlin].stop(0).await?;
+    let report = sites.report("promote --to paris").await?;
+    ensure!(report["clients"] == "below", "{report}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_rejoin_lists_the_deletions_of_an_abandoned_site() -> Result<()> {
     let sites = Box::pin(protected()).await?;
     sites.report("switch --to berlin").await?;
