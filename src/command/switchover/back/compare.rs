@@ -142,7 +142,7 @@ impl RejoinOptions {
             (Stage::Replaced | Stage::Claimed | Stage::Installing, _) => {}
         }
         let promoted_at = &records.promoted_at;
-        let recorded = state_at(&mut both.new_keys, &self.stream, promoted_at, wanted).await?;
+        let mut recorded = state_at(&mut both.new_keys, &self.stream, promoted_at, wanted).await?;
         let is_new = records.stage() == Stage::Replaced;
         let is_unchanged = is_new
             && promoted_at
@@ -167,6 +167,10 @@ impl RejoinOptions {
             // Client writes made after an earlier command wrote the checkpoint are not saved.
             if is_new && !records.was_old_primary_emptied() {
                 lost_writes = self.lost_writes(&state, &recorded, records, both).await?;
+            }
+            // The installation sets only the passwords that differ from the ledger's.
+            if !lost_writes.users.is_empty() {
+                recorded.restore_auth(state.auth().clone());
             }
             if is_unchanged { recorded } else { state }
         };

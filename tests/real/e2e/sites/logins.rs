@@ -41,8 +41,13 @@ async fn a_round_trip_leaves_no_stray_user_or_password() -> Result<()> {
 
     for to in [Berlin, Paris] {
         sites.report(&format!("switch --to {to}")).await?;
+        let mut frozen = sites[to.other()].client().await?;
+        frozen.user_change_password("app", "stray").await?;
         sites.report(&format!("rejoin {}", to.other())).await?;
         sites.wait_protected(to).await?;
+        sites[to.other()]
+            .etcdctl(&["--user=app:right", "user", "get", "app"])
+            .await?;
     }
     let users = sites[Paris].client().await?.user_list().await?;
     ensure!(users.users() == ["app", HOST, "root"], "{users:?}");
