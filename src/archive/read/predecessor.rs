@@ -16,7 +16,7 @@ use crate::archive::object::{Base, Object, Timeline};
 use crate::archive::range::Range;
 use crate::archive::read_error::ReadError;
 use crate::archive::time::Timestamp;
-use crate::etcd::ids::Revision;
+use crate::etcd::ids::{RaftIndex, Revision};
 use crate::exit::Fatal;
 use crate::ledger::checkpoint::{Checkpoint, RecordedLearner, StreamRecord};
 use crate::pipeline::reserved;
@@ -272,10 +272,31 @@ fn may_be_watch_of(catalog: &Catalog, record: &Checkpoint, timeline: Timeline) -
     });
     record.primary == timeline.cluster
         && !is_replaced_primary
+        && !is_of_earlier_move(catalog, record, timeline)
         && catalog
             .members_of(timeline)
             .iter()
             .any(|member| member.is_watch())
+}
+
+/// After a failback, a cluster ID has been the primary's twice. True if the record is that of the
+/// move before the failback, as in a cluster that was restored to a time between the two.
+fn is_of_earlier_move(catalog: &Catalog, record: &Checkpoint, timeline: Timeline) -> bool {
+    let starts_later = |group| {
+        let members = catalog.members_of(group).into_iter();
+        let bases = members.flat_map(|member| catalog.bases_of(member));
+        bases.map(|base| base.content.revision).min() > Some(record.revision)
+    };
+    let has_replaced_primary = |group| {
+        catalog.link(group).is_some_and(|link| {
+            link.relation == Relation::Promoted && link.predecessor.cluster == record.primary
+        })
+    };
+    let mut earlier = catalog.lineage(timeline).into_iter().skip(1);
+    // The record of `promote --as-is` has no position.
+    record.index > RaftIndex(0)
+        && starts_later(timeline)
+        && earlier.any(|group| has_replaced_primary(group) && starts_later(group))
 }
 
 fn has_promoted_successor(catalog: &Catalog, predecessor: Timeline) -> bool {

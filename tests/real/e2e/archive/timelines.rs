@@ -3,10 +3,11 @@
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
+use crate::harness::Site::{Berlin, Paris};
 use crate::harness::program::assert_contains_all;
 use crate::harness::{
-    Archive, Cluster, PATIENCE, STREAM, Terminal, Version, Workload, assert_fails, clusters,
-    flush_archive, read_keys, report, wait_in_sync,
+    Archive, Cluster, NamedSites, PATIENCE, STREAM, Source, Terminal, Version, Workload,
+    assert_fails, clusters, eventually, flush_archive, read_keys, report, wait_in_sync,
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -117,4 +118,52 @@ async fn a_promotion_replaces_an_unjoined_timeline_and_an_emptied_primary() -> R
     report("promote", &new, &["--yes"]).await?;
     let _syncer = archive.watch(&new, None).await?;
     archive.wait_for(&new).await.map(drop)
+}
+
+async fn archived_sites(archive: &Archive) -> Result<NamedSites> {
+    let both = clusters(Version::V3_6, Version::V3_6).await?;
+    let mut sites =
+        NamedSites::configure(both, Source::Raft, &format!("archive: {}", archive.url))?;
+    sites.protect_paris().await?;
+    archive.wait_for(&sites[Paris]).await?;
+    Ok(sites)
+}
+
+/// Archives `cluster` until the archive has a link with this relation.
+async fn assert_linked_as(archive: &Archive, cluster: &Cluster, relation: &str) -> Result<()> {
+    let _syncer = archive.watch(cluster, None).await?;
+    eventually("the timeline is linked", PATIENCE, async || {
+        let mut links = Vec::new();
+        for timeline in std::fs::read_dir(archive.path(&format!("store/{STREAM}/v2")))? {
+            let directory = timeline?.path().join("link");
+            if directory.exists() {
+                for link in std::fs::read_dir(directory)? {
+                    links.push(link?.file_name().to_string_lossy().into_owned());
+                }
+            }
+        }
+        ensure!(
+            links.iter().any(|link| link.starts_with(relation)),
+            "{links:?}"
+        );
+        Ok(())
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_to_a_time_before_a_failback_is_not_linked_as_a_promotion() -> Result<()> {
+    let archive = Archive::in_directory()?;
+    let mut sites = Box::pin(archived_sites(&archive)).await?;
+    sites.report("switch --to berlin").await?;
+    archive.wait_for(&sites[Berlin]).await?;
+    archive.json(&["restore", "copy.db"]).await?;
+    sites.report("rejoin paris").await?;
+    sites.wait_protected(Berlin).await?;
+    sites.report("switch --to paris").await?;
+    archive.wait_for(&sites[Paris]).await?;
+    sites.kill_instance(0);
+    sites[Berlin].kill_all()?;
+    sites[Berlin].restore(&archive.path("copy.db")).await?;
+    assert_linked_as(&archive, &sites[Berlin], "restored").await
 }
