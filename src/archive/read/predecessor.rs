@@ -47,7 +47,7 @@ pub(in crate::archive) async fn find_origin(
         let has_same_learner =
             predecessor.cluster == first.timeline.cluster && shares_learner(&end.past, &new);
         let is_named = promoted_from.iter().any(|record| {
-            logs_beside(record, &end.past).any(|log| catalog.are_joined(log, predecessor))
+            logs_beside(catalog, record, &end.past).any(|log| catalog.are_joined(log, predecessor))
         });
         end.roll(&candidate.segments, Until::End).await?;
         let end = end.past.state;
@@ -252,10 +252,16 @@ fn promoted_checkpoint(record: &Bytes) -> Option<Checkpoint> {
 }
 
 /// The logs that may have been recorded beside a checkpoint. If that does not name its learner, as
-/// after the primary has diverged, the learners in the checkpoint and in `base` are tried.
-fn logs_beside(record: &Checkpoint, base: &PastState) -> impl Iterator<Item = Timeline> {
+/// after the primary has diverged, the learners in the checkpoint and in `base` are tried. The
+/// same applies if a new learner's log has no base yet, so that the previous log stands in for it.
+fn logs_beside(
+    catalog: &Catalog,
+    record: &Checkpoint,
+    base: &PastState,
+) -> impl Iterator<Item = Timeline> {
     let mut learners = vec![record.member.stored_id()];
-    if !matches!(record.member, RecordedLearner::Member(_)) {
+    let has_base = catalog.bases_of(timeline_of(record)).next().is_some();
+    if !has_base || !matches!(record.member, RecordedLearner::Member(_)) {
         let of_base = base.membership.members().filter(|member| member.is_learner);
         learners.extend(of_base.map(|member| member.id));
         learners.extend(&record.learners);

@@ -167,3 +167,19 @@ async fn a_restore_to_a_time_before_a_failback_is_not_linked_as_a_promotion() ->
     sites[Berlin].restore(&archive.path("copy.db")).await?;
     assert_linked_as(&archive, &sites[Berlin], "restored").await
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_move_is_linked_although_the_new_learners_log_has_no_base() -> Result<()> {
+    let archive = Archive::in_directory()?;
+    let mut sites = Box::pin(archived_sites(&archive)).await?;
+    sites.kill_instance(0);
+    // This archive receives nothing from the new learner.
+    let outdated = Archive::in_directory()?;
+    std::fs::rename(archive.path("store"), outdated.path("store"))?;
+    sites.run("detach --yes").await?;
+    sites.run("attach --yes --to berlin").await?;
+    sites.restart_instance(0)?;
+    sites.wait_protected(Paris).await?;
+    sites.report("switch --to berlin").await?;
+    assert_linked_as(&outdated, &sites[Berlin], "promoted").await
+}
