@@ -105,16 +105,25 @@ impl LaterWrites {
         checkpoint: &Checkpoint,
         limits: ResponseLimits,
     ) -> Result<Self, Fatal> {
-        let notes = store
+        let mut notes = store
             .clone()
             .with_silence_limit(limits.first)
             .list_notes()
             .await?;
         let store = store.with_silence_limit(limits.later);
         let own = timeline_of(checkpoint);
-        let is_announced = notes.notes.iter().any(
-            |note| matches!(note, Note::Link { timeline, .. } if timeline.cluster == own.cluster),
-        );
+        let announces_primary = |note: &Note| match note {
+            Note::Link { timeline, .. } => timeline.cluster == own.cluster,
+            Note::Join { .. } | Note::Verdict { .. } => false,
+        };
+        // Notes are empty objects, which a copy of the archive may have omitted.
+        if !notes.notes.iter().any(announces_primary) {
+            for timeline in store.list_watches().await?.timelines() {
+                let origin = Origin::Pending;
+                notes.notes.insert(Note::Link { timeline, origin });
+            }
+        }
+        let is_announced = notes.notes.iter().any(announces_primary);
         // Version 0.3.0 announced no timeline.
         let log = Tail {
             timeline: own,

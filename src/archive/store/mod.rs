@@ -157,7 +157,7 @@ impl Store {
 
     pub async fn list(&self) -> Result<Catalog, Fatal> {
         let mut catalog = self.list_directory(OBJECTS, None).await?;
-        catalog.extend(self.list_directory(WATCHED, None).await?);
+        catalog.extend(self.list_watches().await?);
         // A timeline's first note is stored before its base, so this order cannot miss the note.
         catalog.extend(self.list_directory(NOTES, None).await?);
         Ok(catalog)
@@ -186,6 +186,10 @@ impl Store {
     pub(super) async fn list_after(&self, segment: &Object<Segment>) -> Result<Catalog, Fatal> {
         let log = format!("{}/{}", directory_of(segment.timeline), Segment::DIRECTORY);
         self.list_directory(&log, Some(&object_path(segment))).await
+    }
+
+    pub(super) async fn list_watches(&self) -> Result<Catalog, Fatal> {
+        self.list_directory(WATCHED, None).await
     }
 
     pub(super) async fn list_notes(&self) -> Result<Catalog, Fatal> {

@@ -367,3 +367,11 @@ async fn the_log_is_not_applied_again_after_a_part_of_a_snapshots_history() -> R
     ensure!(values(found) == values(expected), "{report}");
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_watch_is_recovered_from_a_copy_without_the_empty_objects() -> Result<()> {
+    let mut scene = Box::pin(Scene::after_outage(Source::Watch, 1)).await?;
+    let expected = scene.lose_primary().await?;
+    std::fs::remove_dir_all(scene.archive.path(&format!("store/{STREAM}/v2")))?;
+    scene.assert_promotes_with(expected).await.map(drop)
+}
