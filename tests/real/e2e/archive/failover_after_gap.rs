@@ -9,8 +9,8 @@ use serde_json::Value;
 use super::failover::{Scene, accept_loss, missing_writes, step, stopped_failover, values};
 use crate::harness::program::assert_contains_all;
 use crate::harness::{
-    Archive, Cluster, Link, META_PREFIX, PATIENCE, Quirks, S3, S3Front, Source, Terminal, Version,
-    bound, clusters, read_keys, report, seed, wait_in_sync,
+    Archive, Cluster, Link, META_PREFIX, PATIENCE, Quirks, S3, S3Front, STREAM, Source, Terminal,
+    Version, bound, clusters, read_keys, report, seed, wait_in_sync,
 };
 
 impl Scene {
