@@ -273,8 +273,8 @@ impl Archiver {
     }
 }
 
-/// For each timeline, the last segment with writes that waits for its upload in `data_dir`. An
-/// instance may be running.
+/// For each timeline, the last segment with writes that waits for its upload in `data_dir`, cut off
+/// after its last write. An instance may be running.
 pub fn last_spooled(data_dir: &Path) -> io::Result<Vec<Object<Segment>>> {
     let directory = data_dir.join(SPOOL_DIRECTORY);
     let mut found: Vec<Object<Segment>> = Vec::new();
@@ -287,16 +287,18 @@ pub fn last_spooled(data_dir: &Path) -> io::Result<Vec<Object<Segment>>> {
         if found.iter().any(|later| later.timeline == timeline) {
             continue;
         }
-        let segment = match file.seal() {
-            Ok(Some(sealed)) => sealed.segment,
+        let sealed = match file.seal() {
+            Ok(Some(sealed)) => sealed,
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             // The file is empty, or has just been uploaded.
             Ok(None) | Err(_) => continue,
         };
+        let mut segment = sealed.segment;
         // A kept base has the writes from before its watch.
-        if segment.content.last > segment.content.after
-            || kept.iter().any(|base| base.timeline == timeline)
-        {
+        let has_base = kept.iter().any(|base| base.timeline == timeline);
+        let of_base = has_base.then_some(segment.content.after);
+        if let Some(last) = sealed.last_write()?.or(of_base) {
+            segment.content.last = last;
             found.push(segment);
         }
     }
@@ -307,10 +309,51 @@ pub fn last_spooled(data_dir: &Path) -> io::Result<Vec<Object<Segment>>> {
 mod tests {
     use std::fs;
 
+    use prost::Message as _;
+
     use super::*;
     use crate::archive::object::Timeline;
     use crate::etcd::pb::archivepb::Record;
     use crate::etcd::pb::storagepb::KeyValue;
+    use crate::etcd::pb::{etcdpb, raftpb};
+
+    #[test]
+    fn a_login_after_the_last_write_does_not_count_as_spooled() {
+        let data_dir = tempfile::tempdir().unwrap();
+        let spool = data_dir.path().join(SPOOL_DIRECTORY);
+        fs::create_dir(&spool).unwrap();
+        let request = etcdpb::InternalRaftRequest {
+            header: Some(etcdpb::RequestHeader {
+                id: 1,
+                ..Default::default()
+            }),
+            ..Default::default()
+        };
+        let put = etcdpb::InternalRaftRequest {
+            put: Some(Default::default()),
+            ..request.clone()
+        };
+        let login = etcdpb::InternalRaftRequest {
+            authenticate: Some(Default::default()),
+            ..request
+        };
+        let entries = (6..)
+            .zip([put, login])
+            .map(|(index, request)| raftpb::Entry {
+                index,
+                data: request.encode_to_vec().into(),
+                ..Default::default()
+            });
+        let record = Record {
+            after: 5,
+            entries: entries.collect(),
+            ..Record::default()
+        };
+        let name = "0_8cc9da78b36d1115-ca3bace83d7c593e_3.6.1_3.6.1";
+        fs::write(spool.join(name), record.framed()).unwrap();
+        let spooled = last_spooled(data_dir.path()).unwrap();
+        assert_eq!(spooled[0].content.last, RaftIndex(6));
+    }
 
     #[test]
     fn only_segments_with_writes_count_as_spooled() {

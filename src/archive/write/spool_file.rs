@@ -13,6 +13,7 @@ use crate::archive::time::Timestamp;
 use crate::etcd::ids::RaftIndex;
 use crate::etcd::pb::archivepb::Record;
 use crate::pipeline::VersionRange;
+use crate::pipeline::entry::{self, Committed};
 
 /// What all records of a file have in common.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,6 +35,25 @@ pub(super) struct SpoolFile {
 pub(super) struct StoredSegment {
     pub(super) segment: Object<Segment>,
     pub(super) content: Bytes,
+}
+
+impl StoredSegment {
+    /// The last entry or revision that may change data. An unknown entry counts as such.
+    pub(super) fn last_write(&self) -> io::Result<Option<RaftIndex>> {
+        let Segment { after, last, .. } = self.segment.content;
+        if self.segment.timeline.is_watch() {
+            return Ok((last > after).then_some(last));
+        }
+        let is_harmless = |committed: &Committed| {
+            entry::decode(committed).is_ok_and(|entry| !entry.op.may_change_data())
+        };
+        Ok(segment::decode(&self.content)?
+            .into_iter()
+            .flat_map(|record| record.entries)
+            .map(Committed::from)
+            .rfind(|committed| !is_harmless(committed))
+            .map(|committed| committed.index))
+    }
 }
 
 impl SpoolFile {

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use tokio::time::{Instant, sleep};
+
 use super::recover_state::{Candidate, accepts_state, candidates, index_in};
 use crate::archive::read::{LaterWrites, ResponseLimits, Successor, timeline_of};
 use crate::archive::write::last_spooled;
@@ -23,6 +25,9 @@ const PREFLIGHT_LIMITS: ResponseLimits = ResponseLimits {
     first: Duration::from_secs(2),
     later: Duration::from_secs(2),
 };
+/// A running instance stores an entry within this time.
+const UPLOADED_WITHIN: Duration = Duration::from_secs(5);
+const READ_SPOOL_EVERY: Duration = Duration::from_millis(250);
 
 #[derive(Clone, Copy)]
 pub(super) enum Purpose {
@@ -144,7 +149,7 @@ fn unavailable_warning(error: &Fatal) -> Message {
 }
 
 /// The pending uploads of the instance on this host.
-pub(super) fn read_spool(clusters: &Clusters) -> Result<Vec<Object<Segment>>, Message> {
+fn read_spool(clusters: &Clusters) -> Result<Vec<Object<Segment>>, Message> {
     let data_dir = clusters.instance_data_dir.as_ref();
     let Some(data_dir) = data_dir.filter(|_| clusters.recovery.archive.is_some()) else {
         return Ok(Vec::new());
@@ -152,6 +157,23 @@ pub(super) fn read_spool(clusters: &Clusters) -> Result<Vec<Object<Segment>>, Me
     let shown = data_dir.display();
     last_spooled(data_dir)
         .map_err(|error| message!["cannot check {shown} for pending uploads: {error}"])
+}
+
+/// The pending uploads, after a routine upload has had its time if the standby needs it.
+pub(super) async fn await_upload(
+    clusters: &Clusters,
+    checkpoint: &Checkpoint,
+) -> Result<Vec<Object<Segment>>, Message> {
+    let deadline = Instant::now() + UPLOADED_WITHIN;
+    loop {
+        let spooled = read_spool(clusters)?;
+        let is_needed =
+            !clusters.recovery.accepts_loss && spool_warning(&spooled, checkpoint).is_some();
+        if !is_needed || Instant::now() >= deadline {
+            return Ok(spooled);
+        }
+        sleep(READ_SPOOL_EVERY).await;
+    }
 }
 
 /// The warning about writes that have reached neither the standby nor the store.

@@ -7,7 +7,7 @@
 
 use super::compare_history::{History, compare_history};
 use super::open_archive::{
-    OpenArchive, Purpose, open, read_spool, restore_hint, spool_warning, successor_warning,
+    OpenArchive, Purpose, await_upload, open, restore_hint, spool_warning, successor_warning,
     unchecked_warning,
 };
 use super::recover_state::{self, Candidate, accepts_state, candidates, index_in};
@@ -93,7 +93,8 @@ pub(crate) async fn recover_from_archive(
         return Ok(FromArchive::default());
     }
     // The spool comes first, so that an upload during the recovery does not go unnoticed.
-    let spooled = read_spool(clusters).unwrap_or_else(|warning| {
+    let spooled = await_upload(clusters, &read_checkpoint(clusters).await?).await;
+    let spooled = spooled.unwrap_or_else(|warning| {
         steps.warning("spool-not-checked", warning);
         Vec::new()
     });
