@@ -82,13 +82,12 @@ pub enum Op {
 }
 
 impl Op {
-    /// False if the request cannot change a key, a lease, a user or a role.
+    /// False if the request cannot change a key, a lease, a user, a role or the membership.
     #[must_use]
     pub fn may_change_data(&self) -> bool {
         !matches!(
             self,
             Self::Empty
-                | Self::ConfChange(_)
                 | Self::V2 { .. }
                 | Self::Range(_)
                 | Self::Compaction(_)
