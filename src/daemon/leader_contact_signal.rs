@@ -72,7 +72,7 @@ impl ActiveInstance {
             .as_ref()
             .and_then(|joined| joined.transport.identity());
         let learner = identity.map(|identity| Signal::Learner(identity.us));
-        // Whoever sees the contact also finds the learner.
+        // A command that sees the contact also finds the learner.
         learner.into_iter().chain([Signal::LeaderContact]).collect()
     }
 }
