@@ -124,7 +124,9 @@ impl Archive {
     /// The revisions that `history` lists, which must be in order and list no key twice.
     pub async fn listed_revisions(&self) -> Result<Vec<i64>> {
         let mut changes = Vec::new();
-        for line in self.text(&["history", "--json"]).await?.lines() {
+        // By default, `history` omits a fixture once it is a day old.
+        let history = ["history", "--json", "--since=2026-01-01T00:00:00Z"];
+        for line in self.text(&history).await?.lines() {
             let change: Value = serde_json::from_str(line)?;
             let revision = change["revision"].as_i64().context("no revision")?;
             changes.push((revision, change["key"].to_string()));
