@@ -113,7 +113,8 @@ pub(in crate::archive) async fn find_origin(
 }
 
 /// True if `own` records the history that `other` does, and has reached the end of `other`. A
-/// cluster that has gone back to old data therefore does not pass as `own`.
+/// cluster that has gone back to old data therefore does not pass as `own`. Neither does one that
+/// was promoted between the two, because it has the data of another cluster.
 pub(in crate::archive) async fn is_same_history(
     loader: &Loader,
     own: &Range<'_>,
@@ -122,6 +123,14 @@ pub(in crate::archive) async fn is_same_history(
     let mut old = Replay::start(loader, *other.last_base()).await?;
     let revision = old.roll(&other.segments, Until::End).await?.revision;
     let new = replay_to(loader, own, revision).await?;
+    // A rejoin overwrites the abandoned keys, so none of them is left to contradict `other`.
+    let opening = new
+        .past
+        .state
+        .key(&reserved::open_key(&loader.store.stream));
+    if opening.is_some_and(|open| open.created > revision) {
+        return Ok(false);
+    }
     let has_learner = old
         .past
         .membership

@@ -260,7 +260,17 @@ async fn an_abandoned_site_is_not_restored_as_the_latest_state() -> Result<()> {
     let refusal = sites.try_run("restore latest.db").await?;
     let printed = String::from_utf8(refusal.stderr)?;
     ensure!(printed.contains("timeline-ambiguous"), "{printed}");
-    Ok(())
+
+    sites[Berlin].restart(0).await?;
+    sites.report("rejoin berlin").await?;
+    sites.wait_replicating(Paris).await?;
+    sites.report("switch --to berlin").await?;
+    eventually("berlin follows paris again", PATIENCE, async || {
+        let listing = archive.text(&["archive"]).await?;
+        ensure!(listing.matches("follows").count() == 3, "{listing}");
+        Ok(())
+    })
+    .await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
