@@ -11,6 +11,8 @@ use crate::archive::object::Feed;
 
 /// A feed that has not been complete for this long has stopped. Longer than a takeover.
 pub(super) const STOPPED_AFTER: Duration = Duration::from_secs(8);
+/// How long an arriving log waits for an interrupted watch to open again.
+const RESUMED_WITHIN: Duration = Duration::from_secs(15);
 const STEADY_AFTER_MIN: Duration = Duration::from_secs(180);
 const STEADY_AFTER_MAX: Duration = Duration::from_secs(3600);
 /// If the log stops again within this time, it must be steady for twice as long.
@@ -35,6 +37,9 @@ pub(super) enum Health {
 pub(super) struct Situation {
     pub(super) log: Health,
     pub(super) watch: Health,
+    /// The previous process left a watch of the log's cluster, from which the log has not taken
+    /// over. Only that watch may lead from a base to the writes since.
+    pub(super) is_watch_interrupted: bool,
     /// The feed that another instance is seen to record.
     pub(super) other: Option<Feed>,
     /// The primary responds, and has had the time to send its log.
@@ -67,10 +72,8 @@ impl FeedPolicy {
     pub(super) fn choose(&mut self, situation: Situation, now: Instant) -> Choice {
         let is_arriving = situation.log == Health::Arriving;
         self.steady_since = is_arriving.then(|| self.steady_since.unwrap_or(now));
-        let is_steady = self
-            .steady_since
-            .is_some_and(|since| now - since >= self.steady_after);
-        let choice = self.choice_in(situation, is_steady);
+        let steady_for = self.steady_since.map(|since| now - since);
+        let choice = self.choice_in(situation, steady_for);
         match (self.last, choice) {
             (Choice::Own(Feed::Events), Choice::Own(Feed::Log)) => self.returned_at = Some(now),
             (Choice::Own(Feed::Log) | Choice::Nothing, Choice::Own(Feed::Events)) => {
@@ -93,14 +96,17 @@ impl FeedPolicy {
         choice
     }
 
-    fn choice_in(&self, situation: Situation, is_steady: bool) -> Choice {
+    fn choice_in(&self, situation: Situation, steady_for: Option<Duration>) -> Choice {
         let Situation {
             log, watch, other, ..
         } = situation;
         let is_own_turn = self.is_recorder || situation.is_neglected;
-        if is_steady {
+        let is_resuming = situation.is_watch_interrupted
+            && other.is_none()
+            && steady_for.is_some_and(|time| time < RESUMED_WITHIN);
+        if steady_for.is_some_and(|time| time >= self.steady_after) {
             Choice::Own(Feed::Log)
-        } else if watch == Health::Arriving {
+        } else if watch == Health::Arriving || is_resuming {
             Choice::Own(Feed::Events)
         } else if log == Health::Arriving && other != Some(Feed::Events) {
             Choice::Own(Feed::Log)
@@ -132,6 +138,7 @@ mod tests {
             |(log, watch, other, can_watch, is_neglected)| Situation {
                 log,
                 watch,
+                is_watch_interrupted: false,
                 other,
                 can_watch,
                 is_neglected,
@@ -151,6 +158,22 @@ mod tests {
         }
     }
 
+    #[test]
+    fn the_log_takes_over_if_an_interrupted_watch_does_not_open() {
+        let situation = Situation {
+            log: Health::Arriving,
+            watch: Health::Failing,
+            is_watch_interrupted: true,
+            other: None,
+            can_watch: false,
+            is_neglected: false,
+        };
+        let start = Instant::now();
+        let mut policy = FeedPolicy::new(true);
+        assert_eq!(policy.choose(situation, start), WATCH);
+        assert_eq!(policy.choose(situation, start + RESUMED_WITHIN), LOG);
+    }
+
     /// The changes of feed in two hours, if the log stops for 20 s once in each period.
     fn changes_with_outages_every(seconds: u64) -> usize {
         let start = Instant::now();
@@ -168,6 +191,7 @@ mod tests {
                 } else {
                     Health::Absent
                 },
+                is_watch_interrupted: false,
                 other: None,
                 can_watch: true,
                 is_neglected: false,

@@ -40,6 +40,8 @@ pub(super) struct Supervisor {
     log_seen_at: Instant,
     /// The timeline of the last watch can be resumed.
     has_position: bool,
+    /// The cluster that the previous process was watching, until that watch is closed.
+    interrupted: Option<ClusterId>,
 }
 
 struct RunningLookout {
@@ -65,7 +67,8 @@ fn last_complete(recording: &Recording) -> Instant {
 
 impl Supervisor {
     pub(super) fn new(archiver: Arc<Archiver>) -> Self {
-        let has_position = WatchPosition::load(&archiver.directory).is_some();
+        let position = WatchPosition::load(&archiver.directory);
+        let has_position = position.is_some();
         Self {
             policy: FeedPolicy::new(has_position || !archiver.setup.has_standby),
             archiver,
@@ -77,6 +80,7 @@ impl Supervisor {
             recorded: None,
             log_seen_at: Instant::now(),
             has_position,
+            interrupted: position.map(|position| position.timeline.cluster),
         }
     }
 
@@ -108,6 +112,9 @@ impl Supervisor {
         let situation = Situation {
             log: log_health,
             watch: self.health_of_watch(),
+            is_watch_interrupted: log
+                .as_ref()
+                .is_some_and(|log| self.interrupted == Some(log.timeline.cluster)),
             other: others
                 .and_then(|others| others.recorded())
                 .map(|timeline| timeline.feed),
@@ -252,6 +259,7 @@ impl Supervisor {
             Task::Watch.clear(&self.archiver.inventory.status);
             self.archiver.upload_now.notify_one();
         }
+        self.interrupted = None;
         if std::mem::take(&mut self.has_position) {
             self.archiver.spool.in_directory(WatchPosition::delete);
         }

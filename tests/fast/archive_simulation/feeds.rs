@@ -330,6 +330,21 @@ async fn a_watch_stands_in_for_the_log_without_a_gap() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_restart_before_the_log_has_taken_over_leaves_no_gap() {
+    let mut pair = Pair::start(0, 1, true, HOUR).await;
+    pair.stop_log();
+    pair.pass(MINUTE).await;
+    pair.resume_log(true);
+    pair.pass(20 * SECOND).await;
+    pair.restart(0, false).await;
+    pair.resume_log(false);
+    pair.pass(4 * MINUTE).await;
+    pair.check_settled();
+    pair.check_archive(HOUR).await;
+    assert_eq!(pair.primary.lock().snapshots, 3);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_standby_that_fails_every_minute_causes_at_most_three_bases() {
     for instances in [1, 2] {
         let mut pair = Pair::start(0, instances, true, HOUR).await;
