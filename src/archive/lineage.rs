@@ -110,6 +110,29 @@ impl Catalog {
             .collect()
     }
 
+    /// The last timeline of each history, among the ranges that had begun by `time`.
+    pub(super) fn ends_at(&self, time: Timestamp) -> Vec<Timeline> {
+        let mut ranges = self.usable_ranges();
+        ranges.retain(|range| range.start_time() <= time);
+        self.ends(&ranges)
+            .into_iter()
+            .map(Range::timeline)
+            .collect()
+    }
+
+    /// True if a watch that has ended must no longer get its first base, which was taken at `time`.
+    ///
+    /// Another cluster's later base does not have the watch's writes, so it counts only if the
+    /// watch has no timeline to join. The watch would then be linked as the latest promotion.
+    pub(super) fn has_superseded(&self, watch: Timeline, time: Timestamp) -> bool {
+        let can_join = self
+            .ends_at(time)
+            .iter()
+            .any(|end| end.cluster == watch.cluster);
+        let mut later = self.bases.iter().filter(|base| base.content.time > time);
+        later.any(|base| base.timeline.cluster == watch.cluster || !can_join)
+    }
+
     /// The segments that follow the end of a history, and that no base leads to.
     pub(super) fn stranded(&self, end: &Range<'_>) -> Vec<&Object<Segment>> {
         let own = self.segments_of(end.timeline());

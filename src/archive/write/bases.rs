@@ -117,12 +117,10 @@ impl BaseKeeper {
         let disk = Arc::clone(&archiver.loader.disk).lock_owned().await;
         let saving = tokio::task::spawn_blocking(move || {
             let _disk = disk;
-            let kept = KeptBase::save(&archiver.directory, timeline, &snapshot);
-            let kept = kept.map_err(|error| archiver.loader.scratch.failed(&error))?;
-            archiver.kept_bases.send_modify(|all| {
-                all.retain(|earlier| earlier.timeline.cluster != timeline.cluster);
-                all.push(kept);
-            });
+            let failed = |error| archiver.loader.scratch.failed(&error);
+            KeptBase::save(&archiver.directory, timeline, &snapshot).map_err(failed)?;
+            let kept = KeptBase::list(&archiver.directory).map_err(failed)?;
+            archiver.kept_bases.send_replace(kept);
             Ok::<_, Fatal>(())
         });
         saving.await.map_err(|_| Fatal::panicked())??;

@@ -115,7 +115,7 @@ impl<'a> Joiner<'a> {
                 && !self.others.contains(&catalog.group_of(*other))
                 && (has_watch(own) || has_watch(*other))
         };
-        catalog.bases_of(own).next()?;
+        let first = catalog.bases_of(own).next()?;
         catalog
             .bases
             .iter()
@@ -123,6 +123,11 @@ impl<'a> Joiner<'a> {
             .find(is_candidate)?;
         let ranges = catalog.usable_ranges();
         let ends = catalog.ends(&ranges).into_iter();
-        ends.map(|end| end.timeline()).find(is_candidate)
+        let mut ends: Vec<_> = ends.map(Range::timeline).collect();
+        // A kept base may reach the store only after its cluster has been replaced.
+        if self.recording.is_none() {
+            ends.extend(catalog.ends_at(first.content.time));
+        }
+        ends.into_iter().find(is_candidate)
     }
 }

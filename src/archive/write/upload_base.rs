@@ -128,10 +128,9 @@ async fn upload_kept(archiver: &Archiver, kept: &KeptBase) -> Result<(), Fatal> 
     Ok(())
 }
 
-/// Once another instance has continued the archive, an ended watch would be a second history.
 fn is_obsolete(inventory: &Inventory, kept: &KeptBase) -> bool {
     let has_ended = inventory.own_watch() != Some(kept.timeline);
     let catalog = inventory.catalog.borrow();
-    let mut bases = catalog.bases.iter();
-    bases.any(|base| base.timeline == kept.timeline || has_ended && base.content.time > kept.time)
+    let is_stored = catalog.bases_of(kept.timeline).next().is_some();
+    is_stored || has_ended && catalog.has_superseded(kept.timeline, kept.time)
 }

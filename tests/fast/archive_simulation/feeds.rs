@@ -361,8 +361,8 @@ async fn a_standby_that_fails_every_minute_causes_at_most_three_bases() {
     }
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_base_that_is_uploaded_after_the_loss_of_the_primary_continues_the_history() {
+/// The store is still down afterwards.
+async fn lose_primary_with_kept_base() -> Pair {
     let mut pair = Pair::start(0, 1, true, HOUR).await;
     pair.settled_at = Instant::now() + HOUR;
     pair.set_health(Health::Down);
@@ -372,6 +372,36 @@ async fn a_base_that_is_uploaded_after_the_loss_of_the_primary_continues_the_his
     assert_eq!(pair.primary.lock().snapshots, 2);
     pair.instances[0].can_watch = false;
     pair.restart(0, false).await;
+    pair
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_kept_base_is_uploaded_although_another_cluster_has_replaced_the_primary() {
+    let pair = lose_primary_with_kept_base().await;
+    let (archived, _) = restore(&pair.objects, None, Target::Latest).await.unwrap();
+    let store = FaultyStore::of(&pair.objects);
+    let mut successor = Site::stopped(Primary::restored(archived, 8), store, HOUR, Instant::now());
+    successor.clock = pair.instances[0].clock.clone();
+    sleep(MINUTE).await;
+    successor.start();
+    for _ in 0..30 {
+        successor.primary.lock().put("restored", "");
+        successor.record();
+        sleep(SECOND).await;
+    }
+    pair.set_health(Health::Up);
+    sleep(MINUTE).await;
+    let lost = pair.primary.lock().state.clone();
+    let revision = Target::Revision(Revision(lost.revision));
+    let (state, _) = restore(&pair.objects, None, revision).await.unwrap();
+    assert_eq!(state, lost);
+    let (latest, _) = restore(&pair.objects, None, Target::Latest).await.unwrap();
+    assert_eq!(latest, successor.primary.lock().state);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_base_that_is_uploaded_after_the_loss_of_the_primary_continues_the_history() {
+    let pair = lose_primary_with_kept_base().await;
     pair.set_health(Health::Up);
     sleep(MINUTE).await;
     let (latest, _) = restore(&pair.objects, None, Target::Latest).await.unwrap();
