@@ -172,6 +172,26 @@ impl Catalog {
             })
     }
 
+    /// The time since which the history of `last` has no gap. Only a watch continues another
+    /// timeline without one, or is continued in that way.
+    pub(super) fn gapless_since(&self, ranges: &[Range<'_>], last: &Range<'_>) -> Timestamp {
+        let ancestry = self.ancestry(last.timeline());
+        let mut timeline = last.timeline();
+        let mut since = last.from();
+        while let Some(earlier) = ranges.iter().find(|range| {
+            let other = range.timeline();
+            other != timeline
+                && ancestry.contains(&other)
+                && (other.is_watch() || timeline.is_watch())
+                && range.from() < since
+                && since <= range.until
+        }) {
+            timeline = earlier.timeline();
+            since = earlier.from();
+        }
+        since
+    }
+
     /// The ranges of one cluster do not hide the gaps of another.
     #[must_use]
     pub fn gaps(&self) -> Vec<Gap> {

@@ -16,6 +16,7 @@ use crate::archive::object::{Base, Object, Segment};
 use crate::archive::range::Range;
 use crate::archive::read::{Loader, Replay, Until};
 use crate::archive::read_error::{Obstacle, ReadError};
+use crate::archive::time::Timestamp;
 use crate::etcd::backoff::Backoff;
 use crate::exit::Fatal;
 use crate::text::message;
@@ -143,7 +144,9 @@ impl Verifier {
             ends.filter(|end| !catalog.are_joined(*end, timeline) && is_linked && !own.is_empty());
         let is_current = verified.is_some_and(|(range, _)| catalog.reaches_end_of_log(range));
         let reported = verified.filter(|_| is_linked);
-        let reported = reported.map(|(range, replay)| restorable(range, replay));
+        let reported = reported.map(|(range, replay)| {
+            restorable(range, replay, catalog.gapless_since(&ranges, range))
+        });
         inventory.status.send_modify(|status| {
             // After a change of feed, the last range stands until the new one is verified.
             let earlier = status.restorable.filter(|earlier| {
@@ -218,7 +221,7 @@ fn leads_to(range: &Range<'_>, replay: &Replay) -> bool {
     range.bases.contains(&&replay.base) && replay.index() <= range.last && has_same_versions
 }
 
-fn restorable(range: &Range<'_>, replay: &Replay) -> Restorable {
+fn restorable(range: &Range<'_>, replay: &Replay, from: Timestamp) -> Restorable {
     let reached = replay.reached(Until::End);
     // Entries that arrive late extend a range, but do not make it current.
     let until = reached.complete_until.unwrap_or(reached.time);
@@ -230,7 +233,7 @@ fn restorable(range: &Range<'_>, replay: &Replay) -> Restorable {
     };
     Restorable {
         timeline: range.timeline(),
-        from: range.from().min(until),
+        from: from.min(until),
         until,
     }
 }

@@ -170,6 +170,11 @@ impl Pair {
         );
     }
 
+    fn gapless_since(&self) -> Timestamp {
+        let active = &self.instances[self.active.unwrap()];
+        active.status().restorable.unwrap().from
+    }
+
     fn open_watches(&self) -> usize {
         Arc::strong_count(&self.primary.lock().watches) - 1
     }
@@ -311,6 +316,7 @@ async fn a_watch_stands_in_for_the_log_without_a_gap() {
         let mut pair = Pair::start(0, instances, true, HOUR).await;
         pair.check_settled();
         assert_eq!(pair.primary.lock().snapshots, 1);
+        let since = pair.gapless_since();
         pair.stop_log();
         pair.pass(MINUTE).await;
         for instance in 0..instances {
@@ -326,6 +332,7 @@ async fn a_watch_stands_in_for_the_log_without_a_gap() {
         pair.check_settled();
         pair.check_archive(HOUR).await;
         assert_eq!(pair.primary.lock().snapshots, 3);
+        assert_eq!(pair.gapless_since(), since);
     }
 }
 
