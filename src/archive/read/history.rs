@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::deletion_mark::{DeletionMark, namespace_of};
 use super::key_changes::{KeyChange, KeyChanges, KeyVersions, RequestKind, Resumption, Vanished};
 use super::past_state::PastState;
 use super::read_order::{Stretch, take_next};
 use super::reader::{Reader, Replayed};
 use super::replay::{Reached, Replay, Step, Until};
 use super::selection::Selection;
+use super::step_changes::{changes_of, keys_to_delete};
 use super::watched_times::WatchedTimes;
 use crate::archive::catalog::Catalog;
 use crate::archive::note::Relation;
@@ -19,10 +19,8 @@ use crate::archive::range::Range;
 use crate::archive::target::Target;
 use crate::archive::time::Timestamp;
 use crate::etcd::ids::Revision;
-use crate::etcd::pb::etcdpb::request_op::Request;
 use crate::etcd::revision_range::RevisionRange;
 use crate::exit::{Cause, Fatal};
-use crate::pipeline::entry::Op;
 use crate::text::{Message, message};
 
 /// An accident may have begun this long before the time that is asked for.
@@ -429,92 +427,4 @@ impl<'a> Walk<'a> {
         });
         Ok(rolled.map(drop)?)
     }
-}
-
-/// A change has only the deleted ranges, so `live` tracks the selected keys that exist.
-fn changes_of(
-    step: &Step<'_>,
-    timeline: Timeline,
-    selection: &Selection,
-    live: &mut KeyVersions,
-) -> Result<Option<KeyChanges>, Fatal> {
-    let mut keys = Vec::new();
-    for range in step.change.deletes.iter() {
-        keys.extend(
-            live.range::<[u8], _>(range.bounds())
-                .map(|(key, before)| KeyChange {
-                    key: key.clone(),
-                    before: Some(*before),
-                    after: None,
-                }),
-        );
-    }
-    for deleted in &keys {
-        live.remove(&deleted.key);
-    }
-    for (key, row) in &step.change.puts {
-        if selection.contains(key) {
-            // The copy does not keep the segment's buffer alive.
-            let key = Bytes::copy_from_slice(key);
-            let mut after = step.past.version(&row.meta)?;
-            if live.contains_key(&key) && is_in_marked_namespace(&key, step.past)? {
-                after.mark = DeletionMark::Present;
-            }
-            let before = live.insert(key.clone(), after);
-            keys.push(KeyChange {
-                key,
-                before,
-                after: Some(after),
-            });
-        }
-    }
-    if keys.is_empty() {
-        return Ok(None);
-    }
-    let user = step.entry.map(|entry| entry.header.username.clone());
-    Ok(Some(KeyChanges {
-        timeline,
-        revision: step.past.state.position().revision,
-        time: step.time,
-        is_late: step.is_late,
-        user: user.unwrap_or_default(),
-        request: step.request,
-        may_be_release: may_be_release(step),
-        keys,
-    }))
-}
-
-fn may_be_release(step: &Step<'_>) -> bool {
-    let is_conditional = |request: &Op| matches!(request, Op::Txn(txn) if !txn.compare.is_empty());
-    step.request == RequestKind::Keys
-        && step.change.puts.is_empty()
-        && step.change.deletes.iter().count() == 1
-        && step.entry.is_none_or(|entry| is_conditional(&entry.op))
-}
-
-/// An update there is a part of the deletion: it marks an encrypted object, or fails a Job.
-fn is_in_marked_namespace(key: &[u8], past: &PastState) -> Result<bool, Fatal> {
-    let namespace = namespace_of(key).and_then(|namespace| past.state.key(&namespace));
-    namespace.map_or(Ok(false), |namespace| {
-        Ok(past.version(namespace)?.is_marked())
-    })
-}
-
-/// The single keys that a request deletes if its conditions hold.
-fn keys_to_delete(request: &Op) -> Vec<&Bytes> {
-    let mut deletions = Vec::new();
-    if let Op::DeleteRange(deletion) = request {
-        deletions.push(deletion);
-    } else if let Op::Txn(transaction) = request {
-        for operation in &transaction.success {
-            if let Some(Request::RequestDeleteRange(deletion)) = &operation.request {
-                deletions.push(deletion);
-            }
-        }
-    }
-    deletions.retain(|deletion| deletion.range_end.is_empty());
-    deletions
-        .into_iter()
-        .map(|deletion| &deletion.key)
-        .collect()
 }

@@ -14,6 +14,7 @@ mod read_order;
 mod reader;
 mod replay;
 mod selection;
+mod step_changes;
 mod value_file;
 mod verify;
 mod watched_times;
