@@ -14,6 +14,7 @@ use crate::etcd::ids::RaftIndex;
 use crate::etcd::pb::archivepb::Record;
 use crate::pipeline::VersionRange;
 use crate::pipeline::entry::{self, Committed};
+use crate::pipeline::resolve::may_change_data;
 
 /// What all records of a file have in common.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,7 +46,7 @@ impl StoredSegment {
             return Ok((last > after).then_some(last));
         }
         let is_harmless = |committed: &Committed| {
-            entry::decode(committed).is_ok_and(|entry| !entry.op.may_change_data())
+            entry::decode(committed).is_ok_and(|entry| !may_change_data(&entry.op))
         };
         Ok(segment::decode(&self.content)?
             .into_iter()

@@ -82,30 +82,6 @@ pub enum Op {
 }
 
 impl Op {
-    /// False if the request cannot change a key, a lease, a user, a role or the membership.
-    #[must_use]
-    pub fn may_change_data(&self) -> bool {
-        !matches!(
-            self,
-            Self::Empty
-                | Self::V2 { .. }
-                | Self::Range(_)
-                | Self::Compaction(_)
-                | Self::LeaseCheckpoint(_)
-                | Self::Alarm(_)
-                | Self::Authenticate(_)
-                | Self::AuthStatus
-                | Self::AuthUserGet
-                | Self::AuthUserList
-                | Self::AuthRoleList
-                | Self::AuthRoleGet
-                | Self::ClusterVersionSet(_)
-                | Self::ClusterMemberAttrSet(_)
-                | Self::DowngradeInfoSet(_)
-                | Self::DowngradeVersionTest
-        )
-    }
-
     /// The cluster version (the minor version of the oldest member), if the entry sets it.
     #[must_use]
     pub fn cluster_version(&self) -> Option<Version> {

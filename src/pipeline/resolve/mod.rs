@@ -66,6 +66,7 @@ pub use auth::{
 pub use change::{Change, Row, Value};
 pub use digest::{Digest, DigestKey, Values};
 pub use error::{DisplayKey, ResolveError, ResolveProblem};
+pub use request_class::may_change_data;
 pub use resolved::{Cause, Disagreement, EntryOutcome, Resolved};
 pub use state::{
     DEFAULT_LEASE_TTL_MIN, KeyMeta, Lease, Position, PrimaryState, ResolverSettings, UNKNOWN_TTL,

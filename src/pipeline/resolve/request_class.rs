@@ -69,4 +69,24 @@ impl<'a> RequestClass<'a> {
     }
 }
 
+/// False if the request cannot change a key, a lease, a user, a role or the membership.
+#[must_use]
+pub fn may_change_data(op: &Op) -> bool {
+    match RequestClass::of(op) {
+        RequestClass::Put(_)
+        | RequestClass::DeleteRange(_)
+        | RequestClass::Txn(_)
+        | RequestClass::LeaseGrant(_)
+        | RequestClass::LeaseRevoke(_)
+        | RequestClass::Admin(_) => true,
+        RequestClass::Compaction(_)
+        | RequestClass::LeaseCheckpoint(_)
+        | RequestClass::Alarm(_)
+        | RequestClass::Range
+        | RequestClass::MemberStarted => false,
+        // The primary state does not include the membership.
+        RequestClass::Nothing(_) => matches!(op, Op::ConfChange(_)),
+    }
+}
+
 pub(super) const CLUSTER_INFORMATION: &str = "cluster information";
