@@ -15,9 +15,8 @@ use super::kept_base::KeptBase;
 use super::recording::Recording;
 use super::snapshot_rate_limit::Pace;
 use super::spool::{Closing, Spool};
-use super::spool_file::{SpoolFile, StoredSegment};
+use super::spool_file::{SpoolFile, SpooledWrites, StoredSegment};
 use super::status::{ArchiveStatus, Task};
-use crate::archive::object::{Object, Segment};
 use crate::archive::range::Range;
 use crate::archive::read::Loader;
 use crate::archive::scratch::Scratch;
@@ -273,11 +272,11 @@ impl Archiver {
     }
 }
 
-/// For each timeline, the last segment with writes that waits for its upload in `data_dir`, cut off
-/// after its last write. An instance may be running.
-pub fn last_spooled(data_dir: &Path) -> io::Result<Vec<Object<Segment>>> {
+/// For each timeline, the writes that wait for their upload in `data_dir`. An instance may be
+/// running.
+pub fn last_spooled(data_dir: &Path) -> io::Result<Vec<SpooledWrites>> {
     let directory = data_dir.join(SPOOL_DIRECTORY);
-    let mut found: Vec<Object<Segment>> = Vec::new();
+    let mut found: Vec<SpooledWrites> = Vec::new();
     if !directory.try_exists()? {
         return Ok(found);
     }
@@ -287,19 +286,11 @@ pub fn last_spooled(data_dir: &Path) -> io::Result<Vec<Object<Segment>>> {
         if found.iter().any(|later| later.timeline == timeline) {
             continue;
         }
-        let sealed = match file.seal() {
-            Ok(Some(sealed)) => sealed,
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            // The file is empty, or has just been uploaded.
-            Ok(None) | Err(_) => continue,
-        };
-        let mut segment = sealed.segment;
-        // A kept base has the writes from before its watch.
-        let has_base = kept.iter().any(|base| base.timeline == timeline);
-        let of_base = has_base.then_some(segment.content.after);
-        if let Some(last) = sealed.last_write()?.or(of_base) {
-            segment.content.last = last;
-            found.push(segment);
+        match file.writes(kept.iter().any(|base| base.timeline == timeline)) {
+            Ok(writes) => found.extend(writes),
+            // The file has just been uploaded.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            Err(error) => return Err(error),
         }
     }
     Ok(found)
@@ -352,7 +343,7 @@ mod tests {
         let name = "0_8cc9da78b36d1115-ca3bace83d7c593e_3.6.1_3.6.1";
         fs::write(spool.join(name), record.framed()).unwrap();
         let spooled = last_spooled(data_dir.path()).unwrap();
-        assert_eq!(spooled[0].content.last, RaftIndex(6));
+        assert_eq!(spooled[0].last, RaftIndex(6));
     }
 
     #[test]
@@ -362,7 +353,7 @@ mod tests {
         fs::create_dir(&spool).unwrap();
         let ends = || {
             let segments = last_spooled(data_dir.path()).unwrap();
-            Vec::from_iter(segments.iter().map(|segment| segment.content.last.0))
+            Vec::from_iter(segments.iter().map(|segment| segment.last.0))
         };
         let timeline = Timeline::of_watch(ClusterId(1), 1);
         let mut record = Record {

@@ -38,23 +38,34 @@ pub(super) struct StoredSegment {
     pub(super) content: Bytes,
 }
 
-impl StoredSegment {
-    /// The last entry or revision that may change data. An unknown entry counts as such.
-    pub(super) fn last_write(&self) -> io::Result<Option<RaftIndex>> {
-        let Segment { after, last, .. } = self.segment.content;
-        if self.segment.timeline.is_watch() {
-            return Ok((last > after).then_some(last));
+/// The writes of a timeline that wait for their upload.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SpooledWrites {
+    pub timeline: Timeline,
+    /// The last entry or revision that may change data.
+    pub last: RaftIndex,
+    /// The arrival of the last record in that write's file.
+    pub time: Timestamp,
+}
+
+/// The last entry that may change data. An unknown entry counts as such.
+fn last_write(records: &[Bytes]) -> io::Result<Option<RaftIndex>> {
+    let is_harmless = |committed: &Committed| {
+        entry::decode(committed).is_ok_and(|entry| !may_change_data(&entry.op))
+    };
+    for record in records.iter().rev() {
+        let entries = Record::decode(record.clone())?.entries;
+        let mut entries = entries.into_iter().map(Committed::from);
+        if let Some(write) = entries.rfind(|committed| !is_harmless(committed)) {
+            return Ok(Some(write.index));
         }
-        let is_harmless = |committed: &Committed| {
-            entry::decode(committed).is_ok_and(|entry| !may_change_data(&entry.op))
-        };
-        Ok(segment::decode(&self.content)?
-            .into_iter()
-            .flat_map(|record| record.entries)
-            .map(Committed::from)
-            .rfind(|committed| !is_harmless(committed))
-            .map(|committed| committed.index))
     }
+    Ok(None)
+}
+
+/// Removes the intact frames from `rest`, and returns their encoded records.
+fn take_records(rest: &mut Bytes) -> Vec<Bytes> {
+    std::iter::from_fn(|| segment::take_frame(rest)).collect()
 }
 
 impl SpoolFile {
@@ -103,27 +114,51 @@ impl SpoolFile {
         })
     }
 
+    fn segment_of(&self, records: &[Bytes]) -> io::Result<Option<Segment>> {
+        let Some((first, last)) = records.first().zip(records.last()) else {
+            return Ok(None);
+        };
+        let last = Record::decode(last.clone())?;
+        Ok(Some(Segment {
+            after: RaftIndex(Record::decode(first.clone())?.after),
+            time: Timestamp(last.time),
+            last: RaftIndex(last.last()),
+            versions: self.origin.versions,
+        }))
+    }
+
+    /// `has_base` is true if a kept base has the writes from before the file's watch.
+    pub(super) fn writes(&self, has_base: bool) -> io::Result<Option<SpooledWrites>> {
+        let records = take_records(&mut fs::read(&self.path)?.into());
+        let Some(segment) = self.segment_of(&records)? else {
+            return Ok(None);
+        };
+        let timeline = self.origin.timeline;
+        let written = if timeline.is_watch() {
+            (segment.last > segment.after).then_some(segment.last)
+        } else {
+            last_write(&records)?
+        };
+        let last = written.or(has_base.then_some(segment.after));
+        Ok(last.map(|last| SpooledWrites {
+            timeline,
+            last,
+            time: segment.time,
+        }))
+    }
+
     /// The segment with the file's intact records, if there are any. A crash can leave a torn one.
     pub(super) fn seal(&self) -> io::Result<Option<StoredSegment>> {
         let all = Bytes::from(fs::read(&self.path)?);
         let mut rest = all.clone();
-        let mut frames = std::iter::from_fn(|| segment::take_frame(&mut rest));
-        let first = frames.next();
-        let last = frames.last();
+        let records = take_records(&mut rest);
         if !rest.is_empty() {
             let file = self.path.display();
             let bytes = rest.len();
             tracing::warn!(%file, bytes, "discarding the invalid end of a spool file");
         }
-        let Some(first) = first else {
+        let Some(content) = self.segment_of(&records)? else {
             return Ok(None);
-        };
-        let last = Record::decode(last.unwrap_or_else(|| first.clone()))?;
-        let content = Segment {
-            after: RaftIndex(Record::decode(first)?.after),
-            time: Timestamp(last.time),
-            last: RaftIndex(last.last()),
-            versions: self.origin.versions,
         };
         let stored = segment::compress(&all[..all.len() - rest.len()])?;
         Ok(Some(StoredSegment {

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use super::options::{ReaderArgs, TargetArgs, warn_if_incomplete};
 use super::progress::with_progress;
 use crate::archive::read::Reached;
-use crate::archive::write::last_spooled;
-use crate::archive::{Object, Segment, Target, Timestamp};
+use crate::archive::write::{SpooledWrites, last_spooled};
+use crate::archive::{Target, Timestamp};
 use crate::cli::initial_cluster::{self, restore_commands};
 use crate::cli::output;
 use crate::command::archive::{InitialMember, Restored, restore};
@@ -86,7 +86,7 @@ pub(in crate::cli) fn main(args: &Args, data_dir: Option<&Path>) -> Result<Exit,
 fn warn_of_spool(data_dir: &Path, restored: &Reached) {
     let shown = data_dir.display();
     match last_spooled(data_dir) {
-        Ok(spooled) if spooled.iter().any(|segment| is_later(segment, restored)) => {
+        Ok(spooled) if spooled.iter().any(|writes| is_later(writes, restored)) => {
             let warning = message![
                 "the file lacks entries that {shown} has not uploaded yet",
                 hint =
@@ -99,15 +99,15 @@ fn warn_of_spool(data_dir: &Path, restored: &Reached) {
     }
 }
 
-fn is_later(segment: &Object<Segment>, restored: &Reached) -> bool {
-    let timeline = segment.timeline;
+fn is_later(writes: &SpooledWrites, restored: &Reached) -> bool {
+    let timeline = writes.timeline;
     if timeline == restored.timeline {
-        segment.content.last > restored.index
+        writes.last > restored.index
     } else if timeline.is_watch() && timeline.cluster == restored.timeline.cluster {
-        segment.content.last.0 > restored.revision.0.unsigned_abs()
+        writes.last.0 > restored.revision.0.unsigned_abs()
     } else {
         // Until its upload, no link orders a timeline such as that of a new primary.
-        segment.content.time > restored.time
+        writes.time > restored.time
     }
 }
 

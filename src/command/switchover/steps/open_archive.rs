@@ -6,8 +6,8 @@ use tokio::time::{Instant, sleep};
 
 use super::recover_state::{Candidate, accepts_state, candidates, index_in};
 use crate::archive::read::{LaterWrites, ResponseLimits, Successor, timeline_of};
-use crate::archive::write::last_spooled;
-use crate::archive::{Object, Segment, Store, Timeline};
+use crate::archive::write::{SpooledWrites, last_spooled};
+use crate::archive::{Store, Timeline};
 use crate::command::switchover::context::clusters::Clusters;
 use crate::command::switchover::report::promotion::ArchiveEnd;
 use crate::etcd::ids::Revision;
@@ -149,7 +149,7 @@ fn unavailable_warning(error: &Fatal) -> Message {
 }
 
 /// The pending uploads of the instance on this host.
-fn read_spool(clusters: &Clusters) -> Result<Vec<Object<Segment>>, Message> {
+fn read_spool(clusters: &Clusters) -> Result<Vec<SpooledWrites>, Message> {
     let data_dir = clusters.instance_data_dir.as_ref();
     let Some(data_dir) = data_dir.filter(|_| clusters.recovery.archive.is_some()) else {
         return Ok(Vec::new());
@@ -163,13 +163,21 @@ fn read_spool(clusters: &Clusters) -> Result<Vec<Object<Segment>>, Message> {
 pub(super) async fn await_upload(
     clusters: &Clusters,
     checkpoint: &Checkpoint,
-) -> Result<Vec<Object<Segment>>, Message> {
+) -> Result<Vec<SpooledWrites>, Message> {
+    if clusters.recovery.accepts_loss {
+        return read_spool(clusters);
+    }
+    poll_while_ahead(checkpoint, || read_spool(clusters)).await
+}
+
+async fn poll_while_ahead(
+    checkpoint: &Checkpoint,
+    read: impl Fn() -> Result<Vec<SpooledWrites>, Message>,
+) -> Result<Vec<SpooledWrites>, Message> {
     let deadline = Instant::now() + UPLOADED_WITHIN;
     loop {
-        let spooled = read_spool(clusters)?;
-        let is_needed =
-            !clusters.recovery.accepts_loss && spool_warning(&spooled, checkpoint).is_some();
-        if !is_needed || Instant::now() >= deadline {
+        let spooled = read()?;
+        if spool_warning(&spooled, checkpoint).is_none() || Instant::now() >= deadline {
             return Ok(spooled);
         }
         sleep(READ_SPOOL_EVERY).await;
@@ -177,13 +185,10 @@ pub(super) async fn await_upload(
 }
 
 /// The warning about writes that have reached neither the standby nor the store.
-pub(super) fn spool_warning(
-    spooled: &[Object<Segment>],
-    checkpoint: &Checkpoint,
-) -> Option<Message> {
-    let is_ahead = spooled.iter().any(|segment| {
-        segment.timeline.cluster == checkpoint.primary
-            && segment.content.last > index_in(segment.timeline, checkpoint)
+pub(super) fn spool_warning(spooled: &[SpooledWrites], checkpoint: &Checkpoint) -> Option<Message> {
+    let is_ahead = spooled.iter().any(|writes| {
+        writes.timeline.cluster == checkpoint.primary
+            && writes.last > index_in(writes.timeline, checkpoint)
     });
     is_ahead.then(|| {
         message![
@@ -285,5 +290,41 @@ pub(super) fn restore_hint(
                 .option("archive", &store.location)
                 .option("stream", &clusters.stream)
         ],
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::archive::Timestamp;
+    use crate::etcd::ids::{ClusterId, RaftIndex};
+    use crate::pipeline::scope::Prefixes;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_failover_waits_briefly_and_only_for_an_upload_that_it_needs() {
+        let primary = ClusterId(1);
+        let checkpoint = Checkpoint {
+            revision: Revision(5),
+            ..Checkpoint::initial(primary, [0; 32], Prefixes::default())
+        };
+        let soon = 4 * READ_SPOOL_EVERY;
+        let never = Duration::MAX;
+        for (cluster, last, uploaded_after, wait) in [
+            (primary, 6, soon, soon),
+            (primary, 6, never, UPLOADED_WITHIN),
+            (primary, 5, never, Duration::ZERO),
+            (ClusterId(2), 6, never, Duration::ZERO),
+        ] {
+            let writes = SpooledWrites {
+                timeline: Timeline::of_watch(cluster, 1),
+                last: RaftIndex(last),
+                time: Timestamp(0),
+            };
+            let began = Instant::now();
+            let spooled = || Vec::from_iter((began.elapsed() < uploaded_after).then_some(writes));
+            let left = poll_while_ahead(&checkpoint, || Ok(spooled())).await;
+            assert_eq!(began.elapsed(), wait, "{writes:?}");
+            assert_eq!(left.unwrap(), spooled());
+        }
     }
 }
