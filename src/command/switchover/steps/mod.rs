@@ -14,7 +14,6 @@ pub(super) mod promote;
 pub(super) mod recover_entries;
 pub(super) mod recover_from_archive;
 mod recover_state;
-mod recover_users;
 mod recovery_room;
 pub(super) mod refuse_live_primary;
 pub(super) mod refuse_stray_writes;

@@ -5,13 +5,14 @@
 //! What is not recovered is reported, and stays restorable. Unless it belongs to another history,
 //! it is also a shortfall, which the operator must accept.
 
+mod report;
+mod users;
+
 use super::compare_history::{History, compare_history};
 use super::open_archive::{
-    OpenArchive, Purpose, await_upload, open, restore_hint, spool_warning, successor_warning,
-    unchecked_warning,
+    OpenArchive, Purpose, await_upload, open, spool_warning, successor_warning, unchecked_warning,
 };
 use super::recover_state::{self, Candidate, accepts_state, candidates, index_in};
-use super::recover_users::MissingUsers;
 use super::write_archived::{OTHER_HISTORY, write_entries, write_revisions};
 use crate::archive::read::{IntactState, LastState, LaterWrites, Reached, Remainder};
 use crate::archive::{ArchivedUsers, Timeline, Timestamp};
@@ -19,7 +20,6 @@ use crate::command::switchover::context::clusters::Clusters;
 use crate::command::switchover::report::promotion::ArchiveEnd;
 use crate::command::switchover::report::step_timings::StepLog;
 use crate::etcd::ids::{RaftIndex, Revision};
-use crate::etcd::plural::pluralize;
 use crate::exit::{Cause, Fatal};
 use crate::ledger::checkpoint::{Checkpoint, Phase};
 use crate::text::{Message, message};
@@ -399,129 +399,5 @@ impl<'a> Recovery<'a> {
                 .get_or_insert_with(|| error.message.cause().to_string());
         }
         Ok(())
-    }
-
-    fn report(&self, steps: &mut StepLog<'_>) {
-        if let Some(revision) = self.compacted {
-            let text = format!(
-                "compacted the standby to make room for the archive's writes: a watch that \
-                 resumes before revision {revision} is cancelled"
-            );
-            steps.warning("standby-compacted", text);
-        }
-        if self.result.recovered > 0 {
-            let entries = pluralize(self.result.recovered, "entry");
-            let revision = self.checkpoint.revision;
-            steps.progress(
-                "recovered-from-archive",
-                format!("recovered {entries} from the archive, up to revision {revision}"),
-            );
-        }
-    }
-
-    fn report_missing(&mut self, steps: &mut StepLog<'_>) {
-        let obstacle = self.obstacle.as_deref().unwrap_or(GAP);
-        if self.lacks_entries || self.checkpoint.revision < self.expected {
-            self.result.shortfall = Some(shortfall(&self.checkpoint, obstacle));
-        }
-        let Some(missing) = self.missing else {
-            return;
-        };
-        if missing.is_same_history {
-            self.result.missing = missing.count;
-        }
-        let unit = if missing.timeline.is_watch() {
-            "revision"
-        } else {
-            "entry"
-        };
-        let amount = pluralize(missing.count, unit);
-        let mut intact = self.intact.iter();
-        let intact = intact.find(|state| Some(state.timeline) == missing.restorable);
-        let until = intact.map(|state| state.revision);
-        let hint = restore_hint(self.clusters, missing.restorable, until);
-        let text = message![
-            "THE STANDBY LACKS {amount} that the archive has, because {obstacle}",
-            hint
-        ];
-        steps.warning("archived-writes-missing", text);
-    }
-
-    /// Returns how many users and roles were changed.
-    async fn recover_users(&mut self) -> Result<usize, Fatal> {
-        let revision = self.checkpoint.revision.0.unsigned_abs();
-        let mut changed = 0;
-        if let Some(archived) = self.installed_users.take() {
-            changed += self.write_users(&archived, None).await?;
-        }
-        for mut watched in std::mem::take(&mut self.watches) {
-            watched.is_same_history = self.archive.is_same_history(watched.timeline);
-            // The users must not be ahead of the keys.
-            let is_usable =
-                watched.last.0 == revision || watched.last.0 < revision && watched.is_same_history;
-            if !is_usable {
-                continue;
-            }
-            if let Some(archived) = self.archive.last_users(&watched).await? {
-                let unproven = (!watched.is_same_history).then_some(&watched);
-                changed += self.write_users(&archived, unproven).await?;
-            }
-        }
-        Ok(changed)
-    }
-
-    /// `unproven` is the users' watch, if that is not yet known to have the standby's history.
-    async fn write_users(
-        &mut self,
-        archived: &ArchivedUsers,
-        unproven: Option<&Remainder>,
-    ) -> Result<usize, Fatal> {
-        let finding = MissingUsers::find(self.clusters, archived, self.users_as_of);
-        let Some(missing) = finding.await? else {
-            return Ok(0);
-        };
-        if missing.count() > 0 {
-            if let Some(obstacle) = self.why_not_writable() {
-                return Err(Fatal::new(Cause::Failed, obstacle));
-            }
-            if let Some(watched) = unproven {
-                // No revision is left to write, so this only compares the histories.
-                self.write_revisions(watched).await?;
-            }
-            let mut replica = self.clusters.continue_stream().await?;
-            missing.write(&mut replica).await?;
-        }
-        self.users_as_of = self.users_as_of.max(missing.complete_at);
-        Ok(missing.count())
-    }
-
-    fn report_users(&self, changed: Result<usize, Fatal>, steps: &mut StepLog<'_>) {
-        let since = self.users_as_of;
-        let changed = match changed {
-            Ok(changed) => changed,
-            Err(error) => {
-                let text = message![
-                    "USERS, ROLES AND THE AUTH SETTING MAY BE OUTDATED, because those in the \
-                     archive were not recovered: ",
-                    error.message.cause(),
-                    hint = "repeat any change of them since {since}"
-                ];
-                steps.warning("archived-users-missing", text);
-                return;
-            }
-        };
-        if changed > 0 {
-            let changes = pluralize(changed, "change");
-            let text = format!("recovered {changes} of users, roles and auth from the archive");
-            steps.progress("users-recovered-from-archive", text);
-        }
-        let is_from_watch = !self.checkpoint.source.traits().has_raft_index;
-        if changed > 0 || self.result.recovered > 0 && is_from_watch {
-            let text = message![
-                "users, roles and the auth setting are known only up to {since}",
-                hint = "repeat any later change of them"
-            ];
-            steps.warning("archived-users-unknown", text);
-        }
     }
 }

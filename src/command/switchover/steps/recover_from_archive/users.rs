@@ -1,25 +1,78 @@
-//! Gives the standby the users that were polled beside the archive's watch.
+//! Gives the standby the users of an installed state, and those that were polled beside the
+//! archive's watch.
 
+use super::Recovery;
+use crate::archive::read::Remainder;
 use crate::archive::{ArchivedUsers, Timestamp};
 use crate::command::switchover::context::clusters::Clusters;
-use crate::exit::Fatal;
+use crate::exit::{Cause, Fatal};
 use crate::pipeline::plan::auth::UserSelection;
 use crate::pipeline::resolve::{AuthState, Change};
 use crate::replica::{Replica, StoredOptions};
 use crate::source::watch::{adopt_checkpoint, next_update, split_change, users_change};
 use crate::standby::EtcdStandby;
 
+impl Recovery<'_> {
+    /// Returns how many users and roles were changed.
+    pub(super) async fn recover_users(&mut self) -> Result<usize, Fatal> {
+        let revision = self.checkpoint.revision.0.unsigned_abs();
+        let mut changed = 0;
+        if let Some(archived) = self.installed_users.take() {
+            changed += self.write_users(&archived, None).await?;
+        }
+        for mut watched in std::mem::take(&mut self.watches) {
+            watched.is_same_history = self.archive.is_same_history(watched.timeline);
+            // The users must not be ahead of the keys.
+            let is_usable =
+                watched.last.0 == revision || watched.last.0 < revision && watched.is_same_history;
+            if !is_usable {
+                continue;
+            }
+            if let Some(archived) = self.archive.last_users(&watched).await? {
+                let unproven = (!watched.is_same_history).then_some(&watched);
+                changed += self.write_users(&archived, unproven).await?;
+            }
+        }
+        Ok(changed)
+    }
+
+    /// `unproven` is the users' watch, if that is not yet known to have the standby's history.
+    async fn write_users(
+        &mut self,
+        archived: &ArchivedUsers,
+        unproven: Option<&Remainder>,
+    ) -> Result<usize, Fatal> {
+        let finding = MissingUsers::find(self.clusters, archived, self.users_as_of);
+        let Some(missing) = finding.await? else {
+            return Ok(0);
+        };
+        if missing.count() > 0 {
+            if let Some(obstacle) = self.why_not_writable() {
+                return Err(Fatal::new(Cause::Failed, obstacle));
+            }
+            if let Some(watched) = unproven {
+                // No revision is left to write, so this only compares the histories.
+                self.write_revisions(watched).await?;
+            }
+            let mut replica = self.clusters.continue_stream().await?;
+            missing.write(&mut replica).await?;
+        }
+        self.users_as_of = self.users_as_of.max(missing.complete_at);
+        Ok(missing.count())
+    }
+}
+
 /// What the standby lacks of the archived users.
-pub(super) struct MissingUsers {
+struct MissingUsers {
     change: Change,
     /// With that change, the standby has every change from before this time.
-    pub(super) complete_at: Timestamp,
+    complete_at: Timestamp,
 }
 
 impl MissingUsers {
     /// The standby has the users of `replicated_at` or later. `None` if they are the newer ones,
     /// or if the stream replicates no users.
-    pub(super) async fn find(
+    async fn find(
         clusters: &Clusters,
         archived: &ArchivedUsers,
         replicated_at: Timestamp,
@@ -53,11 +106,11 @@ impl MissingUsers {
     }
 
     /// The number of changed users and roles, plus one for the auth setting.
-    pub(super) fn count(&self) -> usize {
+    fn count(&self) -> usize {
         self.change.auth.as_ref().map_or(0, |auth| auth.count())
     }
 
-    pub(super) async fn write(&self, replica: &mut Replica<EtcdStandby>) -> Result<(), Fatal> {
+    async fn write(&self, replica: &mut Replica<EtcdStandby>) -> Result<(), Fatal> {
         adopt_checkpoint(replica);
         for part in split_change(self.change.clone()) {
             let fingerprint = replica.checkpoint().fingerprint;
