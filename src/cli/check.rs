@@ -155,9 +155,9 @@ pub(super) fn main(args: Args, connections: &mut Connections) -> Result<Exit, Fa
     output::print(&report, args.json, |report, out| {
         print(report, connections, out)
     })?;
-    Ok(match (report.is_equal(), &report.not_compared) {
-        (true, None) => Exit::Ok,
-        (true, Some(_)) => Exit::Unknown,
+    Ok(match (report.is_equal(), report.is_complete()) {
+        (true, true) => Exit::Ok,
+        (true, false) => Exit::Unknown,
         (false, _) => Exit::Negative,
     })
 }
@@ -246,10 +246,18 @@ fn print(report: &CheckReport, connections: &Connections, out: &mut impl Write) 
             why.with_hint_lines()
         )?;
     }
+    if let Some(why) = &report.passwords_not_compared {
+        writeln!(
+            out,
+            "PASSWORDS WERE NOT COMPARED: {}",
+            why.with_hint_lines()
+        )?;
+    }
     if report.is_equal() {
-        let what = match report.not_compared {
-            Some(_) => "all keys are equal",
-            None => "equal",
+        let what = if report.is_complete() {
+            "equal"
+        } else {
+            "all keys are equal"
         };
         return writeln!(out, "{what}");
     }
@@ -393,6 +401,9 @@ mod tests {
         case("the users cannot be read", |report| {
             report.leases = 0;
             report.not_compared = Some(message!["the reason", hint = "its remedy"]);
+        });
+        case("the passwords cannot be read", |report| {
+            report.passwords_not_compared = Some("the reason".into());
         });
         case("a user differs", |report| report.users = strings(&[USER]));
         case("the ledger differs", |report| {

@@ -193,7 +193,7 @@ impl NamedSites {
         command
     }
 
-    fn subcommand(&self, words: &str) -> tokio::process::Command {
+    pub fn subcommand(&self, words: &str) -> tokio::process::Command {
         let mut command = tokio::process::Command::from(self.command(0, words));
         command.kill_on_drop(true);
         command

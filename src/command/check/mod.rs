@@ -79,6 +79,8 @@ pub struct CheckReport {
     pub ledger: Vec<Message>,
     /// The reason why leases and users were not compared, if they were not.
     pub not_compared: Option<Message>,
+    /// The reason why the comparison of passwords failed, if it did.
+    pub passwords_not_compared: Option<Message>,
     /// The differences from before the repair, if a repair ran.
     pub repaired: Option<Repaired>,
     pub seconds: f64,
@@ -110,6 +112,12 @@ impl CheckReport {
     #[must_use]
     pub fn is_equal(&self) -> bool {
         self.differences.is_empty() && self.users.is_empty() && self.ledger.is_empty()
+    }
+
+    /// False if a part of the comparison has failed.
+    #[must_use]
+    pub fn is_complete(&self) -> bool {
+        self.not_compared.is_none() && self.passwords_not_compared.is_none()
     }
 
     /// True if the stream's writer can repair some of the differences.
@@ -208,7 +216,7 @@ impl CheckOptions {
                 report.users.extend(passwords.descriptions());
                 report.passwords = passwords;
             }
-            Err(error) => tracing::warn!(%error, "passwords were not compared"),
+            Err(error) => report.passwords_not_compared = Some(error.message),
         }
         Ok(())
     }

@@ -24,6 +24,11 @@ async fn a_round_trip_leaves_no_stray_user_or_password() -> Result<()> {
     sites
         .refusal("switch --yes --to berlin", "standby-users-changed")
         .await?;
+    let mut check = sites.subcommand("check --json");
+    let output = check.env("TMPDIR", sites.path("missing")).output().await?;
+    ensure!(output.status.code() == Some(2), "{output:?}");
+    let report: Value = serde_json::from_slice(&output.stdout)?;
+    ensure!(!report["passwords_not_compared"].is_null(), "{report}");
 
     // A running instance could delete this user at any time.
     sites.kill_instance(0);
