@@ -21,6 +21,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::promoted_login::is_promoted_user;
 use super::write_error::{WriteError, WriteFailure};
 use super::{StoredOwners, Tenancy, TenantShare, auth_log};
 use crate::etcd::backoff::Backoff;
@@ -319,6 +320,8 @@ impl AuthReconciler {
             .iter()
             .map(|(user, _)| user.clone())
             .collect();
+        let reported = &mut plan.shortfall.passwords;
+        reported.retain(|(user, _)| !is_promoted_user(auth, user));
         self.publish(&store, plan.shortfall);
         // A shared store is not cached, because others change it too.
         self.store = (!is_store_shared(tenant.as_ref())).then_some(store);

@@ -14,6 +14,7 @@ use crate::exit::{Cause, Fatal};
 use crate::pipeline::reserved;
 use crate::pipeline::scope::Scope;
 use crate::replica::inspect::read_ledger_unclaimed::RecordedState;
+use crate::replica::promoted_login::locked_out_users;
 use crate::standby::{EtcdStandby, Standby};
 use crate::text::{Command, message};
 
@@ -40,7 +41,7 @@ pub async fn client_impact(
 ) -> Result<ClientImpact, Fatal> {
     let scope = recorded.checkpoint.checked_scope()?;
     check_count(standby, stream, recorded, &scope).await?;
-    let locked_out = recorded.unreplicated_passwords().clone();
+    let locked_out = locked_out_users(recorded.state.auth(), recorded.unreplicated_passwords());
     if !recorded.checkpoint.is_aligned() {
         return Ok(ClientImpact {
             misaligned_leased_keys: None,

@@ -3,14 +3,9 @@
 use super::Promoting;
 use crate::pipeline::plan::auth::{AuthCall, FirstPassword, NewPassword, ROOT};
 use crate::replica::WriteError;
+use crate::replica::promoted_login::promoted_user;
 use crate::replica::tenancy::may_enable_auth;
 use crate::standby::{Auth, Failure, Standby};
-
-/// The name of the user that replaces the stream's user in a promoted standby.
-#[must_use]
-pub fn promoted_user(own_user: &str) -> String {
-    format!("{own_user}-promoted")
-}
 
 impl<S: Standby + Auth> Promoting<S> {
     /// Switches to a new user and deletes the stream's user, whose delayed unguarded requests could

@@ -22,7 +22,8 @@ use crate::pipeline::resolve::{Change, KeyMeta, Lease, PrimaryState, Rules};
 use crate::pipeline::scope::Scope;
 use crate::replica::install::SnapshotFile;
 use crate::replica::{
-    Rejoining, ReplicaStatus, StoredOptions, StoredOwners, restore_stream_user, update_owners,
+    Rejoining, ReplicaStatus, StoredOptions, StoredOwners, locked_out_users, restore_stream_user,
+    update_owners,
 };
 use crate::standby::Standby as _;
 
@@ -206,8 +207,9 @@ impl RejoinOptions {
         report.keys_written = puts;
         report.keys_deleted = deletes;
         report.set_position(replica.checkpoint());
-        let without = replica.ledger().unreplicated_passwords().iter().cloned();
-        report.users_without_password = without.collect();
+        let unreplicated = replica.ledger().unreplicated_passwords();
+        let locked_out = locked_out_users(replica.state().auth(), unreplicated);
+        report.users_without_password = Vec::from_iter(locked_out);
         steps.progress("old-primary-updated", format!(
             "updated the old primary to revision {}: {} replayed, then {} written and {deletes} \
              deleted",

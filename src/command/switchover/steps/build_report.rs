@@ -12,7 +12,7 @@ use crate::command::switchover::report::step_timings::StepLog;
 use crate::etcd::ids::MemberId;
 use crate::exit::Fatal;
 use crate::ledger::checkpoint::Checkpoint;
-use crate::replica::Promoting;
+use crate::replica::{Promoting, locked_out_users};
 use crate::standby::{Auth as _, EtcdStandby, Leases as _, Standby as _};
 
 const AUTH_KEPT: &str =
@@ -34,6 +34,7 @@ pub(crate) async fn report(
     let is_primary_fenced = promoting.is_primary_fenced().await?;
     let wants_auth = promoting.state().auth().is_enabled();
     let auth = promoting.state().auth();
+    let locked_out = locked_out_users(auth, promoting.unreplicated_passwords());
     let config = &clusters.standby;
     let has_users = !checkpoint.scope.mode.is_shared();
     if has_users && has_auth && !wants_auth && auth.is_used() {
@@ -50,7 +51,7 @@ pub(crate) async fn report(
         missing_at_least: missing_at_least(clusters, assessment, checkpoint),
         missing_about: backlog(checkpoint),
         leases: opened.leases,
-        users_without_password: promoting.unreplicated_passwords().iter().cloned().collect(),
+        users_without_password: Vec::from_iter(locked_out),
         alarms: alarms.iter().map(describe_alarm).collect(),
         user: clusters.group.user.get().cloned().flatten(),
         is_open_to_anybody: false,
