@@ -37,7 +37,6 @@ pub(super) async fn run(config: &Config, control: &Control) -> Infallible {
         };
         tokio::select! {
             never = primary_reach(primary, control) => never,
-            never = primary_endpoints(primary, control) => never,
             never = primary_access(primary, config, control) => never,
         }
     };
@@ -86,6 +85,12 @@ async fn primary_reach(primary: &ClusterConfig, control: &Control) -> Infallible
     let mut was_down = false;
     let mut endpoints = Vec::new();
     let mut members = MemberClients::new(Vec::new(), &primary.session);
+    let mut probed_at = Instant::now();
+    let is_heard = || {
+        board
+            .last_heard()
+            .is_some_and(|at| at.elapsed() < HEARD_WITHIN)
+    };
     loop {
         pause(board, REACH_EVERY).await;
         let current = control.with_discovered(primary.clone()).endpoints;
@@ -93,41 +98,34 @@ async fn primary_reach(primary: &ClusterConfig, control: &Control) -> Infallible
             members = MemberClients::new(current.clone(), &primary.session);
             endpoints = current;
         }
-        let is_heard = board
-            .last_heard()
-            .is_some_and(|at| at.elapsed() < HEARD_WITHIN);
+        let has_discovered = !control.discovered_endpoints.borrow().is_empty();
+        let is_due = has_discovered && probed_at.elapsed() >= ACCESS_EVERY;
         let mut reach = Reach::Unchecked;
         let mut is_emptied = false;
-        if !is_heard {
+        if !is_heard() || is_due || board.checks.borrow().are_primary_endpoints_outdated {
             let archived = control
                 .archiver
                 .get()
                 .map_or(0, |archiver| archiver.last_index().0);
             let known = board.committed().max(archived);
-            let responses = members.statuses().await;
-            let mut statuses = responses.iter().flat_map(|(_, response)| response);
-            is_emptied = statuses.any(|status| leads_emptied_cluster(status, known));
-            reach = reach_of(responses);
+            let mut responses = members.statuses().await;
+            probed_at = Instant::now();
+            if !is_heard() {
+                let mut statuses = responses.iter().flat_map(|(_, response)| response);
+                is_emptied = statuses.any(|status| leads_emptied_cluster(status, known));
+                reach = reach_of(&responses);
+            }
+            // A command has only the configured URLs.
+            responses.retain(|(url, _)| primary.endpoints.contains(url));
+            let are_outdated = has_discovered && matches!(reach_of(&responses), Reach::Silent(_));
+            board
+                .checks
+                .send_modify(|checks| checks.are_primary_endpoints_outdated = are_outdated);
         }
         board
             .checks
             .send_modify(|checks| checks.is_primary_emptied = is_emptied);
         publish_reach(board, Side::Primary, reach, &mut was_down);
-    }
-}
-
-/// The other checks also use the discovered URLs, but a command has only the configured ones.
-async fn primary_endpoints(primary: &ClusterConfig, control: &Control) -> Infallible {
-    let board = control.board();
-    let configured = MemberClients::new(primary.endpoints.clone(), &primary.session);
-    loop {
-        pause(board, ACCESS_EVERY).await;
-        let has_discovered = !control.discovered_endpoints.borrow().is_empty();
-        let are_outdated =
-            has_discovered && matches!(reach_of(configured.statuses().await), Reach::Silent(_));
-        board
-            .checks
-            .send_modify(|checks| checks.are_primary_endpoints_outdated = are_outdated);
     }
 }
 
@@ -151,7 +149,7 @@ async fn standby_reach(standby: &ClusterConfig, board: &Board) -> Infallible {
         let reach = if batches > previous {
             Reach::Serving
         } else {
-            reach_of(members.statuses().await)
+            reach_of(&members.statuses().await)
         };
         publish_reach(board, Side::Standby, reach, &mut was_down);
         if was_down {
@@ -163,7 +161,7 @@ async fn standby_reach(standby: &ClusterConfig, board: &Board) -> Infallible {
     }
 }
 
-fn reach_of(responses: Vec<(String, Result<StatusResponse, Failure>)>) -> Reach {
+fn reach_of(responses: &[(String, Result<StatusResponse, Failure>)]) -> Reach {
     let statuses = || {
         responses
             .iter()
