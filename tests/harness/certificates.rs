@@ -52,6 +52,11 @@ impl CertificateSpec {
     }
 }
 
+/// A handshake with rcgen's default, P-384, costs several times as much processor time.
+fn new_key() -> Result<KeyPair> {
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).context("cannot make a key")
+}
+
 impl Authority {
     /// Creates a self-signed CA.
     pub fn new(name: &str) -> Result<Self> {
@@ -59,7 +64,7 @@ impl Authority {
         params.distinguished_name.push(DnType::CommonName, name);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        let key = KeyPair::generate().context("cannot make a key")?;
+        let key = new_key()?;
         Ok(Self(CertifiedIssuer::self_signed(params, key)?))
     }
 
@@ -99,7 +104,7 @@ impl Authority {
                 params.extended_key_usages.push(purpose);
             }
         }
-        let key = KeyPair::generate().context("cannot make a key")?;
+        let key = new_key()?;
         let certificate = params.signed_by(&key, &self.0)?;
         let files = Files {
             cert: directory.join(format!("{name}.crt")),
