@@ -46,12 +46,17 @@ impl GoClient {
         // Go skips the build if the binary is up to date.
         let program = Path::new(env!("CARGO_TARGET_TMPDIR")).join(module.replace('/', "-"));
         let output = program.to_str().context("a path in UTF-8")?;
+        // A binary cannot be started while another test's build writes it.
+        let build_lock = std::fs::File::create(program.with_extension("lock"))?;
+        let locking = tokio::task::spawn_blocking(|| build_lock.lock().map(|()| build_lock));
+        let build_lock = locking.await??;
         go(module, &["build", "-trimpath", "-o", output]).await?;
 
         let mut command = Command::new(program);
         command.args(args).kill_on_drop(true);
         command.stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut child = command.spawn()?;
+        drop(build_lock);
         let stdin = child.stdin.take().context("stdin")?;
         let stdout = BufReader::new(child.stdout.take().context("stdout")?).lines();
         let mut program = Self {
