@@ -5,6 +5,7 @@
 //!   renewal and repairs.
 //! * Faults: kills, takeovers, partitions, changes to a cluster, and random fault schedules.
 //! * Switchover and failover with real clients, Kubernetes and Patroni.
+//! * The manual's procedures that restart or replace members.
 //! * The watch and ZooKeeper sources, and upgrades from earlier releases.
 
 #![allow(
@@ -34,6 +35,7 @@ mod leader_costs;
 mod learner_outages;
 mod ledger_costs;
 mod lost;
+mod manual_steps;
 mod moves;
 mod namespace_undo;
 mod network_namespaces;

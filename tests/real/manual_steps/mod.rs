@@ -22,7 +22,7 @@ macro_rules! scenarios {
             #[tokio::test]
             async fn $name() -> Result<()> {
                 $(install($installer)?;)*
-                Scenario::read(stringify!($name))?.follow().await
+                Scenario::read("real", stringify!($name))?.follow().await
             }
         )*
     };
@@ -53,7 +53,7 @@ fn install(installer: &str) -> Result<()> {
 fn steps_run() -> Result<Vec<Step>> {
     let mut steps = Vec::new();
     for name in SCENARIOS {
-        steps.extend(Scenario::read(name)?.steps);
+        steps.extend(Scenario::read("real", name)?.steps);
     }
     Ok(steps)
 }

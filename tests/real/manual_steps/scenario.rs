@@ -1,5 +1,5 @@
-//! A scenario is a shell script in this directory that sets up what some pages assume, and runs
-//! their steps. `shared.sh` describes how to write one.
+//! A scenario is a shell script that sets up what some pages assume, and runs their steps.
+//! `shared.sh` describes how to write one.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -19,8 +19,8 @@ pub(super) struct Scenario {
 }
 
 impl Scenario {
-    pub(super) fn read(name: &str) -> Result<Self> {
-        let source = page::read(&format!("tests/real/manual_steps/{name}.sh"))?;
+    pub(super) fn read(suite: &str, name: &str) -> Result<Self> {
+        let source = page::read(&format!("tests/{suite}/manual_steps/{name}.sh"))?;
         let mut script = String::from(". \"$REPOSITORY/tests/real/manual_steps/shared.sh\"; ");
         let mut steps = Vec::new();
         let mut on_page = Vec::new();
