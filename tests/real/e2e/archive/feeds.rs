@@ -261,7 +261,8 @@ async fn an_abandoned_site_is_not_restored_as_the_latest_state() -> Result<()> {
     let printed = String::from_utf8(refusal.stderr)?;
     ensure!(printed.contains("timeline-ambiguous"), "{printed}");
 
-    sites[Berlin].restart(0).await?;
+    sites[Berlin].spawn(0)?;
+    sites.wait_role(Berlin, "replaced", "frozen").await?;
     sites.report("rejoin berlin").await?;
     sites.wait_replicating(Paris).await?;
     sites.report("switch --to berlin").await?;
