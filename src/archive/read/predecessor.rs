@@ -114,7 +114,7 @@ pub(in crate::archive) async fn find_origin(
 
 /// True if `own` records the history that `other` does, and has reached the end of `other`. A
 /// cluster that has gone back to old data therefore does not pass as `own`. Neither does one that
-/// was promoted between the two, because it has the data of another cluster.
+/// was promoted between the two, because it may have the data of another cluster.
 pub(in crate::archive) async fn is_same_history(
     loader: &Loader,
     own: &Range<'_>,

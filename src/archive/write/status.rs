@@ -27,6 +27,7 @@ pub enum Task {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Restorable {
     pub timeline: Timeline,
+    /// Includes the earlier timelines that the range continues without a gap.
     pub from: Timestamp,
     pub until: Timestamp,
 }
