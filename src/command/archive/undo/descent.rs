@@ -3,13 +3,14 @@
 //! The cluster ID alone is none, because an emptied cluster gets its old ID again, and clusters
 //! from one template share one.
 
+use etcd_client::{GetOptions, Txn, TxnOp, TxnOpResponse};
 use itertools::Itertools as _;
 
 use super::live_keys::look_up;
 use super::read_archive::Undo;
 use crate::archive::Timeline;
 use crate::archive::read::{PastState, Reader, promoted_timeline};
-use crate::client::Cluster;
+use crate::client::{Cluster, Failure};
 use crate::etcd::ids::ClusterId;
 use crate::exit::Fatal;
 use crate::pipeline::reserved;
@@ -62,8 +63,14 @@ pub async fn descends(
     });
     // Without a learner, only the keys are evidence.
     let is_watched = archived.is_watch() && archived.cluster == id;
-    if (is_restored || is_watched) && shares_a_write(&undo.past, cluster).await? {
-        return Ok(true);
+    if is_restored || is_watched {
+        let is_shared = match shares_writes(&undo.past, cluster).await? {
+            Some(is_shared) => is_shared,
+            None => is_watched && had_wanted_values(undo, cluster).await?,
+        };
+        if is_shared {
+            return Ok(true);
+        }
     }
     let mut ranges = catalog.usable_ranges().into_iter();
     let successor =
@@ -76,14 +83,45 @@ pub async fn descends(
     let has_no_learner = !members.iter().any(|member| member.is_learner);
     // A restore may have dropped writes that `undo.past` has.
     let is_later_cluster = !catalog.are_joined(successor.timeline(), archived);
-    if has_no_learner && is_later_cluster && shares_a_write(&newest, cluster).await? {
+    if has_no_learner && is_later_cluster && shares_writes(&newest, cluster).await? == Some(true) {
         return Ok(true);
     }
-    Ok(has_learner_of(&newest) || has_no_learner && shares_a_write(&undo.past, cluster).await?)
+    Ok(has_learner_of(&newest)
+        || has_no_learner && shares_writes(&undo.past, cluster).await? == Some(true))
 }
 
-/// True if a sampled key is as it was archived, and none has another write from before then.
-async fn shares_a_write(past: &PastState, cluster: &Cluster) -> Result<bool, Fatal> {
+/// After the deletion of all keys, only the cluster's earlier revisions are left as evidence.
+async fn had_wanted_values(undo: &Undo, cluster: &Cluster) -> Result<bool, Fatal> {
+    for item in undo.items.iter().take(SAMPLE_KEYS) {
+        let revision = item.wanted.modified.max(undo.at.revision);
+        let read = TxnOp::get(
+            &*item.key,
+            Some(GetOptions::new().with_revision(revision.0)),
+        );
+        let response = match cluster.txn(&Txn::new().and_then([read])).await {
+            Ok(response) => response.op_responses().pop(),
+            // The revision is compacted, or the cluster has not reached it.
+            Err(Failure::AlreadyDone(_) | Failure::Refused(_)) => None,
+            Err(failure) if failure.is_access_denied() => None,
+            Err(failure) => return Err(cluster.fatal("read", &failure)),
+        };
+        let Some(TxnOpResponse::Get(found)) = response else {
+            return Ok(false);
+        };
+        let is_archived = found.kvs().first().is_some_and(|old| {
+            old.mod_revision() == item.wanted.modified.0
+                && undo.past.state.digest_key().digest(old.value()) == item.wanted.digest
+        });
+        if !is_archived {
+            return Ok(false);
+        }
+    }
+    Ok(!undo.items.is_empty())
+}
+
+/// Whether the sampled keys that have not changed since are as they were archived. `None` if there
+/// is no such key.
+async fn shares_writes(past: &PastState, cluster: &Cluster) -> Result<Option<bool>, Fatal> {
     let step = past.state.keys().len() / SAMPLE_KEYS + 1;
     let keys = past
         .state
@@ -92,7 +130,7 @@ async fn shares_a_write(past: &PastState, cluster: &Cluster) -> Result<bool, Fat
         .map(|(key, _)| key)
         .collect_vec();
     if keys.is_empty() {
-        return Ok(false);
+        return Ok(None);
     }
     let found = look_up(cluster, &keys)
         .await?
@@ -100,11 +138,11 @@ async fn shares_a_write(past: &PastState, cluster: &Cluster) -> Result<bool, Fat
         .flatten()
         .flatten();
     let old = found.filter(|live| live.mod_revision() <= past.state.position().revision.0);
-    let mut verdicts = old.map(|live| {
+    let verdicts = old.map(|live| {
         past.state.key(live.key()).is_some_and(|archived| {
             archived.modified.0 == live.mod_revision()
                 && archived.digest == past.state.digest_key().digest(live.value())
         })
     });
-    Ok(verdicts.all_equal_value() == Ok(true))
+    Ok(verdicts.reduce(|all, verdict| all && verdict))
 }
