@@ -81,15 +81,20 @@ fn is_in_marked_namespace(key: &[u8], past: &PastState) -> Result<bool, Fatal> {
     })
 }
 
-/// The single keys that a request deletes if its conditions hold.
+/// The single keys that a request deletes in any of its branches.
 pub(super) fn keys_to_delete(request: &Op) -> Vec<&Bytes> {
     let mut deletions = Vec::new();
     if let Op::DeleteRange(deletion) = request {
         deletions.push(deletion);
     } else if let Op::Txn(transaction) = request {
-        for operation in &transaction.success {
-            if let Some(Request::RequestDeleteRange(deletion)) = &operation.request {
-                deletions.push(deletion);
+        let mut transactions = vec![transaction];
+        while let Some(transaction) = transactions.pop() {
+            for operation in transaction.success.iter().chain(&transaction.failure) {
+                if let Some(Request::RequestDeleteRange(deletion)) = &operation.request {
+                    deletions.push(deletion);
+                } else if let Some(Request::RequestTxn(nested)) = &operation.request {
+                    transactions.push(nested);
+                }
             }
         }
     }

@@ -131,8 +131,10 @@ impl UndoItem {
             _ if self.wanted.is_marked() => UndoState::Marked,
             Some(_) if overwrite == Overwrite::None => UndoState::Kept,
             Some(live) if self.has_other_holder(live) => UndoState::Leased,
-            Some(live) if is_forced || self.may_overwrite(live) => UndoState::Differs,
-            Some(_) => UndoState::Kept,
+            Some(_) if is_forced => UndoState::Differs,
+            Some(live) if !self.may_overwrite(live) => UndoState::Kept,
+            Some(live) if live.lease != self.wanted.lease && self.is_lock() => UndoState::Lock,
+            Some(_) => UndoState::Differs,
             None if is_forced => UndoState::Missing,
             None if matches!(self.replaces, Replaces::Value(_) | Replaces::Nothing) => {
                 UndoState::DeletedLater
