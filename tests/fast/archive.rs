@@ -322,6 +322,6 @@ async fn an_undo_knows_of_a_gap_after_its_range() -> Result<()> {
     let mut revert = Revert::new(Reverted::Changes, revision);
     let all = Selection::new(&[], &[]).unwrap();
     let start = Target::Revision(Revision(revision.0 - 1));
-    let read = aftermath(&reader, &all, start, revision, &mut revert).await?;
+    let read = aftermath(&reader, &all, start, revision, None, &mut revert).await?;
     assert_contains_all(&format!("{:?}", read.problems), &["has a gap"])
 }

@@ -77,11 +77,15 @@ pub struct Aftermath {
 
 /// Reads the revisions after `start` up to `last`, and all that followed them in the cluster and in
 /// its successors. An interruption of the log within those revisions is observed as one change.
+///
+/// `live` is the timeline of the running cluster. If it is no successor, as after the restore of an
+/// ordinary snapshot, it is read last.
 pub async fn aftermath(
     reader: &Reader,
     selection: &Selection,
     start: Target,
     last: Revision,
+    live: Option<Timeline>,
     observer: &mut dyn Observer,
 ) -> Result<Aftermath, Fatal> {
     let Replayed {
@@ -112,6 +116,19 @@ pub async fn aftermath(
     if span.reached < last {
         followed?;
         return Err(span.interruption(walk.problems.first()));
+    }
+    if let Some(live) = live.filter(|live| !succeeds(catalog, *live, timeline)) {
+        walk.problems.push(message![
+            "the cluster's timeline {live} is not known to continue timeline {timeline}"
+        ]);
+        let shared = catalog.ancestry(timeline);
+        let mut unread = catalog.ancestry(live);
+        unread.retain(|own| !shared.contains(own) && !succeeds(catalog, *own, timeline));
+        let own = ranges
+            .iter()
+            .filter(|range| unread.contains(&range.timeline()));
+        walk.read_all(own.flat_map(Stretch::all_of).collect(), None)
+            .await;
     }
     let since = span.resumed_at.unwrap_or(before.time);
     for gap in catalog.gaps().iter().filter(|gap| gap.until > since) {
@@ -353,14 +370,14 @@ impl<'a> Walk<'a> {
 
     fn resume(&mut self, base: &Object<Base>, keys: &KeyVersions) {
         let catalog = self.reader.whole_catalog();
-        let link = catalog
-            .link(base.timeline)
-            .filter(|_| self.seen_of(base.timeline).is_none());
+        let is_other_group = self.seen_of(base.timeline).is_none();
+        let link = catalog.link(base.timeline).filter(|_| is_other_group);
         let relation = link.map(|link| link.relation);
         let end = self.end.take();
         let end = end.as_ref();
+        // The restore of an ordinary snapshot leaves no link.
         let rolled_back = end
-            .filter(|_| matches!(relation, Some(Relation::Restored | Relation::Promoted)))
+            .filter(|_| is_other_group && relation != Some(Relation::SameCluster))
             .map(|end| KeyChange::between(&end.keys, keys));
         let vanished = end.and_then(|end| end.vanished_from(keys, base, catalog));
         self.observer.resume(&Resumption {

@@ -6,7 +6,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::options::ReaderArgs;
 use crate::archive::read::Reader;
-use crate::archive::{Head, Origin, Range, Timestamp};
+use crate::archive::{Head, Origin, Range, Timeline, Timestamp};
 use crate::client::{Cluster, log_if_slow};
 use crate::etcd::plural::pluralize;
 use crate::exit::Fatal;
@@ -21,6 +21,8 @@ const LIST_EVERY: Duration = Duration::from_millis(500);
 pub(super) struct Opened {
     pub(super) reader: Reader,
     pub(super) coverage: Coverage,
+    /// The last timeline with the primary's cluster ID.
+    pub(super) timeline: Option<Timeline>,
 }
 
 /// Whether the archive has the primary's latest writes, and if not, why.
@@ -32,6 +34,14 @@ pub(super) enum Coverage {
 }
 
 impl Coverage {
+    /// True if the archive had every write, and the primary has logged nothing since.
+    pub(super) async fn still_reaches(&self, primary: &Cluster) -> bool {
+        match self {
+            Self::Reaches(head) => read_head(primary).await == Ok(*head),
+            Self::MayBeBehind(_) | Self::OtherHistory(_) => false,
+        }
+    }
+
     pub(super) fn doubt(&self) -> Option<&str> {
         match self {
             Self::Reaches(_) => None,
@@ -55,6 +65,7 @@ pub(super) async fn open(args: &ReaderArgs, primary: Option<&Cluster>) -> Result
         }
         Err(why) => Ok(Opened {
             reader: args.open().await?,
+            timeline: None,
             coverage: Coverage::MayBeBehind(format!(
                 "the archive was not compared with the primary: {why}"
             )),
@@ -62,7 +73,7 @@ pub(super) async fn open(args: &ReaderArgs, primary: Option<&Cluster>) -> Result
     }
 }
 
-pub(super) async fn read_head(primary: &Cluster) -> Result<Head, String> {
+async fn read_head(primary: &Cluster) -> Result<Head, String> {
     let time_limit = RESPONSE_WITHIN * u32::try_from(primary.endpoints().len()).unwrap_or(1);
     match log_if_slow(
         "connecting to the primary",
@@ -123,7 +134,11 @@ async fn wait(args: &ReaderArgs, primary: &Cluster, committed: Head) -> Result<O
             || newest.is_none() && ranges.iter().any(is_recent);
         drop(ranges);
         if is_last_attempt || !may_catch_up {
-            return Ok(Opened { reader, coverage });
+            return Ok(Opened {
+                reader,
+                coverage,
+                timeline: last,
+            });
         }
         sleep(LIST_EVERY).await;
     }

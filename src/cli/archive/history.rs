@@ -8,7 +8,7 @@ use itertools::Itertools as _;
 
 use super::catch_up::{self, Opened};
 use super::history_advice::Advice;
-use super::history_rows::{lines, table, write_json};
+use super::history_rows::{dropped_updates, lines, table, write_json};
 use super::options::{KeyArgs, ReaderArgs};
 use super::progress::with_progress;
 use crate::archive::Timestamp;
@@ -54,6 +54,7 @@ struct Listing {
     removals: Removals,
     updates: Updates,
     vanished: Vec<Vanished>,
+    dropped_updates: Vec<String>,
 }
 
 impl Observer for Listing {
@@ -78,11 +79,10 @@ impl Observer for Listing {
 
     fn resume(&mut self, resumption: &Resumption<'_>) {
         self.removals.resume(resumption);
-        self.vanished.extend(
-            resumption
-                .vanished
-                .filter(|_| resumption.time >= self.since),
-        );
+        if resumption.time >= self.since {
+            self.vanished.extend(resumption.vanished);
+            self.dropped_updates.extend(dropped_updates(resumption));
+        }
     }
 }
 
@@ -105,6 +105,9 @@ impl Listing {
             &deletions.routine,
         ));
         ignore_broken_pipe(writeln!(io::stdout(), "{}", lines.join("\n")))?;
+        for notice in &self.dropped_updates {
+            print_wrapped(notice)?;
+        }
         let ranges = reader.catalog.ranges();
         let from = ranges
             .iter()
@@ -141,7 +144,9 @@ pub(in crate::cli) fn main(args: &Args, file: Option<ConfigFile>) -> Result<Exit
     let selection = args.keys.selection()?;
     let primary = args.primary.clone().check(args.tls.min_version)?;
     let runtime = crate::cli::runtime()?;
-    let Opened { reader, coverage } = runtime.block_on(async {
+    let Opened {
+        reader, coverage, ..
+    } = runtime.block_on(async {
         let cluster = primary
             .as_ref()
             .map(|primary| primary.cluster(Role::PRIMARY, Duration::ZERO));

@@ -5,7 +5,7 @@ use std::io::{self, Write};
 
 use itertools::Itertools as _;
 
-use crate::archive::read::{KeyChange, KeyChanges, RequestKind};
+use crate::archive::read::{KeyChange, KeyChanges, RequestKind, Resumption};
 use crate::command::archive::history::Activity;
 use crate::etcd::plural::pluralize;
 use crate::text::Escape as _;
@@ -55,6 +55,21 @@ pub(super) fn lines(changes: &KeyChanges) -> Vec<String> {
     let more = changes.keys.len().saturating_sub(KEYS_SHOWN);
     let rest = (more > 0).then(|| format!("{start}  and {}", pluralize(more, "more key")));
     shown.chain(rest).collect()
+}
+
+/// Without this notice, a key's last listed update would pass for its current value.
+pub(super) fn dropped_updates(resumption: &Resumption<'_>) -> Option<String> {
+    let older = resumption.rolled_back.iter().filter(|change| {
+        let versions = change.before.zip(change.after);
+        versions.is_some_and(|(before, after)| after.modified < before.modified)
+    });
+    let example = older.clone().next()?.key.in_quotes();
+    Some(format!(
+        "A restore or a failover before {} appears to have dropped updates of {}, such as \
+         {example}.",
+        resumption.time,
+        pluralize(older.count(), "key")
+    ))
 }
 
 /// Keeps the last row and the ones that miss the most keys, in their order.

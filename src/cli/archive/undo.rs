@@ -33,8 +33,8 @@ pub(in crate::cli) struct Args {
     /// Print the values: as a diff in the preview, and as base64 in JSON.
     #[arg(long)]
     show_values: bool,
-    /// Write although the cluster may not be the archived primary, or the archive has a gap after
-    /// the range.
+    /// Write although the cluster may not be the archived primary, or the archive lacks changes
+    /// after the range.
     #[arg(long)]
     force: bool,
     /// Also write the keys that have changed since the range, and locks that nobody holds.
@@ -145,9 +145,6 @@ async fn run(
         descends(&undo, &reader, &cluster, id, stream).await
     };
     let is_related = log_if_slow("reading the keys", preview).await?;
-    if let Some(Coverage::OtherHistory(_)) = coverage {
-        undo.include_lost_repairs();
-    }
     let report = Report {
         extent,
         values,
@@ -159,7 +156,7 @@ async fn run(
         report.print_preview(&undo)?;
     }
     check_start(&undo)?;
-    check_later_changes(&undo, args)?;
+    check_later_changes(&undo, args, !args.yes || args.dry_run)?;
     if !is_related {
         check_unrelated(&undo, &name, args.force)?;
     }
@@ -175,11 +172,15 @@ async fn run(
             // The prompt may have waited for hours.
             check_standby(args, primary, id).await?;
             check_is_primary(&undo.items, &cluster, primary, stream).await?;
-            if let Some(Coverage::Reaches(head)) = coverage
+            if let Some(coverage) = coverage
                 && undo.count(UndoState::Missing) > 0
-                && catch_up::read_head(&cluster).await != Ok(head)
+                && !coverage.still_reaches(&cluster).await
             {
+                let was_warned = !undo.unseen.is_empty();
                 undo.narrow_to(&read_plan().await?.undo, args.overwrite());
+                if !was_warned {
+                    check_later_changes(&undo, args, false)?;
+                }
             }
             check_space(&undo, &cluster).await?;
         }
@@ -251,12 +252,14 @@ async fn plan(
         Ok::<_, Fatal>(opened)
     };
     let mut undo;
-    let Opened { reader, coverage } = if let Extent::Until(target) = extent {
+    let Opened {
+        reader, coverage, ..
+    } = if let Extent::Until(target) = extent {
         let mut reader = args.reader.open().await?;
         if reader.catalog.choose(target).is_err() {
             reader = open_latest().await?.reader;
         }
-        undo = with_progress(&reader, Undo::plan(&reader, selection, extent)).await?;
+        undo = with_progress(&reader, Undo::plan(&reader, selection, extent, None)).await?;
         if !undo.items.iter().any(UndoItem::may_be_lock) {
             return Ok(Plan {
                 undo,
@@ -265,16 +268,21 @@ async fn plan(
             });
         }
         let latest = open_latest().await?;
-        let releases = undo.find_releases(&latest.reader, selection, target);
+        let releases = undo.find_releases(&latest.reader, selection, target, latest.timeline);
         with_progress(&latest.reader, releases).await?;
         latest
     } else {
         let latest = open_latest().await?;
         undo = with_progress(
             &latest.reader,
-            Undo::plan(&latest.reader, selection, extent),
+            Undo::plan(&latest.reader, selection, extent, latest.timeline),
         )
         .await?;
+        undo.unseen
+            .extend(latest.coverage.doubt().map(|doubt| message!["{doubt}"]));
+        if let Coverage::OtherHistory(_) = latest.coverage {
+            undo.include_lost_repairs();
+        }
         latest
     };
     if coverage.doubt().is_some() {
@@ -312,7 +320,7 @@ fn check_is_archived(
 
 /// A key may have been restored, and then deleted on purpose, where the archive does not show it.
 /// An operator decides that at the prompt, and a script with an option.
-fn check_later_changes(undo: &Undo, args: &Args) -> Result<(), Fatal> {
+fn check_later_changes(undo: &Undo, args: &Args, is_reviewed: bool) -> Result<(), Fatal> {
     let Some(reason) = undo
         .unseen
         .first()
@@ -324,7 +332,7 @@ fn check_later_changes(undo: &Undo, args: &Args) -> Result<(), Fatal> {
         "the missing keys may have been deleted again on purpose: ",
         reason
     ];
-    if !args.yes || args.dry_run || args.force || args.overwrite {
+    if is_reviewed || args.force || args.overwrite {
         tracing::warn!("WARNING: {finding}");
         return Ok(());
     }

@@ -1,5 +1,11 @@
 //! Puts past values of keys back on a running cluster.
 //!
+//! The undo of a range writes a key only if evidence shows that the key's current state is the
+//! accident's work. For an existing key, the evidence is its value. An absence has no author, so
+//! there it is a record without interruption from the accident to this cluster's latest write.
+//! Every hole in that record must reach [`Undo::unseen`], which leaves the decision to the
+//! operator. No undo returns a key to a lease unless the log shows that it was not released.
+//!
 //! `last_good_value` finds each key's last good value in the archive, and `restore_or_skip` decides
 //! from the live key whether to write it. Both are pure. `read_archive` reads the archive,
 //! `live_keys` reads and writes the cluster, and `checks` and `descent` protect the cluster before

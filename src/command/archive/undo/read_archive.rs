@@ -6,11 +6,11 @@ use bytes::Bytes;
 
 use super::last_good_value::{Revert, Reverted};
 use super::restore_or_skip::{Overwrite, Replaces, UndoItem, UndoState};
-use crate::archive::Target;
 use crate::archive::read::{
     ArchivedState, KeyChanges, Observer, PastState, Reached, Reader, Resumption, Selection,
     aftermath,
 };
+use crate::archive::{Target, Timeline};
 use crate::command::archive::key_path::{directory_name, name};
 use crate::etcd::ids::Revision;
 use crate::etcd::revision_range::RevisionRange;
@@ -70,11 +70,12 @@ impl Observer for Releases<'_> {
 
 impl Undo {
     /// The items have their states only after [`Undo::preview`]. A past state that may have locks
-    /// first needs [`Undo::find_releases`].
+    /// first needs [`Undo::find_releases`]. `live` is the running cluster's timeline, if known.
     pub async fn plan(
         reader: &Reader,
         selection: &Selection,
         extent: Extent,
+        live: Option<Timeline>,
     ) -> Result<Self, Fatal> {
         let undo = match extent {
             Extent::Until(target) => {
@@ -88,7 +89,8 @@ impl Undo {
             Extent::Range(reverted, revisions) => {
                 let mut revert = Revert::new(reverted, revisions.last);
                 let start = Target::Revision(Revision(revisions.first.0 - 1));
-                let read = aftermath(reader, selection, start, revisions.last, &mut revert).await?;
+                let read =
+                    aftermath(reader, selection, start, revisions.last, live, &mut revert).await?;
                 let mut undo = Self::new(read.past, read.before, revert.into_items());
                 undo.unseen = read.problems;
                 if !read.shows_all_requests {
@@ -132,10 +134,19 @@ impl Undo {
         reader: &Reader,
         selection: &Selection,
         target: Target,
+        live: Option<Timeline>,
     ) -> Result<(), Fatal> {
         let locks = self.items.iter_mut().filter(|item| item.may_be_lock());
         let mut releases = Releases(locks.map(|item| (item.key.clone(), item)).collect());
-        let read = aftermath(reader, selection, target, self.at.revision, &mut releases).await?;
+        let read = aftermath(
+            reader,
+            selection,
+            target,
+            self.at.revision,
+            live,
+            &mut releases,
+        )
+        .await?;
         if !read.shows_all_requests {
             self.assume_releases();
         }
@@ -149,26 +160,20 @@ impl Undo {
         }
     }
 
-    /// For a previewed cluster that does not continue the archive: a key that the archive has but
-    /// the cluster lacks may have been lost in a restore or a failover, and not deleted.
+    /// For a cluster that does not continue the archive: a key that the archive has but the cluster
+    /// lacks may have been lost in a restore or a failover, and not deleted.
     pub fn include_lost_repairs(&mut self) {
-        let mut has_any = false;
         for item in &mut self.items {
-            if item.state == UndoState::DeletedLater && item.was_recreated && !item.may_be_lock() {
-                item.state = UndoState::Missing;
-                has_any = true;
+            if item.was_recreated && !item.may_be_lock() {
+                item.replaces = Replaces::Absence;
             }
-        }
-        if has_any {
-            self.unseen.push(message![
-                "the archive does not have this cluster's latest changes"
-            ]);
         }
     }
 
     /// Skips the missing keys that a later plan would not create. etcd cannot make a write
     /// conditional on what has happened to a key that does not exist.
     pub fn narrow_to(&mut self, later: &Self, overwrite: Overwrite) {
+        self.unseen.clone_from(&later.unseen);
         let skipped: HashMap<_, _> = later
             .items
             .iter()

@@ -126,7 +126,13 @@ async fn a_key_or_lease_that_changes_after_the_preview_is_left_alone() -> Result
     let reader = Reader::open(store, None, None).await?;
     let live = standby(primary.client_endpoints(), AuthSession::new(None));
     let all = Selection::new(&[], &[]).unwrap();
-    let mut undo = Box::pin(Undo::plan(&reader, &all, Extent::Until(Target::Latest))).await?;
+    let mut undo = Box::pin(Undo::plan(
+        &reader,
+        &all,
+        Extent::Until(Target::Latest),
+        None,
+    ))
+    .await?;
     undo.preview(live.cluster(), Overwrite::Damaged, |_, _| ())
         .await?;
     let states = |undo: &Undo| undo.items.iter().map(|item| item.state).collect::<Vec<_>>();

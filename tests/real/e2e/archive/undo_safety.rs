@@ -237,6 +237,7 @@ async fn neither_the_quota_nor_the_largest_value_defeats_an_undo() -> Result<()>
     for command in hints.split('`').filter(|part| part.starts_with("etcdctl")) {
         terminal.run(command, "").await?;
     }
+    scene.flush().await?;
     let output = scene.run("undo --deletions=47 --yes --json").await?;
     let report: Value = serde_json::from_slice(&output.stdout)?;
     ensure!(

@@ -2,13 +2,14 @@
 //! waits, and before an upload.
 
 use anyhow::{Context, Result, ensure};
-use etcd_client::{Client, DeleteOptions, PutOptions};
+use etcd_client::{Client, DeleteOptions, PutOptions, Txn, TxnOp};
 use etcd_syncer::archive::Timestamp;
 use serde_json::{Value, json};
 
 use crate::harness::program::assert_contains_all;
 use crate::harness::{
-    Archive, Cluster, PATIENCE, STREAM, Terminal, Version, eventually, flush_archive, read_keys,
+    Archive, Cluster, PATIENCE, Process, STREAM, Terminal, Version, assert_fails, eventually,
+    flush_archive, read_keys,
 };
 
 async fn put_leased(client: &mut Client, key: &str) -> Result<()> {
@@ -24,6 +25,31 @@ async fn delete_all(client: &mut Client) -> Result<()> {
         .delete("/app/", Some(DeleteOptions::new().with_prefix()))
         .await?;
     Ok(())
+}
+
+async fn shows(terminal: &Terminal, text: &str) -> Result<()> {
+    let log = terminal.directory().join("log");
+    let has_text = async || assert_contains_all(&std::fs::read_to_string(&log)?, &[text]);
+    eventually("undo prints the text", PATIENCE, has_text).await
+}
+
+/// The command reads its confirmation from the file `typed`, and ends if the result is dropped.
+async fn undo_until_prompt(
+    terminal: &Terminal,
+    archive: &Archive,
+    primary: &Cluster,
+    revision: i64,
+) -> Result<Process> {
+    let command = format!(
+        "etcd-syncer undo --deletions={revision} --prefix=/app/ --stream={STREAM} --archive={} \
+         --primary-endpoints={}",
+        archive.url,
+        primary.endpoints()
+    );
+    terminal.run("mkfifo typed", "").await?;
+    let undo = terminal.start(&format!("script -qfec '{command}' /dev/null <> typed"))?;
+    shows(terminal, "Type yes").await?;
+    Ok(undo)
 }
 
 /// The keys by their result.
@@ -78,31 +104,19 @@ async fn a_release_or_a_deletion_during_the_prompt_is_respected() -> Result<()> 
     delete_all(client).await?;
     flush_archive(&mut syncer, &primary).await?;
 
-    let command = format!(
-        "etcd-syncer undo --deletions=6 --prefix=/app/ --stream={STREAM} --archive={} \
-         --primary-endpoints={}",
-        archive.url,
-        primary.endpoints()
-    );
     let terminal = Terminal::new(primary.binaries()?)?;
-    let file = |name: &str| terminal.directory().join(name);
-    terminal.run("mkfifo typed", "").await?;
-    let _undo = terminal.start(&format!("script -qfec '{command}' /dev/null <> typed"))?;
-    let shows = async |text: &str| {
-        let has_text =
-            async || assert_contains_all(&std::fs::read_to_string(file("log"))?, &[text]);
-        eventually("undo prints the text", PATIENCE, has_text).await
-    };
-    shows("Type yes").await?;
+    let _undo = undo_until_prompt(&terminal, &archive, &primary, 6).await?;
     client.put("/app/token", "revoked", None).await?;
-    for key in ["/app/token", "/app/leader"] {
-        client.delete(key, None).await?;
-    }
+    client.delete("/app/token", None).await?;
+    let release = Txn::new().or_else([TxnOp::delete("/app/leader", None)]);
+    client
+        .txn(Txn::new().and_then([TxnOp::txn(release)]))
+        .await?;
     flush_archive(&mut syncer, &primary).await?;
     let keys = undo(&archive, &primary, &["--until-revision=5", "--dry-run"]).await?;
     ensure!(keys["lock"] == json!(["/app/leader"]), "{keys}");
-    std::fs::write(file("typed"), "yes\n")?;
-    shows("Restored").await?;
+    std::fs::write(terminal.directory().join("typed"), "yes\n")?;
+    shows(&terminal, "Restored").await?;
     let (_, keys) = read_keys(client).await?;
     ensure!(keys.keys().eq([b"/app/config", b"/app/member"]), "{keys:?}");
     Ok(())
@@ -163,5 +177,75 @@ async fn a_former_leader_does_not_return_with_the_configuration() -> Result<()> 
         .await?;
     let (_, keys) = read_keys(client).await?;
     ensure!(keys.into_values().map(|key| key.value).eq([b"real"]));
+
+    client.put("/app/leader", "vacant", None).await?;
+    let keys = undo(&archive, &primary, &["--until-revision=3", "--dry-run"]).await?;
+    ensure!(keys["lock"] == json!(["/app/leader"]), "{keys}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_deletion_after_the_archive_has_stopped_is_not_undone_unasked() -> Result<()> {
+    let primary = Cluster::builder(Version::V3_6).start().await?;
+    let client = &mut primary.client().await?;
+    client.put("/app/token", "good", None).await?;
+    let archive = Archive::in_directory()?;
+    let mut syncer = archive.watch(&primary, None).await?;
+    delete_all(client).await?;
+    archive.wait_for(&primary).await?;
+    let terminal = Terminal::new(primary.binaries()?)?;
+    let _undo = undo_until_prompt(&terminal, &archive, &primary, 3).await?;
+    // The cluster has neither a key nor a learner by which to recognise it.
+    let preview = std::fs::read_to_string(terminal.directory().join("log"))?;
+    ensure!(!preview.contains("descend"), "{preview}");
+
+    syncer.kill()?;
+    client.put("/app/token", "revoked", None).await?;
+    delete_all(client).await?;
+    std::fs::write(terminal.directory().join("typed"), "yes\n")?;
+    let endpoints = format!("--primary-endpoints={}", primary.endpoints());
+    let scripted = [
+        "undo",
+        "--prefix=/app/",
+        "--deletions=3",
+        "--yes",
+        &endpoints,
+    ];
+    assert_fails(&archive.run(&scripted).await?, 1, "later-changes-unknown")?;
+    shows(&terminal, "later-changes-unknown").await?;
+    ensure!(read_keys(client).await?.1.is_empty());
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_repair_that_an_ordinary_snapshot_has_lost_works_again() -> Result<()> {
+    let mut primary = Cluster::builder(Version::V3_6).start().await?;
+    let client = &mut primary.client().await?;
+    for key in ["/app/lost", "/app/revoked"] {
+        client.put(key, "good", None).await?;
+    }
+    let archive = Archive::in_directory()?;
+    let mut syncer = archive.attach(&primary, None, &[]).await?;
+    delete_all(client).await?;
+    client.put("/app/updated", "old", None).await?;
+    primary.save(0, &archive.path("plain.db")).await?;
+    for key in ["/app/lost", "/app/revoked", "/app/updated"] {
+        client.put(key, "good", None).await?;
+    }
+    flush_archive(&mut syncer, &primary).await?;
+    syncer.kill()?;
+    primary.restore(&archive.path("plain.db")).await?;
+    let mut syncer = archive.attach(&primary, None, &[]).await?;
+    flush_archive(&mut syncer, &primary).await?;
+    let client = &mut primary.client().await?;
+    client.put("/app/revoked", "new", None).await?;
+    client.delete("/app/revoked", None).await?;
+    flush_archive(&mut syncer, &primary).await?;
+
+    let shown = archive.text(&["history", "--prefix=/app/"]).await?;
+    assert_contains_all(&shown, &["(1 still missing)", "dropped updates of 1 key"])?;
+    let keys = undo(&archive, &primary, &["--deletions=4", "--yes", "--force"]).await?;
+    let expected = json!({"restored": ["/app/lost"], "deleted_later": ["/app/revoked"]});
+    ensure!(keys == expected, "{keys}");
     Ok(())
 }
