@@ -11,7 +11,7 @@ use super::terminal::Screen;
 use crate::client::log_if_slow;
 use crate::command::attach::{
     Added, AttachOptions, Check, CheckOutcome, DetachOptions, FoundLearner, Preflight, Replacement,
-    check_roles, mark_standby, watch_preflight,
+    check_logins, check_roles, mark_standby, watch_preflight,
 };
 use crate::config::{ClusterConfig, Config, PrimaryArgs, RunArgs, TlsArgs, advertised_url};
 use crate::etcd::command_hints::{ConfigFile, Connections};
@@ -87,6 +87,7 @@ pub(super) fn attach(
 ) -> Result<Exit, Fatal> {
     let mut config = args.run.check()?;
     *connections = config.connections();
+    check_logins(&config)?;
     let survey = super::runtime()?.block_on(log_if_slow(
         "reading the roles of the sites",
         check_roles(&config),

@@ -39,7 +39,7 @@ pub use detach::{DetachOptions, FoundLearner};
 pub use extend_learner::{Extension, Replacement};
 use primary::{PrimaryConnection, PrimaryMembers};
 use reachability::TestListener;
-pub use sites::{check_roles, mark_standby};
+pub use sites::{check_logins, check_roles, mark_standby};
 pub use watch_source::preflight as watch_preflight;
 
 use crate::config::{ClusterConfig, Config, RaftSettings};

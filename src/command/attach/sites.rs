@@ -3,11 +3,30 @@
 use tokio_util::sync::CancellationToken;
 
 use crate::command::sites::Surveyor;
-use crate::config::Config;
-use crate::exit::Fatal;
+use crate::config::{ClusterConfig, Config};
+use crate::exit::{Cause, Fatal};
+use crate::pipeline::plan::auth::ROOT;
 use crate::pipeline::resolve::Rules;
 use crate::replica::{Claimable, ClaimedPrimary, ReplicaStatus};
 use crate::roles::{Contents, End, Survey};
+use crate::text::message;
+
+/// Either site can become the standby, whose login is not replicated. Only `attach` refuses root,
+/// so that an operator who has lost the usual login can still move the clients and rejoin.
+pub fn check_logins(config: &Config) -> Result<(), Fatal> {
+    let clusters = config.primary.iter().chain(&config.standby);
+    let site = clusters
+        .filter(|cluster| cluster.user == ROOT)
+        .find_map(ClusterConfig::site);
+    let Some(site) = site.filter(|_| config.replica.has_users()) else {
+        return Ok(());
+    };
+    let message = message![
+        "etcd-syncer logs in to {site} as root, so root's password would not be replicated there",
+        hint = "configure a separate user with role root for that site"
+    ];
+    Err(Fatal::new(Cause::Failed, message).with_id("site-login-is-root"))
+}
 
 /// `None` if the configuration fixes the direction.
 pub async fn check_roles(config: &Config) -> Result<Option<Survey>, Fatal> {

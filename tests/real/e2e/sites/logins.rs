@@ -67,13 +67,18 @@ async fn a_round_trip_leaves_no_stray_user_or_password() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn root_as_a_login_and_a_guard_without_its_role_are_reported() -> Result<()> {
     let mut sites = secured(Login::ProductionPrimary).await?;
+    sites.put(Paris, "first").await?;
+    sites.seed(Berlin).await?;
+    sites.run("attach --yes").await?;
     let file = sites.path("instance-0.yaml");
     let text = std::fs::read_to_string(&file)?;
     std::fs::write(
         file,
         text.replace("  berlin:\n", "  berlin:\n    user: root\n"),
     )?;
-    sites.protect_paris().await?;
+    sites.refusal("attach --yes", "site-login-is-root").await?;
+    sites.restart_instance(0)?;
+    sites.wait_protected(Paris).await?;
     let skips_root = |status: &Value| status["standby_users"]["our_name_is_taken"] == true;
     sites.wait_status("root is skipped", skips_root).await?;
     let forecast = sites.run("switch --to berlin --dry-run --json").await?;
