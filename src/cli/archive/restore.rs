@@ -151,16 +151,16 @@ fn print(report: &Report<'_>, out: &mut impl Write) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::archive::{Catalog, Timeline};
+    use crate::archive::Timeline;
     use crate::etcd::ids::{ClusterId, RaftIndex, Revision};
 
     #[test]
     fn the_spool_of_another_cluster_counts_if_it_is_newer() {
-        let name = "8cc9da78b36d1115-wca3bace83d7c593e/log/\
-                    0000000000000003-0000000000000005-1798626972514-f0ed393f97609e13.log.lz4";
-        let mut catalog = Catalog::default();
-        catalog.add(name, 1, Default::default());
-        let spooled = catalog.segments.first().unwrap();
+        let spooled = &SpooledWrites {
+            timeline: Timeline::of_watch(ClusterId(2), 1),
+            last: RaftIndex(5),
+            time: Timestamp(1_798_626_972_514),
+        };
         let restored_at = |time| Reached {
             timeline: Timeline::of_watch(ClusterId(1), 1),
             revision: Revision(9),
