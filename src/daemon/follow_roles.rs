@@ -11,7 +11,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use super::instance::Instance;
-use crate::command::sites::{Surveyor, record_divergence};
+use crate::command::sites::{ClaimKeeper, Surveyor, record_divergence};
 use crate::config::{Config, OnNewHistory};
 use crate::exit::{Cause, Exit, Fatal, Halt};
 use crate::roles::{Contents, End, Roles, Survey};
@@ -89,11 +89,12 @@ impl Instance {
         let surveyor = Surveyor::new(config.primary.as_ref(), standby, &config.replica.stream);
         let phase = || current.borrow().board().phase.borrow().clone();
         let published = &self.context.board().sites;
+        let mut keepers = End::BOTH.map(ClaimKeeper::new);
         loop {
             let mut pause = READ_EVERY;
             let before = std::mem::discriminant(&phase());
             if standby.site().is_some() || phase() == Phase::Promoted {
-                let survey = surveyor.read().await;
+                let survey = Box::pin(read_restoring_claims(&surveyor, &mut keepers)).await;
                 if let Some(reverse) = reverse {
                     note_divergence(&survey, End::Target, config).await;
                     note_divergence(&survey, End::Source, reverse).await;
@@ -228,6 +229,25 @@ impl Instance {
             .report(Event::Halted(Halt::new(error.cause, &error)));
         stop.run_until_cancelled(sleep(RETRY_AFTER_ERROR)).await;
         Ok(Exit::Stopped(error.cause))
+    }
+}
+
+/// Reads the roles, after restoring any role records that a client has deleted.
+async fn read_restoring_claims(surveyor: &Surveyor, keepers: &mut [ClaimKeeper]) -> Survey {
+    loop {
+        let mut survey = surveyor.read().await;
+        let mut is_complete = true;
+        for keeper in &mut *keepers {
+            if let Err(error) = keeper.restore(surveyor, &mut survey).await {
+                tracing::warn!(%error, "cannot find or restore deleted role records, retrying");
+                is_complete = false;
+            }
+        }
+        // While a later claim may be missing, an outdated one could get the chosen site frozen.
+        if is_complete || !matches!(survey.roles(), Roles::Replaced(_)) {
+            return survey;
+        }
+        sleep(READ_EVERY).await;
     }
 }
 

@@ -124,6 +124,17 @@ impl End {
     }
 }
 
+impl Position {
+    /// False if this position cannot be in the history of `site`.
+    pub(super) fn can_precede(self, site: &SiteState) -> bool {
+        let Self { revision, index } = self;
+        // Each revision takes an entry, unless a restore has bumped the revision.
+        let entries = site.index.saturating_sub(index);
+        let is_bumped = index > 0 && site.revision.abs_diff(revision) > entries + BUMP_MIN;
+        revision <= site.revision && index <= site.index && !is_bumped
+    }
+}
+
 impl SiteState {
     #[must_use]
     pub fn is_frozen(&self) -> bool {
@@ -164,11 +175,7 @@ impl SiteState {
     /// primary. Read `primary` after this site, or ordinary replication could appear to be ahead.
     #[must_use]
     pub fn is_ahead_of(&self, primary: &Self) -> bool {
-        let Position { revision, index } = self.replicated;
-        // Each revision takes an entry, unless a restore has bumped the revision.
-        let entries = primary.index.saturating_sub(index);
-        let is_bumped = index > 0 && primary.revision.abs_diff(revision) > entries + BUMP_MIN;
-        self.follows(primary) && (revision > primary.revision || index > primary.index || is_bumped)
+        self.follows(primary) && !self.replicated.can_precede(primary)
     }
 
     /// The roles, if this site at `end` is the primary of `other`.

@@ -6,8 +6,10 @@
 
 mod advice;
 mod allowed_commands;
+mod deleted_claim;
 mod derive_roles;
 #[cfg(test)]
 mod tests;
 
+pub use deleted_claim::RoleClaim;
 pub use derive_roles::{Contents, End, Position, Roles, Site, SiteState, Survey, Unreadable};

@@ -2,10 +2,12 @@
 
 mod choice;
 mod choice_lock;
+mod claim_keeper;
 mod divergence;
 mod surveyor;
 
 pub(crate) use choice::{Choice, lower_guard, note_other_choice, release_guard};
 pub(crate) use choice_lock::lock_choice;
+pub(crate) use claim_keeper::ClaimKeeper;
 pub(crate) use divergence::record_divergence;
 pub use surveyor::Surveyor;

@@ -17,7 +17,7 @@ use crate::ledger::checkpoint::{Phase, Promotion, StreamRecord};
 use crate::pipeline::freeze::{self, GuardPolicy};
 use crate::pipeline::reserved;
 use crate::replica::promoted_user;
-use crate::roles::{Contents, Position, Roles, Site, SiteState, Survey, Unreadable};
+use crate::roles::{Contents, End, Position, Roles, Site, SiteState, Survey, Unreadable};
 use crate::standby::shared::stream_names;
 use crate::text::{Command, Escape as _, Message, Side, message};
 
@@ -132,6 +132,16 @@ impl Surveyor {
         self.read_once(false)
     }
 
+    /// The member of the site at `end` that responded last.
+    pub(super) fn client(&self, end: End) -> Option<&Cluster> {
+        let site = match end {
+            End::Source => self.source.as_ref()?,
+            End::Target => &self.target,
+        };
+        let member = site.members.get(site.preferred.load(Ordering::Relaxed))?;
+        Some(&member.own)
+    }
+
     fn read_once(&self, with_source: bool) -> BoxFuture<'_, Survey> {
         Box::pin(async move {
             let reading_source = async {
@@ -204,7 +214,17 @@ fn contents_of(record: Option<&StreamRecord>, revision: i64) -> Contents {
     }
 }
 
-fn parse_time(value: &Bytes) -> Option<u64> {
+pub(super) async fn value_at(
+    member: &Cluster,
+    key: Bytes,
+    revision: i64,
+) -> Result<Option<Bytes>, Failure> {
+    let options = GetOptions::new().with_revision(revision);
+    let found = member.get_large(&key, options).await?.take_kvs().pop();
+    Ok(found.map(|found| Bytes::copy_from_slice(found.value())))
+}
+
+pub(super) fn parse_time(value: &Bytes) -> Option<u64> {
     str::from_utf8(value).ok()?.parse().ok()
 }
 
@@ -448,11 +468,7 @@ impl SiteReader {
         stream: &str,
         revision: i64,
     ) -> Result<StoredKeys, Failure> {
-        let read = |key: Bytes| async move {
-            let options = GetOptions::new().with_revision(revision);
-            let found = member.get_large(&key, options).await?.take_kvs().pop();
-            Ok::<_, Failure>(found.map(|found| Bytes::copy_from_slice(found.value())))
-        };
+        let read = |key| value_at(member, key, revision);
         let (record, separate, open, other_open, guard, site) = tokio::try_join!(
             read(reserved::checkpoint_key(stream)),
             read(reserved::promotion_key(stream)),

@@ -16,11 +16,11 @@ use super::run;
 use super::world::{BOTH, STREAM, World};
 use crate::world::Site::{self, A, B};
 
-const AT_ONCE: Duration = Duration::ZERO;
+pub(super) const AT_ONCE: Duration = Duration::ZERO;
 /// One seed for each version of etcd.
 const VERSIONS: [u64; 2] = [1, 3];
 
-fn play(seed: u64, course: impl AsyncFnOnce(&mut Play<'_>)) {
+pub(super) fn play(seed: u64, course: impl AsyncFnOnce(&mut Play<'_>)) {
     assert_eq!(run(seed, course), None);
 }
 

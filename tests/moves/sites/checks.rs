@@ -48,9 +48,13 @@ pub(super) fn apply(process: &Process, site: Site, call: &Call) -> Reply {
             !(is_chosen && after.is_frozen && !before.is_frozen),
             "the guard froze the chosen site"
         );
+        let is_restored = is_chosen
+            && before.open.is_none()
+            && after.open.is_some()
+            && world.state().deleted_open.take() == after.open;
         require!(
             world,
-            !(is_chosen && is_written),
+            !(is_chosen && is_written) || is_restored,
             "an instance wrote to the chosen site"
         );
         return reply;

@@ -7,6 +7,7 @@
 mod cases;
 mod checks;
 mod commands;
+mod deleted_keys;
 mod network;
 mod play;
 mod service;

@@ -37,6 +37,9 @@ pub(super) struct State {
     /// False from an accident until a rejoin renews the primary's `open`. An abort can complete a
     /// pair too, but leaves the claims in earlier backups valid.
     pub(super) has_rejoined: bool,
+    /// The chosen site's `open`, if a client has deleted it during the guard. An instance may write
+    /// it back once.
+    pub(super) deleted_open: Option<Vec<u8>>,
     /// Idle time that only the time of day shows.
     pub(super) skipped: Duration,
     pub(super) faults: VecDeque<Injection>,
@@ -60,6 +63,7 @@ impl World {
             chosen_at: started,
             damaged: None,
             has_rejoined: true,
+            deleted_open: None,
             skipped: Duration::ZERO,
             faults: VecDeque::new(),
             cuts: Vec::new(),

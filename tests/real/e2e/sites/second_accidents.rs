@@ -1,7 +1,7 @@
 //! Continues after the first move, with locks, wrong clocks and restored sites.
 
 use anyhow::{Result, ensure};
-use etcd_client::{GetOptions, LeaseGrantOptions, PutOptions};
+use etcd_client::{DeleteOptions, GetOptions, LeaseGrantOptions, PutOptions};
 use etcd_syncer::archive::Timestamp;
 use etcd_syncer::pipeline::reserved;
 use serde_json::json;
@@ -67,6 +67,22 @@ async fn locks_from_after_a_failover_survive_the_failback() -> Result<()> {
         "{found:?} instead of {expected:?}: {report}"
     );
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_guard_survives_a_deletion_of_all_keys() -> Result<()> {
+    let mut sites = Box::pin(protected()).await?;
+    sites[Paris].stop(0).await?;
+    sites.report("promote --to berlin").await?;
+    sites.kill_instance(0);
+    let all = DeleteOptions::new().with_all_keys();
+    sites[Berlin].client().await?.delete("", Some(all)).await?;
+    sites.put(Berlin, "later").await?;
+    sites.restart_instance(0)?;
+    sites[Paris].spawn(0)?;
+    sites.wait_role(Paris, "replaced", "frozen").await?;
+    sites.report("rejoin paris").await?;
+    sites.wait_protected(Berlin).await
 }
 
 /// Leaves the record of a command whose clock was an hour fast. The next choice comes after it.

@@ -1,0 +1,123 @@
+//! Restores the role records of a new primary in which a client has deleted all keys. Without them,
+//! the old primary would be unguarded. IO.
+//!
+//! The records come from the cluster's own history, so an instance that starts later finds them
+//! too, and an emptied cluster gets none. They keep their time, so every later choice still wins.
+
+use bytes::Bytes;
+
+use super::choice::Choice;
+use super::surveyor::{Surveyor, parse_time, value_at};
+use crate::client::{Cluster, Failure};
+use crate::exit::Fatal;
+use crate::pipeline::freeze::GuardPolicy;
+use crate::pipeline::reserved;
+use crate::roles::{End, RoleClaim, SiteState, Survey};
+
+/// Follows the records of one site.
+pub(crate) struct ClaimKeeper {
+    end: End,
+    /// The latest reading that left nothing to restore.
+    settled: Option<SiteState>,
+}
+
+impl ClaimKeeper {
+    pub(crate) fn new(end: End) -> Self {
+        Self { end, settled: None }
+    }
+
+    /// Restores the site's claim if it was deleted, and then reads `survey` again.
+    pub(crate) async fn restore(
+        &mut self,
+        surveyor: &Surveyor,
+        survey: &mut Survey,
+    ) -> Result<(), Fatal> {
+        let (Some(&state), Some(cluster)) = (survey.state(self.end), surveyor.client(self.end))
+        else {
+            return Ok(());
+        };
+        let deleted = self.find_deleted(cluster, survey, &state).await?;
+        let Some(claim) = deleted.filter(|claim| !survey.supersedes(self.end, *claim)) else {
+            self.settled = Some(state);
+            return Ok(());
+        };
+        let choice = Choice {
+            survey,
+            chosen: self.end,
+            time: claim.chosen_at,
+            policy: claim.policy,
+            // The promotion's ledger was deleted too.
+            keeps_promotion: false,
+        };
+        choice.write(cluster).await?;
+        tracing::warn!(
+            site = survey[self.end].name,
+            "restored the role records that a client deleted: check the site's data before a rejoin"
+        );
+        *survey = surveyor.read().await;
+        Ok(())
+    }
+
+    async fn find_deleted(
+        &self,
+        cluster: &Cluster,
+        survey: &Survey,
+        state: &SiteState,
+    ) -> Result<Option<RoleClaim>, Failure> {
+        let known = self.settled.map_or(1, |settled| settled.revision);
+        if !survey.may_have_lost_claim(self.end) || state.revision <= known {
+            return Ok(None);
+        }
+        let site_key = reserved::site_key(&survey.stream);
+        let revision = last_revision_with(cluster, &site_key, known, state.revision).await?;
+        match claim_at(cluster, &survey.stream, &survey[self.end].name, revision).await {
+            // The revision is compacted.
+            Err(Failure::AlreadyDone(_)) => Ok(self
+                .settled
+                .and_then(|settled| settled.claim_inherited_by(state))),
+            claim => claim,
+        }
+    }
+}
+
+/// Searches for the last revision before `absent_at` that has `key` or is compacted, and returns
+/// `lowest` if it finds none. The steps start small, because the key was also absent before its
+/// creation. A watch would make etcd read its whole history instead.
+async fn last_revision_with(
+    cluster: &Cluster,
+    key: &Bytes,
+    mut lowest: i64,
+    mut absent_at: i64,
+) -> Result<i64, Failure> {
+    let mut step = 1_i64;
+    while absent_at - lowest > 1 {
+        let revision = absent_at - step.min((absent_at - lowest) / 2);
+        match value_at(cluster, key.clone(), revision).await {
+            Ok(None) => absent_at = revision,
+            Ok(Some(_)) | Err(Failure::AlreadyDone(_)) => lowest = revision,
+            Err(failure) => return Err(failure),
+        }
+        step = step.saturating_mul(2);
+    }
+    Ok(lowest)
+}
+
+async fn claim_at(
+    cluster: &Cluster,
+    stream: &str,
+    site: &str,
+    revision: i64,
+) -> Result<Option<RoleClaim>, Failure> {
+    let read = |key| value_at(cluster, key, revision);
+    let name = read(reserved::site_key(stream)).await?;
+    if name.is_none_or(|name| name != site) {
+        return Ok(None);
+    }
+    let open = read(reserved::open_key(stream)).await?;
+    let guard = read(reserved::guard_key(stream)).await?;
+    let chosen_at = open.as_ref().and_then(parse_time);
+    Ok(chosen_at.zip(guard).map(|(chosen_at, guard)| RoleClaim {
+        chosen_at,
+        policy: GuardPolicy::decode(&guard),
+    }))
+}

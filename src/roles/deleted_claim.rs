@@ -1,0 +1,50 @@
+//! Decides whether a site gets back a claim that a client has deleted with all other keys. Pure.
+
+use super::derive_roles::{Contents, End, Position, SiteState, Survey};
+use crate::pipeline::freeze::GuardPolicy;
+
+/// A site's record of having replaced the other site: the keys `open` and `guard`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RoleClaim {
+    pub chosen_at: u64,
+    pub policy: GuardPolicy,
+}
+
+impl SiteState {
+    /// The claim in this reading, unless the site was emptied or restored before the `later` one.
+    #[must_use]
+    pub fn claim_inherited_by(&self, later: &Self) -> Option<RoleClaim> {
+        let position = Position {
+            revision: self.revision,
+            index: self.index,
+        };
+        let is_same_history = self.cluster == later.cluster && position.can_precede(later);
+        (self.is_named && is_same_history).then_some(RoleClaim {
+            chosen_at: self.chosen_at?,
+            policy: self.guard?,
+        })
+    }
+}
+
+impl Survey {
+    /// True if the site accepts writes and has no records, and no standby shows its role instead.
+    /// No command removes the key `site` from a named site, not even `promote --forget`.
+    #[must_use]
+    pub fn may_have_lost_claim(&self, end: End) -> bool {
+        let lacks_records = self.state(end).is_some_and(|state| {
+            state.contents == Contents::Data && !state.is_named && state.alarm_by.is_none()
+        });
+        let has_standby = matches!(
+            self.contents(end.other()),
+            Some(Contents::Checkpoint | Contents::Promoting)
+        );
+        self.has_names && lacks_records && !has_standby && !self.is_one_cluster()
+    }
+
+    /// True if the other site was chosen after the site at `end` had made `claim`.
+    #[must_use]
+    pub fn supersedes(&self, end: End, claim: RoleClaim) -> bool {
+        self.state(end.other())
+            .is_some_and(|other| other.chosen_at > Some(claim.chosen_at))
+    }
+}
