@@ -44,6 +44,9 @@ pub struct Input<T = CommittedEntry> {
     /// Notified while a leader or a command waits for the standby to have all entries. If `None`, a
     /// deferred entry waits at most one second for the next revision.
     pub hurry: Option<Arc<Notify>>,
+    /// Cancelled if `entries` was closed because the source has ended, and a later session receives
+    /// the unwritten entries again. Deferred entries that change nothing then stay unwritten.
+    pub interrupted: CancellationToken,
 }
 
 /// How often an idle replica verifies that no other process has written the checkpoint. After a
@@ -91,6 +94,8 @@ enum Event<T> {
     StopRequested,
     /// The source has closed the input, and no update is deferred.
     InputClosed,
+    /// The source has ended, and a failover would need no deferred change of leases or users.
+    InputInterrupted,
 }
 
 /// A batch, with the conditions under which the pipeline built it.
@@ -158,6 +163,10 @@ impl<S: Standby + Auth + Leases> Replica<S> {
                 Event::ChangesStillDeferred => self.flush_if_hurried().await,
                 Event::EntriesStillBlocked => self.record_blocked_if_hurried(stop).await?,
                 Event::InputClosed => return Err(FollowEnd::Closed),
+                Event::InputInterrupted => {
+                    self.write_deferred(stop).await?;
+                    return Err(FollowEnd::Stopped);
+                }
                 // The top of the loop handles the remaining events.
                 Event::ApplyRulesChanged => input.apply_rules.mark_changed(),
                 Event::CheckDue | Event::StopRequested => {}
@@ -216,6 +225,9 @@ impl<S: Standby + Auth + Leases> Replica<S> {
             () = stop.cancelled() => Event::StopRequested,
             entries = input.entries.recv() => match entries {
                 Some(entries) => Event::EntriesReceived(entries),
+                None if input.interrupted.is_cancelled() && !has_deferred_changes => {
+                    Event::InputInterrupted
+                }
                 None if has_deferred => Event::FlushDue,
                 None => Event::InputClosed,
             },

@@ -63,7 +63,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         Ok(())
     }
 
-    /// On shutdown, writes the deferred updates, unless that would cost the standby a revision.
+    /// Writes the deferred updates before stopping, unless that would cost the standby a revision.
     pub(super) async fn write_deferred(
         &mut self,
         stop: &CancellationToken,

@@ -21,6 +21,7 @@ use etcd_syncer::standby::EtcdStandby;
 use tempfile::NamedTempFile;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::CancellationToken;
 
 use crate::fake_etcd::FakeEtcd;
 use crate::fake_etcd::grpc::Route as _;
@@ -95,6 +96,7 @@ impl Session for LearnerSession<'_> {
             primary: self.cx.primary_members(),
             apply_rules,
             hurry: Some(Arc::clone(&flush)),
+            interrupted: CancellationToken::new(),
         };
         self.cx.control.report(Event::Streams);
         let from = replica.checkpoint().index;

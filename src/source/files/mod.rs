@@ -172,6 +172,7 @@ async fn apply_entries(
         primary: None,
         apply_rules,
         hurry: None,
+        interrupted: CancellationToken::new(),
     };
     let end = replica.follow(input, stop).await;
     let feed_result = feed_task

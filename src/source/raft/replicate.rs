@@ -163,12 +163,14 @@ impl ActiveLearner<'_> {
         let tap = self.tap_after(replica.checkpoint(), state.member);
         let (entries_in, entries) = mpsc::unbounded_channel();
         let flush = Arc::<Notify>::default();
+        let interrupted = CancellationToken::new();
         let input = replica::Input {
             entries,
             durable: channels.durable.clone(),
             primary: self.context.primary_members(),
             apply_rules: state.apply_rules.clone(),
             hurry: Some(Arc::clone(&flush)),
+            interrupted: interrupted.clone(),
         };
         self.context.control.report(Event::Streams);
         let stop = CancellationToken::new();
@@ -183,6 +185,9 @@ impl ActiveLearner<'_> {
             ended = &mut writer => end = Some(ended),
             next = self.forward_entries(state, tap, &mut channels.deliveries, entries_in) => {
                 delivery = next;
+                if delivery.is_none() {
+                    interrupted.cancel();
+                }
                 // The replica writes the earlier entries, and then finds its input closed.
                 end = self.context.unless_stopped(&mut writer).await;
             }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
 
 use super::mirror::index_lead;
 use super::session::WatchSession;
@@ -143,6 +144,7 @@ impl WatchSession<'_> {
             primary: self.context.primary_members(),
             apply_rules,
             hurry: Some(Arc::clone(&self.flush)),
+            interrupted: CancellationToken::new(),
         };
         self.context.control.report(Event::Streams);
         let mut writer = Box::pin(replica.follow(input, &self.context.stop));

@@ -208,6 +208,7 @@ impl<S: Standby + Auth + Leases> Process<S> {
             primary: None,
             apply_rules,
             hurry: None,
+            interrupted: CancellationToken::new(),
         };
         Box::pin(self.replica.follow(input, stop)).await
     }

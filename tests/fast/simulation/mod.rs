@@ -132,6 +132,7 @@ impl Simulation {
             primary: None,
             apply_rules,
             hurry: None,
+            interrupted: CancellationToken::new(),
         };
         let learning = async {
             while self.calm_ticks == 0 || !self.voters.is_settled() {

@@ -154,6 +154,7 @@ async fn write(
         primary: None,
         apply_rules,
         hurry: None,
+        interrupted: CancellationToken::new(),
     };
     let end: FollowEnd = replica.follow(input, &CancellationToken::new()).await;
     end.halt()

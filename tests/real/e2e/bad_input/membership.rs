@@ -13,11 +13,21 @@ use crate::harness::{Pair, assert_wording};
 
 #[tokio::test]
 async fn exits_when_the_learner_is_removed() -> Result<()> {
-    let mut pair = Pair::start(V3_7, V3_7).await?;
-    pair.wait_same().await?;
+    let mut pair = Pair::builder(V3_7, V3_7)
+        .key("a", "1")
+        .seeded()
+        .start()
+        .await?;
+    pair.primary.client().await?.put("last", "", None).await?;
+    pair.wait_in_sync().await?;
+    let mut standby = pair.standby.client().await?;
+    let before = stored_checkpoint(&mut standby).await?.index;
     let learner = learner_id(&pair.primary).await?;
     pair.primary.remove_member(learner).await?;
     assert_exits_on_event(&mut pair.syncer, 17, "learner-removed", &[]).await?;
+    // A checkpoint would take the primary's next revision, which may create a lock.
+    let after = stored_checkpoint(&mut standby).await?.index;
+    ensure!(after == before, "the removal was written, at index {after}");
     // After a restart the learner is not a member, so the instance waits to be added again.
     pair.syncer.respawn()?;
     let facts = ["member add", "--learner"];
