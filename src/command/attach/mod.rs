@@ -40,6 +40,7 @@ pub use extend_learner::{Extension, Replacement};
 use primary::{PrimaryConnection, PrimaryMembers};
 use reachability::TestListener;
 pub use sites::{check_logins, check_roles, mark_standby};
+pub(super) use standby::limits::request_limits_at_endpoints;
 pub use watch_source::preflight as watch_preflight;
 
 use crate::config::{ClusterConfig, Config, RaftSettings};

@@ -1,7 +1,7 @@
 //! The checks of `attach` on the standby: whether the stream may write to it, whether it keeps the
 //! primary's revisions, and whether its limits allow everything that the primary accepts.
 
-mod limits;
+pub(super) mod limits;
 mod ordered_writes;
 mod users_and_history;
 

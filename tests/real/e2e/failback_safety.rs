@@ -62,8 +62,8 @@ impl Moved {
         Ok(printed)
     }
 
-    async fn restart_old_with(&mut self, quota: &str) -> Result<()> {
-        self.pair.primary.add_arg(quota);
+    async fn restart_old_with(&mut self, flag: &str) -> Result<()> {
+        self.pair.primary.add_arg(flag);
         self.pair.primary.stop(0).await?;
         self.pair.primary.spawn(0)?;
         eventually("the frozen cluster serves reads", PATIENCE, async || {
@@ -194,6 +194,37 @@ async fn only_what_fits_is_copied_to_the_old_primary() -> Result<()> {
             .trim()
             .is_empty()
     );
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_value_that_is_too_large_is_refused_while_the_old_primary_is_frozen() -> Result<()> {
+    // After the switchover of a seeded pair, an overwritten value is replayed too.
+    for is_seeded in [true, false] {
+        let small = Cluster::builder(Version::V3_6).extra_args(["--max-request-bytes=200000"]);
+        let pair = Pair::builder(small, Version::V3_6).key("a", "1");
+        let mut moved = if is_seeded {
+            Moved::by(Box::pin(pair.seeded().start()).await?, "switch", &[]).await?
+        } else {
+            let args = ["--force", "--fence-primary"];
+            Moved::by(Box::pin(pair.start()).await?, "promote", &args).await?
+        };
+        let mut new = moved.pair.standby.client().await?;
+        let mut value = vec![0; 300_000];
+        new.put("large", value.clone(), None).await?;
+        if is_seeded {
+            value.truncate(1);
+            new.put("large", value.clone(), None).await?;
+        }
+        let printed = moved.refusal("standby-too-small").await?;
+        let mut words = printed.split_whitespace();
+        let advised = words.find(|word| word.starts_with("--max-request-bytes="));
+        moved
+            .restart_old_with(advised.context("no advice")?)
+            .await?;
+        moved.back(&["--yes"]).await?;
+        ensure!(moved.old_value("large").await? == Some(value));
+    }
     Ok(())
 }
 

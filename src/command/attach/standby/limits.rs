@@ -1,5 +1,5 @@
-//! Determines the request size limit and the quota of each member of a cluster for `attach`, using
-//! only read requests.
+//! Determines the request size limit and the quota of each member of a cluster for `attach` and
+//! `rejoin`, using only read requests.
 //!
 //! A member rejects an oversized gRPC message before reading it, and states the limit in the error.
 //! The probe is therefore a serializable read of an oversized key, which adds no entry to the log.
@@ -77,6 +77,15 @@ pub(super) async fn of(
         members,
         unreachable,
     }
+}
+
+/// The `--max-request-bytes` at each of the cluster's endpoints that responds.
+pub(in crate::command) async fn request_limits_at_endpoints(cluster: &Cluster) -> Vec<u64> {
+    let queries = cluster.endpoints().iter().map(|url| async {
+        let member = connect_member(url, cluster.session()).await?;
+        Some(query_limits(&member, url).await?.request_bytes)
+    });
+    join_all(queries).await.into_iter().flatten().collect()
 }
 
 /// A member that responded to a status request.

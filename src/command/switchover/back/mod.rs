@@ -2,7 +2,7 @@
 //! replaced it.
 //!
 //! ```text
-//! Failback::check     records --> unreplicated writes --> space --> remaining clients
+//! Failback::check     records --> unreplicated writes --> limits --> remaining clients
 //!                     the operator confirms
 //! Failback::execute   fetch --> freeze --> save --> unfreeze as a standby --> install
 //! ```
@@ -14,6 +14,7 @@ mod compare;
 mod database;
 mod finish;
 mod guard;
+mod large_values;
 mod lost_writes;
 mod options;
 mod preflight;

@@ -8,11 +8,13 @@ use futures_util::future;
 
 use super::compare::{Comparison, OldCluster};
 use super::database;
+use super::large_values::OversizedPut;
 use super::lost_writes::LostWrites;
 use super::options::RejoinOptions;
 use super::records::{ClusterPair, Records, Stage};
 use super::space::{Copying, Growth, require_quota};
 use crate::client::log_if_slow;
+use crate::command::attach::request_limits_at_endpoints;
 use crate::command::primary_status::sort_endpoints;
 use crate::command::switchover::preflight::remaining_clients::find_renewals;
 use crate::command::switchover::steps::borrowed_login::BorrowedLogin;
@@ -25,6 +27,9 @@ use crate::text::message;
 pub(super) const NO_HISTORY: &str = "the new primary's history does not fit into the old primary's \
                                      quota, so only the current keys are copied: when clients are \
                                      moved back, they may lose watches and locks from before now";
+
+/// Any value of a smaller database fits into a request to any usable cluster.
+const TINY_DATABASE_BYTES: u64 = 64 << 10;
 
 /// A failback that has passed its preflight checks, and has changed nothing yet.
 pub struct Failback {
@@ -84,6 +89,8 @@ impl Failback {
         if plan.copying == Copying::CurrentKeys {
             plan.warnings.push(NO_HISTORY.to_owned());
         }
+        let checking = Box::pin(plan.check_request_limit(None));
+        log_if_slow("checking the old primary's request limit", checking).await?;
         plan.warn_of_own_revisions();
         log_if_slow(
             "watching for lease renewals on the old primary",
@@ -195,10 +202,7 @@ impl Failback {
             };
             let state = Arc::clone(&comparison.state);
             let scope = stream.records.scope.clone();
-            let can_replay = comparison.is_unchanged
-                && stream
-                    .records
-                    .can_align(self.old.revision, self.new_revision);
+            let can_replay = self.can_replay(&stream.records, comparison);
             let adding = database::read(file, move |source| {
                 growth.add(source, &state, &scope, can_replay)?;
                 Ok(growth)
@@ -206,6 +210,52 @@ impl Failback {
             growth = adding.await?;
         }
         growth.choose(space)
+    }
+
+    /// Fails if a value is too large for the old primary. That is unlikely unless the new primary
+    /// has a higher limit, so only then is a database downloaded that is not yet `fetched`.
+    pub(super) async fn check_request_limit(
+        &self,
+        fetched: Option<&TemporaryDatabase>,
+    ) -> Result<(), Fatal> {
+        let ClusterPair { old, new, .. } = &self.both;
+        if !self.has_work() || new.status().await?.db_size().unsigned_abs() < TINY_DATABASE_BYTES {
+            return Ok(());
+        }
+        let (old_limits, new_limits) = future::join(
+            request_limits_at_endpoints(old),
+            request_limits_at_endpoints(new),
+        )
+        .await;
+        let Some(limit) = old_limits.into_iter().min() else {
+            tracing::warn!("cannot determine the old primary's --max-request-bytes");
+            return Ok(());
+        };
+        let new_limit = new_limits.into_iter().max().unwrap_or(limit);
+        let file = match fetched {
+            Some(file) => file,
+            None if new_limit > limit => &database::download(new, &self.options.dir).await?,
+            None => return Ok(()),
+        };
+        let mut largest = None;
+        for stream in &self.streams {
+            let Some(comparison) = &stream.comparison else {
+                continue;
+            };
+            let state = Arc::clone(&comparison.state);
+            let scope = stream.records.scope.clone();
+            let replays =
+                self.copying == Copying::History && self.can_replay(&stream.records, comparison);
+            let finding = database::read(file, move |source| {
+                OversizedPut::find(source, &state, &scope, replays, limit)
+            });
+            largest = largest.max(finding.await?);
+        }
+        largest.map_or(Ok(()), |put| Err(put.into_error(limit, new_limit)))
+    }
+
+    fn can_replay(&self, records: &Records, comparison: &Comparison) -> bool {
+        comparison.is_unchanged && records.can_align(self.old.revision, self.new_revision)
     }
 
     fn warn_of_own_revisions(&mut self) {

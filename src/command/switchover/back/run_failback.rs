@@ -176,6 +176,7 @@ impl Run<'_> {
             self.steps.warning("history-not-copied", NO_HISTORY);
         }
         self.plan.copying = copying;
+        self.plan.check_request_limit(Some(&file)).await?;
         self.fetched = Some(Fetched {
             target,
             _file: file,
