@@ -3,6 +3,9 @@
 
 use std::time::Duration;
 
+use etcd_client::AlarmType;
+
+use crate::command::freeze_alarms::{half_frozen_by, is_out_of_space};
 use crate::command::primary_status::PrimaryStatus;
 use crate::command::switchover::context::clusters::{Clusters, StandbyConnection};
 use crate::command::switchover::context::freezes::disarm_hint;
@@ -222,8 +225,8 @@ async fn thaw(
 ) -> Result<(), Fatal> {
     let is_own = |member: &MemberId| freeze::is_for(*member, standby, clusters.freeze_owner());
     let primary = clusters.connect_primary().await.map_err(still_frozen)?;
-    let members = primary.half_frozen_by().await.map_err(still_frozen)?;
-    let (own, others): (Vec<_>, Vec<_>) = members.into_iter().partition(is_own);
+    let alarms = primary.alarms().await.map_err(still_frozen)?;
+    let (own, others): (Vec<_>, Vec<_>) = half_frozen_by(&alarms).into_iter().partition(is_own);
     primary.thaw(&own).await.map_err(still_frozen)?;
     if !others.is_empty() {
         return Err(Clusters::frozen_for_another());
@@ -234,12 +237,21 @@ async fn thaw(
         steps.progress(
             "primary-unfrozen",
             message![
-                "the primary accepts writes again",
+                unfrozen_state(&alarms),
                 hint = "check that etcd-syncer is still running"
             ],
         );
     }
     Ok(())
+}
+
+/// Describes a primary with these alarms once those of the freeze are cleared.
+pub(super) fn unfrozen_state(alarms: &[(MemberId, AlarmType)]) -> &'static str {
+    if alarms.iter().any(is_out_of_space) {
+        "the primary is unfrozen (it is still out of space, and rejects puts)"
+    } else {
+        "the primary accepts writes again"
+    }
 }
 
 /// Extends an error from the standby with instructions for unfreezing the primary manually. Only
@@ -256,4 +268,17 @@ fn with_unfreeze_hint(clusters: &Clusters, error: &Fatal) -> Fatal {
         None => error.to_message(),
     };
     Fatal::new(error.cause, message)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_primary_is_not_said_to_accept_writes() {
+        let of_freeze = (freeze::member(ClusterId(1), "s", 1), AlarmType::Nospace);
+        let full = (MemberId(7), AlarmType::Nospace);
+        assert!(unfrozen_state(&[of_freeze]).contains("accepts writes"));
+        assert!(!unfrozen_state(&[of_freeze, full]).contains("accepts writes"));
+    }
 }

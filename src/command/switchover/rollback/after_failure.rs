@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use super::abort::restore_checkpoint;
+use super::abort::{restore_checkpoint, unfrozen_state};
 use crate::client::log_if_slow;
 use crate::command::freeze_alarms::{frozen_by, half_frozen_by};
 use crate::command::switchover::context::assessment::Assessment;
@@ -56,6 +56,11 @@ pub(crate) async fn roll_back(
             log_if_slow("checking both clusters", failure.report_without_rollback()).await
         }
     }
+}
+
+enum Primary {
+    Frozen,
+    Unfrozen { description: &'static str },
 }
 
 struct FailedMove<'a> {
@@ -113,9 +118,9 @@ impl FailedMove<'_> {
         if !self.clusters.group.has_frozen_primary() && !self.assessments.iter().any(was_frozen) {
             return self.error;
         }
-        match self.is_frozen().await {
-            Ok(false) => self.error,
-            Ok(true) => self.explain(
+        match self.query_primary().await {
+            Ok(Primary::Unfrozen { .. }) => self.error,
+            Ok(Primary::Frozen) => self.explain(
                 Aftermath::PrimaryFrozen,
                 "THE PRIMARY STAYS FROZEN".into(),
                 self.retry_or_abort_hint(),
@@ -150,22 +155,22 @@ impl FailedMove<'_> {
         }
         let is_restored = restores_first || self.restore(steps).await;
         let abort = Command::syncer("switch --abort");
-        match self.is_frozen().await {
+        match self.query_primary().await {
             Err(why) => self.may_be_frozen(&why),
-            Ok(true) => self.explain(
+            Ok(Primary::Frozen) => self.explain(
                 Aftermath::PrimaryFrozen,
                 "aborted the switchover, but the primary stays frozen because another command also \
                  froze it".into(),
                 self.retry_or_abort_hint(),
             ),
-            Ok(false) if is_restored => self.explain(
+            Ok(Primary::Unfrozen { description }) if is_restored => self.explain(
                 Aftermath::RolledBack,
-                "aborted the switchover, and the primary accepts writes again".into(),
+                message!["aborted the switchover, and {description}"],
                 message![hint = "check that etcd-syncer is still running"],
             ),
-            Ok(false) => self.explain(
+            Ok(Primary::Unfrozen { description }) => self.explain(
                 Aftermath::UnfrozenOnly,
-                "the primary accepts writes again, but REPLICATION MAY BE STOPPED".into(),
+                message!["{description}, but REPLICATION MAY BE STOPPED"],
                 message![hint = "once the standby is healthy, run ", abort],
             ),
         }
@@ -208,15 +213,16 @@ impl FailedMove<'_> {
         restored.inspect_err(warn).unwrap_or(false)
     }
 
-    async fn is_frozen(&self) -> Result<bool, Fatal> {
+    async fn query_primary(&self) -> Result<Primary, Fatal> {
         let alarms = self.clusters.connect_primary().await?.alarms().await?;
         if half_frozen_by(&alarms).is_empty() {
-            return Ok(false);
+            let description = unfrozen_state(&alarms);
+            return Ok(Primary::Unfrozen { description });
         }
         // Whether one alarm rejects writes depends on the version.
         let half = || Fatal::new(Cause::Failed, "it has one of the two alarms of a freeze");
         let is_whole = !frozen_by(&alarms).is_empty();
-        is_whole.then_some(true).ok_or_else(half)
+        is_whole.then_some(Primary::Frozen).ok_or_else(half)
     }
 
     fn may_be_frozen(&self, why: &Fatal) -> Fatal {
