@@ -234,6 +234,36 @@ async fn after_a_merge_only_the_first_scan_reads_all_keys() -> Result<()> {
     Ok(())
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_full_primary_of_3_5_is_switched_over_as_advised() -> Result<()> {
+    let small = Cluster::builder(Version::V3_5).extra_args(["--quota-backend-bytes=1000000"]);
+    let pair = Pair::builder(small, Version::V3_5).with_primary_endpoints();
+    let mut pair = Box::pin(pair.start()).await?;
+    let mut client = pair.primary.client().await?;
+    eventually("the primary is full", PATIENCE, async || {
+        ensure!(client.put("a", vec![0; 100_000], None).await.is_err());
+        Ok(())
+    })
+    .await?;
+    pair.wait_in_sync().await?;
+    let stderr = String::from_utf8(pair.try_move("switch", &[]).await?.stderr)?;
+    ensure!(
+        error_id(&stderr) == Some("primary-out-of-space"),
+        "{stderr}"
+    );
+
+    pair.primary.add_arg("--quota-backend-bytes=100000000");
+    pair.primary.stop(0).await?;
+    pair.primary.spawn(0)?;
+    eventually("the alarm is cleared", PATIENCE, async || {
+        pair.primary.etcdctl(&["alarm", "disarm"]).await?;
+        Ok(client.put("a", vec![1; 100_000], None).await?)
+    })
+    .await?;
+    pair.wait_in_sync().await?;
+    pair.run_move("switch", &[]).await.map(drop)
+}
+
 /// A standby of 3.5 exports its quota only as a metric.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_switchover_that_may_fill_the_standby_is_refused() -> Result<()> {

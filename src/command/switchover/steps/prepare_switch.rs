@@ -452,12 +452,25 @@ fn check_alarms(alarms: &[(MemberId, AlarmType)]) -> Result<(), Fatal> {
         ];
         return Err(Fatal::new(Cause::ConcurrentMove, message));
     }
-    let message = message![
-        "the primary has an alarm ({alarm:?} on member {member})",
-        hint = "repair the primary first (for NOSPACE, see runbook database-nearly-full.md), then \
-                run ",
-        Command::etcdctl(Side::Primary, "alarm disarm")
-    ];
+    let disarm = Command::etcdctl(Side::Primary, "alarm disarm");
+    let message = if alarms.iter().all(is_out_of_space) {
+        message![
+            "member {member} of the primary is out of space, and before etcd 3.6 a full cluster \
+             cannot be frozen safely",
+            hint = "restart the members one at a time with a higher --quota-backend-bytes, or free \
+                    space (runbook database-nearly-full.md)",
+            hint = "only then clear the alarm with ",
+            disarm,
+            ", and run this command again"
+        ]
+        .with_id("primary-out-of-space")
+    } else {
+        message![
+            "the primary has an alarm ({alarm:?} on member {member})",
+            hint = "repair the primary first, then run ",
+            disarm
+        ]
+    };
     Err(Fatal::new(Cause::Failed, message))
 }
 
