@@ -50,6 +50,12 @@ impl Assessment {
         self.start() == Start::Open
     }
 
+    /// True if the primary was emptied or restored since the checkpoint.
+    pub(crate) fn has_other_history(&self) -> bool {
+        let mut statuses = self.primary.statuses();
+        statuses.any(|status| status.is_of_other_history(&self.checkpoint))
+    }
+
     /// The number of entries that a surviving member has and the standby is missing.
     #[must_use]
     pub fn missing(&self) -> Option<u64> {

@@ -94,7 +94,7 @@ async fn require_promotable(
     if assessment.is_open() {
         check_still_frozen(clusters, assessment, standby).await?
     } else {
-        check_primary_is_lost(clusters, &assessment.primary, standby).await?
+        check_primary_is_lost(clusters, assessment, standby).await?
     }
     if clusters.handover.fences_primary && assessment.primary.accepts_writes() {
         let primary = clusters.connect_primary().await?;

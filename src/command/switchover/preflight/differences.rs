@@ -35,8 +35,7 @@ pub(crate) async fn caveats(
     if assessment.promotion.is_some() {
         return Ok(caveats);
     }
-    let mut statuses = assessment.primary.statuses();
-    let is_restored = statuses.any(|status| status.is_of_other_history(&assessment.checkpoint));
+    let is_restored = assessment.has_other_history();
     if is_restored {
         caveats.push(Caveat::new("primary", RESTORED));
     }

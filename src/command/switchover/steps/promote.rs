@@ -54,7 +54,7 @@ pub(crate) async fn recover(
     // The primary may have returned while the operator read the findings.
     log_if_slow(
         "checking that the primary is lost",
-        check_primary_is_lost(clusters, &assessment.primary, &mut standby),
+        check_primary_is_lost(clusters, assessment, &mut standby),
     )
     .await?;
     let waiting = wait_for_instance::wait_until_idle(

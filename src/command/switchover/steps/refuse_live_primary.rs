@@ -6,6 +6,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::command::primary_status::PrimaryStatus;
+use crate::command::switchover::context::assessment::Assessment;
 use crate::command::switchover::context::clusters::Clusters;
 use crate::exit::{Cause, Fatal};
 use crate::replica::Signal;
@@ -22,13 +23,18 @@ const MARGIN: Duration = Duration::from_secs(2);
 /// with a leader.
 pub(crate) async fn check_primary_is_lost(
     clusters: &Clusters,
-    primary: &PrimaryStatus,
+    assessment: &Assessment,
     standby: &mut EtcdStandby,
 ) -> Result<(), Fatal> {
     if clusters.force {
         return Ok(());
     }
+    let primary = &assessment.primary;
     match primary.writability() {
+        Writability::Writable if assessment.has_other_history() => return Err(other_history()),
+        Writability::Writable if is_behind(clusters, assessment).await? => {
+            return Err(other_history());
+        }
         Writability::Writable => return Err(writable()),
         Writability::UNVERIFIABLE => return Err(unverifiable(primary)),
         // The leader of a frozen primary still sends heartbeats.
@@ -50,10 +56,29 @@ pub(crate) async fn check_primary_is_lost(
     ]))
 }
 
+/// Detects an emptied primary that no instance has noticed. A member's status may merely lag, so a
+/// linearizable read confirms it.
+async fn is_behind(clusters: &Clusters, assessment: &Assessment) -> Result<bool, Fatal> {
+    let replicated = assessment.checkpoint.revision.0;
+    Ok(assessment.primary.revision() < Some(replicated)
+        && clusters.connect_primary().await?.revision().await? < replicated)
+}
+
 fn writable() -> Fatal {
     with_alternatives(message![
         "the primary accepts writes, so clients would write to both clusters (split brain)"
     ])
+}
+
+/// The error for a writable primary that the standby cannot follow, which rules out a switchover.
+fn other_history() -> Fatal {
+    let message = message![
+        "the primary accepts writes, so clients would write to both clusters (split brain). It has \
+         a different history than the standby, as if it was emptied or restored from a backup",
+        hint = "to continue with the standby's data, stop the primary's members, or pass --force. \
+                The writes of the primary's new history are then lost"
+    ];
+    Fatal::new(Cause::Failed, message).with_id("history-diverged")
 }
 
 /// The error for a primary that is healthy, with what the operator can do instead.

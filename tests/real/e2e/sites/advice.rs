@@ -139,6 +139,9 @@ async fn the_primary_is_emptied(sites: &mut NamedSites) -> Result<()> {
         .wait_role(Paris, "undecided", "accepts_writes")
         .await?;
     let status = failing_status(sites, "roles_undecided").await?;
+    sites
+        .refusal("promote --yes --to berlin", "history-diverged")
+        .await?;
     sites.paste(&status, &["promote", "--force"]).await?;
     // This backup says that its cluster has replaced the other site.
     sites[Berlin].save(0, &sites.path("berlin.db")).await?;
