@@ -63,7 +63,7 @@ pub(super) fn main(sources: &Sources, reverse: Option<&Sources>) -> Result<Exit,
     let result = runtime.block_on(async {
         // systemd counts death by SIGHUP as a clean exit, and would not restart the service.
         if !std::io::stdin().is_terminal() {
-            super::signals_and_logging::survive_hangups()?;
+            super::signals_and_logging::survive_hangups("a changed configuration needs a restart")?;
         }
         for hook in hook
             .iter()

@@ -46,12 +46,12 @@ pub(super) fn stop_on_signals(
     Ok(stop)
 }
 
-/// Keeps SIGHUP from ending the process, for the rest of its life.
-pub(super) fn survive_hangups() -> Result<(), Fatal> {
+/// Keeps SIGHUP from ending the process, for the rest of its life. Logs `explanation` instead.
+pub(super) fn survive_hangups(explanation: &'static str) -> Result<(), Fatal> {
     let mut hangups = listen_for(SignalKind::hangup())?;
     tokio::spawn(async move {
         while hangups.recv().await.is_some() {
-            tracing::info!("ignored SIGHUP: a changed configuration needs a restart");
+            tracing::info!("ignored SIGHUP: {explanation}");
         }
     });
     Ok(())

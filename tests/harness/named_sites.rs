@@ -245,6 +245,7 @@ impl NamedSites {
         }
         let (is_success, stderr) = command.finish().await?;
         ensure!(is_success, "{words}: {stderr}");
+        ensure!(!stderr.contains("needs a restart"), "{words}: {stderr}");
         Ok(())
     }
 

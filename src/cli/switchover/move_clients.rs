@@ -115,7 +115,7 @@ pub(super) async fn unless_interrupted<T>(
     execution: impl Future<Output = Result<T, Fatal>>,
 ) -> Result<T, Fatal> {
     let stop = stop_on_signals(std::future::ready(()))?;
-    survive_hangups()?;
+    survive_hangups("the move continues")?;
     let interrupted = message![
         "interrupted: until the move is finished, clients may be unable to write to either cluster",
         hint = "run this command again, which also repeats any --on-open command"
