@@ -1,5 +1,5 @@
 //! Runs repeated switchovers and failbacks under full load, and checks that no acknowledged write
-//! is lost.
+//! is lost. Also compares the forecast of the pause with the measured pause.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -10,7 +10,8 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::harness::{
-    Cluster, Syncer, Version, attach, clusters, report, wait_phase, wait_same_keys_and_values,
+    Cluster, Pair, Syncer, Version, attach, clusters, fill, report, wait_phase,
+    wait_same_keys_and_values,
 };
 use crate::settings::{setting, sized};
 
@@ -224,5 +225,30 @@ async fn switchovers_lose_no_acknowledged_write() -> Result<()> {
         "{switches} switchovers, {written} writes, none lost; without writes: median {median} ms, \
          longest {longest} ms"
     );
+    Ok(())
+}
+
+/// One case tests the cost per key, and the other the cost per byte.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_forecast_is_within_a_factor_of_two_of_the_pause() -> Result<()> {
+    for (keys, value_bytes) in [(50_000, 32), (sized(30_000, 15_000), 5_000)] {
+        let standby = Cluster::builder(Version::V3_7).with_fsync();
+        let pair = Pair::builder(Version::V3_7, standby).key("a", "1");
+        let mut pair = Box::pin(pair.seeded().start()).await?;
+        let mut client = pair.primary.client().await?;
+        let lease = client.lease_grant(LEASE_TTL, None).await?.id();
+        fill(&pair.primary, keys, |_| (value_bytes, lease)).await?;
+        pair.wait_in_sync().await?;
+        let dry_run = pair.run_move("switch", &["--dry-run"]).await?;
+        let forecast = dry_run["pause_seconds"].as_f64().context("no forecast")?;
+        let done = pair.run_move("switch", &[]).await?;
+        let pause = done["seconds_without_writes"]
+            .as_f64()
+            .context("no pause")?;
+        println!(
+            "{keys} keys of {value_bytes} bytes: forecast {forecast:.2} s, pause {pause:.2} s"
+        );
+        ensure!((0.5..2.0).contains(&(pause / forecast)), "{done}");
+    }
     Ok(())
 }
