@@ -364,6 +364,7 @@ impl<'a> Walk<'a> {
             user: String::new(),
             request: RequestKind::Keys,
             may_be_release: false,
+            may_be_conditional: false,
             keys,
         })
     }

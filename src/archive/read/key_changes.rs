@@ -9,6 +9,7 @@ use super::deletion_mark::DeletionMark;
 use crate::archive::object::Timeline;
 use crate::archive::time::Timestamp;
 use crate::etcd::ids::{LeaseId, Revision};
+use crate::etcd::lock_key::is_lock_key;
 use crate::etcd::revision_range::RevisionRange;
 use crate::pipeline::resolve::{Change, Digest};
 use crate::snapshot::ValueAt;
@@ -33,6 +34,12 @@ impl KeyVersion {
     #[must_use]
     pub fn may_be_lock(self, key: &[u8]) -> bool {
         self.lease.0 != 0 && !key.starts_with(KUBERNETES_EVENTS)
+    }
+
+    /// The key of etcd's mutex has no value, unlike a registration.
+    #[must_use]
+    pub fn is_mutex(self, key: &[u8]) -> bool {
+        is_lock_key(key, self.lease) && self.value.bytes == 0
     }
 }
 
@@ -99,9 +106,10 @@ pub struct KeyChanges {
     /// Empty without auth, and on the timeline of a watch.
     pub user: String,
     pub request: RequestKind,
-    /// The request only deleted one key, under a condition. A watch does not show conditions, so
-    /// there it is true for every such deletion.
+    /// The request only deleted one key.
     pub may_be_release: bool,
+    /// Always true for a watch, which does not show conditions.
+    pub may_be_conditional: bool,
     /// The deletions precede the puts.
     pub keys: Vec<KeyChange>,
 }
@@ -110,9 +118,17 @@ pub struct KeyChanges {
 const KUBERNETES_EVENTS: &[u8] = b"/registry/events/";
 
 impl KeyChanges {
-    /// The key, if the revision looks like a holder's release of its lock.
+    /// True if the revision is more likely the release of a lock than an accident.
     #[must_use]
-    pub fn released_lock(&self) -> Option<&Bytes> {
+    pub fn is_probable_release(&self) -> bool {
+        self.possible_release().is_some_and(|key| {
+            self.may_be_conditional || self.keys[0].before.is_some_and(|held| held.is_mutex(key))
+        })
+    }
+
+    /// The key, if the revision may be a holder's release of its lock.
+    #[must_use]
+    pub fn possible_release(&self) -> Option<&Bytes> {
         let change = self.keys.first().filter(|_| self.may_be_release)?;
         change
             .before?

@@ -61,16 +61,19 @@ pub(super) fn changes_of(
         user: user.unwrap_or_default(),
         request: step.request,
         may_be_release: may_be_release(step),
+        may_be_conditional: step.entry.is_none_or(|entry| is_conditional(&entry.op)),
         keys,
     }))
 }
 
+fn is_conditional(request: &Op) -> bool {
+    matches!(request, Op::Txn(txn) if !txn.compare.is_empty())
+}
+
 fn may_be_release(step: &Step<'_>) -> bool {
-    let is_conditional = |request: &Op| matches!(request, Op::Txn(txn) if !txn.compare.is_empty());
     step.request == RequestKind::Keys
         && step.change.puts.is_empty()
         && step.change.deletes.iter().count() == 1
-        && step.entry.is_none_or(|entry| is_conditional(&entry.op))
 }
 
 /// An update there is a part of the deletion: it marks an encrypted object, or fails a Job.

@@ -144,8 +144,7 @@ impl Removals {
     pub fn note(&mut self, changes: &KeyChanges) {
         let request = Request::of(changes);
         self.clock.note(request.revision, request.time);
-        let is_expected =
-            request.kind == RequestKind::LeaseEnd || changes.released_lock().is_some();
+        let is_expected = request.kind == RequestKind::LeaseEnd || changes.is_probable_release();
         for change in &changes.keys {
             match (change.before, change.after) {
                 (Some(before), None) if before.is_marked() => match self.missing.get(&change.key) {

@@ -141,6 +141,7 @@ impl Model {
             user: self.user.to_owned(),
             request,
             may_be_release: false,
+            may_be_conditional: false,
             keys,
         });
     }

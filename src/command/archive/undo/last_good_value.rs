@@ -64,7 +64,7 @@ impl Observer for Revert {
                 Reverted::Changes => self.add(change, change.before),
             }
         }
-        if let Some(key) = changes.released_lock() {
+        if let Some(key) = changes.possible_release() {
             self.note_release(key);
         }
         Ok(())

@@ -55,7 +55,7 @@ impl Observer for Releases<'_> {
                 item.note_holder(change);
             }
         }
-        if let Some(key) = changes.released_lock() {
+        if let Some(key) = changes.possible_release() {
             self.note(key);
         }
         Ok(())

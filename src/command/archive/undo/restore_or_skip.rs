@@ -162,11 +162,9 @@ impl UndoItem {
         }
     }
 
-    /// The key of etcd's mutex has no value, unlike a registration. Other locks are recognised by
-    /// their release.
+    /// Locks other than etcd's mutex are recognised by their release.
     fn is_lock(&self) -> bool {
-        self.is_named_after_lease() && self.wanted.value.bytes == 0
-            || self.may_be_lock() && self.may_be_released
+        self.wanted.is_mutex(&self.key) || self.may_be_lock() && self.may_be_released
     }
 
     #[must_use]

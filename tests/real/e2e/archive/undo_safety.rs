@@ -279,12 +279,15 @@ async fn a_stuck_namespace_returns_whole_and_no_lock_is_revived() -> Result<()> 
     ] {
         scene.client.put(key, value, None).await?;
     }
-    // The second deletion is the holder's release.
-    for lock in [&locks[0], &locks[1], &locks[1]] {
+    // The holders release their locks without a condition.
+    for lock in &locks {
         scene.client.delete(&**lock, None).await?;
     }
 
     scene.flush().await?;
+    let of_locks = ["--prefix=/app/locks/"];
+    let undo = scene.archive.suggested_undo(&of_locks).await?;
+    assert_contains_all(&undo, &["--deletions=11 "])?;
     scene.text("undo --deletions=7-11 --yes").await?;
     scene.text("undo --until-revision=2 --yes").await?;
     ensure!(scene.values().await? == ["{}", "k8s:enc:good", "b"]);
