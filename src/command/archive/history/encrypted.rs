@@ -34,7 +34,7 @@ pub(super) struct EncryptedUpdates {
 }
 
 /// The key of a Helm release's record, without its number.
-fn release_of(key: &[u8]) -> Option<&[u8]> {
+pub(super) fn release_of(key: &[u8]) -> Option<&[u8]> {
     let end = key.iter().rposition(|byte| !byte.is_ascii_digit())?;
     name(key).starts_with(HELM_RECORD).then(|| &key[..end])
 }
@@ -102,6 +102,11 @@ impl EncryptedUpdates {
         next < updates.len()
             && previous
                 .is_some_and(|update| !update.began_hook && created < update.request.revision)
+    }
+
+    /// True for the last record that was created for a Helm release, encrypted or not.
+    pub(super) fn is_newest_record(&self, key: &Bytes) -> bool {
+        release_of(key).and_then(|release| self.newest_records.get(release)) == Some(key)
     }
 
     pub(super) fn take(&mut self, key: &Bytes, deletion: &Request) -> VecDeque<PossibleMark> {

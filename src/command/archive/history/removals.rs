@@ -39,6 +39,8 @@ pub(super) struct Removal {
     /// The key was created again with another value.
     pub(super) is_replaced: bool,
     pub(super) is_missing: bool,
+    /// The key is known to be the newest record of a Helm release.
+    pub(super) is_newest_record: bool,
 }
 
 impl Removal {
@@ -203,6 +205,7 @@ impl Removals {
             value: (before.lease.0 == 0).then_some(before.digest),
             is_replaced: false,
             is_missing: true,
+            is_newest_record: stretch.encrypted.is_newest_record(&change.key),
         });
     }
 }

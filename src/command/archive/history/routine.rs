@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use itertools::Itertools as _;
 
+use super::encrypted::release_of;
 use super::removals::Removal;
 use crate::command::archive::key_path::{collection, directory, name};
 
@@ -29,15 +30,55 @@ pub(super) enum Verdict {
     Unusual,
 }
 
+/// Why Helm has deleted the record of a release. Each reason has its own routine.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+enum HelmAction {
+    /// An upgrade deletes the oldest record before it creates the next.
+    Prune,
+    /// An uninstallation marks the newest record, and deletes it last.
+    Uninstall,
+}
+
+/// Returns one element for each removal, which is `None` unless the key is a release's record.
+fn helm_actions(all: &[Removal]) -> Vec<Option<HelmAction>> {
+    let uninstalled = all
+        .iter()
+        .filter(|removal| removal.is_newest_record || removal.began_with_mark())
+        .filter_map(|removal| Some((release_of(&removal.key)?, removal)))
+        .into_group_map();
+    let action = |removal: &Removal| {
+        let revision = removal.request.revision;
+        let mut records = uninstalled
+            .get(release_of(&removal.key)?)
+            .into_iter()
+            .flatten();
+        let is_uninstall = records.any(|newest| {
+            newest.created < revision && newest.ended.is_none_or(|end| revision <= end)
+        });
+        Some(if is_uninstall {
+            HelmAction::Uninstall
+        } else {
+            HelmAction::Prune
+        })
+    };
+    all.iter().map(action).collect()
+}
+
 /// Returns one verdict for each removal.
 pub(super) fn classify(all: &[Removal]) -> Vec<Verdict> {
     let mut verdicts = vec![Verdict::Unusual; all.len()];
+    let actions = helm_actions(all);
     for kind_of_key in [collection, in_any_directory] {
         let mut series = HashMap::<_, Vec<usize>>::new();
         for (index, removal) in all.iter().enumerate() {
             let request = &removal.request;
             if verdicts[index] == Verdict::Unusual {
-                let name = (&request.user, request.kind, kind_of_key(&removal.key));
+                let name = (
+                    &request.user,
+                    request.kind,
+                    actions[index],
+                    kind_of_key(&removal.key),
+                );
                 series.entry(name).or_default().push(index);
             }
         }

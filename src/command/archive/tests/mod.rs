@@ -160,6 +160,29 @@ fn an_encrypted_helm_release_returns_as_deployed() {
     }
 }
 
+#[test]
+fn the_pruning_of_helm_records_makes_no_uninstallation_routine() {
+    let record = |number| format!("/registry/secrets/shop/sh.helm.release.v1.web.v{number}");
+    for (deployed, uninstalling) in [(Absent, Present), (Hidden, Hidden)] {
+        let mut model = Model::default();
+        model.put(POD);
+        for number in 1..=20 {
+            if number > 2 {
+                model.delete(&record(number - 2));
+            }
+            model.put_with(&record(number), 0, deployed);
+            model.wait(1800);
+        }
+        let keys = [POD.to_owned(), record(19), record(20)];
+        let good = keys.each_ref().map(|key| model.value(key));
+        model.put_with(&record(20), 0, uninstalling);
+        keys.iter().for_each(|key| model.delete(key));
+        assert_eq!(model.undo_suggested(), 1);
+        assert_eq!(keys.map(|key| model.value(&key)), good);
+        assert_eq!(model.value(&record(18)), None);
+    }
+}
+
 fn sizes(model: &Model) -> Vec<usize> {
     model
         .deletions()
