@@ -15,6 +15,7 @@ use serde::Deserialize;
 
 const PROTOBUF: &[u8] = b"k8s\0";
 const ENCRYPTED: &[u8] = b"k8s:enc:";
+const DEFINITIONS: &[u8] = b"/apiextensions.k8s.io/customresourcedefinitions/";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DeletionMark {
@@ -77,6 +78,20 @@ pub(super) fn namespace_of(key: &[u8]) -> Option<Vec<u8>> {
     let namespace = parts.nth_back(1)?;
     let _resource = parts.next()?;
     Some([b"/", root, b"/namespaces/", namespace].concat())
+}
+
+/// The key of the CustomResourceDefinition, if `key` is of the form of a custom resource.
+fn definition_of(key: &[u8]) -> Option<Vec<u8>> {
+    let mut parts = key.strip_prefix(b"/")?.split(|byte| *byte == b'/');
+    let root = parts.next()?;
+    let group = parts.next()?;
+    let resource = parts.next()?;
+    Some([b"/", root, DEFINITIONS, resource, b".", group].concat())
+}
+
+/// The keys whose deletion would make Kubernetes delete this object too. They need not exist.
+pub fn containers_of(key: &[u8]) -> impl Iterator<Item = Vec<u8>> {
+    namespace_of(key).into_iter().chain(definition_of(key))
 }
 
 fn is_marked(value: &[u8]) -> Option<bool> {

@@ -19,7 +19,7 @@ mod value_file;
 mod verify;
 mod watched_times;
 
-pub use deletion_mark::DeletionMark;
+pub use deletion_mark::{DeletionMark, containers_of};
 pub use events::by_revision;
 pub(super) use events::events_of;
 pub use history::{Aftermath, Observer, aftermath, history};

@@ -8,8 +8,8 @@ use crate::archive::read::{Reader, Selection};
 use crate::cli::confirm::confirm;
 use crate::client::{Cluster, Role, log_if_slow};
 use crate::command::archive::undo::{
-    Extent, Overwrite, Reverted, Undo, UndoItem, UndoState, check_is_not_replaced,
-    check_is_primary, check_space, descends,
+    Extent, Overwrite, Reverted, Undo, UndoItem, UndoState, check_containers,
+    check_is_not_replaced, check_is_primary, check_space, descends,
 };
 use crate::config::{ClusterConfig, PrimaryArgs, StandbyArgs};
 use crate::etcd::command_hints::Connections;
@@ -156,6 +156,7 @@ async fn run(
         report.print_preview(&undo)?;
     }
     check_start(&undo)?;
+    check_containers(&undo, &cluster, args.force).await?;
     check_later_changes(&undo, args, !args.yes || args.dry_run)?;
     if !is_related {
         check_unrelated(&undo, &name, args.force)?;

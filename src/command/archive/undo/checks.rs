@@ -4,10 +4,13 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use indicatif::HumanBytes;
+use itertools::Itertools as _;
 use tokio::time::timeout;
 
+use super::live_keys::look_up;
 use super::read_archive::Undo;
 use super::restore_or_skip::UndoItem;
+use crate::archive::read::DeletionMark;
 use crate::client::{Cluster, Failure, parse_alarm};
 use crate::command::sites::Surveyor;
 use crate::config::ClusterConfig;
@@ -17,11 +20,13 @@ use crate::pipeline::freeze;
 use crate::replica::find_checkpoint;
 use crate::roles::{Contents, End};
 use crate::standby::Space;
-use crate::text::{Command, Side, message};
+use crate::text::{Command, Escape as _, Side, message};
 
 /// What etcd stores with a key and its value.
 const RECORD_BYTES: u64 = 64;
 const PAGE_BYTES: u64 = 4096;
+/// A CustomResourceDefinition can have a megabyte.
+const CONTAINERS_PER_READ: usize = 16;
 const STATUS_WITHIN: Duration = Duration::from_secs(3);
 
 /// After a move, a configuration file still calls the old primary its primary. Returns false if the
@@ -99,6 +104,43 @@ pub async fn check_is_not_replaced(
         hint = "if the clients do use this cluster, pass --force"
     ];
     Err(Fatal::new(Cause::Failed, text).with_id("not-the-primary"))
+}
+
+/// Kubernetes keeps deleting the objects of a terminating namespace or CustomResourceDefinition.
+pub async fn check_containers(
+    undo: &Undo,
+    cluster: &Cluster,
+    is_forced: bool,
+) -> Result<(), Fatal> {
+    let containers = undo.other_containers();
+    let keys = containers.iter().map(Vec::as_slice).collect_vec();
+    for batch in keys.chunks(CONTAINERS_PER_READ) {
+        for (key, found) in batch.iter().zip(look_up(cluster, batch).await?) {
+            let key = key.in_quotes();
+            match found {
+                Ok(Some(live)) if DeletionMark::of(live.value()) == DeletionMark::Present => {
+                    let finding = format!(
+                        "{key} is marked for deletion, so Kubernetes would delete its objects again"
+                    );
+                    if !is_forced {
+                        let text = message![
+                            finding,
+                            hint = "run history again with that key as a further --pattern",
+                            hint = "if that deletion is intended, pass --force"
+                        ];
+                        return Err(Fatal::new(Cause::Failed, text).with_id("marked-for-deletion"));
+                    }
+                    tracing::warn!("WARNING: {finding}");
+                }
+                Ok(Some(_)) => {}
+                Ok(None) => tracing::warn!(
+                    "WARNING: the selected objects need {key}, which was deleted; restore it too"
+                ),
+                Err(reason) => tracing::warn!("WARNING: cannot check {key}: {reason}"),
+            }
+        }
+    }
+    Ok(())
 }
 
 struct MemberSpace {

@@ -1,6 +1,6 @@
 //! Reads from the archive the keys that an undo concerns. IO.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use bytes::Bytes;
 
@@ -8,7 +8,7 @@ use super::last_good_value::{Revert, Reverted};
 use super::restore_or_skip::{Overwrite, Replaces, UndoItem, UndoState};
 use crate::archive::read::{
     ArchivedState, KeyChanges, Observer, PastState, Reached, Reader, Resumption, Selection,
-    aftermath,
+    aftermath, containers_of,
 };
 use crate::archive::{Target, Timeline};
 use crate::command::archive::key_path::{directory_name, name};
@@ -199,6 +199,20 @@ impl Undo {
     #[must_use]
     pub fn count(&self, state: UndoState) -> usize {
         self.items.iter().filter(|item| item.state == state).count()
+    }
+
+    /// The namespaces and CustomResourceDefinitions that the pending keys need, and that this undo
+    /// does not write.
+    pub(super) fn other_containers(&self) -> BTreeSet<Vec<u8>> {
+        let mut containers: BTreeSet<_> = self
+            .pending()
+            .flat_map(|item| containers_of(&item.key))
+            .filter(|key| self.past.state.key(key).is_some())
+            .collect();
+        for item in self.pending() {
+            containers.remove(&item.key[..]);
+        }
+        containers
     }
 
     /// A key that shows that the undo starts in the middle of the deletion: one of only marked

@@ -249,3 +249,33 @@ async fn a_repair_that_an_ordinary_snapshot_has_lost_works_again() -> Result<()>
     ensure!(keys == expected, "{keys}");
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_object_is_not_restored_without_its_terminating_container() -> Result<()> {
+    const OBJECT: &str = "/app/example.com/apps/shop/web";
+    const MARKED: &str = r#"{"metadata":{"deletionTimestamp":"2026"}}"#;
+    let primary = Cluster::builder(Version::V3_6).start().await?;
+    let client = &mut primary.client().await?;
+    let archive = Archive::in_directory()?;
+    let _syncer = archive.attach(&primary, None, &[]).await?;
+    let endpoints = format!("--primary-endpoints={}", primary.endpoints());
+    client.put(OBJECT, "{}", None).await?;
+    for container in [
+        "/app/apiextensions.k8s.io/customresourcedefinitions/apps.example.com",
+        "/app/namespaces/shop",
+    ] {
+        client.put(container, "{}", None).await?;
+        client.put(container, MARKED, None).await?;
+        client.delete(OBJECT, None).await?;
+        let last = archive.wait_for(&primary).await?;
+        let range = format!("--deletions={}-{last}", last - 1);
+        let alone = ["undo", "--pattern", OBJECT, &range, &endpoints, "--yes"];
+        assert_fails(&archive.run(&alone).await?, 1, "marked-for-deletion")?;
+        let keys = undo(&archive, &primary, &[&range, "--yes"]).await?;
+        ensure!(
+            keys["restored"].as_array().map(Vec::len) == Some(2),
+            "{keys}"
+        );
+    }
+    Ok(())
+}
