@@ -88,14 +88,19 @@ impl Advice<'_> {
         };
         let open = earlier
             .iter()
-            .filter(|deletion| deletion.activity.missing + deletion.replaced.len() > 0)
+            .filter(|deletion| deletion.activity.missing > 0 || deletion.has_other_values())
             .chain([last])
             .collect_vec();
         let shown = most_important(&open, COMMANDS_MAX, |deletion| deletion.activity.missing);
         if open.len() > 1 {
+            let one_range = if earlier.iter().any(Deletion::has_other_values) {
+                ". One range for all would give a key that was deleted twice only its later value"
+            } else {
+                ", or pass one range that covers them"
+            };
             print_wrapped(&format!(
                 "\nThere are {} separate deletions. Undo each one that belongs to the accident, \
-                 the oldest first, or pass one range that covers them.",
+                 the oldest first{one_range}.",
                 open.len()
             ))?;
         }
@@ -134,7 +139,12 @@ impl Advice<'_> {
             missing => format!("To undo {what} ({missing} still missing)"),
         };
         let undo = self.undo_of_activity("deletions", activity, self.keys);
-        print_wrapped(&format!("\n{purpose}:\n\n    {undo}"))?;
+        let preview = if activity.missing == 0 {
+            " --dry-run --show-values"
+        } else {
+            ""
+        };
+        print_wrapped(&format!("\n{purpose}:\n\n    {undo}{preview}"))?;
         if !deletion.replaced.is_empty() {
             let remedy = if deletion.replaced.len() <= KEYS_IN_COMMAND_MAX {
                 let keys = select_exactly(&deletion.replaced);
@@ -148,6 +158,14 @@ impl Advice<'_> {
             print_wrapped(&format!(
                 "\nAfterwards, {} got other values. If those were defaults, {remedy}",
                 pluralize(deletion.replaced.len(), "key")
+            ))?;
+        }
+        if let Some(example) = deletion.changed_again.first() {
+            print_wrapped(&format!(
+                "\nNo command overwrites {}, such as {}, that a client created and then changed \
+                 again, because the new values may be in use. The preview lists each as kept.",
+                pluralize(deletion.changed_again.len(), "key"),
+                example.in_quotes()
             ))?;
         }
         for record in &deletion.uninstalled {

@@ -9,7 +9,7 @@ use itertools::Itertools as _;
 
 use super::activity::{Activity, PAUSE_MAX, Request};
 use super::encrypted::{EncryptedUpdates, PossibleMark};
-use super::removals::{Removal, Removals};
+use super::removals::{Removal, Removals, Replacement};
 use super::routine::{Verdict, classify, is_soon_after};
 use crate::archive::Timestamp;
 use crate::command::archive::key_path::{collection, directory_name, name};
@@ -26,6 +26,8 @@ pub struct Deletion {
     pub activity: Activity,
     /// The keys without a lease that were created again with other values.
     pub replaced: Vec<Bytes>,
+    /// Such keys that have changed once more. They are not in `replaced`.
+    pub changed_again: Vec<Bytes>,
     /// The updates with which Helm has marked an encrypted release as uninstalled, and kept it.
     pub uninstalled: Vec<Activity>,
     /// The updates of other encrypted objects that still exist, which may have been marks.
@@ -36,6 +38,13 @@ pub struct Deletion {
     pub later_start: Option<Revision>,
     /// An encrypted object's update before the range, which may have been a mark too.
     pub earlier_start: Option<Revision>,
+}
+
+impl Deletion {
+    #[must_use]
+    pub fn has_other_values(&self) -> bool {
+        !self.replaced.is_empty() || !self.changed_again.is_empty()
+    }
 }
 
 /// Every deleted key is counted in exactly one of the fields.
@@ -159,14 +168,18 @@ impl Group<'_> {
                     && encrypted.is_uninstalling(&object.prefix, &removal.request, removal.created)
             })
         };
+        let keys_with = |replacement| {
+            removals
+                .iter()
+                .filter(|removal| removal.replacement == Some(replacement))
+                .map(|removal| removal.key.clone())
+                .collect()
+        };
         Some(Deletion {
             uninstalled: possibly_marked.extract_if(.., is_uninstalled).collect(),
             activity,
-            replaced: removals
-                .iter()
-                .filter(|removal| removal.is_replaced)
-                .map(|removal| removal.key.clone())
-                .collect(),
+            replaced: keys_with(Replacement::Created),
+            changed_again: keys_with(Replacement::ChangedAgain),
             possibly_marked,
             routine_inside: summarise(routine.map(|index| &all[index])),
             later_start: (self.start.revision < visible).then_some(visible),

@@ -18,6 +18,15 @@ use crate::pipeline::resolve::Digest;
 
 const AGE_PRECISION: Duration = Duration::from_secs(1);
 
+/// How a deleted key has come to have another value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Replacement {
+    /// The key was created again, perhaps with a default.
+    Created,
+    /// The new key has changed since, so a client may rely on its value.
+    ChangedAgain,
+}
+
 /// The deletion of one key.
 #[derive(Debug)]
 pub(super) struct Removal {
@@ -36,8 +45,7 @@ pub(super) struct Removal {
     pub(super) possible_marks: VecDeque<PossibleMark>,
     /// `None` for a key with a lease, whose next value is its owner's and not a default.
     value: Option<Digest>,
-    /// The key was created again with another value.
-    pub(super) is_replaced: bool,
+    pub(super) replacement: Option<Replacement>,
     pub(super) is_missing: bool,
     /// The key is known to be the newest record of a Helm release.
     pub(super) is_newest_record: bool,
@@ -57,6 +65,8 @@ pub struct Removals {
     pub(super) marked_earlier: usize,
     /// The index in `all` of each key that is missing or marked.
     missing: HashMap<Bytes, usize>,
+    /// The index in `all` of each key whose last creation has replaced a deleted value.
+    replaced: HashMap<Bytes, usize>,
     stretch: Stretch,
     /// The updates of each stretch that has ended, by its number.
     earlier_updates: Vec<EncryptedUpdates>,
@@ -132,7 +142,7 @@ impl Removals {
         let mut lost: HashSet<_> = lost.map(|change| &change.key).collect();
         for (index, removal) in self.all.iter_mut().enumerate().rev() {
             if lost.remove(&removal.key) {
-                removal.is_replaced = false;
+                removal.replacement = None;
                 self.missing.insert(removal.key.clone(), index);
             }
         }
@@ -169,10 +179,14 @@ impl Removals {
     fn note_put(&mut self, change: &KeyChange, after: KeyVersion, request: &Rc<Request>) {
         if let Some(index) = self.missing.remove(&change.key) {
             self.all[index].is_missing = false;
-            self.all[index].is_replaced = self.all[index]
-                .value
-                .is_some_and(|value| value != after.digest);
             self.all[index].ended.get_or_insert(request.revision);
+            self.note_value(index, after.digest, Replacement::Created);
+        } else if let Some(&index) = self.replaced.get(&change.key)
+            && change
+                .before
+                .is_none_or(|before| before.digest != after.digest)
+        {
+            self.note_value(index, after.digest, Replacement::ChangedAgain);
         }
         if change.before.is_none() {
             self.stretch
@@ -180,6 +194,17 @@ impl Removals {
                 .insert(collection(&change.key), request.revision);
         }
         self.stretch.encrypted.note_put(change, request);
+    }
+
+    fn note_value(&mut self, index: usize, value: Digest, replacement: Replacement) {
+        let removal = &mut self.all[index];
+        let differs = removal.value.is_some_and(|deleted| deleted != value);
+        removal.replacement = differs.then_some(replacement);
+        if differs {
+            self.replaced.insert(removal.key.clone(), index);
+        } else {
+            self.replaced.remove(&removal.key);
+        }
     }
 
     pub(super) fn encrypted_updates(&self, stretch: usize) -> &EncryptedUpdates {
@@ -203,7 +228,7 @@ impl Removals {
             last_creation: last_creation.copied().unwrap_or_default(),
             possible_marks,
             value: (before.lease.0 == 0).then_some(before.digest),
-            is_replaced: false,
+            replacement: None,
             is_missing: true,
             is_newest_record: stretch.encrypted.is_newest_record(&change.key),
         });

@@ -374,3 +374,17 @@ fn a_bad_write_is_undone_again_after_a_restore_that_the_archive_does_not_show() 
     model.undo(Reverted::Changes, accident);
     assert_eq!(model.value("a"), good);
 }
+
+#[test]
+fn a_new_key_that_has_changed_again_is_not_taken_for_a_default() {
+    let mut model = Model::default();
+    for key in ["config", "sync"] {
+        model.put(key);
+        model.delete(key);
+        model.put(key);
+    }
+    model.put("sync");
+    let deletion = model.deletions().unusual.remove(0);
+    assert_eq!(deletion.replaced, ["config"]);
+    assert_eq!(deletion.changed_again, ["sync"]);
+}

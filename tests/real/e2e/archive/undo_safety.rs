@@ -374,6 +374,11 @@ async fn real_values_return_over_defaults_but_not_silently_across_a_gap() -> Res
     }
     let shown = scene.text("history").await?;
     let command = shown.split('`').find(|part| part.ends_with("--overwrite"));
+    ensure!(!shown.contains("pass one range"), "{shown}");
+    let terminal = Terminal::new(scene.primary.binaries()?)?;
+    let compare = shown.lines().find(|line| line.ends_with("--show-values"));
+    let values = terminal.run(compare.context("no comparison")?, "").await?;
+    assert_contains_all(&values, &["+ real"])?;
     scene.syncer.kill()?;
     let members = scene.client.member_list().await?;
     for learner in members
@@ -390,7 +395,6 @@ async fn real_values_return_over_defaults_but_not_silently_across_a_gap() -> Res
     let undo = scene.run("undo --deletions=6 --yes").await?;
     assert_fails(&undo, 1, "later-changes-unknown")?;
     ensure!(scene.values().await? == ["other"]);
-    let terminal = Terminal::new(scene.primary.binaries()?)?;
     terminal
         .run(command.context("no command")?, "yes\n")
         .await?;
