@@ -295,6 +295,16 @@ async fn a_stuck_namespace_returns_whole_and_no_lock_is_revived() -> Result<()> 
         .text("undo --changes=7-11 --prefix=/registry/ --overwrite --yes")
         .await?;
     ensure!(scene.values().await? == ["", "", "{}", "k8s:enc:good", "b"]);
+
+    // This time, the release follows the accident, and deletes nothing.
+    scene.delete_all().await?;
+    scene.client.delete(&*locks[1], None).await?;
+    scene.flush().await?;
+    let (last, _) = read_keys(&scene.client).await?;
+    scene
+        .text(&format!("undo --deletions={last} --yes"))
+        .await?;
+    ensure!(scene.values().await? == ["{}", "k8s:enc:good", "b"]);
     Ok(())
 }
 
