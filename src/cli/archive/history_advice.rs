@@ -140,7 +140,7 @@ impl Advice<'_> {
         };
         let undo = self.undo_of_activity("deletions", activity, self.keys);
         let preview = if activity.missing == 0 {
-            " --dry-run --show-values"
+            " --show-values"
         } else {
             ""
         };
