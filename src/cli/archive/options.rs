@@ -71,6 +71,10 @@ pub(super) fn warn_if_incomplete(at: &Reached, out: &mut impl Write) -> io::Resu
              {time}. --until-revision is exact."
         )?;
     }
+    Ok(())
+}
+
+pub(super) fn warn_of_inexact_users(at: &Reached, out: &mut impl Write) -> io::Result<()> {
     if let Some(time) = at.users_until {
         writeln!(
             out,

@@ -3,7 +3,7 @@
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-use super::options::{ReaderArgs, TargetArgs, warn_if_incomplete};
+use super::options::{ReaderArgs, TargetArgs, warn_if_incomplete, warn_of_inexact_users};
 use super::progress::with_progress;
 use crate::archive::read::Reached;
 use crate::archive::write::{SpooledWrites, last_spooled};
@@ -131,6 +131,7 @@ fn print(report: &Report<'_>, out: &mut impl Write) -> io::Result<()> {
         at.time,
     )?;
     warn_if_incomplete(at, out)?;
+    warn_of_inexact_users(at, out)?;
     writeln!(
         out,
         "\nStop all members, restore the file on each, and start etcd with the new data directory. \

@@ -478,7 +478,8 @@ async fn a_leader_that_has_resigned_does_not_return() -> Result<()> {
             "{shown}"
         );
         for extent in ["--deletions=4-6", "--until-revision=5"] {
-            scene.text(&format!("undo {extent} --yes")).await?;
+            let shown = scene.text(&format!("undo {extent} --yes")).await?;
+            ensure!(!shown.contains("roles"), "{shown}");
             ensure!(scene.values().await? == ["good", "other"], "{extent}");
         }
     }
