@@ -5,9 +5,10 @@ use std::io::{self, Write};
 use indicatif::{ProgressBar, ProgressStyle};
 
 use super::output;
-use crate::client::log_if_slow;
+use crate::client::{MemberClients, log_if_slow};
 use crate::command::check::members::{self, Verdict};
 use crate::command::check::{CheckOptions, CheckReport, DifferenceGroup, Differences, Kind};
+use crate::command::standby_members::find_divergence;
 use crate::config::{self, EnsembleArgs, PrimaryArgs, StandbyArgs, StreamName};
 use crate::etcd::command_hints::{ConnectionFlags, Connections};
 use crate::etcd::plural::pluralize;
@@ -126,6 +127,10 @@ pub(super) fn main(args: Args, connections: &mut Connections) -> Result<Exit, Fa
         .connections(Some(&options.primary), &options.stream);
 
     let runtime = super::runtime()?;
+    let standby = MemberClients::new(options.standby.endpoints.clone(), &options.standby.session);
+    if let Some(found) = runtime.block_on(find_divergence(&standby)) {
+        return Err(Fatal::new(Cause::Failed, found));
+    }
     // The bar is hidden if standard error is not a terminal.
     let bar = ProgressBar::no_length();
     if let Ok(style) = ProgressStyle::with_template(BAR) {

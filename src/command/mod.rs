@@ -14,6 +14,7 @@ mod output_file;
 pub mod primary_status;
 pub mod seed;
 pub mod sites;
+pub(crate) mod standby_members;
 mod stray_users;
 pub mod switchover;
 mod temporary_database;

@@ -9,6 +9,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::client::{Cluster, Failure, MemberClients, Role, parse_alarm};
 use crate::command::freeze_alarms::is_out_of_space;
+use crate::command::standby_members::find_divergence;
 use crate::command::switchover::check_may_compact;
 use crate::config::{ClusterConfig, Config};
 use crate::etcd::auth_session::AuthSession;
@@ -25,6 +26,7 @@ const HEARD_WITHIN: Duration = Duration::from_secs(2);
 const ACCESS_EVERY: Duration = Duration::from_secs(3);
 /// A rejected login or a denied request costs the member a line in its log.
 const AFTER_REFUSAL: Duration = Duration::from_secs(30);
+const MEMBERS_EVERY: Duration = Duration::from_secs(10);
 const ROLE_EVERY: Duration = Duration::from_secs(60);
 /// An operator who has granted the role waits for the warning to disappear.
 const MISSING_ROLE_EVERY: Duration = Duration::from_secs(6);
@@ -46,6 +48,7 @@ pub(super) async fn run(config: &Config, control: &Control) -> Infallible {
     tokio::select! {
         never = of_primary => never,
         never = standby_reach(standby, board) => never,
+        never = standby_members(standby, board) => never,
         never = standby_access(standby, config, board) => never,
     }
 }
@@ -158,6 +161,18 @@ async fn standby_reach(standby: &ClusterConfig, board: &Board) -> Infallible {
                 .checks
                 .send_modify(|checks| checks.last_standby_outage = now);
         }
+    }
+}
+
+async fn standby_members(standby: &ClusterConfig, board: &Board) -> Infallible {
+    let members = MemberClients::new(standby.endpoints.clone(), &standby.session);
+    pause(board, REACH_EVERY).await;
+    loop {
+        let found = find_divergence(&members).await;
+        board
+            .checks
+            .send_modify(|checks| checks.standby.divergence = found);
+        pause(board, MEMBERS_EVERY).await;
     }
 }
 

@@ -37,6 +37,8 @@ pub struct ClusterChecks {
     pub access_error: Option<Message>,
     /// Why the user could not do what a failover needs.
     pub role_error: Option<Message>,
+    /// Which members have different data. Checked only in the standby.
+    pub divergence: Option<Message>,
 }
 
 /// What the stream's other instances signal through the standby.

@@ -22,7 +22,7 @@ const ALONE_MAX: Duration = Duration::from_secs(60);
 pub(super) const PEER_PORT: &str = "peer_port";
 
 /// The names in JSON and in metrics.
-pub(super) const CHECKS: [&str; 10] = [
+pub(super) const CHECKS: [&str; 11] = [
     PEER_PORT,
     "takeover",
     "primary_endpoints",
@@ -30,6 +30,7 @@ pub(super) const CHECKS: [&str; 10] = [
     "primary_role",
     "standby_access",
     "standby_role",
+    "standby_members",
     "certificate",
     "space",
     "hook",
@@ -72,6 +73,7 @@ impl Page {
             checks.primary.role_error.clone(),
             with_standby(checks.standby.access_error.clone()),
             checks.standby.role_error.clone(),
+            checks.standby.divergence.clone(),
             faulty.and_then(|connection| connection.alarm.clone()),
             space,
             checks.hook_error.clone(),

@@ -33,8 +33,28 @@ impl Cluster {
         Ok(())
     }
 
+    /// Like `restore`, but the last member starts with an empty data directory.
+    pub async fn restore_all_but_one(&mut self, saved: &Path) -> Result<()> {
+        self.restore_data_dirs(saved, &[]).await?;
+        std::fs::remove_dir_all(self.data_dir(self.size() - 1)?)?;
+        let flags = self.flags.clone();
+        let initial = self.initial_cluster.clone();
+        for i in 0..self.size() {
+            self.member_mut(i)?.spawn(&flags, &initial, "new")?;
+        }
+        self.wait_ready().await
+    }
+
     /// Like `restore`, with additional arguments for `snapshot restore`.
     pub async fn restore_with(&mut self, saved: &Path, args: &[&str]) -> Result<()> {
+        self.restore_data_dirs(saved, args).await?;
+        for i in 0..self.size() {
+            self.spawn(i)?;
+        }
+        self.wait_ready().await
+    }
+
+    async fn restore_data_dirs(&mut self, saved: &Path, args: &[&str]) -> Result<()> {
         for i in 0..self.size() {
             self.stop_if_running(i).await?;
             let member = self.member(i)?;
@@ -62,10 +82,7 @@ impl Cluster {
                 "cannot restore a snapshot: {printed}"
             );
         }
-        for i in 0..self.size() {
-            self.spawn(i)?;
-        }
-        self.wait_ready().await
+        Ok(())
     }
 
     async fn stop_if_running(&mut self, i: usize) -> Result<()> {

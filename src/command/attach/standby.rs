@@ -15,6 +15,7 @@ use super::learner_checks::check_acknowledged;
 use super::learner_use::resume_index;
 use super::primary::{PrimaryMembers, RESPONSE_TIMEOUT, alarm_list, size};
 use crate::client::{MemberClients, Role};
+use crate::command::standby_members::find_divergence;
 use crate::config::{ClusterConfig, Config};
 use crate::etcd::auth_session::AuthSession;
 use crate::etcd::ids::{ClusterId, MemberId, RaftIndex};
@@ -134,7 +135,7 @@ async fn swapped_reason(config: &Config, standby: ClusterId) -> Option<&'static 
     })
 }
 
-/// Returns true if all reachable standby endpoints belong to one cluster.
+/// Returns true if all reachable standby endpoints belong to one cluster, and have the same data.
 async fn check_endpoints(
     client: &ClusterConfig,
     contact: &Contact,
@@ -163,6 +164,10 @@ async fn check_endpoints(
             found,
             Some("list the members of one cluster only".into()),
         );
+        return false;
+    }
+    if let Some(found) = find_divergence(&members).await {
+        report.error("standby", found, None);
         return false;
     }
     let unreachable = client.endpoints.len() - clusters.len();

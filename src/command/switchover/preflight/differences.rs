@@ -4,12 +4,13 @@
 use itertools::Itertools as _;
 
 use super::{changed_users, other_tenants};
-use crate::client::Failure;
+use crate::client::{Failure, MemberClients};
+use crate::command::standby_members::find_divergence;
 use crate::command::switchover::context::assessment::Assessment;
 use crate::command::switchover::context::clusters::Clusters;
 use crate::command::switchover::report::caveat::Caveat;
 use crate::command::switchover::steps::refuse_stray_writes;
-use crate::exit::Fatal;
+use crate::exit::{Cause, Fatal};
 use crate::pipeline::scope::Scope;
 use crate::replica::promoted_user;
 use crate::standby::shared::{Copies, KeySample};
@@ -34,6 +35,15 @@ pub(crate) async fn caveats(
     }
     if assessment.promotion.is_some() {
         return Ok(caveats);
+    }
+    let mut serving = clusters.standby.endpoints.clone();
+    serving.retain(|endpoint| !clusters.failing_standby_endpoints.contains(endpoint));
+    let members = MemberClients::new(serving, &clusters.standby.session);
+    if let Some(found) = find_divergence(&members).await {
+        if is_planned && assessment.primary.accepts_writes() {
+            return Err(Fatal::new(Cause::Failed, found));
+        }
+        caveats.push(Caveat::new("standby", found));
     }
     let is_restored = assessment.has_other_history();
     if is_restored {

@@ -8,6 +8,7 @@ mod lost_sites;
 mod replaced_members;
 mod round_trips;
 mod second_accidents;
+mod setup_mistakes;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;

@@ -1,0 +1,39 @@
+//! Mistakes in a setup must not look like a healthy standby.
+
+use anyhow::{Result, ensure};
+use serde_json::Value;
+
+use crate::harness::Site::{Berlin, Paris};
+use crate::harness::{Cluster, NamedSites, PATIENCE, Source, Version, clusters, eventually};
+
+async fn wait_risk(sites: &NamedSites, check: &str) -> Result<()> {
+    let has_risk = |status: &Value| {
+        let mut risks = status["failover_risks"].as_array().into_iter().flatten();
+        risks.any(|risk| risk["check"] == check)
+    };
+    sites.wait_status(check, has_risk).await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_without_the_seed_is_reported() -> Result<()> {
+    let berlin = Cluster::builder(Version::V3_6).members(2);
+    let both = clusters(Version::V3_6, berlin).await?;
+    let mut sites = NamedSites::configure(both, Source::Watch, "")?;
+    sites.put(Paris, "first").await?;
+    sites.run("seed --to berlin seed.db").await?;
+    let seed = sites.path("seed.db");
+    sites[Berlin].kill_all()?;
+    sites[Berlin].restore_all_but_one(&seed).await?;
+    // A member that responds too slowly is not compared.
+    eventually("attach and check fail", PATIENCE, async || {
+        let output = sites.try_run("attach --to berlin --dry-run").await?;
+        ensure!(!output.status.success(), "{output:?}");
+        sites.refusal("check", "standby-members-differ").await
+    })
+    .await?;
+    sites.restart_instance(0)?;
+    wait_risk(&sites, "standby_members").await?;
+    let switch = "switch --to berlin --dry-run";
+    let is_refused = async || sites.refusal(switch, "standby-members-differ").await;
+    eventually(switch, PATIENCE, is_refused).await.map(drop)
+}
