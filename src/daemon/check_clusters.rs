@@ -14,10 +14,12 @@ use crate::command::switchover::check_may_compact;
 use crate::config::{ClusterConfig, Config};
 use crate::etcd::auth_session::AuthSession;
 use crate::pipeline::plan::CompactionPolicy;
+use crate::pipeline::plan::auth::StandbyLogin;
 use crate::pipeline::reserved;
 use crate::source::Control;
+use crate::standby::Auth as _;
 use crate::status::{Board, Checks, ClusterChecks, Phase, Reach};
-use crate::text::{Message, Side, join_by_cause, message};
+use crate::text::{Escape as _, Message, Side, join_by_cause, message};
 
 const REACH_EVERY: Duration = Duration::from_secs(1);
 /// A source that has heard the primary within this time makes a check unnecessary.
@@ -304,6 +306,19 @@ async fn primary_access(primary: &ClusterConfig, config: &Config, control: &Cont
     }
 }
 
+/// Certificates are reloaded, but the user that replication keeps in the standby is fixed at start.
+fn renamed_user(standby: &ClusterConfig) -> Option<Message> {
+    let current = standby.session.certificate_user()?;
+    (standby.access == StandbyLogin::Certificate && current != standby.user).then(|| {
+        let (new, old) = (current.in_quotes(), standby.user.in_quotes());
+        message![
+            "the new certificate for the standby logs in as {new}, but this instance still keeps \
+             the user {old} there",
+            hint = "restart etcd-syncer, once {new} has role root in the standby"
+        ]
+    })
+}
+
 async fn standby_access(standby: &ClusterConfig, config: &Config, board: &Board) -> Infallible {
     let mut access = Access::new(board, Side::Standby);
     let options = &config.replica;
@@ -321,6 +336,13 @@ async fn standby_access(standby: &ClusterConfig, config: &Config, board: &Board)
             };
             access.publish_role(error.map(|fatal| fatal.message));
         }
+        let mut renamed = renamed_user(&client);
+        if renamed.is_some() && matches!(standby.is_auth_enabled().await, Ok(false)) {
+            renamed = None;
+        }
+        board
+            .checks
+            .send_modify(|checks| checks.standby.renamed_user = renamed);
         client = client.starting_at(standby.endpoint());
         let key = reserved::checkpoint_key(&options.stream);
         if is_new && let Ok(found) = standby.cluster().read(&key).await {

@@ -39,6 +39,8 @@ pub struct ClusterChecks {
     pub role_error: Option<Message>,
     /// Which members have different data. Checked only in the standby.
     pub divergence: Option<Message>,
+    /// The warning that a renewed certificate is for another user. Checked only in the standby.
+    pub renamed_user: Option<Message>,
 }
 
 /// What the stream's other instances signal through the standby.

@@ -74,7 +74,9 @@ impl Page {
             with_standby(checks.standby.access_error.clone()),
             checks.standby.role_error.clone(),
             checks.standby.divergence.clone(),
-            faulty.and_then(|connection| connection.alarm.clone()),
+            faulty
+                .and_then(|connection| connection.alarm.clone())
+                .or_else(|| checks.standby.renamed_user.clone()),
             space,
             checks.hook_error.clone(),
         ];

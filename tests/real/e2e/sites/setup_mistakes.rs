@@ -1,10 +1,12 @@
 //! Mistakes in a setup must not look like a healthy standby.
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
 use crate::harness::Site::{Berlin, Paris};
-use crate::harness::{Cluster, NamedSites, PATIENCE, Source, Version, clusters, eventually};
+use crate::harness::{
+    Cluster, HOST, Login, NamedSites, PATIENCE, Source, Version, clusters, eventually,
+};
 
 async fn wait_risk(sites: &NamedSites, check: &str) -> Result<()> {
     let has_risk = |status: &Value| {
@@ -36,4 +38,16 @@ async fn a_member_without_the_seed_is_reported() -> Result<()> {
     let switch = "switch --to berlin --dry-run";
     let is_refused = async || sites.refusal(switch, "standby-members-differ").await;
     eventually(switch, PATIENCE, is_refused).await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_certificate_for_another_user_asks_for_a_restart() -> Result<()> {
+    let cluster = || Cluster::builder(Version::V3_6).secured(Login::ProductionPrimary);
+    let mut sites = NamedSites::configure(clusters(cluster(), cluster()).await?, Source::Raft, "")?;
+    sites.protect_paris().await?;
+    let security = sites[Berlin].security().context("not secured")?;
+    let (old, new) = (security.issue(HOST)?, security.issue("root")?);
+    std::fs::copy(new.cert, old.cert)?;
+    std::fs::copy(new.key, old.key)?;
+    wait_risk(&sites, "certificate").await
 }
