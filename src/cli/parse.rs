@@ -144,6 +144,16 @@ impl<P: Parser> Parsed<P> {
 }
 
 impl Sources {
+    /// The stream that the environment or the file sets, whether or not the subcommand has one.
+    pub(super) fn stream(&self) -> Option<String> {
+        let variable = std::env::var("ETCD_SYNCER_STREAM").ok();
+        let in_file = self.whole_file.value("stream").map(str::to_owned);
+        variable
+            .into_iter()
+            .chain(in_file)
+            .find(|name| !name.is_empty())
+    }
+
     /// Reads options from the file alone, whether or not the subcommand has them.
     pub(super) fn read<A: clap::Args>(&self) -> Result<A, Fatal> {
         let command = config::lenient(A::augment_args(Command::new("file")));

@@ -63,10 +63,9 @@ impl Pair {
             .ok()
             .flatten()
             .cloned();
-        let variable = std::env::var("ETCD_SYNCER_STREAM")
-            .ok()
-            .filter(|name| !name.is_empty());
-        let stream = given.or(variable).unwrap_or(args.stream.name);
+        let stream = given
+            .or_else(|| sources.stream())
+            .unwrap_or(args.stream.name);
         let primary = args.primary.check(args.standby.min_version())?;
         let standby = args.standby.check()?;
         Ok(Some(Self {

@@ -283,6 +283,12 @@ pub(super) fn connections(
 }
 
 impl StandbyArgs {
+    /// The client URLs, which may have no scheme yet.
+    #[must_use]
+    pub fn endpoints(&self) -> Vec<String> {
+        self.standby_endpoints.concat()
+    }
+
     /// Validates the options, and reads the files that they specify.
     pub fn check(self) -> Result<ClusterConfig, ConfigError> {
         required_list("standby-endpoints", self.standby_endpoints.clone())?;
@@ -339,6 +345,12 @@ impl StandbyArgs {
 }
 
 impl PrimaryArgs {
+    /// The client URLs, which may have no scheme yet.
+    #[must_use]
+    pub fn endpoints(&self) -> Vec<String> {
+        self.primary_endpoints.concat()
+    }
+
     /// Validates the options. Returns `None` if no endpoint is set.
     pub fn check(self, min_version: MinVersion) -> Result<Option<ClusterConfig>, ConfigError> {
         let endpoints: Vec<String> = self.primary_endpoints.into_iter().flatten().collect();

@@ -233,6 +233,12 @@ impl ConnectionFlags {
 }
 
 impl Connections {
+    /// The client URLs of both clusters.
+    #[must_use]
+    pub fn endpoints(&self) -> Vec<String> {
+        [&self.primary.endpoints[..], &self.standby.endpoints[..]].concat()
+    }
+
     /// Adds connection options to each command in the message. With sites, also replaces the flat
     /// options that the text mentions, which such a file rejects.
     #[must_use]

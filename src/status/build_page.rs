@@ -155,6 +155,7 @@ impl Page {
             failover_risks: Vec::new(),
             primary_host: board.connections.primary.host(),
             standby_host: board.connections.standby.host(),
+            endpoints: board.connections.endpoints(),
             has_passive_instance: others.can_take_over || others.cannot_take_over,
             source: SourcePage::of(board.source_name, &readings.source),
             scope: board.scope.clone(),

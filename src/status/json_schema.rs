@@ -79,6 +79,9 @@ pub struct Page {
     pub primary_host: Option<String>,
     #[serde(default)]
     pub standby_host: Option<String>,
+    /// The configured client URLs of both clusters.
+    #[serde(default)]
+    pub endpoints: Vec<String>,
     /// True if a passive instance is running, as far as the active one knows.
     #[serde(default)]
     pub has_passive_instance: bool,

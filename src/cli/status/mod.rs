@@ -3,6 +3,7 @@
 //! it.
 
 mod headline;
+mod identity;
 mod instance_fetch;
 mod instance_text;
 mod overview_fetch;
@@ -10,11 +11,12 @@ mod overview_text;
 
 use std::io::{self, IsTerminal, Write};
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::parser::ValueSource;
 use futures_util::future::join_all;
+use identity::Expected;
 use instance_fetch::{Response, StatusClient};
 use overview_fetch::{ExpectedStream, Standby};
 use serde_json::json;
@@ -25,7 +27,7 @@ use super::sites::Pair;
 use super::terminal::Screen;
 use crate::client::log_if_slow;
 use crate::config::{PrimaryArgs, STATUS_ADDRESS, STATUS_URL, StandbyArgs, StreamName};
-use crate::exit::{Exit, Fatal};
+use crate::exit::{Cause, Exit, Fatal};
 use crate::status::{Page, SitePage};
 use crate::text::message;
 
@@ -114,7 +116,7 @@ struct ConfiguredStream {
 }
 
 enum View {
-    Instance,
+    Instance(Expected),
     Standby(Box<Standby>),
     Files(Vec<Standby>),
 }
@@ -140,7 +142,8 @@ pub(super) fn main(args: &Args, sources: &Sources) -> Result<Exit, Fatal> {
             if rendered.is_err() && !args.json {
                 runtime.block_on(print_roles(sources))?;
             }
-            let Rendered { text, exit } = rendered?;
+            let Rendered { text, exit } =
+                rendered.map_err(|error| with_file_hint(error, sources))?;
             ignore_broken_pipe(writeln!(out, "{text}"))?;
             return Ok(exit);
         }
@@ -189,11 +192,32 @@ fn view(args: &Args, sources: &Sources) -> Result<View, Fatal> {
     // Only the flag selects the table: the file and environment of `run` also set this option.
     let source = sources.matches.value_source("standby_endpoints");
     if !args.all_streams && source != Some(ValueSource::CommandLine) {
-        return Ok(View::Instance);
+        return Ok(View::Instance(expected(args, sources)));
     }
     let primary = args.primary.clone().check(args.standby.min_version())?;
     let standby = Standby::new(&args.standby.clone().check()?, primary.as_ref());
     Ok(View::Standby(Box::new(standby)))
+}
+
+/// An address on the command line selects its instance, whatever the file describes.
+fn expected(args: &Args, sources: &Sources) -> Expected {
+    let address = sources.matches.value_source("listen_status");
+    if sources.config_file.is_none() || address == Some(ValueSource::CommandLine) {
+        return Expected::default();
+    }
+    Expected {
+        stream: sources.stream(),
+        clusters: [args.primary.endpoints(), args.standby.endpoints()],
+    }
+}
+
+/// Unlike the other commands, a plain `status` does not read the installed file.
+fn with_file_hint(error: Fatal, sources: &Sources) -> Fatal {
+    let path = super::default_file::PATH;
+    if sources.config_file.is_some() || !Path::new(path).exists() {
+        return error;
+    }
+    error.with_hint(message!["{path} was not read: pass it with --config"])
 }
 
 /// Files that have an endpoint in common share a standby, which is read with the first file's
@@ -228,12 +252,21 @@ async fn render(args: &Args, view: &View, client: &StatusClient) -> Result<Rende
     let screen = Screen::of_stdout();
     let address = &args.address.listen_status;
     match view {
-        View::Instance => {
+        View::Instance(expected) => {
             let system = rustix::system::uname();
             let has_tls = args.cacert.is_some();
             let host = system.nodename().to_string_lossy();
             let address = args.address.of_instance(has_tls, &host);
             let Response { body, page } = client.fetch(address, INSTANCE_TIMEOUT).await?;
+            if let Some(mismatch) = expected.mismatch(&page.stream, &page.endpoints) {
+                let message = message![
+                    "the instance at {address} ",
+                    mismatch,
+                    hint = "give each stream its own --listen-status",
+                    hint = "if you have changed the configuration, restart the instance"
+                ];
+                return Err(Fatal::new(Cause::CannotTell, message).with_id("other-instance"));
+            }
             let text = if args.json {
                 String::from_utf8_lossy(&body).into_owned()
             } else {

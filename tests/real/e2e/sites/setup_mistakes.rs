@@ -5,7 +5,7 @@ use serde_json::Value;
 
 use crate::harness::Site::{Berlin, Paris};
 use crate::harness::{
-    Cluster, HOST, Login, NamedSites, PATIENCE, Source, Version, clusters, eventually,
+    Cluster, HOST, Login, NamedSites, PATIENCE, Source, Version, assert_fails, clusters, eventually,
 };
 
 async fn wait_risk(sites: &NamedSites, check: &str) -> Result<()> {
@@ -35,6 +35,9 @@ async fn a_member_without_the_seed_is_reported() -> Result<()> {
     .await?;
     sites.restart_instance(0)?;
     wait_risk(&sites, "standby_members").await?;
+    let mut status = sites.subcommand("status");
+    status.env("ETCD_SYNCER_STREAM", "another");
+    assert_fails(&status.output().await?, 2, "other-instance")?;
     let switch = "switch --to berlin --dry-run";
     let is_refused = async || sites.refusal(switch, "standby-members-differ").await;
     eventually(switch, PATIENCE, is_refused).await.map(drop)
