@@ -176,7 +176,7 @@ impl Command {
             }
             Self::Undo(_) => Wanted::FromPrimary,
             Self::History(_) => Wanted::FromPrimaryIfAny,
-            Self::Detach(_) => Wanted::FromPrimary,
+            Self::Detach(_) => Wanted::FromServing,
             Self::Run(_)
             | Self::Status(_)
             | Self::Config(_)

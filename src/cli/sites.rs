@@ -25,6 +25,8 @@ pub(super) enum Wanted<'a> {
     ToStandby,
     ToPrimary,
     FromPrimary,
+    /// While the roles are undecided, the only site that has data and accepts writes will do.
+    FromServing,
     /// The command works without a cluster too.
     FromPrimaryIfAny,
 }
@@ -121,6 +123,7 @@ pub(super) fn choose(wanted: &Wanted<'_>, sources: &Sources) -> Result<End, Fata
         },
         Wanted::ToPrimary => |survey| survey.roles().primary().map(End::other),
         Wanted::FromPrimary => |survey| survey.roles().primary(),
+        Wanted::FromServing => |survey| survey.archived(None),
         Wanted::FromPrimaryIfAny => |survey| survey.archived(None).or(Some(End::Source)),
     };
     let Some(pair) = Pair::of(sources)? else {

@@ -44,6 +44,8 @@ async fn a_switchover_is_interrupted(sites: &NamedSites) -> Result<()> {
 async fn the_standby_is_emptied(sites: &mut NamedSites) -> Result<()> {
     sites.empty(Berlin).await?;
     sites.wait_role(Berlin, "undecided", "empty").await?;
+    let found = sites.report("detach --dry-run").await?;
+    ensure!(found["learner"]["is_certain"] == true, "{found}");
     sites
         .refusal("rejoin --yes paris", "roles-undecided")
         .await?;
