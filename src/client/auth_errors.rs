@@ -28,6 +28,11 @@ impl Cluster {
             hint = "the password is wrong, or the user does not exist: check {options}user and \
                     {options}password-file"
         ];
+        if self.session.is_password_file_unusable() {
+            text = text.with_hint(message![
+                "{options}password-file can no longer be read: check its owner, mode and content"
+            ]);
+        }
         if let Some(secret) = self.session.password() {
             let password = String::from_utf8_lossy(secret.expose());
             if password.trim() != password {
@@ -140,5 +145,23 @@ impl Cluster {
             ],
         };
         text.with_id(LOGIN_MISSING)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::client::MemberClients;
+    use crate::etcd::auth_session::AuthSession;
+    use crate::etcd::password_file::PasswordFile;
+
+    #[test]
+    fn an_unusable_password_file_gets_a_hint() {
+        let lines = [None, Some(PasswordFile::new(|| None))].map(|file| {
+            let session = AuthSession::new(None).with_password_file(file);
+            let members = MemberClients::new(vec![String::new()], &session);
+            let text = members.each().next().unwrap().login_rejected_message("x");
+            text.with_hint_lines().lines().count()
+        });
+        assert_eq!(lines[1], lines[0] + 1);
     }
 }

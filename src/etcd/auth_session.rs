@@ -178,6 +178,14 @@ impl AuthSession {
         rotated.or_else(|| Some(self.credentials.as_ref()?.password.clone()))
     }
 
+    /// True if the password file has become unusable since start-up.
+    #[must_use]
+    pub fn is_password_file_unusable(&self) -> bool {
+        self.password_file
+            .as_ref()
+            .is_some_and(|file| file.read().is_none())
+    }
+
     /// The login as it was configured at start-up.
     #[must_use]
     pub fn credentials(&self) -> Option<&Credentials> {
