@@ -19,7 +19,7 @@ struct Reading<'a> {
 
 /// Describes the difference, if there is one. Other checks report the endpoints that do not respond
 /// or that belong to another cluster.
-pub fn find_divergence(members: &MemberClients) -> BoxFuture<'_, Option<Message>> {
+pub(crate) fn find_divergence(members: &MemberClients) -> BoxFuture<'_, Option<Message>> {
     Box::pin(async move {
         if members.each().count() < 2 {
             return None;
