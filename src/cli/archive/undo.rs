@@ -33,8 +33,8 @@ pub(in crate::cli) struct Args {
     /// Print the values: as a diff in the preview, and as base64 in JSON.
     #[arg(long)]
     show_values: bool,
-    /// Write although the cluster may not be the archived primary, or the archive lacks changes
-    /// after the range.
+    /// Write although the cluster may not be the archived primary, the archive lacks changes
+    /// after the range, or Kubernetes would delete an object again.
     #[arg(long)]
     force: bool,
     /// Also write the keys that have changed since the range, and locks that nobody holds.
