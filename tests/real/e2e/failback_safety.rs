@@ -158,6 +158,19 @@ async fn a_client_on_the_old_primary_is_named_or_loses_its_lease() -> Result<()>
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_session_without_keys_is_named_or_loses_its_lease() -> Result<()> {
+    let pair = Pair::start(Version::V3_6, Version::V3_6).await?;
+    let session = hold_lock(&pair.primary, 20).await?;
+    pair.primary.client().await?.delete("lock", None).await?;
+    let moved = Moved::by(pair, "switch", &[]).await?;
+    moved.refusal("clients-left-behind").await?;
+    moved.back(&["--yes", "--force"]).await?;
+    tokio::time::timeout(PATIENCE, session)
+        .await
+        .context("the client keeps its lease")??
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_what_fits_is_copied_to_the_old_primary() -> Result<()> {
     let small = Cluster::builder(Version::V3_6).extra_args(["--quota-backend-bytes=4000000"]);
     let pair = Pair::builder(small, Version::V3_6).key("a", "1").seeded();

@@ -11,7 +11,7 @@ use super::lost_writes::LostWrites;
 use super::options::RejoinOptions;
 use super::records::{ClusterPair, Records, Stage};
 use crate::client::Cluster;
-use crate::command::switchover::preflight::remaining_clients::leases_in_scope;
+use crate::command::switchover::preflight::remaining_clients::{ClientLeases, leases_in_scope};
 use crate::command::temporary_database::TemporaryDatabase;
 use crate::etcd::ids::{LeaseId, MemberId, RaftIndex};
 use crate::etcd::range::KeyRange;
@@ -34,9 +34,9 @@ pub(super) struct Comparison {
     /// True if the new primary's history continues from exactly this state.
     pub(super) is_unchanged: bool,
     pub(super) lost_writes: LostWrites,
-    /// The leases that have or had keys in the stream's scope, each with the first of those keys.
-    pub(super) leases: BTreeMap<LeaseId, Bytes>,
-    /// Those of `leases` that the new primary has received.
+    /// The leases that have or had keys in the stream's scope, and those of idle sessions.
+    pub(super) leases: ClientLeases,
+    /// Those of `leases` that the new primary has received with keys.
     pub(super) moved_leases: BTreeSet<LeaseId>,
 }
 
@@ -174,6 +174,11 @@ impl RejoinOptions {
             }
             if is_unchanged { recorded } else { state }
         };
+        if records.owns_every_lease() {
+            for (lease, _) in state.leases() {
+                leases.entry(lease).or_default();
+            }
+        }
         Ok(Some(Comparison {
             state: Arc::new(state),
             is_unchanged,

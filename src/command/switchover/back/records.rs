@@ -14,7 +14,7 @@ use crate::ledger::checkpoint::{Checkpoint, Numbering, Phase, Promotion, StreamR
 use crate::pipeline::freeze;
 use crate::pipeline::scope::Scope;
 use crate::replica::{Claim, ContactError, check_no_overlap};
-use crate::roles::{Contents, End, Survey};
+use crate::roles::{Contents, End, SiteState, Survey};
 use crate::standby::{EtcdStandby, Space};
 use crate::text::{Message, message};
 
@@ -69,6 +69,13 @@ impl Records {
     /// has written each revision in between, and a restore skips a billion of them.
     pub(super) fn can_align(&self, old_revision: i64, new_revision: i64) -> bool {
         self.promoted_at.is_aligned() && (0..=RAISED_MAX).contains(&(new_revision - old_revision))
+    }
+
+    /// True if even the old primary's leases without keys belong to the stream's clients. Otherwise
+    /// they may be those of other tenants, or the instances' lock and signals in a standby.
+    pub(super) fn owns_every_lease(&self) -> bool {
+        let old = self.survey.state(End::Target);
+        self.scope.is_whole() && old.is_some_and(SiteState::is_candidate)
     }
 
     /// True if the command writes a new ledger to the old primary.

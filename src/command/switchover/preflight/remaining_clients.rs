@@ -27,11 +27,14 @@ const LONG_TTL_SILENCE: i64 = 5;
 const OBSERVED_MAX: Duration = Duration::from_secs(30);
 const LEASES_NAMED: usize = 10;
 
+/// Leases, each with a key by which an operator can recognise its client, if it has one.
+pub(crate) type ClientLeases = BTreeMap<LeaseId, Option<Bytes>>;
+
 /// Observes the leases until each was renewed or is overdue. Returns the sentence that names the
 /// renewed ones, if there are any.
 pub(crate) async fn find_renewals(
     old: &Cluster,
-    leases: &BTreeMap<LeaseId, Bytes>,
+    leases: &ClientLeases,
 ) -> Result<Option<String>, Fatal> {
     let began = Instant::now();
     let mut detector = RenewalDetector::new(leases.keys().copied().collect());
@@ -55,7 +58,10 @@ pub(crate) async fn find_renewals(
     let names = leases
         .iter()
         .filter(|(lease, _)| detector.is_left_behind(**lease))
-        .map(|(lease, key)| format!("lease {lease} with key {}", key.in_quotes()));
+        .map(|(lease, key)| match key {
+            Some(key) => format!("lease {lease} with key {}", key.in_quotes()),
+            None => format!("lease {lease} without keys"),
+        });
     let count = detector.left_behind();
     Ok((count > 0).then(|| {
         let names = names.take(LEASES_NAMED).join(", ");
@@ -77,10 +83,10 @@ fn is_overdue(seen: Observation) -> bool {
 }
 
 /// The leases with keys in `scope`, each with the first of those keys.
-pub(crate) fn leases_in_scope(state: &PrimaryState, scope: &Scope) -> BTreeMap<LeaseId, Bytes> {
+pub(crate) fn leases_in_scope(state: &PrimaryState, scope: &Scope) -> ClientLeases {
     let leases = state.leases().filter_map(|(id, lease)| {
         let key = lease.keys().find(|key| scope.contains(key))?;
-        Some((id, Bytes::copy_from_slice(key)))
+        Some((id, Some(Bytes::copy_from_slice(key))))
     });
     leases.collect()
 }
