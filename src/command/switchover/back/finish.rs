@@ -48,13 +48,16 @@ impl RejoinOptions {
         }))
     }
 
-    /// False if no instance has reached the primary in time.
+    /// False if no instance has begun to replicate in time. One that waits for the snapshot of a
+    /// resync has contact with the leader too, but writes nothing.
     pub async fn wait_for_instance(&self) -> Result<bool, Fatal> {
-        let mut standby = self.as_standby(&self.standby).standby().await?;
+        let site = self.as_standby(&self.standby);
+        let mut standby = site.standby().await?;
         let deadline = Instant::now() + STARTS_WITHIN;
         while !Signal::LeaderContact
             .is_raised(&mut standby, &self.stream)
             .await?
+            || site.checkpoint(&mut standby).await?.resync
         {
             if Instant::now() > deadline {
                 return Ok(false);
