@@ -140,5 +140,13 @@ async fn move_learner(options: &RejoinOptions, config: &Config) -> Result<bool, 
     if let Some(old) = old {
         standby.remove_member(old.id).await?;
     }
-    Ok(is_current && (old.is_some() || urls.len() > 1))
+    if is_current && (old.is_some() || urls.len() > 1) {
+        return Ok(true);
+    }
+    // The primary may have kept its learner, as when only the standby was lost.
+    let primary = options.primary.connect(Role::PRIMARY).await?;
+    Ok(primary.member_list().await?.iter().any(|member| {
+        let mut urls = peers.learner_urls.iter();
+        member.peer_urls.len() > 1 && urls.any(|url| member.has_peer_url(url))
+    }))
 }
