@@ -59,8 +59,21 @@ impl Instance {
         };
         let mut signals = InstanceSignals::new(standby, &config.replica.stream);
         let identity = source.identity();
+        // A passive instance starts over when the standby responds after a failure. If it returned
+        // to the member that has failed, it would start over again and again.
+        let was_passive = matches!(*board.phase.borrow(), Phase::Waiting(_));
+        let stop = &self.context.stop;
+        let acquiring = async {
+            if was_passive {
+                let search = client.cluster().find_reachable_endpoint();
+                if let Some(Err(failure)) = stop.run_until_cancelled(search).await {
+                    tracing::debug!(%failure, "found no usable member of the standby, retrying");
+                }
+            }
+            Lock::acquire(client, &request, stop, report_wait).await
+        };
         let acquired = tokio::select! {
-            lock = Lock::acquire(client, &request, &self.context.stop, report_wait) => {
+            lock = Box::pin(acquiring) => {
                 lock.map(|lock| lock.map(Box::new).ok_or(Outcome::ShutDown))
             }
             never = signals.as_passive(board, identity, &request.url) => match never {},

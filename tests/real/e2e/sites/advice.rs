@@ -1,6 +1,7 @@
 //! Leaves the roles undecided or a move unfinished, and pastes the command that is suggested.
 
 use std::path::Path;
+use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use etcd_client::PutOptions;
@@ -128,6 +129,44 @@ async fn suggested_commands_give_the_primary_a_standby() -> Result<()> {
     a_host_has_another_stream_name(&sites).await?;
     the_primary_is_restored(&mut sites).await?;
     sites.assert_hooks(&[])
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn rejoin_reports_that_a_resync_waits_for_its_snapshot() -> Result<()> {
+    let mut sites = configured(Version::V3_6, Source::Raft).await?;
+    sites.protect_paris().await?;
+    sites.run("resync --yes").await?;
+    let report = sites.report("rejoin berlin").await?;
+    ensure!(report["is_replicating"] == false, "{report}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_passive_instance_causes_no_needless_advice() -> Result<()> {
+    const DEAD: &str = "127.0.0.1:1";
+    let mut sites = configured(Version::V3_6, Source::Raft).await?;
+    sites.configure_instance(Source::Raft, "")?;
+    sites.protect_paris().await?;
+    let printed = sites.run("rejoin berlin --yes").await?;
+    ensure!(!printed.contains("etcd-syncer attach"), "{printed}");
+
+    sites.kill_instance(1);
+    sites.wait_protected(Paris).await?;
+    // The file's first site is the standby.
+    let file = sites.path("instance-1.yaml");
+    let endpoints = format!("endpoints: http://{DEAD},");
+    let text = std::fs::read_to_string(&file)?.replacen("endpoints: ", &endpoints, 1);
+    std::fs::write(&file, text)?;
+    sites.restart_instance(1)?;
+    sites
+        .wait_status("passive", |status| status["phase"] == "waiting")
+        .await?;
+    // An instance that started over at the dead member would warn five times a second.
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    let log = std::fs::read_to_string(sites.path("instance-1.log"))?;
+    let warnings = log.matches(&format!("cannot connect to {DEAD}:")).count();
+    ensure!(warnings < 5, "{log}");
+    Ok(())
 }
 
 async fn the_primary_is_emptied(sites: &mut NamedSites) -> Result<()> {
