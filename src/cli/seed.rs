@@ -100,8 +100,14 @@ fn members(args: &Args) -> Vec<InitialMember> {
     (1..).zip(urls).map(named).collect()
 }
 
-/// Refuses to copy a site that is not the primary. Returns the command that follows the restore.
-fn check_roles(pair: &Pair) -> Result<Command, Fatal> {
+struct CheckedRoles {
+    /// The command that follows the restore.
+    join_command: Command,
+    primary_chosen_at: Option<u64>,
+}
+
+/// Refuses to copy a site that is not the primary.
+fn check_roles(pair: &Pair) -> Result<CheckedRoles, Fatal> {
     let survey = super::runtime()?.block_on(pair.survey());
     survey
         .permit_seed()
@@ -114,10 +120,14 @@ fn check_roles(pair: &Pair) -> Result<Command, Fatal> {
              writes before you replace its data"
         );
     }
-    Ok(pair.connections.connect(match survey.unprotected() {
+    let join_command = pair.connections.connect(match survey.unprotected() {
         Some(_) => Command::syncer("rejoin").arg(&survey.target.name),
         None => Command::syncer("attach"),
-    }))
+    });
+    Ok(CheckedRoles {
+        join_command,
+        primary_chosen_at: survey.source.reading.ok().and_then(|state| state.chosen_at),
+    })
 }
 
 pub(super) fn main(
@@ -127,7 +137,9 @@ pub(super) fn main(
 ) -> Result<Exit, Fatal> {
     let file = sources.config_file.clone();
     let pair = Pair::of(sources)?;
-    let join_command = pair.as_ref().map(check_roles).transpose()?;
+    let roles = pair.as_ref().map(check_roles).transpose()?;
+    let primary_chosen_at = roles.as_ref().and_then(|roles| roles.primary_chosen_at);
+    let join_command = roles.map(|roles| roles.join_command);
     let members = members(&args);
     let no_cluster = || Fatal::new(Cause::Usage, missing_cluster_id());
     let from = match args.from {
@@ -152,6 +164,7 @@ pub(super) fn main(
             .direction
             .clone()
             .map(|direction| direction.standby),
+        primary_chosen_at,
         from,
         source: args.source.source,
         stream: args.stream.name,

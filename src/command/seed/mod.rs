@@ -39,6 +39,8 @@ pub struct SeedOptions {
     pub stream: String,
     /// The name of the standby's site, if it has one.
     pub site: Option<String>,
+    /// When the primary's site was chosen. A failover must record a later time, whatever its clock.
+    pub primary_chosen_at: Option<u64>,
     pub output: PathBuf,
     /// Overwrite `output` if it exists.
     pub overwrite: bool,
@@ -150,6 +152,10 @@ impl SeedOptions {
                 .clone()
                 .map(|name| (reserved::site_key(&self.stream), Bytes::from(name))),
         );
+        if let Some(time) = self.primary_chosen_at {
+            let key = reserved::other_open_key(&self.stream);
+            records.push((key, Bytes::from(time.to_string())));
+        }
         let bytes = output_file::write(&self.output, self.overwrite, |out| {
             snapshot::write_seed(source, &contents, &records, out).map(drop)
         })?;

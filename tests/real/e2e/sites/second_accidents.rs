@@ -133,6 +133,18 @@ async fn a_seeded_rejoin_with_a_fast_clock_does_not_outrank_a_later_failover() -
     assert_choice_of_paris_holds(&mut sites, "promote --to paris").await
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_seed_keeps_the_time_of_the_primarys_choice() -> Result<()> {
+    let mut sites = protected().await?;
+    sites.report("switch --to berlin").await?;
+    choose_with_fast_clock(&sites[Berlin]).await?;
+    sites.report("rejoin paris").await?;
+    sites.wait_protected(Berlin).await?;
+    sites.seed(Paris).await?;
+    sites.wait_protected(Berlin).await?;
+    assert_choice_of_paris_holds(&mut sites, "promote --to paris").await
+}
+
 /// No instance sees that paris has gone back. Its clients then pass the standby's position.
 async fn restore_choose_and_rejoin(flags: &[&str], early_writes: usize) -> Result<()> {
     let mut sites = Box::pin(protected()).await?;
