@@ -8,7 +8,7 @@ use super::catalog::Catalog;
 use super::note::{Course, Link, Note, Origin, Relation};
 use super::object::{Object, Segment, Timeline};
 use super::range::Range;
-use super::time::{RECORDED_STEP_MAX, SEGMENT_STEP_MAX, Timestamp};
+use super::time::{SEGMENT_STEP_MAX, Timestamp, UPLOAD_DELAY_MAX};
 
 /// A time that cannot be restored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
@@ -139,6 +139,17 @@ impl Catalog {
         let mut stranded: Vec<_> = own
             .filter(|segment| segment.content.last > end.last)
             .collect();
+        let ranges = self.ranges();
+        for joined in self.members_of(end.timeline()) {
+            if joined == end.timeline() {
+                continue;
+            }
+            let range = ranges.iter().rfind(|range| range.timeline() == joined);
+            stranded.extend(self.segments_of(joined).filter(|segment| {
+                range.is_none_or(|range| segment.content.last > range.last)
+                    && is_after_end(segment, range, end)
+            }));
+        }
         let ancestry = self.ancestry(end.timeline());
         let link_times = self.links_before(end.timeline()).map(|link| link.time);
         let known_until = link_times.fold(end.until, Timestamp::max);
@@ -150,6 +161,14 @@ impl Catalog {
                 continue;
             }
             let is_successor = self.replaces(timeline, end.timeline());
+            let is_of_other_history = ranges.iter().any(|range| {
+                !ancestry.contains(&range.timeline())
+                    && range.until > known_until
+                    && self.accompanies(timeline, range)
+            });
+            if is_of_other_history && !is_successor {
+                continue;
+            }
             let log = self.segments_of(timeline);
             stranded
                 .extend(log.filter(|segment| is_successor || segment.content.time > known_until));
@@ -232,6 +251,28 @@ impl Catalog {
     }
 }
 
+/// True if a segment of a joined timeline is too late to have been recorded beside `end`. A log
+/// also has entries without a revision, during which a watch is idle, unless the log has taken
+/// over. `before` is the last range of the segment's timeline.
+fn is_after_end(segment: &Object<Segment>, before: Option<&Range<'_>>, end: &Range<'_>) -> bool {
+    let Segment {
+        after, last, time, ..
+    } = segment.content;
+    let is_watch = segment.timeline.is_watch();
+    if is_watch && last.0 <= end.certain_revision().0.unsigned_abs() {
+        return false;
+    }
+    let has_taken_over = before
+        .zip(end.segments.first())
+        .is_some_and(|(range, first)| range.last_base().content.time > first.content.time);
+    let lead_max = if last > after && (is_watch || has_taken_over) {
+        UPLOAD_DELAY_MAX
+    } else {
+        SEGMENT_STEP_MAX
+    };
+    time.since(end.until) > lead_max
+}
+
 fn last_of_each_timeline<'r, 'a>(
     ranges: impl DoubleEndedIterator<Item = &'r Range<'a>>,
 ) -> Vec<&'r Range<'a>> {
@@ -239,7 +280,7 @@ fn last_of_each_timeline<'r, 'a>(
 }
 
 /// The ranges that may have a group's latest state, the most likely one first. Names do not show
-/// the last revision of a log, so only the clock can exclude a log that has ended long ago.
+/// the last revision of a log, and the clock may have been wrong, so it only orders them.
 pub(super) fn latest_of<'r, 'a>(
     group: impl DoubleEndedIterator<Item = &'r Range<'a>>,
 ) -> Vec<&'r Range<'a>> {
@@ -247,8 +288,6 @@ pub(super) fn latest_of<'r, 'a>(
     let reached = ranges.iter().map(|range| range.certain_revision()).max();
     ranges.retain(|range| Some(range.revision_bound()) >= reached);
     ranges.sort_by_key(|range| Reverse(range.until));
-    let until = ranges.first().map(|range| range.until).unwrap_or_default();
-    ranges.retain(|range| until.since(range.until) <= RECORDED_STEP_MAX);
     ranges
 }
 

@@ -227,6 +227,8 @@ impl Catalog {
                 newest.last.next(),
                 next.content.after
             )
+        } else if self.bases_of(next.timeline).next().is_some() {
+            "segment".to_owned()
         } else {
             "base".to_owned()
         };

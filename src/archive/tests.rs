@@ -242,6 +242,75 @@ fn a_promoted_branch_wins_and_any_other_fork_is_ambiguous() {
     }
 }
 
+fn watch_base(revision: u64, time: u64) -> Object<Base> {
+    let content = Base {
+        time: Timestamp(time),
+        ..base(0, revision).content
+    };
+    Object::of(Timeline::parse("c1-w1").unwrap(), content, b"base")
+}
+
+fn log_at(line: u64, after: u64, last: u64, time: u64) -> Object<Segment> {
+    let mut segment = log(line, after, last, 0);
+    segment.content.time = Timestamp(time);
+    segment
+}
+
+/// A log with one segment, and a joined watch that ends at revision 20.
+fn log_and_watch(segment: Object<Segment>) -> Catalog {
+    let watch = watch_base(20, 1_000);
+    let mut catalog = Catalog {
+        bases: [base(0, 1), watch].into(),
+        segments: [segment].into(),
+        ..Catalog::default()
+    };
+    let join = catalog.join_of(timeline(0), watch.timeline);
+    catalog.notes.insert(join);
+    catalog
+}
+
+#[test]
+fn the_fast_clock_of_a_log_does_not_hide_a_watch() {
+    let catalog = log_and_watch(log_at(0, 1, 50, 600_000));
+    let choices = catalog.choices(Target::Latest).unwrap();
+    assert!(
+        choices
+            .others
+            .iter()
+            .any(|other| other.base.timeline.is_watch())
+    );
+}
+
+#[test]
+fn a_log_with_a_gap_is_stranded_once_it_outlasts_the_watch() {
+    for (time, is_stranded) in [(30_000, false), (60_000, true)] {
+        let catalog = log_and_watch(log_at(0, 30, 50, time));
+        assert_eq!(catalog.choose(Target::Latest).is_err(), is_stranded);
+    }
+    let mut catalog = log_and_watch(log_at(0, 30, 50, 30_000));
+    let mut watched = log_at(0, 20, 20, 1_000);
+    watched.timeline = watch_base(20, 0).timeline;
+    catalog.segments.insert(watched);
+    watched.content.time = Timestamp(3_000);
+    catalog.segments.insert(watched);
+    let mut handover = base(0, 20);
+    handover.content.time = Timestamp(2_000);
+    catalog.bases.insert(handover);
+    assert!(catalog.choose(Target::Latest).is_err());
+}
+
+#[test]
+fn a_log_beside_a_watch_does_not_continue_another_history() {
+    let catalog = Catalog {
+        bases: [base(0, 1), watch_base(20, 600_000)].into(),
+        segments: [log_at(2, 30, 50, 601_000)].into(),
+        ..Catalog::default()
+    };
+    for range in catalog.ranges() {
+        catalog.check_is_end(&range).unwrap();
+    }
+}
+
 #[test]
 fn a_note_is_read_from_its_name_and_a_folder_marker_is_ignored() {
     let object = base(0, 1).id();

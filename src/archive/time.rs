@@ -42,6 +42,8 @@ impl fmt::Debug for Clock {
 pub(super) const RECORDED_STEP_MAX: Duration = Duration::from_secs(90);
 /// A recording instance stores a segment within this time, even if the primary is idle.
 pub(super) const SEGMENT_STEP_MAX: Duration = Duration::from_secs(45);
+/// Two feeds that run side by side store the same write within this time of each other.
+pub(super) const UPLOAD_DELAY_MAX: Duration = Duration::from_secs(5);
 /// The clocks of two instances may differ by this much without counting as a step.
 const SKEW_MAX: Duration = Duration::from_secs(1);
 

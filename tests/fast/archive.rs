@@ -20,6 +20,7 @@ const FIXTURE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/archive");
 
 const LINKED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/linked-archive");
 const WATCHED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/watched-archive");
+const OUTRUN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/outrun-log");
 const POLLED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/polled-users");
 
 fn copy_of_fixture() -> Result<Archive> {
@@ -276,6 +277,24 @@ async fn a_stored_watch_continues_its_log() -> Result<()> {
     let position = fs::read(format!("{WATCHED}/watch-position.json"))?;
     let position: etcd_syncer::archive::write::WatchPosition = serde_json::from_slice(&position)?;
     ensure!(ranges[1]["timeline"] == position.timeline.to_string() && position.revision.0 == 6);
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_end_of_a_log_does_not_pass_for_that_of_an_unreadable_watch() -> Result<()> {
+    let archive = copy_of(OUTRUN)?;
+    let store = Store::open(&Location::parse(&archive.url).unwrap(), STREAM).unwrap();
+    let catalog = store.list().await?;
+    let ranges = catalog.ranges();
+    let base = archive.path(&format!("store/{STREAM}/v3/{}", ranges[1].first));
+    ensure!(ranges[0].revision_bound() > ranges[1].revision_bound());
+    fs::write(&base, "damaged")?;
+    let refused = archive.run(&["restore", "restored.db"]).await?;
+    assert_fails(&refused, 1, "archive-object-damaged")?;
+    fs::remove_file(&base)?;
+    let refused = archive.run(&["restore", "restored.db"]).await?;
+    assert_fails(&refused, 1, "archive-object-missing")?;
+    ensure!(archive.run(&["archive", "--verify"]).await?.status.code() == Some(1));
     Ok(())
 }
 

@@ -14,7 +14,7 @@ use crate::archive::range::Range;
 use crate::archive::read_error::{Obstacle, ReadError};
 use crate::archive::store::Store;
 use crate::archive::target::{Choice, Choices, Target};
-use crate::archive::time::Timestamp;
+use crate::archive::time::{SEGMENT_STEP_MAX, Timestamp, UPLOAD_DELAY_MAX};
 use crate::etcd::ids::{ClusterId, Revision};
 use crate::etcd::version::Version;
 use crate::exit::Fatal;
@@ -165,25 +165,42 @@ impl Reader {
     /// write from after the target, so the highest revision is the best result.
     async fn read(&self, catalog: &Catalog, target: Target) -> Result<Replayed, ReadError> {
         let Choices { preferred, others } = catalog.choices(target)?;
-        let mut best = self.read_choice(catalog, &preferred, target).await;
-        for other in others {
-            let reached = best.as_ref().ok().map(|best| best.reached);
-            if reached.is_some_and(|reached| !may_improve(&reached, &other, target)) {
+        let mut best: Option<Replayed> = None;
+        let mut failures = Vec::new();
+        for choice in std::iter::once(&preferred).chain(&others) {
+            let reached = best.as_ref().map(|best| best.reached);
+            if reached.is_some_and(|reached| !may_improve(&reached, choice, target)) {
                 continue;
             }
-            match self.read_choice(catalog, &other, target).await {
+            match self.read_choice(catalog, choice, target).await {
                 Ok(read)
                     if Some(read.reached.revision) > reached.map(|reached| reached.revision) =>
                 {
-                    best = Ok(read);
+                    best = Some(read);
                 }
                 Ok(_) => {}
-                Err(failure) => {
-                    tracing::debug!(error = %failure.error, "another timeline does not help")
-                }
+                Err(failure) => failures.push((&choice.range, failure)),
             }
         }
-        best
+        for (range, failure) in failures {
+            let Some(Replayed { reached, .. }) = &best else {
+                return Err(failure);
+            };
+            let is_latest = target == Target::Latest;
+            if is_latest && !stands_in_for(reached, range, failure.obstacle) {
+                return Err(failure);
+            }
+            let why = failure.error.message.cause();
+            if is_latest && range.until > reached.time {
+                tracing::warn!(
+                    "WARNING: this state may lack writes after {}: {why}",
+                    reached.time
+                );
+            } else {
+                tracing::debug!("another timeline does not help: {why}");
+            }
+        }
+        best.ok_or_else(|| catalog.not_restorable(target).into())
     }
 
     async fn read_choice(
@@ -237,6 +254,19 @@ fn with_intact_revision(mut failure: ReadError, replay: &Replay) -> ReadError {
         failure.error = failure.error.with_hint(hint);
     }
     failure
+}
+
+/// True if the end of one timeline can replace the end of a joined range that cannot be read.
+fn stands_in_for(reached: &Reached, unread: &Range<'_>, obstacle: Obstacle) -> bool {
+    // A log that cannot be evaluated keeps arriving beside the watch that replaces it.
+    let may_be_idle =
+        reached.revision >= unread.revision_bound() || matches!(obstacle, Obstacle::Undecidable(_));
+    let lead_max = if may_be_idle {
+        SEGMENT_STEP_MAX
+    } else {
+        UPLOAD_DELAY_MAX
+    };
+    reached.revision >= unread.certain_revision() && unread.until.since(reached.time) <= lead_max
 }
 
 fn may_improve(reached: &Reached, other: &Choice<'_>, target: Target) -> bool {
