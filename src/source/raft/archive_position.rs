@@ -31,9 +31,17 @@ pub(super) struct Position {
 }
 
 fn unusable(directory: &Path, error: &io::Error) -> Fatal {
+    let remedy = if matches!(
+        error.kind(),
+        ErrorKind::InvalidData | ErrorKind::UnexpectedEof
+    ) {
+        "if the file is damaged, delete it to start a new timeline"
+    } else {
+        "check the permissions and free space of --data-dir"
+    };
     let text = message![
         format!("cannot use {}: {error}", directory.join(FILE).display()),
-        hint = "if the file is damaged, delete it to start a new timeline"
+        hint = remedy
     ];
     Fatal::new(Cause::DataDir, text)
 }
@@ -138,5 +146,22 @@ impl Position {
             },
             versions: Vec::new(),
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_damaged_position_is_to_be_deleted() {
+        let directory = tempfile::tempdir().unwrap();
+        let full = unusable(directory.path(), &ErrorKind::StorageFull.into());
+        assert!(!full.to_string().contains("delete it"));
+        for content in ["", "damaged"] {
+            fs::write(directory.path().join(FILE), content).unwrap();
+            let damaged = Position::load(directory.path()).unwrap_err();
+            assert!(damaged.to_string().contains("delete it"));
+        }
     }
 }
