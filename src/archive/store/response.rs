@@ -31,7 +31,9 @@ pub(super) fn explain(cause: &str, secrets: &[String]) -> String {
     let elements = ["<Code>", "<Message>"]
         .into_iter()
         .filter_map(element)
-        .join(": ");
+        .join(": ")
+        .replace("&#39;", "'")
+        .replace("&#34;", "\"");
     let mut text = format!("{status}{elements}");
     for secret in secrets {
         text = text.replace(secret, HIDDEN);

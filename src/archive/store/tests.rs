@@ -80,7 +80,7 @@ fn errors_show_no_credentials() {
     }
     let response = "403: <?xml?><Error><Code>ExpiredToken</Code><Token-0>SECRET</Token-0></Error>";
     assert_eq!(explain(response, &[]), "403: ExpiredToken");
-    let response = "403: <Error><Code>Denied</Code><Message>Key 'SECRET' or ASIA1.</Message>";
+    let response = "403: <Error><Code>Denied</Code><Message>Key &#39;SECRET' or ASIA1.</Message>";
     assert_eq!(
         explain(response, &["SECRET".to_owned()]),
         "403: Denied: Key '[hidden]' or [hidden]"
