@@ -142,7 +142,7 @@ pub(super) fn attach(
             _ if options.config.standby_site().is_some() => "",
             Some(Replacement::UpdateMakesVoter) => " RESTART THE OTHER INSTANCES.",
             Some(Replacement::RanWithoutStandby) => " An instance of the old learner now exits.",
-            Some(Replacement::AheadOfStandby) | None => "",
+            Some(Replacement::AheadOfStandby | Replacement::BlocksResync) | None => "",
         };
         let text = format!(
             "\nLearner {member} is attached.{restart} Start `etcd-syncer run` with the same \

@@ -48,6 +48,9 @@ pub(super) fn main(
         .block_on(log_if_slow("marking the stream for a resync", request))
         .map_err(|error| Fatal::new(cause(&error), error))?;
     let learner_advice = match checkpoint.member {
+        RecordedLearner::None | RecordedLearner::Member(_) if standby.site().is_some() => {
+            connections.snapshot_remedy().to_string()
+        }
         // After `switch --back`, no learner has been added yet.
         RecordedLearner::None => "add the learner to the primary".to_owned(),
         // The checkpoint no longer records the member id.

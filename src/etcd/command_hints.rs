@@ -250,6 +250,15 @@ impl Connections {
         )
     }
 
+    /// How to make the leader send the snapshot that the standby waits for.
+    #[must_use]
+    pub fn snapshot_remedy(&self) -> Message {
+        let Some(site) = &self.standby.site else {
+            return "remove the learner, add it again, and restart etcd-syncer".into();
+        };
+        self.complete(&message!["run ", Command::syncer("rejoin").arg(&site.name)])
+    }
+
     /// Text between backticks is a command that was completed earlier, and stays as it is.
     fn with_site_options(&self, text: &str) -> String {
         let mut is_command = false;

@@ -6,7 +6,7 @@ use super::primary::PrimaryMembers;
 use super::{Added, AttachOptions, Preflight};
 use crate::config::Config;
 use crate::etcd::command_hints::update_keeps_learner;
-use crate::etcd::ids::MemberId;
+use crate::etcd::ids::{MemberId, RaftIndex};
 use crate::etcd::member::Member;
 use crate::exit::{Cause, Fatal};
 
@@ -30,6 +30,8 @@ pub enum Replacement {
     /// It has acknowledged entries that a named site lost when it was restored or seeded again.
     /// With a flat file, such a learner may belong to another stream, and is not replaced.
     AheadOfStandby,
+    /// A named site waits for a resync, and a leader starts over only with a new learner.
+    BlocksResync,
 }
 
 impl Extension {
@@ -55,8 +57,8 @@ impl Extension {
             .count();
         let replacement = if learner_use::ran_without_standby(config, primary, learner.id).await {
             Some(Replacement::RanWithoutStandby)
-        } else if learner_use::is_ahead_of_site(config, primary, learner.id).await {
-            Some(Replacement::AheadOfStandby)
+        } else if let Some(replacement) = replacement_for_site(config, primary, learner.id).await {
+            Some(replacement)
         } else if urls.len() > learner.peer_urls.len() {
             (safe < voters).then_some(Replacement::UpdateMakesVoter)
         } else {
@@ -68,6 +70,24 @@ impl Extension {
             replacement,
         })
     }
+}
+
+/// Why the leader would not send a named standby what it needs. The members were queried before
+/// the checkpoint is read, so a running instance cannot appear to be behind.
+async fn replacement_for_site(
+    config: &Config,
+    primary: &PrimaryMembers,
+    learner: MemberId,
+) -> Option<Replacement> {
+    config.standby_site()?;
+    let stream = StandbyStream::read(config, primary.cluster).await?;
+    let checkpoint = stream.checkpoint.as_ref();
+    let acknowledged = primary.acknowledged_by(learner);
+    if checkpoint.is_some_and(|checkpoint| checkpoint.resync) {
+        // A learner that has acknowledged nothing may be receiving the snapshot right now.
+        return (acknowledged != Some(RaftIndex(0))).then_some(Replacement::BlocksResync);
+    }
+    (acknowledged? > learner_use::resume_index(checkpoint)?).then_some(Replacement::AheadOfStandby)
 }
 
 /// The stream's learner: by one of `urls`, or else by what the standby knows.

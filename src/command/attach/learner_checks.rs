@@ -45,6 +45,10 @@ pub(super) fn check(
             "{id} has acknowledged entries that the standby no longer has. A leader never resends \
              them"
         ),
+        Some(Replacement::BlocksResync) => format!(
+            "the standby waits for a resync. The leader sends {id} no snapshot before it compacts \
+             its log"
+        ),
     };
     // The instances of two sites start over by themselves.
     if has_sites {

@@ -95,21 +95,6 @@ pub(super) async fn ran_without_standby(
     evidence.is_some_and(|evidence| evidence.shows_other_use())
 }
 
-/// True if the learner has acknowledged entries that a named standby lacks. The members were
-/// queried before the checkpoint is read, so a running instance cannot appear to be behind.
-pub(super) async fn is_ahead_of_site(
-    config: &Config,
-    primary: &PrimaryMembers,
-    learner: MemberId,
-) -> bool {
-    if config.standby_site().is_none() {
-        return false;
-    }
-    let stream = StandbyStream::read(config, primary.cluster).await;
-    let replicated = stream.and_then(|stream| resume_index(stream.checkpoint.as_ref()));
-    replicated.is_some() && primary.acknowledged_by(learner) > replicated
-}
-
 /// What the archive tells a command that does not see the instance's data directory.
 #[derive(Clone, Copy)]
 struct ArchiveEvidence {

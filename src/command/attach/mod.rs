@@ -109,10 +109,8 @@ impl AttachOptions {
         if let Some(primary) = &primary {
             if let Some(standby) = &config.standby {
                 let replacement = extension.as_ref().and_then(|change| change.replacement);
-                let is_replaced = matches!(
-                    replacement,
-                    Some(Replacement::RanWithoutStandby | Replacement::AheadOfStandby)
-                );
+                let is_replaced =
+                    replacement.is_some_and(|why| why != Replacement::UpdateMakesVoter);
                 let learner = primary.learner_id.filter(|_| !is_replaced);
                 standby::check(config, standby, primary, learner, used_bytes, &mut report).await;
             }

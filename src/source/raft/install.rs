@@ -113,15 +113,18 @@ impl ActiveLearner<'_> {
 
     /// Waits for a snapshot, because an installation was interrupted or `resync` has requested one.
     pub(super) async fn await_snapshot(&self, channels: &mut LearnerChannels) -> Option<Delivery> {
+        let remedy = self.context.board().connections.snapshot_remedy();
         let message = message![
             "waiting for a snapshot of the primary to compare with the standby: the leader sends \
              one only after compacting its raft log past the checkpoint",
-            hint = "to get a snapshot now, remove this learner from the primary and add it again"
+            hint = "to get a snapshot now, ",
+            remedy
         ];
         tracing::warn!("{message}");
         let step = message![
             "waiting for a snapshot of the primary",
-            hint = "if none arrives, remove the learner, add it again, and restart etcd-syncer"
+            hint = "if none arrives, ",
+            remedy
         ];
         self.context.control.report(Event::WaitsForSnapshot(step));
         self.context

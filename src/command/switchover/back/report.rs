@@ -41,6 +41,6 @@ impl RejoinReport {
     pub(super) fn set_position(&mut self, checkpoint: &Checkpoint) {
         self.index = checkpoint.index;
         self.revision = checkpoint.revision;
-        self.is_aligned = checkpoint.is_aligned();
+        self.is_aligned = checkpoint.is_aligned() && !checkpoint.resync;
     }
 }

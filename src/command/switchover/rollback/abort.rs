@@ -207,9 +207,9 @@ pub(crate) async fn restore_checkpoint(
         steps.warning(
             "keys-expired",
             message![
-                "some keys expired with their leases",
-                hint = "remove the learner from the primary, add it again and restart etcd-syncer, \
-                        so that a snapshot restores them"
+                "some keys expired with their leases, so replication waits for a snapshot",
+                hint = "once the primary accepts writes, ",
+                clusters.connections().snapshot_remedy()
             ],
         );
     }

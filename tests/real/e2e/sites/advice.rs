@@ -132,12 +132,15 @@ async fn suggested_commands_give_the_primary_a_standby() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn rejoin_reports_that_a_resync_waits_for_its_snapshot() -> Result<()> {
+async fn rejoin_completes_a_resync_and_keeps_every_instance() -> Result<()> {
     let mut sites = configured(Version::V3_6, Source::Raft).await?;
+    sites.configure_instance(Source::Raft, "")?;
     sites.protect_paris().await?;
-    sites.run("resync --yes").await?;
-    let report = sites.report("rejoin berlin").await?;
-    ensure!(report["is_replicating"] == false, "{report}");
+    let printed = sites.run("resync --yes").await?;
+    let printed = sites.paste(&printed, &["rejoin", "berlin"]).await?;
+    assert_contains_all(&printed, &["It has its own revisions"])?;
+    sites.wait_protected(Paris).await?;
+    ensure!(sites.learners(Paris).await? == [2]);
     Ok(())
 }
 
