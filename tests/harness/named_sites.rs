@@ -17,6 +17,7 @@ use super::identifiers::assert_fails;
 use super::poll::{PATIENCE, eventually};
 use super::ports::free_port;
 use super::process::{Process, read_log};
+use super::program::assert_contains_all;
 use super::secured_cluster::Login;
 use super::source::Source;
 use super::subcommand::{BlockedCommand, SMALL_MARGIN, STREAM};
@@ -253,6 +254,23 @@ impl NamedSites {
         let mut command = BlockedCommand::start(self.subcommand(words))?;
         while command.next_step().await?.context(step.to_owned())? != step {}
         Ok(command)
+    }
+
+    /// Runs `meanwhile` while a subcommand waits at its prompt, confirms, and waits for `expected`.
+    pub async fn confirm_after(&self, words: &str, meanwhile: &str, expected: &str) -> Result<()> {
+        let config = self.instances[0].config.display();
+        let script =
+            format!("script -qfec 'etcd-syncer {words} --config={config}' /dev/null <> typed");
+        self.terminal.run("mkfifo typed", "").await?;
+        let _command = self.terminal.start(&script)?;
+        let shows = async |text: &str| {
+            let has_text = async || assert_contains_all(&read_log(&self.path("log"))?, &[text]);
+            eventually("the command prints the text", PATIENCE, has_text).await
+        };
+        shows("Type yes").await?;
+        self.report(meanwhile).await?;
+        std::fs::write(self.path("typed"), "yes\n")?;
+        shows(expected).await
     }
 
     /// [`Terminal::paste`], in the commands' working directory.

@@ -141,8 +141,9 @@ impl Failback {
         };
         let mut streams = Vec::new();
         for options in selected {
+            let survey = options.survey().await;
             streams.push(StreamPlan {
-                records: options.read_records(&mut both).await?,
+                records: options.read_records(survey, &mut both).await?,
                 options,
                 comparison: None,
             });

@@ -103,8 +103,11 @@ const ROLES_HINT: &str = "the old primary, which will be overwritten, must be th
                           two clusters of a configuration file";
 
 impl RejoinOptions {
-    pub(super) async fn read_records(&self, both: &mut ClusterPair) -> Result<Records, Fatal> {
-        let survey = self.survey().await;
+    pub(super) async fn read_records(
+        &self,
+        survey: Survey,
+        both: &mut ClusterPair,
+    ) -> Result<Records, Fatal> {
         let promoted_at = if survey.has_names {
             self.last_common_state(&survey, both).await?
         } else {

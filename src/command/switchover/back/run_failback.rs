@@ -188,7 +188,12 @@ impl Run<'_> {
     /// keeps serving them.
     async fn freeze(&mut self) -> Result<(), Fatal> {
         if self.stream().records.survey.has_names {
-            self.lock = Some(lock_choice(&self.plan.both.new, &self.plan.options.stream).await?);
+            let locked = lock_choice(&self.plan.both.new, &self.plan.options.stream).await;
+            // A primary that was replaced in the meantime is frozen, and grants no lock.
+            if locked.is_err() {
+                self.require_same_records().await?;
+            }
+            self.lock = Some(locked?);
         }
         self.require_same_records().await?;
         self.claim_for_primary().await?;
@@ -395,8 +400,13 @@ impl Run<'_> {
             suspension.release().await;
         }
         self.unlock().await;
-        Fatal::new(error.cause, message![state, error])
-            .with_hint("to continue, run this command again")
+        let error = Fatal::new(error.cause, message![state, error]);
+        let survey = &self.stream().records.survey;
+        // The site to overwrite has become the primary.
+        if survey.has_names && survey.roles().primary() == Some(End::Target) {
+            return error;
+        }
+        error.with_hint("to continue, run this command again")
     }
 
     async fn unlock(&mut self) {
@@ -427,10 +437,13 @@ impl Run<'_> {
     /// The clusters may even have exchanged their roles while the command waited at its prompt.
     async fn require_same_records(&mut self) -> Result<(), Fatal> {
         let stream = &mut self.plan.streams[self.current];
-        let now = stream.options.read_records(&mut self.plan.both).await?;
-        stream.records.require_same(&now)?;
-        stream.records.survey = now.survey;
-        Ok(())
+        let survey = stream.options.survey().await;
+        stream.records.survey = survey.clone();
+        let now = stream
+            .options
+            .read_records(survey, &mut self.plan.both)
+            .await?;
+        stream.records.require_same(&now)
     }
 
     fn begin_stream(&mut self, current: usize) {

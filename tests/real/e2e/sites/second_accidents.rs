@@ -202,7 +202,10 @@ async fn a_site_that_rejoins_a_restored_primary_can_be_promoted() -> Result<()> 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_rejoin_lists_the_deletions_of_an_abandoned_site() -> Result<()> {
     let sites = Box::pin(protected()).await?;
-    sites.report("switch --to berlin").await?;
+    // A rejoin that is confirmed too late reports the new roles, and changes nothing.
+    sites
+        .confirm_after("rejoin berlin", "switch --to berlin", "no-standby")
+        .await?;
     sites[Berlin].client().await?.delete("first", None).await?;
     sites.report("promote --to paris --as-is").await?;
     sites.put(Paris, "never in berlin").await?;
