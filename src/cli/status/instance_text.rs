@@ -213,11 +213,12 @@ fn loss(page: &Page) -> Message {
         (Some(0), _) => "nothing: no unreplicated writes".to_owned(),
         (Some(entries), seconds) => {
             let bytes = loss.bytes.map(|bytes| format!(" ({})", HumanBytes(bytes)));
+            let age = seconds.map(|seconds| format!(", from the last {}", time(seconds)));
             format!(
-                "up to {}{} not replicated yet, from the last {}",
+                "up to {}{} not replicated yet{}",
                 pluralize(HumanCount(entries), "entry"),
                 bytes.unwrap_or_default(),
-                time(seconds.unwrap_or_default())
+                age.unwrap_or_default()
             )
         }
         (None, Some(seconds)) => format!("any writes of the last {}", time(seconds)),

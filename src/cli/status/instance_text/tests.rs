@@ -336,6 +336,15 @@ fn web_page_uses_the_same_labels_and_phrases() {
 }
 
 #[test]
+fn an_unknown_age_of_unreplicated_writes_is_omitted() {
+    let mut page = page("raft", halted(), 0);
+    page.loss.entries = Some(1);
+    page.loss.seconds = None;
+    let text = loss(&page);
+    assert!(text.ends_with("not replicated yet"), "{text}");
+}
+
+#[test]
 fn durations_are_human_readable() {
     for (seconds, expected) in [(0.04, "0.0 s"), (1.5, "1.5 s"), (90.0, "2 minutes")] {
         assert_eq!(time(seconds), expected);
