@@ -23,10 +23,10 @@ pub(super) enum Wanted<'a> {
     /// The command must name its site, so that it means the same whenever it is repeated.
     Missing,
     ToStandby,
-    ToPrimary,
     FromPrimary,
     /// While the roles are undecided, the only site that has data and accepts writes will do.
     FromServing,
+    ToServing,
     /// The command works without a cluster too.
     FromPrimaryIfAny,
 }
@@ -121,7 +121,7 @@ pub(super) fn choose(wanted: &Wanted<'_>, sources: &Sources) -> Result<End, Fata
                 .find(has_standby)
                 .filter(|_| survey.unprotected().is_none())
         },
-        Wanted::ToPrimary => |survey| survey.roles().primary().map(End::other),
+        Wanted::ToServing => |survey| survey.archived(None).map(End::other),
         Wanted::FromPrimary => |survey| survey.roles().primary(),
         Wanted::FromServing => |survey| survey.archived(None),
         Wanted::FromPrimaryIfAny => |survey| survey.archived(None).or(Some(End::Source)),

@@ -165,7 +165,7 @@ impl Common {
 impl Promote {
     pub(super) fn direction(&self) -> Wanted<'_> {
         if self.forget {
-            self.common.to.or(Wanted::ToPrimary)
+            self.common.to.or(Wanted::ToServing)
         } else {
             self.common.direction()
         }

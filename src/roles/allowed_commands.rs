@@ -95,12 +95,7 @@ impl Survey {
             Roles::Protected(primary) | Roles::Rejoining(primary) | Roles::Replaced(primary) => {
                 primary == Source
             }
-            Roles::Undecided => {
-                self.contents(Target) == Some(Contents::Empty)
-                    && self
-                        .state(Source)
-                        .is_some_and(SiteState::is_writable_candidate)
-            }
+            Roles::Undecided => self.serves_alone(Source),
             Roles::Moving(_) | Roles::Presumed(_) => false,
         };
         self.require(

@@ -294,6 +294,15 @@ impl Survey {
         }
     }
 
+    /// True if this site has data and accepts writes, and the other one is empty.
+    #[must_use]
+    pub fn serves_alone(&self, end: End) -> bool {
+        self.contents(end.other()) == Some(Contents::Empty)
+            && self
+                .state(end)
+                .is_some_and(SiteState::is_writable_candidate)
+    }
+
     /// The site whose rejoin has stopped halfway, if its primary cannot be read.
     #[must_use]
     pub fn stranded(&self) -> Option<End> {

@@ -137,7 +137,8 @@ pub async fn check_forget(base: &Clusters, is_all: bool) -> Result<(), Fatal> {
         let is_primary = match survey.roles() {
             Roles::Protected(primary) | Roles::Replaced(primary) => primary == End::Target,
             Roles::Presumed(primary) => primary == End::Target && base.force,
-            Roles::Rejoining(_) | Roles::Moving(_) | Roles::Undecided => false,
+            Roles::Undecided => survey.serves_alone(End::Target),
+            Roles::Rejoining(_) | Roles::Moving(_) => false,
         };
         let hint = "if a site is permanently lost, pass --force";
         survey

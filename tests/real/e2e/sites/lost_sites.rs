@@ -97,6 +97,9 @@ async fn each_site_is_lost_and_rejoins_and_one_is_retired() -> Result<()> {
     Box::pin(paris_returns_with_a_lost_write(&mut sites)).await?;
     Box::pin(berlin_is_rebuilt_from_a_seed(&mut sites)).await?;
     paris_is_retired(&sites).await?;
+    // Berlin claims nothing any more, so the roles are undecided.
+    sites.empty(Paris).await?;
+    sites.run("promote --forget --yes").await?;
     sites.assert_hooks(&[Berlin, Paris, Berlin])
 }
 
