@@ -14,6 +14,7 @@ use crate::archive::note::{Note, Origin, Verdict};
 use crate::archive::object::{Content, Object, Segment, Tag, Timeline};
 use crate::archive::read_error::{Obstacle, ReadError};
 use crate::archive::store::{Store, Tail};
+use crate::archive::time::Timestamp;
 use crate::exit::Fatal;
 use crate::text::message;
 
@@ -143,7 +144,11 @@ impl Inventory {
     pub(super) async fn keep_listing(&self) {
         let mut listed_all = Instant::now();
         let mut pause = LIST_TAIL_AFTER_MIN;
+        let mut known_start = None;
         loop {
+            // Another instance's watch ends just after a new range begins, outside of the tail.
+            let start = self.start_of_own_range();
+            let is_new_range = start.is_some() && start != known_start;
             self.pause(pause).await;
             let Some(timeline) = *self.timeline.borrow() else {
                 continue;
@@ -155,14 +160,24 @@ impl Inventory {
                 pause = LIST_TAIL_AFTER_MAX.min(LIST_TAIL_AFTER_MIN + delay);
                 // Another instance's note announces objects outside of the tail.
                 let has_other_notes = self.catalog.borrow().notes != notes;
-                if has_other_notes || listed_all.elapsed() >= LIST_ALL_EVERY {
+                if has_other_notes || is_new_range || listed_all.elapsed() >= LIST_ALL_EVERY {
                     self.refresh().await?;
+                    known_start = start;
                     listed_all = Instant::now();
                 }
                 self.save_verdicts().await
             };
             Task::Listing.report(&self.status, listing.await);
         }
+    }
+
+    /// `None` in an archive that has only one timeline.
+    fn start_of_own_range(&self) -> Option<Timestamp> {
+        let timeline = (*self.timeline.borrow())?;
+        let catalog = self.catalog.borrow();
+        let has_others = catalog.bases.iter().any(|base| base.timeline != timeline);
+        let range = catalog.last_usable_range(timeline).filter(|_| has_others)?;
+        Some(range.first.content.time)
     }
 
     fn tail_of(&self, timeline: Timeline) -> Tail {
