@@ -22,7 +22,7 @@ pub fn check_logins(config: &Config) -> Result<(), Fatal> {
         return Ok(());
     };
     let message = message![
-        "etcd-syncer logs in to {site} as root, so root's password would not be replicated there",
+        "the login for {site} is root, so root's password would not be replicated there",
         hint = "configure a separate user with role root for that site"
     ];
     Err(Fatal::new(Cause::Failed, message).with_id("site-login-is-root"))
