@@ -309,7 +309,7 @@ mod tests {
     use crate::etcd::pb::{etcdpb, raftpb};
 
     #[test]
-    fn a_login_or_a_membership_change_does_not_count_as_spooled() {
+    fn a_login_after_the_last_write_does_not_count_as_spooled() {
         let data_dir = tempfile::tempdir().unwrap();
         let spool = data_dir.path().join(SPOOL_DIRECTORY);
         fs::create_dir(&spool).unwrap();
@@ -335,19 +335,9 @@ mod tests {
                 data: request.encode_to_vec().into(),
                 ..Default::default()
             });
-        let added = raftpb::ConfChange {
-            node_id: 2,
-            ..Default::default()
-        };
-        let membership_change = raftpb::Entry {
-            r#type: 1,
-            index: 8,
-            data: added.encode_to_vec().into(),
-            ..Default::default()
-        };
         let record = Record {
             after: 5,
-            entries: entries.chain([membership_change]).collect(),
+            entries: entries.collect(),
             ..Record::default()
         };
         let name = "0_8cc9da78b36d1115-ca3bace83d7c593e_3.6.1_3.6.1";

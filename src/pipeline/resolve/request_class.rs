@@ -69,8 +69,7 @@ impl<'a> RequestClass<'a> {
     }
 }
 
-/// False if the request cannot change a key, a lease, a user or a role. The membership is no
-/// data: neither a standby nor a restored cluster inherits it.
+/// False if the request cannot change a key, a lease, a user, a role or the membership.
 #[must_use]
 pub fn may_change_data(op: &Op) -> bool {
     match RequestClass::of(op) {
@@ -84,8 +83,9 @@ pub fn may_change_data(op: &Op) -> bool {
         | RequestClass::LeaseCheckpoint(_)
         | RequestClass::Alarm(_)
         | RequestClass::Range
-        | RequestClass::MemberStarted
-        | RequestClass::Nothing(_) => false,
+        | RequestClass::MemberStarted => false,
+        // The primary state does not include the membership.
+        RequestClass::Nothing(_) => matches!(op, Op::ConfChange(_)),
     }
 }
 
