@@ -1,6 +1,6 @@
 //! Decides whether a site gets back a claim that a client has deleted with all other keys. Pure.
 
-use super::derive_roles::{Contents, End, Position, SiteState, Survey};
+use super::derive_roles::{Contents, End, Position, Roles, SiteState, Survey};
 use crate::pipeline::freeze::GuardPolicy;
 
 /// A site's record of having replaced the other site: the keys `open` and `guard`.
@@ -39,6 +39,24 @@ impl Survey {
             Some(Contents::Checkpoint | Contents::Promoting)
         );
         self.has_names && lacks_records && !has_standby && !self.is_one_cluster()
+    }
+
+    /// The writable site that counts as replaced, but may have lost the record of a later choice.
+    #[must_use]
+    pub fn replaced_without_records(&self) -> Option<End> {
+        let Roles::Replaced(primary) = self.roles() else {
+            return None;
+        };
+        let end = primary.other();
+        (self.may_have_lost_claim(end) && self.state(end)?.chosen_at.is_none()).then_some(end)
+    }
+
+    /// `time`, from the history of the site at `end`, if it is after the other site's choice. An
+    /// equal time may be the other site's own, from a backup.
+    #[must_use]
+    pub fn later_choice(&self, end: End, time: Option<u64>) -> Option<u64> {
+        let other = self.state(end.other())?.chosen_at;
+        time.filter(|time| Some(*time) > other)
     }
 
     /// True if the other site was chosen after the site at `end` had made `claim`.

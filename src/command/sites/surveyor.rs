@@ -163,7 +163,7 @@ impl Surveyor {
                 .source
                 .as_ref()
                 .map_or("the old primary", |source| &source.name);
-            Survey {
+            let mut survey = Survey {
                 source: Site {
                     name: name.to_owned(),
                     reading: source,
@@ -174,8 +174,34 @@ impl Surveyor {
                 },
                 has_names,
                 stream: self.target.stream.clone(),
-            }
+            };
+            self.check_deleted_choice(&mut survey).boxed().await;
+            survey
         })
+    }
+
+    /// A primary whose keys were all deleted looks like one that was never chosen, so an outdated
+    /// claim from a backup of the other site would get it frozen.
+    async fn check_deleted_choice(&self, survey: &mut Survey) {
+        let Some(end) = survey.replaced_without_records() else {
+            return;
+        };
+        let (Some(&state), Some(member)) = (survey.state(end), self.client(end)) else {
+            return;
+        };
+        let search = choice_in_history(member, &self.target.stream, state.revision);
+        let reading = match timeout(READ_WITHIN, search).await {
+            Ok(Ok(time)) => Ok(SiteState {
+                chosen_at: survey.later_choice(end, time),
+                ..state
+            }),
+            Ok(Err(failure)) => Err(unreachable(failure.detail().cause())),
+            Err(_) => Err(unreachable("no response to a read of its history")),
+        };
+        match end {
+            End::Source => survey.source.reading = reading,
+            End::Target => survey.target.reading = reading,
+        }
     }
 }
 
@@ -222,6 +248,30 @@ pub(super) async fn value_at(
     let options = GetOptions::new().with_revision(revision);
     let found = member.get_large(&key, options).await?.take_kvs().pop();
     Ok(found.map(|found| Bytes::copy_from_slice(found.value())))
+}
+
+/// The latest `open` at 1, 2, 4, ... revisions before `revision`. The reads are concurrent, because
+/// the freeze of an old primary waits for them.
+async fn choice_in_history(
+    member: &Cluster,
+    stream: &str,
+    revision: i64,
+) -> Result<Option<u64>, Failure> {
+    let reads = (0..i64::BITS - 1)
+        .map(|exponent| revision - (1_i64 << exponent))
+        .filter(|earlier| *earlier > 1)
+        .map(|earlier| value_at(member, reserved::open_key(stream), earlier));
+    let reads = Vec::from_iter(reads);
+    let mut latest = None;
+    for read in future::join_all(reads).await {
+        match read {
+            Ok(open) => latest = latest.max(open.as_ref().and_then(parse_time)),
+            // The revision is compacted.
+            Err(Failure::AlreadyDone(_)) => {}
+            Err(failure) => return Err(failure),
+        }
+    }
+    Ok(latest)
 }
 
 pub(super) fn parse_time(value: &Bytes) -> Option<u64> {

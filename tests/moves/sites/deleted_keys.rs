@@ -11,7 +11,7 @@ use tokio::time::sleep;
 
 use super::cases::{AT_ONCE, play};
 use super::checks::{eventually, is_protected};
-use super::commands::Verb;
+use super::commands::{Verb, advice};
 use super::service::reboot;
 use super::world::{STREAM, World};
 use crate::world::Site::{self, A, B};
@@ -107,5 +107,26 @@ fn a_guard_that_has_ended_is_not_restored() {
         world.cluster(A).start();
         let has_resumed = is_protected(world).await;
         require!(world, has_resumed, "replication does not resume");
+    });
+}
+
+#[test]
+fn a_claim_in_a_backup_of_the_standby_does_not_win() {
+    play(1, async |play| {
+        let world = play.world;
+        assert!(Verb::Switch.to(B).run(world, AT_ONCE).await);
+        let backup = world.cluster(B).clone();
+        assert!(Verb::Rejoin.to(A).run(world, AT_ONCE).await);
+        assert!(is_protected(world).await);
+        assert!(Verb::Switch.to(A).run(world, AT_ONCE).await);
+        assert!(Verb::Rejoin.to(B).run(world, AT_ONCE).await);
+        assert!(is_protected(world).await);
+        delete_all_keys(world, A);
+        sleep(ROLES_READ_WITHIN).await;
+        world.cluster(B).restore(&backup);
+        sleep(ROLES_READ_WITHIN).await;
+        assert_eq!(advice(world).await, [Verb::AsIs.to(A), Verb::AsIs.to(B)]);
+        assert!(Verb::AsIs.to(A).run(world, AT_ONCE).await);
+        assert!(world.cluster(B).is_frozen());
     });
 }
