@@ -6,7 +6,7 @@ use crate::command::sites::Surveyor;
 use crate::config::{Direction, PrimaryArgs, StandbyArgs, StreamName};
 use crate::etcd::command_hints::Connections;
 use crate::exit::{Cause, Fatal};
-use crate::roles::{Contents, End, Survey};
+use crate::roles::{End, Survey};
 use crate::text::{Escape as _, Message, message};
 
 #[derive(Debug, clap::Args)]
@@ -23,6 +23,8 @@ pub(super) enum Wanted<'a> {
     /// The command must name its site, so that it means the same whenever it is repeated.
     Missing,
     ToStandby,
+    /// An unreadable site will do if the other one is frozen.
+    ToStandbyOfMove,
     FromPrimary,
     /// While the roles are undecided, the only site that has data and accepts writes will do.
     FromServing,
@@ -109,18 +111,8 @@ pub(super) fn choose(wanted: &Wanted<'_>, sources: &Sources) -> Result<End, Fata
                 hint = "pass --to={primary} or --to={standby}"
             ]);
         }
-        Wanted::ToStandby => |survey| {
-            let has_standby = |end: &End| {
-                matches!(
-                    survey.contents(end.other()),
-                    Some(Contents::Checkpoint | Contents::Promoting)
-                )
-            };
-            End::BOTH
-                .into_iter()
-                .find(has_standby)
-                .filter(|_| survey.unprotected().is_none())
-        },
+        Wanted::ToStandby => Survey::replicated,
+        Wanted::ToStandbyOfMove => Survey::primary_after_abort,
         Wanted::ToServing => |survey| survey.archived(None).map(End::other),
         Wanted::FromPrimary => |survey| survey.roles().primary(),
         Wanted::FromServing => |survey| survey.archived(None),
@@ -131,7 +123,7 @@ pub(super) fn choose(wanted: &Wanted<'_>, sources: &Sources) -> Result<End, Fata
     };
     let survey = super::runtime()?.block_on(pair.survey());
     find(&survey).ok_or_else(|| {
-        let role = if let Wanted::ToStandby = wanted {
+        let role = if let Wanted::ToStandby | Wanted::ToStandbyOfMove = wanted {
             "standby"
         } else {
             "primary"

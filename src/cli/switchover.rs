@@ -155,7 +155,7 @@ impl Common {
 
     fn direction(&self) -> Wanted<'_> {
         self.to.or(if self.abort {
-            Wanted::ToStandby
+            Wanted::ToStandbyOfMove
         } else {
             Wanted::Missing
         })

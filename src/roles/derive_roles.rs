@@ -294,6 +294,35 @@ impl Survey {
         }
     }
 
+    /// The site that has the other one as its standby, also during a move.
+    #[must_use]
+    pub fn replicated(&self) -> Option<End> {
+        let has_standby = |end: &End| {
+            matches!(
+                self.contents(end.other()),
+                Some(Contents::Checkpoint | Contents::Promoting)
+            )
+        };
+        End::BOTH
+            .into_iter()
+            .find(has_standby)
+            .filter(|_| self.unprotected().is_none())
+    }
+
+    /// The site to which an abort would return. The abort itself checks that the other site was
+    /// never opened, and explains how to unfreeze the primary if it cannot.
+    #[must_use]
+    pub fn primary_after_abort(&self) -> Option<End> {
+        let is_frozen_alone = |end: &End| {
+            self.state(end.other()).is_none()
+                && self
+                    .state(*end)
+                    .is_some_and(|state| state.alarm_by.is_some())
+        };
+        self.replicated()
+            .or_else(|| End::BOTH.into_iter().find(is_frozen_alone))
+    }
+
     /// True if this site has data and accepts writes, and the other one is empty.
     #[must_use]
     pub fn serves_alone(&self, end: End) -> bool {

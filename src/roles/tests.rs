@@ -143,3 +143,17 @@ fn no_role_needs_a_record_in_a_site_with_an_alarm() {
         }
     }
 }
+
+#[test]
+fn an_abort_finds_a_frozen_primary_without_its_standby() {
+    for survey in surveys() {
+        match End::BOTH.map(|end| survey.state(end)) {
+            [Some(source), None] if source.is_candidate() => {
+                let expected = source.alarm_by.map(|_| Source);
+                assert_eq!(survey.primary_after_abort(), expected, "{survey:?}");
+            }
+            [Some(_), Some(_)] => assert_eq!(survey.primary_after_abort(), survey.replicated()),
+            _ => {}
+        }
+    }
+}
