@@ -11,6 +11,7 @@ use etcd_client::{Compare, CompareOp, KeyValue, PutOptions, Txn, TxnOp, TxnOpRes
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use itertools::Itertools as _;
 
+use super::kubernetes::may_be_object;
 use super::read_archive::Undo;
 use super::restore_or_skip::{LiveKey, Overwrite, UndoItem, UndoState};
 use crate::archive::read::{DeletionMark, PastState};
@@ -167,10 +168,7 @@ impl Undo {
             .iter()
             .positions(|item| item.state.is_pending())
             .collect_vec();
-        let mut fits = batching();
-        let mut batches = pending
-            .chunk_by(|previous, next| fits(&self.items[*previous], &self.items[*next]))
-            .collect_vec();
+        let mut batches = self.write_batches(&pending)?;
         batches.reverse();
         while let Some(batch) = batches.pop() {
             match cluster.txn(&self.transaction(batch)?).await {
@@ -197,6 +195,22 @@ impl Undo {
             }
         }
         Ok(())
+    }
+
+    /// No two Kubernetes objects may share a revision: an informer whose watch is closed between
+    /// them resumes after that revision, and never sees the second one.
+    fn write_batches<'a>(&self, pending: &'a [usize]) -> Result<Vec<&'a [usize]>, Fatal> {
+        let mut objects = BTreeSet::new();
+        for index in pending {
+            if may_be_object(&self.past.value_of(&self.items[*index].wanted)?) {
+                objects.insert(*index);
+            }
+        }
+        let mut fits = batching();
+        Ok(pending
+            .chunk_by(|previous, next| fits(&self.items[*previous], &self.items[*next]))
+            .flat_map(|batch| batch.chunk_by(|_, next| !objects.contains(next)))
+            .collect())
     }
 
     fn transaction(&self, batch: &[usize]) -> Result<Txn, Fatal> {

@@ -13,6 +13,7 @@
 
 mod checks;
 mod descent;
+mod kubernetes;
 mod last_good_value;
 mod live_keys;
 mod read_archive;

@@ -279,3 +279,27 @@ async fn an_object_is_not_restored_without_its_terminating_container() -> Result
     }
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn kubernetes_objects_return_in_order_and_share_no_revision() -> Result<()> {
+    let primary = Cluster::builder(Version::V3_6).start().await?;
+    let client = &mut primary.client().await?;
+    for (key, value) in [
+        ("/app/e", "plain"),
+        ("/app/d", "{}"),
+        ("/app/c", "k8s\0"),
+        ("/app/b", "k8s:enc:secret"),
+        ("/app/a", r#"{"apiVersion":"v1"}"#),
+    ] {
+        client.put(key, value, None).await?;
+    }
+    let archive = Archive::in_directory()?;
+    let mut syncer = archive.attach(&primary, None, &[]).await?;
+    delete_all(client).await?;
+    flush_archive(&mut syncer, &primary).await?;
+    undo(&archive, &primary, &["--deletions=7", "--yes"]).await?;
+    let (_, keys) = read_keys(client).await?;
+    let revisions = keys.values().map(|key| key.mod_revision);
+    ensure!(revisions.eq([11, 10, 9, 8, 8]), "{keys:?}");
+    Ok(())
+}
