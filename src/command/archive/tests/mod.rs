@@ -388,3 +388,19 @@ fn a_new_key_that_has_changed_again_is_not_taken_for_a_default() {
     assert_eq!(deletion.replaced, ["config"]);
     assert_eq!(deletion.changed_again, ["sync"]);
 }
+
+#[test]
+fn the_key_of_an_election_is_not_restored() {
+    let mut model = Model::default();
+    model.put_with("election/1f", 31, Absent);
+    model.put_with("members/a", 31, Absent);
+    for version in model.keys.values_mut() {
+        version.value.bytes = 4;
+    }
+    let first = model.next_revision();
+    model.delete("election/1f");
+    let last = model.next_revision();
+    model.delete("members/a");
+    let states = model.undo(Reverted::Deletions, RevisionRange { first, last });
+    assert_eq!(states, [UndoState::Lock, UndoState::Missing]);
+}

@@ -162,9 +162,10 @@ impl UndoItem {
         }
     }
 
-    /// Locks other than etcd's mutex are recognised by their release.
+    /// A leader can resign only while its key has the original create revision. Locks other than
+    /// etcd's own are recognised by their release.
     fn is_lock(&self) -> bool {
-        self.wanted.is_mutex(&self.key) || self.may_be_lock() && self.may_be_released
+        self.is_named_after_lease() || self.may_be_lock() && self.may_be_released
     }
 
     #[must_use]
