@@ -9,7 +9,7 @@ use crate::cli::confirm::confirm;
 use crate::client::{Cluster, Role, log_if_slow};
 use crate::command::archive::undo::{
     Extent, Overwrite, Reverted, Undo, UndoItem, UndoState, check_containers,
-    check_is_not_replaced, check_is_primary, check_space, descends,
+    check_is_not_replaced, check_is_primary, check_owners, check_space, descends,
 };
 use crate::config::{ClusterConfig, PrimaryArgs, StandbyArgs};
 use crate::etcd::command_hints::Connections;
@@ -157,6 +157,7 @@ async fn run(
     }
     check_start(&undo)?;
     check_containers(&undo, &cluster, args.force).await?;
+    Box::pin(check_owners(&undo, &cluster, args.force)).await?;
     check_later_changes(&undo, args, !args.yes || args.dry_run)?;
     if !is_related {
         check_unrelated(&undo, &name, args.force)?;

@@ -1,5 +1,6 @@
 //! Checks that a cluster has the clients of an undo's keys, and the space for them. IO.
 
+use std::collections::{BTreeSet, HashSet};
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -7,14 +8,17 @@ use indicatif::HumanBytes;
 use itertools::Itertools as _;
 use tokio::time::timeout;
 
+use super::kubernetes::{Object, without_owner};
 use super::live_keys::look_up;
 use super::read_archive::Undo;
 use super::restore_or_skip::UndoItem;
 use crate::archive::read::DeletionMark;
 use crate::client::{Cluster, Failure, parse_alarm};
+use crate::command::archive::key_path::name;
 use crate::command::sites::Surveyor;
 use crate::config::ClusterConfig;
 use crate::etcd::ids::ClusterId;
+use crate::etcd::plural::pluralize;
 use crate::exit::{Cause, Fatal};
 use crate::pipeline::freeze;
 use crate::replica::find_checkpoint;
@@ -26,7 +30,7 @@ use crate::text::{Command, Escape as _, Side, message};
 const RECORD_BYTES: u64 = 64;
 const PAGE_BYTES: u64 = 4096;
 /// A CustomResourceDefinition can have a megabyte.
-const CONTAINERS_PER_READ: usize = 16;
+const OBJECTS_PER_READ: usize = 16;
 const STATUS_WITHIN: Duration = Duration::from_secs(3);
 
 /// After a move, a configuration file still calls the old primary its primary. Returns false if the
@@ -114,7 +118,7 @@ pub async fn check_containers(
 ) -> Result<(), Fatal> {
     let containers = undo.other_containers();
     let keys = containers.iter().map(Vec::as_slice).collect_vec();
-    for batch in keys.chunks(CONTAINERS_PER_READ) {
+    for batch in keys.chunks(OBJECTS_PER_READ) {
         for (key, found) in batch.iter().zip(look_up(cluster, batch).await?) {
             let key = key.in_quotes();
             match found {
@@ -141,6 +145,82 @@ pub async fn check_containers(
         }
     }
     Ok(())
+}
+
+/// Kubernetes' garbage collector deletes an object unless one of its owners' UIDs exists. An owner
+/// that is only missing may return with the next undo.
+pub async fn check_owners(undo: &Undo, cluster: &Cluster, is_forced: bool) -> Result<(), Fatal> {
+    let mut restored = Vec::new();
+    for item in undo.pending() {
+        restored.extend(Object::parse(&item.key, &undo.past.value_of(&item.wanted)?));
+    }
+    let dependents = without_owner(&restored, &restored);
+    if dependents.is_empty() {
+        return Ok(());
+    }
+    let live = read_possible_owners(undo, cluster, &dependents).await?;
+    let by_name = live.iter().into_group_map_by(|object| name(&object.key));
+    let mut doomed = 0_usize;
+    for dependent in without_owner(dependents, &live) {
+        let key = dependent.key.in_quotes();
+        let replacement = dependent
+            .owner_names()
+            .filter_map(|owner| by_name.get(owner))
+            .flatten()
+            .find(|object| object.replaces_owner_of(dependent));
+        if let Some(replacement) = replacement {
+            doomed += 1;
+            let owner = replacement.key.in_quotes();
+            tracing::warn!("WARNING: {key} will be deleted again: its owner {owner} has a new UID");
+        } else {
+            tracing::warn!("WARNING: {key} may be deleted again: its owner was not found");
+        }
+    }
+    if doomed == 0 || is_forced {
+        return Ok(());
+    }
+    let objects = pluralize(doomed, "object");
+    let text = message![
+        "Kubernetes would delete {objects} again, whose owner was recreated",
+        hint = "pass --force, and remove the ownerReferences of the objects that you need before \
+                you start the controller managers",
+        hint = "or first restore the old owner: select only its key, and pass --overwrite"
+    ];
+    Err(Fatal::new(Cause::Failed, text).with_id("owner-recreated"))
+}
+
+/// A reference does not determine the owner's key, so this reads each archived key of that name
+/// that the undo does not write.
+async fn read_possible_owners(
+    undo: &Undo,
+    cluster: &Cluster,
+    dependents: &[&Object],
+) -> Result<Vec<Object>, Fatal> {
+    let names: HashSet<_> = dependents
+        .iter()
+        .copied()
+        .flat_map(Object::owner_names)
+        .collect();
+    let archived = undo.past.state.keys().map(|(key, _)| key);
+    let mut keys: BTreeSet<&[u8]> = archived
+        .chain(undo.items.iter().map(|item| &item.key[..]))
+        .filter(|key| names.contains(name(key)))
+        .collect();
+    for item in undo.pending() {
+        keys.remove(&item.key[..]);
+    }
+    let mut objects = Vec::new();
+    for batch in Vec::from_iter(keys).chunks(OBJECTS_PER_READ) {
+        for (key, found) in batch.iter().zip(look_up(cluster, batch).await?) {
+            match found {
+                Ok(live) => objects.extend(live.and_then(|live| Object::parse(key, live.value()))),
+                Err(reason) => {
+                    tracing::warn!("WARNING: cannot check {}: {reason}", key.in_quotes())
+                }
+            }
+        }
+    }
+    Ok(objects)
 }
 
 struct MemberSpace {

@@ -1,4 +1,13 @@
-//! Recognises Kubernetes objects. Pure.
+//! Recognises Kubernetes objects, and finds those that would be left without an owner. Pure.
+//!
+//! # Source
+//! `runtime.Unknown`, `meta.v1.ObjectMeta` and `meta.v1.OwnerReference` of `k8s.io/apimachinery`.
+
+use std::collections::HashSet;
+
+use bytes::Bytes;
+use prost::Message as _;
+use serde::Deserialize;
 
 use crate::archive::read::DeletionMark;
 
@@ -13,4 +22,143 @@ pub(super) fn may_be_object(value: &[u8]) -> bool {
     value.starts_with(PROTOBUF)
         || value.starts_with(CBOR)
         || DeletionMark::of(value) == DeletionMark::Hidden
+}
+
+#[derive(prost::Message)]
+struct Envelope {
+    #[prost(message, required, tag = "1")]
+    type_meta: TypeMeta,
+    #[prost(message, required, tag = "2")]
+    body: Body,
+}
+
+#[derive(prost::Message, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct TypeMeta {
+    #[prost(string, tag = "1")]
+    api_version: String,
+    #[prost(string, tag = "2")]
+    kind: String,
+}
+
+#[derive(prost::Message, Deserialize)]
+struct Body {
+    #[prost(message, required, tag = "1")]
+    metadata: Metadata,
+}
+
+#[derive(prost::Message, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Metadata {
+    #[prost(string, tag = "1")]
+    name: String,
+    #[prost(string, tag = "3")]
+    namespace: String,
+    #[prost(string, tag = "5")]
+    uid: String,
+    #[prost(message, repeated, tag = "13")]
+    owner_references: Vec<OwnerReference>,
+}
+
+#[derive(prost::Message, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct OwnerReference {
+    #[prost(string, tag = "1")]
+    kind: String,
+    #[prost(string, tag = "3")]
+    name: String,
+    #[prost(string, tag = "4")]
+    uid: String,
+    #[prost(string, tag = "5")]
+    api_version: String,
+}
+
+pub(super) struct Object {
+    pub(super) key: Bytes,
+    type_meta: TypeMeta,
+    metadata: Metadata,
+}
+
+impl Object {
+    /// `None` unless the value is an unencrypted object in protobuf or JSON.
+    pub(super) fn parse(key: &[u8], value: &[u8]) -> Option<Self> {
+        let Envelope { type_meta, body } = match value.strip_prefix(PROTOBUF) {
+            Some(envelope) => Envelope::decode(envelope).ok()?,
+            None if may_be_object(value) => Envelope {
+                type_meta: serde_json::from_slice(value).ok()?,
+                body: serde_json::from_slice(value).ok()?,
+            },
+            None => return None,
+        };
+        Some(Self {
+            key: Bytes::copy_from_slice(key),
+            type_meta,
+            metadata: body.metadata,
+        })
+    }
+
+    pub(super) fn owner_names(&self) -> impl Iterator<Item = &[u8]> {
+        let owners = self.metadata.owner_references.iter();
+        owners.map(|owner| owner.name.as_bytes())
+    }
+
+    /// True if this object has the place of one of the dependent's owners, but another UID.
+    pub(super) fn replaces_owner_of(&self, dependent: &Self) -> bool {
+        let namespace = &self.metadata.namespace;
+        (namespace.is_empty() || *namespace == dependent.metadata.namespace)
+            && dependent.metadata.owner_references.iter().any(|owner| {
+                owner.name == self.metadata.name
+                    && owner.kind == self.type_meta.kind
+                    && group(&owner.api_version) == group(&self.type_meta.api_version)
+                    && owner.uid != self.metadata.uid
+            })
+    }
+}
+
+fn group(api_version: &str) -> &str {
+    api_version.split_once('/').map_or("", |(group, _)| group)
+}
+
+/// The dependents that have none of their owners among `existing`. One owner keeps an object alive.
+pub(super) fn without_owner<'a>(
+    dependents: impl IntoIterator<Item = &'a Object>,
+    existing: &[Object],
+) -> Vec<&'a Object> {
+    let uids: HashSet<_> = existing.iter().map(|object| &object.metadata.uid).collect();
+    dependents
+        .into_iter()
+        .filter(|dependent| {
+            let owners = &dependent.metadata.owner_references;
+            !owners.is_empty() && !owners.iter().any(|owner| uids.contains(&owner.uid))
+        })
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::{Object, without_owner};
+
+    #[test]
+    fn an_owner_is_replaced_only_by_its_own_kind_in_its_own_namespace() {
+        // In the namespace "n", and owned by the Db "db" of "x/v1" with the UID "1".
+        let value =
+            b"k8s\0\x12\x18\x0a\x16\x1a\x01n\x6a\x11\x0a\x02Db\x1a\x02db\x22\x011\x2a\x04x/v1";
+        let dependent = Object::parse(b"secret", value).unwrap();
+        for (version, kind, namespace, uid, replaces) in [
+            ("x/v1", "Db", "n", "1", false),
+            ("x/v2", "Db", "n", "2", true),
+            ("x/v1", "Db", "", "2", true),
+            ("x/v1", "Db", "other", "2", false),
+            ("x/v1", "Other", "n", "2", false),
+            ("v1", "Db", "n", "2", false),
+        ] {
+            let metadata = json!({"name": "db", "namespace": namespace, "uid": uid});
+            let value = json!({"apiVersion": version, "kind": kind, "metadata": metadata});
+            let live = Object::parse(b"db", value.to_string().as_bytes()).unwrap();
+            assert_eq!(live.replaces_owner_of(&dependent), replaces, "{value}");
+            assert_eq!(without_owner([&dependent], &[live]).is_empty(), uid == "1");
+        }
+    }
 }

@@ -19,7 +19,9 @@ mod live_keys;
 mod read_archive;
 mod restore_or_skip;
 
-pub use checks::{check_containers, check_is_not_replaced, check_is_primary, check_space};
+pub use checks::{
+    check_containers, check_is_not_replaced, check_is_primary, check_owners, check_space,
+};
 pub use descent::descends;
 pub use last_good_value::{Revert, Reverted};
 pub use read_archive::{Extent, Undo};

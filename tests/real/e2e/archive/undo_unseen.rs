@@ -303,3 +303,42 @@ async fn kubernetes_objects_return_in_order_and_share_no_revision() -> Result<()
     ensure!(revisions.eq([11, 10, 9, 8, 8]), "{keys:?}");
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_dependent_of_a_recreated_owner_is_not_restored_unasked() -> Result<()> {
+    const OWNER: &str = "/app/services/shop/db";
+    const SECRET: &str = "/app/secrets/shop/password";
+    let object = |kind: &str, metadata: Value| {
+        json!({"apiVersion": "v1", "kind": kind, "metadata": metadata}).to_string()
+    };
+    let owner = |uid: &str| object("Service", json!({"name": "db", "uid": uid}));
+    let reference = json!({"apiVersion": "v1", "kind": "Service", "name": "db", "uid": "old"});
+    let secret = object("Secret", json!({"ownerReferences": [reference]}));
+    let primary = Cluster::builder(Version::V3_6).start().await?;
+    let client = &mut primary.client().await?;
+    client.put(OWNER, owner("old"), None).await?;
+    client.put(SECRET, secret, None).await?;
+    let archive = Archive::in_directory()?;
+    let mut syncer = archive.attach(&primary, None, &[]).await?;
+    delete_all(client).await?;
+    client.put(OWNER, owner("new"), None).await?;
+    flush_archive(&mut syncer, &primary).await?;
+
+    let endpoints = format!("--primary-endpoints={}", primary.endpoints());
+    for prefix in ["--prefix=/app/", "--prefix=/app/secrets/"] {
+        let args = ["undo", prefix, "--deletions=4", "--yes", &endpoints];
+        assert_fails(&archive.run(&args).await?, 1, "owner-recreated")?;
+    }
+    undo(
+        &archive,
+        &primary,
+        &["--deletions=4", "--dry-run", "--overwrite"],
+    )
+    .await?;
+    let keys = undo(&archive, &primary, &["--deletions=4", "--yes", "--force"]).await?;
+    ensure!(
+        keys == json!({"restored": [SECRET], "kept": [OWNER]}),
+        "{keys}"
+    );
+    Ok(())
+}
