@@ -155,6 +155,7 @@ async fn run(
     if is_final || !report.as_json {
         report.print_preview(&undo)?;
     }
+    warn_of_later_deletions(&undo);
     check_start(&undo)?;
     check_containers(&undo, &cluster, args.force).await?;
     Box::pin(check_owners(&undo, &cluster, args.force)).await?;
@@ -343,6 +344,16 @@ fn check_later_changes(undo: &Undo, args: &Args, is_reviewed: bool) -> Result<()
         hint = "check the preview, and pass --force to restore them"
     ];
     Err(Fatal::new(Cause::Failed, text).with_id("later-changes-unknown"))
+}
+
+fn warn_of_later_deletions(undo: &Undo) {
+    for key in undo.possibly_unwanted() {
+        tracing::warn!(
+            "WARNING: a client tried to delete {} after the accident; if that was deliberate, \
+             leave the key out, or delete it after the undo",
+            key.in_quotes()
+        );
+    }
 }
 
 fn check_start(undo: &Undo) -> Result<(), Fatal> {

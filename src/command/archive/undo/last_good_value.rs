@@ -72,6 +72,9 @@ impl Observer for Revert {
 
     fn observe_futile_deletion(&mut self, key: &Bytes) {
         self.note_release(key);
+        if let Some(index) = self.indexes.get(key) {
+            self.items[*index].has_futile_deletion = true;
+        }
     }
 
     fn resume(&mut self, resumption: &Resumption<'_>) {

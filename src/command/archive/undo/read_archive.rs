@@ -180,6 +180,7 @@ impl Undo {
             .map(|item| (&item.key, item.decide(None, overwrite)))
             .filter(|(_, state)| !state.is_pending())
             .collect();
+        let unwanted: HashSet<_> = later.possibly_unwanted().collect();
         for item in &mut self.items {
             match skipped
                 .get(&item.key)
@@ -187,9 +188,25 @@ impl Undo {
             {
                 Some(UndoState::Lock) => item.state = UndoState::Lock,
                 Some(_) => item.state = UndoState::Conflict,
+                // The preview has not warned of this deletion.
+                None if item.state == UndoState::Missing
+                    && !item.has_futile_deletion
+                    && unwanted.contains(&item.key) =>
+                {
+                    item.state = UndoState::Conflict
+                }
                 None => {}
             }
         }
+    }
+
+    /// The keys to create that a client has tried to delete since the accident. That may have been
+    /// deliberate, or a retry by the faulty job.
+    pub fn possibly_unwanted(&self) -> impl Iterator<Item = &Bytes> {
+        self.items
+            .iter()
+            .filter(|item| item.state == UndoState::Missing && item.has_futile_deletion)
+            .map(|item| &item.key)
     }
 
     pub fn pending(&self) -> impl Iterator<Item = &UndoItem> {

@@ -87,6 +87,8 @@ pub struct UndoItem {
     /// A client has deleted the key as a lock's holder does, may have tried to delete it while
     /// it was missing, or has written it under another lease.
     pub(super) may_be_released: bool,
+    /// A client has tried to delete the key while it was missing.
+    pub(super) has_futile_deletion: bool,
     /// The deleted key exists again at the end of the archive.
     pub(super) was_recreated: bool,
     /// The mod revision at the preview; 0 for a missing key.
@@ -102,6 +104,7 @@ impl UndoItem {
             replaces,
             bad_write: None,
             may_be_released: false,
+            has_futile_deletion: false,
             was_recreated: false,
             seen: 0,
         }

@@ -99,13 +99,19 @@ async fn a_release_or_a_deletion_during_the_prompt_is_respected() -> Result<()> 
     client.put("/app/token", "good", None).await?;
     put_leased(client, "/app/leader").await?;
     put_leased(client, "/app/member").await?;
+    client.put("/app/retried", "good", None).await?;
+    client.put("/app/unwanted", "good", None).await?;
     let archive = Archive::in_directory()?;
     let mut syncer = archive.attach(&primary, None, &[]).await?;
     delete_all(client).await?;
+    client.delete("/app/retried", None).await?;
     flush_archive(&mut syncer, &primary).await?;
 
     let terminal = Terminal::new(primary.binaries()?)?;
-    let _undo = undo_until_prompt(&terminal, &archive, &primary, 6).await?;
+    let _undo = undo_until_prompt(&terminal, &archive, &primary, 8).await?;
+    // Only the warning has the key in quotes.
+    shows(&terminal, r#""/app/retried""#).await?;
+    client.delete("/app/unwanted", None).await?;
     client.put("/app/token", "revoked", None).await?;
     client.delete("/app/token", None).await?;
     let release = Txn::new().or_else([TxnOp::delete("/app/leader", None)]);
@@ -118,7 +124,8 @@ async fn a_release_or_a_deletion_during_the_prompt_is_respected() -> Result<()> 
     std::fs::write(terminal.directory().join("typed"), "yes\n")?;
     shows(&terminal, "Restored").await?;
     let (_, keys) = read_keys(client).await?;
-    ensure!(keys.keys().eq([b"/app/config", b"/app/member"]), "{keys:?}");
+    let expected = ["/app/config", "/app/member", "/app/retried"].map(str::as_bytes);
+    ensure!(keys.keys().map(Vec::as_slice).eq(expected), "{keys:?}");
     Ok(())
 }
 
