@@ -86,6 +86,15 @@ impl Report {
                  or that is not a lock, select that key, and pass --overwrite.",
             )?;
         }
+        if matches!(self.extent, Extent::Range(Reverted::Changes, _))
+            && undo.items.iter().any(UndoItem::is_kept_for_lease)
+        {
+            print_wrapped(
+                "\nSome keys are NOT REVERTED because of a lease. If a bad write attached a lease \
+                 to a permanent key, select that key, and pass --overwrite. Correct any other key \
+                 yourself, unless it is a lock: --show-values shows the old values.",
+            )?;
+        }
         Ok(())
     }
 

@@ -3,7 +3,7 @@
 mod model;
 mod random_accidents;
 
-use super::undo::{Reverted, UndoState};
+use super::undo::{Overwrite, Reverted, UndoState};
 use crate::archive::read::DeletionMark::{Absent, Hidden, Present};
 use crate::etcd::revision_range::RevisionRange;
 use model::Model;
@@ -403,4 +403,22 @@ fn the_key_of_an_election_is_not_restored() {
     model.delete("members/a");
     let states = model.undo(Reverted::Deletions, RevisionRange { first, last });
     assert_eq!(states, [UndoState::Lock, UndoState::Missing]);
+}
+
+#[test]
+fn overwrite_removes_only_a_lease_that_the_range_attached_to_a_permanent_key() {
+    use UndoState::{Differs, Leased};
+    let mut model = Model::default();
+    model.put("config");
+    model.put("rewritten");
+    model.put_with("leader", 6, Absent);
+    let first = model.next_revision();
+    model.put_with("config", 7, Absent);
+    model.put_with("rewritten", 7, Absent);
+    let last = model.next_revision();
+    model.put_with("leader", 7, Absent);
+    model.put_with("rewritten", 7, Absent);
+    model.overwrite = Some(Overwrite::All);
+    let states = model.undo(Reverted::Changes, RevisionRange { first, last });
+    assert_eq!(states, [Differs, Leased, Leased]);
 }

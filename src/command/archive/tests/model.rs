@@ -22,6 +22,7 @@ pub(super) struct Model {
     pub(super) now: Timestamp,
     pub(super) user: &'static str,
     pub(super) is_late: bool,
+    pub(super) overwrite: Option<Overwrite>,
     log: Vec<KeyChanges>,
     /// By the first revision after each.
     moves: BTreeMap<Revision, Move>,
@@ -192,7 +193,7 @@ impl Model {
                 digest: live.digest,
                 is_marked: live.is_marked(),
             });
-            let state = item.decide(live, Overwrite::Damaged);
+            let state = item.decide(live, self.overwrite.unwrap_or(Overwrite::Damaged));
             if state.is_pending() {
                 self.write(item.key, item.wanted);
             }

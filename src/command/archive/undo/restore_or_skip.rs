@@ -48,7 +48,7 @@ pub enum Overwrite {
     None,
     /// For a range, the keys that are as it has left them.
     Damaged,
-    /// Still none that another client holds.
+    /// Still none under another lease, unless the range has attached it to a permanent key.
     All,
 }
 
@@ -133,6 +133,7 @@ impl UndoItem {
             Some(live) if self.is_wanted(live) => UndoState::Unchanged,
             _ if self.wanted.is_marked() => UndoState::Marked,
             Some(_) if overwrite == Overwrite::None => UndoState::Kept,
+            Some(live) if is_forced && self.has_lease_by_accident(live) => UndoState::Differs,
             Some(live) if self.has_other_holder(live) => UndoState::Leased,
             Some(_) if is_forced => UndoState::Differs,
             Some(live) if !self.may_overwrite(live) => UndoState::Kept,
@@ -151,6 +152,22 @@ impl UndoItem {
         self.is_other_lease(live.lease) || self.key.starts_with(KUBERNETES_LEASES)
     }
 
+    /// The range itself has attached a lease to a permanent key, which nobody has written since.
+    fn has_lease_by_accident(&self, live: LiveKey) -> bool {
+        self.wanted.lease.0 == 0 && live.lease.0 != 0 && self.is_bad_write(live)
+    }
+
+    fn is_bad_write(&self, live: LiveKey) -> bool {
+        self.bad_write
+            .is_some_and(|bad| bad.modified == live.modified && bad.digest == live.digest)
+    }
+
+    /// True if the key exists, and only a lease keeps it from getting its old value.
+    #[must_use]
+    pub fn is_kept_for_lease(&self) -> bool {
+        self.seen != 0 && matches!(self.state, UndoState::Leased | UndoState::LeaseExpired)
+    }
+
     fn may_overwrite(&self, live: LiveKey) -> bool {
         match self.replaces {
             Replaces::Anything => true,
@@ -158,9 +175,7 @@ impl UndoItem {
             Replaces::MarkedValue(digest) => {
                 live.digest == digest || live.is_marked && live.created == self.wanted.created
             }
-            Replaces::Nothing => self
-                .bad_write
-                .is_some_and(|bad| bad.modified == live.modified && bad.digest == live.digest),
+            Replaces::Nothing => self.is_bad_write(live),
             Replaces::Absence => false,
         }
     }
