@@ -178,6 +178,12 @@ impl Advice<'_> {
     }
 
     fn print_doubts(deletion: &Deletion) -> Result<(), Fatal> {
+        if deletion.may_be_deliberate {
+            print_wrapped(
+                "\nThis deletion was conditional, as is usual when an application removes its own \
+                 keys. Undo it only if you know that it was an accident.",
+            )?;
+        }
         if deletion.activity.is_late {
             print_wrapped(
                 "\nThe instance was stopped or behind, so this happened earlier, and may be several \

@@ -22,6 +22,8 @@ pub(super) struct Request {
     pub(super) is_late: bool,
     pub(super) user: String,
     pub(super) kind: RequestKind,
+    /// False if unknown.
+    pub(super) is_conditional: bool,
 }
 
 impl Request {
@@ -33,6 +35,7 @@ impl Request {
             is_late: changes.is_late,
             user: changes.user.clone(),
             kind: changes.request,
+            is_conditional: changes.may_be_conditional && !changes.timeline.is_watch(),
         })
     }
 

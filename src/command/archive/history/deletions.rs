@@ -20,6 +20,8 @@ const STEPS_MIN: usize = 4;
 const STEP_PAUSE_MAX: Duration = Duration::from_secs(300);
 /// A visible mark is the start of a deletion, except that Helm marks its release just before.
 const MARKS_WITHIN: Duration = Duration::from_secs(1);
+/// Kubernetes deletes every key under a condition, also by accident.
+const KUBERNETES: &[u8] = b"/registry/";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Deletion {
@@ -38,6 +40,8 @@ pub struct Deletion {
     pub later_start: Option<Revision>,
     /// An encrypted object's update before the range, which may have been a mark too.
     pub earlier_start: Option<Revision>,
+    /// Every request had a condition, as is usual when an application deletes its own keys.
+    pub may_be_deliberate: bool,
 }
 
 impl Deletion {
@@ -181,6 +185,9 @@ impl Group<'_> {
             replaced: keys_with(Replacement::Created),
             changed_again: keys_with(Replacement::ChangedAgain),
             possibly_marked,
+            may_be_deliberate: removals.iter().all(|removal| {
+                removal.request.is_conditional && !removal.key.starts_with(KUBERNETES)
+            }),
             routine_inside: summarise(routine.map(|index| &all[index])),
             later_start: (self.start.revision < visible).then_some(visible),
             earlier_start: earlier.max().filter(|_| !self.first.began_with_mark()),

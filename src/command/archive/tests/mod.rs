@@ -422,3 +422,18 @@ fn overwrite_removes_only_a_lease_that_the_range_attached_to_a_permanent_key() {
     let states = model.undo(Reverted::Changes, RevisionRange { first, last });
     assert_eq!(states, [Differs, Leased, Leased]);
 }
+
+#[test]
+fn a_conditional_deletion_may_be_deliberate_except_in_kubernetes() {
+    for (key, is_conditional, expected) in [
+        ("sync", true, true),
+        ("sync", false, false),
+        (POD, true, false),
+    ] {
+        let mut model = Model::default();
+        model.put(key);
+        model.is_conditional = is_conditional;
+        model.delete(key);
+        assert_eq!(model.deletions().unusual[0].may_be_deliberate, expected);
+    }
+}

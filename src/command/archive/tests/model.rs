@@ -22,6 +22,7 @@ pub(super) struct Model {
     pub(super) now: Timestamp,
     pub(super) user: &'static str,
     pub(super) is_late: bool,
+    pub(super) is_conditional: bool,
     pub(super) overwrite: Option<Overwrite>,
     log: Vec<KeyChanges>,
     /// By the first revision after each.
@@ -142,7 +143,7 @@ impl Model {
             user: self.user.to_owned(),
             request,
             may_be_release: false,
-            may_be_conditional: false,
+            may_be_conditional: self.is_conditional,
             keys,
         });
     }
