@@ -53,6 +53,16 @@ fn details(page: &Page) -> Option<String> {
         let site = page.sites.iter().find(|site| site.role == "primary")?;
         return Some(format!("{} is the primary", site.name));
     }
+    // The unreadable site may have replaced the other one.
+    if let [first, second] = &page.sites[..]
+        && first.role == "presumed"
+        && state != State::InSync
+    {
+        return Some(format!(
+            "cannot read {}, so {} is only the presumed primary",
+            second.name, first.name
+        ));
+    }
     if let Some(archive) = page.only_archive() {
         return Some(format!("{primary} → {}", archive.url));
     }

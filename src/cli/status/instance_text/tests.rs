@@ -262,6 +262,11 @@ fn the_headline_shows_a_direction_only_while_the_roles_are_clear() {
             ["replaced", "primary"],
             "No standby: berlin is the primary",
         ),
+        (
+            State::StandbyUnavailable,
+            ["presumed", "unknown"],
+            "Standby unavailable: cannot read berlin, so paris is only the presumed primary",
+        ),
         (State::SplitBrain, ["replaced", "primary"], "Split brain"),
         (State::RolesUndecided, ["undecided"; 2], "Roles undecided"),
     ] {
