@@ -22,6 +22,7 @@ impl Site {
             Contents::Promoting => "is being promoted",
             Contents::Data | Contents::Promoted if state.is_frozen() => "is frozen",
             Contents::Data | Contents::Promoted if state.alarm_by.is_some() => "is partly frozen",
+            Contents::Data | Contents::Promoted if state.is_full => "is full",
             Contents::Data | Contents::Promoted => "accepts writes",
         };
         format!("{what} at revision {}", state.revision)

@@ -40,6 +40,8 @@ pub struct SiteState {
     /// Also set if a freeze has only one of its two alarms, after a kill or a delayed request. The
     /// site may then still accept some writes from clients, but no record.
     pub alarm_by: Option<MemberId>,
+    /// True if etcd has raised its own NOSPACE alarm. The site keeps its role, but rejects puts.
+    pub is_full: bool,
     pub contents: Contents,
     /// The cluster from which the record says that this one was replicated.
     pub partner: Option<ClusterId>,

@@ -50,6 +50,7 @@ impl SitePage {
                 Contents::Empty => "empty",
                 Contents::Checkpoint => "has_checkpoint",
                 Contents::Promoting => "being_promoted",
+                Contents::Data | Contents::Promoted if state.is_full => "full",
                 Contents::Data | Contents::Promoted => "accepts_writes",
             },
         };

@@ -10,7 +10,9 @@ use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use tokio::time::{sleep, timeout};
 
 use crate::client::{Cluster, Failure, Role, parse_alarm};
-use crate::command::freeze_alarms::{nospace_lifts_corrupt, write_blocking_members};
+use crate::command::freeze_alarms::{
+    is_out_of_space, nospace_lifts_corrupt, write_blocking_members,
+};
 use crate::config::ClusterConfig;
 use crate::etcd::ids::ClusterId;
 use crate::ledger::checkpoint::{Phase, Promotion, StreamRecord};
@@ -464,6 +466,7 @@ impl SiteReader {
                 .iter()
                 .map(|(member, _)| *member)
                 .find(|member| freeze::is_member(*member)),
+            is_full: alarms.iter().any(is_out_of_space),
             contents: contents_of(keys.record.as_ref(), header.revision),
             partner: last.map(|last| last.primary),
             written_at: last.map_or(0, |last| last.time),

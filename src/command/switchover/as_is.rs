@@ -23,7 +23,7 @@ use crate::pipeline::freeze;
 use crate::pipeline::scope::Prefixes;
 use crate::replica::StoredRecord;
 use crate::roles::{Contents, End, Roles, SiteState, Survey};
-use crate::text::message;
+use crate::text::{Message, message};
 
 /// The time limit for listing the archive. It is short, because clients are waiting.
 const LISTED_WITHIN: Duration = Duration::from_secs(4);
@@ -115,7 +115,7 @@ impl AsIs {
                 "primary-not-frozen",
                 message![
                     "{other} MAY STILL ACCEPT WRITES: ",
-                    error,
+                    cause_in_other_site(&error),
                     hint = "stop its members"
                 ],
             );
@@ -191,7 +191,10 @@ impl AsIs {
             Err(error) if error.cause != Cause::ConcurrentMove => {
                 steps.warning(
                     "roles-not-locked",
-                    message!["cannot rule out a running rejoin: ", error],
+                    message![
+                        "cannot rule out a running rejoin: ",
+                        cause_in_other_site(&error)
+                    ],
                 );
                 Ok(None)
             }
@@ -218,7 +221,7 @@ impl AsIs {
             if let Err(error) = lowering.await {
                 steps.warning(
                     "guard-not-lowered",
-                    message!["cannot write to {other}: ", error],
+                    message!["cannot write to {other}: ", cause_in_other_site(&error)],
                 );
             }
         }
@@ -330,4 +333,9 @@ impl AsIs {
         );
         Ok(())
     }
+}
+
+/// The usual hints would make the replaced site writable: clearing NOSPACE also clears a freeze.
+fn cause_in_other_site(error: &Fatal) -> Message {
+    error.message.without_hints()
 }
