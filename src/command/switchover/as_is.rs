@@ -34,6 +34,8 @@ pub struct AsIs {
     pub survey: Survey,
     /// Set if the site was restored from the other site's data, and has only that site's user.
     borrowed_login: Option<Box<BorrowedLogin>>,
+    /// False if the choice can be made without a new user, if only with the client certificate.
+    is_refused: bool,
 }
 
 #[derive(Debug, serde::Serialize)]
@@ -54,28 +56,34 @@ impl AsIs {
             .reading
             .as_ref()
             .is_err_and(|error| error.is_refused);
+        // The site may have been read as the user of the client certificate.
+        let may_hide_refusal =
+            survey.target.reading.is_ok() && clusters.standby.session.has_unused_password();
         if let Some(other) = clusters
             .primary
             .as_ref()
-            .filter(|_| is_refused && survey.has_names)
+            .filter(|_| (is_refused || may_hide_refusal) && survey.has_names)
         {
             let reading = async {
                 borrowed_login =
                     BorrowedLogin::find(&clusters.standby, other, &clusters.stream).await;
-                let chosen = borrowed_login
-                    .as_ref()
-                    .map_or(&clusters.standby, |login| &login.admin);
-                Surveyor::new(Some(other), chosen, &clusters.stream)
-                    .read()
-                    .await
+                if is_refused {
+                    let chosen = borrowed_login
+                        .as_ref()
+                        .map_or(&clusters.standby, |login| &login.admin);
+                    survey = Surveyor::new(Some(other), chosen, &clusters.stream)
+                        .read()
+                        .await;
+                }
             };
-            survey = log_if_slow("trying the other site's login", reading).await;
+            log_if_slow("checking the site's login", reading).await;
         }
         survey.permit_choice()?;
         Ok(Self {
             clusters,
             survey,
             borrowed_login,
+            is_refused,
         })
     }
 
@@ -137,8 +145,16 @@ impl AsIs {
 
     /// Records the choice unless it has no effect, and returns the state from which it was made.
     async fn record(self, steps: &mut StepLog<'_>) -> Result<Self, Fatal> {
-        if let Some(login) = &self.borrowed_login {
-            login.create_primary_user(steps).await?;
+        if let Some(login) = &self.borrowed_login
+            && let Err(error) = login.create_primary_user(steps).await
+        {
+            if self.is_refused {
+                return Err(error);
+            }
+            steps.warning(
+                "login-not-created",
+                message!["continuing with the client certificate: ", error],
+            );
         }
         let current = self.check_again().await?;
         if !current.may_meet_rejoin() {

@@ -270,3 +270,23 @@ async fn a_full_primary_is_reported_and_can_be_abandoned() -> Result<()> {
     );
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restored_site_gets_its_login_although_its_certificate_is_accepted() -> Result<()> {
+    let secured = |login| Cluster::builder(Version::V3_6).secured(login);
+    let both = clusters(
+        secured(Login::ProductionPrimary),
+        secured(Login::ProductionStandby),
+    )
+    .await?;
+    let mut sites = NamedSites::configure(both, Source::Raft, "")?;
+    sites.put(Paris, "first").await?;
+    let backup = sites.path("paris.db");
+    sites[Paris].save(0, &backup).await?;
+    sites[Paris].kill_all()?;
+    sites[Berlin].kill_all()?;
+    sites[Berlin].restore(&backup).await?;
+    let report = sites.report("promote --to berlin --as-is").await?;
+    ensure!(report["steps"][0]["id"] == "login-created", "{report}");
+    Ok(())
+}
