@@ -171,13 +171,19 @@ impl Cluster {
     /// Returns a client that logs in as another user, with the same password.
     #[must_use]
     pub fn as_user(&self, name: &str) -> Self {
+        self.with_session(self.session.as_user(name))
+    }
+
+    /// Returns a client with another login, which starts at the current endpoint.
+    #[must_use]
+    pub fn with_session(&self, session: AuthSession) -> Self {
         let state = EndpointState {
             endpoint: self.endpoint_state().endpoint,
             ..EndpointState::default()
         };
         Self {
             options: self.options.clone(),
-            session: self.session.as_user(name),
+            session,
             endpoint_state: Mutex::new(state),
         }
     }

@@ -213,11 +213,61 @@ fn reach_of(responses: &[(String, Result<StatusResponse, Failure>)]) -> Reach {
     }
 }
 
+/// Checks the password file, which commands and a restart read. A running instance keeps its
+/// password for as long as the cluster accepts it.
+#[derive(Default)]
+struct PasswordFileCheck {
+    /// When the cluster last responded to a login with a changed password.
+    tried_at: Option<Instant>,
+    is_rejected: bool,
+}
+
+impl PasswordFileCheck {
+    async fn find_error(&mut self, cluster: &Cluster) -> Option<Message> {
+        let Role { name, options, .. } = cluster.role();
+        let Some(changed) = cluster.session().with_changed_password() else {
+            *self = Self::default();
+            return cluster.session().is_password_file_unusable().then(|| {
+                message![
+                    "{options}password-file is no longer usable, so this instance could not \
+                     restart",
+                    hint = "check the file's owner, mode and content"
+                ]
+            });
+        };
+        if self.tried_at.is_none_or(|at| at.elapsed() >= AFTER_REFUSAL) {
+            let client = cluster.with_session(changed);
+            let login = async {
+                client
+                    .log_in(&client.connection_without_login().await?)
+                    .await
+            };
+            match login.await {
+                Err(failure) if !failure.is_login_rejected() => {
+                    tracing::debug!(%failure, "cannot test the changed password, retrying");
+                }
+                outcome => {
+                    self.tried_at = Some(Instant::now());
+                    self.is_rejected = outcome.is_err();
+                }
+            }
+        }
+        self.is_rejected.then(|| {
+            message![
+                "the {name} rejects the new password in {options}password-file, so commands and \
+                 restarted instances cannot log in",
+                hint = "change the user's password in the {name} too, or restore the file"
+            ]
+        })
+    }
+}
+
 /// The checks of one cluster's login.
 struct Access<'a> {
     board: &'a Board,
     side: Side,
     has_failed: bool,
+    password_file: PasswordFileCheck,
     role_due: Instant,
     wait: Duration,
 }
@@ -228,6 +278,7 @@ impl<'a> Access<'a> {
             board,
             side,
             has_failed: false,
+            password_file: PasswordFileCheck::default(),
             role_due: Instant::now(),
             wait: ACCESS_EVERY,
         }
@@ -275,7 +326,13 @@ impl<'a> Access<'a> {
             let checks = &self.board.checks;
             checks.send_modify(|checks| checks_of(checks, self.side).access_error = error);
         }
-        !self.has_failed && !is_down && self.role_due <= Instant::now()
+        if self.has_failed || is_down {
+            return false;
+        }
+        let error = self.password_file.find_error(cluster).await;
+        let checks = &self.board.checks;
+        checks.send_modify(|checks| checks_of(checks, self.side).password_file_error = error);
+        self.role_due <= Instant::now()
     }
 
     fn publish_role(&mut self, error: Option<Message>) {

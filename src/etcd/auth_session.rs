@@ -186,6 +186,22 @@ impl AuthSession {
             .is_some_and(|file| file.read().is_none())
     }
 
+    /// The session that a new process would have, if the password file no longer contains the
+    /// password in use. Its logins do not affect this session.
+    #[must_use]
+    pub fn with_changed_password(&self) -> Option<Self> {
+        let stored = self.password_file.as_ref()?.read();
+        let credentials = Credentials {
+            name: self.credentials.as_ref()?.name.clone(),
+            password: stored.filter(|stored| Some(stored) != self.password().as_ref())?,
+        };
+        Some(Self {
+            second_user: self.second_user.clone(),
+            network: self.network.clone(),
+            ..Self::new(Some(credentials)).with_tls(self.tls.clone())
+        })
+    }
+
     /// The login as it was configured at start-up.
     #[must_use]
     pub fn credentials(&self) -> Option<&Credentials> {

@@ -35,12 +35,22 @@ pub struct ClusterChecks {
     pub reach: Reach,
     /// Why a command could not connect and log in now.
     pub access_error: Option<Message>,
+    /// Why a new process could not log in with the password file. This instance still can.
+    pub password_file_error: Option<Message>,
     /// Why the user could not do what a failover needs.
     pub role_error: Option<Message>,
     /// Which members have different data. Checked only in the standby.
     pub divergence: Option<Message>,
     /// The warning that a renewed certificate is for another user. Checked only in the standby.
     pub renamed_user: Option<Message>,
+}
+
+impl ClusterChecks {
+    pub(super) fn access_risk(&self) -> Option<Message> {
+        self.access_error
+            .clone()
+            .or_else(|| self.password_file_error.clone())
+    }
 }
 
 /// What the stream's other instances signal through the standby.

@@ -46,8 +46,7 @@ impl Page {
         let with_standby = |risk: Option<Message>| risk.filter(|_| is_standby_usable);
         let login = checks
             .primary
-            .access_error
-            .clone()
+            .access_risk()
             .or_else(|| self.primary_login_error.clone());
         let faulty = self.certificates.iter().find(|connection| {
             connection.is_renewal_faulty
@@ -71,7 +70,7 @@ impl Page {
             with_primary(outdated),
             with_primary(login),
             checks.primary.role_error.clone(),
-            with_standby(checks.standby.access_error.clone()),
+            with_standby(checks.standby.access_risk()),
             checks.standby.role_error.clone(),
             checks.standby.divergence.clone(),
             faulty

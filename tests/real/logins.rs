@@ -90,7 +90,22 @@ async fn a_running_instance_reads_a_rotated_password_from_its_file() -> Result<(
     let mut syncer = attach(&primary, &standby, &[&option, "--lock-ttl=1m"]).await?;
     primary.client().await?.put("a", "1", None).await?;
     wait_in_sync(&mut syncer, &primary).await?;
+    let is_at_risk = |status: &serde_json::Value| {
+        let mut risks = status["failover_risks"].as_array().into_iter().flatten();
+        risks.any(|risk| risk["check"] == "standby_access")
+    };
+    std::fs::remove_file(&file)?;
+    syncer
+        .wait_status("a warning of the missing file", PATIENCE, is_at_risk)
+        .await?;
+    std::fs::write(&file, PASSWORD)?;
+    syncer
+        .wait_status("no warning", PATIENCE, |status| !is_at_risk(status))
+        .await?;
     std::fs::write(&file, "rotated\n")?;
+    syncer
+        .wait_status("a warning of the unfinished rotation", PATIENCE, is_at_risk)
+        .await?;
     let mut client = standby.client().await?;
     client
         .user_change_password("etcd-syncer", "rotated")
