@@ -16,10 +16,11 @@ use crate::etcd::auth_session::AuthSession;
 use crate::pipeline::plan::CompactionPolicy;
 use crate::pipeline::plan::auth::StandbyLogin;
 use crate::pipeline::reserved;
+use crate::replica::{check_scope, find_checkpoint};
 use crate::source::Control;
 use crate::standby::Auth as _;
 use crate::status::{Board, Checks, ClusterChecks, Phase, Reach};
-use crate::text::{Escape as _, Message, Side, join_by_cause, message};
+use crate::text::{Escape as _, Message, Side, ToMessage as _, join_by_cause, message};
 
 const REACH_EVERY: Duration = Duration::from_secs(1);
 /// A source that has heard the primary within this time makes a check unnecessary.
@@ -29,6 +30,7 @@ const ACCESS_EVERY: Duration = Duration::from_secs(3);
 /// A rejected login or a denied request costs the member a line in its log.
 const AFTER_REFUSAL: Duration = Duration::from_secs(30);
 const MEMBERS_EVERY: Duration = Duration::from_secs(10);
+const SCOPE_EVERY: Duration = Duration::from_secs(10);
 const ROLE_EVERY: Duration = Duration::from_secs(60);
 /// An operator who has granted the role waits for the warning to disappear.
 const MISSING_ROLE_EVERY: Duration = Duration::from_secs(6);
@@ -52,6 +54,7 @@ pub(super) async fn run(config: &Config, control: &Control) -> Infallible {
         never = standby_reach(standby, board) => never,
         never = standby_members(standby, board) => never,
         never = standby_access(standby, config, board) => never,
+        never = passive_scope(standby, config, control) => never,
     }
 }
 
@@ -175,6 +178,31 @@ async fn standby_members(standby: &ClusterConfig, board: &Board) -> Infallible {
             .checks
             .send_modify(|checks| checks.standby.divergence = found);
         pause(board, MEMBERS_EVERY).await;
+    }
+}
+
+/// The claim compares the scopes too, but only after the active instance has stopped.
+async fn passive_scope(standby: &ClusterConfig, config: &Config, control: &Control) -> Infallible {
+    let cluster = standby.cluster(Role::STANDBY, Duration::ZERO);
+    let options = &config.replica;
+    let mut phase = control.phase();
+    loop {
+        // `control` keeps the sender alive, so the wait ends with a phase.
+        drop(phase.wait_for(Phase::is_passive).await);
+        match find_checkpoint(&cluster, &options.stream).await {
+            Ok(checkpoint) => {
+                let error = checkpoint
+                    .and_then(|stored| check_scope(&stored, &options.stream, &options.scope).err())
+                    .map(|error| error.to_message());
+                let checks = &control.board().checks;
+                checks.send_modify(|checks| checks.scope_error = error);
+            }
+            Err(failure) => {
+                tracing::debug!(%failure, "cannot read the checkpoint's scope, retrying");
+                cluster.switch_endpoint();
+            }
+        }
+        sleep(SCOPE_EVERY).await;
     }
 }
 

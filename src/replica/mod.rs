@@ -87,8 +87,8 @@ pub use inspect::read_checkpoint::{
 };
 pub use inspect::read_ledger_unclaimed::{RecordedState, read_recorded_state, state_at};
 pub use inspect::{
-    Claim, Contact, ContactError, LedgerParts, check_no_overlap, check_not_promoted, first_contact,
-    unreadable_checkpoint_hint,
+    Claim, Contact, ContactError, LedgerParts, check_no_overlap, check_not_promoted, check_scope,
+    first_contact, unreadable_checkpoint_hint,
 };
 pub use lease_signals::Signal;
 pub use metrics::Metrics;

@@ -80,6 +80,8 @@ pub struct Checks {
     pub are_primary_endpoints_outdated: bool,
     /// True while the standby is known to have no checkpoint, and so cannot be promoted.
     pub is_standby_new: bool,
+    /// Why this instance could not resume from the checkpoint. Checked only while it is passive.
+    pub scope_error: Option<Message>,
     /// Since when a voter has been sending to this instance without connecting to its peer port.
     pub port_blocked_since: Option<Instant>,
     /// When the standby last failed to respond in time, or had no leader.

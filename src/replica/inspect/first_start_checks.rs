@@ -6,6 +6,7 @@ use super::overlap;
 use super::read_checkpoint::{StoredRecord, read_record};
 use crate::etcd::ids::ClusterId;
 use crate::ledger::checkpoint::{Checkpoint, StreamRecord};
+use crate::pipeline::scope::Scope;
 use crate::standby::{ClusterHeader, Guard, Standby};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,7 +37,7 @@ pub async fn first_contact<S: Standby>(
         return Err(ContactError::SameCluster(cluster));
     }
     let (guard, checkpoint) = match read_active_checkpoint(standby, claim.stream).await? {
-        Some(StoredRecord { record, guard }) if is_allowed_rescope(&record, claim) => {
+        Some(StoredRecord { record, guard }) if is_allowed_rescope(&record, claim.scope) => {
             check_no_overlap(standby, claim).await?;
             (guard, Some(rescoped(record, claim)))
         }
@@ -95,8 +96,8 @@ pub(in crate::replica) async fn read_active_checkpoint<S: Standby>(
     }
 }
 
-fn is_allowed_rescope(record: &Checkpoint, claim: &Claim<'_>) -> bool {
-    let wanted = claim.scope.prefixes();
+fn is_allowed_rescope(record: &Checkpoint, scope: &Scope) -> bool {
+    let wanted = scope.prefixes();
     record.scope != *wanted
         && record.scope.mode == wanted.mode
         && wanted.mode.traits().allows_rescope
@@ -163,12 +164,19 @@ fn check_primary_and_scope(
             expected: claim.primary,
         });
     }
-    if record.scope != *expected {
+    check_scope(&record, claim.stream, claim.scope)?;
+    Ok(record)
+}
+
+/// Fails if an instance that is configured for `scope` cannot resume from `record`.
+pub fn check_scope(record: &Checkpoint, stream: &str, scope: &Scope) -> Result<(), ContactError> {
+    let expected = scope.prefixes();
+    if record.scope != *expected && !is_allowed_rescope(record, scope) {
         return Err(ContactError::OtherScope {
-            stream,
+            stream: stream.to_owned(),
             found: record.scope.to_string(),
             expected: expected.to_string(),
         });
     }
-    Ok(record)
+    Ok(())
 }

@@ -89,6 +89,7 @@ fn why_no_takeover(readings: &Readings) -> Option<Message> {
     readings
         .takeover_blocker
         .clone()
+        .or_else(|| readings.checks.scope_error.clone())
         .or_else(|| why_cut_off(&readings.checks))
         .or_else(|| readings.checks.standby.access_error.clone())
 }

@@ -122,6 +122,19 @@ async fn dead_lock_holder_is_replaced_early_and_restarts_as_passive() -> Result<
         ensure!(instance.status().await?["phase"] == phase, "{log}");
         ensure!(instance.events("lock-acquired")?.len() == 1, "{log}");
     }
+    // With another scope, the passive instance would halt at a takeover.
+    one.kill()?;
+    one.add_arg("--exclude-prefix=tmp/");
+    one.respawn()?;
+    eventually("the other scope is reported", PATIENCE, async || {
+        let ready = one.get("/readyz").await?;
+        ensure!(
+            ready.status == 503 && ready.body.contains("tmp/"),
+            "{ready:?}"
+        );
+        Ok(())
+    })
+    .await?;
     // A lone instance resumes without waiting for its own previous lock to expire.
     one.kill()?;
     two.kill()?;
