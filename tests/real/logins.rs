@@ -167,6 +167,20 @@ async fn logins_with_one_name_and_two_passwords_fail_back_twice() -> Result<()> 
     site.run(Reverse, overridden).await.map(drop)
 }
 
+/// The certificate's user has been replicated to the standby, where it could fence the stream.
+#[tokio::test]
+async fn a_rejected_password_stops_a_move_before_its_first_change() -> Result<()> {
+    let site = Installation::production(Version::V3_6).await?;
+    std::fs::write(site.directory().join("standby-password"), "wrong")?;
+    for words in ["switch --yes", "promote --force --yes", "drill"] {
+        let output = site.try_run(Forward, words).await?;
+        assert_fails(&output, 22, "login-rejected").context(words)?;
+    }
+    site.a.client().await?.put("later", "", None).await?;
+    Box::pin(wait_same_keys_and_values(&site.a, &site.b, PATIENCE)).await?;
+    Ok(())
+}
+
 /// `--forget` removes the last user that has etcd-syncer's password.
 #[tokio::test]
 async fn the_certificate_is_used_once_no_user_has_the_password() -> Result<()> {

@@ -66,6 +66,8 @@ pub async fn drill(
         .await?
         .ok_or_else(|| clusters.no_stream_error(connection.cluster))?;
     require_standby(record)?;
+    // The copy does not accept the client certificate in place of a rejected password.
+    connection.standby.cluster().check_password().await?;
     let bytes = standby.save(file).await?;
     let user = &clusters.standby.user;
     let login = match clusters.standby.access {

@@ -174,6 +174,12 @@ impl Clusters {
         has_password.then_some(self.standby.user.as_str())
     }
 
+    /// Like `user`, unless other streams may still need that user after the promotion.
+    pub(crate) fn exclusive_user(&self, checkpoint: &Checkpoint) -> Option<&str> {
+        let is_needed = checkpoint.scope.mode.is_shared() || self.sharing.has_other_streams;
+        self.user().filter(|_| !is_needed)
+    }
+
     pub(crate) fn no_stream_error(&self, cluster: ClusterId) -> Fatal {
         let message = message![
             format!("cluster {cluster} has no stream {:?}", self.stream),

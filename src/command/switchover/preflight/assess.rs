@@ -19,6 +19,7 @@ use crate::etcd::ids::ClusterId;
 use crate::exit::{Cause, Fatal};
 use crate::ledger::checkpoint::Checkpoint;
 use crate::pipeline::freeze::GuardPolicy;
+use crate::pipeline::plan::auth::ROOT;
 use crate::replica::read_guard_policy;
 use crate::roles::Survey;
 use crate::standby::{EtcdStandby, Leases as _, Standby as _, lock_lease_id};
@@ -75,7 +76,18 @@ pub(crate) async fn assess(clusters: &Clusters, kind: MoveKind) -> Result<Assess
         primary,
     };
     require_promotable(clusters, &assessment, &mut standby).await?;
+    if needs_password(clusters, &assessment, kind) {
+        standby.cluster().check_password().await?;
+    }
     Ok(assessment)
+}
+
+/// True if a move must not start as the client certificate's user, who could fence the stream, but
+/// neither finish nor abort the promotion. A failover that replaces no user may still succeed.
+fn needs_password(clusters: &Clusters, assessment: &Assessment, kind: MoveKind) -> bool {
+    let user = clusters.exclusive_user(&assessment.checkpoint);
+    let replaces_user = user.is_some_and(|user| user != ROOT);
+    assessment.promotion.is_none() && (kind == MoveKind::Switchover || replaces_user)
 }
 
 async fn require_promotable(

@@ -105,9 +105,7 @@ pub(crate) async fn replace_user(
     if clusters.group.is_all_streams() {
         promoting.expect_siblings();
     }
-    let is_shared = promoting.record().checkpoint.scope.mode.is_shared();
-    let is_needed = is_shared || clusters.sharing.has_other_streams;
-    let Some(user) = clusters.user().filter(|_| !is_needed) else {
+    let Some(user) = clusters.exclusive_user(&promoting.record().checkpoint) else {
         return Ok(());
     };
     let was_replaced = !promoting.record().user.is_empty();
