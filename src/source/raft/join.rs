@@ -19,6 +19,7 @@ use crate::exit::{Cause, Fatal};
 use crate::peer::member_lookup::{self, Enrollment, JoinError, Lookup};
 use crate::peer::{Transport, member_queries};
 use crate::replica::ContactError;
+use crate::source::Stop;
 use crate::source::raft::learner::LearnerEnd;
 use crate::status::{Board, Reach};
 use crate::text::{Message, ToMessage as _, message};
@@ -69,29 +70,35 @@ pub(super) async fn removed(config: &Config, transport: &Transport, why: String)
 }
 
 impl ActiveLearner<'_> {
-    /// Waits until the primary lists this instance as a learner or a voter. `None` if cancelled.
-    pub(super) async fn join(&self) -> Result<Option<Enrollment>, Fatal> {
+    /// Waits until the primary lists this instance as a learner or a voter. Meanwhile yields the
+    /// lock to any passive instance that can take over.
+    pub(super) async fn join(&self) -> Result<Enrollment, Stop> {
         let mut backoff = Backoff::new(FIRST_WAIT, LONGEST_WAIT);
         loop {
             let request = look_up_and_publish(self.peers, self.context.board());
-            let Some(lookup) = self.context.unless_stopped(request).await else {
-                return Ok(None);
-            };
+            let lookup = self
+                .context
+                .unless_stopped(request)
+                .await
+                .ok_or(Stop::Cancelled)?;
             if let Err(JoinError::NoAnswer(_) | JoinError::NotDiscovered(_)) = &lookup
                 && let Some(Some(found)) = self
                     .context
                     .unless_stopped(self.find_through_inbound_peers())
                     .await
             {
-                return Ok(Some(found));
+                return Ok(found);
             }
+            let is_unlisted = matches!(lookup, Ok(Lookup::NotListed { .. }));
             let waiting_for = match lookup {
-                Ok(Lookup::Found(found)) if found.versions.is_some() => return Ok(Some(found)),
+                Ok(Lookup::Found(found)) if found.versions.is_some() => return Ok(found),
                 Ok(Lookup::Found(_)) => "no member of the primary reports its etcd version".into(),
                 // The previously active instance has had the voter removed.
                 Ok(Lookup::NotListed { .. }) if *self.transport.is_voter().borrow() => {
                     let why = "it had been promoted to a voter".to_owned();
-                    return Err(removed(&self.context.config, &self.transport, why).await);
+                    return Err(removed(&self.context.config, &self.transport, why)
+                        .await
+                        .into());
                 }
                 Ok(Lookup::NotListed { cluster, members }) => {
                     let advice = async {
@@ -109,26 +116,26 @@ impl ActiveLearner<'_> {
                             }
                         }
                     };
-                    match self.context.unless_stopped(advice).await {
-                        Some(advice) => advice,
-                        None => return Ok(None),
-                    }
+                    self.context
+                        .unless_stopped(advice)
+                        .await
+                        .ok_or(Stop::Cancelled)?
                 }
-                Err(JoinError::Voter { found, .. }) => return Ok(Some(*found)),
+                Err(JoinError::Voter { found, .. }) => return Ok(*found),
                 Err(error) => match join_cause(&error) {
-                    Some(cause) => return Err(Fatal::new(cause, error)),
+                    Some(cause) => return Err(Fatal::new(cause, error).into()),
                     None => error.to_message(),
                 },
             };
             self.context.cannot_join(&waiting_for);
-            if self
-                .context
+            if is_unlisted && self.context.board().checks.borrow().others.can_take_over {
+                tracing::info!("releasing the lock, because a passive instance can take over");
+                return Err(Stop::Yield);
+            }
+            self.context
                 .unless_stopped(sleep(backoff.next_wait()))
                 .await
-                .is_none()
-            {
-                return Ok(None);
-            }
+                .ok_or(Stop::Cancelled)?;
         }
     }
 

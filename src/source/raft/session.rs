@@ -37,7 +37,7 @@ impl<'a> RaftSession<'a> {
         learner: ActiveLearner<'a>,
         inbox: mpsc::Receiver<Inbound>,
     ) -> Result<Self, Stop> {
-        let joined = learner.join().await?.ok_or(Stop::Cancelled)?;
+        let joined = learner.join().await?;
         let transport = &learner.transport;
         transport.set_identity(joined.identity, joined.members.clone(), joined.versions);
         // From now on, the contact with the leader shows whether the peer URLs respond.

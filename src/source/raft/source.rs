@@ -24,6 +24,8 @@ use crate::status::{self, Phase};
 
 /// How often a passive instance checks that the primary lists its URL.
 const CHECK_URL_EVERY: Duration = Duration::from_secs(30);
+/// After `attach`, this instance may be the only one that can replicate.
+const CHECK_MISSING_URL_EVERY: Duration = Duration::from_secs(3);
 
 pub(in crate::source) struct RaftSource {
     /// The context of the process, not that of a session.
@@ -127,8 +129,11 @@ impl RaftSource {
             {
                 tracing::warn!("this passive instance would be unable to take over: {why}");
             }
+            let period = blocker
+                .as_ref()
+                .map_or(CHECK_URL_EVERY, |_| CHECK_MISSING_URL_EVERY);
             board.takeover_blocker.send_replace(blocker);
-            sleep(CHECK_URL_EVERY).await;
+            sleep(period).await;
         }
     }
 }

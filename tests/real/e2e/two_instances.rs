@@ -147,7 +147,8 @@ async fn dead_lock_holder_is_replaced_early_and_restarts_as_passive() -> Result<
 async fn instance_that_cannot_join_hands_over_the_lock() -> Result<()> {
     let (primary, mut standby) = clusters(secured(Version::V3_7), secured(Version::V3_4)).await?;
     let builder = || Syncer::builder(&primary, &standby);
-    let [one, two] = [builder()?, builder()?].map(|builder| builder.args(["--lock-ttl=2s"]));
+    let one = builder()?.args([LONG_LOCK]);
+    let two = builder()?.args(["--lock-ttl=2s"]);
     primary.add_learner(&two.peer_url()).await?;
     let mut one = one.spawn()?;
     one.wait_status("the first instance has the lock", PATIENCE, |status| {
