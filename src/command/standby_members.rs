@@ -31,7 +31,8 @@ pub(crate) fn find_divergence(members: &MemberClients) -> BoxFuture<'_, Option<M
             .into_iter()
             .map(Cluster::endpoint)
             .join(", ");
-        let (ahead, revision) = (highest.member.endpoint(), highest.revision);
+        let ahead = highest.member.endpoint();
+        let revision = highest.revision;
         (!urls.is_empty()).then(|| {
             message![
                 "THE STANDBY'S MEMBERS HAVE DIFFERENT DATA: {ahead} has revision {revision}, which \

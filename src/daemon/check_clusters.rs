@@ -395,7 +395,8 @@ async fn primary_access(primary: &ClusterConfig, config: &Config, control: &Cont
 fn renamed_user(standby: &ClusterConfig) -> Option<Message> {
     let current = standby.session.certificate_user()?;
     (standby.access == StandbyLogin::Certificate && current != standby.user).then(|| {
-        let (new, old) = (current.in_quotes(), standby.user.in_quotes());
+        let new = current.in_quotes();
+        let old = standby.user.in_quotes();
         message![
             "the new certificate for the standby logs in as {new}, but this instance still keeps \
              the user {old} there",

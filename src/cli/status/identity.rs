@@ -16,7 +16,8 @@ impl Expected {
     /// `endpoints`.
     pub(super) fn mismatch(&self, stream: &str, endpoints: &[String]) -> Option<Message> {
         if let Some(expected) = self.stream.as_ref().filter(|expected| *expected != stream) {
-            let (found, expected) = (stream.in_quotes(), expected.in_quotes());
+            let found = stream.in_quotes();
+            let expected = expected.in_quotes();
             return Some(message!["runs stream {found}, not {expected}"]);
         }
         let is_used = |url: &String| endpoints.iter().any(|used| address(used) == address(url));
