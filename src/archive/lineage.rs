@@ -9,6 +9,7 @@ use super::note::{Course, Link, Note, Origin, Relation};
 use super::object::{Object, Segment, Timeline};
 use super::range::Range;
 use super::time::{SEGMENT_STEP_MAX, Timestamp, UPLOAD_DELAY_MAX};
+use crate::etcd::ids::Revision;
 
 /// A time that cannot be restored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
@@ -52,6 +53,36 @@ impl Catalog {
             }
             None => branch.relation == Relation::Promoted || !self.is_fork(&branch),
         }
+    }
+
+    pub(super) fn has_promoted_successor(&self, predecessor: Timeline) -> bool {
+        let members = self.members_of(predecessor);
+        let mut links = self
+            .timelines()
+            .into_iter()
+            .flat_map(|timeline| self.links_before(timeline));
+        links.any(|link| members.contains(&link.predecessor) && link.relation == Relation::Promoted)
+    }
+
+    /// A replaced primary may be archived again before an operator chooses it. This link keeps its
+    /// branch from losing against the earlier promotion. `opened` is its `open` key's revision.
+    pub(super) fn link_of_chosen_primary(&self, own: Timeline, opened: Revision) -> Option<Note> {
+        let lineage = self.lineage(own).into_iter();
+        let mut of_cluster = lineage.take_while(|group| group.cluster == own.cluster);
+        of_cluster.find_map(|timeline| {
+            let link = self.link(timeline)?;
+            let members = self.members_of(timeline).into_iter();
+            let bases = members.flat_map(|member| self.bases_of(member));
+            let start = bases.map(|base| base.content.revision).min()?;
+            let is_outdated = opened > start
+                && link.relation != Relation::Promoted
+                && self.has_promoted_successor(link.predecessor);
+            let origin = Origin::Follows(Link {
+                relation: Relation::Promoted,
+                ..link
+            });
+            is_outdated.then_some(Note::Link { timeline, origin })
+        })
     }
 
     /// A primary that has lost its data may be archived again before its standby is promoted. These

@@ -242,6 +242,32 @@ fn a_promoted_branch_wins_and_any_other_fork_is_ambiguous() {
     }
 }
 
+#[test]
+fn a_replaced_branch_stops_losing_once_it_is_chosen() {
+    let mut catalog = Catalog {
+        bases: [base(0, 1), base(2, 5), base(3, 9)].into(),
+        notes: [
+            link(2, Relation::SameCluster, 0),
+            link(3, Relation::SameCluster, 2),
+        ]
+        .into(),
+        ..Catalog::default()
+    };
+    let correction =
+        |catalog: &Catalog, opened| catalog.link_of_chosen_primary(timeline(3), Revision(opened));
+    assert_eq!(correction(&catalog, 6), None);
+
+    catalog.bases.insert(base(1, 1));
+    catalog.notes.insert(link(1, Relation::Promoted, 0));
+    assert_eq!(correction(&catalog, 5), None);
+    assert!(catalog.replaces(timeline(1), timeline(3)));
+
+    catalog.notes.insert(correction(&catalog, 6).unwrap());
+    assert_eq!(correction(&catalog, 6), None);
+    let refusal = catalog.choose(Target::Latest).unwrap_err();
+    assert_eq!(refusal.message.id(), Some("timeline-ambiguous"));
+}
+
 fn watch_base(revision: u64, time: u64) -> Object<Base> {
     let content = Base {
         time: Timestamp(time),

@@ -66,7 +66,7 @@ pub(in crate::archive) async fn find_origin(
                 .iter()
                 .any(|record| may_be_watch_of(catalog, record, predecessor));
         // The record outlives the promotion, and is also in every copy of the promoted cluster.
-        if may_be_primary && !has_promoted_successor(catalog, predecessor) {
+        if may_be_primary && !catalog.has_promoted_successor(predecessor) {
             let link = link(Relation::Promoted);
             if is_named {
                 return Ok(Origin::Follows(link));
@@ -283,7 +283,7 @@ fn logs_beside(
 /// A record names a log, which may never have had a base beside a watch.
 fn may_be_watch_of(catalog: &Catalog, record: &Checkpoint, timeline: Timeline) -> bool {
     let is_replaced_primary = catalog.link(timeline).is_some_and(|link| {
-        link.relation == Relation::SameCluster && has_promoted_successor(catalog, link.predecessor)
+        link.relation == Relation::SameCluster && catalog.has_promoted_successor(link.predecessor)
     });
     record.primary == timeline.cluster
         && !is_replaced_primary
@@ -314,15 +314,6 @@ fn is_of_earlier_move(catalog: &Catalog, record: &Checkpoint, timeline: Timeline
         && earlier.any(|group| has_replaced_primary(group) && starts_later(group))
 }
 
-fn has_promoted_successor(catalog: &Catalog, predecessor: Timeline) -> bool {
-    let members = catalog.members_of(predecessor);
-    let mut links = catalog
-        .timelines()
-        .into_iter()
-        .flat_map(|timeline| catalog.links_before(timeline));
-    links.any(|link| members.contains(&link.predecessor) && link.relation == Relation::Promoted)
-}
-
 /// A replaced cluster that an operator has chosen again must not lose against the earlier
 /// promotion. `old` is the last state of `predecessor`.
 fn relation_to_own_past(
@@ -335,7 +326,7 @@ fn relation_to_own_past(
         meta.modified > old.position().revision
             && reserved::stream_of(key).is_some_and(|stream| reserved::open_key(stream) == key)
     });
-    if was_chosen_since && has_promoted_successor(catalog, predecessor) {
+    if was_chosen_since && catalog.has_promoted_successor(predecessor) {
         Relation::Promoted
     } else {
         Relation::SameCluster

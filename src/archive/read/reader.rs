@@ -113,8 +113,11 @@ impl Reader {
 
     /// Does without a damaged object if others lead to the same state.
     pub(super) async fn replay_to(&self, target: Target) -> Result<Replayed, Fatal> {
-        let timeline = self.catalog.choose(target)?.range.timeline();
-        self.warn_of_other_clusters(timeline);
+        let chosen = self.catalog.choose(target)?.range;
+        self.warn_of_other_clusters(chosen.timeline());
+        if target == Target::Latest {
+            self.warn_of_later_branch(&chosen);
+        }
         let mut catalog = Cow::Borrowed(&self.catalog);
         loop {
             let failure = match self.read(&catalog, target).await {
@@ -137,6 +140,23 @@ impl Reader {
             }
             let why = failure.error.message.cause();
             tracing::warn!("{why}; starting again without that object");
+        }
+    }
+
+    /// The clients may have returned to a replaced primary without a link that shows it.
+    fn warn_of_later_branch(&self, chosen: &Range<'_>) {
+        let ancestry = self.catalog.ancestry(chosen.timeline());
+        let later = self.catalog.ranges().into_iter().rfind(|other| {
+            other.until > chosen.until
+                && !ancestry.contains(&other.timeline())
+                && self.catalog.replaces(chosen.timeline(), other.timeline())
+        });
+        if let Some(other) = later.as_ref().map(Range::timeline) {
+            let warning = message![
+                "WARNING: a replaced primary was archived after this state",
+                hint = "if that cluster has had the clients since, pass --timeline={other}"
+            ];
+            tracing::warn!("{warning}");
         }
     }
 

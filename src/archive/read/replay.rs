@@ -24,6 +24,7 @@ use crate::etcd::pb::archivepb::Record;
 use crate::exit::{Cause, Fatal};
 use crate::pipeline::VersionRange;
 use crate::pipeline::entry::{Entry, Op};
+use crate::pipeline::reserved;
 use crate::pipeline::resolve::{Change, Position, UnknownUsers};
 use crate::text::{Message, ToMessage};
 
@@ -134,6 +135,12 @@ impl Replay {
 
     pub(in crate::archive) fn index(&self) -> RaftIndex {
         self.past.state.position().index
+    }
+
+    /// The revision at which the cluster was last made the primary.
+    pub(in crate::archive) fn opened(&self) -> Option<Revision> {
+        let key = reserved::open_key(&self.loader.store.stream);
+        self.past.state.key(&key).map(|open| open.modified)
     }
 
     /// `log` is in log order, and may start before the state's index.

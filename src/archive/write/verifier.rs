@@ -11,7 +11,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::inventory::Inventory;
 use super::status::{Restorable, Task};
-use crate::archive::note::Origin;
+use crate::archive::note::{Note, Origin};
 use crate::archive::object::{Base, Object, Segment};
 use crate::archive::range::Range;
 use crate::archive::read::{Loader, Replay, Until};
@@ -58,6 +58,10 @@ impl Verifier {
         loop {
             changes.mark_unchanged();
             timelines.mark_unchanged();
+            if let Some(note) = self.corrected_link() {
+                let stored = self.inventory.store_link(note).await;
+                self.report(stored);
+            }
             let unread = self.review();
             if let Some(replay) = self.current.as_mut().filter(|_| !unread.is_empty()) {
                 match replay.roll(&unread.iter().collect_vec(), Until::End).await {
@@ -85,6 +89,13 @@ impl Verifier {
                 Err(failure) => self.report(self.inventory.learn_from(failure).await),
             }
         }
+    }
+
+    /// A link is derived from a first base, so only the verified state shows a later promotion.
+    fn corrected_link(&self) -> Option<Note> {
+        let replay = self.current.as_ref()?;
+        let catalog = self.inventory.catalog.borrow();
+        catalog.link_of_chosen_primary(replay.base.timeline, replay.opened()?)
     }
 
     async fn handle_failed_roll(&mut self, failure: ReadError) {

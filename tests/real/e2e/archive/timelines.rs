@@ -183,3 +183,30 @@ async fn a_move_is_linked_although_the_new_learners_log_has_no_base() -> Result<
     sites.report("switch --to berlin").await?;
     assert_linked_as(&outdated, &sites[Berlin], "promoted").await
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_old_primary_that_is_archived_before_it_is_chosen_starts_a_history() -> Result<()> {
+    let archive = Archive::in_directory()?;
+    let mut sites = Box::pin(archived_sites(&archive)).await?;
+    sites.wait_replicating(Paris).await?;
+    archive.wait_for(&sites[Paris]).await?;
+    sites[Paris].kill(0)?;
+    sites.report("promote --to berlin").await?;
+    archive.wait_for(&sites[Berlin]).await?;
+    sites.kill_instance(0);
+    sites[Berlin].kill(0)?;
+    sites[Paris].restart(0).await?;
+    let _syncer = archive.watch(&sites[Paris], None).await?;
+    let restore = ["restore", "latest.db", "--force"];
+    eventually("paris is a replaced branch", PATIENCE, async || {
+        let warnings = String::from_utf8(archive.run(&restore).await?.stderr)?;
+        assert_contains_all(&warnings, &["a replaced primary"])
+    })
+    .await?;
+
+    sites.report("promote --to paris --as-is").await?;
+    eventually("berlin no longer wins", PATIENCE, async || {
+        assert_fails(&archive.run(&restore).await?, 1, "timeline-ambiguous")
+    })
+    .await
+}
