@@ -39,7 +39,8 @@ struct Form {
 
 pub(super) struct Clients {
     builder: AmazonS3Builder,
-    http: HttpClient,
+    is_http: bool,
+    ca_file: Option<String>,
     prefix: Path,
     virtual_host: Option<Url>,
     variables: Variables,
@@ -47,8 +48,10 @@ pub(super) struct Clients {
     state: Mutex<State>,
 }
 
-#[derive(Default)]
 struct State {
+    http: HttpClient,
+    /// The last content of the CA file. `None` if it was unreadable, or if there is no such file.
+    ca_content: Option<Vec<u8>>,
     /// `None` until a request has succeeded.
     accepted: Option<Form>,
     built: BTreeMap<(Form, Patience), Arc<dyn ObjectStore>>,
@@ -102,12 +105,18 @@ impl Clients {
             builder: builder
                 .with_bucket_name(&bucket.name)
                 .with_allow_http(is_http),
-            http: http::client(is_http, ca_file)?,
+            is_http,
+            ca_file: ca_file.cloned(),
             prefix,
             virtual_host: endpoint.and_then(|url| virtual_host(url, &bucket.name)),
             variables: settings,
             file,
-            state: Mutex::default(),
+            state: Mutex::new(State {
+                ca_content: content_of(ca_file),
+                http: http::client(is_http, ca_file)?,
+                accepted: None,
+                built: BTreeMap::new(),
+            }),
         };
         let built = clients.client(&Form::default(), Patience::Brief);
         built.map_err(|error| with_causes(&error))?;
@@ -165,11 +174,13 @@ impl Clients {
         patience: Patience,
     ) -> object_store::Result<Arc<dyn ObjectStore>> {
         let key = (form.clone(), patience);
-        if let Some(client) = self.state().built.get(&key) {
+        let mut state = self.state();
+        self.reload_ca(&mut state);
+        if let Some(client) = state.built.get(&key) {
             return Ok(Arc::clone(client));
         }
         let connector = Connector {
-            client: self.http.clone(),
+            client: state.http.clone(),
             patience,
         };
         let mut builder = self
@@ -184,12 +195,33 @@ impl Clients {
             builder = builder.with_checksum_algorithm(Checksum::SHA256);
         }
         let client = Arc::new(PrefixStore::new(builder.build()?, self.prefix.clone()));
-        Ok(Arc::clone(self.state().built.entry(key).or_insert(client)))
+        Ok(Arc::clone(state.built.entry(key).or_insert(client)))
+    }
+
+    fn reload_ca(&self, state: &mut State) {
+        let content = content_of(self.ca_file.as_ref());
+        if content == state.ca_content {
+            return;
+        }
+        state.ca_content = content;
+        match http::client(self.is_http, self.ca_file.as_ref()) {
+            Ok(http) => {
+                state.http = http;
+                state.built.clear();
+                tracing::info!("reloaded the CA of the archive's store");
+            }
+            Err(error) => tracing::warn!("keeping the previous CA of the archive's store: {error}"),
+        }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Only detects a change. `http::client` reports why a file is unreadable.
+fn content_of(ca_file: Option<&String>) -> Option<Vec<u8>> {
+    std::fs::read(ca_file?).ok()
 }
 
 fn with_endpoint(builder: AmazonS3Builder, endpoint: &Url) -> AmazonS3Builder {

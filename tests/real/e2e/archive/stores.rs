@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use etcd_syncer::archive::{Location, Store};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
 use rustls::pki_types::PrivatePkcs8KeyDer;
 use tokio::net::{TcpListener, TcpStream};
@@ -93,6 +94,20 @@ async fn virtual_hosts_and_a_self_signed_certificate_are_accepted() -> Result<()
             1,
             outcome,
         )?;
+    }
+
+    // An open store adopts a renewed CA, and keeps it while the file is invalid.
+    let ca_file = directory.path().join("ca.crt");
+    let url = format!(
+        "{}&ca-file={}",
+        s3.url_via(&other.endpoint),
+        ca_file.display()
+    );
+    let store = Store::open(&Location::parse(&url).unwrap(), STREAM).unwrap();
+    ensure!(store.list().await.is_err());
+    for content in [other.certificate.as_str(), ""] {
+        std::fs::write(&ca_file, content)?;
+        store.list().await?;
     }
     Ok(())
 }
