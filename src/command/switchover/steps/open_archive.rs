@@ -12,7 +12,7 @@ use crate::command::switchover::context::clusters::Clusters;
 use crate::command::switchover::report::promotion::ArchiveEnd;
 use crate::etcd::ids::Revision;
 use crate::exit::{Cause, Fatal};
-use crate::ledger::checkpoint::Checkpoint;
+use crate::ledger::checkpoint::{Checkpoint, RecordedLearner};
 use crate::text::{Command, Message, message};
 
 /// The limits are short, because clients are waiting. A store that has responded once may have
@@ -251,12 +251,18 @@ pub(super) fn unchecked_warning(
     checkpoint: &Checkpoint,
     error: &Fatal,
 ) -> Message {
-    let has_log = checkpoint.source.traits().has_raft_index;
     message![
         "cannot tell whether the archive has writes that the standby lacks: ",
         error.message.cause(),
-        restore_hint(clusters, has_log.then(|| timeline_of(checkpoint)), None)
+        restore_hint(clusters, known_log(checkpoint), None)
     ]
+}
+
+/// Without the learner's ID, as in a seed that has replicated nothing, only the store has the name.
+fn known_log(checkpoint: &Checkpoint) -> Option<Timeline> {
+    let has_log = checkpoint.source.traits().has_raft_index;
+    let has_learner = matches!(checkpoint.member, RecordedLearner::Member(_));
+    (has_log && has_learner).then(|| timeline_of(checkpoint))
 }
 
 /// The hint is empty if the archive's options are invalid, which the warning then says.
@@ -297,8 +303,23 @@ pub(super) fn restore_hint(
 mod tests {
     use super::*;
     use crate::archive::Timestamp;
-    use crate::etcd::ids::{ClusterId, RaftIndex};
+    use crate::etcd::ids::{ClusterId, MemberId, RaftIndex};
     use crate::pipeline::scope::Prefixes;
+
+    #[test]
+    fn a_timeline_is_suggested_only_if_its_learner_is_recorded() {
+        for (member, is_known) in [
+            (RecordedLearner::None, false),
+            (RecordedLearner::Diverged, false),
+            (RecordedLearner::Member(MemberId(2)), true),
+        ] {
+            let checkpoint = Checkpoint {
+                member,
+                ..Checkpoint::initial(ClusterId(1), [0; 32], Prefixes::default())
+            };
+            assert_eq!(known_log(&checkpoint).is_some(), is_known, "{member:?}");
+        }
+    }
 
     #[tokio::test(start_paused = true)]
     async fn a_failover_waits_briefly_and_only_for_an_upload_that_it_needs() {
