@@ -15,7 +15,7 @@ use super::kept_base::KeptBase;
 use super::recording::Recording;
 use super::snapshot_rate_limit::Pace;
 use super::spool::{Closing, Spool};
-use super::spool_file::{SpoolFile, SpooledWrites, StoredSegment};
+use super::spool_file::{Counted, SpoolFile, SpooledWrites, StoredSegment};
 use super::status::{ArchiveStatus, Task};
 use crate::archive::range::Range;
 use crate::archive::read::Loader;
@@ -274,7 +274,7 @@ impl Archiver {
 
 /// For each timeline, the writes that wait for their upload in `data_dir`. An instance may be
 /// running.
-pub fn last_spooled(data_dir: &Path) -> io::Result<Vec<SpooledWrites>> {
+pub fn last_spooled(data_dir: &Path, counted: Counted) -> io::Result<Vec<SpooledWrites>> {
     let directory = data_dir.join(SPOOL_DIRECTORY);
     let mut found: Vec<SpooledWrites> = Vec::new();
     if !directory.try_exists()? {
@@ -286,7 +286,7 @@ pub fn last_spooled(data_dir: &Path) -> io::Result<Vec<SpooledWrites>> {
         if found.iter().any(|later| later.timeline == timeline) {
             continue;
         }
-        match file.writes(kept.iter().any(|base| base.timeline == timeline)) {
+        match file.writes(kept.iter().any(|base| base.timeline == timeline), counted) {
             Ok(writes) => found.extend(writes),
             // The file has just been uploaded.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
@@ -309,7 +309,7 @@ mod tests {
     use crate::etcd::pb::{etcdpb, raftpb};
 
     #[test]
-    fn a_login_after_the_last_write_does_not_count_as_spooled() {
+    fn a_spooled_login_never_counts_and_a_membership_change_only_on_request() {
         let data_dir = tempfile::tempdir().unwrap();
         let spool = data_dir.path().join(SPOOL_DIRECTORY);
         fs::create_dir(&spool).unwrap();
@@ -328,22 +328,37 @@ mod tests {
             authenticate: Some(Default::default()),
             ..request
         };
-        let entries = (6..)
-            .zip([put, login])
-            .map(|(index, request)| raftpb::Entry {
-                index,
-                data: request.encode_to_vec().into(),
-                ..Default::default()
-            });
+        let entries =
+            [6, 7, 9]
+                .into_iter()
+                .zip([put, login.clone(), login])
+                .map(|(index, request)| raftpb::Entry {
+                    index,
+                    data: request.encode_to_vec().into(),
+                    ..Default::default()
+                });
+        let added = raftpb::ConfChange {
+            node_id: 2,
+            ..Default::default()
+        };
+        let membership_change = raftpb::Entry {
+            r#type: 1,
+            index: 8,
+            data: added.encode_to_vec().into(),
+            ..Default::default()
+        };
+        let mut entries = Vec::from_iter(entries);
+        entries.insert(2, membership_change);
         let record = Record {
             after: 5,
-            entries: entries.collect(),
+            entries,
             ..Record::default()
         };
         let name = "0_8cc9da78b36d1115-ca3bace83d7c593e_3.6.1_3.6.1";
         fs::write(spool.join(name), record.framed()).unwrap();
-        let spooled = last_spooled(data_dir.path()).unwrap();
-        assert_eq!(spooled[0].last, RaftIndex(6));
+        let last = |counted| last_spooled(data_dir.path(), counted).unwrap()[0].last;
+        assert_eq!(last(Counted::Data), RaftIndex(6));
+        assert_eq!(last(Counted::DataAndMembership), RaftIndex(8));
     }
 
     #[test]
@@ -352,7 +367,7 @@ mod tests {
         let spool = data_dir.path().join(SPOOL_DIRECTORY);
         fs::create_dir(&spool).unwrap();
         let ends = || {
-            let segments = last_spooled(data_dir.path()).unwrap();
+            let segments = last_spooled(data_dir.path(), Counted::Data).unwrap();
             Vec::from_iter(segments.iter().map(|segment| segment.last.0))
         };
         let timeline = Timeline::of_watch(ClusterId(1), 1);

@@ -43,7 +43,7 @@ pub use current_primary::{
 pub use fetch_base::{Applied, SnapshotMember, Snapshots};
 pub use live_primary::{Identity, LivePrimary, choose_member};
 pub use recorder::{LogSource, Recorder};
-pub use spool_file::SpooledWrites;
+pub use spool_file::{Counted, SpooledWrites};
 pub use status::{ArchiveStatus, Restorable};
 pub use tasks::{run, start};
 pub use watch_position::WatchPosition;

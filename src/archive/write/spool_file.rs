@@ -13,7 +13,7 @@ use crate::archive::time::Timestamp;
 use crate::etcd::ids::RaftIndex;
 use crate::etcd::pb::archivepb::Record;
 use crate::pipeline::VersionRange;
-use crate::pipeline::entry::{self, Committed};
+use crate::pipeline::entry::{self, Committed, Op};
 use crate::pipeline::resolve::may_change_data;
 
 /// What all records of a file have in common.
@@ -42,16 +42,31 @@ pub(super) struct StoredSegment {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SpooledWrites {
     pub timeline: Timeline,
-    /// The last entry or revision that may change data.
+    /// The last entry or revision that counts as a write.
     pub last: RaftIndex,
     /// The arrival of the last record in that write's file.
     pub time: Timestamp,
 }
 
-/// The last entry that may change data. An unknown entry counts as such.
-fn last_write(records: &[Bytes]) -> io::Result<Option<RaftIndex>> {
+/// The entries that count as writes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Counted {
+    /// For a standby, which has its own members.
+    Data,
+    /// For a restore, which prints its commands for the archived members.
+    DataAndMembership,
+}
+
+impl Counted {
+    fn includes(self, op: &Op) -> bool {
+        may_change_data(op) || self == Self::DataAndMembership && matches!(op, Op::ConfChange(_))
+    }
+}
+
+/// An unknown entry counts as a write.
+fn last_write(records: &[Bytes], counted: Counted) -> io::Result<Option<RaftIndex>> {
     let is_harmless = |committed: &Committed| {
-        entry::decode(committed).is_ok_and(|entry| !may_change_data(&entry.op))
+        entry::decode(committed).is_ok_and(|entry| !counted.includes(&entry.op))
     };
     for record in records.iter().rev() {
         let entries = Record::decode(record.clone())?.entries;
@@ -128,7 +143,11 @@ impl SpoolFile {
     }
 
     /// `has_base` is true if a kept base has the writes from before the file's watch.
-    pub(super) fn writes(&self, has_base: bool) -> io::Result<Option<SpooledWrites>> {
+    pub(super) fn writes(
+        &self,
+        has_base: bool,
+        counted: Counted,
+    ) -> io::Result<Option<SpooledWrites>> {
         let records = take_records(&mut fs::read(&self.path)?.into());
         let Some(segment) = self.segment_of(&records)? else {
             return Ok(None);
@@ -137,7 +156,7 @@ impl SpoolFile {
         let written = if timeline.is_watch() {
             (segment.last > segment.after).then_some(segment.last)
         } else {
-            last_write(&records)?
+            last_write(&records, counted)?
         };
         let last = written.or(has_base.then_some(segment.after));
         Ok(last.map(|last| SpooledWrites {

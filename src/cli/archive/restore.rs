@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use super::options::{ReaderArgs, TargetArgs, warn_if_incomplete, warn_of_inexact_users};
 use super::progress::with_progress;
 use crate::archive::read::Reached;
-use crate::archive::write::{SpooledWrites, last_spooled};
+use crate::archive::write::{Counted, SpooledWrites, last_spooled};
 use crate::archive::{Target, Timestamp};
 use crate::cli::initial_cluster::{self, restore_commands};
 use crate::cli::output;
@@ -85,7 +85,7 @@ pub(in crate::cli) fn main(args: &Args, data_dir: Option<&Path>) -> Result<Exit,
 
 fn warn_of_spool(data_dir: &Path, restored: &Reached) {
     let shown = data_dir.display();
-    match last_spooled(data_dir) {
+    match last_spooled(data_dir, Counted::DataAndMembership) {
         Ok(spooled) if spooled.iter().any(|writes| is_later(writes, restored)) => {
             let warning = message![
                 "the file lacks entries that {shown} has not uploaded yet",

@@ -69,7 +69,7 @@ impl<'a> RequestClass<'a> {
     }
 }
 
-/// False if the request cannot change a key, a lease, a user, a role or the membership.
+/// False if the request cannot change a key, a lease, a user or a role.
 #[must_use]
 pub fn may_change_data(op: &Op) -> bool {
     match RequestClass::of(op) {
@@ -83,9 +83,8 @@ pub fn may_change_data(op: &Op) -> bool {
         | RequestClass::LeaseCheckpoint(_)
         | RequestClass::Alarm(_)
         | RequestClass::Range
-        | RequestClass::MemberStarted => false,
-        // The primary state does not include the membership.
-        RequestClass::Nothing(_) => matches!(op, Op::ConfChange(_)),
+        | RequestClass::MemberStarted
+        | RequestClass::Nothing(_) => false,
     }
 }
 

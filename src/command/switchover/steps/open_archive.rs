@@ -6,7 +6,7 @@ use tokio::time::{Instant, sleep};
 
 use super::recover_state::{Candidate, accepts_state, candidates, index_in};
 use crate::archive::read::{LaterWrites, ResponseLimits, Successor, timeline_of};
-use crate::archive::write::{SpooledWrites, last_spooled};
+use crate::archive::write::{Counted, SpooledWrites, last_spooled};
 use crate::archive::{Store, Timeline};
 use crate::command::switchover::context::clusters::Clusters;
 use crate::command::switchover::report::promotion::ArchiveEnd;
@@ -155,7 +155,7 @@ fn read_spool(clusters: &Clusters) -> Result<Vec<SpooledWrites>, Message> {
         return Ok(Vec::new());
     };
     let shown = data_dir.display();
-    last_spooled(data_dir)
+    last_spooled(data_dir, Counted::Data)
         .map_err(|error| message!["cannot check {shown} for pending uploads: {error}"])
 }
 
