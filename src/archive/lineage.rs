@@ -151,6 +151,15 @@ impl Catalog {
             .collect()
     }
 
+    /// A timeline of the newest group in the lineage that had begun by `time`.
+    pub(super) fn ancestor_at(&self, of: Timeline, time: Timestamp) -> Option<Timeline> {
+        let mut begun = self.ranges();
+        // If the clock was set back, a range also has times before its start.
+        begun.retain(|range| range.from() <= time || !range.moments(time).is_empty());
+        let mut ancestry = self.ancestry(of).into_iter();
+        ancestry.find(|timeline| begun.iter().any(|range| range.timeline() == *timeline))
+    }
+
     /// True if a watch that has ended must no longer get its first base, which was taken at `time`.
     ///
     /// Another cluster's later base does not have the watch's writes, so it counts only if the

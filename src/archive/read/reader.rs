@@ -70,6 +70,15 @@ impl Reader {
         })
     }
 
+    /// If the chosen timeline began after `time`, chooses its predecessor of that time instead.
+    /// What a predecessor has recorded beside the chosen timeline is not part of its history.
+    pub fn go_back_to(&mut self, chosen: Timeline, time: Timestamp) -> Result<(), Fatal> {
+        let mut catalog = self.whole_catalog().clone();
+        catalog.keep_only(catalog.ancestor_at(chosen, time).unwrap_or(chosen))?;
+        self.catalog = catalog;
+        Ok(())
+    }
+
     #[must_use]
     pub fn progress(&self) -> Arc<Progress> {
         Arc::clone(&self.loader.progress)

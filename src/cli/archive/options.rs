@@ -12,7 +12,7 @@ use crate::exit::{Cause, Fatal};
 
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct ReaderArgs {
-    /// Use only the history that this timeline belongs to.
+    /// Use this timeline instead of the latest one.
     #[arg(long, value_name = "ID", value_parser = Timeline::parse)]
     pub(super) timeline: Option<Timeline>,
     /// Evaluate entries as this etcd version does. [default: the recorded versions]

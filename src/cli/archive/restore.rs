@@ -51,14 +51,30 @@ pub(in crate::cli) fn main(args: &Args, data_dir: Option<&Path>) -> Result<Exit,
     initial_cluster::check(&args.initial_cluster)?;
     let runtime = crate::cli::runtime()?;
     let file = &args.output;
-    let reader = runtime.block_on(args.reader.open())?;
+    let mut reader = runtime.block_on(args.reader.open())?;
     let target = args.target.target().unwrap_or(Target::Latest);
+    if let (Some(timeline), Target::Time(time)) = (args.reader.timeline, target) {
+        reader.go_back_to(timeline, time)?;
+    }
     let restored = runtime.block_on(with_progress(
         &reader,
         restore(&reader, target, file, args.force),
     ))?;
     if let Some(data_dir) = data_dir.filter(|_| target == Target::Latest) {
         warn_of_spool(data_dir, &restored.at);
+    }
+    if let Some(successor) = reader.replacement_of(restored.at.timeline.cluster) {
+        let mut note = message![
+            "NOTE: this state is that of a former primary, and has no writes of its successor, \
+             cluster {successor}"
+        ];
+        if args.initial_cluster.is_empty() {
+            note = note.with_hint(
+                "the commands are for the former primary's members; for others, pass \
+                 --initial-cluster",
+            );
+        }
+        tracing::warn!("{note}");
     }
     let members = if args.initial_cluster.is_empty() {
         &restored.members

@@ -129,6 +129,27 @@ async fn archived_sites(archive: &Archive) -> Result<NamedSites> {
     Ok(sites)
 }
 
+/// After a move, the new timeline leads back to the archive's first state.
+async fn assert_restores_former_primary(archive: &Archive) -> Result<()> {
+    let listing = archive.json(&["archive"]).await?;
+    let latest = listing["latest"][0].as_str().context("no timeline")?;
+    let start = listing["ranges"][0]["from"].as_str().context("no range")?;
+    let restore = [
+        "restore",
+        "former.db",
+        "--timeline",
+        latest,
+        "--until-time",
+        start,
+    ];
+    let output = archive.run(&restore).await?;
+    ensure!(output.status.success(), "{output:?}");
+    assert_contains_all(
+        &String::from_utf8(output.stderr)?,
+        &["former primary", "--initial-cluster"],
+    )
+}
+
 /// Archives `cluster` until the archive has a link with this relation.
 async fn assert_linked_as(archive: &Archive, cluster: &Cluster, relation: &str) -> Result<()> {
     let _syncer = archive.watch(cluster, None).await?;
@@ -158,6 +179,7 @@ async fn a_restore_to_a_time_before_a_failback_is_not_linked_as_a_promotion() ->
     sites.report("switch --to berlin").await?;
     archive.wait_for(&sites[Berlin]).await?;
     archive.json(&["restore", "copy.db"]).await?;
+    assert_restores_former_primary(&archive).await?;
     sites.report("rejoin paris").await?;
     sites.wait_protected(Berlin).await?;
     sites.report("switch --to paris").await?;
