@@ -123,7 +123,13 @@ impl Cluster {
 
     /// Reads one key, linearizably.
     pub async fn read(&self, key: &[u8]) -> Result<Option<StoredValue>, Failure> {
-        let mut answer = self.get_large(key, GetOptions::new()).await?;
+        self.read_at(key, 0).await
+    }
+
+    /// Reads one key as it was at `revision`. Revision 0 is the current one.
+    pub async fn read_at(&self, key: &[u8], revision: i64) -> Result<Option<StoredValue>, Failure> {
+        let options = GetOptions::new().with_revision(revision);
+        let mut answer = self.get_large(key, options).await?;
         Ok(answer.take_kvs().into_iter().next().map(|kv| {
             let mod_revision = kv.mod_revision();
             StoredValue {

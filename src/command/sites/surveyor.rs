@@ -4,7 +4,6 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use etcd_client::GetOptions;
 use futures_util::future::{self, BoxFuture, FutureExt as _};
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use tokio::time::{sleep, timeout};
@@ -247,9 +246,8 @@ pub(super) async fn value_at(
     key: Bytes,
     revision: i64,
 ) -> Result<Option<Bytes>, Failure> {
-    let options = GetOptions::new().with_revision(revision);
-    let found = member.get_large(&key, options).await?.take_kvs().pop();
-    Ok(found.map(|found| Bytes::copy_from_slice(found.value())))
+    let found = member.read_at(&key, revision).await?;
+    Ok(found.map(|found| found.value))
 }
 
 /// The latest `open` at 1, 2, 4, ... revisions before `revision`. The reads are concurrent, because

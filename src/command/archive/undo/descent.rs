@@ -3,7 +3,6 @@
 //! The cluster ID alone is none, because an emptied cluster gets its old ID again, and clusters
 //! from one template share one.
 
-use etcd_client::{GetOptions, Txn, TxnOp, TxnOpResponse};
 use itertools::Itertools as _;
 
 use super::live_keys::look_up;
@@ -94,23 +93,16 @@ pub async fn descends(
 async fn had_wanted_values(undo: &Undo, cluster: &Cluster) -> Result<bool, Fatal> {
     for item in undo.items.iter().take(SAMPLE_KEYS) {
         let revision = item.wanted.modified.max(undo.at.revision);
-        let read = TxnOp::get(
-            &*item.key,
-            Some(GetOptions::new().with_revision(revision.0)),
-        );
-        let response = match cluster.txn(&Txn::new().and_then([read])).await {
-            Ok(response) => response.op_responses().pop(),
+        let found = match cluster.read_at(&item.key, revision.0).await {
+            Ok(found) => found,
             // The revision is compacted, or the cluster has not reached it.
             Err(Failure::AlreadyDone(_) | Failure::Refused(_)) => None,
             Err(failure) if failure.is_access_denied() => None,
             Err(failure) => return Err(cluster.fatal("read", &failure)),
         };
-        let Some(TxnOpResponse::Get(found)) = response else {
-            return Ok(false);
-        };
-        let is_archived = found.kvs().first().is_some_and(|old| {
-            old.mod_revision() == item.wanted.modified.0
-                && undo.past.state.digest_key().digest(old.value()) == item.wanted.digest
+        let is_archived = found.is_some_and(|old| {
+            old.mod_revision == item.wanted.modified.0
+                && undo.past.state.digest_key().digest(&old.value) == item.wanted.digest
         });
         if !is_archived {
             return Ok(false);
