@@ -55,7 +55,7 @@ impl Phase {
         }
     }
 
-    pub(super) fn is_passive(&self) -> bool {
+    pub(crate) fn is_passive(&self) -> bool {
         matches!(self, Self::Waiting(_))
     }
 }
