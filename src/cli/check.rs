@@ -154,7 +154,11 @@ pub(super) fn main(args: Args, connections: &mut Connections) -> Result<Exit, Fa
             .map_err(cannot_tell)?;
     }
     bar.finish_and_clear();
-    for problem in &mut report.ledger {
+    let omissions = report
+        .not_compared
+        .iter_mut()
+        .chain(&mut report.passwords_not_compared);
+    for problem in omissions.chain(&mut report.ledger) {
         *problem = connections.complete(problem);
     }
     output::print(&report, args.json, |report, out| {

@@ -243,11 +243,14 @@ impl Connections {
     /// options that the text mentions, which such a file rejects.
     #[must_use]
     pub fn complete(&self, message: &(impl ToMessage + ?Sized)) -> Message {
-        let message = message.to_message();
-        message.map(
-            |text| self.with_site_options(text),
-            |command| self.connect(command),
-        )
+        self.rename_options(&message.to_message())
+            .map_commands(|command| self.connect(command))
+    }
+
+    /// The part of `complete` that is the same for all streams: it leaves the commands unchanged.
+    #[must_use]
+    pub fn rename_options(&self, message: &Message) -> Message {
+        message.map(|text| self.with_site_options(text), |command| command)
     }
 
     /// How to make the leader send the snapshot that the standby waits for.

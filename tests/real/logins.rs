@@ -178,6 +178,11 @@ async fn a_rejected_password_stops_a_move_before_its_first_change() -> Result<()
     }
     site.a.client().await?.put("later", "", None).await?;
     Box::pin(wait_same_keys_and_values(&site.a, &site.b, PATIENCE)).await?;
+
+    site.adopt_sites()?;
+    let checked = site.try_run(Forward, "check").await?;
+    let text = String::from_utf8([checked.stdout, checked.stderr].concat())?;
+    ensure!(text.contains("sites.b.password-file"), "{text}");
     Ok(())
 }
 

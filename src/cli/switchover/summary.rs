@@ -282,7 +282,7 @@ impl Summary<'_> {
             .forecast
             .caveats
             .iter()
-            .map(|caveat| caveat.text.clone());
+            .map(|caveat| self.connections.rename_options(&caveat.text));
         let locked_out = self.locked_out.iter().map(|user| {
             let user = user.in_quotes();
             message!["user {user} cannot log in to the standby until it gets a new password"]
