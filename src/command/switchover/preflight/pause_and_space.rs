@@ -20,11 +20,11 @@ pub(crate) const SAMPLE_KEYS: usize = 256;
 /// What etcd stores with a key and its value.
 const RECORD_BYTES: u64 = 64;
 
-/// The pause without leased keys, and what each key and each KiB add: see
-/// docs/reference/performance.md.
+/// The pause without leased keys, and what each key and each KiB add. The costs lie between those
+/// on a fast and a slow host: see docs/reference/performance.md.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
-const MICROS_PER_KEY: u64 = 30;
-const MICROS_PER_KIB: u64 = 20;
+const MICROS_PER_KEY: u64 = 45;
+const MICROS_PER_KIB: u64 = 30;
 
 /// The leased keys of one or more streams.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -111,11 +111,12 @@ mod tests {
 
     /// The measurements are those of docs/reference/performance.md.
     #[test]
-    fn the_forecast_is_within_a_fifth_of_the_measured_pauses() {
-        for (keys, bytes_per_key, measured) in [(50_000, 100, 1.8), (30_000, 5_100, 4.0)] {
+    fn the_forecast_is_within_half_of_the_pauses_on_fast_and_slow_hosts() {
+        let pauses = [(50_000, 100, 1.8), (50_000, 100, 3.6), (30_000, 5_100, 4.0)];
+        for (keys, bytes_per_key, measured) in pauses {
             let bytes = keys * bytes_per_key;
             let ratio = LeasedSize { keys, bytes }.pause(0).as_secs_f64() / measured;
-            assert!((0.8..1.2).contains(&ratio), "{keys} keys: {ratio}");
+            assert!((0.66..1.5).contains(&ratio), "{keys} keys: {ratio}");
         }
     }
 
