@@ -119,7 +119,7 @@ async fn a_release_or_a_deletion_during_the_prompt_is_respected() -> Result<()> 
         .txn(Txn::new().and_then([TxnOp::txn(release)]))
         .await?;
     flush_archive(&mut syncer, &primary).await?;
-    let keys = undo(&archive, &primary, &["--until-revision=5", "--dry-run"]).await?;
+    let keys = undo(&archive, &primary, &["--until-revision=7", "--dry-run"]).await?;
     ensure!(keys["lock"] == json!(["/app/leader"]), "{keys}");
     std::fs::write(terminal.directory().join("typed"), "yes\n")?;
     shows(&terminal, "Restored").await?;
