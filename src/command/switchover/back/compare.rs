@@ -16,7 +16,6 @@ use crate::command::temporary_database::TemporaryDatabase;
 use crate::etcd::ids::{LeaseId, MemberId, RaftIndex};
 use crate::etcd::range::KeyRange;
 use crate::exit::Fatal;
-use crate::pipeline::reserved;
 use crate::pipeline::resolve::{Change, PrimaryState};
 use crate::replica::{LedgerParts, promoted_user, state_at};
 use crate::standby::Leases as _;
@@ -110,11 +109,7 @@ impl RejoinOptions {
             .map(|record| record.checkpoint().revision)
             .filter(|revision| revision.0 > 1);
         // The old primary cannot have deleted a key that it never had.
-        let reached = replicated.unwrap_or(old.position().revision);
-        // After the choice, equal revisions of the two clusters belong to different histories.
-        let known_until = current
-            .key(&reserved::open_key(&self.stream))
-            .map_or(reached, |open| open.modified.min(reached));
+        let known_until = replicated.unwrap_or(old.position().revision);
         let never_had = current
             .keys()
             .filter(|(key, meta)| meta.created > known_until && old.key(key).is_none())

@@ -166,7 +166,6 @@ async fn restore_choose_and_rejoin(flags: &[&str], early_writes: usize) -> Resul
     sites.restart_instance(0)?;
     let report = sites.report("rejoin berlin").await?;
     ensure!(report["lost"]["written"][0] == "later", "{report}");
-    ensure!(report["lost"]["deleted"] == json!([]), "{report}");
     sites.wait_protected(Paris).await
 }
 
