@@ -4,13 +4,11 @@
 //! The records come from the cluster's own history, so an instance that starts later finds them
 //! too, and an emptied cluster gets none. They keep their time, so every later choice still wins.
 
-use bytes::Bytes;
-
 use super::choice::Choice;
-use super::surveyor::{Surveyor, parse_time, value_at};
+use super::record_history::{claim_at, last_revision_with};
+use super::surveyor::Surveyor;
 use crate::client::{Cluster, Failure};
 use crate::exit::Fatal;
-use crate::pipeline::freeze::GuardPolicy;
 use crate::pipeline::reserved;
 use crate::roles::{End, RoleClaim, SiteState, Survey};
 
@@ -78,46 +76,4 @@ impl ClaimKeeper {
             claim => claim,
         }
     }
-}
-
-/// Searches for the last revision before `absent_at` that has `key` or is compacted, and returns
-/// `lowest` if it finds none. The steps start small, because the key was also absent before its
-/// creation. A watch would make etcd read its whole history instead.
-async fn last_revision_with(
-    cluster: &Cluster,
-    key: &Bytes,
-    mut lowest: i64,
-    mut absent_at: i64,
-) -> Result<i64, Failure> {
-    let mut step = 1_i64;
-    while absent_at - lowest > 1 {
-        let revision = absent_at - step.min((absent_at - lowest) / 2);
-        match value_at(cluster, key.clone(), revision).await {
-            Ok(None) => absent_at = revision,
-            Ok(Some(_)) | Err(Failure::AlreadyDone(_)) => lowest = revision,
-            Err(failure) => return Err(failure),
-        }
-        step = step.saturating_mul(2);
-    }
-    Ok(lowest)
-}
-
-async fn claim_at(
-    cluster: &Cluster,
-    stream: &str,
-    site: &str,
-    revision: i64,
-) -> Result<Option<RoleClaim>, Failure> {
-    let read = |key| value_at(cluster, key, revision);
-    let name = read(reserved::site_key(stream)).await?;
-    if name.is_none_or(|name| name != site) {
-        return Ok(None);
-    }
-    let open = read(reserved::open_key(stream)).await?;
-    let guard = read(reserved::guard_key(stream)).await?;
-    let chosen_at = open.as_ref().and_then(parse_time);
-    Ok(chosen_at.zip(guard).map(|(chosen_at, guard)| RoleClaim {
-        chosen_at,
-        policy: GuardPolicy::decode(&guard),
-    }))
 }

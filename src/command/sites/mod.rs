@@ -4,6 +4,7 @@ mod choice;
 mod choice_lock;
 mod claim_keeper;
 mod divergence;
+mod record_history;
 mod surveyor;
 
 pub(crate) use choice::{Choice, lower_guard, note_other_choice, release_guard};

@@ -8,6 +8,7 @@ use futures_util::future::{self, BoxFuture, FutureExt as _};
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use tokio::time::{sleep, timeout};
 
+use super::record_history::{choice_in_history, parse_time, value_at};
 use crate::client::{Cluster, Failure, Role, parse_alarm};
 use crate::command::freeze_alarms::{
     is_out_of_space, nospace_lifts_corrupt, write_blocking_members,
@@ -239,43 +240,6 @@ fn contents_of(record: Option<&StreamRecord>, revision: i64) -> Contents {
         Some(StreamRecord::Promoted(promotion)) if promotion.is_open() => Contents::Promoted,
         Some(StreamRecord::Promoted(_)) => Contents::Promoting,
     }
-}
-
-pub(super) async fn value_at(
-    member: &Cluster,
-    key: Bytes,
-    revision: i64,
-) -> Result<Option<Bytes>, Failure> {
-    let found = member.read_at(&key, revision).await?;
-    Ok(found.map(|found| found.value))
-}
-
-/// The latest `open` at 1, 2, 4, ... revisions before `revision`. The reads are concurrent, because
-/// the freeze of an old primary waits for them.
-async fn choice_in_history(
-    member: &Cluster,
-    stream: &str,
-    revision: i64,
-) -> Result<Option<u64>, Failure> {
-    let reads = (0..i64::BITS - 1)
-        .map(|exponent| revision - (1_i64 << exponent))
-        .filter(|earlier| *earlier > 1)
-        .map(|earlier| value_at(member, reserved::open_key(stream), earlier));
-    let reads = Vec::from_iter(reads);
-    let mut latest = None;
-    for read in future::join_all(reads).await {
-        match read {
-            Ok(open) => latest = latest.max(open.as_ref().and_then(parse_time)),
-            // The revision is compacted.
-            Err(Failure::AlreadyDone(_)) => {}
-            Err(failure) => return Err(failure),
-        }
-    }
-    Ok(latest)
-}
-
-pub(super) fn parse_time(value: &Bytes) -> Option<u64> {
-    str::from_utf8(value).ok()?.parse().ok()
 }
 
 fn unreachable(why: &str) -> Unreadable {

@@ -152,7 +152,7 @@ impl UndoItem {
         self.is_other_lease(live.lease) || self.key.starts_with(KUBERNETES_LEASES)
     }
 
-    /// The range itself has attached a lease to a permanent key, which nobody has written since.
+    /// The range itself has attached a lease to a permanent key, which is unchanged since.
     fn has_lease_by_accident(&self, live: LiveKey) -> bool {
         self.wanted.lease.0 == 0 && live.lease.0 != 0 && self.is_bad_write(live)
     }
