@@ -1,12 +1,16 @@
 # The entry points for developers and CI. Each target installs the tools that it needs.
 
-.PHONY: help setup build dist image lint fast chart test check demo bench soak soak-kubernetes \
+.PHONY: help setup build dist image lint fast chart test test-long check demo bench soak soak-kubernetes \
   monitoring page
 
 CARGO ?= cargo
 # How many tests run at once, in place of the number in .config/nextest.toml.
 TEST_THREADS =
 NEXTEST = tests/nextest.sh $(if $(TEST_THREADS),--test-threads=$(TEST_THREADS))
+OPTIMISED_TESTS = RUSTC_WORKSPACE_WRAPPER=$(CURDIR)/tests/optimising-rustc.sh \
+  tests/share-processors.sh $(NEXTEST)
+# A nextest filterset. The shell reads the names, so that make does not print them.
+LONG_TESTS = test(/^($$(paste -sd'|' tests/long-tests.txt))$$/)
 # The architecture for `make dist` and `make image`: x86_64 or aarch64.
 MACHINE ?= $(shell uname -m)
 ARCHITECTURE = $(if $(filter aarch64,$(MACHINE)),arm64,amd64)
@@ -22,8 +26,9 @@ help:
 	@echo "make demo    replicate a real etcd cluster, and move a client with its watch and lock"
 	@echo "make fast    the tests that run no etcd; ONLY=pipeline: those with that word in their path"
 	@echo "make lint    the formatters and linters of all languages"
-	@echo "make test    all tests, on real etcd 3.4, 3.5, 3.6 and 3.7; also takes ONLY"
-	@echo "make check   lint and test"
+	@echo "make test    the tests on real etcd 3.4 to 3.7, except the long ones; also takes ONLY"
+	@echo "make test-long    the tests in tests/long-tests.txt"
+	@echo "make check   lint, test and test-long"
 	@echo "make bench   rates, lag and promotion times beside etcdctl make-mirror; BENCH=--help"
 	@echo "make soak    hours of faults and measurements; SIZE=short; PARTS=histories: one part"
 	@echo "make soak-kubernetes    the image and the chart on a real cluster; needs root"
@@ -65,9 +70,12 @@ chart:
 	tests/kubernetes/chart.sh
 
 test: setup
-	RUSTC_WORKSPACE_WRAPPER=$(CURDIR)/tests/optimising-rustc.sh tests/share-processors.sh $(NEXTEST) $(ONLY)
+	$(OPTIMISED_TESTS) $(or $(ONLY),--filterset "not $(LONG_TESTS)")
 
-check: lint test
+test-long: setup
+	$(OPTIMISED_TESTS) --filterset "$(LONG_TESTS)" $(ONLY)
+
+check: lint test test-long
 
 demo:
 	@tests/setup.sh build

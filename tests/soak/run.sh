@@ -9,7 +9,7 @@
 # size. TEST_THREADS sets how many tests run at once. tests/README.md lists the parts.
 set -euo pipefail
 
-parts=(faults timings bounds versions workloads leases losses interruptions histories simulation archive kubernetes)
+parts=(long faults timings bounds versions workloads leases losses interruptions histories simulation archive kubernetes)
 binary=$(realpath "${1:?usage: $0 BINARY [PART...]}")
 chosen=("${@:2}")
 ((${#chosen[@]} > 0)) || chosen=("${parts[@]}")
@@ -46,6 +46,7 @@ run() {
 
 run_part() {
   case $1 in
+    long) env -u ETCD_SYNCER_TEST_BINARY -u NEXTEST_PROFILE make test-long ;;
     faults) run soak 3 "not $timed" ;;
     timings) run soak 1 "$timed" ;;
     bounds) ETCD_SYNCER_TEST_BOUNDS=1 run main 1 "$bounded" ;;
