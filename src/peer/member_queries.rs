@@ -111,18 +111,19 @@ pub async fn fetch_members(
 }
 
 /// Detects a list that comes from `--initial-cluster`, in which every learner looks like a voter. A
-/// new member serves that list until it has caught up with the log. Until then its own record has a
-/// name but no client URLs.
+/// new member corrects that list record by record as it replays the log, so one correct learner
+/// proves nothing about another. Its own record gets client URLs only when it has caught up.
 fn is_from_flags(members: &[Member], url: &str) -> bool {
     let url = url.trim_end_matches('/');
     let own = members
         .iter()
         .find(|member| member.peer_urls.iter().any(|own| own == url));
-    let is_new = |member: &Member| !member.name.is_empty() && member.client_urls.is_empty();
+    let is_unpublished = |member: &Member| member.client_urls.is_empty();
     // The member may have been queried under a host name other than the one it lists.
-    let are_all_new =
-        || members.iter().any(is_new) && members.iter().all(|member| member.client_urls.is_empty());
-    members.iter().all(|member| !member.is_learner) && own.map_or_else(are_all_new, is_new)
+    let are_all_new = || {
+        members.iter().any(|member| !member.name.is_empty()) && members.iter().all(is_unpublished)
+    };
+    own.map_or_else(are_all_new, is_unpublished)
 }
 
 pub async fn fetch_version(
@@ -222,6 +223,21 @@ mod tests {
             let replaying = listing(our_name, r#","clientURLs":["http://clients"]"#);
             assert!(is_from_flags(&replaying, "http://new"));
             assert!(!is_from_flags(&replaying, "http://old"));
+        }
+    }
+
+    #[test]
+    fn a_partly_replayed_list_with_an_earlier_learner_is_detected() {
+        // The new member's name is empty from the entry that adds it until it has caught up.
+        for name in ["new", ""] {
+            let members: Vec<Member> = serde_json::from_value(serde_json::json!([
+                {"id": 1, "peerURLs": ["http://old"], "name": "old", "clientURLs": ["http://c"]},
+                {"id": 2, "peerURLs": ["http://us"], "isLearner": true},
+                {"id": 3, "peerURLs": ["http://us"]},
+                {"id": 4, "peerURLs": ["http://new"], "name": name},
+            ]))
+            .unwrap();
+            assert!(is_from_flags(&members, "http://new"), "{name}");
         }
     }
 
