@@ -8,9 +8,31 @@ use serde_json::Value;
 
 use super::ordered_writes::requests_started;
 use crate::harness::{
-    Cluster, GrpcProxy, Login, PATIENCE, Pair, Source, Syncer, Version, clusters, connect,
+    Cluster, GrpcProxy, Login, PATIENCE, Pair, Source, Syncer, Version, attach, clusters, connect,
     eventually, wait_in_sync, wait_same_keys_and_values,
 };
+
+/// A new member lists the learner as a voter until it has replayed the entry that added it.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_learner_stays_while_a_new_member_replays_an_earlier_learner() -> Result<()> {
+    let primary = Cluster::builder(Version::V3_4).with_real_bcrypt_cost();
+    let (mut primary, standby) = clusters(primary, Version::V3_4).await?;
+    let earlier = primary.add_learner("http://127.0.0.1:1").await?;
+    let mut client = primary.client().await?;
+    // etcd 3.4 hashes a password when it applies the entry, so the replay outlasts several polls.
+    for number in 0..80 {
+        client
+            .user_add(format!("u{number}"), "secret", None)
+            .await?;
+    }
+    primary.remove_member(earlier).await?;
+    let syncer = attach(&primary, &standby, &[]).await?;
+    primary.add_member().await?;
+    ensure!(!syncer.has_logged("counted-as-voter")?);
+    client.put("after", "", None).await?;
+    wait_same_keys_and_values(&primary, &standby, PATIENCE).await?;
+    Ok(())
+}
 
 /// etcd versions differ in how they apply a new user, and the dead member cannot report which
 /// version it restarted with.
