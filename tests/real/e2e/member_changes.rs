@@ -1,7 +1,7 @@
 //! Tests that replication continues with an unchanged configuration while members of the primary
 //! restart, fail and are replaced.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
@@ -20,7 +20,8 @@ async fn the_learner_stays_while_a_new_member_replays_an_earlier_learner() -> Re
     let earlier = primary.add_learner("http://127.0.0.1:1").await?;
     let mut client = primary.client().await?;
     // etcd 3.4 hashes a password when it applies the entry, so the replay outlasts several polls.
-    for number in 0..80 {
+    let started = Instant::now();
+    for number in (0..).take_while(|_| started.elapsed() < Duration::from_secs(5)) {
         client
             .user_add(format!("u{number}"), "secret", None)
             .await?;
