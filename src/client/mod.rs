@@ -60,6 +60,10 @@ use crate::text::{Message, Side, ToMessage, message};
 /// often.
 const PING_EVERY: Duration = Duration::from_secs(6);
 
+/// A login continues this long even for a client with a shorter timeout, whose retry then has a
+/// token.
+const LOGIN_TIMEOUT_MIN: Duration = Duration::from_secs(5);
+
 /// Starts one attempt at a request.
 type Request<'a, T> =
     dyn Fn(Connection) -> BoxFuture<'a, Result<T, etcd_client::Error>> + Sync + 'a;
@@ -428,7 +432,8 @@ impl Cluster {
     ) -> BoxFuture<'a, Result<LoginOutcome, Failure>> {
         Box::pin(async move {
             let log_in = async {
-                let login = self.session.log_in(connection).await;
+                let timeout = self.options.timeout.max(LOGIN_TIMEOUT_MIN);
+                let login = self.session.log_in(connection, timeout).await;
                 login.map_err(etcd_client::Error::GRpcStatus)
             };
             match self.with_timeout(log_in).await? {

@@ -29,6 +29,7 @@ use tonic::{Code, Status};
 use crate::etcd::auth_token::{AUTHENTICATE, Token, TokenState, WithToken};
 use crate::etcd::grpc_channel::{ChannelTimeouts, EndpointChannel, GrpcService, Network};
 use crate::etcd::grpc_codec::{self, Encode, RawCodec};
+use crate::etcd::login_queue::LoginQueue;
 use crate::etcd::password_file::PasswordFile;
 use crate::etcd::pb::etcdpb;
 use crate::etcd::secret::{Credentials, Secret};
@@ -53,6 +54,7 @@ pub struct AuthSession {
     tls: Option<Tls>,
     network: Option<Arc<dyn Network>>,
     token: Token,
+    logins: LoginQueue,
     users_changed_at: watch::Sender<Option<Instant>>,
     padded_at: watch::Sender<Option<Instant>>,
 }
@@ -71,6 +73,7 @@ pub struct Connection {
     /// connection.
     pub client: Arc<Client>,
     channel: WithToken,
+    endpoint: Arc<str>,
     leader_required: bool,
 }
 
@@ -85,6 +88,7 @@ impl AuthSession {
             tls: None,
             network: None,
             token: Token::default(),
+            logins: LoginQueue::default(),
             users_changed_at: watch::Sender::default(),
             padded_at: watch::Sender::default(),
         }
@@ -254,6 +258,7 @@ impl AuthSession {
         Ok(Connection {
             client: Arc::new(client.await?),
             channel,
+            endpoint: endpoint.into(),
             leader_required,
         })
     }
@@ -355,15 +360,52 @@ impl AuthSession {
 
     /// Obtains a new token, and keeps the old one on failure. With only a client certificate there
     /// is nothing to send: the certificate authenticates the next request.
-    pub async fn log_in(&self, connection: &Connection) -> Result<LoginOutcome, Status> {
-        let (Some(credentials), Some(password)) = (&self.credentials, &self.password()) else {
+    ///
+    /// etcd computes a bcrypt hash for each login, even if the client has stopped waiting. Retried
+    /// logins could therefore overload a slow member indefinitely. So concurrent callers share a
+    /// successful login, which continues for up to `timeout` even if its caller is cancelled.
+    pub async fn log_in(
+        &self,
+        connection: &Connection,
+        timeout: Duration,
+    ) -> Result<LoginOutcome, Status> {
+        let (Some(credentials), Some(password)) = (self.credentials.clone(), self.password())
+        else {
             if self.has_user() {
                 self.clear_token();
                 return Ok(LoginOutcome::Done);
             }
             return Err(Status::unauthenticated("no user is configured"));
         };
-        let mut user = &credentials.name;
+        let old_token = self.token.lock_state().text.clone();
+        let only_login = self.logins.enter(&connection.endpoint).await;
+        if self.token.has_replaced(old_token.as_ref()) {
+            return Ok(LoginOutcome::Done);
+        }
+        let session = self.clone();
+        let connection = connection.clone();
+        let login = tokio::spawn(async move {
+            let _only_login = only_login;
+            let request = session.request_token(&connection, &credentials.name, &password);
+            tokio::time::timeout(timeout, request).await
+        });
+        match login.await {
+            Ok(Ok(outcome)) => outcome,
+            Ok(Err(_)) => Err(Status::deadline_exceeded(format!(
+                "nothing within {timeout:?}"
+            ))),
+            Err(error) => Err(Status::cancelled(error.to_string())),
+        }
+    }
+
+    /// Tries the configured user, and then the fallback user.
+    async fn request_token(
+        &self,
+        connection: &Connection,
+        configured_user: &str,
+        password: &Secret,
+    ) -> Result<LoginOutcome, Status> {
+        let mut user = configured_user;
         let mut answer = self.authenticate(connection, user, password).await;
         if let Some(second) = &self.second_user
             && answer.as_ref().is_err_and(is_rejected)

@@ -64,6 +64,12 @@ impl Token {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// True if there is a token other than `old`, which the cluster has not rejected.
+    pub(super) fn has_replaced(&self, old: Option<&HeaderValue>) -> bool {
+        let held = self.lock_state();
+        held.text.is_some() && held.text.as_ref() != old && !held.is_refused
+    }
+
     /// Returns the header for a request that is sent now, and records that this renews a simple
     /// token.
     pub(super) fn header(&self) -> Option<HeaderValue> {

@@ -13,6 +13,7 @@ mod grpc_codec;
 pub mod ids;
 pub mod lock_key;
 pub mod log_position;
+mod login_queue;
 pub mod member;
 pub mod membership;
 pub mod pager;

@@ -17,6 +17,7 @@ mod ordered_proposals;
 mod package;
 mod pagination;
 mod peer;
+mod slow_logins;
 mod snapshot;
 mod standby_suite;
 mod tls;
