@@ -5,6 +5,7 @@ mod choice_lock;
 mod claim_keeper;
 mod divergence;
 mod record_history;
+mod site_reader;
 mod surveyor;
 
 pub(crate) use choice::{Choice, lower_guard, note_other_choice, release_guard};
