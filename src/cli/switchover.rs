@@ -190,7 +190,7 @@ pub(super) fn drill(args: Drill, connections: &mut Connections) -> Result<Exit, 
     *connections = options.connections();
     let drill = log_if_slow(
         "running the drill",
-        switchover::drill(&options, &drill_options, printer(args.verbose)),
+        switchover::drill(&options, &drill_options, printer(args.verbose, connections)),
     );
     let report = super::runtime()?.block_on(async {
         let stop = super::signals_and_logging::stop_on_signals(std::future::ready(()))?;
@@ -290,7 +290,8 @@ fn forget(args: &Common, options: &Clusters) -> Result<Exit, Fatal> {
         );
         confirm(&question, "nothing was removed")?;
     }
-    let removal = switchover::forget(options, args.all_streams, printer(args.dialogue.verbose));
+    let show = printer(args.dialogue.verbose, &options.connections());
+    let removal = switchover::forget(options, args.all_streams, show);
     runtime.block_on(log_if_slow("removing etcd-syncer's keys and user", removal))?;
     Ok(Exit::Ok)
 }

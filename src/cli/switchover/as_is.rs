@@ -49,7 +49,8 @@ pub(super) fn main(
             "cancelled: nothing was changed",
         )?;
     }
-    let report = runtime.block_on(unless_interrupted(plan.execute(printer(args.verbose))))?;
+    let execution = plan.execute(printer(args.verbose, connections));
+    let report = runtime.block_on(unless_interrupted(execution))?;
     output::print(&report, args.json, |report, out| {
         writeln!(
             out,

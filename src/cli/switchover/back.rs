@@ -57,7 +57,7 @@ fn rejoin(options: RejoinOptions, args: &Common, connections: &Connections) -> R
     if !confirm_plan(&plan, &args.dialogue, args.all_streams, connections)? {
         return Ok(Exit::Ok);
     }
-    let reports = runtime.block_on(plan.execute(printer(args.dialogue.verbose)))?;
+    let reports = runtime.block_on(plan.execute(printer(args.dialogue.verbose, connections)))?;
     let mut texts = Vec::new();
     for report in &reports {
         let mut text = Vec::new();

@@ -77,7 +77,7 @@ pub(super) fn run(
             options,
             kind,
             args.all_streams,
-            printer(args.dialogue.verbose),
+            printer(args.dialogue.verbose, connections),
         );
         return runtime.block_on(rollback).map(|()| Exit::Ok);
     }
@@ -103,7 +103,7 @@ pub(super) fn run(
         confirm(&format!("{verb} to the standby at {host}?"), &refusal)?;
     }
     let signal = runtime.block_on(plan.announce());
-    let result = runtime.block_on(execute(args, connections.failback(), &plan, hold));
+    let result = runtime.block_on(execute(args, connections, &plan, hold));
     runtime.block_on(signal.end());
     result
 }
@@ -197,11 +197,16 @@ fn finish_dry_run(args: &Common, streams: &Streams, checks: &[Preflight]) -> Res
 
 async fn execute(
     args: &Common,
-    failback: Option<Command>,
+    connections: &Connections,
     plan: &Move,
     hold_for: Option<Duration>,
 ) -> Result<Exit, Fatal> {
-    let progress = RefCell::new(SharedProgress::new(args.dialogue.verbose, args.all_streams));
+    let failback = connections.failback();
+    let progress = RefCell::new(SharedProgress::new(
+        args.dialogue.verbose,
+        args.all_streams,
+        connections,
+    ));
     let execution = plan.execute(|stream, step| progress.borrow_mut().show(stream, step));
     let streams = &plan.streams;
     let reports = several::with_common_figures(unless_interrupted(execution).await?);

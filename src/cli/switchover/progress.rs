@@ -6,6 +6,7 @@ use std::io::{self, Write};
 use tokio::time::Instant;
 
 use crate::command::switchover::step_timings::{FinishedStep, StepKind};
+use crate::etcd::command_hints::Connections;
 use crate::text::{Escape as _, message};
 
 /// An internal step is printed if nothing was printed for this many seconds. A slow step logs
@@ -13,14 +14,16 @@ use crate::text::{Escape as _, message};
 const SILENT_SECONDS_MAX: f64 = 2.0;
 
 pub(super) struct Progress {
+    connections: Box<Connections>,
     is_verbose: bool,
     /// The duration of the steps since the last printed line.
     seconds: f64,
 }
 
 impl Progress {
-    pub(super) fn new(is_verbose: bool) -> Self {
+    pub(super) fn new(is_verbose: bool, connections: &Connections) -> Self {
         Self {
+            connections: Box::new(connections.clone()),
             is_verbose,
             seconds: 0.0,
         }
@@ -35,10 +38,11 @@ impl Progress {
             StepKind::Detail | StepKind::Progress => "",
             StepKind::Warning => "WARNING: ",
         };
+        let what = self.connections.rename_options(&step.what);
         let what = if self.is_verbose {
-            step.what.clone().with_id(step.id).to_lines()
+            what.with_id(step.id).to_lines()
         } else {
-            step.what.with_hint_lines()
+            what.with_hint_lines()
         };
         let seconds = std::mem::take(&mut self.seconds);
         writeln!(out, "{seconds:>7.2} s  {prefix}{what}")
@@ -58,9 +62,9 @@ struct ShownSteps {
 }
 
 impl SharedProgress {
-    pub(super) fn new(is_verbose: bool, has_several: bool) -> Self {
+    pub(super) fn new(is_verbose: bool, has_several: bool, connections: &Connections) -> Self {
         Self {
-            progress: Progress::new(is_verbose),
+            progress: Progress::new(is_verbose, connections),
             several: has_several.then(|| ShownSteps {
                 last_at: Instant::now(),
                 texts: BTreeSet::new(),
@@ -90,8 +94,11 @@ impl SharedProgress {
 }
 
 /// Write errors are ignored, so that a closed terminal does not interrupt a promotion.
-pub(super) fn printer(is_verbose: bool) -> impl FnMut(&FinishedStep) {
-    let mut progress = Progress::new(is_verbose);
+pub(super) fn printer(
+    is_verbose: bool,
+    connections: &Connections,
+) -> impl FnMut(&FinishedStep) + use<> {
+    let mut progress = Progress::new(is_verbose, connections);
     move |step| {
         let _ignored = progress.print(step, &mut io::stderr());
     }

@@ -77,7 +77,7 @@ fn rejoin(options: &RejoinOptions, config: &Config, args: &Dialogue) -> Result<E
         )?;
     }
     let rejoined = runtime
-        .block_on(plan.execute(printer(args.verbose)))?
+        .block_on(plan.execute(printer(args.verbose, &connections)))?
         .pop()
         .unwrap_or_default();
     let mut knows_all_instances = true;

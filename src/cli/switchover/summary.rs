@@ -141,7 +141,7 @@ impl Summary<'_> {
                     Ok(member) => describe_member(member).into(),
                     Err(error) => error.to_message(),
                 };
-                Some((endpoint.as_str(), text))
+                Some((endpoint.as_str(), self.connections.rename_options(&text)))
             });
         for shared in by_cause(members) {
             row(out, "", format!("{}: {}", shared.urls, shared.error))?;
@@ -305,7 +305,9 @@ fn describe_member(member: &MemberResponse) -> String {
             "index {}, revision {}, {state}",
             status.index, status.revision
         ),
-        None => format!("refuses the login (--primary-user, --primary-password-file), {state}"),
+        None => format!(
+            "denies access to its status (--primary-user, --primary-password-file), {state}"
+        ),
     }
 }
 

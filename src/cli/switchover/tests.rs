@@ -15,7 +15,7 @@ use crate::command::switchover::{
     Assessment, Caveat, ClientImpact, Forecast, Handover, RecoveryOptions,
 };
 use crate::config::Hook;
-use crate::etcd::command_hints::Connections;
+use crate::etcd::command_hints::{ConfigFile, Connections, NamedSite};
 use crate::etcd::ids::{ClusterId, MemberId, RaftIndex, Revision, Term};
 use crate::ledger::checkpoint::{
     Basis, Checkpoint, Phase, Promotion, PromotionStep, RecordedSource,
@@ -289,7 +289,7 @@ fn internal_steps_are_printed_only_if_verbose_or_slow() {
         kind,
     });
     let print = |is_verbose| {
-        let mut progress = Progress::new(is_verbose);
+        let mut progress = Progress::new(is_verbose, &Connections::default());
         printed(|out| steps.iter().try_for_each(|step| progress.print(step, out)))
     };
     assert_eq!(
@@ -297,4 +297,21 @@ fn internal_steps_are_printed_only_if_verbose_or_slow() {
         "   1.00 s  b\n   3.00 s  d\n   0.00 s  WARNING: e\n"
     );
     assert_eq!(print(true).matches(" [step]\n").count(), steps.len());
+}
+
+#[test]
+fn with_sites_a_step_names_the_options_of_the_file() {
+    let mut connections = Connections::default();
+    connections.primary.site = Some(NamedSite {
+        name: "paris".to_owned(),
+        file: ConfigFile::default(),
+    });
+    let step = FinishedStep {
+        id: "step",
+        what: "check --primary-user".into(),
+        seconds: 0.0,
+        kind: StepKind::Warning,
+    };
+    let line = printed(|out| Progress::new(false, &connections).print(&step, out));
+    assert_eq!(line, "   0.00 s  WARNING: check sites.paris.user\n");
 }

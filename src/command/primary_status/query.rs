@@ -153,7 +153,7 @@ impl Member {
         })
     }
 
-    /// The member's status, or `None` if the member refuses the login.
+    /// The member's status, or `None` if the member denies access.
     async fn status(&self, may_log_in: bool) -> Result<Option<Status>, QueryError> {
         let client = &self.client;
         let connection = client.connection_without_login().await?;

@@ -34,7 +34,7 @@ impl ToMessage for QueryError {
 
 #[derive(Clone, Debug)]
 pub struct MemberResponse {
-    /// `None` if the member refuses the login.
+    /// `None` if the member denies access.
     pub status: Option<Status>,
     /// True if a linearizable read through this member reached a quorum.
     pub has_quorum: bool,
@@ -92,7 +92,7 @@ impl MemberResponse {
     fn problem(&self) -> Option<&'static str> {
         match &self.status {
             Some(_) if self.has_quorum => None,
-            None if self.has_quorum => Some("refuses the login"),
+            None if self.has_quorum => Some("denies access to its status"),
             Some(status) if status.has_leader => Some("has a leader, but serves no read in time"),
             Some(_) | None => Some("has no leader"),
         }
