@@ -367,6 +367,9 @@ impl PairPlan {
                 let is_named = |it: &Committed| why.contains(&format!("entry {} (", it.index));
                 let named = rest.iter().position(is_named).context(why.to_owned())?;
                 let is_reached = resolver.feed_all(&rest[..named])?.is_none();
+                if snapshots > 0 {
+                    resolver.forget_alarm_layers();
+                }
                 let may_differ = self.history.version <= Version::V3_5 && is_reached;
                 if !(may_differ && resolver.is_doubtful(&report.full_version, &rest[named])?) {
                     found.push(format!("halted because of the unknown version: {why}"));
@@ -391,12 +394,7 @@ impl PairPlan {
                     found.push(format!("no halt: {:?}", resolver.tally.halts));
                 }
             } else if is_history_exact {
-                // The standby is at the checkpoint, but users do not wait for the next revision.
-                let mut ours = resolver.contents()?;
-                let fed = usize::try_from(resolver.state().position().index.0)?;
-                resolver.feed_all(&report.log[fed..])?;
-                let last = resolver.contents()?;
-                (ours.users, ours.roles, ours.enabled) = (last.users, last.roles, last.enabled);
+                let ours = resolver.expected_standby(&report.log)?;
                 let lines = standby_check::differences(&ours, &theirs, &reported, own_hashes);
                 found.extend(lines.into_iter().map(|line| format!("resolved: {line}")));
             }

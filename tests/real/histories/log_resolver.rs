@@ -136,6 +136,28 @@ impl LogResolver {
         MemberContents::of_state(&self.state, &self.values, &self.history)
     }
 
+    /// The contents of a standby whose checkpoint is at the current position. Its users are those
+    /// at the end of `log`, because they do not wait for the next revision. Feeds all entries.
+    pub(crate) fn expected_standby(&mut self, log: &[Committed]) -> Result<MemberContents> {
+        let at_checkpoint = self.contents()?;
+        let fed = usize::try_from(self.state.position().index.0)?;
+        self.feed_all(&log[fed..])?;
+        let last = self.contents()?;
+        Ok(MemberContents {
+            users: last.users,
+            roles: last.roles,
+            enabled: last.enabled,
+            ..at_checkpoint
+        })
+    }
+
+    /// A snapshot has the alarms, but does not show whether members up to 3.5 enforce them.
+    pub(crate) fn forget_alarm_layers(&mut self) {
+        for (member, kind) in Vec::from_iter(self.state.alarms().raised()) {
+            self.state.restore_alarm(member, kind);
+        }
+    }
+
     /// True if the next entry has a different result under `full_version` than under the newest
     /// known version.
     pub(crate) fn is_doubtful(&self, full_version: &str, next: &Committed) -> Result<bool> {

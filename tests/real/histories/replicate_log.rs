@@ -75,7 +75,7 @@ pub(crate) async fn differences(
     if is_clear && status["phase"] == "streaming" && status["standby_users"].is_object() {
         let reported = AuthReport::of(&status)?;
         let own_hashes = from == Version::V3_4;
-        let ours = resolver.contents()?;
+        let ours = resolver.expected_standby(&log)?;
         found.extend(standby_check::differences(
             &ours, &theirs, &reported, own_hashes,
         ));
