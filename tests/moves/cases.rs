@@ -285,6 +285,7 @@ fn seeds_with_rare_sequences() {
         1258, // Three guards find etcd 3.5 writable.
         1359, // The primary returns while a failover waits for replication to stop.
         1389, // The primary returns before a lost opening is sent again.
+        1424, // A guard is cut off throughout a failback and the next switchover.
     ];
     assert_all_hold(seeds.map(random::scenario));
 }

@@ -111,7 +111,10 @@ async fn supervise(world: Arc<World>, name: Name) {
             // An instance of an earlier direction rightly refuses a rebuilt cluster at every start.
             let is_refused =
                 cause == Some(Cause::StandbyNotEmpty) && world.history().is_primary_replaced();
-            if is_refused || world.serving(name.stream) != name.primary {
+            // An instance that was cut off throughout the next move finds its earlier promotion.
+            let is_outdated =
+                cause == Some(Cause::AlreadyPromoted) && world.side(name.primary) != Side::Primary;
+            if is_refused || is_outdated || world.serving(name.stream) != name.primary {
                 return world
                     .state()
                     .services
