@@ -18,6 +18,7 @@ mod package;
 mod pagination;
 mod peer;
 mod slow_logins;
+mod slow_padding;
 mod snapshot;
 mod standby_suite;
 mod tls;

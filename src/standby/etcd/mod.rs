@@ -7,6 +7,7 @@ mod auth_waves;
 mod flush_log;
 mod raise_revision;
 mod read;
+mod request_window;
 
 use std::sync::Arc;
 

@@ -7,19 +7,18 @@ use std::time::Duration;
 
 use etcd_client::proto::PbTxnResponse;
 use futures_util::future::BoxFuture;
-use futures_util::stream::{self, StreamExt as _};
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
+use tokio::time::Instant;
 
 use super::EtcdStandby;
-use crate::client::RetryTimer;
+use super::request_window::RequestWindow;
+use crate::client::{Cluster, RetryTimer};
 use crate::etcd::ids::RaftIndex;
 use crate::etcd::pb::etcdpb::TxnRequest;
 use crate::exit::Fatal;
 use crate::standby::ordered::Sent;
 use crate::standby::{Failure, request};
 
-/// Concurrent requests on the client API. etcd rejects writes while 5,000 committed entries are
-/// unapplied.
-const IN_FLIGHT: usize = 768;
 /// Requests per round. Progress and the availability of ordered writes are checked between rounds.
 const ROUND_MAX: usize = 8_192;
 const TEST_ENTRIES: u64 = 32;
@@ -96,33 +95,54 @@ impl EtcdStandby {
                 let later = std::iter::repeat_n(txn.clone(), count.saturating_sub(1));
                 return self.ordered.send(&self.cluster, txn.clone(), later).await;
             }
-            let cluster = &self.cluster;
-            let connection = &self.cluster.connection().await?;
-            let copies = (0..count).map(|_| {
-                cluster.attempt(Box::pin(async {
-                    let response = connection.call(request::TXN, txn.clone()).await;
-                    response.map_err(etcd_client::Error::GRpcStatus)
-                }))
-            });
-            let mut responses = stream::iter(copies).buffer_unordered(IN_FLIGHT);
-            let revision =
-                |response: &PbTxnResponse| response.header.as_ref().map(|header| header.revision);
-            let mut latest = PbTxnResponse::default();
-            while let Some(response) = responses.next().await {
-                let response: PbTxnResponse = response?;
-                cluster.session().note_padded();
-                latest.succeeded = response.succeeded;
-                if revision(&response) > revision(&latest) {
-                    latest.header = response.header;
-                }
-                if !latest.succeeded {
-                    break;
-                }
-            }
             Ok(Sent {
                 proposed: 0,
-                response: latest,
+                response: send_concurrently(&self.cluster, txn, count).await?,
             })
         })
     }
+}
+
+/// Sends `count` copies through the client API, and stops at the first whose guard fails.
+async fn send_concurrently(
+    cluster: &Cluster,
+    txn: &TxnRequest,
+    count: usize,
+) -> Result<PbTxnResponse, Failure> {
+    let connection = &cluster.connection().await?;
+    let mut copies = (0..count).map(|_| {
+        cluster.attempt(Box::pin(async {
+            let sent_at = Instant::now();
+            let response = connection.call(request::TXN, txn.clone()).await;
+            Ok(TimedResponse {
+                response: response.map_err(etcd_client::Error::GRpcStatus)?,
+                latency: sent_at.elapsed(),
+            })
+        }))
+    });
+    let revision =
+        |response: &PbTxnResponse| response.header.as_ref().map(|header| header.revision);
+    let mut window = RequestWindow::new();
+    let mut in_flight = FuturesUnordered::from_iter(copies.by_ref().take(window.size()));
+    let mut latest = PbTxnResponse::default();
+    while let Some(result) = in_flight.next().await {
+        let TimedResponse { response, latency } = result?;
+        cluster.session().note_padded();
+        latest.succeeded = response.succeeded;
+        if revision(&response) > revision(&latest) {
+            latest.header = response.header;
+        }
+        if !latest.succeeded {
+            break;
+        }
+        window.note_response(latency);
+        let free = window.size().saturating_sub(in_flight.len());
+        in_flight.extend(copies.by_ref().take(free));
+    }
+    Ok(latest)
+}
+
+struct TimedResponse {
+    response: PbTxnResponse,
+    latency: Duration,
 }
