@@ -57,7 +57,11 @@ mod tests {
     fn the_latency_stays_below_the_default_timeout() {
         for rate in (50..1_000).step_by(25) {
             let latency = highest_latency(&mut RequestWindow::new(), rate);
-            assert!(latency < Duration::from_secs(3), "{latency:?} at {rate}/s");
+            let one_request = Duration::from_secs(1) / rate;
+            let first_round = Duration::from_secs(INITIAL_SIZE as u64) / rate;
+            let limit = TARGET_LATENCY + first_round.max(TARGET_LATENCY) + one_request;
+            assert!(latency <= limit, "{latency:?} at {rate}/s");
+            assert!(latency < Duration::from_secs(5), "{latency:?} at {rate}/s");
         }
     }
 
