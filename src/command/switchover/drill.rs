@@ -99,7 +99,7 @@ pub async fn drill(
     };
     let assessment = loop {
         match assess(&rehearsal, MoveKind::Failover).await {
-            Ok(assessment) => break assessment,
+            Ok(promotable) => break promotable.assessment,
             Err(error) if started.elapsed() > START_MAX => return Err(copy.explain(&error)),
             Err(_) => tokio::time::sleep(POLL_EVERY).await,
         }

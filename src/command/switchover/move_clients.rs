@@ -10,7 +10,7 @@ use super::context::assessment::Assessment;
 use super::context::clusters::Clusters;
 use super::context::promotion_signal::PromotionSignal;
 use super::context::streams::{Streams, Wanted, with_stream_name};
-use super::preflight::assess::assess;
+use super::preflight::assess::{Promotable, assess};
 use super::preflight::differences::caveats;
 use super::preflight::elevated_user::elevated_user;
 use super::preflight::pause_and_space::{LeasedSize, SAMPLE_KEYS};
@@ -24,7 +24,7 @@ use super::rollback::after_failure::roll_back;
 use super::run_move::run_move;
 use super::step::MoveKind;
 use super::steps::hook;
-use super::steps::open_archive::{ArchiveFindings, check_archive};
+use super::steps::open_archive::ArchiveFindings;
 use super::steps::prepare_switch::{CatchUpMode, ready_to_switch, switchover_impact};
 use super::steps::revision_margins::failover_impact;
 use super::steps::take_over::preload_ledger;
@@ -204,7 +204,10 @@ async fn preflight(streams: &Streams, kind: MoveKind) -> Result<Vec<Preflight>, 
     let is_switchover = kind == MoveKind::Switchover;
     let mut checks = streams
         .check(async |clusters| {
-            let assessment = log_if_slow("querying both clusters", assess(clusters, kind)).await?;
+            let Promotable {
+                assessment,
+                archive,
+            } = log_if_slow("querying both clusters", assess(clusters, kind)).await?;
             let mut mode = CatchUpMode::Exact;
             if is_switchover {
                 mode = log_if_slow(
@@ -213,7 +216,12 @@ async fn preflight(streams: &Streams, kind: MoveKind) -> Result<Vec<Preflight>, 
                 )
                 .await?;
             }
-            let prediction = forecast(clusters, &assessment, is_switchover.then_some(mode));
+            let prediction = forecast(
+                clusters,
+                &assessment,
+                archive,
+                is_switchover.then_some(mode),
+            );
             let Prediction {
                 mut forecast,
                 findings,
@@ -386,16 +394,12 @@ struct Prediction {
 async fn forecast(
     clusters: &Clusters,
     assessment: &Assessment,
+    archive: ArchiveFindings,
     mode: Option<CatchUpMode>,
 ) -> Result<Prediction, Fatal> {
     let mut caveats = caveats(clusters, assessment, mode.is_some()).await?;
     let elevated = elevated_user(clusters, assessment).await?;
     caveats.extend(elevated.map(|user| Caveat::new("users", user.warning())));
-    let mut archive = ArchiveFindings::default();
-    if mode.is_none() && !assessment.is_open() && assessment.checkpoint.frozen.is_none() {
-        let is_fenced = assessment.promotion.is_some();
-        archive = Box::pin(check_archive(clusters, &assessment.checkpoint, is_fenced)).await?;
-    }
     let warnings = archive.warnings.into_iter();
     caveats.extend(warnings.map(|text| Caveat::new("archive", text)));
     let mut findings = replica::ClientImpact::default();

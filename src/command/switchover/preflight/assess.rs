@@ -1,6 +1,8 @@
 //! The preflight checks of `promote` and `switch`: inspects both clusters and decides whether the
 //! standby may be promoted. Neither cluster is changed.
 
+use futures_util::future::{FutureExt as _, try_join};
+
 use super::direction::check_direction;
 use crate::command::old_primary::{self, Identity, Replaced, UNKNOWN_CLUSTER};
 use crate::command::primary_status::{PrimaryStatus, QueryError, ReportedStatus};
@@ -9,7 +11,9 @@ use crate::command::switchover::context::assessment::{
 };
 use crate::command::switchover::context::clusters::{Clusters, StandbyConnection};
 use crate::command::switchover::step::MoveKind;
-use crate::command::switchover::steps::open_archive::archive_can_complete;
+use crate::command::switchover::steps::open_archive::{
+    ArchiveFindings, archive_can_complete, check_archive,
+};
 use crate::command::switchover::steps::recover_entries::{
     can_complete, check_data_dirs_are_usable, check_survivor,
 };
@@ -25,8 +29,14 @@ use crate::roles::Survey;
 use crate::standby::{EtcdStandby, Leases as _, Standby as _, lock_lease_id};
 use crate::text::{Command, message};
 
-/// Inspects the standby and the primary, and fails if the standby must not be promoted.
-pub(crate) async fn assess(clusters: &Clusters, kind: MoveKind) -> Result<Assessment, Fatal> {
+/// What the checks found about a standby that may be promoted.
+pub(crate) struct Promotable {
+    pub(crate) assessment: Assessment,
+    pub(crate) archive: ArchiveFindings,
+}
+
+/// Inspects both clusters and the archive, and fails if the standby must not be promoted.
+pub(crate) async fn assess(clusters: &Clusters, kind: MoveKind) -> Result<Promotable, Fatal> {
     let StandbyConnection {
         mut standby,
         cluster,
@@ -75,11 +85,33 @@ pub(crate) async fn assess(clusters: &Clusters, kind: MoveKind) -> Result<Assess
         promotion,
         primary,
     };
-    require_promotable(clusters, &assessment, &mut standby).await?;
+    // Both can wait for seconds. A refusal takes precedence, and does not wait for the archive.
+    let ((), archive) = try_join(
+        require_promotable(clusters, &assessment, &mut standby),
+        preview_archive(clusters, &assessment, kind).map(Ok),
+    )
+    .await?;
     if needs_password(clusters, &assessment, kind) {
         standby.cluster().check_password().await?;
     }
-    Ok(assessment)
+    Ok(Promotable {
+        assessment,
+        archive: archive?,
+    })
+}
+
+/// Only a failover from a primary that was not frozen can find later writes in the archive.
+async fn preview_archive(
+    clusters: &Clusters,
+    assessment: &Assessment,
+    kind: MoveKind,
+) -> Result<ArchiveFindings, Fatal> {
+    let checkpoint = &assessment.checkpoint;
+    if kind == MoveKind::Switchover || assessment.is_open() || checkpoint.frozen.is_some() {
+        return Ok(ArchiveFindings::default());
+    }
+    let is_fenced = assessment.promotion.is_some();
+    Box::pin(check_archive(clusters, checkpoint, is_fenced)).await
 }
 
 /// True if a move must not start as the client certificate's user, who could fence the stream, but
