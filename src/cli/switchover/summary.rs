@@ -41,7 +41,8 @@ impl Summary<'_> {
     pub(super) fn print(&self, out: &mut impl Write) -> io::Result<()> {
         self.print_standby(out)?;
         self.print_primary(out)?;
-        row(out, "Data loss", self.data_loss())?;
+        let data_loss = self.connections.rename_options(&self.data_loss().into());
+        row(out, "Data loss", data_loss)?;
         if !self.is_switchover && self.assessment.promotion.is_none() {
             self.print_recovery(out)?;
         }
@@ -175,7 +176,7 @@ impl Summary<'_> {
                 None => "unknown".to_owned(),
             };
         }
-        let refuses_login = |member: &MemberResponse| member.status.is_none();
+        let denies_access = |member: &MemberResponse| member.status.is_none();
         match self.assessment.missing() {
             Some(0) if primary.accepts_writes() => "every later write to the primary".to_owned(),
             Some(0) if !checkpoint.source.traits().has_raft_index => {
@@ -194,10 +195,10 @@ impl Summary<'_> {
                     .furthest()
                     .map_or(0, |member| member.status.database_bytes)
             ),
-            None if primary.responses().any(refuses_login) => {
-                "unknown: a member rejects the login, and none accepts a password without a \
-                 quorum. Log in with a certificate (--primary-cert), or pass data directories of \
-                 stopped members (--data-dir)"
+            None if primary.responses().any(denies_access) => {
+                "unknown: a member denies access to its status, and none accepts a password \
+                 without a quorum. Log in with a certificate (--primary-cert), or pass data \
+                 directories of stopped members (--data-dir)"
                     .to_owned()
             }
             None => "unknown".to_owned(),
