@@ -7,7 +7,7 @@ const SIZE_MIN: usize = 16;
 const INITIAL_SIZE: usize = 128;
 /// etcd rejects writes while 5,000 committed entries are unapplied.
 const SIZE_MAX: usize = 768;
-/// The latency can reach twice this value before the window shrinks.
+/// Well below the timeout, because the requests already in flight keep raising the latency.
 const TARGET_LATENCY: Duration = Duration::from_secs(1);
 
 pub(super) struct RequestWindow {
