@@ -349,7 +349,8 @@ impl PairPlan {
         let record = theirs.keys.get(&key).context("no checkpoint")?;
         let index = Checkpoint::decode(&record.value)?.index.0;
         let members = View::Voters(self.history.members);
-        let mut resolver = LogResolver::new(&report.full_version, members, LEASE_TTL_MIN)?;
+        let initial_resolver = LogResolver::new(&report.full_version, members, LEASE_TTL_MIN)?;
+        let mut resolver = initial_resolver.clone();
         let (compared, lines) =
             standby_check::check_each_revision(&mut resolver, &report.log, &theirs)?;
         let is_history_exact = lines.is_empty();
@@ -366,10 +367,14 @@ impl PairPlan {
                 // 3.5 and the newest version differ under alarms, even for entries without keys.
                 let is_named = |it: &Committed| why.contains(&format!("entry {} (", it.index));
                 let named = rest.iter().position(is_named).context(why.to_owned())?;
-                let is_reached = resolver.feed_all(&rest[..named])?.is_none();
-                if snapshots > 0 {
-                    resolver.forget_alarm_layers();
-                }
+                let mut resolver = initial_resolver;
+                let snapshot_index = seen.status["snapshot"]["index"].as_u64().unwrap_or(0);
+                let (in_snapshot, later) = report.log[..fed + named]
+                    .split_at_checked(usize::try_from(snapshot_index)?)
+                    .context("halted before the snapshot")?;
+                let is_snapshot_reached = resolver.feed_all(in_snapshot)?.is_none();
+                resolver.forget_alarm_layers();
+                let is_reached = is_snapshot_reached && resolver.feed_all(later)?.is_none();
                 let may_differ = self.history.version <= Version::V3_5 && is_reached;
                 if !(may_differ && resolver.is_doubtful(&report.full_version, &rest[named])?) {
                     found.push(format!("halted because of the unknown version: {why}"));
