@@ -7,14 +7,14 @@ CARGO ?= cargo
 # How many tests run at once, in place of the number in .config/nextest.toml.
 TEST_THREADS =
 NEXTEST = tests/nextest.sh $(if $(TEST_THREADS),--test-threads=$(TEST_THREADS))
-OPTIMISED_TESTS = RUSTC_WORKSPACE_WRAPPER=$(CURDIR)/tests/optimising-rustc.sh \
-  tests/share-processors.sh $(NEXTEST)
+OPTIMISED = RUSTC_WORKSPACE_WRAPPER=$(CURDIR)/tests/optimising-rustc.sh
+OPTIMISED_TESTS = $(OPTIMISED) tests/share-processors.sh $(NEXTEST)
 # A nextest filterset. The shell reads the names, so that make does not print them.
 LONG_TESTS = test(/^($$(paste -sd'|' tests/long-tests.txt))$$/)
 # The architecture for `make dist` and `make image`: x86_64 or aarch64.
 MACHINE ?= $(shell uname -m)
 ARCHITECTURE = $(if $(filter aarch64,$(MACHINE)),arm64,amd64)
-# An existing static binary for `make image` and `make soak`, in place of running `make dist`.
+# An existing static binary for `make image`, `make bench` and `make soak`, in place of running `make dist`.
 BINARY =
 STATIC_BINARY = $(or $(BINARY),target/dist/etcd-syncer-linux-$(ARCHITECTURE))
 # The parts of `make soak`; all by default.
@@ -81,8 +81,8 @@ demo:
 	@tests/setup.sh build
 	@tests/demo/run.sh
 
-bench: setup
-	$(CARGO) test --release --test bench -- $(BENCH)
+bench: setup $(if $(BINARY),,dist)
+	$(OPTIMISED) ETCD_SYNCER_TEST_BINARY=$(abspath $(STATIC_BINARY)) $(CARGO) test --test bench -- $(BENCH)
 
 soak: setup $(if $(BINARY),,dist)
 	@tests/setup.sh soak
