@@ -6,6 +6,7 @@ mod compare_history;
 pub(super) mod detect_primary_return;
 pub(super) mod hold_leases;
 pub(super) mod hook;
+mod lag_allowance;
 pub(super) mod open_archive;
 pub mod open_standby;
 mod pacer;

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
+use super::lag_allowance::LagAllowance;
 use crate::client::Cluster;
 use crate::command::switchover::context::clusters::Clusters;
 use crate::exit::Fatal;
@@ -35,6 +36,7 @@ struct Replication<'a> {
     standby: EtcdStandby,
     /// The shortest time that a read of the checkpoint has taken.
     round_trip: Duration,
+    allowance: LagAllowance,
 }
 
 impl<'a> Pacer<'a> {
@@ -61,6 +63,7 @@ impl<'a> Pacer<'a> {
                 primary,
                 standby,
                 round_trip: SLICE_TIME,
+                allowance: LagAllowance::default(),
             }),
             slice: SLICE_MIN,
         })
@@ -95,9 +98,21 @@ impl<'a> Pacer<'a> {
 }
 
 impl Replication<'_> {
-    /// Waits until the standby has the primary's current revision.
     async fn catch_up(&mut self) -> Result<(), Fatal> {
+        let slice_ended = Instant::now();
+        while let Some(lag) = self.measure_lag().await? {
+            if self.allowance.admits(lag, slice_ended.elapsed()) {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// The time until the standby has the primary's current revision, or `None` if the checkpoint
+    /// stands still.
+    async fn measure_lag(&mut self) -> Result<Option<Duration>, Fatal> {
         let goal = self.primary.revision().await?;
+        let began = Instant::now();
         let mut replicated = 0;
         let mut advanced_at = Instant::now();
         loop {
@@ -108,8 +123,11 @@ impl Replication<'_> {
                 replicated = checkpoint.revision.0;
                 advanced_at = Instant::now();
             }
-            if replicated >= goal || advanced_at.elapsed() > STALLED_AFTER {
-                return Ok(());
+            if replicated >= goal {
+                return Ok(Some(began.elapsed()));
+            }
+            if advanced_at.elapsed() > STALLED_AFTER {
+                return Ok(None);
             }
             sleep(POLL_EVERY).await;
         }
