@@ -204,10 +204,15 @@ async fn preflight(streams: &Streams, kind: MoveKind) -> Result<Vec<Preflight>, 
     let is_switchover = kind == MoveKind::Switchover;
     let mut checks = streams
         .check(async |clusters| {
+            let querying = if is_switchover || clusters.recovery.archive.is_none() {
+                "querying both clusters"
+            } else {
+                "querying both clusters and the archive"
+            };
             let Promotable {
                 assessment,
                 archive,
-            } = log_if_slow("querying both clusters", assess(clusters, kind)).await?;
+            } = log_if_slow(querying, assess(clusters, kind)).await?;
             let mut mode = CatchUpMode::Exact;
             if is_switchover {
                 mode = log_if_slow(
