@@ -12,7 +12,7 @@ use std::error::Error as _;
 
 use tonic::Code;
 
-use crate::etcd::auth_session;
+use crate::etcd::auth_responses;
 use crate::exit::{Cause, Fatal, own_message};
 use crate::text::{Command, Message, Side, ToMessage, message};
 use crate::tls::is_caused_by_rejection;
@@ -120,7 +120,7 @@ impl Failure {
     /// True if the cluster requires a login or a new token.
     #[must_use]
     pub fn requires_login(&self) -> bool {
-        auth_session::LOGIN_TEXTS
+        auth_responses::LOGIN_TEXTS
             .iter()
             .any(|text| self.reason().contains(text))
     }

@@ -51,7 +51,8 @@ pub use retry::{RetryTimer, log_if_slow};
 pub use snapshot_download::{SnapshotError, Stalled};
 pub use watch::{Watch, WatchMessage, to_stored_key_value};
 
-use crate::etcd::auth_session::{self, AuthSession, Connection, LoginOutcome};
+use crate::etcd::auth_responses;
+use crate::etcd::auth_session::{AuthSession, Connection, LoginOutcome};
 use crate::etcd::grpc_channel::ChannelTimeouts;
 use crate::exit::{Cause, Fatal};
 use crate::text::{Message, Side, ToMessage, message};
@@ -354,9 +355,10 @@ impl Cluster {
         let etcd_client::Error::GRpcStatus(status) = error else {
             return Failure::of(error).with_endpoint(self.endpoint());
         };
-        if auth_session::requires_login(status) {
+        if auth_responses::requires_login(status) {
             self.session.note_refused();
-            if self.session.credentials().is_none() && !auth_session::is_stale_auth_revision(status)
+            if self.session.credentials().is_none()
+                && !auth_responses::is_stale_auth_revision(status)
             {
                 return Failure::Refused(self.missing_login_message(status.message()));
             }

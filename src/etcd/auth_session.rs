@@ -23,9 +23,10 @@ use etcd_client::{Client, ConnectOptions};
 use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 use tokio::time::Instant;
+use tonic::Status;
 use tonic::codegen::http::uri::PathAndQuery;
-use tonic::{Code, Status};
 
+use crate::etcd::auth_responses::{is_auth_off, is_rejected};
 use crate::etcd::auth_token::{AUTHENTICATE, Token, TokenState, WithToken};
 use crate::etcd::grpc_channel::{ChannelTimeouts, EndpointChannel, GrpcService, Network};
 use crate::etcd::grpc_codec::{self, Encode, RawCodec};
@@ -462,41 +463,6 @@ impl AuthSession {
         }
     }
 }
-
-/// True for etcd's response to a wrong password or an unknown user.
-fn is_rejected(status: &Status) -> bool {
-    status.message().contains("authentication failed")
-}
-
-/// True if the request was not executed because it needs a new token.
-#[must_use]
-pub fn requires_login(status: &Status) -> bool {
-    LOGIN_TEXTS
-        .iter()
-        .any(|text| status.message().contains(text))
-}
-
-/// True if users or roles changed while the request was queued, so a retry will succeed.
-#[must_use]
-pub fn is_stale_auth_revision(status: &Status) -> bool {
-    status.message().contains("revision") && requires_login(status)
-}
-
-fn is_auth_off(status: &Status) -> bool {
-    status.code() == Code::FailedPrecondition
-        && status.message().contains("authentication is not enabled")
-}
-
-/// The error messages that call for a new token.
-///
-/// # Source
-/// etcd `api/v3rpc/rpctypes/error.go`. The third is returned by versions before 3.4.19 and 3.5.2.
-pub const LOGIN_TEXTS: [&str; 4] = [
-    "invalid auth token",
-    "revision of auth store is old",
-    "revision in header is old",
-    "user name is empty",
-];
 
 impl Connection {
     /// Sends one raw protobuf request to a gRPC path such as `/etcdserverpb.Auth/UserAdd`.

@@ -2,6 +2,7 @@
 //! and paging, protobuf messages and their validation, WAL files, gRPC channels and auth tokens.
 //! Also small helpers for backoff, base64, secrets and the commands that messages suggest.
 
+pub mod auth_responses;
 pub mod auth_session;
 mod auth_token;
 pub mod backoff;
