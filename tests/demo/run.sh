@@ -7,7 +7,7 @@ cd "$(dirname "$0")/../.."
 demo=("${CARGO:-cargo}" test --locked --profile demo --test demo)
 
 echo "Building etcd-syncer without optimisation, and installing etcd meanwhile."
-echo "The first build takes about 3 minutes on two cores."
+echo "The first build takes 3 to 9 minutes on two cores."
 exec 3< <(tests/etcd/install.sh "${ETCD:-any}")
 "${demo[@]}" --no-run
 # On failure, the installer has already printed the cause.
