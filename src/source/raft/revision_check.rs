@@ -38,7 +38,12 @@ pub(super) async fn watch(
 ) {
     let board = control.board();
     let discovered = &control.discovered_endpoints;
-    let mut members = MemberClients::new(client.endpoints.clone(), &client.session);
+    // An earlier session may have discovered the URLs.
+    let connect = || {
+        let endpoints = control.with_discovered(client.clone()).endpoints;
+        MemberClients::new(endpoints, &client.session)
+    };
+    let mut members = connect();
     let mut searched_at: Option<Instant> = None;
     let mut ticks = tokio::time::interval(PERIOD);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -69,9 +74,8 @@ pub(super) async fn watch(
             let found = discover_urls::client_urls(&transport, &client, primary).await;
             if let Some(urls) = found.filter(|urls| *urls != *discovered.borrow()) {
                 warn_of_outdated_endpoints(&urls);
-                members =
-                    MemberClients::new([&urls[..], &client.endpoints].concat(), &client.session);
                 discovered.send_replace(urls);
+                members = connect();
                 continue;
             }
         }

@@ -4,12 +4,13 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use etcd_syncer::standby::lock_lease_id;
 use serde_json::Value;
 
 use super::ordered_writes::requests_started;
 use crate::harness::{
-    Cluster, GrpcProxy, Login, PATIENCE, Pair, Source, Syncer, Version, attach, clusters, connect,
-    eventually, wait_in_sync, wait_same_keys_and_values,
+    Cluster, GrpcProxy, Login, PATIENCE, Pair, STREAM, Source, Syncer, Version, attach,
+    attach_pair, clusters, connect, eventually, wait_in_sync, wait_same_keys_and_values,
 };
 
 /// A new member lists the learner as a voter until it has replayed the entry that added it.
@@ -87,6 +88,30 @@ async fn restarted_learner_finds_a_primary_with_all_members_replaced() -> Result
     pair.syncer
         .wait_status("the risk", PATIENCE, is_at_risk)
         .await?;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn discovered_endpoints_stay_in_use_after_a_lost_lock() -> Result<()> {
+    let (primary, standby) = clusters(Version::V3_6, Version::V3_6).await?;
+    let outdated = ["--primary-endpoints=http://127.0.0.1:1"];
+    // Only a learner with two URLs starts a new session when it loses the lock.
+    let [mut active, mut passive] = attach_pair(&primary, &standby, &outdated).await?;
+    passive.kill()?;
+    active.wait_logged("primary-endpoints-outdated").await?;
+    wait_in_sync(&mut active, &primary).await?;
+
+    let sessions = active.events("resuming")?.len();
+    let lock = lock_lease_id(STREAM).0;
+    standby.client().await?.lease_revoke(lock).await?;
+    eventually("a new session starts", PATIENCE, async || {
+        ensure!(active.events("resuming")?.len() > sessions);
+        Ok(())
+    })
+    .await?;
+    primary.client().await?.put("after", "", None).await?;
+    let is_proven = |status: &Value| status["proof"]["revision"] == 2;
+    active.wait_status("a proof", PATIENCE, is_proven).await?;
     Ok(())
 }
 
