@@ -80,11 +80,13 @@ impl InstanceSignals {
             id: waiting_lease(&self.stream, url),
             ttl_seconds: WAITING_TTL_SECONDS,
         };
+        let mut is_first_report = true;
         loop {
             // Sleeps first, so that a short wait after a restart leaves no trace.
             sleep(EXCHANGE_EVERY).await;
             if !matches!(*board.phase.borrow(), Phase::Waiting(_)) {
                 publish(board, Others::default());
+                is_first_report = true;
                 continue;
             }
             let ability = if Health::of(board, Instant::now()).is_ready() {
@@ -106,7 +108,11 @@ impl InstanceSignals {
                 report,
                 is_late,
             } = forget_report_if_late(board, exchange).await;
-            if is_late || report.is_err() {
+            // A report that exists already may have outlasted an outage before this wait began.
+            let may_be_revived =
+                is_first_report && report.as_ref().is_ok_and(|others| others.state.is_some());
+            is_first_report = false;
+            if is_late || report.is_err() || may_be_revived {
                 let now = Some(Instant::now());
                 board
                     .checks

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::Client;
@@ -199,4 +199,35 @@ async fn both_instances_exit_after_a_promotion() -> Result<()> {
     let leases = standby.client().await?.lease_client().leases().await?;
     ensure!(leases.leases().is_empty(), "{leases:?}");
     Ok(())
+}
+
+/// A restart of the standby renews the lease with which the active instance reported "in sync".
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restarted_instance_does_not_repeat_a_report_from_before_an_outage() -> Result<()> {
+    let (primary, mut standby) = clusters(Version::V3_6, Version::V3_6).await?;
+    let [mut active, mut passive] = attach_pair(&primary, &standby, &[LONG_LOCK]).await?;
+    let wait_for_report = async |passive: &Syncer| {
+        eventually("the passive instance is in sync", PATIENCE, async || {
+            ensure!(passive.get("/insync").await?.status == 200);
+            Ok(())
+        })
+        .await
+    };
+    wait_for_report(&passive).await?;
+    active.pause()?;
+    passive.kill()?;
+    standby.kill(0)?;
+    primary.client().await?.put("missing", "", None).await?;
+    standby.restart(0).await?;
+    passive.respawn()?;
+    wait_phase(&mut passive, "waiting").await?;
+
+    let lease_has_expired = Instant::now() + Duration::from_secs(5);
+    while Instant::now() < lease_has_expired {
+        let response = passive.get("/insync").await?;
+        ensure!(response.status == 503, "{response:?}");
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    active.resume()?;
+    wait_for_report(&passive).await
 }
