@@ -85,7 +85,9 @@ async fn downgrade_to_the_previous_minor_version() -> Result<()> {
     // After a downgrade, the member serves no clients until all members, including the learner,
     // report their version.
     scene.syncer.respawn()?;
-    scene.primary.restart_as(0, Version::V3_5).await?;
+    if let Err(error) = scene.primary.restart_as(0, Version::V3_5).await {
+        return Err(error.context(scene.syncer.log()?));
+    }
     Load::send_version_dependent_requests(&scene.primary).await?;
     finish("3.6 back to 3.5", scene, None).await
 }
