@@ -12,7 +12,7 @@ use super::units::timeout;
 use super::url::{self, Urls};
 use super::values::{REQUIRED, absolute, min_version, required_list};
 use super::{ConfigError, sites};
-use crate::client::{Cluster, ClusterOptions, Role};
+use crate::client::{Cluster, ClusterOptions, MemberClients, Role};
 use crate::etcd::auth_session::AuthSession;
 use crate::etcd::command_hints::{ConnectionFlags, Connections, NamedSite};
 use crate::etcd::secret::Credentials;
@@ -229,6 +229,12 @@ impl ClusterConfig {
         let position = self.endpoints.iter().position(|url| url == endpoint);
         config.endpoints.rotate_left(position.unwrap_or_default());
         config
+    }
+
+    /// Creates a separate client for each endpoint. Does not connect yet.
+    #[must_use]
+    pub fn members(&self) -> MemberClients {
+        MemberClients::new(self.endpoints.clone(), &self.session)
     }
 
     /// Creates a client that retries requests for up to `retry_timeout`. Does not connect yet.

@@ -147,7 +147,7 @@ fn leads_emptied_cluster(status: &StatusResponse, committed: u64) -> bool {
 }
 
 async fn standby_reach(standby: &ClusterConfig, board: &Board) -> Infallible {
-    let members = MemberClients::new(standby.endpoints.clone(), &standby.session);
+    let members = standby.members();
     let written = || board.replica.follow.borrow().batches;
     let mut batches = written();
     let mut was_down = false;
@@ -160,17 +160,11 @@ async fn standby_reach(standby: &ClusterConfig, board: &Board) -> Infallible {
             reach_of(&members.statuses().await)
         };
         publish_reach(board, Side::Standby, reach, &mut was_down);
-        if was_down {
-            let now = Some(Instant::now());
-            board
-                .checks
-                .send_modify(|checks| checks.last_standby_outage = now);
-        }
     }
 }
 
 async fn standby_members(standby: &ClusterConfig, board: &Board) -> Infallible {
-    let members = MemberClients::new(standby.endpoints.clone(), &standby.session);
+    let members = standby.members();
     pause(board, REACH_EVERY).await;
     loop {
         let found = find_divergence(&members).await;

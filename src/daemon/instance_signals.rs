@@ -25,9 +25,6 @@ const AFTER_REFUSAL: Duration = Duration::from_secs(20);
 /// A takeover does not wait longer for the revocation, because the leases expire anyway.
 const REVOKE_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// After an outage, etcd extends every lease by its TTL and an election timeout, so an old report
-/// seems current for this long.
-const REVIVED_FOR: Duration = Duration::from_secs(6);
 /// With [`EXCHANGE_EVERY`], the TTL of the previous report.
 const LATE_AFTER: Duration = Duration::from_secs(2);
 const CAN_TAKE_OVER: &str = "can-take-over";
@@ -39,6 +36,8 @@ pub(super) struct InstanceSignals {
     stream: String,
     /// The leases that this instance may have granted.
     raised: Vec<LeaseId>,
+    /// When the active instance's report was last read, unless a later attempt has failed.
+    report_read_at: Option<Instant>,
 }
 
 #[derive(Clone, Copy)]
@@ -51,7 +50,6 @@ struct SignalLease {
 struct Exchange {
     sent: Result<(), Failure>,
     report: Result<Others, Failure>,
-    is_late: bool,
 }
 
 impl InstanceSignals {
@@ -60,6 +58,7 @@ impl InstanceSignals {
             standby: standby.cluster(Role::STANDBY, Duration::ZERO),
             stream: stream.to_owned(),
             raised: Vec::new(),
+            report_read_at: None,
         }
     }
 
@@ -80,13 +79,11 @@ impl InstanceSignals {
             id: waiting_lease(&self.stream, url),
             ttl_seconds: WAITING_TTL_SECONDS,
         };
-        let mut is_first_report = true;
         loop {
             // Sleeps first, so that a short wait after a restart leaves no trace.
             sleep(EXCHANGE_EVERY).await;
             if !matches!(*board.phase.borrow(), Phase::Waiting(_)) {
                 publish(board, Others::default());
-                is_first_report = true;
                 continue;
             }
             let ability = if Health::of(board, Instant::now()).is_ready() {
@@ -99,25 +96,10 @@ impl InstanceSignals {
             let exchange = async {
                 Exchange {
                     sent: self.raise_only(wanted).await,
-                    report: self.read_report(earlier).await,
-                    is_late: false,
+                    report: self.read_current_report(earlier).await,
                 }
             };
-            let Exchange {
-                sent,
-                report,
-                is_late,
-            } = forget_report_if_late(board, exchange).await;
-            // A report that exists already may have outlasted an outage before this wait began.
-            let may_be_revived =
-                is_first_report && report.as_ref().is_ok_and(|others| others.state.is_some());
-            is_first_report = false;
-            if is_late || report.is_err() || may_be_revived {
-                let now = Some(Instant::now());
-                board
-                    .checks
-                    .send_modify(|checks| checks.last_standby_outage = now);
-            }
+            let Exchange { sent, report } = forget_report_if_late(board, exchange).await;
             publish(board, report.clone().unwrap_or_default());
             self.handle_failure(report.and(sent)).await;
         }
@@ -179,6 +161,23 @@ impl InstanceSignals {
         Ok(std::array::from_fn(|at| {
             matches!(found.get(at), Some(Some(_)))
         }))
+    }
+
+    /// After an outage, etcd renews every lease, including the report of an instance that has
+    /// stopped. Any gap between two reads may hide an outage, so "in sync" is then revoked. An
+    /// instance that is still in sync reports it again within [`EXCHANGE_EVERY`].
+    async fn read_current_report(&mut self, earlier: Option<State>) -> Result<Others, Failure> {
+        let previous = self.report_read_at.take();
+        let mut report = self.read_report(earlier).await?;
+        let read_at = Instant::now();
+        let follows_gap = previous.is_none_or(|at| read_at - at >= EXCHANGE_EVERY + LATE_AFTER);
+        if follows_gap && report.state.is_some() {
+            let in_sync = self.lease(State::InSync.name());
+            self.standby.revoke(&[in_sync]).await?;
+            report.state.take_if(|state| *state == State::InSync);
+        }
+        self.report_read_at = Some(read_at);
+        Ok(report)
     }
 
     /// Reads all states only if the `earlier` one has ended.
@@ -248,18 +247,11 @@ async fn forget_report_if_late(
         return result;
     }
     publish(board, Others::default());
-    Exchange {
-        is_late: true,
-        ..exchange.await
-    }
+    exchange.await
 }
 
-fn publish(board: &Board, mut others: Others) {
+fn publish(board: &Board, others: Others) {
     board.checks.send_modify(|checks| {
-        let outage = checks.last_standby_outage;
-        if outage.is_some_and(|at| at.elapsed() < REVIVED_FOR) {
-            others.state.take_if(|state| *state == State::InSync);
-        }
         let now = (others.state == Some(State::InSync)).then(Instant::now);
         checks.others = Others {
             last_in_sync: now.or(checks.others.last_in_sync),

@@ -84,8 +84,6 @@ pub struct Checks {
     pub scope_error: Option<Message>,
     /// Since when a voter has been sending to this instance without connecting to its peer port.
     pub port_blocked_since: Option<Instant>,
-    /// The last time at which the standby was, or may have been, unresponsive or without a leader.
-    pub last_standby_outage: Option<Instant>,
     /// The warning that `--on-open` could not run on this host.
     pub hook_error: Option<Message>,
     pub others: Others,

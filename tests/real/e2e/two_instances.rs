@@ -204,7 +204,9 @@ async fn both_instances_exit_after_a_promotion() -> Result<()> {
 /// A restart of the standby renews the lease with which the active instance reported "in sync".
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restarted_instance_does_not_repeat_a_report_from_before_an_outage() -> Result<()> {
-    let (primary, mut standby) = clusters(Version::V3_6, Version::V3_6).await?;
+    // The minimum TTL is then 8 s, and a new leader adds the election timeout.
+    let standby = Cluster::builder(Version::V3_6).extra_args(["--election-timeout=5000"]);
+    let (primary, mut standby) = clusters(Version::V3_6, standby).await?;
     let [mut active, mut passive] = attach_pair(&primary, &standby, &[LONG_LOCK]).await?;
     let wait_for_report = async |passive: &Syncer| {
         eventually("the passive instance is in sync", PATIENCE, async || {
@@ -222,7 +224,7 @@ async fn a_restarted_instance_does_not_repeat_a_report_from_before_an_outage() -
     passive.respawn()?;
     wait_phase(&mut passive, "waiting").await?;
 
-    let lease_has_expired = Instant::now() + Duration::from_secs(5);
+    let lease_has_expired = Instant::now() + Duration::from_secs(13);
     while Instant::now() < lease_has_expired {
         let response = passive.get("/insync").await?;
         ensure!(response.status == 503, "{response:?}");
