@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
+/// Also the initial size, which doubles with each round of fast responses.
 const SIZE_MIN: usize = 16;
-const INITIAL_SIZE: usize = 128;
 /// etcd rejects writes while 5,000 committed entries are unapplied.
 const SIZE_MAX: usize = 768;
 /// Well below the timeout, because the requests already in flight keep raising the latency.
@@ -16,7 +16,7 @@ pub(super) struct RequestWindow {
 
 impl RequestWindow {
     pub(super) fn new() -> Self {
-        Self { size: INITIAL_SIZE }
+        Self { size: SIZE_MIN }
     }
 
     pub(super) fn size(&self) -> usize {
@@ -55,10 +55,10 @@ mod tests {
 
     #[test]
     fn the_latency_stays_below_the_default_timeout() {
-        for rate in (50..1_000).step_by(25) {
+        for rate in (5..1_000).step_by(15) {
             let latency = highest_latency(&mut RequestWindow::new(), rate);
             let one_request = Duration::from_secs(1) / rate;
-            let first_round = Duration::from_secs(INITIAL_SIZE as u64) / rate;
+            let first_round = Duration::from_secs(SIZE_MIN as u64) / rate;
             let limit = TARGET_LATENCY + first_round.max(TARGET_LATENCY) + one_request;
             assert!(latency <= limit, "{latency:?} at {rate}/s");
             assert!(latency < Duration::from_secs(5), "{latency:?} at {rate}/s");
