@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use indicatif::{ProgressBar, ProgressStyle};
 
 use super::output;
-use crate::client::{MemberClients, log_if_slow};
+use crate::client::log_if_slow;
 use crate::command::check::members::{self, Verdict};
 use crate::command::check::{CheckOptions, CheckReport, DifferenceGroup, Differences, Kind};
 use crate::command::standby_members::find_divergence;
@@ -127,7 +127,7 @@ pub(super) fn main(args: Args, connections: &mut Connections) -> Result<Exit, Fa
         .connections(Some(&options.primary), &options.stream);
 
     let runtime = super::runtime()?;
-    let standby = MemberClients::new(options.standby.endpoints.clone(), &options.standby.session);
+    let standby = options.standby.members();
     if let Some(found) = runtime.block_on(find_divergence(&standby)) {
         return Err(Fatal::new(Cause::Failed, found));
     }

@@ -120,9 +120,7 @@ impl Failure {
     /// True if the cluster requires a login or a new token.
     #[must_use]
     pub fn requires_login(&self) -> bool {
-        auth_responses::LOGIN_TEXTS
-            .iter()
-            .any(|text| self.reason().contains(text))
+        auth_responses::requires_login(self.reason())
     }
 
     /// True if the cluster rejected the credentials, or requires some and got none.

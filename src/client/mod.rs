@@ -355,7 +355,7 @@ impl Cluster {
         let etcd_client::Error::GRpcStatus(status) = error else {
             return Failure::of(error).with_endpoint(self.endpoint());
         };
-        if auth_responses::requires_login(status) {
+        if auth_responses::requires_login(status.message()) {
             self.session.note_refused();
             if self.session.credentials().is_none()
                 && !auth_responses::is_stale_auth_revision(status)

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use super::instance::ActiveInstance;
 use super::known_members;
-use crate::client::MemberClients;
 use crate::command::sites::Surveyor;
 use crate::config::OnNewHistory;
 use crate::etcd::ids::ClusterId;
@@ -193,7 +192,7 @@ impl ActiveInstance {
         standby: ClusterId,
         timeout: Duration,
     ) -> Result<(), Fatal> {
-        let members = MemberClients::new(self.standby.endpoints.clone(), &self.standby.session);
+        let members = self.standby.members();
         for (endpoint, cluster) in members.clusters(timeout).await {
             if cluster != standby {
                 let message = message![

@@ -9,16 +9,14 @@ pub(super) fn is_rejected(status: &Status) -> bool {
 
 /// True if the request was not executed because it needs a new token.
 #[must_use]
-pub fn requires_login(status: &Status) -> bool {
-    LOGIN_TEXTS
-        .iter()
-        .any(|text| status.message().contains(text))
+pub fn requires_login(message: &str) -> bool {
+    LOGIN_TEXTS.iter().any(|text| message.contains(text))
 }
 
 /// True if users or roles changed while the request was queued, so a retry will succeed.
 #[must_use]
 pub fn is_stale_auth_revision(status: &Status) -> bool {
-    status.message().contains("revision") && requires_login(status)
+    status.message().contains("revision") && requires_login(status.message())
 }
 
 pub(super) fn is_auth_off(status: &Status) -> bool {
@@ -30,7 +28,7 @@ pub(super) fn is_auth_off(status: &Status) -> bool {
 ///
 /// # Source
 /// etcd `api/v3rpc/rpctypes/error.go`. The third is returned by versions before 3.4.19 and 3.5.2.
-pub const LOGIN_TEXTS: [&str; 4] = [
+const LOGIN_TEXTS: [&str; 4] = [
     "invalid auth token",
     "revision of auth store is old",
     "revision in header is old",

@@ -54,8 +54,7 @@ impl Context {
     /// Clients for the primary's members, if `--primary-endpoints` is set.
     #[must_use]
     pub fn primary_members(&self) -> Option<MemberClients> {
-        let primary = self.primary_config()?;
-        Some(MemberClients::new(primary.endpoints, &primary.session))
+        Some(self.primary_config()?.members())
     }
 
     /// Publishes a start-up step that waits for the standby.

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use super::check_rules;
 use super::checklist::{Check, Checklist, joined};
-use crate::client::{Cluster, MemberClients, Role};
+use crate::client::{Cluster, Role};
 use crate::config::{ClusterConfig, Config, RaftSettings};
 use crate::etcd::auth_session::AuthSession;
 use crate::etcd::command_hints::ConnectionFlags;
@@ -257,7 +257,7 @@ impl PrimaryConnection {
         report: &mut Checklist<'_>,
     ) -> Result<Self, Check> {
         let client = client(config, primary, report).map_err(|check| *check)?;
-        let members = MemberClients::new(client.endpoints.clone(), &client.session);
+        let members = client.members();
         for (endpoint, cluster) in members.clusters(RESPONSE_TIMEOUT).await {
             if cluster != primary.cluster {
                 let found = message![

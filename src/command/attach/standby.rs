@@ -14,7 +14,7 @@ use super::checklist::Checklist;
 use super::learner_checks::check_acknowledged;
 use super::learner_use::resume_index;
 use super::primary::{PrimaryMembers, RESPONSE_TIMEOUT, alarm_list, size};
-use crate::client::{MemberClients, Role};
+use crate::client::Role;
 use crate::command::standby_members::find_divergence;
 use crate::config::{ClusterConfig, Config};
 use crate::etcd::auth_session::AuthSession;
@@ -148,7 +148,7 @@ async fn check_endpoints(
     {
         report.warning("standby", failure.detail(), None);
     }
-    let members = MemberClients::new(client.endpoints.clone(), &client.session);
+    let members = client.members();
     let clusters = members.clusters(RESPONSE_TIMEOUT).await;
     let other = clusters
         .iter()

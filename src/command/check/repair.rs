@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::CheckOptions;
 use super::leases_and_users::open_standby;
-use crate::client::{MemberClients, Role};
+use crate::client::Role;
 use crate::command::wait_for_stream;
 use crate::exit::{Cause, Fatal};
 use crate::ledger::checkpoint::Holder;
@@ -158,7 +158,7 @@ impl CheckOptions {
             .take(status, stop)
             .await?
             .ok_or_else(stopped)?;
-        let primary = MemberClients::new(self.primary.endpoints.clone(), &self.primary.session);
+        let primary = self.primary.members();
         replica
             .audit_and_repair(&primary)
             .await

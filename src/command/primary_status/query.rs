@@ -15,7 +15,7 @@ use futures_util::future;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 
 use super::responses::{MemberResponse, PrimaryStatus, QueriedMember, QueryError, Status};
-use crate::client::{Cluster, Failure, MemberClients, Role, parse_alarm};
+use crate::client::{Cluster, Failure, Role, parse_alarm};
 use crate::command::freeze_alarms::{nospace_lifts_corrupt, write_blocking_members};
 use crate::config::ClusterConfig;
 use crate::etcd::ids::{ClusterId, MemberId, RaftIndex};
@@ -239,7 +239,7 @@ pub async fn require_one_cluster(
     primary: &ClusterConfig,
     expected: Option<ClusterId>,
 ) -> Result<(), Fatal> {
-    let members = MemberClients::new(primary.endpoints.clone(), &primary.session);
+    let members = primary.members();
     let mut first = expected;
     for (endpoint, cluster) in members.clusters(RESPONSE_TIMEOUT).await {
         let other = *first.get_or_insert(cluster);

@@ -39,10 +39,7 @@ pub(super) async fn watch(
     let board = control.board();
     let discovered = &control.discovered_endpoints;
     // An earlier session may have discovered the URLs.
-    let connect = || {
-        let endpoints = control.with_discovered(client.clone()).endpoints;
-        MemberClients::new(endpoints, &client.session)
-    };
+    let connect = || control.with_discovered(client.clone()).members();
     let mut members = connect();
     let mut searched_at: Option<Instant> = None;
     let mut ticks = tokio::time::interval(PERIOD);

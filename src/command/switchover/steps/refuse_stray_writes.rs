@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::client::MemberClients;
 use crate::command::switchover::context::assessment::Assessment;
 use crate::command::switchover::context::clusters::Clusters;
 use crate::command::switchover::report::step_timings::{Outcome, StepLog};
@@ -101,8 +100,7 @@ pub(crate) async fn repair(
         .primary
         .as_ref()
         .filter(|_| assessment.primary.has_quorum());
-    let primary =
-        primary.map(|primary| MemberClients::new(primary.endpoints.clone(), &primary.session));
+    let primary = primary.map(|primary| primary.members());
     let path = temporary_stray_file();
     let report = promoting
         .repair_strays(since, primary.as_ref(), &path)
