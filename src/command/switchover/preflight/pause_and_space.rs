@@ -24,7 +24,7 @@ const RECORD_BYTES: u64 = 64;
 /// on a fast and a slow host: see docs/reference/performance.md.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const MICROS_PER_KEY: u64 = 45;
-const MICROS_PER_KIB: u64 = 30;
+const MICROS_PER_KIB: u64 = 12;
 
 /// The leased keys of one or more streams.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -109,10 +109,15 @@ fn sample(state: &PrimaryState, scope: &Scope, size: usize) -> LeasedKeys {
 mod tests {
     use super::*;
 
-    /// The measurements are those of docs/reference/performance.md.
+    /// The measurements come from the benchmark and from tests/soak/switchovers.rs.
     #[test]
     fn the_forecast_is_within_half_of_the_pauses_on_fast_and_slow_hosts() {
-        let pauses = [(50_000, 100, 1.8), (50_000, 100, 3.6), (30_000, 5_100, 4.0)];
+        let pauses = [
+            (50_000, 100, 1.8),
+            (50_000, 100, 3.6),
+            (15_000, 5_100, 1.3),
+            (30_000, 5_100, 4.0),
+        ];
         for (keys, bytes_per_key, measured) in pauses {
             let bytes = keys * bytes_per_key;
             let ratio = LeasedSize { keys, bytes }.pause(0).as_secs_f64() / measured;
