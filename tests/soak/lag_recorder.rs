@@ -20,6 +20,10 @@ impl EventTimes {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    pub(crate) fn has_put(&self, key: &str) -> bool {
+        self.all().contains_key(&(key.into(), true))
+    }
+
     fn record(&self, events: &[etcd_client::Event]) {
         let now = Instant::now();
         let mut all = self.all();

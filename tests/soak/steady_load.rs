@@ -79,8 +79,15 @@ impl SteadyLoad {
     /// Waits until the standby has every write so far, and returns the round's maximum lag in
     /// milliseconds.
     pub(crate) async fn settle(&self, round: &Round) -> Result<u128> {
-        self.wait_caught_up(&format!("{}last", round.prefix))
-            .await?;
+        let marker = format!("{}last", round.prefix);
+        self.wait_caught_up(&marker).await?;
+        // A read can return a key before a watch delivers its event.
+        eventually("both watches have the last write", PATIENCE, async || {
+            ensure!(round.on_primary.has_put(&marker), "not on the primary");
+            ensure!(round.on_standby.has_put(&marker), "not on the standby");
+            Ok(())
+        })
+        .await?;
         let delays = delays(&round.on_primary, &round.on_standby, true);
         delays.last().copied().context("nothing was written")
     }
