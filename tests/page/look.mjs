@@ -63,6 +63,12 @@ function later(status, seconds) {
   };
 }
 
+// Selects and reads in one call. Between two calls, a refresh can detach the node, whose text then has no line breaks.
+async function textOf(page, selector) {
+  const text = await page.evaluate(`document.querySelector(${JSON.stringify(selector)}).innerText`);
+  return text.replace(/\s+/g, " ");
+}
+
 // An instance that has not joined has no figures, and shows a command to copy.
 async function checkJoining(page) {
   const errors = [];
@@ -78,8 +84,8 @@ async function checkJoining(page) {
 // Without a standby, the page shows each site's role and the command that leads on.
 async function checkRoles(page, name) {
   const { sites, commands } = states[name];
-  const textOf = (selector) => page.$eval(selector, (node) => node.innerText.toLowerCase().replace(/\s+/g, " "));
-  const [facts, why] = [await textOf("#facts"), await textOf("#why")];
+  const facts = (await textOf(page, "#facts")).toLowerCase();
+  const why = (await textOf(page, "#why")).toLowerCase();
   return [
     ...sites.map((site) => `${site.name} ${site.role}`).filter((role) => !facts.includes(role)),
     ...commands.filter((command) => !why.includes(command)),
@@ -101,7 +107,7 @@ const expectedTexts = {
 async function checkTexts(page, name) {
   const errors = [];
   for (const [selector, texts] of Object.entries(expectedTexts[name])) {
-    const shown = await page.$eval(selector, (node) => node.innerText.replace(/\s+/g, " "));
+    const shown = await textOf(page, selector);
     const missing = texts.filter((text) => !shown.includes(text));
     errors.push(...missing.map((text) => `${name}: ${selector} omits "${text}": ${shown}`));
   }
@@ -145,11 +151,13 @@ async function look(browser, url, name) {
 const [directory, running] = process.argv.slice(2);
 await mkdir(directory, { recursive: true });
 const server = await serve();
+// Chromium does not start as root with its sandbox.
+const sandboxArgs = process.getuid?.() === 0 ? ["--no-sandbox"] : [];
 const browser = await puppeteer.launch({
   executablePath: process.env.CHROMIUM ?? "/usr/bin/chromium",
   protocolTimeout: 60_000,
   args: [
-    "--no-sandbox", "--disable-gpu", "--disable-quic", "--no-first-run", "--disable-background-networking",
+    ...sandboxArgs, "--disable-gpu", "--disable-quic", "--no-first-run", "--disable-background-networking",
     "--disable-component-update", "--disable-sync",
   ],
 });
