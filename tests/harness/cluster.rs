@@ -101,9 +101,13 @@ impl Cluster {
     /// If a member has exited or is not ready within 30 seconds. The error includes an excerpt of
     /// its log.
     pub async fn wait_ready(&mut self) -> Result<()> {
+        self.wait_ready_within(READY_WITHIN).await
+    }
+
+    pub(super) async fn wait_ready_within(&mut self, within: Duration) -> Result<()> {
         for member in &mut self.members {
             if member.is_started() && !member.paused {
-                member.wait_ready(READY_WITHIN).await?;
+                member.wait_ready(within).await?;
             }
         }
         Ok(())

@@ -3,6 +3,7 @@
 
 use std::path::Path;
 use std::process::Command;
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
@@ -10,6 +11,9 @@ use super::cluster::Cluster;
 use super::member::READY_WITHIN;
 use super::ports::free_port;
 use super::process::Process;
+
+/// etcd indexes every key of its database before it serves, at this rate or faster.
+const INDEXED_BYTES_PER_SECOND: u64 = 10_000_000;
 
 impl Cluster {
     /// Stops all members, restores their data from a snapshot, and restarts them with the same
@@ -51,7 +55,9 @@ impl Cluster {
         for i in 0..self.size() {
             self.spawn(i)?;
         }
-        self.wait_ready().await
+        let bytes = std::fs::metadata(saved)?.len();
+        let indexing = Duration::from_secs(bytes / INDEXED_BYTES_PER_SECOND);
+        self.wait_ready_within(READY_WITHIN + indexing).await
     }
 
     async fn restore_data_dirs(&mut self, saved: &Path, args: &[&str]) -> Result<()> {
