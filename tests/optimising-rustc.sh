@@ -9,7 +9,7 @@ set -euo pipefail
 is_product() { [[ " $* " == *" --crate-name etcd_syncer "* && " $* " != *" --test "* ]]; }
 
 if is_product "$@" || [[ " $* " == *" --crate-name moves "* ]]; then
-  exec "$@" -C opt-level=1 -C debug-assertions=on -C debuginfo=0
+  exec "$@" -C opt-level=1 -C lto=off -C debug-assertions=on -C debuginfo=0
 fi
 if [[ " $* " == *" --crate-name bench "* ]]; then
   exec "$@" -C opt-level=2 -C debuginfo=0
