@@ -7,10 +7,6 @@ CARGO ?= cargo
 # How many tests run at once, in place of the number in .config/nextest.toml.
 TEST_THREADS =
 NEXTEST = tests/nextest.sh $(if $(TEST_THREADS),--test-threads=$(TEST_THREADS))
-OPTIMISED = RUSTC_WORKSPACE_WRAPPER=$(CURDIR)/tests/optimising-rustc.sh
-OPTIMISED_TESTS = $(OPTIMISED) tests/share-processors.sh $(NEXTEST)
-# A nextest filterset. The shell reads the names, so that make does not print them.
-LONG_TESTS = test(/^($$(paste -sd'|' tests/long-tests.txt))$$/)
 # The architecture for `make dist` and `make image`: x86_64 or aarch64.
 MACHINE ?= $(shell uname -m)
 ARCHITECTURE = $(if $(filter aarch64,$(MACHINE)),arm64,amd64)
@@ -26,9 +22,8 @@ help:
 	@echo "make demo    replicate a real etcd cluster, and move a client with its watch and lock"
 	@echo "make fast    the tests that run no etcd; ONLY=pipeline: those with that word in their path"
 	@echo "make lint    the formatters and linters of all languages"
-	@echo "make test    the tests on real etcd 3.4 to 3.7, except the long ones; also takes ONLY"
-	@echo "make test-long    the tests in tests/long-tests.txt"
-	@echo "make check   lint, test and test-long"
+	@echo "make test    all tests, most of them on real etcd 3.4 to 3.7; also takes ONLY"
+	@echo "make check   lint and test"
 	@echo "make bench   rates, lag and promotion times beside etcdctl make-mirror; BENCH=--help"
 	@echo "make soak    hours of faults and measurements; SIZE=short; PARTS=histories: one part"
 	@echo "make soak-kubernetes    the image and the chart on a real cluster; needs root"
@@ -56,33 +51,33 @@ image: $(if $(BINARY),,dist)
 lint:
 	@tests/setup.sh lint
 	tests/lint/run.sh
-	$(CARGO) fmt --check
-	$(CARGO) clippy --all-targets -- -D warnings
-	$(CARGO) clippy --test demo --test bench --test soak -- -D warnings
+	$(CARGO) fmt --all --check
+	$(CARGO) clippy --workspace --all-targets -- -D warnings
+	$(CARGO) clippy --workspace --test demo --test bench --test soak -- -D warnings
 	RUSTDOCFLAGS="-D warnings" $(CARGO) doc --no-deps
 
 fast:
 	@tests/setup.sh fast
-	NEXTEST_PROFILE=fast $(NEXTEST) --lib --test fast $(ONLY)
+	NEXTEST_PROFILE=fast $(NEXTEST) --lib --test fast --test bad_input $(ONLY)
 
 chart:
 	@tests/setup.sh chart
 	tests/kubernetes/chart.sh
 
 test: setup
-	$(OPTIMISED_TESTS) $(or $(ONLY),--filterset "not $(LONG_TESTS)")
+	tests/share-processors.sh $(NEXTEST) $(ONLY)
 
-test-long: setup
-	$(OPTIMISED_TESTS) --filterset "$(LONG_TESTS)" $(ONLY)
+# The former name for a part of `test`.
+test-long: test
 
-check: lint test test-long
+check: lint test
 
 demo:
 	@tests/setup.sh build
 	@tests/demo/run.sh
 
 bench: setup $(if $(BINARY),,dist)
-	$(OPTIMISED) ETCD_SYNCER_TEST_BINARY=$(abspath $(STATIC_BINARY)) $(CARGO) test --test bench -- $(BENCH)
+	ETCD_SYNCER_TEST_BINARY=$(abspath $(STATIC_BINARY)) $(CARGO) test --workspace --test bench -- $(BENCH)
 
 soak: setup $(if $(BINARY),,dist)
 	@tests/setup.sh soak

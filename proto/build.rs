@@ -1,13 +1,13 @@
-//! The build script. Generates the message types from the `.proto` files without calling `protoc`,
-//! and the field tables that `Schema` uses to detect unknown fields. Also records the git commit.
-
-mod commit;
+//! The build script of `src/base`. Generates the message types from the `.proto` files without
+//! calling `protoc`, and the field tables that `Schema` uses to detect unknown fields.
 
 use std::fmt::Write as _;
 
+/// This directory, as seen from the crate.
+const PROTO: &str = "../../proto";
+
 fn main() -> Result<(), Box<dyn std::error::Error>> {
-    commit::tell();
-    println!("cargo:rerun-if-changed=proto");
+    println!("cargo:rerun-if-changed={PROTO}");
     let files = protox::compile(
         [
             "raftpb/raft.proto",
@@ -19,14 +19,14 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
             "ledger.proto",
             "archive.proto",
         ],
-        ["proto"],
+        [PROTO],
     )?;
     let mut tables = String::new();
     let checked = ["raftpb/raft.proto", "etcd/request.proto"];
     let checked = files.file.iter().filter(|f| checked.contains(&f.name()));
     for (file, message) in checked.flat_map(|f| f.message_type.iter().map(move |m| (f, m))) {
         let table = table_name(&format!(".{}.{}", file.package(), message.name()));
-        writeln!(tables, "pub(crate) static {table}: Schema = Schema(&[")?;
+        writeln!(tables, "pub static {table}: Schema = Schema(&[")?;
         for field in &message.field {
             let is_repeated = field.label().as_str_name() == "LABEL_REPEATED";
             let form = match field.r#type().as_str_name() {

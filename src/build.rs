@@ -1,4 +1,4 @@
-//! Determines the git commit for the build script, including under `cargo install --git`.
+//! The build script of the binary. Determines the git commit, including under `cargo install --git`.
 
 use std::path::Path;
 use std::process::Command;
@@ -11,7 +11,7 @@ const SHORT: usize = 7;
 
 /// Sets the variable for the compiler. A value from the environment takes precedence; outside a
 /// checkout the value is empty.
-pub(crate) fn tell() {
+fn main() {
     println!("cargo:rerun-if-env-changed={NAME}");
     // A later commit that leaves these paths unchanged needs no rebuild.
     for path in SOURCES {

@@ -27,10 +27,16 @@ mkdir -p "$cache"
   touch "$prefix/complete"
 ) 9> "$cache/.lock"
 
+# Cargo builds the binary before the tests of its own package, but does not tell the other packages
+# where it is.
+target=$("${CARGO:-cargo}" metadata --no-deps --format-version 1 | sed -E 's/.*"target_directory":"([^"]*)".*/\1/')
+export ETCD_SYNCER_TEST_BINARY=${ETCD_SYNCER_TEST_BINARY:-$target/debug/etcd-syncer}
+
 report="target/nextest/${NEXTEST_PROFILE:-default}/junit.xml"
 rm -f "$report"
 status=0
-"$prefix/bin/cargo-nextest" nextest run "$@" || status=$?
+# Selecting fewer packages would select other features, and compile the dependencies again.
+"$prefix/bin/cargo-nextest" nextest run --workspace "$@" || status=$?
 if [[ -e "$report" ]]; then
   echo "The slowest tests, in seconds ($report has all):"
   sed -nE 's/.*<testcase name="([^"]*)".* time="([0-9.]+)".*/\2 \1/p' "$report" |

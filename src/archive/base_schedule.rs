@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
+use etcd_syncer_base::time::Timestamp;
+
 use super::catalog::Catalog;
 use super::object::{Base, Object, Timeline};
-use super::time::{RECORDED_STEP_MAX, Timestamp};
+use crate::segment_timing::RECORDED_STEP_MAX;
 
 const BASE_EVERY: Duration = Duration::from_secs(24 * 3600);
 /// A longer log makes a restore noticeably slower.

@@ -5,11 +5,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use etcd_syncer_base::etcd::ids::LeaseId;
+use etcd_syncer_base::etcd::pb::archivepb::Record;
+use etcd_syncer_base::etcd::pb::storagepb::KeyValue;
 use itertools::Itertools as _;
-
-use crate::etcd::ids::LeaseId;
-use crate::etcd::pb::archivepb::Record;
-use crate::etcd::pb::storagepb::KeyValue;
 
 /// True if one revision's events may be the end of a lease.
 #[must_use]

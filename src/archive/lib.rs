@@ -24,9 +24,9 @@ mod read_error;
 mod retention;
 mod scratch;
 mod segment;
+mod segment_timing;
 mod store;
 mod target;
-mod time;
 mod users;
 pub mod write;
 
@@ -36,10 +36,9 @@ pub use lineage::Gap;
 pub use note::{Course, Link, Origin, Relation};
 pub use object::{Base, Feed, Object, Segment, Timeline};
 pub use range::{Head, Range};
-pub(crate) use scratch::check_space;
+pub use scratch::check_space;
 pub use store::{Location, Store};
 pub use target::Target;
-pub use time::{Clock, Timestamp};
 pub use users::ArchivedUsers;
 
 #[cfg(test)]

@@ -2,14 +2,15 @@
 
 use std::cmp::Reverse;
 
+use etcd_syncer_base::etcd::ids::Revision;
+use etcd_syncer_base::time::Timestamp;
 use itertools::Itertools as _;
 
 use super::catalog::Catalog;
 use super::note::{Course, Link, Note, Origin, Relation};
 use super::object::{Object, Segment, Timeline};
 use super::range::Range;
-use super::time::{SEGMENT_STEP_MAX, Timestamp, UPLOAD_DELAY_MAX};
-use crate::etcd::ids::Revision;
+use crate::segment_timing::{SEGMENT_STEP_MAX, UPLOAD_DELAY_MAX};
 
 /// A time that cannot be restored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]

@@ -5,10 +5,12 @@
 
 use std::time::Duration;
 
+use etcd_syncer_base::etcd::ids::RaftIndex;
+use etcd_syncer_base::time::Timestamp;
+
 use super::object::Base;
 use super::range::Range;
-use super::time::{RECORDED_STEP_MAX, Timestamp};
-use crate::etcd::ids::RaftIndex;
+use crate::segment_timing::RECORDED_STEP_MAX;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Moment {

@@ -11,8 +11,9 @@
 
 use std::fmt;
 
+use etcd_syncer_base::time::Timestamp;
+
 use super::object::{ObjectId, Tag, Timeline, hexadecimal};
-use super::time::Timestamp;
 
 /// Displayed as its name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

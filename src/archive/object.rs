@@ -12,14 +12,13 @@
 
 use std::fmt;
 
+use etcd_syncer_base::etcd::ids::{ClusterId, MemberId, RaftIndex, Revision};
+use etcd_syncer_base::etcd::version::Version;
+use etcd_syncer_base::time::Timestamp;
+use etcd_syncer_model::pipeline::VersionRange;
+use etcd_syncer_model::pipeline::resolve::Rules;
 use sha2::{Digest as _, Sha256};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
-
-use super::time::Timestamp;
-use crate::etcd::ids::{ClusterId, MemberId, RaftIndex, Revision};
-use crate::etcd::version::Version;
-use crate::pipeline::VersionRange;
-use crate::pipeline::resolve::Rules;
 
 /// How the primary's changes reach the archive.
 #[derive(

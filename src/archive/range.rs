@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use etcd_syncer_base::etcd::ids::{ClusterId, RaftIndex, Revision};
+use etcd_syncer_base::time::Timestamp;
 use itertools::Itertools as _;
 
 use super::catalog::Catalog;
 use super::object::{Base, Object, ObjectId, Segment, Timeline};
-use super::time::Timestamp;
-use crate::etcd::ids::{ClusterId, RaftIndex, Revision};
 
 /// How far a running cluster is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

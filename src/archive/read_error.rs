@@ -1,8 +1,9 @@
 //! Why a state could not be read from the archive, in a form on which an instance can act. Pure.
 
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::{ToMessage, message};
+
 use super::object::{Content, Object, ObjectId};
-use crate::exit::{Cause, Fatal};
-use crate::text::{ToMessage, message};
 
 #[derive(Debug)]
 pub(super) struct ReadError {

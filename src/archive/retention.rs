@@ -6,13 +6,14 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use etcd_syncer_base::time::Timestamp;
 use itertools::Itertools as _;
 
 use super::catalog::Catalog;
 use super::note::{Link, Note, Origin, Relation};
 use super::object::{Base, Object, Timeline};
 use super::range::Range;
-use super::time::{RECORDED_STEP_MAX, Timestamp};
+use crate::segment_timing::RECORDED_STEP_MAX;
 
 /// How long the instance of a restored cluster keeps the original cluster's objects. The restore
 /// may be only a test: if the original archives more writes in this time, it keeps its objects.

@@ -5,8 +5,8 @@ use std::fs::File;
 use std::io::{self, BufWriter, ErrorKind, Write};
 use std::path::PathBuf;
 
-use crate::exit::{Cause, Fatal};
-use crate::text::message;
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::message;
 
 const RESERVE_BYTES_MAX: u64 = 64 << 20;
 const BUFFER_BYTES: usize = 1 << 20;
@@ -52,7 +52,7 @@ impl Scratch {
 }
 
 /// Fails if `bytes` more would leave too little space on the file's disk.
-pub(crate) fn check_space(file: &File, bytes: u64) -> io::Result<()> {
+pub fn check_space(file: &File, bytes: u64) -> io::Result<()> {
     let disk = rustix::fs::fstatvfs(file)?;
     let size = disk.f_blocks.saturating_mul(disk.f_frsize);
     let free = disk.f_bavail.saturating_mul(disk.f_frsize);

@@ -4,35 +4,32 @@
 use std::io::{self, Read as _, Write as _};
 
 use bytes::{Buf as _, Bytes};
+use etcd_syncer_base::etcd::pb::archivepb::Record;
 use lz4_flex::frame::{FrameDecoder, FrameEncoder};
 use prost::Message as _;
 
-use crate::etcd::pb::archivepb::Record;
-
 const HEADER_BYTES: usize = 12;
 
-impl Record {
-    /// The index at which the log ends with this record.
-    pub(super) fn last(&self) -> u64 {
-        let of_events = self
-            .events
-            .last()
-            .map(|event| event.mod_revision.unsigned_abs());
-        let of_entries = self.entries.last().map(|entry| entry.index);
-        of_entries.or(of_events).unwrap_or(self.after)
-    }
+/// The index at which the log ends with the record.
+pub(super) fn last_index(record: &Record) -> u64 {
+    let of_events = record
+        .events
+        .last()
+        .map(|event| event.mod_revision.unsigned_abs());
+    let of_entries = record.entries.last().map(|entry| entry.index);
+    of_entries.or(of_events).unwrap_or(record.after)
+}
 
-    pub(super) fn framed(&self) -> Vec<u8> {
-        let length = self.encoded_len();
-        let mut frame = Vec::with_capacity(HEADER_BYTES + length);
-        frame.extend([0; 4]);
-        frame.extend((length as u64).to_be_bytes());
-        self.encode_raw(&mut frame);
-        // The CRC includes the length, so that the zeros after a power loss are no valid record.
-        let crc = crc32c::crc32c(&frame[4..]);
-        frame[..4].copy_from_slice(&crc.to_be_bytes());
-        frame
-    }
+pub(super) fn framed(record: &Record) -> Vec<u8> {
+    let length = record.encoded_len();
+    let mut frame = Vec::with_capacity(HEADER_BYTES + length);
+    frame.extend([0; 4]);
+    frame.extend((length as u64).to_be_bytes());
+    record.encode_raw(&mut frame);
+    // The CRC includes the length, so that the zeros after a power loss are no valid record.
+    let crc = crc32c::crc32c(&frame[4..]);
+    frame[..4].copy_from_slice(&crc.to_be_bytes());
+    frame
 }
 
 /// Removes the first frame from `rest`, and returns its encoded record. `None` unless the frame is

@@ -1,5 +1,9 @@
 //! Chooses the base from which a past state is restored, or explains why there is none. Pure.
 
+use etcd_syncer_base::etcd::ids::Revision;
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::{ToMessage, message};
+use etcd_syncer_base::time::Timestamp;
 use itertools::Itertools as _;
 
 use super::catalog::Catalog;
@@ -8,10 +12,6 @@ use super::moment::Moment;
 use super::note::Course;
 use super::object::{Base, Object, Timeline};
 use super::range::Range;
-use super::time::Timestamp;
-use crate::etcd::ids::Revision;
-use crate::exit::{Cause, Fatal};
-use crate::text::{ToMessage, message};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Target {

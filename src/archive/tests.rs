@@ -4,16 +4,17 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::ids::{RaftIndex, Revision};
+use etcd_syncer_base::etcd::pb::archivepb::Record;
+use etcd_syncer_base::etcd::version::Version;
+use etcd_syncer_base::time::Timestamp;
+use etcd_syncer_model::pipeline::VersionRange;
 
 use super::base_schedule::BaseReason;
 use super::note::{Note, Verdict};
 use super::object::Tag;
 use super::retention::Retention;
 use super::*;
-use crate::etcd::ids::{RaftIndex, Revision};
-use crate::etcd::pb::archivepb::Record;
-use crate::etcd::version::Version;
-use crate::pipeline::VersionRange;
 
 fn timeline(number: u64) -> Timeline {
     Timeline::parse(&format!("c1-{number}")).unwrap()
@@ -177,12 +178,11 @@ fn a_base_is_due_after_a_gap_an_upgrade_a_day_or_a_long_log() {
 
 #[test]
 fn a_torn_or_changed_frame_is_no_record() {
-    let frame = Record {
+    let frame = segment::framed(&Record {
         time: 5,
         after: 7,
         ..Record::default()
-    }
-    .framed();
+    });
     let take = |bytes: &[u8]| segment::take_frame(&mut Bytes::copy_from_slice(bytes));
     assert!(take(&frame).is_some() && take(&[0; 64]).is_none());
     for place in 0..frame.len() {

@@ -1,11 +1,10 @@
 //! The users and roles that are recorded beside a watch, and their stored form. Pure.
 
+use etcd_syncer_base::etcd::pb::archivepb;
+use etcd_syncer_base::time::Timestamp;
+use etcd_syncer_model::pipeline::resolve::AuthState;
+use etcd_syncer_model::snapshot::{self, RecordDecodeError};
 use prost::Message as _;
-
-use super::time::Timestamp;
-use crate::etcd::pb::archivepb;
-use crate::pipeline::resolve::AuthState;
-use crate::snapshot::{self, RecordDecodeError};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ArchivedUsers {
@@ -64,9 +63,10 @@ impl ArchivedUsers {
 
 #[cfg(test)]
 mod tests {
+    use etcd_syncer_base::etcd::secret::Secret;
+    use etcd_syncer_model::pipeline::resolve::{Login, Password, User};
+
     use super::*;
-    use crate::etcd::secret::Secret;
-    use crate::pipeline::resolve::{Login, Password, User};
 
     fn archived(auth: AuthState) -> ArchivedUsers {
         ArchivedUsers {

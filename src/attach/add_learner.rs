@@ -1,15 +1,15 @@
 //! The second phase of `attach`: adds the learner to the primary, and verifies that the members
 //! connect to it.
 
+use etcd_syncer_base::etcd::ids::{MemberId, as_text};
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::Escape as _;
+use etcd_syncer_net::client::Cluster;
+use etcd_syncer_net::peer::member_lookup::Lookup;
+use etcd_syncer_source::raft::find_own_learner;
 use tokio::time::Instant;
 
 use super::{AttachOptions, Preflight};
-use crate::client::Cluster;
-use crate::etcd::ids::{MemberId, as_text};
-use crate::exit::{Cause, Fatal};
-use crate::peer::member_lookup::Lookup;
-use crate::source::raft::find_own_learner;
-use crate::text::Escape as _;
 
 #[derive(Clone, Debug, serde::Serialize)]
 pub struct Added {

@@ -3,12 +3,13 @@
 use std::io;
 use std::path::Path;
 
+use etcd_syncer_archive::{Catalog, Head, Store};
+use etcd_syncer_base::text::plural::pluralize;
+use etcd_syncer_config::Config;
+use etcd_syncer_net::client::Cluster;
+use etcd_syncer_net::service_files::ServiceUser;
+
 use super::checklist::Checklist;
-use crate::archive::{Catalog, Head, Store};
-use crate::client::Cluster;
-use crate::config::Config;
-use crate::etcd::plural::pluralize;
-use crate::service_files::ServiceUser;
 
 pub(super) async fn check(config: &Config, primary: Option<&Cluster>, report: &mut Checklist<'_>) {
     let Some(archive) = &config.archive else {

@@ -1,9 +1,10 @@
 //! The check of `attach` for a primary that is itself a standby.
 
+use etcd_syncer_base::text::Escape as _;
+use etcd_syncer_net::client::Cluster;
+use etcd_syncer_status::{StoredState, stored_streams};
+
 use super::checklist::Checklist;
-use crate::client::Cluster;
-use crate::status::{StoredState, stored_streams};
-use crate::text::Escape as _;
 
 /// A standby keeps its primary's leases only in its ledger, which is not replicated.
 pub(super) async fn check(primary: &Cluster, report: &mut Checklist<'_>) {

@@ -4,9 +4,8 @@
 use std::time::Duration;
 
 use etcd_client::AlarmType;
-
-use crate::etcd::version::Version;
-use crate::text::{Command, Message, Side, message};
+use etcd_syncer_base::etcd::version::Version;
+use etcd_syncer_base::text::{Command, Message, Side, message};
 
 /// etcd's defaults for `--max-request-bytes`, `--quota-backend-bytes` and `--max-txn-ops`.
 pub(super) const REQUEST_BYTES: u64 = 3 << 19;

@@ -1,8 +1,8 @@
 //! Collects the results of the checks of `attach`, each with its outcome and remedy, for the
 //! command line to print. Pure.
 
-use crate::etcd::command_hints::Connections;
-use crate::text::{Message, ToMessage, message};
+use etcd_syncer_base::command_hints::Connections;
+use etcd_syncer_base::text::{Message, ToMessage, message};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
 #[serde(rename_all = "snake_case")]

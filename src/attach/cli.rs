@@ -2,38 +2,38 @@
 
 use std::io::{self, Write};
 
+use etcd_syncer_base::command_hints::{ConfigFile, Connections};
+use etcd_syncer_base::etcd::ids::MemberId;
+use etcd_syncer_base::exit::{Cause, Exit, Fatal};
+use etcd_syncer_base::text::message;
+use etcd_syncer_command::confirm::{confirm, is_confirmed};
+use etcd_syncer_command::output::{print_json, print_wrapped};
+use etcd_syncer_command::sites::direction::ToSite;
+use etcd_syncer_command::terminal::Screen;
+use etcd_syncer_config::{ClusterConfig, Config, PrimaryArgs, RunArgs, TlsArgs, advertised_url};
+use etcd_syncer_net::client::log_if_slow;
+use etcd_syncer_roles::{Contents, End};
 use itertools::Itertools as _;
 
-use super::confirm::{confirm, is_confirmed};
-use super::output::{print_json, print_wrapped};
-use super::sites::ToSite;
-use super::terminal::Screen;
-use crate::client::log_if_slow;
-use crate::command::attach::{
+use crate::{
     Added, AttachOptions, Check, CheckOutcome, DetachOptions, FoundLearner, Preflight, Replacement,
     check_logins, check_roles, mark_standby, watch_preflight,
 };
-use crate::config::{ClusterConfig, Config, PrimaryArgs, RunArgs, TlsArgs, advertised_url};
-use crate::etcd::command_hints::{ConfigFile, Connections};
-use crate::etcd::ids::MemberId;
-use crate::exit::{Cause, Exit, Fatal};
-use crate::roles::{Contents, End};
-use crate::text::message;
 
 /// Options of `attach`: those of `run`, and what to do.
 #[derive(Debug, clap::Args)]
-pub(super) struct Attach {
+pub struct Attach {
     #[command(flatten)]
     flags: ChangeFlags,
     #[command(flatten)]
-    pub(super) to: ToSite,
+    pub to: ToSite,
     #[command(flatten)]
     pub(super) run: RunArgs,
 }
 
 /// Options of `detach`.
 #[derive(Debug, clap::Args)]
-pub(super) struct Detach {
+pub struct Detach {
     #[command(flatten)]
     flags: ChangeFlags,
     /// Member ID of the learner, in hexadecimal.
@@ -80,7 +80,7 @@ struct Attached<'a> {
     added: Option<Added>,
 }
 
-pub(super) fn attach(
+pub fn attach(
     args: Attach,
     file: Option<&ConfigFile>,
     connections: &mut Connections,
@@ -88,7 +88,7 @@ pub(super) fn attach(
     let mut config = args.run.check()?;
     *connections = config.connections();
     check_logins(&config)?;
-    let survey = super::runtime()?.block_on(log_if_slow(
+    let survey = etcd_syncer_command::runtime()?.block_on(log_if_slow(
         "reading the roles of the sites",
         check_roles(&config),
     ))?;
@@ -112,7 +112,7 @@ pub(super) fn attach(
         checks_archive: true,
     };
     let flags = args.flags;
-    let runtime = super::runtime()?;
+    let runtime = etcd_syncer_command::runtime()?;
     let mut show = check_printer(&flags);
     let preflight = runtime.block_on(log_if_slow(
         "running the checks",
@@ -163,7 +163,7 @@ async fn mark(config: &Config) -> Result<(), Fatal> {
 
 /// Adds the learner for an old primary that has become the standby, also with `other_urls`. Prints
 /// only the problems, to standard error.
-pub(super) async fn for_failback(
+pub async fn for_failback(
     mut config: Config,
     other_urls: &[String],
     dry_run: bool,
@@ -221,7 +221,7 @@ fn check_watch(
     flags: &ChangeFlags,
 ) -> Result<Exit, Fatal> {
     let mut show = check_printer(flags);
-    let runtime = super::runtime()?;
+    let runtime = etcd_syncer_command::runtime()?;
     let checks = &runtime.block_on(log_if_slow(
         "running the checks",
         watch_preflight(config, client, &mut show),
@@ -327,7 +327,7 @@ fn label(check: &Check) -> &'static str {
     }
 }
 
-pub(super) fn detach(args: Detach, connections: &mut Connections) -> Result<Exit, Fatal> {
+pub fn detach(args: Detach, connections: &mut Connections) -> Result<Exit, Fatal> {
     let missing = "--primary-endpoints is missing";
     let options = DetachOptions {
         primary: args.primary.required(args.tls.min_version, missing)?,
@@ -335,7 +335,7 @@ pub(super) fn detach(args: Detach, connections: &mut Connections) -> Result<Exit
         url: args.advertise_peer_url,
     };
     let flags = args.flags;
-    let runtime = super::runtime()?;
+    let runtime = etcd_syncer_command::runtime()?;
     *connections = options.primary.primary_connections();
     let found = runtime.block_on(log_if_slow("querying the primary", options.find()))?;
     if let Some(found) = &found {
@@ -396,8 +396,9 @@ fn confirm_removal(found: &FoundLearner, flags: &ChangeFlags) -> Result<(), Fata
 
 #[cfg(test)]
 mod tests {
+    use etcd_syncer_harness::report_wording::{Cases, printed, strings};
+
     use super::*;
-    use crate::cli::wording::{Cases, printed, strings};
 
     #[test]
     fn output_of_attach_and_detach() {

@@ -6,11 +6,12 @@ use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use etcd_syncer_config::Config;
+use etcd_syncer_net::service_files::ServiceUser;
+use etcd_syncer_net::tls::Tls;
+
 use super::checklist::Checklist;
 use super::primary::size;
-use crate::config::Config;
-use crate::service_files::ServiceUser;
-use crate::tls::Tls;
 
 /// The space that must remain free after a snapshot is stored.
 const FREE_BYTES_MIN: u64 = 256 << 20;

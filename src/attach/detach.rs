@@ -3,16 +3,15 @@
 
 use std::time::Duration;
 
+use etcd_syncer_base::etcd::ids::{MemberId, as_text};
+use etcd_syncer_base::etcd::member::Member;
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::{Escape as _, Message, message};
+use etcd_syncer_config::ClusterConfig;
+use etcd_syncer_net::client::Role;
+use etcd_syncer_net::tls::Target;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
-
-use crate::client::Role;
-use crate::config::ClusterConfig;
-use crate::etcd::ids::{MemberId, as_text};
-use crate::etcd::member::Member;
-use crate::exit::{Cause, Fatal};
-use crate::text::{Escape as _, Message, message};
-use crate::tls::Target;
 
 const CONNECTS_WITHIN: Duration = Duration::from_secs(2);
 

@@ -1,14 +1,15 @@
 //! Makes the stream's existing learner usable: registers the URL of another instance, or replaces
 //! the learner.
 
+use etcd_syncer_base::command_hints::update_keeps_learner;
+use etcd_syncer_base::etcd::ids::{MemberId, RaftIndex};
+use etcd_syncer_base::etcd::member::Member;
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_config::Config;
+
 use super::learner_use::{self, StandbyStream};
 use super::primary::PrimaryMembers;
 use super::{Added, AttachOptions, Preflight};
-use crate::config::Config;
-use crate::etcd::command_hints::update_keeps_learner;
-use crate::etcd::ids::{MemberId, RaftIndex};
-use crate::etcd::member::Member;
-use crate::exit::{Cause, Fatal};
 
 /// The change of a learner that cannot be used as it is.
 #[derive(Clone, Debug)]
@@ -131,7 +132,7 @@ impl AttachOptions {
                 error.with_hint(format!(
                     "the old learner was removed: run this command again with \
                      --replica-peer-urls={}",
-                    crate::text::shell_word(&urls.join(","))
+                    etcd_syncer_base::text::shell_word(&urls.join(","))
                 ))
             })?;
         } else {

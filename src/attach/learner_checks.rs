@@ -1,16 +1,16 @@
 //! The learner checks of `attach`: whether the primary admits another learner, or whether the
 //! existing learner is usable for this stream. Pure.
 
+use etcd_syncer_base::etcd::ids::{MemberId, RaftIndex};
+use etcd_syncer_base::etcd::member::Member;
+use etcd_syncer_base::etcd::url::canonical;
+use etcd_syncer_base::text::{Command, Escape as _, Message, message, shell_word};
+use etcd_syncer_config::Config;
 use itertools::Itertools as _;
 
 use super::checklist::Checklist;
 use super::extend_learner::{Extension, Replacement};
 use super::primary::PrimaryMembers;
-use crate::config::Config;
-use crate::etcd::ids::{MemberId, RaftIndex};
-use crate::etcd::member::Member;
-use crate::etcd::url::canonical;
-use crate::text::{Command, Escape as _, Message, message, shell_word};
 
 /// `learner` is the stream's learner, if it has one.
 pub(super) fn check(

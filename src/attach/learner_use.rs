@@ -1,14 +1,15 @@
 //! Finds out what an existing learner was used for: to feed this standby, or only the archive. IO.
 
+use etcd_syncer_archive::{Catalog, Timeline};
+use etcd_syncer_base::etcd::ids::{ClusterId, MemberId, RaftIndex};
+use etcd_syncer_base::etcd::member::Member;
+use etcd_syncer_config::Config;
+use etcd_syncer_model::ledger::checkpoint::{Checkpoint, StreamRecord};
+use etcd_syncer_replica::{LeaseSignal, read_record};
+use etcd_syncer_source::raft::archive_only_learner;
+
 use super::data_dir;
 use super::primary::PrimaryMembers;
-use crate::archive::{Catalog, Timeline};
-use crate::config::Config;
-use crate::etcd::ids::{ClusterId, MemberId, RaftIndex};
-use crate::etcd::member::Member;
-use crate::ledger::checkpoint::{Checkpoint, StreamRecord};
-use crate::replica::{Signal, read_record};
-use crate::source::raft::archive_only_learner;
 
 /// What the standby knows about the stream.
 pub(super) struct StandbyStream {
@@ -35,11 +36,11 @@ impl StandbyStream {
             return None;
         };
         let is_connected = checkpoint.source.traits().has_raft_index
-            && Signal::LeaderContact
+            && LeaseSignal::LeaderContact
                 .is_raised(&mut standby, stream)
                 .await
                 .ok()?
-            && !Signal::Watching
+            && !LeaseSignal::Watching
                 .is_raised(&mut standby, stream)
                 .await
                 .ok()?;
@@ -56,7 +57,8 @@ pub(super) async fn connected_learner(config: &Config, learners: &[&Member]) -> 
     let mut standby = config.standby.as_ref()?.open_without_retries();
     standby.cluster().find_reachable_endpoint().await.ok()?;
     for learner in learners {
-        let reading = Signal::Learner(learner.id).is_raised(&mut standby, &config.replica.stream);
+        let reading =
+            LeaseSignal::Learner(learner.id).is_raised(&mut standby, &config.replica.stream);
         if reading.await.ok()? {
             return Some(learner.id);
         }

@@ -19,6 +19,7 @@ mod archive;
 mod chain;
 mod check_rules;
 mod checklist;
+pub mod cli;
 mod data_dir;
 mod detach;
 mod extend_learner;
@@ -40,11 +41,11 @@ pub use extend_learner::{Extension, Replacement};
 use primary::{PrimaryConnection, PrimaryMembers};
 use reachability::TestListener;
 pub use sites::{check_logins, check_roles, mark_standby};
-pub(super) use standby::limits::request_limits_at_endpoints;
+pub use standby::limits::request_limits_at_endpoints;
 pub use watch_source::preflight as watch_preflight;
 
-use crate::config::{ClusterConfig, Config, RaftSettings};
-use crate::etcd::ids::{ClusterId, MemberId};
+use etcd_syncer_base::etcd::ids::{ClusterId, MemberId};
+use etcd_syncer_config::{ClusterConfig, Config, RaftSettings};
 
 #[derive(Clone, Debug)]
 pub struct AttachOptions {

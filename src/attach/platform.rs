@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use etcd_syncer_base::etcd::member::Member;
+use etcd_syncer_net::client::Cluster;
+
 use super::checklist::Checklist;
 use super::platform_markers::{self, is_named_by_k3s};
-use crate::client::Cluster;
-use crate::etcd::member::Member;
 
 /// Refuses only a learner that is certain to be promoted. A marker alone gets a warning, because a
 /// replicated or restored copy of the platform's etcd has the same keys.

@@ -4,8 +4,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-
-use crate::etcd::member::Member;
+use etcd_syncer_base::etcd::member::Member;
 
 pub(super) struct Platform {
     pub(super) name: &'static str,
@@ -137,8 +136,9 @@ pub(super) fn is_named_by_k3s(member: &Member) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use etcd_syncer_base::etcd::ids::MemberId;
+
     use super::*;
-    use crate::etcd::ids::MemberId;
 
     fn recognised(peer_url: &str, key: &str, value: &'static [u8]) -> Vec<&'static str> {
         let members = [Member {
@@ -174,7 +174,7 @@ mod tests {
 
     #[test]
     fn the_manual_lists_every_platform() {
-        let manual = include_str!("../../../docs/concepts/primary-impact.md");
+        let manual = include_str!("../../docs/concepts/primary-impact.md");
         for platform in &PLATFORMS {
             let mut rows = manual.lines().filter(|line| line.starts_with('|'));
             let is_listed = rows.any(|row| row.contains(platform.name));

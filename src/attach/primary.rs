@@ -5,6 +5,22 @@ use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
 use etcd_client::AlarmType;
+use etcd_syncer_base::command_hints::ConnectionFlags;
+use etcd_syncer_base::etcd::ids::{ClusterId, MemberId, RaftIndex};
+use etcd_syncer_base::etcd::member::Member;
+use etcd_syncer_base::etcd::version::Version;
+use etcd_syncer_base::text::plural::pluralize;
+use etcd_syncer_base::text::{Command, Escape as _, Message, Side, message};
+use etcd_syncer_command::freeze_alarms::Freezing as _;
+use etcd_syncer_config::{ClusterConfig, Config, RaftSettings};
+use etcd_syncer_model::pipeline::plan::auth::StandbyLogin;
+use etcd_syncer_model::pipeline::resolve::Rules;
+use etcd_syncer_net::client::auth_session::AuthSession;
+use etcd_syncer_net::client::{Cluster, Role};
+use etcd_syncer_net::peer::member_flags::Flags;
+use etcd_syncer_net::peer::member_lookup::Lookup;
+use etcd_syncer_net::peer::member_queries;
+use etcd_syncer_source::raft::find_own_learner;
 use futures_util::future::join_all;
 use indicatif::{HumanBytes, HumanCount, HumanDuration};
 use itertools::Itertools as _;
@@ -12,21 +28,6 @@ use tokio::time::Instant;
 
 use super::check_rules;
 use super::checklist::{Check, Checklist, joined};
-use crate::client::{Cluster, Role};
-use crate::config::{ClusterConfig, Config, RaftSettings};
-use crate::etcd::auth_session::AuthSession;
-use crate::etcd::command_hints::ConnectionFlags;
-use crate::etcd::ids::{ClusterId, MemberId, RaftIndex};
-use crate::etcd::member::Member;
-use crate::etcd::plural::pluralize;
-use crate::etcd::version::Version;
-use crate::peer::member_flags::Flags;
-use crate::peer::member_lookup::Lookup;
-use crate::peer::member_queries;
-use crate::pipeline::plan::auth::StandbyLogin;
-use crate::pipeline::resolve::Rules;
-use crate::source::raft::find_own_learner;
-use crate::text::{Command, Escape as _, Message, Side, message};
 
 /// The timeout for a member's response.
 pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);

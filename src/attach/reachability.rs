@@ -6,6 +6,13 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_syncer_base::etcd::ids::MemberId;
+use etcd_syncer_base::text::plural::pluralize;
+use etcd_syncer_base::text::{Escape as _, Message, ToMessage, message};
+use etcd_syncer_config::RaftSettings;
+use etcd_syncer_net::peer::reachability::ReachabilityProbe;
+use etcd_syncer_net::peer::{self, Transport};
+use etcd_syncer_net::tls::{HttpServer, Target};
 use tokio::net::{TcpListener, lookup_host};
 use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -13,13 +20,6 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use super::check_rules;
 use super::checklist::{Check, Checklist, joined};
 use super::primary::{PrimaryMembers, RESPONSE_TIMEOUT, Voter};
-use crate::config::RaftSettings;
-use crate::etcd::ids::MemberId;
-use crate::etcd::plural::pluralize;
-use crate::peer::reachability::ReachabilityProbe;
-use crate::peer::{self, Transport};
-use crate::text::{Escape as _, Message, ToMessage, message};
-use crate::tls::{HttpServer, Target};
 
 /// How long to wait for a member's connection. A member abandons a connection attempt after two
 /// seconds.

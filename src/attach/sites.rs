@@ -1,15 +1,14 @@
 //! What `attach` and `rejoin` do in addition where the clusters' records decide the roles.
 
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::message;
+use etcd_syncer_command::sites::Surveyor;
+use etcd_syncer_config::{ClusterConfig, Config};
+use etcd_syncer_model::pipeline::plan::auth::ROOT;
+use etcd_syncer_model::pipeline::resolve::Rules;
+use etcd_syncer_replica::{Claimable, ClaimedPrimary, ReplicaStatus};
+use etcd_syncer_roles::{Contents, End, Survey};
 use tokio_util::sync::CancellationToken;
-
-use crate::command::sites::Surveyor;
-use crate::config::{ClusterConfig, Config};
-use crate::exit::{Cause, Fatal};
-use crate::pipeline::plan::auth::ROOT;
-use crate::pipeline::resolve::Rules;
-use crate::replica::{Claimable, ClaimedPrimary, ReplicaStatus};
-use crate::roles::{Contents, End, Survey};
-use crate::text::message;
 
 /// Either site can become the standby, whose login is not replicated. Only `attach` refuses root,
 /// so that an operator who has lost the usual login can still move the clients and rejoin.

@@ -6,6 +6,16 @@ mod ordered_writes;
 mod users_and_history;
 
 use etcd_client::AlarmType;
+use etcd_syncer_base::etcd::ids::{ClusterId, MemberId, RaftIndex};
+use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_base::text::{Command, Escape as _, message};
+use etcd_syncer_command::freeze_alarms::Freezing as _;
+use etcd_syncer_command::standby_members::find_divergence;
+use etcd_syncer_config::{ClusterConfig, Config};
+use etcd_syncer_net::client::Role;
+use etcd_syncer_net::client::auth_session::AuthSession;
+use etcd_syncer_replica::standby::Space;
+use etcd_syncer_replica::{Claim, Contact, ContactError, RevisionMode, first_contact};
 use itertools::Itertools as _;
 
 use self::limits::RequestLimits;
@@ -14,15 +24,6 @@ use super::checklist::Checklist;
 use super::learner_checks::check_acknowledged;
 use super::learner_use::resume_index;
 use super::primary::{PrimaryMembers, RESPONSE_TIMEOUT, alarm_list, size};
-use crate::client::Role;
-use crate::command::standby_members::find_divergence;
-use crate::config::{ClusterConfig, Config};
-use crate::etcd::auth_session::AuthSession;
-use crate::etcd::ids::{ClusterId, MemberId, RaftIndex};
-use crate::exit::Fatal;
-use crate::replica::{Claim, Contact, ContactError, RevisionMode, first_contact};
-use crate::standby::Space;
-use crate::text::{Command, Escape as _, message};
 
 /// `learner` is the existing learner with which replication is to resume.
 pub(super) async fn check(
@@ -357,9 +358,10 @@ async fn check_requests(
 
 #[cfg(test)]
 mod tests {
+    use etcd_syncer_base::command_hints::Connections;
+
     use super::*;
-    use crate::command::attach::checklist::Check;
-    use crate::etcd::command_hints::Connections;
+    use crate::checklist::Check;
 
     #[test]
     fn member_names_are_escaped() {

@@ -1,16 +1,17 @@
 //! The checks of `attach --source watch`. They change neither cluster.
 
+use etcd_syncer_base::etcd::member::Member;
+use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_base::text::{Command, message};
+use etcd_syncer_command::primary_status::require_one_cluster;
+use etcd_syncer_config::{ClusterConfig, Config};
+use etcd_syncer_net::client::Cluster;
+use etcd_syncer_replica::find_checkpoint;
+use etcd_syncer_source::watch::{self, NOT_SHARED, not_root_warning};
+
 use super::checklist::{Check, Checklist};
 use super::primary::PrimaryMembers;
 use super::{archive, chain, data_dir, standby};
-use crate::client::Cluster;
-use crate::command::primary_status::require_one_cluster;
-use crate::config::{ClusterConfig, Config};
-use crate::etcd::member::Member;
-use crate::exit::Fatal;
-use crate::replica::find_checkpoint;
-use crate::source::watch::{self, NOT_SHARED, not_root_warning};
-use crate::text::{Command, message};
 
 /// Runs all checks for a watch source. `show` is called with each result.
 pub async fn preflight(

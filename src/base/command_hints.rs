@@ -3,9 +3,9 @@
 
 use std::path::{Path, PathBuf};
 
-use super::ids::{ClusterId, MemberId};
-use super::member::Member;
-use super::version::Version;
+use crate::etcd::ids::{ClusterId, MemberId};
+use crate::etcd::member::Member;
+use crate::etcd::version::Version;
 use crate::text::{Command, Message, Side, Target, ToMessage, message};
 
 /// The options of a named site whose flat names start with the role.

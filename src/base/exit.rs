@@ -1,14 +1,11 @@
 //! Why a process or a stream stops. Code decides by the typed [`Cause`], and the exit code follows
 //! from it. `Fatal` exits the process, and `Halt` stops a stream.
 
-use std::error::Error;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use crate::etcd::command_hints::Connections;
+use crate::command_hints::Connections;
 use crate::text::{Message, ToMessage, message};
-use crate::tls::http_client::HttpError;
-use crate::tls::{ConnectionError, Diagnosis};
 
 /// The kind of an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -241,32 +238,6 @@ impl ToMessage for Fatal {
     fn to_message(&self) -> Message {
         self.message.clone()
     }
-}
-
-/// Formats an error and its chain of causes on one line.
-#[must_use]
-pub fn with_causes(error: &(dyn Error + 'static)) -> Message {
-    let message = own_message(error);
-    match error.source() {
-        Some(cause) => message![message, ": ", with_causes(cause)],
-        None => message,
-    }
-}
-
-/// The message of one error in a chain, with the hints of the errors that pass through libraries.
-#[must_use]
-pub fn own_message(error: &(dyn Error + 'static)) -> Message {
-    fn typed<E: Error + ToMessage + 'static>(error: &(dyn Error + 'static)) -> Option<Message> {
-        error.downcast_ref::<E>().map(E::to_message)
-    }
-    if let Some(wrapped) = error.downcast_ref().and_then(std::io::Error::get_ref) {
-        return own_message(wrapped);
-    }
-    typed::<Message>(error)
-        .or_else(|| typed::<ConnectionError>(error))
-        .or_else(|| typed::<Diagnosis>(error))
-        .or_else(|| typed::<HttpError>(error))
-        .unwrap_or_else(|| Message::plain(error))
 }
 
 /// The reason why a stream has stopped and will not resume by itself.

@@ -1,4 +1,4 @@
-//! Points in time as the archive records, prints and parses them.
+//! Points in wall-clock time, as etcd-syncer records, prints and parses them.
 
 use std::fmt;
 use std::sync::Arc;
@@ -37,13 +37,6 @@ impl fmt::Debug for Clock {
     }
 }
 
-/// While an instance records, its segments are closer together than this. A larger step between two
-/// segments is downtime, or a step of the clock.
-pub(super) const RECORDED_STEP_MAX: Duration = Duration::from_secs(90);
-/// A recording instance stores a segment within this time, even if the primary is idle.
-pub(super) const SEGMENT_STEP_MAX: Duration = Duration::from_secs(45);
-/// Two feeds that run side by side store the same write within this time of each other.
-pub(super) const UPLOAD_DELAY_MAX: Duration = Duration::from_secs(5);
 /// The clocks of two instances may differ by this much without counting as a step.
 const SKEW_MAX: Duration = Duration::from_secs(1);
 
@@ -106,7 +99,7 @@ impl Timestamp {
     }
 
     /// True if the clock must have been set back to show this time after `previous`.
-    pub(super) fn is_step_back_from(self, previous: Self) -> bool {
+    pub fn is_step_back_from(self, previous: Self) -> bool {
         previous.since(self) > SKEW_MAX
     }
 

@@ -2,23 +2,23 @@
 
 use std::io::{self, Write};
 
+use etcd_syncer_base::command_hints::{ConnectionFlags, Connections};
+use etcd_syncer_base::exit::{Cause, Exit, Fatal};
+use etcd_syncer_base::text::plural::pluralize;
+use etcd_syncer_base::text::{Command, Escape as _, Message, Side, ToMessage, message};
+use etcd_syncer_command::output;
+use etcd_syncer_command::standby_members::find_divergence;
+use etcd_syncer_config::{EnsembleArgs, PrimaryArgs, StandbyArgs, StreamName};
+use etcd_syncer_net::client::log_if_slow;
+use etcd_syncer_source::zookeeper::operator_requests::Request;
 use indicatif::{ProgressBar, ProgressStyle};
 
-use super::output;
-use crate::client::log_if_slow;
-use crate::command::check::members::{self, Verdict};
-use crate::command::check::{CheckOptions, CheckReport, DifferenceGroup, Differences, Kind};
-use crate::command::standby_members::find_divergence;
-use crate::config::{self, EnsembleArgs, PrimaryArgs, StandbyArgs, StreamName};
-use crate::etcd::command_hints::{ConnectionFlags, Connections};
-use crate::etcd::plural::pluralize;
-use crate::exit::{Cause, Exit, Fatal};
-use crate::source::zookeeper::operator_requests::Request;
-use crate::text::{Command, Escape as _, Message, Side, ToMessage, message};
+use crate::members::{self, Verdict};
+use crate::{CheckOptions, CheckReport, DifferenceGroup, Differences, Kind};
 
 /// Options of `check`.
 #[derive(Debug, clap::Args)]
-pub(super) struct Args {
+pub struct Args {
     #[command(flatten)]
     standby: StandbyArgs,
     #[command(flatten)]
@@ -44,7 +44,7 @@ pub(super) struct Args {
     #[arg(long, conflicts_with_all = ["quick", "repair"])]
     members: bool,
     /// Maximum bytes per second to read from each cluster.
-    #[arg(long, value_name = "BYTES", value_parser = config::size(1_u64))]
+    #[arg(long, value_name = "BYTES", value_parser = etcd_syncer_config::size(1_u64))]
     max_rate: Option<u64>,
     /// Print the report as JSON.
     #[arg(long)]
@@ -59,7 +59,7 @@ fn usage(message: impl ToMessage) -> Fatal {
 
 /// Maps a general failure to `CannotTell`, so that scripts can distinguish it from a difference by
 /// the exit code.
-pub(super) fn cannot_tell(mut fatal: Fatal) -> Fatal {
+pub fn cannot_tell(mut fatal: Fatal) -> Fatal {
     if fatal.cause == Cause::Failed {
         fatal.cause = Cause::CannotTell;
     }
@@ -75,8 +75,8 @@ fn check_zookeeper(args: Args) -> Result<Exit, Fatal> {
     let ensemble = args.zookeeper.check(args.standby.min_version())?;
     let scope = args.zookeeper.scope(&ensemble.chroot)?;
     let standby = args.standby.check()?;
-    let runtime = super::runtime()?;
-    super::signals_and_logging::warn_of_retired();
+    let runtime = etcd_syncer_command::runtime()?;
+    etcd_syncer_command::logging::warn_of_retired();
     let requests = [
         args.repair.then_some(Request::Compare),
         args.take.then_some(Request::Take),
@@ -95,7 +95,7 @@ fn check_zookeeper(args: Args) -> Result<Exit, Fatal> {
         .map_err(cannot_tell)
 }
 
-pub(super) fn main(args: Args, connections: &mut Connections) -> Result<Exit, Fatal> {
+pub fn main(args: Args, connections: &mut Connections) -> Result<Exit, Fatal> {
     if args.zookeeper.is_given() {
         return check_zookeeper(args);
     }
@@ -126,7 +126,7 @@ pub(super) fn main(args: Args, connections: &mut Connections) -> Result<Exit, Fa
         .standby
         .connections(Some(&options.primary), &options.stream);
 
-    let runtime = super::runtime()?;
+    let runtime = etcd_syncer_command::runtime()?;
     let standby = options.standby.members();
     if let Some(found) = runtime.block_on(find_divergence(&standby)) {
         return Err(Fatal::new(Cause::Failed, found));
@@ -171,8 +171,8 @@ pub(super) fn main(args: Args, connections: &mut Connections) -> Result<Exit, Fa
     })
 }
 
-fn check_members(primary: &config::ClusterConfig, json: bool) -> Result<Exit, Fatal> {
-    let runtime = super::runtime()?;
+fn check_members(primary: &etcd_syncer_config::ClusterConfig, json: bool) -> Result<Exit, Fatal> {
+    let runtime = etcd_syncer_command::runtime()?;
     let report = runtime.block_on(log_if_slow(
         "comparing the members",
         members::compare(primary),
@@ -361,9 +361,10 @@ fn print_members(
 
 #[cfg(test)]
 mod tests {
+    use etcd_syncer_harness::report_wording::{Cases, changed, printed, strings};
+
     use super::*;
-    use crate::cli::wording::{Cases, changed, printed, strings};
-    use crate::command::check::Repaired;
+    use crate::Repaired;
 
     const USER: &str = "user \"alice\" is missing in the standby";
 

@@ -4,13 +4,12 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::ids::{LeaseId, Revision};
+use etcd_syncer_base::text::Escape as _;
+use etcd_syncer_model::pipeline::resolve::KeyMeta;
+use etcd_syncer_replica::key_diff::{self, ExpectedKey, KeyMismatch};
+use etcd_syncer_replica::standby::KeyValue;
 use itertools::merge_join_by;
-
-use crate::etcd::ids::{LeaseId, Revision};
-use crate::pipeline::resolve::KeyMeta;
-use crate::replica::key_diff::{self, ExpectedKey, KeyMismatch};
-use crate::standby::KeyValue;
-use crate::text::Escape as _;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
 #[serde(rename_all = "snake_case")]
@@ -145,8 +144,9 @@ impl Differences {
 
 #[cfg(test)]
 mod tests {
+    use etcd_syncer_model::pipeline::resolve::{Digest, DigestKey};
+
     use super::*;
-    use crate::pipeline::resolve::{Digest, DigestKey};
 
     fn row(name: &'static str, value: &'static str) -> PrimaryKey {
         PrimaryKey {

@@ -9,25 +9,25 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use etcd_syncer_base::etcd::ids::{LeaseId, RaftIndex, Revision};
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::message;
+use etcd_syncer_base::text::plural::pluralize;
+use etcd_syncer_command::stray_users::ReplicatedUsers;
+use etcd_syncer_command::user_differences::{
+    Finding, ROUND_INTERVAL, ROUNDS, differing_users, store_of,
+};
+use etcd_syncer_command::wait_for_stream::{self, Goal};
+use etcd_syncer_config::ClusterConfig;
+use etcd_syncer_model::pipeline::liveness_probe;
+use etcd_syncer_model::pipeline::plan::auth::{Name, Store, UserSelection};
+use etcd_syncer_model::pipeline::resolve::PrimaryState;
+use etcd_syncer_net::client::{Cluster, Role};
+use etcd_syncer_replica::standby::{Auth, EtcdStandby, Failure, read_users};
+use etcd_syncer_replica::{LedgerParts, RecordedState, Tenancy, read_recorded_state};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::CheckOptions;
-use crate::client::{Cluster, Role};
-use crate::command::stray_users::ReplicatedUsers;
-use crate::command::user_differences::{
-    Finding, ROUND_INTERVAL, ROUNDS, differing_users, store_of,
-};
-use crate::command::wait_for_stream::{self, Goal};
-use crate::config::ClusterConfig;
-use crate::etcd::ids::{LeaseId, RaftIndex, Revision};
-use crate::etcd::plural::pluralize;
-use crate::exit::{Cause, Fatal};
-use crate::pipeline::liveness_probe;
-use crate::pipeline::plan::auth::{Name, Store, UserSelection};
-use crate::pipeline::resolve::PrimaryState;
-use crate::replica::{LedgerParts, RecordedState, Tenancy, read_recorded_state};
-use crate::standby::{Auth, EtcdStandby, Failure, read_users};
-use crate::text::message;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct State {

@@ -11,6 +11,7 @@
 //! standby's values and the primary's revisions that wrote it, and the primary returns those
 //! revisions in a keys-only response.
 
+pub mod cli;
 mod difference;
 mod leases_and_users;
 pub mod members;
@@ -18,6 +19,7 @@ mod quick;
 mod reader;
 mod repair;
 mod shared_scope;
+mod zookeeper;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -26,25 +28,28 @@ use bytes::Bytes;
 use tokio::time::Instant;
 
 pub use self::difference::{DifferenceGroup, Differences, Kind};
+use etcd_syncer_base::etcd::ids::LeaseId;
+use etcd_syncer_base::etcd::pager::{Landmarks, Pager};
+use etcd_syncer_base::etcd::range::KeyRange;
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::{Message, message};
+use etcd_syncer_command::diverged_history::diverged_history_message;
+use etcd_syncer_command::primary_status::require_one_cluster;
+use etcd_syncer_command::stray_users::{ReplicatedUsers, StrayPasswords};
+use etcd_syncer_command::user_differences::Finding;
+use etcd_syncer_command::wait_for_stream::with_direction_hint;
+use etcd_syncer_config::ClusterConfig;
+use etcd_syncer_model::ledger::checkpoint::{Checkpoint, Phase};
+use etcd_syncer_model::pipeline::reserved;
+use etcd_syncer_model::pipeline::resolve::PrimaryState;
+use etcd_syncer_model::pipeline::scope::Scope;
+use etcd_syncer_net::client::{RetryTimer, Role};
+use etcd_syncer_replica::standby::shared::Copies;
+use etcd_syncer_replica::{
+    LedgerParts, RecordedState, decode_active_checkpoint, read_recorded_state,
+};
+
 use self::reader::{PAGE_SIZE, PageAndRecord, PageError, Reader, bytes_of};
-use crate::client::{RetryTimer, Role};
-use crate::command::primary_status::require_one_cluster;
-use crate::command::stray_users::{ReplicatedUsers, StrayPasswords};
-use crate::command::switchover::diverged_history_message;
-use crate::command::user_differences::Finding;
-use crate::command::wait_for_stream::with_direction_hint;
-use crate::config::ClusterConfig;
-use crate::etcd::ids::LeaseId;
-use crate::etcd::pager::{Landmarks, Pager};
-use crate::etcd::range::KeyRange;
-use crate::exit::{Cause, Fatal};
-use crate::ledger::checkpoint::{Checkpoint, Phase};
-use crate::pipeline::reserved;
-use crate::pipeline::resolve::PrimaryState;
-use crate::pipeline::scope::Scope;
-use crate::replica::{LedgerParts, RecordedState, decode_active_checkpoint, read_recorded_state};
-use crate::standby::shared::Copies;
-use crate::text::{Message, message};
 
 #[derive(Clone, Debug)]
 pub struct CheckOptions {

@@ -11,18 +11,17 @@
 use std::time::Duration;
 
 use etcd_client::{GetOptions, ResponseHeader, StatusResponse};
+use etcd_syncer_base::etcd::ids::MemberId;
+use etcd_syncer_base::etcd::pager::BoundedRange;
+use etcd_syncer_base::etcd::pb::etcdpb;
+use etcd_syncer_base::etcd::range::KeyRange;
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::{Escape as _, Message, message};
+use etcd_syncer_config::ClusterConfig;
+use etcd_syncer_net::client::{Cluster, Role, over};
+use etcd_syncer_replica::standby::{EtcdStandby, read_users};
 use itertools::Itertools as _;
 use xxhash_rust::xxh3::xxh3_64;
-
-use crate::client::{Cluster, Role, over};
-use crate::config::ClusterConfig;
-use crate::etcd::ids::MemberId;
-use crate::etcd::pager::BoundedRange;
-use crate::etcd::pb::etcdpb;
-use crate::etcd::range::KeyRange;
-use crate::exit::{Cause, Fatal};
-use crate::standby::{EtcdStandby, read_users};
-use crate::text::{Escape as _, Message, message};
 
 #[derive(Clone, Debug, serde::Serialize)]
 pub struct Member {

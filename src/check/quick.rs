@@ -4,12 +4,13 @@
 //! Both clusters are read at the revisions that correspond to the ledger. If either revision is
 //! compacted, the ledger is reloaded and the remaining keys are compared with the new ledger.
 
+use etcd_syncer_base::etcd::pager::Pager;
+use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_model::pipeline::reserved;
+use etcd_syncer_replica::key_diff;
+
 use super::reader::{Page, PageAndRecord, PageError, bytes_of};
 use super::{ATTEMPTS_MAX, CheckReport, Comparison, RETRY_DELAY};
-use crate::etcd::pager::Pager;
-use crate::exit::Fatal;
-use crate::pipeline::reserved;
-use crate::replica::key_diff;
 
 impl Comparison<'_> {
     /// Compares the next page of the standby.

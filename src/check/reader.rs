@@ -5,18 +5,20 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use etcd_client::{GetOptions, GetResponse, Txn, TxnOp, TxnOpResponse};
+use etcd_syncer_base::etcd::ids::{LeaseId, Revision};
+use etcd_syncer_base::etcd::pager::{
+    BoundedRange, Landmarks, PageRequest, PageSize, PageSummary, Pager,
+};
+use etcd_syncer_base::etcd::range::KeyRange;
+use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_config::ClusterConfig;
+use etcd_syncer_model::pipeline::scope::Scope;
+use etcd_syncer_net::client::{Cluster, Failure, RetryTimer, Role, over};
+use etcd_syncer_replica::standby::KeyValue;
+use etcd_syncer_replica::standby::shared::Copies;
 use tokio::time::Instant;
 
 use super::difference::PrimaryKey;
-use crate::client::{Cluster, Failure, RetryTimer, Role, over};
-use crate::config::ClusterConfig;
-use crate::etcd::ids::{LeaseId, Revision};
-use crate::etcd::pager::{BoundedRange, Landmarks, PageRequest, PageSize, PageSummary, Pager};
-use crate::etcd::range::KeyRange;
-use crate::exit::Fatal;
-use crate::pipeline::scope::Scope;
-use crate::standby::KeyValue;
-use crate::standby::shared::Copies;
 
 pub(super) const PAGE_SIZE: PageSize = PageSize::adaptive(64);
 /// How long one request is retried.

@@ -7,26 +7,25 @@
 use std::time::Duration;
 
 use etcd_client::{Txn, TxnOp};
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::message;
+use etcd_syncer_command::wait_for_stream;
+use etcd_syncer_model::ledger::checkpoint::Holder;
+use etcd_syncer_model::pipeline::reserved;
+use etcd_syncer_model::pipeline::resolve::Rules;
+use etcd_syncer_net::client::Role;
+use etcd_syncer_replica::lock::{self, EarlyTakeover, Lock};
+use etcd_syncer_replica::standby::shared::Copies;
+use etcd_syncer_replica::standby::{EtcdStandby, Leases, Standby, lock_lease_id};
+use etcd_syncer_replica::{
+    Claimable, ClaimedPrimary, LedgerParts, ReplicaStatus, read_recorded_state,
+    temporary_stray_file,
+};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::CheckOptions;
 use super::leases_and_users::open_standby;
-use crate::client::Role;
-use crate::command::wait_for_stream;
-use crate::exit::{Cause, Fatal};
-use crate::ledger::checkpoint::Holder;
-use crate::pipeline::reserved;
-use crate::pipeline::resolve::Rules;
-use crate::replica::lock::{self, EarlyTakeover, Lock};
-use crate::replica::{
-    Claimable, ClaimedPrimary, LedgerParts, ReplicaStatus, read_recorded_state,
-    temporary_stray_file,
-};
-use crate::standby::lock_lease_id;
-use crate::standby::shared::Copies;
-use crate::standby::{EtcdStandby, Leases, Standby};
-use crate::text::message;
 
 /// How long a running instance may take, in addition to the time for reading all keys.
 const REPAIR_TIMEOUT: Duration = Duration::from_secs(30);

@@ -3,10 +3,11 @@
 
 use std::time::Duration;
 
+use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_net::client::RetryTimer;
+use etcd_syncer_replica::standby::shared::{Detail, Ownership};
+
 use super::{CheckReport, Comparison, Kind};
-use crate::client::RetryTimer;
-use crate::exit::Fatal;
-use crate::standby::shared::{Detail, Ownership};
 
 const RESTORED_WITHIN: Duration = Duration::from_secs(3);
 

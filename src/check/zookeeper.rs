@@ -1,76 +1,26 @@
-//! The subcommands for a ZooKeeper source: `etcd-syncer allow-deletions`, and `check` with
-//! `--zookeeper-servers`.
+//! `check` with `--zookeeper-servers`: compares the tree with the standby, and prints the result.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::time::Duration;
 
+use etcd_syncer_base::exit::{Exit, Fatal};
+use etcd_syncer_base::text::plural::pluralize;
+use etcd_syncer_base::text::{Escape as _, Message, message};
+use etcd_syncer_command::output;
+use etcd_syncer_config::ClusterConfig;
+use etcd_syncer_model::pipeline::scope::Scope;
+use etcd_syncer_net::client::Role;
+use etcd_syncer_net::zookeeper::Ensemble;
+use etcd_syncer_source::zookeeper::check::{Finding, compare};
+use etcd_syncer_source::zookeeper::operator_requests::{Request, describe, no_stream, scope_of};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-
-use super::{confirm, output};
-use crate::client::{Cluster, Role, log_if_slow};
-use crate::config::{ClusterConfig, StandbyArgs, StreamName};
-use crate::etcd::plural::pluralize;
-use crate::exit::{Cause, Exit, Fatal};
-use crate::pipeline::scope::Scope;
-use crate::source::zookeeper::check::{Finding, compare};
-use crate::source::zookeeper::operator_requests::{Request, scope_of};
-use crate::text::{Escape as _, Message, message};
-use crate::zookeeper::Ensemble;
 
 /// The lag that still counts as in sync.
 const LAG_MAX: Duration = Duration::from_secs(5);
 const REPAIR_LAG_MAX: Duration = Duration::from_secs(30);
 const KEYS_SHOWN: usize = 10;
-
-#[derive(Debug, clap::Args)]
-pub(super) struct AllowDeletions {
-    #[command(flatten)]
-    standby: StandbyArgs,
-    #[command(flatten)]
-    stream: StreamName,
-    /// Do not prompt for confirmation.
-    #[arg(long)]
-    yes: bool,
-}
-
-pub(super) fn allow_deletions(args: AllowDeletions) -> Result<Exit, Fatal> {
-    let standby = args.standby.check()?;
-    let runtime = super::runtime()?;
-    let stream = &args.stream.name;
-    let standby = runtime.block_on(log_if_slow("connecting", standby.connect(Role::STANDBY)))?;
-    runtime
-        .block_on(scope_of(&standby, stream))?
-        .ok_or_else(no_stream)?;
-    if !args.yes {
-        let state = runtime.block_on(describe(&standby, stream))?;
-        let question = format!("{state}.\nDelete every key whose node is missing?");
-        confirm::confirm(&question, message!["nothing was changed; ", state])?;
-    }
-    output::print_wrapped(&runtime.block_on(async {
-        let stop = super::signals_and_logging::stop_on_signals(async {})?;
-        Request::AllowDeletions.send(&standby, stream, &stop).await
-    })?)?;
-    Ok(Exit::Ok)
-}
-
-fn no_stream() -> Fatal {
-    Fatal::new(
-        Cause::Failed,
-        message![
-            "the standby has no stream from ZooKeeper",
-            hint = "start one first"
-        ],
-    )
-}
-
-async fn describe(standby: &Cluster, stream: &str) -> Result<Message, Fatal> {
-    let state = Request::Describe
-        .send(standby, stream, &CancellationToken::new())
-        .await?;
-    Ok(message!["stream {stream:?}: ", state])
-}
 
 #[derive(Debug, serde::Serialize)]
 struct Report {
@@ -227,8 +177,9 @@ fn print(report: &Report, out: &mut impl Write) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use etcd_syncer_harness::report_wording::{Cases, printed};
+
     use super::*;
-    use crate::cli::wording::{Cases, printed};
 
     /// A comparison of 30 nodes, with this many keys for each finding.
     fn report(findings: &[(Finding, usize)]) -> Report {

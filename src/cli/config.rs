@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 
-use super::output;
-use super::parse::Sources;
-use crate::config::{
-    self, Direction, FenceArgs, HookArgs, OptionOrigin, RunArgs, Setting, SiteOption,
+use etcd_syncer_base::exit::{Exit, Fatal};
+use etcd_syncer_command::option_sources::Sources;
+use etcd_syncer_command::output;
+use etcd_syncer_config::{
+    Direction, FenceArgs, HookArgs, OptionOrigin, RunArgs, Setting, SiteOption,
 };
-use crate::exit::{Exit, Fatal};
 
 /// Options of `config`.
 #[derive(Debug, clap::Args)]
@@ -42,14 +42,17 @@ pub(super) fn main(sources: &Sources, reverse: Option<&Sources>) -> Result<Exit,
     let mut report = Report {
         settings: Vec::new(),
         sites: BTreeMap::new(),
-        ignored_variables: config::unknown_variables(&program),
+        ignored_variables: etcd_syncer_config::unknown_variables(&program),
     };
     let mut result = Ok(Exit::Ok);
     for sources in [sources].into_iter().chain(reverse) {
         let checked = sources.options::<Args>()?.run.check();
-        for setting in
-            config::settings(&all, &sources.matches, &sources.file, checked.as_ref().ok())
-        {
+        for setting in etcd_syncer_config::settings(
+            &all,
+            &sources.matches,
+            &sources.file,
+            checked.as_ref().ok(),
+        ) {
             report.add(setting, sources.file.direction.as_ref());
         }
         result = result.and(

@@ -3,8 +3,7 @@
 
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command};
-
-use crate::config::variable;
+use etcd_syncer_config::variable;
 
 pub(super) const PATH: &str = "/etc/etcd-syncer.yaml";
 

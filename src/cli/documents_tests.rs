@@ -69,7 +69,7 @@ fn the_manual_and_the_help_list_every_exit_code() {
         read("docs/guides/troubleshooting.md").contains(&table),
         "{table}"
     );
-    let source = read("src/exit.rs");
+    let source = read("src/base/exit.rs");
     let arms = source.lines().filter_map(|line| line.split_once(" => "));
     let codes: BTreeSet<u8> = arms
         .filter_map(|(_, code)| code.trim_end_matches(',').parse().ok())

@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 
 use clap::Command;
 use clap_mangen::Man;
+use etcd_syncer_base::exit::{Cause, Exit, Fatal};
 
 use super::help::{self, EXIT_CODES};
-use crate::exit::{Cause, Exit, Fatal};
 
 /// Options of `man-pages`.
 #[derive(Debug, clap::Args)]

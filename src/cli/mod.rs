@@ -1,50 +1,40 @@
-//! The command line: parses the arguments, runs the subcommand and prints its result. `main` calls
-//! this module. There is one submodule for each subcommand or pair of subcommands, plus shared
-//! helpers for parsing, help, prompts, logging and terminal output.
+//! The command line: parses the arguments, and calls the subcommand. The large subcommands have their
+//! own crates, each with a module `cli`; the small ones and the help are submodules here.
 
-mod archive;
-mod attach;
-mod check;
+mod allow_deletions;
 mod config;
-mod confirm;
 mod default_file;
 #[cfg(test)]
 mod documents_tests;
 mod dump;
 mod help;
-mod initial_cluster;
 mod man_pages;
 #[cfg(test)]
 mod options_tests;
-mod output;
 mod parse;
 #[cfg(test)]
 mod released_tests;
 mod replay;
 mod resync;
-mod run;
-mod runtime;
-mod seed;
-mod signals_and_logging;
-mod site_table;
-mod sites;
-mod snapshot_progress;
+pub(crate) mod seed;
 mod status;
-mod switchover;
-mod terminal;
 mod version;
-#[cfg(test)]
-mod wording;
-mod zookeeper;
 
 use std::path::{Path, PathBuf};
 
 use clap::{Command as Definition, CommandFactory as _, Parser, Subcommand};
-
-use crate::config::{Retired, lenient};
-use crate::etcd::command_hints::Connections;
-use crate::exit::{Cause, Exit, Fatal};
-use crate::roles::End;
+use etcd_syncer_attach::cli as attach;
+use etcd_syncer_base::command_hints::Connections;
+use etcd_syncer_base::exit::{Exit, Fatal};
+use etcd_syncer_check::cli as check;
+use etcd_syncer_command::logging;
+use etcd_syncer_command::option_sources::Sources;
+use etcd_syncer_command::sites::direction::{self, Wanted};
+use etcd_syncer_config::{Retired, lenient};
+use etcd_syncer_daemon::cli as run;
+use etcd_syncer_history::cli as archive;
+use etcd_syncer_moves::cli as moves;
+use etcd_syncer_roles::End;
 
 /// Replicates an etcd cluster (the primary) asynchronously into an independent cluster (the
 /// standby), for disaster recovery. Failover, switchover and failback are manual.
@@ -91,20 +81,20 @@ enum Command {
     /// Failover: promote the standby after the primary is lost. If the primary is still running,
     /// both clusters can accept writes (split brain).
     #[command(visible_alias = "failover")]
-    Promote(switchover::Promote),
+    Promote(moves::Promote),
     /// Switchover: freeze a healthy primary, and promote the standby without data loss. Your load
     /// balancer or --on-open command then moves the clients.
     #[command(visible_alias = "switchover")]
-    Switch(switchover::Switch),
+    Switch(moves::Switch),
     /// Make a site the standby of the primary: after a move, or after the site was rebuilt.
-    Rejoin(Box<switchover::rejoin::Args>),
+    Rejoin(Box<moves::rejoin::Args>),
     /// Rehearse a failover on a copy of the standby, without changing either cluster.
-    Drill(switchover::Drill),
+    Drill(moves::Drill),
     /// Verify that the standby matches the primary. Clients can keep writing meanwhile.
     #[command(alias = "diff")]
     Check(Box<check::Args>),
     /// Allow the deletions that a ZooKeeper stream is holding back, accepting the current tree.
-    AllowDeletions(zookeeper::AllowDeletions),
+    AllowDeletions(allow_deletions::Args),
     /// Restart a stream from a new snapshot of the primary.
     Resync(resync::Args),
     /// List the restorable times and the gaps of an archive.
@@ -140,7 +130,7 @@ pub fn main() -> Result<Exit, Fatal> {
         return Ok(Exit::Ok);
     };
     let mut reverse = directions.next();
-    let primary = sites::choose(&given.options.command.direction(), &given.sources)
+    let primary = direction::choose(&given.options.command.direction(), &given.sources)
         .map_err(|error| given.sources.locate(error))
         .map_err(|error| {
             if let Command::Check(_) = given.options.command {
@@ -154,7 +144,7 @@ pub fn main() -> Result<Exit, Fatal> {
     {
         std::mem::swap(&mut given, reverse);
     }
-    signals_and_logging::note_retired(given.retired);
+    logging::note_retired(given.retired);
     if let Some(data_dir) = &given.sources.data_dir {
         use_for_temporary_files(data_dir);
     }
@@ -163,8 +153,7 @@ pub fn main() -> Result<Exit, Fatal> {
 }
 
 impl Command {
-    fn direction(&self) -> sites::Wanted<'_> {
-        use sites::Wanted;
+    fn direction(&self) -> Wanted<'_> {
         match self {
             Self::Attach(args) => args.to.or(Wanted::ToStandby),
             Self::Seed(args) => args.to.or(Wanted::Missing),
@@ -204,29 +193,23 @@ fn use_for_temporary_files(data_dir: &Path) {
 ///
 /// A subcommand sets `connections` once it has validated the options of its clusters. They complete
 /// the commands that its error suggests.
-fn execute(
-    command: Command,
-    sources: &parse::Sources,
-    reverse: Option<&parse::Sources>,
-) -> Result<Exit, Fatal> {
+fn execute(command: Command, sources: &Sources, reverse: Option<&Sources>) -> Result<Exit, Fatal> {
     let file = sources.config_file.clone();
     let connections = &mut Connections::default();
     let result = match command {
         Command::Config(_) => return config::main(sources, reverse),
         Command::Attach(args) => attach::attach(*args, file.as_ref(), connections),
         Command::Detach(args) => attach::detach(args, connections),
-        Command::Run(_) => return run::main(sources, reverse),
+        Command::Run(_) => return run::main(sources, reverse, version::commit()),
         Command::Status(args) => status::main(&args, sources),
         Command::Replay(args) => replay::main(*args, connections),
         Command::Seed(args) => seed::main(*args, sources, connections),
-        Command::Promote(args) => {
-            switchover::promote(args, file, sources.data_dir.clone(), connections)
-        }
-        Command::Switch(args) => switchover::switch(args, file, connections),
-        Command::Rejoin(args) => switchover::rejoin::main(*args, connections),
-        Command::Drill(args) => switchover::drill(args, connections),
+        Command::Promote(args) => moves::promote(args, file, sources.data_dir.clone(), connections),
+        Command::Switch(args) => moves::switch(args, sources, connections),
+        Command::Rejoin(args) => moves::rejoin::main(*args, connections),
+        Command::Drill(args) => moves::drill(args, connections),
         Command::Check(args) => check::main(*args, connections),
-        Command::AllowDeletions(args) => zookeeper::allow_deletions(args),
+        Command::AllowDeletions(args) => allow_deletions::main(args),
         Command::Resync(args) => resync::main(args, file, connections),
         Command::Archive(args) => archive::list::main(&args),
         Command::Restore(args) => archive::restore::main(&args, sources.data_dir.as_deref()),
@@ -238,37 +221,6 @@ fn execute(
         Command::ManPages(args) => man_pages::main(&args),
     };
     result.map_err(|error| sources.locate(error.completed(connections)))
-}
-
-/// The options that a suggested `attach` command has.
-fn attach_options(suggested: &crate::text::Command) -> Result<attach::Attach, Fatal> {
-    let parsed = parse::parse::<Cli>(command(), suggested.words().map(Into::into))?;
-    match parsed
-        .into_iter()
-        .next()
-        .map(|parsed| parsed.options.command)
-    {
-        Some(Command::Attach(args)) => Ok(*args),
-        _ => Err(Fatal::new(
-            Cause::Failed,
-            format!("not an attach command: {suggested}"),
-        )),
-    }
-}
-
-/// Creates the async runtime for a subcommand, and sets up minimal logging if there is none yet.
-fn runtime() -> Result<runtime::Runtime, Fatal> {
-    signals_and_logging::start_minimal_log();
-    tokio::runtime::Builder::new_multi_thread()
-        .enable_all()
-        .build()
-        .map(runtime::Runtime)
-        .map_err(|error| {
-            Fatal::new(
-                Cause::Failed,
-                format!("cannot start the async runtime: {error}"),
-            )
-        })
 }
 
 #[cfg(test)]

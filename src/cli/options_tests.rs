@@ -5,12 +5,11 @@ use std::collections::BTreeSet;
 use std::fmt::Write;
 
 use clap::{Arg, Args, Command};
-
-use super::archive::options::{KeyArgs, ReaderArgs, TargetArgs};
-use crate::config::{
+use etcd_syncer_config::{
     ArchiveUrl, EnsembleArgs, FenceArgs, HookArgs, PrimaryArgs, RunArgs, SourceName, StandbyArgs,
     StreamArgs, StreamName, TlsArgs,
 };
+use etcd_syncer_history::cli::options::{KeyArgs, ReaderArgs, TargetArgs};
 
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/reference/options.md");
 const HEAD: &str = "\

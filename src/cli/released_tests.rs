@@ -4,10 +4,10 @@
 use std::path::{Path, PathBuf};
 
 use clap::{Arg, Command, FromArgMatches as _};
+use etcd_syncer_config::{Config, File, Retired, RunArgs};
+use etcd_syncer_harness::released_fixtures;
 
 use super::command;
-use crate::config::{Config, File, Retired, RunArgs};
-use crate::status::released;
 
 /// Finds the option `flag` of the subcommand at `path`.
 fn find<'a>(mut command: &'a Command, path: &[&str], flag: &str) -> Option<&'a Arg> {
@@ -30,7 +30,7 @@ fn find<'a>(mut command: &'a Command, path: &[&str], flag: &str) -> Option<&'a A
 fn every_released_option_and_variable_is_still_accepted() {
     let mut command = command();
     command.build();
-    for directory in released() {
+    for directory in released_fixtures() {
         let options = std::fs::read_to_string(directory.join("options.txt")).unwrap();
         assert!(options.lines().count() > 50, "{}", directory.display());
         for line in options.lines() {
@@ -64,7 +64,7 @@ fn read(path: &Path) -> (Config, Vec<&'static str>) {
 
 #[test]
 fn every_configuration_file_is_still_understood() {
-    for directory in released() {
+    for directory in released_fixtures() {
         read(&directory.join("etcd-syncer.yaml"));
         for file in std::fs::read_dir(directory.join("typed")).unwrap() {
             read(&file.unwrap().path());

@@ -3,18 +3,18 @@
 use std::io::{self, Write};
 use std::path::PathBuf;
 
+use etcd_syncer_base::command_hints::Connections;
+use etcd_syncer_base::etcd::ids::{ClusterId, RaftIndex, Revision};
+use etcd_syncer_base::etcd::version::Version;
+use etcd_syncer_base::exit::{Exit, Fatal};
+use etcd_syncer_base::text::plural::pluralize;
+use etcd_syncer_command::output;
+use etcd_syncer_command::value_parsers::{cluster, version};
+use etcd_syncer_config::{LogFormat, StandbyArgs, StreamArgs};
+use etcd_syncer_replica::{FILES_REPLAY_LIMIT, ReplayLimit};
+use etcd_syncer_source::files::{self, ReplayFrom, ReplayReport, Tail};
+use etcd_syncer_status::Events;
 use serde_json::json;
-
-use super::output;
-use crate::config::{LogFormat, StandbyArgs, StreamArgs};
-use crate::etcd::command_hints::Connections;
-use crate::etcd::ids::{ClusterId, RaftIndex, Revision};
-use crate::etcd::plural::pluralize;
-use crate::etcd::version::Version;
-use crate::exit::{Exit, Fatal};
-use crate::replica::{FILES_REPLAY_LIMIT, ReplayLimit};
-use crate::source::files::{self, ReplayFrom, ReplayReport, Tail};
-use crate::status::Events;
 
 /// Options of `replay`.
 #[derive(Debug, clap::Args)]
@@ -91,22 +91,19 @@ pub(super) fn main(args: Args, connections: &mut Connections) -> Result<Exit, Fa
         replica,
         dump_state: args.dump_state,
     };
-    super::signals_and_logging::start_log(LogFormat::Text, tracing::Level::INFO, Events::default());
-    let report = super::runtime()?.block_on(async {
-        let stop = super::signals_and_logging::stop_on_signals(std::future::ready(()))?;
+    etcd_syncer_command::logging::start_log(
+        LogFormat::Text,
+        tracing::Level::INFO,
+        Events::default(),
+        super::version::commit(),
+    );
+    let report = etcd_syncer_command::runtime()?.block_on(async {
+        let stop = etcd_syncer_command::signals::stop_on_signals(std::future::ready(()))?;
         files::run(standby.open(), options, stop).await
     })?;
     // Converting to a `Value` prints the fields in alphabetical order.
     output::print(&json!(report), args.json, |_, out| print(&report, out))?;
     Ok(Exit::Ok)
-}
-
-pub(super) fn version(text: &str) -> Result<Version, String> {
-    Version::parse(text).ok_or_else(|| "expected an etcd version, such as 3.5.33".to_owned())
-}
-
-pub(super) fn cluster(text: &str) -> Result<ClusterId, String> {
-    ClusterId::parse_hex(text).ok_or_else(|| "expected a hexadecimal number".to_owned())
 }
 
 fn print(report: &ReplayReport, out: &mut impl Write) -> io::Result<()> {
@@ -182,11 +179,12 @@ fn print_tail(tail: &Tail, out: &mut impl Write) -> io::Result<()> {
 mod tests {
     use std::ops::RangeInclusive;
 
+    use etcd_syncer_base::etcd::ids::{MemberId, Term};
+    use etcd_syncer_harness::report_wording::{Cases, changed, printed};
+    use etcd_syncer_model::pipeline::Tally;
+    use etcd_syncer_source::files::TailEntry;
+
     use super::*;
-    use crate::cli::wording::{Cases, changed, printed};
-    use crate::etcd::ids::{MemberId, Term};
-    use crate::pipeline::Tally;
-    use crate::source::files::TailEntry;
 
     fn report() -> ReplayReport {
         let tally = Tally {

@@ -3,15 +3,15 @@
 
 use std::io::{self, IsTerminal as _};
 
-use super::confirm::confirm;
-use super::output::print_wrapped;
-use crate::client::log_if_slow;
-use crate::config::{StandbyArgs, StreamName};
-use crate::etcd::command_hints::{ConfigFile, Connections};
-use crate::exit::{Cause, Exit, Fatal};
-use crate::ledger::checkpoint::RecordedLearner;
-use crate::replica::resync::{self, ResyncError};
-use crate::standby::Failure;
+use etcd_syncer_base::command_hints::{ConfigFile, Connections};
+use etcd_syncer_base::exit::{Cause, Exit, Fatal};
+use etcd_syncer_command::confirm::confirm;
+use etcd_syncer_command::output::print_wrapped;
+use etcd_syncer_config::{StandbyArgs, StreamName};
+use etcd_syncer_model::ledger::checkpoint::RecordedLearner;
+use etcd_syncer_net::client::log_if_slow;
+use etcd_syncer_replica::resync::{self, ResyncError};
+use etcd_syncer_replica::standby::Failure;
 
 /// Options of `resync`.
 #[derive(Debug, clap::Args)]
@@ -44,7 +44,7 @@ pub(super) fn main(
         confirm(&question, "resync cancelled: nothing was changed")?;
     }
     let request = resync::resync(standby.open(), &args.stream.name);
-    let checkpoint = super::runtime()?
+    let checkpoint = etcd_syncer_command::runtime()?
         .block_on(log_if_slow("marking the stream for a resync", request))
         .map_err(|error| Fatal::new(cause(&error), error))?;
     let learner_advice = match checkpoint.member {

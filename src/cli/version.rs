@@ -4,10 +4,9 @@
 use std::io::{self, Write};
 
 use clap_complete::Shell;
-
-use super::output;
-use crate::etcd::version::Version;
-use crate::exit::{Exit, Fatal};
+use etcd_syncer_base::etcd::version::Version;
+use etcd_syncer_base::exit::{Exit, Fatal};
+use etcd_syncer_command::output;
 
 /// Options of `version`.
 #[derive(Debug, clap::Args)]

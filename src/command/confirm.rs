@@ -3,17 +3,18 @@
 
 use std::io::{self, BufRead, IsTerminal, Write};
 
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::{ToMessage, message};
+
 use super::output::output_error;
-use crate::exit::{Cause, Fatal};
-use crate::text::{ToMessage, message};
 
 /// True if the operator types `yes`. Always false if standard input is not a terminal.
-pub(super) fn is_confirmed(question: &str) -> Result<bool, Fatal> {
+pub fn is_confirmed(question: &str) -> Result<bool, Fatal> {
     prompt(question).map_err(output_error)
 }
 
 /// Fails with the message `refusal` unless the operator types `yes`.
-pub(super) fn confirm(question: &str, refusal: impl ToMessage) -> Result<(), Fatal> {
+pub fn confirm(question: &str, refusal: impl ToMessage) -> Result<(), Fatal> {
     if is_confirmed(question)? {
         Ok(())
     } else {

@@ -7,26 +7,50 @@
 
 use std::collections::BTreeSet;
 
+use async_trait::async_trait;
 use etcd_client::{AlarmAction, AlarmType};
-
-use crate::client::Cluster;
-use crate::etcd::ids::MemberId;
-use crate::etcd::version::Version;
-use crate::exit::Fatal;
-use crate::pipeline::freeze;
+use etcd_syncer_base::etcd::ids::MemberId;
+use etcd_syncer_base::etcd::version::Version;
+use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_model::pipeline::freeze;
+use etcd_syncer_net::client::Cluster;
 
 /// The alarms that freeze a cluster. In this order, no write gets through afterwards on any etcd
 /// version.
 const FREEZE: [AlarmType; 2] = [AlarmType::Nospace, AlarmType::Corrupt];
 
-impl Cluster {
+/// Freezes a cluster, and reads its freezes.
+#[async_trait]
+pub trait Freezing {
     /// Raises both alarms for `member`. Once this returns, no key or lease changes in the cluster.
-    pub(crate) async fn freeze(&self, member: MemberId) -> Result<(), Fatal> {
+    async fn freeze(&self, member: MemberId) -> Result<(), Fatal>;
+
+    /// Like `freeze`, for a cluster that may still have one alarm of an earlier freeze.
+    async fn freeze_again(&self, member: MemberId) -> Result<(), Fatal>;
+
+    /// Clears the alarms of these member ids. If no other alarm remains, the cluster accepts
+    /// writes.
+    async fn thaw(&self, members: &[MemberId]) -> Result<(), Fatal>;
+
+    /// The member ids of the freezes that have both alarms active.
+    async fn frozen_by(&self) -> Result<Vec<MemberId>, Fatal>;
+
+    /// Like `frozen_by`, but includes freezes with only one alarm left. From etcd 3.6 on, a single
+    /// remaining alarm still rejects writes.
+    async fn half_frozen_by(&self) -> Result<Vec<MemberId>, Fatal>;
+
+    /// True on etcd up to 3.5, where raising an alarm disables the permission checks for changes to
+    /// users and roles until the member restarts.
+    async fn alarms_disable_auth_checks(&self) -> Result<bool, Fatal>;
+}
+
+#[async_trait]
+impl Freezing for Cluster {
+    async fn freeze(&self, member: MemberId) -> Result<(), Fatal> {
         self.set_alarms(AlarmAction::Activate, member, FREEZE).await
     }
 
-    /// Like `freeze`, for a cluster that may still have one alarm of an earlier freeze.
-    pub(crate) async fn freeze_again(&self, member: MemberId) -> Result<(), Fatal> {
+    async fn freeze_again(&self, member: MemberId) -> Result<(), Fatal> {
         // On etcd up to 3.5, a new alarm has no effect while an older one of its type is active.
         if nospace_lifts_corrupt(self.status().await?.version()) {
             self.thaw(&self.half_frozen_by().await?).await?;
@@ -34,9 +58,7 @@ impl Cluster {
         self.freeze(member).await
     }
 
-    /// Clears the alarms of these member ids. If no other alarm remains, the cluster accepts
-    /// writes.
-    pub(crate) async fn thaw(&self, members: &[MemberId]) -> Result<(), Fatal> {
+    async fn thaw(&self, members: &[MemberId]) -> Result<(), Fatal> {
         for member in members {
             let both = [AlarmType::Corrupt, AlarmType::Nospace];
             self.set_alarms(AlarmAction::Deactivate, *member, both)
@@ -45,20 +67,15 @@ impl Cluster {
         Ok(())
     }
 
-    /// The member ids of the freezes that have both alarms active.
-    pub(crate) async fn frozen_by(&self) -> Result<Vec<MemberId>, Fatal> {
+    async fn frozen_by(&self) -> Result<Vec<MemberId>, Fatal> {
         Ok(frozen_by(&self.alarms().await?))
     }
 
-    /// Like `frozen_by`, but includes freezes with only one alarm left. From etcd 3.6 on, a single
-    /// remaining alarm still rejects writes.
-    pub(crate) async fn half_frozen_by(&self) -> Result<Vec<MemberId>, Fatal> {
+    async fn half_frozen_by(&self) -> Result<Vec<MemberId>, Fatal> {
         Ok(half_frozen_by(&self.alarms().await?))
     }
 
-    /// True on etcd up to 3.5, where raising an alarm disables the permission checks for changes to
-    /// users and roles until the member restarts.
-    pub(super) async fn alarms_disable_auth_checks(&self) -> Result<bool, Fatal> {
+    async fn alarms_disable_auth_checks(&self) -> Result<bool, Fatal> {
         Ok(nospace_lifts_corrupt(self.status().await?.version()))
     }
 }
@@ -71,7 +88,7 @@ pub fn nospace_lifts_corrupt(version: &str) -> bool {
 }
 
 /// True for the alarm of a full member, as opposed to the same alarm of a freeze.
-pub(crate) fn is_out_of_space((member, kind): &(MemberId, AlarmType)) -> bool {
+pub fn is_out_of_space((member, kind): &(MemberId, AlarmType)) -> bool {
     *kind == AlarmType::Nospace && !freeze::is_member(*member)
 }
 
@@ -93,14 +110,14 @@ pub fn write_blocking_members(alarms: &[(MemberId, AlarmType)], can_thaw: bool) 
 
 /// The member ids of freezes with both alarms. etcd up to 3.5 accepts writes once either is
 /// cleared.
-pub(super) fn frozen_by(alarms: &[(MemberId, AlarmType)]) -> Vec<MemberId> {
+pub fn frozen_by(alarms: &[(MemberId, AlarmType)]) -> Vec<MemberId> {
     let mut members = half_frozen_by(alarms);
     members.retain(|member| FREEZE.iter().all(|kind| alarms.contains(&(*member, *kind))));
     members
 }
 
 /// The member ids of freezes with at least one alarm.
-pub(super) fn half_frozen_by(alarms: &[(MemberId, AlarmType)]) -> Vec<MemberId> {
+pub fn half_frozen_by(alarms: &[(MemberId, AlarmType)]) -> Vec<MemberId> {
     let members: BTreeSet<_> = alarms
         .iter()
         .map(|(member, _)| *member)
@@ -111,8 +128,9 @@ pub(super) fn half_frozen_by(alarms: &[(MemberId, AlarmType)]) -> Vec<MemberId> 
 
 #[cfg(test)]
 mod tests {
+    use etcd_syncer_base::etcd::ids::ClusterId;
+
     use super::*;
-    use crate::etcd::ids::ClusterId;
 
     #[test]
     fn a_primary_is_frozen_by_both_alarms_of_one_member() {

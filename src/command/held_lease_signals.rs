@@ -2,31 +2,30 @@
 
 use std::time::Duration;
 
+use etcd_syncer_base::etcd::ids::LeaseId;
+use etcd_syncer_net::client::{Cluster, Failure};
+use etcd_syncer_replica::LeaseSignal;
+use etcd_syncer_replica::standby::{EtcdStandby, Standby as _};
 use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
-
-use crate::client::{Cluster, Failure};
-use crate::etcd::ids::LeaseId;
-use crate::replica::Signal;
-use crate::standby::{EtcdStandby, Standby as _};
 
 const POLL_EVERY: Duration = Duration::from_millis(200);
 const RENEW_EVERY: Duration = Duration::from_secs(1);
 
-pub(crate) struct HeldSignals {
+pub struct HeldLeaseSignals {
     cluster: Box<Cluster>,
     leases: Vec<LeaseId>,
     renewing: AbortOnDropHandle<()>,
 }
 
-impl HeldSignals {
+impl HeldLeaseSignals {
     /// Waits until no other process has `lock` raised, and then raises it and the `others`. Fails
     /// with [`Failure::AlreadyDone`] if that takes longer than `patience`.
-    pub(crate) async fn acquire(
+    pub async fn acquire(
         cluster: &Cluster,
         name: &str,
-        lock: Signal,
-        others: &[Signal],
+        lock: LeaseSignal,
+        others: &[LeaseSignal],
         patience: Duration,
     ) -> Result<Self, Failure> {
         let mut leases = Box::new(EtcdStandby::new(cluster.another_connection()));
@@ -48,7 +47,7 @@ impl HeldSignals {
         })
     }
 
-    pub(crate) async fn release(self) {
+    pub async fn release(self) {
         drop(self.renewing);
         if let Err(failure) = self.cluster.revoke(&self.leases).await {
             tracing::debug!(%failure, "left the command's signals to expire");
@@ -56,7 +55,7 @@ impl HeldSignals {
     }
 }
 
-async fn renew(mut leases: Box<EtcdStandby>, name: String, signals: Vec<Signal>) {
+async fn renew(mut leases: Box<EtcdStandby>, name: String, signals: Vec<LeaseSignal>) {
     loop {
         sleep(RENEW_EVERY).await;
         for signal in &signals {

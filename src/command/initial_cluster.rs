@@ -3,14 +3,19 @@
 
 use std::path::Path;
 
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::{Command, message};
+use etcd_syncer_net::tls::Target;
 use itertools::Itertools as _;
 
-use crate::command::archive::InitialMember;
-use crate::exit::{Cause, Fatal};
-use crate::text::{Command, message};
-use crate::tls::Target;
+/// An entry of etcd's `--initial-cluster`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct InitialMember {
+    pub name: String,
+    pub peer_url: String,
+}
 
-pub(super) fn member(text: &str) -> Result<InitialMember, &'static str> {
+pub fn member(text: &str) -> Result<InitialMember, &'static str> {
     match text.split_once('=') {
         Some((name, url)) if !name.is_empty() && !url.is_empty() => Ok(InitialMember {
             name: name.to_owned(),
@@ -20,7 +25,7 @@ pub(super) fn member(text: &str) -> Result<InitialMember, &'static str> {
     }
 }
 
-pub(super) fn check(members: &[InitialMember]) -> Result<(), Fatal> {
+pub fn check(members: &[InitialMember]) -> Result<(), Fatal> {
     for member in members {
         // The error omits the URL, which may be invalid because it contains a password.
         Target::parse(&member.peer_url).map_err(|why| {
@@ -32,11 +37,7 @@ pub(super) fn check(members: &[InitialMember]) -> Result<(), Fatal> {
 }
 
 /// One command for each member.
-pub(super) fn restore_commands(
-    file: &Path,
-    members: &[InitialMember],
-    token: &str,
-) -> Vec<Command> {
+pub fn restore_commands(file: &Path, members: &[InitialMember], token: &str) -> Vec<Command> {
     let list = members
         .iter()
         .map(|member| format!("{}={}", member.name, member.peer_url))

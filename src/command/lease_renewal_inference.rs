@@ -7,9 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use etcd_syncer_base::etcd::ids::{LeaseId, Term};
 use tokio::time::Instant;
-
-use crate::etcd::ids::{LeaseId, Term};
 
 /// A lease with a TTL of up to this many seconds could expire in the new primary before a renewal
 /// is detected. Such a lease is renewed there for as long as it is alive on the old primary.
@@ -21,7 +20,7 @@ const INTERVAL_MAX: Duration = Duration::from_secs(5);
 /// The instance does not exit before each client has had time to renew its lease, which most
 /// clients do after a third of the TTL. Longer TTLs than this are not waited for, because
 /// Kubernetes events have a TTL of an hour.
-pub(crate) const AWAITED_TTL_MAX: i64 = 120;
+pub const AWAITED_TTL_MAX: i64 = 120;
 /// How long a lease with a longer TTL is observed: some clients renew at a fixed interval.
 const LONG_TTL_OBSERVED: Duration = Duration::from_secs(15);
 /// The first observation of a lease cannot show whether a client has renewed it. Neither can the
@@ -33,17 +32,17 @@ const SECOND: Duration = Duration::from_secs(1);
 
 /// A response to `LeaseTimeToLive`.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Observation {
-    pub(crate) sent: Instant,
-    pub(crate) received: Instant,
+pub struct Observation {
+    pub sent: Instant,
+    pub received: Instant,
     /// In seconds, rounded towards zero. Negative once expired: a frozen cluster revokes nothing.
-    pub(crate) remaining: i64,
-    pub(crate) granted: i64,
-    pub(crate) term: Term,
+    pub remaining: i64,
+    pub granted: i64,
+    pub term: Term,
 }
 
 #[derive(Debug)]
-pub(crate) struct RenewalDetector {
+pub struct RenewalDetector {
     /// For each lease, the number of assumed renewals since the last observed renewal.
     all: BTreeMap<LeaseId, u8>,
     /// The next observation of each lease that may be alive on the old primary.
@@ -73,7 +72,7 @@ impl ObservedLease {
 }
 
 impl RenewalDetector {
-    pub(crate) fn new(all: Vec<LeaseId>) -> Self {
+    pub fn new(all: Vec<LeaseId>) -> Self {
         Self {
             all: all.into_iter().map(|lease| (lease, 0)).collect(),
             schedule: BTreeSet::new(),
@@ -87,7 +86,7 @@ impl RenewalDetector {
 
     /// Called when the old primary becomes unreachable. Returns the leases that a client renews
     /// there or may renew, with the former first.
-    pub(crate) fn suspend(&mut self, now: Instant) -> Vec<LeaseId> {
+    pub fn suspend(&mut self, now: Instant) -> Vec<LeaseId> {
         let is_in_doubt = |lease: &&LeaseId| {
             self.is_suspended
                 || self
@@ -110,7 +109,7 @@ impl RenewalDetector {
     }
 
     /// The leases that a client renews on the old primary, and then those that one may renew.
-    pub(crate) fn possibly_renewed(&self, now: Instant) -> impl Iterator<Item = LeaseId> {
+    pub fn possibly_renewed(&self, now: Instant) -> impl Iterator<Item = LeaseId> {
         let undecided = self.all.iter().filter(move |(lease, assumed_renewals)| {
             let is_early = self.is_suspended
                 || self
@@ -128,7 +127,7 @@ impl RenewalDetector {
     }
 
     /// Stops counting a lease as left behind, until its next renewal is seen.
-    pub(crate) fn forget_client(&mut self, lease: LeaseId) {
+    pub fn forget_client(&mut self, lease: LeaseId) {
         self.left_behind.remove(&lease);
     }
 
@@ -142,12 +141,12 @@ impl RenewalDetector {
         self.is_suspended = false;
     }
 
-    pub(crate) fn has(&self, lease: LeaseId) -> bool {
+    pub fn has(&self, lease: LeaseId) -> bool {
         self.all.contains_key(&lease)
     }
 
     /// Schedules the first observation of a lease.
-    pub(crate) fn add(&mut self, lease: LeaseId, now: Instant) {
+    pub fn add(&mut self, lease: LeaseId, now: Instant) {
         let unobserved = ObservedLease {
             due: now,
             expires_by: None,
@@ -159,7 +158,7 @@ impl RenewalDetector {
     }
 
     /// The leases to observe now, the most overdue first.
-    pub(crate) fn due(&mut self, now: Instant, limit: usize) -> Vec<LeaseId> {
+    pub fn due(&mut self, now: Instant, limit: usize) -> Vec<LeaseId> {
         if self.is_suspended {
             self.restart(now);
         }
@@ -168,7 +167,7 @@ impl RenewalDetector {
     }
 
     /// `seen` is `None` if the lease does not exist on the old primary.
-    pub(crate) fn observe(&mut self, lease: LeaseId, seen: Option<Observation>) {
+    pub fn observe(&mut self, lease: LeaseId, seen: Option<Observation>) {
         if let Some(seen) = seen
             && self
                 .term
@@ -224,32 +223,32 @@ impl RenewalDetector {
     }
 
     /// The leases to renew in the new primary.
-    pub(crate) fn owed(&self) -> Vec<LeaseId> {
+    pub fn owed(&self) -> Vec<LeaseId> {
         self.owed.iter().copied().collect()
     }
 
-    pub(crate) fn clear_pending(&mut self) {
+    pub fn clear_pending(&mut self) {
         self.owed.clear();
     }
 
     /// True from the first renewal seen on the old primary until the lease expires there.
-    pub(crate) fn is_left_behind(&self, lease: LeaseId) -> bool {
+    pub fn is_left_behind(&self, lease: LeaseId) -> bool {
         self.left_behind.contains(&lease)
     }
 
-    pub(crate) fn left_behind(&self) -> usize {
+    pub fn left_behind(&self) -> usize {
         self.left_behind.len()
     }
 
     /// True while a client renews a lease on the old primary, or it is too early to tell.
-    pub(crate) fn needs_guard(&self, now: Instant) -> bool {
+    pub fn needs_guard(&self, now: Instant) -> bool {
         let is_early = |lease: &ObservedLease| lease.is_early(now);
         self.is_suspended || !self.left_behind.is_empty() || self.watched.values().any(is_early)
     }
 }
 
 /// etcd's maximum lease TTL is 9,000,000,000 s.
-pub(crate) fn seconds(count: i64) -> Duration {
+pub fn seconds(count: i64) -> Duration {
     Duration::from_secs(count.clamp(0, 9_000_000_000).unsigned_abs())
 }
 

@@ -1,22 +1,31 @@
-//! The work of the operator commands, without their arguments and output, which are in `cli`.
-//!
-//! Each directory is one command or a family of them. The files beside the directories serve
-//! several.
+//! What several subcommands share, including `run`: their options' sources, prompts, output, logging
+//! and signals, and the operations on a cluster that more than one of them needs.
 
-pub mod archive;
-pub mod attach;
-pub mod check;
+pub mod compaction_permission;
+pub mod confirm;
+pub mod diverged_history;
 pub mod freeze_alarms;
-mod held_signals;
-pub(crate) mod lease_renewal_inference;
-pub(crate) mod old_primary;
-mod output_file;
+pub mod held_lease_signals;
+pub mod hook_syntax;
+pub mod initial_cluster;
+pub mod lease_renewal_inference;
+mod log_filter;
+pub mod logging;
+pub mod old_primary;
+pub mod option_sources;
+pub mod output;
+pub mod output_file;
 pub mod primary_status;
-pub mod seed;
+mod runtime;
+pub mod signals;
 pub mod sites;
-pub(crate) mod standby_members;
-mod stray_users;
-pub mod switchover;
-mod temporary_database;
-mod user_differences;
+pub mod standby_login;
+pub mod standby_members;
+pub mod stray_users;
+pub mod temporary_database;
+pub mod terminal;
+pub mod user_differences;
+pub mod value_parsers;
 pub mod wait_for_stream;
+
+pub use runtime::{Runtime, runtime};

@@ -2,23 +2,23 @@
 //! id proves nothing: an emptied cluster gets its old id again, and a restored one may get another.
 
 use etcd_client::GetOptions;
+use etcd_syncer_base::etcd::ids::{ClusterId, LeaseId};
+use etcd_syncer_model::ledger::HistorySample;
+use etcd_syncer_model::ledger::checkpoint::Checkpoint;
+use etcd_syncer_model::pipeline::reserved;
+use etcd_syncer_model::pipeline::resolve::DigestKey;
+use etcd_syncer_net::client::{Cluster, Failure};
+use etcd_syncer_replica::standby::Standby;
+use etcd_syncer_replica::standby::shared::stream_names;
+use etcd_syncer_roles::{Contents, End, Roles, Survey};
 use tokio::time::Instant;
 
 use super::lease_renewal_inference::Observation;
 use super::primary_status::Status;
-use crate::client::{Cluster, Failure};
-use crate::etcd::ids::{ClusterId, LeaseId};
-use crate::ledger::HistorySample;
-use crate::ledger::checkpoint::Checkpoint;
-use crate::pipeline::reserved;
-use crate::pipeline::resolve::DigestKey;
-use crate::roles::{Contents, End, Roles, Survey};
-use crate::standby::Standby;
-use crate::standby::shared::stream_names;
 
 /// What a cluster at the old primary's endpoints is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Identity {
+pub enum Identity {
     /// The old primary, or a cluster that was restored from its backup.
     OldPrimary,
     /// A standby of the new primary, or a cluster that has replaced the new primary since.
@@ -30,20 +30,16 @@ pub(crate) enum Identity {
 }
 
 /// What the new primary records about the cluster that it has replaced.
-pub(crate) struct Replaced<'a> {
+pub struct Replaced<'a> {
     /// From the old primary to the new one.
-    pub(crate) survey: &'a Survey,
-    pub(crate) last: &'a Checkpoint,
-    pub(crate) sample: &'a HistorySample,
+    pub survey: &'a Survey,
+    pub last: &'a Checkpoint,
+    pub sample: &'a HistorySample,
 }
 
 impl Replaced<'_> {
     /// Identifies the cluster that has reported `status`.
-    pub(crate) async fn identify(
-        &self,
-        cluster: &Cluster,
-        status: &Status,
-    ) -> Result<Identity, Failure> {
+    pub async fn identify(&self, cluster: &Cluster, status: &Status) -> Result<Identity, Failure> {
         if status.revision <= 1 {
             return Ok(Identity::Empty);
         }
@@ -55,11 +51,11 @@ impl Replaced<'_> {
             // The name stands unless both the id and the keys are known to be others.
             has_old_id
                 || self.last.primary == ClusterId::default()
-                || cluster.is_old_primary(self.sample, self.last).await?
+                || is_old_primary(cluster, self.sample, self.last).await?
         } else {
             // A restore with a new cluster token changes the id. Another standby of the old primary
             // and a copy of the new primary have the same data, but also the records of a stream.
-            cluster.is_old_primary(self.sample, self.last).await?
+            is_old_primary(cluster, self.sample, self.last).await?
                 && (has_old_id
                     || !self.sample.0.is_empty() && stream_names(cluster).await?.is_empty())
         };
@@ -98,12 +94,12 @@ impl Replaced<'_> {
 }
 
 /// Completes a sentence about the endpoint of an [unknown](Identity::Unknown) cluster.
-pub(crate) const UNKNOWN_CLUSTER: &str =
+pub const UNKNOWN_CLUSTER: &str =
     "accepts writes, and may belong to the old primary or to another cluster";
 
 /// Reads the sample that the stream's promotion stored. Empty after a promotion by version 0.2 or
 /// earlier.
-pub(crate) async fn read_sample(
+pub async fn read_sample(
     new_primary: &mut impl Standby,
     stream: &str,
 ) -> Result<HistorySample, Failure> {
@@ -113,69 +109,67 @@ pub(crate) async fn read_sample(
     }))
 }
 
-impl Cluster {
-    /// One observation for each lease; `None` for a lease that does not exist.
-    pub(crate) async fn observe_leases(
-        &self,
-        leases: &[LeaseId],
-    ) -> Result<Vec<Option<Observation>>, Failure> {
-        let sent = Instant::now();
-        let ttls = self.remaining_ttls(leases).await?;
-        let received = Instant::now();
-        let observations = ttls.into_iter().map(|ttl| {
-            ttl.map(|ttl| Observation {
-                sent,
-                received,
-                remaining: ttl.seconds,
-                granted: ttl.granted,
-                term: ttl.term,
-            })
-        });
-        Ok(observations.collect())
-    }
+/// One observation for each lease; `None` for a lease that does not exist.
+pub async fn observe_leases(
+    cluster: &Cluster,
+    leases: &[LeaseId],
+) -> Result<Vec<Option<Observation>>, Failure> {
+    let sent = Instant::now();
+    let ttls = cluster.remaining_ttls(leases).await?;
+    let received = Instant::now();
+    let observations = ttls.into_iter().map(|ttl| {
+        ttl.map(|ttl| Observation {
+            sent,
+            received,
+            remaining: ttl.seconds,
+            granted: ttl.granted,
+            term: ttl.term,
+        })
+    });
+    Ok(observations.collect())
+}
 
-    /// True if the cluster has one of the sample's keys, or had one at the last revision that the
-    /// standby received. A cluster that was restored from a backup of the old primary counts too.
-    pub(crate) async fn is_old_primary(
-        &self,
-        sample: &HistorySample,
-        last: &Checkpoint,
-    ) -> Result<bool, Failure> {
-        if sample.0.is_empty() {
-            let header = self.try_status().await?.take_header();
-            return Ok(header.is_some_and(|header| header.revision() > 1));
-        }
-        let digests = DigestKey::new(&last.ledger.digest_key);
-        // From a revision that wrote another value, equal create revisions are a coincidence. The
-        // sample is in the order of creation.
-        let mut diverged_at = i64::MAX;
-        for revision in [0, last.revision.0] {
-            for known in &sample.0 {
-                let options = GetOptions::new().with_revision(revision);
-                let found = match self.get_large(&known.key, options).await {
-                    Ok(found) => found,
-                    // An emptied cluster has no users that could be denied.
-                    Err(failure) if failure.is_permission_denied() => return Ok(true),
-                    // The revision is compacted, or in the future.
-                    Err(Failure::AlreadyDone(_) | Failure::Refused(_)) if revision > 0 => break,
-                    Err(failure) => return Err(failure),
-                };
-                let found = found.kvs().first();
-                let Some(key) = found.filter(|key| key.create_revision() == known.create_revision)
-                else {
-                    continue;
-                };
-                if key.mod_revision() != known.mod_revision {
-                    if known.create_revision < diverged_at {
-                        return Ok(true);
-                    }
-                } else if known.value[..] == digests.digest(key.value()).to_bytes() {
+/// True if the cluster has one of the sample's keys, or had one at the last revision that the
+/// standby received. A cluster that was restored from a backup of the old primary counts too.
+pub async fn is_old_primary(
+    cluster: &Cluster,
+    sample: &HistorySample,
+    last: &Checkpoint,
+) -> Result<bool, Failure> {
+    if sample.0.is_empty() {
+        let header = cluster.try_status().await?.take_header();
+        return Ok(header.is_some_and(|header| header.revision() > 1));
+    }
+    let digests = DigestKey::new(&last.ledger.digest_key);
+    // From a revision that wrote another value, equal create revisions are a coincidence. The
+    // sample is in the order of creation.
+    let mut diverged_at = i64::MAX;
+    for revision in [0, last.revision.0] {
+        for known in &sample.0 {
+            let options = GetOptions::new().with_revision(revision);
+            let found = match cluster.get_large(&known.key, options).await {
+                Ok(found) => found,
+                // An emptied cluster has no users that could be denied.
+                Err(failure) if failure.is_permission_denied() => return Ok(true),
+                // The revision is compacted, or in the future.
+                Err(Failure::AlreadyDone(_) | Failure::Refused(_)) if revision > 0 => break,
+                Err(failure) => return Err(failure),
+            };
+            let found = found.kvs().first();
+            let Some(key) = found.filter(|key| key.create_revision() == known.create_revision)
+            else {
+                continue;
+            };
+            if key.mod_revision() != known.mod_revision {
+                if known.create_revision < diverged_at {
                     return Ok(true);
-                } else {
-                    diverged_at = diverged_at.min(known.mod_revision);
                 }
+            } else if known.value[..] == digests.digest(key.value()).to_bytes() {
+                return Ok(true);
+            } else {
+                diverged_at = diverged_at.min(known.mod_revision);
             }
         }
-        Ok(false)
     }
+    Ok(false)
 }

@@ -2,13 +2,13 @@
 
 use std::io::{self, Write as _};
 
+use etcd_syncer_base::exit::{Cause, Fatal};
 use serde::Serialize;
 
 use super::terminal::Screen;
-use crate::exit::{Cause, Fatal};
 
 /// Prints a report as JSON, or as text formatted by `write_text`.
-pub(super) fn print<R: Serialize>(
+pub fn print<R: Serialize>(
     report: &R,
     as_json: bool,
     write_text: impl FnOnce(&R, &mut Vec<u8>) -> io::Result<()>,
@@ -22,13 +22,13 @@ pub(super) fn print<R: Serialize>(
 }
 
 /// Prints prose, wrapped to the terminal's width.
-pub(super) fn print_wrapped(text: &str) -> Result<(), Fatal> {
+pub fn print_wrapped(text: &str) -> Result<(), Fatal> {
     let text = Screen::of_stdout().wrap_prose(text);
     ignore_broken_pipe(writeln!(io::stdout(), "{text}"))
 }
 
 /// Ignores a broken pipe: a reader that exits early, such as `head`, must not change the exit code.
-pub(super) fn ignore_broken_pipe(written: io::Result<()>) -> Result<(), Fatal> {
+pub fn ignore_broken_pipe(written: io::Result<()>) -> Result<(), Fatal> {
     match written {
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
         written => written.map_err(output_error),
@@ -36,13 +36,13 @@ pub(super) fn ignore_broken_pipe(written: io::Result<()>) -> Result<(), Fatal> {
 }
 
 /// Prints a report as JSON.
-pub(super) fn print_json(report: &impl Serialize) -> Result<(), Fatal> {
+pub fn print_json(report: &impl Serialize) -> Result<(), Fatal> {
     let text = serde_json::to_string_pretty(report).map_err(io::Error::other);
     let printed = text.and_then(|text| writeln!(io::stdout(), "{text}"));
     ignore_broken_pipe(printed)
 }
 
 /// The error for output that cannot be written.
-pub(super) fn output_error(error: io::Error) -> Fatal {
+pub fn output_error(error: io::Error) -> Fatal {
     Fatal::new(Cause::Failed, format!("cannot write the output: {error}"))
 }

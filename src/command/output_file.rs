@@ -4,17 +4,16 @@ use std::fs::File;
 use std::io::{self, BufWriter, Write};
 use std::path::Path;
 
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::{ToMessage, message};
+use etcd_syncer_model::snapshot::bbolt::PageSource;
+use etcd_syncer_model::snapshot::{self, DbFile};
 use tempfile::NamedTempFile;
-
-use crate::exit::{Cause, Fatal};
-use crate::snapshot::bbolt::PageSource;
-use crate::snapshot::{self, DbFile};
-use crate::text::{ToMessage, message};
 
 const BUFFER_BYTES: usize = 1 << 20;
 
 /// Fails if `output` exists, unless `overwrite` is set.
-pub(super) fn check(output: &Path, overwrite: bool) -> Result<(), Fatal> {
+pub fn check(output: &Path, overwrite: bool) -> Result<(), Fatal> {
     if !overwrite && output.symlink_metadata().is_ok() {
         let message = message![
             format!("{} already exists", output.display()),
@@ -26,13 +25,13 @@ pub(super) fn check(output: &Path, overwrite: bool) -> Result<(), Fatal> {
 }
 
 /// Creates an anonymous temporary file in the directory of `output`.
-pub(super) fn unnamed(output: &Path) -> Result<File, Fatal> {
+pub fn unnamed(output: &Path) -> Result<File, Fatal> {
     tempfile::tempfile_in(directory(output)).map_err(|error| failed(output, &error))
 }
 
 /// Writes a database, followed by the hash that `etcdutl snapshot restore` expects at
 /// the end of a saved snapshot. Returns the file's size in bytes.
-pub(super) fn write<E: ToMessage + From<io::Error>>(
+pub fn write<E: ToMessage + From<io::Error>>(
     output: &Path,
     overwrite: bool,
     database: impl FnOnce(BufWriter<&File>) -> Result<(), E>,
@@ -60,12 +59,12 @@ pub(super) fn write<E: ToMessage + From<io::Error>>(
     written().map_err(|error| failed(output, &error))
 }
 
-pub(super) fn failed(output: &Path, error: &impl ToMessage) -> Fatal {
+pub fn failed(output: &Path, error: &impl ToMessage) -> Fatal {
     let message = message![format!("cannot write {}: ", output.display()), error];
     Fatal::new(Cause::Failed, message)
 }
 
-pub(super) fn directory(output: &Path) -> &Path {
+pub fn directory(output: &Path) -> &Path {
     let directory = output
         .parent()
         .filter(|directory| !directory.as_os_str().is_empty());

@@ -4,12 +4,11 @@
 //! A linearizable read never returns a lower revision than an earlier one, whichever member serves
 //! it. That holds during writes, and needs no scan of the keys.
 
+use etcd_syncer_base::etcd::ids::ClusterId;
+use etcd_syncer_base::text::{Message, message};
+use etcd_syncer_net::client::{Cluster, MemberClients};
 use futures_util::future::{BoxFuture, join_all};
 use itertools::Itertools as _;
-
-use crate::client::{Cluster, MemberClients};
-use crate::etcd::ids::ClusterId;
-use crate::text::{Message, message};
 
 struct Reading<'a> {
     member: &'a Cluster,
@@ -19,7 +18,7 @@ struct Reading<'a> {
 
 /// Describes the difference, if there is one. Other checks report the endpoints that do not respond
 /// or that belong to another cluster.
-pub(crate) fn find_divergence(members: &MemberClients) -> BoxFuture<'_, Option<Message>> {
+pub fn find_divergence(members: &MemberClients) -> BoxFuture<'_, Option<Message>> {
     Box::pin(async move {
         if members.each().count() < 2 {
             return None;

@@ -7,21 +7,22 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use etcd_syncer_base::etcd::secret::Secret;
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::{Escape as _, message};
+use etcd_syncer_config::ClusterConfig;
+use etcd_syncer_model::pipeline::plan::auth::{AuthCall, Name, NewPassword, ROOT, Store};
+use etcd_syncer_model::pipeline::resolve::{AuthState, DigestKey, Login, Password, Permission};
+use etcd_syncer_net::client::{Cluster, Role};
+use etcd_syncer_replica::standby::{Auth as _, EtcdStandby, read_users};
+use etcd_syncer_replica::{RecordedState, promoted_user};
+use etcd_syncer_source::watch::UserPoller;
+
 use super::user_differences::{Finding, ROUND_INTERVAL, ROUNDS, differing_users, store_of};
-use crate::client::{Cluster, Role};
-use crate::config::ClusterConfig;
-use crate::etcd::secret::Secret;
-use crate::exit::{Cause, Fatal};
-use crate::pipeline::plan::auth::{AuthCall, Name, NewPassword, ROOT, Store};
-use crate::pipeline::resolve::{AuthState, DigestKey, Login, Password, Permission};
-use crate::replica::{RecordedState, promoted_user};
-use crate::source::watch::UserPoller;
-use crate::standby::{Auth as _, EtcdStandby, read_users};
-use crate::text::{Escape as _, message};
 
 /// The users that the standby has according to its ledger.
 #[derive(Clone, Debug)]
-pub(crate) struct ReplicatedUsers {
+pub struct ReplicatedUsers {
     auth: AuthState,
     digest_key: DigestKey,
     unreplicated_passwords: BTreeSet<String>,
@@ -32,14 +33,14 @@ pub(crate) struct ReplicatedUsers {
 
 /// Descriptions of the users and roles that differ.
 #[derive(Default)]
-pub(crate) struct StrayUsers {
-    pub(crate) confirmed: Vec<String>,
+pub struct StrayUsers {
+    pub confirmed: Vec<String>,
     /// These may be changes of the primary since the checkpoint, or an instance's own user.
-    pub(crate) suspected: Vec<String>,
+    pub suspected: Vec<String>,
 }
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct StrayPasswords {
+pub struct StrayPasswords {
     /// The primary's hash for each user that has another one in the standby.
     hashes: BTreeMap<String, Secret>,
     /// The primary's auth revision, at which it had those hashes.
@@ -48,7 +49,7 @@ pub(crate) struct StrayPasswords {
 
 impl ReplicatedUsers {
     /// `None` unless the stream owns all users of the standby.
-    pub(crate) fn of(recorded: &RecordedState, standby: &ClusterConfig) -> Option<Self> {
+    pub fn of(recorded: &RecordedState, standby: &ClusterConfig) -> Option<Self> {
         let auth = recorded.state.auth();
         let checkpoint = &recorded.checkpoint;
         let is_whole = checkpoint
@@ -64,7 +65,7 @@ impl ReplicatedUsers {
     }
 
     /// Compares everything but passwords. Without `primary`, no difference is confirmed.
-    pub(crate) async fn stray_users(
+    pub async fn stray_users(
         &self,
         standby: &mut EtcdStandby,
         primary: Option<&ClusterConfig>,
@@ -129,7 +130,7 @@ impl ReplicatedUsers {
 
     /// Reads a snapshot of the standby, and one of the primary only if a hash differs from the
     /// ledger's. Fails for a snapshot above `bytes_max`.
-    pub(crate) async fn stray_passwords(
+    pub async fn stray_passwords(
         &self,
         standby: &Cluster,
         primary: &ClusterConfig,
@@ -180,13 +181,13 @@ impl ReplicatedUsers {
     }
 
     /// True if root is not replicated, because etcd-syncer logs in as that user.
-    pub(crate) fn skips_root(&self) -> bool {
+    pub fn skips_root(&self) -> bool {
         self.own_user == ROOT && self.auth.users().contains_key(ROOT)
     }
 }
 
 impl StrayPasswords {
-    pub(crate) fn descriptions(&self) -> impl Iterator<Item = String> {
+    pub fn descriptions(&self) -> impl Iterator<Item = String> {
         self.hashes.keys().map(|name| {
             format!(
                 "user {} has a different password in the standby",
@@ -196,7 +197,7 @@ impl StrayPasswords {
     }
 
     /// Sets the primary's passwords in the standby.
-    pub(crate) async fn repair(
+    pub async fn repair(
         &self,
         standby: &mut EtcdStandby,
         primary: &ClusterConfig,

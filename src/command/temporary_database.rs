@@ -7,25 +7,25 @@ use std::os::fd::AsRawFd as _;
 use std::path::{Path, PathBuf};
 
 #[derive(Debug)]
-pub(crate) struct TemporaryDatabase {
+pub struct TemporaryDatabase {
     file: File,
     path: PathBuf,
 }
 
 impl TemporaryDatabase {
     /// Creates an empty file on the file system of `directory`.
-    pub(crate) fn create_in(directory: &Path) -> io::Result<Self> {
+    pub fn create_in(directory: &Path) -> io::Result<Self> {
         let file = tempfile::tempfile_in(directory)?;
         let path = PathBuf::from(format!("/dev/fd/{}", file.as_raw_fd()));
         Ok(Self { file, path })
     }
 
-    pub(crate) fn as_file(&self) -> &File {
+    pub fn as_file(&self) -> &File {
         &self.file
     }
 
     /// A path that is valid only in this process.
-    pub(crate) fn path(&self) -> &Path {
+    pub fn path(&self) -> &Path {
         &self.path
     }
 }

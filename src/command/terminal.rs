@@ -5,7 +5,7 @@ use std::io::IsTerminal;
 
 /// The properties of the output device. The default describes a file or a pipe.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Screen {
+pub struct Screen {
     has_colours: bool,
     /// The terminal's width; `None` for a file or a pipe.
     columns: Option<usize>,
@@ -15,7 +15,7 @@ pub(super) struct Screen {
 const COLUMNS: usize = 100;
 
 impl Screen {
-    pub(super) fn of_stdout() -> Self {
+    pub fn of_stdout() -> Self {
         let is_off = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
         let size = terminal_size::terminal_size_of(std::io::stdout());
         Self {
@@ -24,15 +24,15 @@ impl Screen {
         }
     }
 
-    pub(super) fn good(self, text: &str) -> String {
+    pub fn good(self, text: &str) -> String {
         self.painted(text, "1;32")
     }
 
-    pub(super) fn warning(self, text: &str) -> String {
+    pub fn warning(self, text: &str) -> String {
         self.painted(text, "1;33")
     }
 
-    pub(super) fn bad(self, text: &str) -> String {
+    pub fn bad(self, text: &str) -> String {
         self.painted(text, "1;31")
     }
 
@@ -45,7 +45,7 @@ impl Screen {
     }
 
     /// Wraps prose if the output is a terminal. Indented lines are commands, and are not wrapped.
-    pub(super) fn wrap_prose(self, text: &str) -> String {
+    pub fn wrap_prose(self, text: &str) -> String {
         let lines = text.split('\n').map(|line| match self.columns {
             Some(_) if !line.starts_with(' ') => self.wrapped(line, 0),
             Some(_) | None => line.to_owned(),
@@ -54,7 +54,7 @@ impl Screen {
     }
 
     /// Shortens text that starts at column `indent` to a single line.
-    pub(super) fn clipped(self, text: &str, indent: usize) -> String {
+    pub fn clipped(self, text: &str, indent: usize) -> String {
         let width = self.columns.unwrap_or(COLUMNS).saturating_sub(indent);
         if text.chars().count() <= width {
             return text.to_owned();
@@ -65,7 +65,7 @@ impl Screen {
 
     /// Wraps text that starts at column `indent`, and indents the following lines to match.
     /// Commands between backticks are not broken, so that they can be pasted.
-    pub(super) fn wrapped(self, text: &str, indent: usize) -> String {
+    pub fn wrapped(self, text: &str, indent: usize) -> String {
         let mut out = String::new();
         for (number, line) in text.split('\n').enumerate() {
             if number > 0 {

@@ -3,23 +3,23 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::pipeline::plan::auth::{Name, Permissions, ROOT, Store};
-use crate::pipeline::resolve::AuthState;
+use etcd_syncer_model::pipeline::plan::auth::{Name, Permissions, ROOT, Store};
+use etcd_syncer_model::pipeline::resolve::AuthState;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Finding {
-    pub(crate) text: String,
+pub struct Finding {
+    pub text: String,
     /// The content on both sides. If it changes between rounds, the finding is a different one.
-    pub(crate) content: String,
+    pub content: String,
     /// Set if the finding is about a user or a role.
-    pub(crate) name: Option<Name>,
+    pub name: Option<Name>,
 }
 
 /// The number of rounds in which a difference must persist before it is reported.
-pub(crate) const ROUNDS: u32 = 3;
-pub(crate) const ROUND_INTERVAL: Duration = Duration::from_secs(1);
+pub const ROUNDS: u32 = 3;
+pub const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 
-pub(crate) fn store_of(auth: &AuthState) -> Store {
+pub fn store_of(auth: &AuthState) -> Store {
     let users = auth.users().iter();
     let roles = auth.roles().iter();
     Store {
@@ -36,7 +36,7 @@ pub(crate) fn store_of(auth: &AuthState) -> Store {
 
 /// Compares effective permissions, not their stored form. Skips etcd-syncer's own user,
 /// which is not replicated from the primary.
-pub(crate) fn differing_users(
+pub fn differing_users(
     primary: &Store,
     other: &Store,
     own_user: &str,
@@ -87,8 +87,9 @@ pub(crate) fn differing_users(
 
 #[cfg(test)]
 mod tests {
+    use etcd_syncer_model::pipeline::resolve::Permission;
+
     use super::*;
-    use crate::pipeline::resolve::Permission;
 
     fn texts(found: &BTreeSet<Finding>) -> Vec<&str> {
         found.iter().map(|finding| finding.text.as_str()).collect()

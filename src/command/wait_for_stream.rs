@@ -4,19 +4,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_syncer_base::etcd::ids::{MemberId, RaftIndex, Revision};
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::{Message, message};
+use etcd_syncer_config::ClusterConfig;
+use etcd_syncer_model::ledger::checkpoint::{Checkpoint, Phase, SourceTraits};
+use etcd_syncer_model::pipeline::plan::CompactionPolicy;
+use etcd_syncer_model::pipeline::{HistoryPolicy, liveness_probe, reserved};
+use etcd_syncer_net::client::log_if_slow;
+use etcd_syncer_replica::standby::{EtcdStandby, Leases as _, Standby as _, lock_lease_id};
+use etcd_syncer_replica::{LeaseSignal, RevisionMode};
 use tokio::time::Instant;
-
-use crate::client::log_if_slow;
-use crate::config::ClusterConfig;
-use crate::etcd::ids::{MemberId, RaftIndex, Revision};
-use crate::exit::{Cause, Fatal};
-use crate::ledger::checkpoint::{Checkpoint, Phase, SourceTraits};
-use crate::pipeline::plan::CompactionPolicy;
-use crate::pipeline::{HistoryPolicy, liveness_probe, reserved};
-use crate::replica::{self, RevisionMode, Signal};
-use crate::source;
-use crate::standby::{EtcdStandby, Leases as _, Standby as _, lock_lease_id};
-use crate::text::{Message, message};
 
 /// How long the checkpoint may stay unchanged before the standby has reached the goal.
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -27,21 +25,18 @@ const POLL_EVERY: Duration = Duration::from_millis(10);
 const POLLED_WITHIN: Duration = Duration::from_secs(60);
 const SIGNAL_CHECK_EVERY: Duration = Duration::from_millis(100);
 
-pub(crate) struct StoredCheckpoint {
-    pub(crate) checkpoint: Checkpoint,
+pub struct StoredCheckpoint {
+    pub checkpoint: Checkpoint,
     /// The mod revision of the checkpoint's key.
-    pub(crate) written_at: i64,
+    pub written_at: i64,
 }
 
-pub(crate) async fn checkpoint(
-    standby: &mut EtcdStandby,
-    stream: &str,
-) -> Result<Checkpoint, Fatal> {
+pub async fn checkpoint(standby: &mut EtcdStandby, stream: &str) -> Result<Checkpoint, Fatal> {
     Ok(stored_checkpoint(standby, stream).await?.checkpoint)
 }
 
 /// Reads the checkpoint of an existing stream. Fails if the standby has been promoted.
-pub(crate) async fn stored_checkpoint(
+pub async fn stored_checkpoint(
     standby: &mut EtcdStandby,
     stream: &str,
 ) -> Result<StoredCheckpoint, Fatal> {
@@ -51,7 +46,7 @@ pub(crate) async fn stored_checkpoint(
         Fatal::new(Cause::Promoted, message)
     };
     let stored = stored?.ok_or_else(gone)?;
-    let checkpoint = replica::decode_active_checkpoint(&stored.value, Cause::Promoted)?;
+    let checkpoint = etcd_syncer_replica::decode_active_checkpoint(&stored.value, Cause::Promoted)?;
     Ok(StoredCheckpoint {
         checkpoint,
         written_at: stored.mod_revision,
@@ -60,7 +55,7 @@ pub(crate) async fn stored_checkpoint(
 
 /// Extends an error that a wrong `--reverse` can cause. Named sites have no such option, because
 /// their records decide the direction.
-pub(crate) fn with_direction_hint(error: Fatal, standby: &ClusterConfig) -> Fatal {
+pub fn with_direction_hint(error: Fatal, standby: &ClusterConfig) -> Fatal {
     if standby.site().is_some() {
         return error;
     }
@@ -71,12 +66,9 @@ pub(crate) fn with_direction_hint(error: Fatal, standby: &ClusterConfig) -> Fata
 }
 
 /// The traits of the stream's current source, which the checkpoint may not record yet.
-pub(crate) async fn source_traits(
-    standby: &mut EtcdStandby,
-    stream: &str,
-) -> Result<SourceTraits, Fatal> {
+pub async fn source_traits(standby: &mut EtcdStandby, stream: &str) -> Result<SourceTraits, Fatal> {
     // The order matters: the instance lowers the signal only after it has changed the checkpoint.
-    match source::announced_traits(standby, stream).await? {
+    match etcd_syncer_source::announced_traits(standby, stream).await? {
         Some(traits) => Ok(traits),
         None => Ok(checkpoint(standby, stream).await?.source.traits()),
     }
@@ -84,18 +76,18 @@ pub(crate) async fn source_traits(
 
 /// Asks the running instance to poll the users, which it does only after it has verified the
 /// primary's history. Returns the reason if the instance did not poll.
-pub(crate) async fn request_poll(
+pub async fn request_poll(
     standby: &mut EtcdStandby,
     stream: &str,
 ) -> Result<Option<Message>, Fatal> {
-    Signal::Poll.raise(standby, stream).await?;
+    LeaseSignal::Poll.raise(standby, stream).await?;
     let what = "waiting for etcd-syncer to poll the primary's users";
     log_if_slow(what, wait_for_poll(standby, stream)).await
 }
 
 async fn wait_for_poll(standby: &mut EtcdStandby, stream: &str) -> Result<Option<Message>, Fatal> {
     let began = Instant::now();
-    while Signal::Poll.renew(standby, stream).await?
+    while LeaseSignal::Poll.renew(standby, stream).await?
         && source_traits(standby, stream).await?.polls_users_and_leases
     {
         if began.elapsed() > POLLED_WITHIN || !standby.is_granted(lock_lease_id(stream)).await? {
@@ -111,25 +103,25 @@ async fn wait_for_poll(standby: &mut EtcdStandby, stream: &str) -> Result<Option
 }
 
 /// Asks a watch source to write its checkpoint, which it defers while no key in scope changes.
-pub(crate) struct CheckpointRequest<'a> {
+pub struct CheckpointRequest<'a> {
     stream: &'a str,
     next: Instant,
 }
 
 impl<'a> CheckpointRequest<'a> {
     /// The first request is delayed, because a checkpoint that is not deferred arrives by itself.
-    pub(crate) fn new(stream: &'a str) -> Self {
+    pub fn new(stream: &'a str) -> Self {
         let next = Instant::now() + SIGNAL_CHECK_EVERY;
         Self { stream, next }
     }
 
     /// Sends the request if it is due. The caller's time limit reports a failing standby.
-    pub(crate) async fn repeat(&mut self, standby: &mut EtcdStandby, checkpoint: &Checkpoint) {
+    pub async fn repeat(&mut self, standby: &mut EtcdStandby, checkpoint: &Checkpoint) {
         if Instant::now() < self.next || !checkpoint.source.traits().polls_users_and_leases {
             return;
         }
         self.next = Instant::now() + STALL_TIMEOUT / 2;
-        if let Err(failure) = Signal::Poll.raise(standby, self.stream).await {
+        if let Err(failure) = LeaseSignal::Poll.raise(standby, self.stream).await {
             tracing::warn!(%failure, "cannot ask etcd-syncer to write its checkpoint");
         }
     }
@@ -137,7 +129,7 @@ impl<'a> CheckpointRequest<'a> {
 
 /// A position in the primary's history that the standby must reach.
 #[derive(Clone, Copy)]
-pub(crate) enum Goal {
+pub enum Goal {
     /// Reached when the checkpoint is at this index, or when the instance has acknowledged the
     /// liveness probe with this member id. In the second case, the standby is missing only entries
     /// without a revision.
@@ -146,7 +138,7 @@ pub(crate) enum Goal {
 }
 
 /// Waits until the standby has reached the goal. Returns the reason if that takes too long.
-pub(crate) async fn wait_for_goal(
+pub async fn wait_for_goal(
     standby: &mut EtcdStandby,
     stream: &str,
     goal: Goal,
@@ -207,13 +199,13 @@ fn lag_message(checkpoint: &Checkpoint, goal: Goal) -> Message {
 
 /// Options for writing to an existing stream, with its scope and revision numbering unchanged and
 /// the default batch size.
-pub(crate) fn options(
+pub fn options(
     standby: &ClusterConfig,
     stream: &str,
     checkpoint: &Checkpoint,
-) -> Result<replica::ReplicaOptions, Fatal> {
+) -> Result<etcd_syncer_replica::ReplicaOptions, Fatal> {
     let scope = checkpoint.checked_scope()?;
-    Ok(replica::ReplicaOptions {
+    Ok(etcd_syncer_replica::ReplicaOptions {
         stream: stream.to_owned(),
         scope: Arc::new(scope),
         history: HistoryPolicy::Last,
@@ -222,7 +214,7 @@ pub(crate) fn options(
         compaction: CompactionPolicy::None,
         users: None,
         revisions: RevisionMode::Same,
-        exact_replay_max: replica::FILES_REPLAY_LIMIT,
+        exact_replay_max: etcd_syncer_replica::FILES_REPLAY_LIMIT,
         check_every: None,
         stray_file: None,
         obeys_resync: false,

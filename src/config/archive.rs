@@ -2,12 +2,14 @@
 
 use std::time::Duration;
 
+use etcd_syncer_archive::write::Settings;
+use etcd_syncer_archive::{Location, Store};
+use etcd_syncer_base::text::{Message, ToMessage as _};
+use etcd_syncer_base::time::Clock;
+
 use super::error::ConfigError;
 use super::units::{period, size};
 use super::values::required;
-use crate::archive::write::Settings;
-use crate::archive::{Clock, Location, Store};
-use crate::text::{Message, ToMessage as _};
 
 /// The option that selects an archive.
 #[derive(Clone, Debug, clap::Args)]

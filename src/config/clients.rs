@@ -5,6 +5,17 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use etcd_syncer_base::command_hints::{ConnectionFlags, Connections, NamedSite};
+use etcd_syncer_base::etcd::secret::Credentials;
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::ToMessage;
+use etcd_syncer_model::pipeline::plan::auth::StandbyLogin;
+use etcd_syncer_net::client::auth_session::AuthSession;
+use etcd_syncer_net::client::{Cluster, ClusterOptions, MemberClients, Role};
+use etcd_syncer_net::tls::{Link, MinVersion, Tls, TlsSettings};
+use etcd_syncer_replica::promoted_user;
+use etcd_syncer_replica::standby::{EtcdStandby, PeerPort};
+
 use super::login::{self, PRIMARY_PASSWORD, Password, STANDBY_PASSWORD};
 use super::standby_peers::StandbyPeerArgs;
 use super::tls_options::TlsOptions;
@@ -12,16 +23,6 @@ use super::units::timeout;
 use super::url::{self, Urls};
 use super::values::{REQUIRED, absolute, min_version, required_list};
 use super::{ConfigError, sites};
-use crate::client::{Cluster, ClusterOptions, MemberClients, Role};
-use crate::etcd::auth_session::AuthSession;
-use crate::etcd::command_hints::{ConnectionFlags, Connections, NamedSite};
-use crate::etcd::secret::Credentials;
-use crate::exit::{Cause, Fatal};
-use crate::pipeline::plan::auth::StandbyLogin;
-use crate::replica::promoted_user;
-use crate::standby::{EtcdStandby, PeerPort};
-use crate::text::ToMessage;
-use crate::tls::{Link, MinVersion, Tls, TlsSettings};
 
 /// The options for connecting to the standby.
 #[derive(Clone, Debug, clap::Args)]

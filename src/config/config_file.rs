@@ -10,6 +10,8 @@ use std::path::{Path, PathBuf};
 
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command};
+use etcd_syncer_base::text::{Message, Side, message};
+use etcd_syncer_net::tls::shown_path as shown;
 
 use super::error::ConfigError;
 use super::file_syntax::{Entry, is_named, option, parse};
@@ -18,8 +20,6 @@ use super::sites::{self, Direction};
 use super::source::SourceKind;
 use super::values::absolute;
 use super::{encoding, reverse};
-use crate::text::{Message, Side, message};
-use crate::tls::shown_path as shown;
 
 /// The options in a configuration file. The default value stands for no file.
 #[derive(Clone, Debug, Default)]

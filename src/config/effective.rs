@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command};
+use etcd_syncer_net::tls::shown_path;
+use etcd_syncer_replica::ReplayLimit;
 use serde::Serialize;
 
 use super::login::{PASSWORDS, PasswordSource};
 use super::misspelled_names::is_set;
 use super::url::Listen;
 use super::{Config, File, Urls};
-use crate::replica::ReplayLimit;
-use crate::tls::shown_path;
 
 #[derive(Debug, Serialize)]
 pub struct Setting {

@@ -2,8 +2,7 @@
 //! Pure.
 
 use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE};
-
-use crate::text::{Message, message};
+use etcd_syncer_base::text::{Message, message};
 
 /// Decodes UTF-8 or UTF-16, and removes a byte-order mark if there is one.
 pub(super) fn decode(bytes: &[u8]) -> Result<String, Message> {

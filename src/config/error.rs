@@ -3,10 +3,10 @@
 
 use std::path::PathBuf;
 
-use crate::exit::{Cause, Fatal};
-use crate::pipeline::scope;
-use crate::text::{Message, ToMessage, message};
-use crate::tls;
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::{Message, ToMessage, message};
+use etcd_syncer_model::pipeline::scope;
+use etcd_syncer_net::tls;
 
 /// An invalid configuration.
 #[derive(Debug, thiserror::Error)]

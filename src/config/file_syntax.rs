@@ -6,6 +6,7 @@ use std::cell::Cell;
 use std::fmt;
 
 use clap::{Arg, Command};
+use etcd_syncer_base::text::{Message, message};
 use serde::de::{self, DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_saphyr::Spanned;
 
@@ -13,7 +14,6 @@ use super::misspelled_names::nearest;
 use super::sites;
 use super::url::Urls;
 use super::values::is_unset;
-use crate::text::{Message, message};
 
 #[derive(Clone, Debug)]
 pub(super) struct Entry {

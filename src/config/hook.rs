@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use etcd_syncer_base::text::Message;
+
 use super::period;
-use crate::text::Message;
 
 #[derive(Clone, Debug, clap::Args)]
 #[command(next_help_heading = "Moving clients")]

@@ -58,10 +58,9 @@ use values::choice;
 pub use values::{is_unset, lenient, variable};
 pub use zookeeper::{EnsembleArgs, ZooKeeperSettings};
 
-use crate::etcd::command_hints::Connections;
-use crate::replica;
-use crate::standby::PeerPort;
-use crate::tls::{Link, Tls};
+use etcd_syncer_base::command_hints::Connections;
+use etcd_syncer_net::tls::{Link, Tls};
+use etcd_syncer_replica::standby::PeerPort;
 
 /// Options of `run`.
 #[derive(Clone, Debug, clap::Args)]
@@ -249,11 +248,11 @@ pub struct Config {
     pub source: SourceConfig,
     /// `None` if the instance only archives.
     pub standby: Option<ClusterConfig>,
-    pub archive: Option<crate::archive::write::Settings>,
+    pub archive: Option<etcd_syncer_archive::write::Settings>,
     /// The primary's client API, if `--primary-endpoints` is set.
     pub primary: Option<ClusterConfig>,
     /// How the standby is written.
-    pub replica: replica::ReplicaOptions,
+    pub replica: etcd_syncer_replica::ReplicaOptions,
     pub data_dir: PathBuf,
     /// In whole seconds.
     pub lock_ttl: Duration,
@@ -407,13 +406,13 @@ impl RunArgs {
             Some(self.standby.check()?)
         };
         let process = self.process;
-        let mut replica = replica::ReplicaOptions {
+        let mut replica = etcd_syncer_replica::ReplicaOptions {
             check_every: Some(process.check_every).filter(|every| !every.is_zero()),
             ..self.stream.check(standby.as_ref())?
         };
         let data_dir = || format!("{}.etcd-syncer", replica.stream).into();
         let data_dir = process.data_dir.clone().unwrap_or_else(data_dir);
-        replica.stray_file = Some(replica::stray_file_in(&data_dir));
+        replica.stray_file = Some(etcd_syncer_replica::stray_file_in(&data_dir));
         let status = TlsOptions {
             link: Link::Status,
             cert: process.status_cert_file.clone(),

@@ -4,11 +4,12 @@
 
 use std::path::{Path, PathBuf};
 
+use etcd_syncer_base::etcd::secret::Secret;
+use etcd_syncer_base::text::ToMessage;
+use etcd_syncer_model::pipeline::plan::auth::StandbyLogin;
+use etcd_syncer_net::client::password_file::PasswordFile;
+
 use super::{ConfigError, encoding};
-use crate::etcd::password_file::PasswordFile;
-use crate::etcd::secret::Secret;
-use crate::pipeline::plan::auth::StandbyLogin;
-use crate::text::ToMessage;
 
 /// The longest password that bcrypt accepts.
 const PASSWORD_BYTES_MAX: usize = 72;

@@ -5,15 +5,14 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use etcd_syncer_net::client::{PeerUrls, Role};
+use etcd_syncer_net::tls::{Link, MinVersion, Target, Tls, TlsSettings};
 use itertools::Itertools as _;
 
 use super::tls_options::TlsOptions;
-use super::url::Listen;
-use super::url::{self, Urls};
+use super::url::{self, Listen, Urls};
 use super::values::{REQUIRED, listed, required};
 use super::{ClusterConfig, ConfigError};
-use crate::client::{PeerUrls, Role};
-use crate::tls::{Link, MinVersion, Target, Tls, TlsSettings};
 
 #[derive(Clone, Debug, clap::Args)]
 #[command(next_help_heading = "Primary")]

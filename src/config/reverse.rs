@@ -5,10 +5,11 @@
 //! --back` creates the standby's user in the old primary. If both users have one name, neither
 //! happens, so each password stays with its cluster.
 
+use etcd_syncer_base::etcd::url::with_port_offset;
+
 use super::STATUS_ADDRESS;
 use super::login::USER;
 use super::url::AUTO;
-use crate::etcd::url::with_port_offset;
 
 const PAIRS: [(&str, &str); 12] = [
     ("primary-endpoints", "standby-endpoints"),

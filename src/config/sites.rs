@@ -1,12 +1,14 @@
 //! Translates the options of two named sites into those of a primary and a standby.
 
 use clap::{Arg, Command};
+use etcd_syncer_base::command_hints::{
+    ConfigFile, NamedSite, SITE_CLIENT_OPTIONS, SITE_PEER_OPTIONS,
+};
+use etcd_syncer_base::text::{Message, Side, message};
 
 use super::login::{PRIMARY_PASSWORD, STANDBY_PASSWORD};
 use super::misspelled_names::{is_set, nearest};
 use super::{AfterPromotion, Config, ConfigError, OnNewHistory};
-use crate::etcd::command_hints::{ConfigFile, NamedSite, SITE_CLIENT_OPTIONS, SITE_PEER_OPTIONS};
-use crate::text::{Message, Side, message};
 
 pub(super) const KEY: &str = "sites";
 const NAME_BYTES_MAX: usize = 63;

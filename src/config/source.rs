@@ -4,12 +4,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_syncer_model::pipeline::scope::Scope;
+use etcd_syncer_net::tls::{MinVersion, Tls};
+
 use super::units::{at_least, timeout};
 use super::values::{choice, required};
 use super::zookeeper::{ZooKeeperArgs, ZooKeeperSettings};
 use super::{ClusterConfig, ConfigError, OnNewHistory, PeerArgs, ProcessArgs, RaftSettings};
-use crate::pipeline::scope::Scope;
-use crate::tls::{MinVersion, Tls};
 
 #[derive(Clone, Copy, Debug, clap::Args)]
 #[command(next_help_heading = "Primary")]

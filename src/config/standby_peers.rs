@@ -3,14 +3,15 @@
 
 use std::path::PathBuf;
 
+use etcd_syncer_base::command_hints::ConnectionFlags;
+use etcd_syncer_net::client::{Cluster, PeerUrls};
+use etcd_syncer_net::tls::{Link, MinVersion, TlsSettings};
+use etcd_syncer_replica::standby::PeerPort;
+
 use super::ConfigError;
 use super::tls_options::TlsOptions;
 use super::url::{self, Urls};
 use super::values::{absolute, choice};
-use crate::client::{Cluster, PeerUrls};
-use crate::etcd::command_hints::ConnectionFlags;
-use crate::standby::PeerPort;
-use crate::tls::{Link, MinVersion, TlsSettings};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum OrderedWrites {

@@ -3,15 +3,16 @@
 
 use std::sync::Arc;
 
+use etcd_syncer_base::text::Message;
+use etcd_syncer_model::pipeline::HistoryPolicy;
+use etcd_syncer_model::pipeline::plan::CompactionPolicy;
+use etcd_syncer_model::pipeline::plan::auth::{StandbyLogin, UserSelection};
+use etcd_syncer_model::pipeline::scope::{self, Mode, Prefixes, Scope};
+use etcd_syncer_replica::{ReplayLimit, RevisionMode};
+
 use super::units::{at_least, period, size};
 use super::values::{choice, stream};
 use super::{ClusterConfig, ConfigError};
-use crate::pipeline::HistoryPolicy;
-use crate::pipeline::plan::CompactionPolicy;
-use crate::pipeline::plan::auth::{StandbyLogin, UserSelection};
-use crate::pipeline::scope::{self, Mode, Prefixes, Scope};
-use crate::replica::{self, ReplayLimit, RevisionMode};
-use crate::text::Message;
 
 /// The option that selects a stream.
 #[derive(Clone, Debug, clap::Args)]
@@ -184,7 +185,7 @@ impl StreamArgs {
     pub fn check(
         self,
         standby: Option<&ClusterConfig>,
-    ) -> Result<replica::ReplicaOptions, ConfigError> {
+    ) -> Result<etcd_syncer_replica::ReplicaOptions, ConfigError> {
         let include = &self.include_prefix;
         let exclude = &self.exclude_prefix;
         let prefixes = scope::parse(include, exclude, &self.rewrite_prefix)
@@ -204,7 +205,7 @@ impl StreamArgs {
             UserSelection::None if scope.is_whole() => return invalid("none", NEEDS_PREFIXES),
             UserSelection::All | UserSelection::Scope | UserSelection::None => {}
         }
-        Ok(replica::ReplicaOptions {
+        Ok(etcd_syncer_replica::ReplicaOptions {
             scope: Arc::new(scope),
             users: Some(self.users),
             stream: self.stream.name,

@@ -4,11 +4,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use clap::{Args as _, Command, FromArgMatches as _};
+use etcd_syncer_base::etcd::secret::Credentials;
+use etcd_syncer_model::pipeline::plan::CompactionPolicy;
+use etcd_syncer_model::pipeline::plan::auth::StandbyLogin;
 
 use super::*;
-use crate::etcd::secret::Credentials;
-use crate::pipeline::plan::CompactionPolicy;
-use crate::pipeline::plan::auth::StandbyLogin;
 
 const NEEDED: [&str; 4] = [
     "--primary-peer-urls=http://10.0.0.1:2380",
@@ -77,7 +77,7 @@ fn omitted_options_have_defaults() {
 
 #[test]
 fn shipped_file_is_valid_and_matches_the_defaults() {
-    let shipped = Path::new(env!("CARGO_MANIFEST_DIR")).join("deploy/etcd-syncer.yaml");
+    let shipped = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/etcd-syncer.yaml");
     let shipped = File::read(&shipped, &command())
         .unwrap()
         .directions(&[])
@@ -91,7 +91,7 @@ fn shipped_file_is_valid_and_matches_the_defaults() {
     );
     assert_eq!(config.primary.as_ref().unwrap().endpoints.len(), 3);
     assert_eq!(standby(&config).endpoints.len(), 3);
-    let shown = |options: &replica::ReplicaOptions| format!("{options:?}");
+    let shown = |options: &etcd_syncer_replica::ReplicaOptions| format!("{options:?}");
     assert_eq!(shown(&config.replica), shown(&plain.replica));
     assert_eq!(config.receive_bytes_max, plain.receive_bytes_max);
     assert_eq!(config.snapshot_bytes_max, plain.snapshot_bytes_max);
@@ -102,7 +102,7 @@ fn shipped_file_is_valid_and_matches_the_defaults() {
 
 #[test]
 fn kubernetes_overlay_files_are_valid() {
-    let overlays = Path::new(env!("CARGO_MANIFEST_DIR")).join("deploy/kubernetes/overlays");
+    let overlays = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/kubernetes/overlays");
     let parsed = |overlay: &str, url: &str| {
         let file = overlays.join(overlay).join("etcd-syncer.yaml");
         let file = File::read(&file, &command()).unwrap();
@@ -370,6 +370,6 @@ fn file_does_not_set_an_unrelated_option_with_the_same_name() {
 #[test]
 fn endless_configuration_file_is_rejected() {
     let error = File::read("/dev/zero".as_ref(), &Command::new("run")).unwrap_err();
-    let said = crate::exit::with_causes(&error);
+    let said = etcd_syncer_net::error_chain::with_causes(&error);
     assert!(said.contains("larger than 1 MiB"), "{said}");
 }

@@ -3,9 +3,10 @@
 
 use std::path::PathBuf;
 
+use etcd_syncer_base::command_hints::ConnectionFlags;
+use etcd_syncer_net::tls::{KeyPairPaths, Link, MinVersion, Tls, TlsSettings};
+
 use super::ConfigError;
-use crate::etcd::command_hints::ConnectionFlags;
-use crate::tls::{KeyPairPaths, Link, MinVersion, Tls, TlsSettings};
 
 /// The TLS options common to all connections.
 pub(super) struct TlsOptions {

@@ -5,8 +5,8 @@ use std::fmt::Display;
 use std::num::{IntErrorKind, ParseIntError};
 use std::time::Duration;
 
-use crate::etcd::plural::pluralize;
-use crate::text::Message;
+use etcd_syncer_base::text::Message;
+use etcd_syncer_base::text::plural::pluralize;
 
 const TOO_LARGE: &str = "the value is too large";
 const DAY: Duration = Duration::from_hours(24);
@@ -62,7 +62,7 @@ fn number(text: &str) -> Result<u64, ParseIntError> {
 }
 
 fn duration(text: &str, days_max: u32) -> Result<Duration, Message> {
-    let parsed = crate::text::parse_duration(text)?;
+    let parsed = etcd_syncer_base::text::parse_duration(text)?;
     if parsed > DAY * days_max {
         return Err(format!("must be at most {}", pluralize(days_max, "day")).into());
     }

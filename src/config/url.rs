@@ -8,11 +8,11 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use clap::builder::TypedValueParser;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, Command};
+use etcd_syncer_base::etcd::url::canonical;
+use etcd_syncer_base::text::{Message, ToMessage as _, message};
+use etcd_syncer_net::tls::{Target, UrlError};
 
 use super::ConfigError;
-use crate::etcd::url::canonical;
-use crate::text::{Message, ToMessage as _, message};
-use crate::tls::{Target, UrlError};
 
 /// A clap value parser that formats its own errors, because clap's would quote the value.
 /// The hints of an error travel in its [`ContextKind::Custom`].

@@ -7,10 +7,10 @@ use std::path::{Path, PathBuf};
 
 use clap::builder::{PathBufValueParser, PossibleValuesParser, TypedValueParser};
 use clap::{Arg, Command};
+use etcd_syncer_base::text::{Message, message};
+use etcd_syncer_net::tls::MinVersion;
 
 use super::{ConfigError, Urls};
-use crate::text::{Message, message};
-use crate::tls::MinVersion;
 
 /// A path for a suggested command, which may run in another directory. It stays relative only if
 /// the working directory is gone.

@@ -6,17 +6,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::secret::Credentials;
+use etcd_syncer_base::text::message;
+use etcd_syncer_model::pipeline::scope::{Mode, Prefixes, Scope};
+use etcd_syncer_net::tls::{self, Link, MinVersion, Target};
+use etcd_syncer_net::zookeeper::{Ensemble, path};
 
 use super::ConfigError;
 use super::login::{self, ZOOKEEPER_PASSWORD};
 use super::tls_options::TlsOptions;
 use super::units::period;
-use crate::etcd::secret::Credentials;
-use crate::pipeline::scope::{Mode, Prefixes, Scope};
-use crate::text::message;
-use crate::tls::{self, Link, MinVersion, Target};
-use crate::zookeeper::Ensemble;
-use crate::zookeeper::path;
 
 const PORT: u16 = 2181;
 /// The frame size limit for `check`, which has no `--receive-bytes-max`.

@@ -5,16 +5,16 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_syncer_archive::write::CurrentPrimary;
+use etcd_syncer_config::{ClusterConfig, Config};
+use etcd_syncer_replica::promoted_user;
+use etcd_syncer_roles::End;
+use etcd_syncer_source::watch::ArchivedCluster;
+use etcd_syncer_status::Phase;
 use tokio::time::{Instant, sleep};
 
 use super::follow_roles::Current;
 use super::instance::Instance;
-use crate::archive::write::CurrentPrimary;
-use crate::config::{ClusterConfig, Config};
-use crate::replica::promoted_user;
-use crate::roles::End;
-use crate::source::watch::ArchivedCluster;
-use crate::status::Phase;
 
 const CHECK_EVERY: Duration = Duration::from_millis(250);
 /// After a start, a standby that responds has shown by then whether it was promoted.

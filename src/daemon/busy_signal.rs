@@ -8,10 +8,11 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
+use etcd_syncer_replica::LeaseSignal;
+use etcd_syncer_replica::standby::{EtcdStandby, Failure, Standby as _};
+use etcd_syncer_status::Unwritten;
+
 use super::instance::ActiveInstance;
-use crate::replica::Signal;
-use crate::standby::{EtcdStandby, Failure, Standby as _};
-use crate::status::Unwritten;
 
 const CHECK_EVERY: Duration = Duration::from_millis(200);
 
@@ -39,12 +40,12 @@ impl ActiveInstance {
         is_raised: bool,
     ) -> Result<bool, Failure> {
         let stream = &self.context.config.replica.stream;
-        if self.is_worth_waiting_for() && Signal::Hurry.is_raised(standby, stream).await? {
-            Signal::Busy.raise(standby, stream).await?;
+        if self.is_worth_waiting_for() && LeaseSignal::Hurry.is_raised(standby, stream).await? {
+            LeaseSignal::Busy.raise(standby, stream).await?;
             return Ok(true);
         }
         if is_raised {
-            Signal::Busy.lower(standby, stream).await?;
+            LeaseSignal::Busy.lower(standby, stream).await?;
         }
         Ok(false)
     }

@@ -5,22 +5,21 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use etcd_client::StatusResponse;
+use etcd_syncer_base::text::{Escape as _, Message, Side, ToMessage as _, join_by_cause, message};
+use etcd_syncer_command::compaction_permission::check_may_compact;
+use etcd_syncer_command::freeze_alarms::is_out_of_space;
+use etcd_syncer_command::standby_members::find_divergence;
+use etcd_syncer_config::{ClusterConfig, Config};
+use etcd_syncer_model::pipeline::plan::CompactionPolicy;
+use etcd_syncer_model::pipeline::plan::auth::StandbyLogin;
+use etcd_syncer_model::pipeline::reserved;
+use etcd_syncer_net::client::auth_session::AuthSession;
+use etcd_syncer_net::client::{Cluster, Failure, MemberClients, Role, parse_alarm};
+use etcd_syncer_replica::standby::Auth as _;
+use etcd_syncer_replica::{check_scope, find_checkpoint};
+use etcd_syncer_source::Control;
+use etcd_syncer_status::{Board, Checks, ClusterChecks, Phase, Reach};
 use tokio::time::{Instant, sleep};
-
-use crate::client::{Cluster, Failure, MemberClients, Role, parse_alarm};
-use crate::command::freeze_alarms::is_out_of_space;
-use crate::command::standby_members::find_divergence;
-use crate::command::switchover::check_may_compact;
-use crate::config::{ClusterConfig, Config};
-use crate::etcd::auth_session::AuthSession;
-use crate::pipeline::plan::CompactionPolicy;
-use crate::pipeline::plan::auth::StandbyLogin;
-use crate::pipeline::reserved;
-use crate::replica::{check_scope, find_checkpoint};
-use crate::source::Control;
-use crate::standby::Auth as _;
-use crate::status::{Board, Checks, ClusterChecks, Phase, Reach};
-use crate::text::{Escape as _, Message, Side, ToMessage as _, join_by_cause, message};
 
 const REACH_EVERY: Duration = Duration::from_secs(1);
 /// A source that has heard the primary within this time makes a check unnecessary.

@@ -3,19 +3,20 @@
 
 use std::time::Duration;
 
+use etcd_syncer_base::etcd::ids::ClusterId;
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::message;
+use etcd_syncer_command::sites::Surveyor;
+use etcd_syncer_config::OnNewHistory;
+use etcd_syncer_model::ledger::checkpoint::Holder;
+use etcd_syncer_replica::standby::EtcdStandby;
+use etcd_syncer_replica::standby::shared::Copies;
+use etcd_syncer_replica::{Claimable, ClaimedPrimary, Replica, RevisionMode, resync};
+use etcd_syncer_roles::{Contents, End, Roles};
+use etcd_syncer_source::{Event, Primary, Session, Stop};
+
 use super::instance::ActiveInstance;
 use super::known_members;
-use crate::command::sites::Surveyor;
-use crate::config::OnNewHistory;
-use crate::etcd::ids::ClusterId;
-use crate::exit::{Cause, Fatal};
-use crate::ledger::checkpoint::Holder;
-use crate::replica::{Claimable, ClaimedPrimary, Replica, RevisionMode, resync};
-use crate::roles::{Contents, End, Roles};
-use crate::source::{Event, Primary, Session, Stop};
-use crate::standby::EtcdStandby;
-use crate::standby::shared::Copies;
-use crate::text::message;
 
 /// How long the client URLs may take to report their cluster id when a stream first starts.
 const FIRST_TIMEOUT: Duration = Duration::from_secs(2);

@@ -4,21 +4,22 @@
 use std::io::IsTerminal as _;
 use std::time::Duration;
 
-use super::parse::Sources;
-use crate::command::switchover::check_hook;
-use crate::config::{Config, FenceArgs, Hook, HookArgs, LogFormat, RunArgs};
-use crate::daemon::{Current, board_for};
-use crate::exit::{Exit, Fatal};
-use crate::source::Control;
-use crate::status::Board;
-use crate::text::message;
+use etcd_syncer_base::exit::{Exit, Fatal};
+use etcd_syncer_base::text::message;
+use etcd_syncer_command::hook_syntax::check_hook;
+use etcd_syncer_command::option_sources::Sources;
+use etcd_syncer_config::{Config, FenceArgs, Hook, HookArgs, LogFormat, RunArgs};
+use etcd_syncer_source::Control;
+use etcd_syncer_status::Board;
+
+use crate::{Current, board_for};
 
 /// How long the shutdown waits for blocking file operations.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Options of `run`.
 #[derive(Debug, clap::Args)]
-pub(super) struct Args {
+pub struct Args {
     #[command(flatten)]
     run: RunArgs,
     #[command(flatten)]
@@ -48,22 +49,29 @@ impl Checked {
     }
 }
 
-pub(super) fn main(sources: &Sources, reverse: Option<&Sources>) -> Result<Exit, Fatal> {
+pub fn main(
+    sources: &Sources,
+    reverse: Option<&Sources>,
+    commit: Option<&str>,
+) -> Result<Exit, Fatal> {
     let Checked { config, hook } = Checked::of(sources)?;
     let reverse = reverse.map(Checked::of).transpose()?;
     let mut process = Board::new(&config.replica.stream, String::new(), Vec::new());
     process.connections.config.clone_from(&sources.config_file);
-    super::signals_and_logging::start_log(
+    etcd_syncer_command::logging::start_log(
         config.log_format,
         config.log_level,
         process.events.clone(),
+        commit,
     );
-    let runtime = super::runtime()?;
+    let runtime = etcd_syncer_command::runtime()?;
     let log_format = config.log_format;
     let result = runtime.block_on(async {
         // systemd counts death by SIGHUP as a clean exit, and would not restart the service.
         if !std::io::stdin().is_terminal() {
-            super::signals_and_logging::survive_hangups("a changed configuration needs a restart")?;
+            etcd_syncer_command::signals::survive_hangups(
+                "a changed configuration needs a restart",
+            )?;
         }
         for hook in hook
             .iter()
@@ -82,10 +90,10 @@ pub(super) fn main(sources: &Sources, reverse: Option<&Sources>) -> Result<Exit,
         }
         let current = Current::new(Control::new(board_for(&config, &process)));
         super::snapshot_progress::watch(current.clone());
-        let safe_to_stop = crate::daemon::until_safe_to_stop(current.clone());
-        let stop = super::signals_and_logging::stop_on_signals(safe_to_stop)?;
+        let safe_to_stop = crate::until_safe_to_stop(current.clone());
+        let stop = etcd_syncer_command::signals::stop_on_signals(safe_to_stop)?;
         let reverse = reverse.map(|reverse| reverse.config);
-        crate::daemon::run(config, reverse, current, stop).await
+        crate::run(config, reverse, current, stop).await
     });
     runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
     match (result, log_format) {

@@ -5,9 +5,9 @@ use std::io::{Read as _, Write as _};
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-use crate::exit::{Cause, Fatal};
-use crate::service_files;
-use crate::text::message;
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::message;
+use etcd_syncer_net::service_files;
 
 /// The file lock is released when this value is dropped or the process dies.
 #[derive(Debug)]

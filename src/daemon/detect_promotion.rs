@@ -3,13 +3,12 @@
 
 use std::time::Duration;
 
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_config::ClusterConfig;
+use etcd_syncer_replica::standby::{EtcdStandby, Standby as _};
+use etcd_syncer_replica::{ContactError, check_not_promoted};
+use etcd_syncer_status::{Board, Phase};
 use tokio::time::sleep;
-
-use crate::config::ClusterConfig;
-use crate::exit::{Cause, Fatal};
-use crate::replica::{ContactError, check_not_promoted};
-use crate::standby::{EtcdStandby, Standby as _};
-use crate::status::{Board, Phase};
 
 const CHECK_EVERY: Duration = Duration::from_secs(2);
 

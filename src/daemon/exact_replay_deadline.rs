@@ -9,15 +9,15 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use etcd_syncer_model::ledger::checkpoint::Checkpoint;
+use etcd_syncer_net::service_files;
+use etcd_syncer_replica::install::Stage;
+use etcd_syncer_replica::unix_now;
+use etcd_syncer_source::Control;
+use etcd_syncer_status::{Board, Health, Phase};
 use tokio::time::Instant;
 
 use super::instance::ActiveInstance;
-use crate::ledger::checkpoint::Checkpoint;
-use crate::replica::install::Stage;
-use crate::replica::unix_now;
-use crate::service_files;
-use crate::source::Control;
-use crate::status::{Board, Health, Phase};
 
 /// An outage of 50 s allows 10 s of exact replay. A backlog that needs longer is merged.
 const OUTAGE_TO_REPLAY_RATIO: u32 = 5;

@@ -5,11 +5,11 @@
 
 use std::convert::Infallible;
 
-use crate::client::Role;
-use crate::config::ClusterConfig;
-use crate::exit::Fatal;
-use crate::standby::EtcdStandby;
-use crate::status::Board;
+use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_config::ClusterConfig;
+use etcd_syncer_net::client::Role;
+use etcd_syncer_replica::standby::EtcdStandby;
+use etcd_syncer_status::Board;
 
 /// A smaller installation is not worth the entries that a flush writes.
 const INSTALLED_BYTES_MIN: u64 = 64 << 20;

@@ -7,16 +7,16 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_syncer_base::exit::{Cause, Exit, Fatal, Halt};
+use etcd_syncer_command::sites::{ClaimKeeper, Surveyor, record_divergence};
+use etcd_syncer_config::{Config, OnNewHistory};
+use etcd_syncer_roles::{Contents, End, Roles, Survey};
+use etcd_syncer_source::{Control, Event};
+use etcd_syncer_status::{Board, Phase};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use super::instance::Instance;
-use crate::command::sites::{ClaimKeeper, Surveyor, record_divergence};
-use crate::config::{Config, OnNewHistory};
-use crate::exit::{Cause, Exit, Fatal, Halt};
-use crate::roles::{Contents, End, Roles, Survey};
-use crate::source::{Control, Event};
-use crate::status::{Board, Phase};
 
 const READ_EVERY: Duration = Duration::from_secs(1);
 /// The interval while replication runs, which notices a promotion by itself.

@@ -1,9 +1,8 @@
 //! Logs and publishes a halt, and keeps the process running meanwhile. IO.
 
+use etcd_syncer_base::exit::{Cause, Halt};
+use etcd_syncer_source::{Context, Event};
 use tokio_util::sync::CancellationToken;
-
-use crate::exit::{Cause, Halt};
-use crate::source::{Context, Event};
 
 /// Waits until `quit` is cancelled, unless the halt ends the process by itself.
 pub(super) async fn halt(context: &Context, quit: &CancellationToken, mut halt: Halt) -> Cause {

@@ -3,21 +3,21 @@
 
 use std::time::Duration;
 
+use etcd_syncer_base::exit::{Cause, Fatal, Halt};
+use etcd_syncer_base::text::{Command, message};
+use etcd_syncer_config::OnNewHistory;
+use etcd_syncer_model::ledger::checkpoint;
+use etcd_syncer_net::client::{RetryTimer, is_access_error};
+use etcd_syncer_replica::resync::ResyncError;
+use etcd_syncer_replica::standby::{EtcdStandby, Standby as _};
+use etcd_syncer_replica::{ContactError, Replica, dump_state, resync};
+use etcd_syncer_source::{Outcome, Stop};
+use etcd_syncer_status::Unwritten;
 use tokio::time::timeout;
 
 use super::detect_promotion::check_as_promoted_user;
 use super::halt;
 use super::instance::ActiveInstance;
-use crate::client::{RetryTimer, is_access_error};
-use crate::config::OnNewHistory;
-use crate::exit::{Cause, Fatal, Halt};
-use crate::ledger::checkpoint;
-use crate::replica::resync::ResyncError;
-use crate::replica::{ContactError, Replica, dump_state, resync};
-use crate::source::{Outcome, Stop};
-use crate::standby::{EtcdStandby, Standby as _};
-use crate::status::Unwritten;
-use crate::text::{Command, message};
 
 /// How long a halt waits for the standby to report who writes the stream.
 const FENCE_TIMEOUT: Duration = Duration::from_secs(5);

@@ -2,18 +2,18 @@
 
 use std::sync::Arc;
 
+use etcd_syncer_archive::write::{self, Archiver, Setup};
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_config::{ClusterConfig, Config};
+use etcd_syncer_model::ledger::checkpoint::Holder;
+use etcd_syncer_replica::Metrics;
+use etcd_syncer_replica::lock::Lock;
+use etcd_syncer_replica::standby::EtcdStandby;
+use etcd_syncer_source::{Context, Control, OpenSource};
+use etcd_syncer_status::{ArchiveSetup, Board};
 use tokio_util::sync::CancellationToken;
 
 use super::data_dir::DataDir;
-use crate::archive::write::{self, Archiver, Setup};
-use crate::config::{ClusterConfig, Config};
-use crate::exit::{Cause, Fatal};
-use crate::ledger::checkpoint::Holder;
-use crate::replica::Metrics;
-use crate::replica::lock::Lock;
-use crate::source::{Context, Control, OpenSource};
-use crate::standby::EtcdStandby;
-use crate::status::{ArchiveSetup, Board};
 
 /// One direction's replication or guard. All but `context` lives as long as the process.
 #[derive(Clone)]

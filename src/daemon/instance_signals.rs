@@ -7,14 +7,13 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
+use etcd_syncer_base::etcd::ids::LeaseId;
+use etcd_syncer_config::ClusterConfig;
+use etcd_syncer_net::client::{Cluster, Failure, Role};
+use etcd_syncer_replica::standby::lock_lease_id;
+use etcd_syncer_source::Identity;
+use etcd_syncer_status::{Board, Health, Others, Page, Phase, State, waiting_lease};
 use tokio::time::{Instant, sleep, timeout};
-
-use crate::client::{Cluster, Failure, Role};
-use crate::config::ClusterConfig;
-use crate::etcd::ids::LeaseId;
-use crate::source::Identity;
-use crate::standby::lock_lease_id;
-use crate::status::{Board, Health, Others, Page, Phase, State, waiting_lease};
 
 const EXCHANGE_EVERY: Duration = Duration::from_secs(1);
 const TTL_SECONDS: i64 = 3;

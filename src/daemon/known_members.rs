@@ -4,12 +4,11 @@
 use std::convert::Infallible;
 use std::io;
 
+use etcd_syncer_config::{ClusterConfig, Config};
+use etcd_syncer_net::service_files;
+use etcd_syncer_source::Context;
 use itertools::Itertools as _;
 use serde::{Deserialize, Serialize};
-
-use crate::config::{ClusterConfig, Config};
-use crate::service_files;
-use crate::source::Context;
 
 const FILE: &str = "primary-members.json";
 

@@ -5,9 +5,10 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
+use etcd_syncer_replica::LeaseSignal;
+use etcd_syncer_replica::standby::Standby as _;
+
 use super::instance::ActiveInstance;
-use crate::replica::Signal;
-use crate::standby::Standby as _;
 
 const CHECK_EVERY: Duration = Duration::from_millis(100);
 /// A quarter of the signal's TTL.
@@ -18,7 +19,7 @@ impl ActiveInstance {
     pub(super) async fn signal_leader_contact(&self, silence_max: Duration) -> Infallible {
         let mut standby = self.standby.open_without_retries();
         let stream = &self.context.config.replica.stream;
-        let mut raised: Vec<Signal> = Vec::new();
+        let mut raised: Vec<LeaseSignal> = Vec::new();
         let mut renewed = tokio::time::Instant::now();
         loop {
             tokio::time::sleep(CHECK_EVERY).await;
@@ -33,7 +34,7 @@ impl ActiveInstance {
             let kept = async {
                 for signal in &wanted {
                     // A promotion revokes `Drained`, which must not reappear among clients' leases.
-                    if *signal == Signal::Drained && raised == wanted {
+                    if *signal == LeaseSignal::Drained && raised == wanted {
                         signal.renew(&mut standby, stream).await?;
                     } else {
                         signal.keep(&mut standby, stream).await?;
@@ -56,13 +57,13 @@ impl ActiveInstance {
         }
     }
 
-    fn leader_signals(&self, silence_max: Duration) -> Vec<Signal> {
+    fn leader_signals(&self, silence_max: Duration) -> Vec<LeaseSignal> {
         let board = self.context.board();
         let Some(heard) = board.last_heard() else {
             return Vec::new();
         };
         if heard.elapsed() > silence_max {
-            return Vec::from_iter(board.is_drained().then_some(Signal::Drained));
+            return Vec::from_iter(board.is_drained().then_some(LeaseSignal::Drained));
         }
         if board.replica.follow.borrow().is_frozen || board.source.borrow().is_frozen {
             return Vec::new();
@@ -71,8 +72,11 @@ impl ActiveInstance {
         let identity = joined
             .as_ref()
             .and_then(|joined| joined.transport.identity());
-        let learner = identity.map(|identity| Signal::Learner(identity.us));
+        let learner = identity.map(|identity| LeaseSignal::Learner(identity.us));
         // A command that sees the contact also finds the learner.
-        learner.into_iter().chain([Signal::LeaderContact]).collect()
+        learner
+            .into_iter()
+            .chain([LeaseSignal::LeaderContact])
+            .collect()
     }
 }

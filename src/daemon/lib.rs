@@ -17,6 +17,7 @@ mod archived_primary;
 mod busy_signal;
 mod check_clusters;
 mod claim_standby;
+pub mod cli;
 mod data_dir;
 mod detect_promotion;
 mod exact_replay_deadline;
@@ -33,6 +34,7 @@ mod lock_supervisor;
 mod old_primary_guard;
 mod return_memory;
 mod sigterm;
+mod snapshot_progress;
 mod wait_for_access;
 
 use std::convert::Infallible;
@@ -44,12 +46,11 @@ use tokio_util::sync::CancellationToken;
 pub use self::follow_roles::Current;
 pub use self::instance::{Instance, board_for};
 pub use self::sigterm::until_safe_to_stop;
-use crate::config::Config;
-use crate::etcd::url::first_shared;
-use crate::exit::{Cause, Exit, Fatal};
-use crate::source::{Configured, Context, zookeeper};
-use crate::status;
-use crate::text::message;
+use etcd_syncer_base::etcd::url::first_shared;
+use etcd_syncer_base::exit::{Cause, Exit, Fatal};
+use etcd_syncer_base::text::message;
+use etcd_syncer_config::Config;
+use etcd_syncer_source::{Configured, Context, zookeeper};
 
 /// Replicates until `shutdown` is cancelled or the process must exit, and returns the exit code.
 /// Publishes its status on the board of `current`. `reverse` is set if the roles may change.
@@ -79,7 +80,7 @@ pub async fn run(
     let status_tls = config.status_tls.clone();
     let controls = current.subscribe();
     let board = move || Arc::clone(controls.borrow().board());
-    status::serve(status, status_tls, board, registry).map_err(|error| {
+    etcd_syncer_status::serve(status, status_tls, board, registry).map_err(|error| {
         Fatal::new(
             Cause::Failed,
             format!("cannot serve the status page: {error}"),
@@ -132,13 +133,13 @@ async fn serve(instance: &Instance) -> Result<Exit, Fatal> {
     }
 }
 
-async fn maintain_standby(config: &Config, board: &status::Board) -> Infallible {
+async fn maintain_standby(config: &Config, board: &etcd_syncer_status::Board) -> Infallible {
     let Some(standby) = &config.standby else {
         return std::future::pending().await;
     };
     let client = standby.open_without_retries();
     tokio::select! {
-        never = status::poll_standby_space(board, client.cluster()) => never,
+        never = etcd_syncer_status::poll_standby_space(board, client.cluster()) => never,
         never = flush_standby_log::after_each_installation(standby, board) => never,
     }
 }

@@ -3,17 +3,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_syncer_base::exit::{Cause, Exit, Fatal};
+use etcd_syncer_config::ClusterConfig;
+use etcd_syncer_replica::Replica;
+use etcd_syncer_replica::standby::EtcdStandby;
+use etcd_syncer_source::{Event, Outcome, Session, Source, Stop};
 use tokio::time::sleep;
 
 use super::detect_promotion;
 use super::halt::halt;
 use super::instance::{ActiveInstance, Instance};
 use super::old_primary_guard::Next;
-use crate::config::ClusterConfig;
-use crate::exit::{Cause, Exit, Fatal};
-use crate::replica::Replica;
-use crate::source::{Event, Outcome, Session, Source, Stop};
-use crate::standby::EtcdStandby;
 
 /// How long an instance that has yielded leaves the lock to the others.
 const YIELD_FOR: Duration = Duration::from_secs(1);

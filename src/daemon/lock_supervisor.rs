@@ -7,19 +7,19 @@ use std::convert::Infallible;
 use std::pin::Pin;
 use std::time::Duration;
 
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_config::ClusterConfig;
+use etcd_syncer_model::ledger::checkpoint::Holder;
+use etcd_syncer_replica::find_checkpoint;
+use etcd_syncer_replica::lock::{EarlyTakeover, Lock, LockRequest, Lost, WaitsFor};
+use etcd_syncer_replica::standby::EtcdStandby;
+use etcd_syncer_source::{Event, Identity, Outcome, Source};
+use etcd_syncer_status::{Board, Phase};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use super::instance::Instance;
 use super::instance_signals::InstanceSignals;
-use crate::config::ClusterConfig;
-use crate::exit::{Cause, Fatal};
-use crate::ledger::checkpoint::Holder;
-use crate::replica::find_checkpoint;
-use crate::replica::lock::{EarlyTakeover, Lock, LockRequest, Lost, WaitsFor};
-use crate::source::{Event, Identity, Outcome, Source};
-use crate::standby::EtcdStandby;
-use crate::status::{Board, Phase};
 
 const CHECK_EVERY: Duration = Duration::from_millis(250);
 /// A silence of this length is only an election, or the interval of an idle watch.

@@ -6,7 +6,7 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use crate::status::Board;
+use etcd_syncer_status::Board;
 
 const CHECK_EVERY: Duration = Duration::from_secs(10);
 

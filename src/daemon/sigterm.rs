@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_syncer_source::{Control, raft};
 use tokio::time::Instant;
 
 use super::follow_roles::Current;
-use crate::source::{Control, raft};
 
 const CHECK_EVERY: Duration = Duration::from_millis(50);
 /// Every source hears from a healthy primary within this time.

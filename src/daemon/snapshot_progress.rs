@@ -3,11 +3,11 @@
 use std::io::IsTerminal;
 use std::time::Duration;
 
+use etcd_syncer_status::{Page, SnapshotPage};
 use indicatif::{ProgressBar, ProgressStyle};
 use tokio::time::Instant;
 
-use crate::daemon::Current;
-use crate::status::{Page, SnapshotPage};
+use crate::Current;
 
 const PERIOD: Duration = Duration::from_millis(200);
 const RECEIVING: &str = "{msg} {bytes} at {bytes_per_sec} [{elapsed}]";

@@ -3,16 +3,16 @@
 
 use std::time::Duration;
 
+use etcd_syncer_base::exit::{Fatal, Halt};
+use etcd_syncer_base::text::message;
+use etcd_syncer_config::ClusterConfig;
+use etcd_syncer_replica::ContactError;
+use etcd_syncer_replica::standby::Standby as _;
+use etcd_syncer_source::Event;
 use tokio::time::sleep;
 
 use super::detect_promotion::check_access;
 use super::instance::Instance;
-use crate::config::ClusterConfig;
-use crate::exit::{Fatal, Halt};
-use crate::replica::ContactError;
-use crate::source::Event;
-use crate::standby::Standby as _;
-use crate::text::message;
 
 /// Each attempt costs the standby up to two bcrypt hashes, and as many lines in its log.
 const RETRY_EVERY: Duration = Duration::from_secs(10);

@@ -2,13 +2,15 @@
 
 use std::path::Path;
 
-use crate::archive::read::{ArchivedState, Reached, Reader};
-use crate::archive::{Target, Timestamp};
-use crate::command::output_file;
-use crate::etcd::ids::Revision;
-use crate::etcd::membership::Membership;
-use crate::exit::Fatal;
-use crate::text::Escape as _;
+use etcd_syncer_archive::Target;
+use etcd_syncer_archive::read::{ArchivedState, Reached, Reader};
+use etcd_syncer_base::etcd::ids::Revision;
+use etcd_syncer_base::etcd::membership::Membership;
+use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_base::text::Escape as _;
+use etcd_syncer_base::time::Timestamp;
+use etcd_syncer_command::initial_cluster::InitialMember;
+use etcd_syncer_command::output_file;
 
 /// etcd's manual suggests this bump. It covers the revisions that the archive has not received.
 const BUMP_MARGIN: i64 = 1_000_000_000;
@@ -33,13 +35,6 @@ pub struct Restored {
     /// False for etcd 3.4, whose etcdctl restores snapshots.
     #[serde(skip)]
     pub has_etcdutl: bool,
-}
-
-/// An entry of etcd's `--initial-cluster`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct InitialMember {
-    pub name: String,
-    pub peer_url: String,
 }
 
 pub async fn restore(

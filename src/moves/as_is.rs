@@ -3,6 +3,20 @@
 
 use std::time::Duration;
 
+use etcd_syncer_base::etcd::ids::Revision;
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::plural::pluralize;
+use etcd_syncer_base::text::{Message, message};
+use etcd_syncer_base::time::Timestamp;
+use etcd_syncer_command::freeze_alarms::Freezing as _;
+use etcd_syncer_command::held_lease_signals::HeldLeaseSignals;
+use etcd_syncer_command::sites::{Choice, Surveyor, lock_choice, lower_guard, release_guard};
+use etcd_syncer_model::ledger::checkpoint::{Checkpoint, Promotion, PromotionStep, StreamRecord};
+use etcd_syncer_model::pipeline::freeze;
+use etcd_syncer_model::pipeline::scope::Prefixes;
+use etcd_syncer_net::client::log_if_slow;
+use etcd_syncer_replica::StoredRecord;
+use etcd_syncer_roles::{Contents, End, Roles, SiteState, Survey};
 use tokio::time::timeout;
 
 use super::context::clusters::Clusters;
@@ -11,19 +25,6 @@ use super::report::step_timings::{FinishedStep, StepLog};
 use super::steps::borrowed_login::BorrowedLogin;
 use super::steps::promote::mark_if_diverged;
 use super::steps::{hook, take_over};
-use crate::archive::Timestamp;
-use crate::client::log_if_slow;
-use crate::command::held_signals::HeldSignals;
-use crate::command::sites::{Choice, Surveyor, lock_choice, lower_guard, release_guard};
-use crate::etcd::ids::Revision;
-use crate::etcd::plural::pluralize;
-use crate::exit::{Cause, Fatal};
-use crate::ledger::checkpoint::{Checkpoint, Promotion, PromotionStep, StreamRecord};
-use crate::pipeline::freeze;
-use crate::pipeline::scope::Prefixes;
-use crate::replica::StoredRecord;
-use crate::roles::{Contents, End, Roles, SiteState, Survey};
-use crate::text::{Message, message};
 
 /// The time limit for listing the archive. It is short, because clients are waiting.
 const LISTED_WITHIN: Duration = Duration::from_secs(4);
@@ -199,7 +200,7 @@ impl AsIs {
         self.survey.has_names && other.is_some_and(SiteState::is_writable_candidate)
     }
 
-    async fn lock(&self, steps: &mut StepLog<'_>) -> Result<Option<HeldSignals>, Fatal> {
+    async fn lock(&self, steps: &mut StepLog<'_>) -> Result<Option<HeldLeaseSignals>, Fatal> {
         let clusters = &self.clusters;
         let locking =
             async { lock_choice(&clusters.connect_primary().await?, &clusters.stream).await };

@@ -11,6 +11,15 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::message;
+use etcd_syncer_config::ClusterConfig;
+use etcd_syncer_model::ledger::checkpoint::StreamRecord;
+use etcd_syncer_model::pipeline::plan::CompactionPolicy;
+use etcd_syncer_model::pipeline::plan::auth::StandbyLogin;
+use etcd_syncer_net::client::Role;
+use etcd_syncer_net::tls::{KeyPairPaths, Link, Tls, TlsSettings};
+use etcd_syncer_replica::StoredOptions;
 use rcgen::{CertificateParams, DnType, KeyPair};
 use tempfile::TempDir;
 use tokio::time::Instant;
@@ -23,15 +32,6 @@ use super::report::step_timings::{FinishedStep, StepKind, StepLog};
 use super::run_move::run_move;
 use super::step::MoveKind;
 use super::steps::prepare_switch::CatchUpMode;
-use crate::client::Role;
-use crate::config::ClusterConfig;
-use crate::exit::{Cause, Fatal};
-use crate::ledger::checkpoint::StreamRecord;
-use crate::pipeline::plan::CompactionPolicy;
-use crate::pipeline::plan::auth::StandbyLogin;
-use crate::replica::StoredOptions;
-use crate::text::message;
-use crate::tls::{KeyPairPaths, Link, Tls, TlsSettings};
 
 /// The directories in which the drill finds etcd and stores the copy.
 #[derive(Clone, Debug)]

@@ -3,17 +3,17 @@
 
 use std::time::Duration;
 
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::message;
+use etcd_syncer_model::pipeline::freeze;
+use etcd_syncer_net::client::{Failure, log_if_slow};
+use etcd_syncer_replica::standby::Leases as _;
 use futures_util::future::LocalBoxFuture;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::context::assessment::out_of_space;
 use super::context::clusters::Clusters;
 use super::step::{Rollback, Step};
-use crate::client::{Failure, log_if_slow};
-use crate::exit::{Cause, Fatal};
-use crate::pipeline::freeze;
-use crate::standby::Leases as _;
-use crate::text::message;
 
 /// This limit is long enough for a leader election.
 const SILENCE_MAX: Duration = Duration::from_secs(20);

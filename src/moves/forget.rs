@@ -3,28 +3,29 @@
 use std::collections::BTreeSet;
 
 use etcd_client::{Compare, CompareOp, DeleteOptions, Txn, TxnOp, TxnOpResponse};
-use itertools::Itertools as _;
-
-use super::context::clusters::{Clusters, StandbyConnection};
-use super::context::streams::{Streams, Wanted, list_of_streams, with_stream_name};
-use super::preflight::remaining_clients::{find_renewals, leases_in_scope};
-use super::report::step_timings::{FinishedStep, StepLog};
-use crate::client::{Cluster, Role};
-use crate::command::primary_status::PrimaryStatus;
-use crate::etcd::plural::pluralize;
-use crate::exit::{Cause, Fatal};
-use crate::ledger::checkpoint::Promotion;
-use crate::pipeline::plan::auth::{AuthCall, Owners, ROOT};
-use crate::pipeline::reserved;
-use crate::pipeline::resolve::User;
-use crate::replica::{
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::plural::pluralize;
+use etcd_syncer_base::text::{Command, Escape as _, Side, message};
+use etcd_syncer_command::primary_status::PrimaryStatus;
+use etcd_syncer_command::standby_login::StandbyConnection;
+use etcd_syncer_model::ledger::checkpoint::Promotion;
+use etcd_syncer_model::pipeline::plan::auth::{AuthCall, Owners, ROOT};
+use etcd_syncer_model::pipeline::reserved;
+use etcd_syncer_model::pipeline::resolve::User;
+use etcd_syncer_net::client::{Cluster, Role};
+use etcd_syncer_replica::standby::shared::stream_names;
+use etcd_syncer_replica::standby::{Auth as _, EtcdStandby, Guard};
+use etcd_syncer_replica::{
     LedgerParts, Promoting, StoredRecord, is_replaceable, promoted_user, read_guard_policy,
     state_at, update_owners,
 };
-use crate::roles::{End, Roles};
-use crate::standby::shared::stream_names;
-use crate::standby::{Auth as _, EtcdStandby, Guard};
-use crate::text::{Command, Escape as _, Side, message};
+use etcd_syncer_roles::{End, Roles};
+use itertools::Itertools as _;
+
+use super::context::clusters::Clusters;
+use super::context::streams::{Streams, Wanted, list_of_streams, with_stream_name};
+use super::preflight::remaining_clients::{find_renewals, leases_in_scope};
+use super::report::step_timings::{FinishedStep, StepLog};
 
 /// The streams to forget: that of `--stream`, or with `is_all` every stream from etcd.
 async fn selected(base: &Clusters, is_all: bool) -> Result<Vec<Clusters>, Fatal> {

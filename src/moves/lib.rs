@@ -2,18 +2,19 @@
 //! switchover), `switch --back` and `drill`. This directory contains their preflight checks, steps
 //! and reports; the command line calls them.
 //!
-//! All writes to the standby's data go through [`crate::replica`]. This module recovers entries
+//! All writes to the standby's data go through [`etcd_syncer_replica`]. This module recovers entries
 //! from a lost primary, freezes a running one, decides whether it is safe to continue, and reports
 //! the impact on clients.
 
 mod as_is;
-pub mod back;
+pub mod cli;
 mod context;
 pub mod drill;
 mod end_stuck_step;
 mod forget;
 mod move_clients;
 mod preflight;
+pub mod rejoin;
 mod report;
 mod rollback;
 mod run_move;
@@ -21,9 +22,8 @@ mod step;
 mod steps;
 
 pub use as_is::{AsIs, AsIsReport};
-pub(super) use context::assessment::diverged_history_message;
 pub use context::assessment::{Assessment, unguarded_warning};
-pub use context::clusters::{Clusters, StandbyConnection, replay_unfinished};
+pub use context::clusters::{Clusters, replay_unfinished};
 pub use context::group::Group;
 pub use context::options::{Handover, Margins, RecoveryOptions, Sharing};
 pub use context::promotion_signal::PromotionSignal;
@@ -31,7 +31,6 @@ pub use context::streams::{Streams, list_of_streams};
 pub use drill::drill;
 pub use forget::{check_forget, forget};
 pub use move_clients::{Move, Preflight};
-pub use preflight::assess::check_may_compact;
 pub use report::caveat::Caveat;
 pub use report::client_impact::ClientImpact;
 pub use report::elevated_user::ElevatedUser;
@@ -39,5 +38,4 @@ pub use report::promotion::{ArchiveEnd, DataLoss, Forecast, HookReport, Promotio
 pub use report::step_timings;
 pub use step::MoveKind;
 pub use steps::hold_leases::hold_leases;
-pub use steps::hook::check as check_hook;
 pub use steps::open_standby;

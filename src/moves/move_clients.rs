@@ -3,6 +3,12 @@
 
 use std::collections::BTreeSet;
 
+use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_base::text::{Command, message};
+use etcd_syncer_command::hook_syntax;
+use etcd_syncer_command::primary_status::sort_endpoints;
+use etcd_syncer_net::client::log_if_slow;
+use etcd_syncer_replica::standby::Space;
 use futures_util::future::{OptionFuture, try_join_all};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -23,17 +29,10 @@ use super::rollback::abort::abort_promotion;
 use super::rollback::after_failure::roll_back;
 use super::run_move::run_move;
 use super::step::MoveKind;
-use super::steps::hook;
 use super::steps::open_archive::ArchiveFindings;
 use super::steps::prepare_switch::{CatchUpMode, ready_to_switch, switchover_impact};
 use super::steps::revision_margins::failover_impact;
 use super::steps::take_over::preload_ledger;
-use crate::client::log_if_slow;
-use crate::command::primary_status::sort_endpoints;
-use crate::exit::Fatal;
-use crate::replica;
-use crate::standby::Space;
-use crate::text::{Command, message};
 
 /// The subject of the caveat about keys that no stream replicates.
 const LEFT_BEHIND: &str = "scope";
@@ -310,7 +309,13 @@ async fn check_hook(
     is_new: bool,
     kind: MoveKind,
 ) -> Result<Option<Caveat>, Fatal> {
-    let checking = OptionFuture::from(clusters.handover.on_open.as_ref().map(hook::check));
+    let checking = OptionFuture::from(
+        clusters
+            .handover
+            .on_open
+            .as_ref()
+            .map(hook_syntax::check_hook),
+    );
     match checking.await {
         None | Some(Ok(())) => Ok(None),
         Some(Err(error)) if is_new && kind == MoveKind::Switchover => {
@@ -391,7 +396,7 @@ async fn check_leased_keys(
 struct Prediction {
     forecast: Forecast,
     /// The facts behind the impact on clients. Only a new switchover has any.
-    findings: replica::ClientImpact,
+    findings: etcd_syncer_replica::ClientImpact,
 }
 
 /// Determines the caveats, the missing entries and the impact on clients. `mode` is set only for a
@@ -407,7 +412,7 @@ async fn forecast(
     caveats.extend(elevated.map(|user| Caveat::new("users", user.warning())));
     let warnings = archive.warnings.into_iter();
     caveats.extend(warnings.map(|text| Caveat::new("archive", text)));
-    let mut findings = replica::ClientImpact::default();
+    let mut findings = etcd_syncer_replica::ClientImpact::default();
     let clients = match mode {
         _ if assessment.promotion.is_some() => None,
         Some(mode) => {

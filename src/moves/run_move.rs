@@ -3,6 +3,14 @@
 
 use std::time::Duration;
 
+use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_base::text::{Command, Message, message};
+use etcd_syncer_command::freeze_alarms::Freezing as _;
+use etcd_syncer_command::sites::Choice;
+use etcd_syncer_net::client::log_if_slow;
+use etcd_syncer_replica::standby::{Auth as _, EtcdStandby, Leases as _};
+use etcd_syncer_replica::{LeaseKeeper, Promoting, Replica};
+use etcd_syncer_roles::{Contents, End};
 use futures_util::future::{self, FutureExt as _, LocalBoxFuture, OptionFuture};
 
 use super::context::assessment::{Assessment, out_of_space};
@@ -22,13 +30,6 @@ use super::steps::revision_margins::{outgoing_primary, raise_index_beyond};
 use super::steps::switch::Switchover;
 use super::steps::thaw_lock::wait_for_thaw;
 use super::steps::{build_report, hook, promote, refuse_stray_writes, take_over};
-use crate::client::log_if_slow;
-use crate::command::sites::Choice;
-use crate::exit::Fatal;
-use crate::replica::{LeaseKeeper, Promoting, Replica};
-use crate::roles::{Contents, End};
-use crate::standby::{Auth as _, EtcdStandby, Leases as _};
-use crate::text::{Command, Message, message};
 
 /// One stream's part in a move: its input, and what each step leaves for the later ones.
 struct Run<'a> {

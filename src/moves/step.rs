@@ -1,7 +1,7 @@
 //! The steps of a move, each with its deadline and its rollback. Pure.
 //!
 //! `Step::sequence` selects the steps of a failover or a switchover from the table, and `run_move`
-//! has one method for each. `FailbackStep` is the same for `switch --back`.
+//! has one method for each. `RejoinStep` is the same for `switch --back`.
 
 use std::time::Duration;
 
@@ -134,7 +134,7 @@ impl Step {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum FailbackStep {
+pub(crate) enum RejoinStep {
     DeleteOldLogin,
     Fetch,
     Freeze,
@@ -148,7 +148,7 @@ pub(crate) enum FailbackStep {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct FailbackRule {
+pub(crate) struct RejoinRule {
     pub(crate) deadline: Duration,
     /// True if the step writes keys to the old primary, and so ends as soon as that cluster is lost
     /// or full.
@@ -156,7 +156,7 @@ pub(crate) struct FailbackRule {
     pub(crate) doing: &'static str,
 }
 
-impl FailbackStep {
+impl RejoinStep {
     /// These run once, and overwrite nothing.
     pub(crate) const FOR_ALL_STREAMS: [Self; 5] = [
         Self::DeleteOldLogin,
@@ -176,9 +176,9 @@ impl FailbackStep {
     ];
 
     #[rustfmt::skip]
-    pub(crate) fn rule(self) -> FailbackRule {
+    pub(crate) fn rule(self) -> RejoinRule {
         let row = |seconds, needs_writes, doing| {
-            FailbackRule { deadline: Duration::from_secs(seconds), needs_writes, doing }
+            RejoinRule { deadline: Duration::from_secs(seconds), needs_writes, doing }
         };
         match self {
             Self::DeleteOldLogin => row(90,     false, "deleting an earlier promotion's user"),

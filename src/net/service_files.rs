@@ -17,14 +17,14 @@ const WRITE: u32 = 0o2;
 const READ: u32 = 0o4;
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct ServiceUser {
-    pub(crate) uid: u32,
+pub struct ServiceUser {
+    pub uid: u32,
     gid: u32,
 }
 
 impl ServiceUser {
     /// `None` unless this process runs as root, and another user owns `data_dir`.
-    pub(crate) fn of(data_dir: &Path) -> io::Result<Option<Self>> {
+    pub fn of(data_dir: &Path) -> io::Result<Option<Self>> {
         if !rustix::process::geteuid().is_root() || !data_dir.try_exists()? {
             return Ok(None);
         }
@@ -37,13 +37,13 @@ impl ServiceUser {
 
     /// The directory whose mode keeps this user from creating `directory`, or files in it. An ACL
     /// or a further group may grant the access nevertheless.
-    pub(crate) fn denied_by(self, directory: &Path) -> io::Result<Option<PathBuf>> {
+    pub fn denied_by(self, directory: &Path) -> io::Result<Option<PathBuf>> {
         let existing = directory.ancestors().find(|path| path.exists());
         self.first_denial(existing.unwrap_or(directory), WRITE | SEARCH)
     }
 
     /// The file or directory whose mode keeps this user from reading `file`.
-    pub(crate) fn reading_denied_by(self, file: &Path) -> io::Result<Option<PathBuf>> {
+    pub fn reading_denied_by(self, file: &Path) -> io::Result<Option<PathBuf>> {
         self.first_denial(file, READ)
     }
 
@@ -66,7 +66,7 @@ impl ServiceUser {
     }
 }
 
-pub(crate) fn find_service_user(data_dir: &Path) -> io::Result<()> {
+pub fn find_service_user(data_dir: &Path) -> io::Result<()> {
     if let Some(user) = ServiceUser::of(data_dir)? {
         SERVICE_USER.get_or_init(|| user.uid);
     }
@@ -74,7 +74,7 @@ pub(crate) fn find_service_user(data_dir: &Path) -> io::Result<()> {
 }
 
 /// Gives a new file or directory to the service's user, if that user owns its parent.
-pub(crate) fn hand_over(path: &Path) -> io::Result<()> {
+pub fn hand_over(path: &Path) -> io::Result<()> {
     let Some(user) = SERVICE_USER.get().copied() else {
         return Ok(());
     };
@@ -90,14 +90,14 @@ pub(crate) fn hand_over(path: &Path) -> io::Result<()> {
 }
 
 /// Creates a directory and its missing parents, which only their owner can read.
-pub(crate) fn create_private_directory(path: &Path) -> io::Result<()> {
+pub fn create_private_directory(path: &Path) -> io::Result<()> {
     let is_missing = |path: &&Path| !path.as_os_str().is_empty() && !path.exists();
     let missing: Vec<&Path> = path.ancestors().take_while(is_missing).collect();
     DirBuilder::new().recursive(true).mode(0o700).create(path)?;
     missing.into_iter().rev().try_for_each(hand_over)
 }
 
-pub(crate) fn remove_if_present(path: &Path) -> io::Result<()> {
+pub fn remove_if_present(path: &Path) -> io::Result<()> {
     match std::fs::remove_file(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         removed => removed,

@@ -1,12 +1,12 @@
 //! Writes updates one at a time, for a source that computes them by comparing the primary with the
 //! ledger (such as ZooKeeper) instead of reading a log.
 
+use etcd_syncer_model::ledger::checkpoint::RecordedSource;
+use etcd_syncer_model::pipeline::plan::{Update, UpdateOrigin};
 use tokio::time::Instant;
 
 use super::install::state_from_keys;
 use super::{BatchStats, CommitError, Replica, WriteError};
-use crate::ledger::checkpoint::RecordedSource;
-use crate::pipeline::plan::{Update, UpdateOrigin};
 use crate::standby::{Auth, Leases, Standby};
 
 impl<S: Standby + Auth + Leases> Replica<S> {

@@ -1,7 +1,7 @@
 //! Logs the changes to the standby's users and roles, and what cannot be replicated.
 
-use crate::pipeline::plan::auth::{AuthCall, AuthNotReplicated, KnownPasswords};
-use crate::text::{Escape as _, message};
+use etcd_syncer_base::text::{Escape as _, message};
+use etcd_syncer_model::pipeline::plan::auth::{AuthCall, AuthNotReplicated, KnownPasswords};
 
 pub(super) fn sending(call: &AuthCall, passwords: &KnownPasswords) {
     tracing::debug!(call = call.kind(), "changing the standby's users and roles");

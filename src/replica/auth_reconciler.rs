@@ -18,21 +18,21 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use etcd_syncer_base::etcd::ids::RaftIndex;
+use etcd_syncer_base::text::message;
+use etcd_syncer_model::pipeline::plan::auth::{
+    AuthCall, AuthNotReplicated, KnownPasswords, Name, Owners, Plan, ROOT, ReconcileOptions,
+    StandbyLogin, Store, reconcile,
+};
+use etcd_syncer_model::pipeline::resolve::{AuthState, DigestKey};
+use etcd_syncer_net::backoff::Backoff;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::promoted_login::is_promoted_user;
 use super::write_error::{WriteError, WriteFailure};
 use super::{StoredOwners, Tenancy, TenantShare, auth_log};
-use crate::etcd::backoff::Backoff;
-use crate::etcd::ids::RaftIndex;
-use crate::pipeline::plan::auth::{
-    AuthCall, AuthNotReplicated, KnownPasswords, Name, Owners, Plan, ROOT, ReconcileOptions,
-    StandbyLogin, Store, reconcile,
-};
-use crate::pipeline::resolve::{AuthState, DigestKey};
 use crate::standby::{Auth, Failure, read_store};
-use crate::text::message;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AuthSyncStatus {

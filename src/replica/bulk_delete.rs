@@ -16,16 +16,16 @@
 //! decades long, so it never expires.
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::pager::{Landmarks, PageSize, PageSummary, Pager};
+use etcd_syncer_base::etcd::range_set::RangeSet;
+use etcd_syncer_model::ledger::checkpoint::{Checkpoint, Deletion, Phase};
+use etcd_syncer_model::ledger::deletes_of;
+use etcd_syncer_model::pipeline::plan::{Batch, UpdateOrigin, Write, list_max, nest};
+use etcd_syncer_model::pipeline::reserved;
 
 use super::exactly_once_writer::{LeaseCall, StreamWriter, Written};
 use super::lease_attach::LeaseAttacher;
 use super::{CommitError, Replica, ReplicaOptions, WriteError, unix_now};
-use crate::etcd::pager::{Landmarks, PageSize, PageSummary, Pager};
-use crate::etcd::range_set::RangeSet;
-use crate::ledger::checkpoint::{Checkpoint, Deletion, Phase};
-use crate::ledger::deletes_of;
-use crate::pipeline::plan::{Batch, UpdateOrigin, Write, list_max, nest};
-use crate::pipeline::reserved;
 use crate::standby::{Failure, Leases, Standby};
 
 /// In seconds. etcd accepts up to 9,000,000,000 (285 years).

@@ -1,9 +1,10 @@
 //! The changes that sources and commands may make to the checkpoint. None of them writes to the
 //! standby: the next transaction stores the change.
 
+use etcd_syncer_base::etcd::ids::{Revision, Term};
+use etcd_syncer_model::ledger::checkpoint::{Basis, Phase, RecordedLearner, RecordedSource};
+
 use super::Replica;
-use crate::etcd::ids::{Revision, Term};
-use crate::ledger::checkpoint::{Basis, Phase, RecordedLearner, RecordedSource};
 
 impl<S> Replica<S> {
     /// Records the source's own progress. Progress that is valid only together with an update must

@@ -6,6 +6,15 @@
 //! Claimable::take:    write a checkpoint with a new writer id       writes
 //! ```
 
+use etcd_syncer_base::etcd::ids::{ClusterId, MemberId};
+use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_base::text::Message;
+use etcd_syncer_model::ledger;
+use etcd_syncer_model::ledger::checkpoint::{Checkpoint, Holder, Numbering};
+use etcd_syncer_model::pipeline::plan::auth::{KnownPasswords, ROOT};
+use etcd_syncer_model::pipeline::plan::{Nested, Write};
+use etcd_syncer_model::pipeline::reserved;
+use etcd_syncer_model::pipeline::resolve::Rules;
 use tokio_util::sync::CancellationToken;
 
 use super::align::aligner::Aligner;
@@ -22,16 +31,7 @@ use super::{
     AuthReconciler, LedgerCache, Replica, ReplicaControl, ReplicaOptions, ReplicaStatus,
     RevisionMode, StoredOptions, Tenancy, pipeline,
 };
-use crate::etcd::ids::{ClusterId, MemberId};
-use crate::exit::Fatal;
-use crate::ledger;
-use crate::ledger::checkpoint::{Checkpoint, Holder, Numbering};
-use crate::pipeline::plan::auth::{KnownPasswords, ROOT};
-use crate::pipeline::plan::{Nested, Write};
-use crate::pipeline::reserved;
-use crate::pipeline::resolve::Rules;
 use crate::standby::{Guard, Leases, Standby};
-use crate::text::Message;
 
 /// The primary for which a standby is claimed.
 #[derive(Clone, Copy, Debug)]

@@ -2,17 +2,18 @@
 //! and splits oversized batches. Following, snapshot installation and repairs all write through
 //! here.
 
+use etcd_syncer_base::text::message;
+use etcd_syncer_model::ledger::checkpoint::Checkpoint;
+use etcd_syncer_model::ledger::{Group, Ledger};
+use etcd_syncer_model::pipeline::plan::{
+    Batch, Nested, Update, Write, capacity, enough_txn_ops, list_max, nest,
+};
+
 use super::align::chain::{PreparedTxn, TxnEffect};
 use super::align::detect_inexact_batch::is_exact;
 use super::exactly_once_writer::Written;
 use super::{CommitError, Replica, WriteError, unix_now};
-use crate::ledger::checkpoint::Checkpoint;
-use crate::ledger::{Group, Ledger};
-use crate::pipeline::plan::{
-    Batch, Nested, Update, Write, capacity, enough_txn_ops, list_max, nest,
-};
 use crate::standby::{Failure, Leases, Link, Standby};
-use crate::text::message;
 
 impl<S: Standby + Leases> Replica<S> {
     /// Writes batches in order, applying each write exactly once, and retries transient failures

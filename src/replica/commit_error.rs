@@ -1,10 +1,11 @@
 //! The errors of a commit, and their exit codes.
 
+use etcd_syncer_base::etcd::ids::RaftIndex;
+use etcd_syncer_base::exit::Cause;
+use etcd_syncer_base::text::{Message, ToMessage, message};
+
 use super::write_error::WriteError;
-use crate::etcd::ids::RaftIndex;
-use crate::exit::Cause;
 use crate::standby::Failure;
-use crate::text::{Message, ToMessage, message};
 
 #[derive(Debug, thiserror::Error)]
 #[error("{}", self.to_message())]

@@ -1,8 +1,9 @@
 //! `Compactor` replicates the primary's compactions, at the standby's corresponding revisions.
 
-use crate::etcd::ids::Revision;
-use crate::ledger::checkpoint::Checkpoint;
-use crate::pipeline::plan::{CompactionPolicy, RevisionMap};
+use etcd_syncer_base::etcd::ids::Revision;
+use etcd_syncer_model::ledger::checkpoint::Checkpoint;
+use etcd_syncer_model::pipeline::plan::{CompactionPolicy, RevisionMap};
+
 use crate::standby::{Standby, compact_within_quota};
 
 #[derive(Debug)]
@@ -15,7 +16,7 @@ pub(super) struct Compactor {
 
 /// The primary's compact revision, and the standby revision that corresponds to it.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Compaction {
+pub(crate) struct Compaction {
     primary: Revision,
     pub(super) standby: i64,
 }

@@ -1,9 +1,8 @@
 //! The watch channels through which an instance and its source steer a replica.
 
+use etcd_syncer_base::etcd::ids::{RaftIndex, Revision};
 use tokio::sync::watch;
 use tokio::time::Instant;
-
-use crate::etcd::ids::{RaftIndex, Revision};
 
 /// Clones share the channels. The replica of a command keeps the defaults.
 #[derive(Clone, Debug, Default)]

@@ -13,11 +13,10 @@ use std::fs::File;
 use std::io::{BufWriter, Write};
 use std::path::Path;
 
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_model::pipeline::resolve::PrimaryState;
 use itertools::Itertools as _;
 use serde_json::json;
-
-use crate::exit::{Cause, Fatal};
-use crate::pipeline::resolve::PrimaryState;
 
 /// Writes the file under a temporary name, and renames it when it is complete.
 pub fn write(path: &Path, state: &PrimaryState) -> Result<(), Fatal> {

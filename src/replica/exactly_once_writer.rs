@@ -18,20 +18,20 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::ids::LeaseId;
+use etcd_syncer_base::etcd::pager::BoundedRange;
+use etcd_syncer_base::text::message;
+use etcd_syncer_model::ledger::checkpoint::{self, Checkpoint};
+use etcd_syncer_model::pipeline::plan::{Nested, Write};
+use etcd_syncer_model::pipeline::reserved;
+use etcd_syncer_net::backoff::Backoff;
 use tokio::sync::watch;
 
 use super::write_error::{WriteError, WriteFailure};
-use crate::etcd::backoff::Backoff;
-use crate::etcd::ids::LeaseId;
-use crate::etcd::pager::BoundedRange;
-use crate::ledger::checkpoint::{self, Checkpoint};
-use crate::pipeline::plan::{Nested, Write};
-use crate::pipeline::reserved;
 use crate::standby::{
     Failure, Guard, KeyRevisions, KeyValue, Leases, Link, Pages, Standby, StoredValue, Transaction,
     TxnOutcome, request,
 };
-use crate::text::message;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Written {

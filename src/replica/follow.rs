@@ -13,6 +13,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::ids::RaftIndex;
+use etcd_syncer_model::pipeline::plan::Batch;
+use etcd_syncer_model::pipeline::resolve::{Change, UnknownVersion};
+use etcd_syncer_model::pipeline::{self, Alignment, ApplyRules, CommittedEntry, Feed, Polled};
+use etcd_syncer_net::client::MemberClients;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
@@ -23,11 +28,6 @@ use super::follow_write::shutdown_timeout;
 use super::query_primary::ambiguous_write::look_up_write;
 use super::revision_verifier::RevisionHistory;
 use super::{FollowEnd, Replica};
-use crate::client::MemberClients;
-use crate::etcd::ids::RaftIndex;
-use crate::pipeline::plan::Batch;
-use crate::pipeline::resolve::{Change, UnknownVersion};
-use crate::pipeline::{self, Alignment, ApplyRules, CommittedEntry, Feed, Polled};
 use crate::standby::{Auth, Leases, Standby};
 
 /// The channels between a source and the replication loop.

@@ -1,12 +1,13 @@
 //! The reasons why `Replica::follow` returns, and how they map to halts and exit codes.
 
+use etcd_syncer_base::etcd::ids::RaftIndex;
+use etcd_syncer_base::exit::{Cause, Halt};
+use etcd_syncer_base::text::{Message, ToMessage, message};
+use etcd_syncer_model::pipeline;
+use etcd_syncer_model::pipeline::resolve::UnknownVersion;
+
 use super::{CommitError, WriteError};
-use crate::etcd::ids::RaftIndex;
-use crate::exit::{Cause, Halt};
-use crate::pipeline;
-use crate::pipeline::resolve::UnknownVersion;
 use crate::standby::Failure;
-use crate::text::{Message, ToMessage, message};
 
 #[derive(Debug, thiserror::Error)]
 #[error("{}", self.to_message())]

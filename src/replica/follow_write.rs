@@ -3,15 +3,15 @@
 
 use std::time::Duration;
 
+use etcd_syncer_base::etcd::ids::Revision;
+use etcd_syncer_model::pipeline::plan::{Batch, Update};
+use etcd_syncer_model::pipeline::{Alignment, Polled};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::align::chain::Chain;
 use super::status::BatchStats;
 use super::{CommitError, FollowEnd, Replica, Written};
-use crate::etcd::ids::Revision;
-use crate::pipeline::plan::{Batch, Update};
-use crate::pipeline::{Alignment, Polled};
 use crate::standby::{Auth, Leases, Standby};
 
 /// How long shutdown waits for the batch in flight.

@@ -2,14 +2,14 @@
 //! stray writes. Pure.
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::ids::LeaseId;
+use etcd_syncer_base::etcd::pager::Landmarks;
+use etcd_syncer_base::etcd::range::KeyRange;
+use etcd_syncer_model::pipeline::resolve::{KeyMeta, PrimaryState};
+use etcd_syncer_model::pipeline::scope::Scope;
 use itertools::EitherOrBoth::{Both, Left, Right};
 use itertools::Itertools as _;
 
-use crate::etcd::ids::LeaseId;
-use crate::etcd::pager::Landmarks;
-use crate::etcd::range::KeyRange;
-use crate::pipeline::resolve::{KeyMeta, PrimaryState};
-use crate::pipeline::scope::Scope;
 use crate::standby::KeyValue;
 
 /// A key that the standby should have, according to the ledger.
@@ -33,7 +33,7 @@ pub struct Difference {
 
 impl Difference {
     /// The expected key, if a repair must fetch its value.
-    pub(in crate::replica) fn needs_value(&self) -> Option<&ExpectedKey> {
+    pub(crate) fn needs_value(&self) -> Option<&ExpectedKey> {
         let has_value = matches!(self.found, KeyMismatch::Leased(_));
         self.expected.as_ref().filter(|_| !has_value)
     }

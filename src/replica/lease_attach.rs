@@ -3,10 +3,10 @@
 //! deletes. Pure.
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::ids::LeaseId;
+use etcd_syncer_model::pipeline::plan::Write;
 
 use super::WriteError;
-use crate::etcd::ids::LeaseId;
-use crate::pipeline::plan::Write;
 use crate::standby::Failure;
 
 /// Limits per transaction on the number of keys and their total bytes. With etcd's default

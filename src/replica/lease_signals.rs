@@ -5,7 +5,8 @@
 //! each transaction. The safety of a move does: for example, `LeaderContact` makes `promote` refuse
 //! a split brain, and `Freezing` and `Choosing` are locks.
 
-use crate::etcd::ids::{LeaseId, MemberId};
+use etcd_syncer_base::etcd::ids::{LeaseId, MemberId};
+
 use crate::standby::{Failure, Leases, lock_lease_id};
 
 /// A signal's TTL in seconds.
@@ -15,7 +16,7 @@ const TTL: i64 = 5;
 const CONTACT_TTL: i64 = 2;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Signal {
+pub enum LeaseSignal {
     /// From `promote` or `switch`: write the backlog now, even if that merges revisions.
     Hurry,
     /// An instance's reply that it has more to write, even if the checkpoint is not advancing.
@@ -46,7 +47,7 @@ pub enum Signal {
     Choosing,
 }
 
-impl Signal {
+impl LeaseSignal {
     #[must_use]
     pub fn lease(self, stream: &str) -> LeaseId {
         // Stream names contain no NUL, so these ids do not collide with a stream's lock.

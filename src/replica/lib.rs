@@ -58,6 +58,7 @@ mod query_primary;
 pub mod resync;
 mod revision_verifier;
 mod shared_keys;
+pub mod standby;
 mod status;
 mod stray;
 mod tenancy;
@@ -90,7 +91,7 @@ pub use inspect::{
     Claim, Contact, ContactError, LedgerParts, check_no_overlap, check_not_promoted, check_scope,
     first_contact, unreadable_checkpoint_hint,
 };
-pub use lease_signals::Signal;
+pub use lease_signals::LeaseSignal;
 pub use metrics::Metrics;
 pub use promoted_login::{locked_out_users, promoted_user};
 pub use promotion::lease_keeper::LeaseKeeper;
@@ -107,14 +108,15 @@ pub use stray::{
 pub use tenancy::{StoredOptions, StoredOwners, Tenancy, TenantShare, update_owners};
 pub use write_error::{WriteError, WriteFailure};
 
-use crate::etcd::ids::Revision;
-use crate::ledger::checkpoint::{Checkpoint, Phase};
-use crate::ledger::{Ledger, LedgerSizes};
-use crate::pipeline::plan::auth::{StandbyLogin, UserSelection};
-use crate::pipeline::plan::{BatchLimits, CompactionPolicy, Write};
-use crate::pipeline::resolve::{Position, PrimaryState, ResolverSettings};
-use crate::pipeline::scope::Scope;
-use crate::pipeline::{HistoryPolicy, Pipeline};
+use etcd_syncer_base::etcd::ids::Revision;
+use etcd_syncer_model::ledger::checkpoint::{Checkpoint, Phase};
+use etcd_syncer_model::ledger::{Ledger, LedgerSizes};
+use etcd_syncer_model::pipeline::plan::auth::{StandbyLogin, UserSelection};
+use etcd_syncer_model::pipeline::plan::{BatchLimits, CompactionPolicy, Write};
+use etcd_syncer_model::pipeline::resolve::{Position, PrimaryState, ResolverSettings};
+use etcd_syncer_model::pipeline::scope::Scope;
+use etcd_syncer_model::pipeline::{HistoryPolicy, Pipeline};
+
 use crate::standby::Standby;
 
 #[derive(Clone, Debug)]
@@ -238,7 +240,7 @@ impl<S: Standby> Replica<S> {
     /// Not cancel safe.
     pub async fn reset_to_log_start(&mut self) -> Result<(), CommitError>
     where
-        S: crate::standby::Leases,
+        S: standby::Leases,
     {
         self.delete_shared_keys().await?;
         let settings = ResolverSettings {
@@ -279,7 +281,7 @@ impl<S: Standby> Replica<S> {
     /// guard, so the checkpoint is verified immediately before them.
     async fn reconcile_auth(&mut self) -> Result<(), WriteError>
     where
-        S: crate::standby::Auth,
+        S: standby::Auth,
     {
         if !self.options.has_users() {
             return Ok(());
@@ -352,7 +354,7 @@ fn pipeline(options: &ReplicaOptions, txn_ops_max: usize, state: PrimaryState) -
 }
 
 /// Unix time in seconds, the format of timestamps in a stream's records.
-pub(crate) fn unix_now() -> u64 {
+pub fn unix_now() -> u64 {
     let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
     since.map_or(0, |since| since.as_secs())
 }
@@ -361,7 +363,7 @@ pub(crate) fn unix_now() -> u64 {
 fn site_write(stream: &str, site: Option<&str>) -> Option<Write> {
     let name = bytes::Bytes::from(site?.to_owned());
     Some(Write::put(
-        crate::pipeline::reserved::site_key(stream),
+        etcd_syncer_model::pipeline::reserved::site_key(stream),
         name,
     ))
 }

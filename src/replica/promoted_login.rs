@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::pipeline::plan::auth::ROOT;
-use crate::pipeline::resolve::AuthState;
+use etcd_syncer_model::pipeline::plan::auth::ROOT;
+use etcd_syncer_model::pipeline::resolve::AuthState;
 
 const SUFFIX: &str = "-promoted";
 
@@ -30,8 +30,9 @@ pub fn locked_out_users(primary: &AuthState, unreplicated: &BTreeSet<String>) ->
 
 #[cfg(test)]
 mod tests {
+    use etcd_syncer_model::pipeline::resolve::{Login, Password, User};
+
     use super::*;
-    use crate::pipeline::resolve::{Login, Password, User};
 
     #[test]
     fn only_the_login_of_a_promoted_primary_needs_no_new_password() {

@@ -29,7 +29,9 @@ impl<S> Replica<S> {
     pub(super) fn publish_progress(&self) {
         let state = self.pipeline.state();
         // A primary that was a standby before has keys of etcd-syncer itself.
-        let own_keys = state.keys_in(&crate::pipeline::reserved::range()).count();
+        let own_keys = state
+            .keys_in(&etcd_syncer_model::pipeline::reserved::range())
+            .count();
         self.status.follow.send_modify(|view| {
             view.resolved = state.position().index;
             view.durable = self.checkpoint.index;

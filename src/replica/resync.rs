@@ -3,12 +3,13 @@
 
 use std::time::Duration;
 
-use crate::etcd::backoff::Backoff;
-use crate::ledger::checkpoint::{self, Checkpoint, Holder};
-use crate::pipeline::reserved;
-use crate::replica::unreadable_checkpoint_hint;
+use etcd_syncer_base::text::{Message, ToMessage, message};
+use etcd_syncer_model::ledger::checkpoint::{self, Checkpoint, Holder};
+use etcd_syncer_model::pipeline::reserved;
+use etcd_syncer_net::backoff::Backoff;
+
 use crate::standby::{EtcdStandby, Failure, Guard, Standby, Transaction, TxnOutcome};
-use crate::text::{Message, ToMessage, message};
+use crate::unreadable_checkpoint_hint;
 
 #[derive(Debug, thiserror::Error)]
 #[error("{}", self.to_message())]

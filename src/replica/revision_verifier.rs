@@ -9,11 +9,10 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use etcd_syncer_base::etcd::ids::{MemberId, RaftIndex, Revision};
+use etcd_syncer_base::text::{Command, Message, ToMessage, message};
+use etcd_syncer_net::client::StatusReading;
 use tokio::time::Instant;
-
-use crate::client::StatusReading;
-use crate::etcd::ids::{MemberId, RaftIndex, Revision};
-use crate::text::{Command, Message, ToMessage, message};
 
 /// The primary's revision after each recently replicated entry.
 #[derive(Clone, Debug, Default)]
@@ -264,8 +263,9 @@ impl RevisionVerifier {
 
 #[cfg(test)]
 mod tests {
+    use etcd_syncer_net::client::StatusSample;
+
     use super::*;
-    use crate::client::StatusSample;
 
     fn sample((committed, applied, revision): (u64, u64, i64)) -> StatusSample {
         StatusSample {

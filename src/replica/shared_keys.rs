@@ -4,14 +4,14 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::ids::LeaseId;
+use etcd_syncer_base::etcd::pager::{PageSize, PageSummary, Pager};
+use etcd_syncer_base::etcd::range::KeyRange;
+use etcd_syncer_model::ledger::checkpoint::Phase;
+use etcd_syncer_model::pipeline::plan::Write;
 
 use super::lease_attach::LeaseAttacher;
 use super::{CommitError, Replica, WriteError, key_diff};
-use crate::etcd::ids::LeaseId;
-use crate::etcd::pager::{PageSize, PageSummary, Pager};
-use crate::etcd::range::KeyRange;
-use crate::ledger::checkpoint::Phase;
-use crate::pipeline::plan::Write;
 use crate::standby::{Leases, Standby};
 
 const KEYS_AT_ONCE: usize = 500;

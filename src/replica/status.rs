@@ -4,6 +4,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use etcd_syncer_base::etcd::ids::{MemberId, RaftIndex, Revision};
+use etcd_syncer_model::ledger::checkpoint::Merged;
+use etcd_syncer_model::pipeline::plan::Write;
+use etcd_syncer_model::pipeline::{PendingVersion, Tally, reserved};
 use tokio::sync::watch;
 
 use super::Metrics;
@@ -13,10 +17,6 @@ use super::install::Progress;
 use super::revision_verifier::RevisionHistory;
 use super::stray::StrayStatus;
 use super::write_error::WriteFailure;
-use crate::etcd::ids::{MemberId, RaftIndex, Revision};
-use crate::ledger::checkpoint::Merged;
-use crate::pipeline::plan::Write;
-use crate::pipeline::{PendingVersion, Tally, reserved};
 use crate::standby::shared::OtherWriters;
 
 /// A replica's status channels. Clones share the channels.

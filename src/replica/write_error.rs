@@ -1,10 +1,10 @@
 //! Why a guarded write to the standby has failed, permanently or for now. Pure.
 
 use bytes::Bytes;
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::{Escape as _, Message, ToMessage, message};
 
-use crate::exit::{Cause, Fatal};
 use crate::standby::Failure;
-use crate::text::{Escape as _, Message, ToMessage, message};
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{}", self.to_message())]

@@ -1,9 +1,9 @@
 //! Describes the roles, with the command to run next. Pure.
 
+use etcd_syncer_base::text::{Command, Message, message};
 use itertools::Itertools as _;
 
 use super::derive_roles::{Contents, End, Roles, Site, Survey};
-use crate::text::{Command, Message, message};
 
 impl Site {
     /// Completes a sentence that starts with the site's name.

@@ -1,10 +1,11 @@
 //! Which command the roles allow. Each command acts from the source on the target. Pure.
 
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::message;
+use etcd_syncer_model::pipeline::freeze::GuardPolicy;
+
 use super::derive_roles::End::{Source, Target};
 use super::derive_roles::{Contents, Roles, SiteState, Survey};
-use crate::exit::{Cause, Fatal};
-use crate::pipeline::freeze::GuardPolicy;
-use crate::text::message;
 
 impl Survey {
     /// Refuses a command that is not allowed, with advice. `what` completes "cannot".

@@ -1,7 +1,8 @@
 //! Decides whether a site gets back a claim that a client has deleted with all other keys. Pure.
 
+use etcd_syncer_model::pipeline::freeze::GuardPolicy;
+
 use super::derive_roles::{Contents, End, Position, Roles, SiteState, Survey};
-use crate::pipeline::freeze::GuardPolicy;
 
 /// A site's record of having replaced the other site: the keys `open` and `guard`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -2,9 +2,9 @@
 
 use std::ops::Index;
 
-use crate::etcd::ids::{ClusterId, MemberId};
-use crate::pipeline::freeze::{self, GuardPolicy};
-use crate::text::Message;
+use etcd_syncer_base::etcd::ids::{ClusterId, MemberId};
+use etcd_syncer_base::text::Message;
+use etcd_syncer_model::pipeline::freeze::{self, GuardPolicy};
 
 /// The smallest jump of the revision that counts as a restore with `--bump-revision`. It is large,
 /// because behind a load balancer, a site's index may come from a member that lags by many entries.

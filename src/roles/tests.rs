@@ -1,12 +1,12 @@
 //! Enumerates the records of two sites.
 
+use etcd_syncer_base::etcd::ids::ClusterId;
+use etcd_syncer_model::pipeline::freeze::{self, GuardPolicy};
 use itertools::iproduct;
 
 use super::Contents::{Checkpoint, Data, Empty, Promoted, Promoting};
 use super::End::{Source, Target};
 use super::{End, Roles, Site, SiteState, Survey, Unreadable};
-use crate::etcd::ids::ClusterId;
-use crate::pipeline::freeze::{self, GuardPolicy};
 
 fn sites(name: &str, cluster: u64) -> Vec<Site> {
     let contents = [Empty, Data, Checkpoint, Promoting, Promoted];

@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
+use etcd_syncer_base::text::Message;
+use etcd_syncer_config::{ClusterConfig, Config};
+use etcd_syncer_net::client::MemberClients;
+use etcd_syncer_status::{Board, Phase};
 use tokio_util::sync::CancellationToken;
 
 use super::control::Control;
 use super::phase::Event;
-use crate::client::MemberClients;
-use crate::config::{ClusterConfig, Config};
-use crate::status::{Board, Phase};
-use crate::text::Message;
 
 /// A source is opened with the context of the process. Each session gets a context with its own
 /// `stop`.

@@ -3,15 +3,15 @@
 
 use std::sync::{Arc, OnceLock};
 
+use etcd_syncer_archive::write::Archiver;
+use etcd_syncer_base::etcd::ids::ClusterId;
+use etcd_syncer_config::ClusterConfig;
+use etcd_syncer_replica::ReplicaControl;
+use etcd_syncer_status::{Board, Phase};
 use itertools::Itertools as _;
 use tokio::sync::watch;
 
 use super::phase::{self, Event};
-use crate::archive::write::Archiver;
-use crate::config::ClusterConfig;
-use crate::etcd::ids::ClusterId;
-use crate::replica::ReplicaControl;
-use crate::status::{Board, Phase};
 
 /// A cluster and the client URLs of its voters.
 #[derive(Clone, Debug)]

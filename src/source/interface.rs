@@ -12,14 +12,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use etcd_syncer_base::etcd::ids::{ClusterId, MemberId};
+use etcd_syncer_base::exit::{Cause, Fatal, Halt};
+use etcd_syncer_model::ledger::checkpoint::Checkpoint;
+use etcd_syncer_model::pipeline::resolve::Rules;
+use etcd_syncer_replica::Replica;
+use etcd_syncer_replica::standby::EtcdStandby;
 
 use super::context::Context;
-use crate::etcd::ids::{ClusterId, MemberId};
-use crate::exit::{Cause, Fatal, Halt};
-use crate::ledger::checkpoint::Checkpoint;
-use crate::pipeline::resolve::Rules;
-use crate::replica::Replica;
-use crate::standby::EtcdStandby;
 
 #[async_trait]
 pub trait OpenSource: Send + Sync {

@@ -13,7 +13,7 @@ pub mod files;
 mod interface;
 mod phase;
 pub mod raft;
-pub(crate) mod seed;
+pub mod seed;
 mod snapshot_file;
 pub mod watch;
 pub mod zookeeper;
@@ -26,10 +26,10 @@ pub use context::Context;
 pub use control::Control;
 pub use interface::{Identity, NewHistory, OpenSource, Outcome, Primary, Session, Source, Stop};
 pub use phase::Event;
-pub(crate) use watch::command_signals::announced_traits;
+pub use watch::command_signals::announced_traits;
 
-use crate::config::SourceConfig;
-use crate::exit::Fatal;
+use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_config::SourceConfig;
 
 /// Opens the source that `--source` selects.
 pub struct Configured;

@@ -1,8 +1,8 @@
 //! How the phase of an instance follows from the events of its life cycle and its source. Pure.
 
-use crate::exit::Halt;
-use crate::status::Phase;
-use crate::text::Message;
+use etcd_syncer_base::exit::Halt;
+use etcd_syncer_base::text::Message;
+use etcd_syncer_status::Phase;
 
 /// Each message is the reason for waiting.
 #[derive(Clone, Debug)]
@@ -46,10 +46,10 @@ pub(super) fn after(phase: &Phase, event: Event) -> Option<Phase> {
 
 #[cfg(test)]
 mod tests {
+    use etcd_syncer_base::exit::Cause;
     use itertools::{Itertools as _, repeat_n};
 
     use super::*;
-    use crate::exit::Cause;
 
     #[test]
     fn a_halt_or_a_promotion_lasts_until_the_next_restart() {

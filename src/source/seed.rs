@@ -3,17 +3,18 @@
 use std::fs::File;
 use std::path::Path;
 
+use etcd_syncer_base::etcd::ids::{Revision, Term};
+use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_config::{ClusterConfig, SourceKind};
+use etcd_syncer_model::ledger::checkpoint::RecordedSource;
+use etcd_syncer_model::pipeline::scope::Scope;
+use etcd_syncer_model::snapshot::Contents;
+
 use super::raft::fetch_snapshot::{self, DatabaseOrigin};
 use super::watch::{self, WatchedPrimary};
-use crate::config::{ClusterConfig, SourceKind};
-use crate::etcd::ids::{Revision, Term};
-use crate::exit::Fatal;
-use crate::ledger::checkpoint::RecordedSource;
-use crate::pipeline::scope::Scope;
-use crate::snapshot::Contents;
 
 /// Writes the running primary's database to `file`.
-pub(crate) async fn fetch(
+pub async fn fetch(
     kind: SourceKind,
     primary: &ClusterConfig,
     file: &File,
@@ -49,14 +50,14 @@ async fn copy(
     Ok(DatabaseOrigin::of(primary.id))
 }
 
-pub(crate) struct StartingPoint {
-    pub(crate) source: RecordedSource,
-    pub(crate) term: Term,
+pub struct StartingPoint {
+    pub source: RecordedSource,
+    pub term: Term,
 }
 
 /// The source and the term for the first checkpoint. Raises the index in `contents` to the lowest
 /// from which the source can resume.
-pub(crate) fn starting_point(
+pub fn starting_point(
     kind: SourceKind,
     origin: &DatabaseOrigin,
     contents: &mut Contents,

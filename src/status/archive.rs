@@ -1,12 +1,11 @@
 //! The archive's section of the status page. Pure.
 
+use etcd_syncer_archive::Feed;
+use etcd_syncer_archive::write::{ArchiveStatus, Restorable};
+use etcd_syncer_base::text::{Message, message};
 use indicatif::HumanBytes;
 use itertools::Itertools as _;
 use serde::{Deserialize, Serialize};
-
-use crate::archive::Feed;
-use crate::archive::write::{ArchiveStatus, Restorable};
-use crate::text::{Message, message};
 
 /// An idle primary's archive advances twice in this time.
 const AGE_MAX_SECONDS: f64 = 75.0;

@@ -4,6 +4,16 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use etcd_syncer_archive::write::ArchiveStatus;
+use etcd_syncer_base::command_hints::Connections;
+use etcd_syncer_base::etcd::ids::{ClusterId, MemberId, RaftIndex};
+use etcd_syncer_base::text::Message;
+use etcd_syncer_net::peer::Transport;
+use etcd_syncer_net::peer::stats::Channel;
+use etcd_syncer_net::tls::Tls;
+use etcd_syncer_replica::RevisionVerifier;
+use etcd_syncer_replica::standby::PeerPort;
+use etcd_syncer_roles::Survey;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -18,16 +28,6 @@ use super::source::SourceView;
 use super::source_kinds::DEFAULT_SOURCE;
 use super::standby_space::SpacePage;
 use super::write_rate::{Sample, WriteRate};
-use crate::archive::write::ArchiveStatus;
-use crate::etcd::command_hints::Connections;
-use crate::etcd::ids::{ClusterId, MemberId, RaftIndex};
-use crate::peer::Transport;
-use crate::peer::stats::Channel;
-use crate::replica::{self, RevisionVerifier};
-use crate::roles::Survey;
-use crate::standby::PeerPort;
-use crate::text::Message;
-use crate::tls::Tls;
 
 /// Data that the instance has received and not yet written. If the primary is lost, no other copy
 /// may exist.
@@ -64,7 +64,7 @@ pub struct Board {
     /// The interval between checks of all keys in the standby, if enabled.
     pub check_every: Option<Duration>,
     pub started: Instant,
-    /// [`crate::source::Control`] has the sender.
+    /// [`etcd_syncer_source::Control`] has the sender.
     pub phase: watch::Receiver<Phase>,
     /// Why this passive instance could not take over from the active one, if the primary reports a
     /// reason.
@@ -79,7 +79,7 @@ pub struct Board {
     /// The status of a source without a learner.
     pub source: watch::Sender<SourceView>,
     pub learner: watch::Sender<LearnerStatus>,
-    pub replica: replica::ReplicaStatus,
+    pub replica: etcd_syncer_replica::ReplicaStatus,
     /// The comparison of the primary's revisions with the replicated ones. `None` if the primary's
     /// client URLs are unknown, or its status is denied.
     pub proof: watch::Sender<Option<RevisionVerifier>>,
@@ -122,7 +122,7 @@ impl Board {
             source_name: DEFAULT_SOURCE,
             source: watch::Sender::default(),
             learner: watch::Sender::default(),
-            replica: replica::ReplicaStatus::default(),
+            replica: etcd_syncer_replica::ReplicaStatus::default(),
             proof: watch::Sender::new(None),
             primary_login_error: watch::Sender::default(),
             promotion: watch::Sender::default(),
@@ -133,8 +133,8 @@ impl Board {
         }
     }
 
-    #[cfg(test)]
-    pub(crate) fn set_phase(&mut self, phase: Phase) {
+    /// Fixes the phase, for a test that has no source to publish it.
+    pub fn set_phase(&mut self, phase: Phase) {
         self.phase = watch::channel(phase).1;
     }
 

@@ -2,6 +2,15 @@
 
 use std::collections::BTreeMap;
 
+use etcd_syncer_base::command_hints::Connections;
+use etcd_syncer_base::etcd::ids::RaftIndex;
+use etcd_syncer_base::text::Message;
+use etcd_syncer_model::pipeline::Tally;
+use etcd_syncer_net::peer::stats::Channel;
+use etcd_syncer_net::peer::{Stats, Transport};
+use etcd_syncer_replica::standby::PeerPort;
+use etcd_syncer_replica::{AuditResult, BatchStats, ReplicationProgress, RevisionVerifier};
+use etcd_syncer_roles::{Roles, Survey};
 use itertools::Itertools as _;
 use tokio::time::Instant;
 
@@ -23,15 +32,6 @@ use super::sites::SitePage;
 use super::source::{SourcePage, SourceView};
 use super::state::{State, Verdict};
 use super::users::UsersPage;
-use crate::etcd::command_hints::Connections;
-use crate::etcd::ids::RaftIndex;
-use crate::peer::stats::Channel;
-use crate::peer::{Stats, Transport};
-use crate::pipeline::Tally;
-use crate::replica::{AuditResult, BatchStats, ReplicationProgress, RevisionVerifier};
-use crate::roles::{Roles, Survey};
-use crate::standby::PeerPort;
-use crate::text::Message;
 
 impl ProofPage {
     fn of(proof: &RevisionVerifier, now: Instant) -> Option<Self> {
@@ -391,8 +391,9 @@ mod tests {
     use std::thread;
     use std::time::Duration;
 
+    use etcd_syncer_base::command_hints::{ConfigFile, NamedSite};
+
     use super::*;
-    use crate::etcd::command_hints::{ConfigFile, NamedSite};
 
     #[test]
     fn the_guards_warnings_name_the_options_of_a_site() {

@@ -3,10 +3,9 @@
 
 use std::time::SystemTime;
 
+use etcd_syncer_base::text::Message;
+use etcd_syncer_net::tls::Tls;
 use serde::{Deserialize, Serialize};
-
-use crate::text::Message;
-use crate::tls::Tls;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct CertificatesPage {

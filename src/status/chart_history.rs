@@ -133,9 +133,10 @@ impl ChartHistory {
 
 #[cfg(test)]
 mod tests {
+    use etcd_syncer_base::etcd::ids::{RaftIndex, Revision};
+
     use super::*;
-    use crate::etcd::ids::{RaftIndex, Revision};
-    use crate::status::{Board, Phase};
+    use crate::{Board, Phase};
 
     #[test]
     fn only_a_slow_start_counts_as_out_of_sync() {

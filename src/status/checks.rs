@@ -1,10 +1,10 @@
 //! What an instance knows besides its own replication: the results of its continuous checks of both
 //! clusters, and the reports of the stream's other instances.
 
+use etcd_syncer_base::text::{Message, Side};
 use tokio::time::Instant;
 
 use super::state::State;
-use crate::text::{Message, Side};
 
 /// How a cluster responds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -2,29 +2,17 @@
 //! served.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
 
+use etcd_syncer_harness::released_fixtures;
 use prometheus::{Encoder as _, Registry, TextEncoder};
 use serde_json::Value;
 
 use super::Page;
 use super::metrics::Metrics;
 
-/// The fixture directory of each earlier release.
-pub(crate) fn released() -> Vec<PathBuf> {
-    let all = Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/released");
-    let all: Vec<PathBuf> = std::fs::read_dir(all)
-        .unwrap()
-        .map(|entry| entry.unwrap().path())
-        .filter(|path| path.is_dir())
-        .collect();
-    assert!(all.len() >= 2, "{all:?}");
-    all
-}
-
 /// Reads the file `name` from each release's fixtures.
 fn released_files(name: &str) -> impl Iterator<Item = String> {
-    let files = released()
+    let files = released_fixtures()
         .into_iter()
         .map(move |directory| directory.join(name));
     files.map(|file| std::fs::read_to_string(file).unwrap())
@@ -32,7 +20,7 @@ fn released_files(name: &str) -> impl Iterator<Item = String> {
 
 /// The status of release 39c31c0, as the current `etcd-syncer status` parses it.
 pub(super) fn page() -> Page {
-    let all = released();
+    let all = released_fixtures();
     let last = all.iter().find(|directory| directory.ends_with("39c31c0"));
     let status = std::fs::read_to_string(last.unwrap().join("status.json")).unwrap();
     serde_json::from_str(&status).unwrap()
@@ -51,7 +39,7 @@ fn series(scrape: &str) -> BTreeSet<&str> {
 #[test]
 fn every_metric_is_still_served_with_its_labels() {
     let registry = Registry::new();
-    crate::replica::Metrics::register(&registry).unwrap();
+    etcd_syncer_replica::Metrics::register(&registry).unwrap();
     let metrics = Metrics::register(registry).unwrap();
     let mut text = Vec::new();
     let families = metrics.gather(&page());

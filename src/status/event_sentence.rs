@@ -6,12 +6,11 @@
 
 use std::fmt;
 
+use etcd_syncer_base::text::plural::pluralize;
+use etcd_syncer_base::text::{Escape as _, Message, printable};
 use indicatif::{HumanBytes, HumanCount};
 use itertools::Itertools as _;
 use tracing::field::{Field, Visit};
-
-use crate::etcd::plural::pluralize;
-use crate::text::{Escape as _, Message, printable};
 
 /// The fields that say what happened, or why.
 const CAUSES: [&str; 5] = ["change", "error", "failure", "reason", "what"];

@@ -5,13 +5,13 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::SystemTime;
 
+use etcd_syncer_base::text::Message;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::layer::{Context, Layer};
 
 use super::event_sentence::LogRecord;
-use crate::text::Message;
 
 /// The latest events. Clones share the same buffer.
 #[derive(Clone, Debug, Default)]
@@ -102,10 +102,13 @@ impl Events {
     }
 }
 
+/// The start of the name of each of etcd-syncer's crates.
+const CRATE_PREFIX: &str = "etcd_syncer";
+
 impl<S: Subscriber> Layer<S> for Events {
     fn on_event(&self, event: &Event<'_>, _context: Context<'_, S>) {
         let metadata = event.metadata();
-        let is_ours = metadata.target().starts_with(env!("CARGO_CRATE_NAME"));
+        let is_ours = metadata.target().starts_with(CRATE_PREFIX);
         if is_ours && *metadata.level() <= Level::INFO {
             let mut record = LogRecord::default();
             event.record(&mut record);

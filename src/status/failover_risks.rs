@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use etcd_syncer_base::exit::Cause;
+use etcd_syncer_base::text::{Escape as _, Message, message};
 use itertools::Itertools as _;
 use tokio::time::Instant;
 
@@ -10,8 +12,6 @@ use super::checks::Checks;
 use super::json_schema::{Page, RiskPage};
 use super::phase::PhaseName;
 use super::state::State;
-use crate::exit::Cause;
-use crate::text::{Escape as _, Message, message};
 
 /// A member needs up to two seconds for each of the learner's URLs that does not respond.
 const CONNECTED_WITHIN: Duration = Duration::from_secs(5);
@@ -142,11 +142,12 @@ impl Page {
 
 #[cfg(test)]
 mod tests {
+    use etcd_syncer_base::etcd::ids::RaftIndex;
+
     use super::*;
-    use crate::etcd::ids::RaftIndex;
-    use crate::status::certificates::CertificatesPage;
-    use crate::status::members::MemberPage;
-    use crate::status::{Board, Phase, Reach};
+    use crate::certificates::CertificatesPage;
+    use crate::members::MemberPage;
+    use crate::{Board, Phase, Reach};
 
     #[test]
     fn a_faulty_renewal_is_a_risk_and_an_approaching_expiry_is_not() {

@@ -3,6 +3,9 @@
 
 use std::collections::BTreeMap;
 
+use etcd_syncer_base::text::Message;
+use etcd_syncer_model::pipeline::Tally;
+use etcd_syncer_replica::standby::OrderedStatus;
 use serde::{Deserialize, Serialize};
 
 use super::archive::ArchivePage;
@@ -19,9 +22,6 @@ use super::source::SourcePage;
 use super::standby_space::SpacePage;
 use super::state::Verdict;
 use super::users::UsersPage;
-use crate::pipeline::Tally;
-use crate::standby::OrderedStatus;
-use crate::text::Message;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Page {
@@ -126,7 +126,7 @@ pub struct Page {
     pub check_every_seconds: Option<f64>,
     /// Writes of other clients to the replicated keys in the standby.
     #[serde(default)]
-    pub stray_writes: crate::replica::StrayStatus,
+    pub stray_writes: etcd_syncer_replica::StrayStatus,
     /// Live keys and leases of the primary, without etcd-syncer's own keys.
     pub primary_state: StatePage,
     /// Legacy names for lease figures that also appear elsewhere on the page.

@@ -1,8 +1,7 @@
 //! The learner's state as published for status, metrics and the raft source.
 
+use etcd_syncer_base::etcd::ids::{MemberId, RaftIndex, Term};
 use tokio::time::Instant;
-
-use crate::etcd::ids::{MemberId, RaftIndex, Term};
 
 #[derive(Clone, Debug, Default)]
 pub struct LearnerStatus {

@@ -62,8 +62,6 @@ mod write_rate;
 pub use archive::{ArchivePage, ArchiveSetup};
 pub use board::{Board, Joined, Unwritten};
 pub use checks::{Checks, ClusterChecks, Others, Reach};
-#[cfg(test)]
-pub(crate) use compatibility_tests::released;
 pub use events::{EventPage, Events};
 pub use health::{COMMIT_INDEX_KNOWN_AFTER, Health};
 pub use json_schema::{CheckPage, HeadroomPage, LossPage, Page, RevisionPage, RiskPage};

@@ -3,12 +3,13 @@
 
 use std::time::Duration;
 
+use etcd_syncer_base::text::{Command, Message, message};
+use etcd_syncer_net::peer::member_flags::Flags;
+
 use super::json_schema::{HeadroomPage, LossPage, Page};
 use super::phase::PhaseName;
 use super::readings::Readings;
 use super::write_rate::WriteRate;
-use crate::peer::member_flags::Flags;
-use crate::text::{Command, Message, message};
 
 /// How old a write can be that was missing in the standby while a passive instance read "in sync":
 /// the tolerated silence and lag, plus the lifetime of the report.
@@ -146,12 +147,12 @@ fn headroom(unreplicated: u64, rate: &WriteRate) -> HeadroomPage {
 
 #[cfg(test)]
 mod tests {
+    use etcd_syncer_base::etcd::ids::RaftIndex;
+    use etcd_syncer_base::exit::{Cause, Halt};
     use tokio::time::Instant;
 
     use super::*;
-    use crate::etcd::ids::RaftIndex;
-    use crate::exit::{Cause, Halt};
-    use crate::status::{Board, Phase};
+    use crate::{Board, Phase};
 
     /// A primary that writes 10 entries a second, and a standby that is 50 entries behind.
     fn board(now: Instant) -> Board {

@@ -1,10 +1,9 @@
 //! The section of the status page that lists the primary's members and the learner's connections to
 //! them. Pure.
 
+use etcd_syncer_base::etcd::ids::MemberId;
+use etcd_syncer_net::peer::Transport;
 use serde::{Deserialize, Serialize};
-
-use crate::etcd::ids::MemberId;
-use crate::peer::Transport;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct MemberPage {

@@ -1,11 +1,12 @@
 //! Reports the keys that other writers have in a shared scope. Pure.
 
+use etcd_syncer_base::text::{Escape as _, message};
+use etcd_syncer_replica::standby::shared::SurveyCounts;
+
 use super::readings::Readings;
 use super::source::{SourcePage, SourceRow};
 use super::state::State;
 use super::verdict::Finding;
-use crate::standby::shared::SurveyCounts;
-use crate::text::{Escape as _, message};
 
 impl SourcePage {
     pub(super) fn add_other_writers(&mut self, counts: &SurveyCounts) {

@@ -3,11 +3,11 @@
 
 use std::fmt;
 
+use etcd_syncer_base::exit::Halt;
+use etcd_syncer_base::text::Message;
 use serde::{Deserialize, Serialize};
 
 use super::state::State;
-use crate::exit::Halt;
-use crate::text::Message;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Phase {
@@ -55,7 +55,7 @@ impl Phase {
         }
     }
 
-    pub(crate) fn is_passive(&self) -> bool {
+    pub fn is_passive(&self) -> bool {
         matches!(self, Self::Waiting(_))
     }
 }

@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_syncer_net::client::Cluster;
+use etcd_syncer_net::peer::member_flags::Flags;
+
 use super::board::Board;
-use crate::client::Cluster;
-use crate::peer::member_flags::Flags;
 
 /// The flag can change when a member is restarted.
 const POLL_INTERVAL: Duration = Duration::from_secs(60);

@@ -3,11 +3,12 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
+use etcd_syncer_net::client::Cluster;
+use etcd_syncer_replica::standby::Space;
+
 use super::board::Board;
 use super::phase::Phase;
 use super::standby_space::SpacePage;
-use crate::client::Cluster;
-use crate::standby::Space;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(30);
 

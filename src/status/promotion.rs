@@ -1,11 +1,11 @@
 //! The status of an instance whose standby was promoted, and that guards the old
 //! primary. Pure.
 
+use etcd_syncer_base::text::plural::pluralize;
+use etcd_syncer_base::text::{Message, message};
 use serde::{Deserialize, Serialize};
 
 use super::writability::Writability;
-use crate::etcd::plural::pluralize;
-use crate::text::{Message, message};
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct PromotionPage {

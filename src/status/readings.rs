@@ -3,6 +3,10 @@
 
 use std::time::{Duration, SystemTime};
 
+use etcd_syncer_base::text::Message;
+use etcd_syncer_replica::standby::shared::SurveyCounts;
+use etcd_syncer_replica::{ReplicationProgress, RevisionVerifier, StrayStatus, WriteFailure};
+use etcd_syncer_roles::Survey;
 use tokio::time::Instant;
 
 use super::archive::ArchivePage;
@@ -14,10 +18,6 @@ use super::promotion::PromotionPage;
 use super::snapshot::SnapshotPage;
 use super::source::SourceView;
 use super::source_kinds::StatusTraits;
-use crate::replica::{ReplicationProgress, RevisionVerifier, StrayStatus, WriteFailure};
-use crate::roles::Survey;
-use crate::standby::shared::SurveyCounts;
-use crate::text::Message;
 
 /// [`Board`] describes the fields of the same names.
 pub(super) struct Readings {

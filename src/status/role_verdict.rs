@@ -1,10 +1,11 @@
 //! What the roles of both sites mean for the verdict. Pure.
 
+use etcd_syncer_base::text::message;
+use etcd_syncer_roles::{End, Roles, Survey};
+
 use super::readings::Readings;
 use super::state::State;
 use super::verdict::Finding;
-use crate::roles::{End, Roles, Survey};
-use crate::text::message;
 
 /// The records of both sites outrank `own`, which is what this instance's direction shows.
 pub(super) fn finding_by_roles(readings: &Readings, own: State) -> Option<Finding> {

@@ -10,6 +10,7 @@ use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Json, Response};
 use axum::routing::get;
+use etcd_syncer_net::tls::{HttpServer, Tls};
 use hyper_util::service::TowerToHyperService;
 use prometheus::{Encoder, Registry, TextEncoder};
 use tokio::time::{Instant, MissedTickBehavior};
@@ -23,7 +24,6 @@ use super::metrics::Metrics;
 use super::readings::unix_now;
 use super::sync_log::{RiskLog, SyncLog};
 use super::web::WebPage;
-use crate::tls::{HttpServer, Tls};
 
 /// Enough for health probes, Prometheus and a few browsers.
 const CONNECTIONS_MAX: usize = 64;

@@ -1,9 +1,8 @@
 //! The section of the status page on both sites. Pure.
 
+use etcd_syncer_base::text::Message;
+use etcd_syncer_roles::{Contents, End, Roles, Survey};
 use serde::{Deserialize, Serialize};
-
-use crate::roles::{Contents, End, Roles, Survey};
-use crate::text::Message;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct SitePage {

@@ -1,15 +1,15 @@
 //! The section of the status page on snapshot transfer and installation. The caller passes in the
 //! time.
 
+use etcd_syncer_base::text::{Message, ToMessage as _};
+use etcd_syncer_net::peer::Transport;
+use etcd_syncer_net::peer::snapshot::TransferPhase;
+use etcd_syncer_replica::ReplicaStatus;
+use etcd_syncer_replica::install::Stage;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::snapshot_stage::SnapshotStage;
-use crate::peer::Transport;
-use crate::peer::snapshot::TransferPhase;
-use crate::replica::ReplicaStatus;
-use crate::replica::install::Stage;
-use crate::text::{Message, ToMessage as _};
 
 /// The progress of the primary's latest snapshot, from transfer to installation.
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -2,10 +2,9 @@
 
 use std::fmt;
 
+use etcd_syncer_base::text::{Message, ToMessage, message};
+use etcd_syncer_replica::install::Stage;
 use serde::{Deserialize, Serialize};
-
-use crate::replica::install::Stage;
-use crate::text::{Message, ToMessage, message};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "String", into = "String")]

@@ -3,12 +3,12 @@
 
 use std::collections::BTreeMap;
 
+use etcd_syncer_base::etcd::ids::ClusterId;
+use etcd_syncer_base::text::Message;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::source_kinds::{DEFAULT_SOURCE, StatusTraits};
-use crate::etcd::ids::ClusterId;
-use crate::text::Message;
 
 /// The status that a source publishes to the board.
 #[derive(Clone, Debug, Default)]

@@ -1,13 +1,12 @@
 //! The section of the status page with the standby's space. It warns before the standby lacks the
 //! space to follow the primary or to be promoted. Pure.
 
+use etcd_syncer_base::text::plural::pluralize;
+use etcd_syncer_base::text::{Message, message};
+use etcd_syncer_replica::ReplicationProgress;
+use etcd_syncer_replica::standby::Space;
 use indicatif::HumanBytes;
 use serde::{Deserialize, Serialize};
-
-use crate::etcd::plural::pluralize;
-use crate::replica::ReplicationProgress;
-use crate::standby::Space;
-use crate::text::{Message, message};
 
 /// The space of one member of the standby.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -5,20 +5,18 @@
 //! versions reject a checkpoint with an unknown field. A passive instance announces itself with a
 //! lease without keys, which creates no revision.
 
+use etcd_syncer_base::etcd::ids::LeaseId;
+use etcd_syncer_base::etcd::url::canonical;
+use etcd_syncer_base::text::Message;
+use etcd_syncer_model::ledger::checkpoint::{Checkpoint, Phase, StreamRecord};
+use etcd_syncer_model::pipeline::reserved;
+use etcd_syncer_model::pipeline::scope::ForeignPrimary;
+use etcd_syncer_net::client::{Cluster, Failure};
+use etcd_syncer_replica::read_record;
+use etcd_syncer_replica::standby::shared::stream_names;
+use etcd_syncer_replica::standby::{EtcdStandby, lock_lease_id};
 use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
 use serde::Serialize;
-
-use crate::client::{Cluster, Failure};
-use crate::etcd::ids::LeaseId;
-use crate::etcd::url::canonical;
-use crate::ledger::checkpoint::{Checkpoint, Phase, StreamRecord};
-use crate::pipeline::reserved;
-use crate::pipeline::scope::ForeignPrimary;
-use crate::replica::read_record;
-use crate::standby::EtcdStandby;
-use crate::standby::lock_lease_id;
-use crate::standby::shared::stream_names;
-use crate::text::Message;
 
 /// Each reader has its own connection.
 const READERS: usize = 8;

@@ -89,10 +89,11 @@ impl SyncLog {
 
 #[cfg(test)]
 mod tests {
+    use etcd_syncer_base::etcd::ids::RaftIndex;
+    use etcd_syncer_base::text::Message;
+
     use super::*;
-    use crate::etcd::ids::RaftIndex;
-    use crate::status::{Board, Phase};
-    use crate::text::Message;
+    use crate::{Board, Phase};
 
     #[test]
     fn brief_losses_of_sync_are_not_logged() {

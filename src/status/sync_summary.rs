@@ -1,10 +1,11 @@
 //! Words the answer to "is the standby in sync?", with its evidence, and with a warning if the
 //! scope matches no key. Pure.
 
+use etcd_syncer_base::text::{Message, message};
+use etcd_syncer_model::pipeline::scope::Prefixes;
+
 use super::json_schema::Page;
 use super::phase::PhaseName;
-use crate::pipeline::scope::Prefixes;
-use crate::text::{Message, message};
 
 impl Page {
     /// States in one sentence whether the standby is in sync, and why.

@@ -1,10 +1,9 @@
 //! The section of the status page on the standby's users and roles, including what could not be
 //! replicated. Pure.
 
+use etcd_syncer_base::text::{Escape as _, Message};
+use etcd_syncer_replica::AuthSyncStatus;
 use serde::{Deserialize, Serialize};
-
-use crate::replica::AuthSyncStatus;
-use crate::text::{Escape as _, Message};
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct UsersPage {

@@ -1,12 +1,13 @@
 //! Weighs what an instance's own replication shows against its checks of both clusters. The result
 //! is the state of the stream, with its reason and the next step. Pure.
 
+use etcd_syncer_base::text::{Command, Message, ToMessage as _, message};
+use etcd_syncer_net::client::Failure;
+
 use super::checks::Reach;
 use super::phase::PhaseName;
 use super::readings::Readings;
 use super::state::State;
-use crate::client::Failure;
-use crate::text::{Command, Message, ToMessage as _, message};
 
 const CHECK_STANDBY: &str =
     "check that the standby is running and reachable at --standby-endpoints";

@@ -5,12 +5,12 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use serde::Serialize;
-
-use crate::harness::{
+use etcd_syncer_harness::{
     Archive, Cluster, PATIENCE, Quirks, S3, S3Front, STREAM, Syncer, binary, eventually,
     flush_archive,
 };
+use serde::Serialize;
+
 use crate::load::Until;
 use crate::restore::{PREFIX, Restore, extend_log, measure};
 use crate::setup::Setup;

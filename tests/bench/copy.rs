@@ -6,8 +6,8 @@
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
+use etcd_syncer_harness::Cluster;
 
-use crate::harness::Cluster;
 use crate::load::{self, Until};
 use crate::results::Copy;
 use crate::setup::{Log, Setup};

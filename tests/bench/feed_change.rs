@@ -4,10 +4,10 @@
 use std::time::Duration;
 
 use anyhow::Result;
+use etcd_syncer_harness::{Archive, PATIENCE, clusters, fill, seed, wait_in_sync};
 use serde::Serialize;
 use serde_json::Value;
 
-use crate::harness::{Archive, PATIENCE, clusters, fill, seed, wait_in_sync};
 use crate::large::slowest_put;
 use crate::setup::{Log, Setup};
 

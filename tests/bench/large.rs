@@ -4,13 +4,13 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use serde::Serialize;
-use serde_json::Value;
-
-use crate::harness::{
+use etcd_syncer_harness::{
     Cluster, as_strs, attach_within, clusters, command, fill, primary_args, report, seed,
     wait_in_sync,
 };
+use serde::Serialize;
+use serde_json::Value;
+
 use crate::results::Large;
 use crate::setup::{Log, Setup};
 use crate::tool::{self, Kind};

@@ -7,9 +7,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use etcd_client::{Client, GetOptions};
+use etcd_syncer_harness::connect;
 use tokio::task::JoinSet;
-
-use crate::harness::connect;
 
 /// The number of connections that the writers share.
 const CONNECTIONS: usize = 8;

@@ -17,9 +17,6 @@
 
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "for a person")]
 
-#[path = "../harness/mod.rs"]
-mod harness;
-
 mod archive;
 mod args;
 mod copy;

@@ -4,10 +4,12 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use etcd_syncer_harness::{
+    Cluster, Syncer, as_strs, attach_within, primary_args, report, wait_in_sync,
+};
 use serde_json::Value;
 
 use crate::follow::RATE;
-use crate::harness::{Cluster, Syncer, as_strs, attach_within, primary_args, report, wait_in_sync};
 use crate::load::{self, Until};
 use crate::results::Recover;
 use crate::setup::{Log, Setup};

@@ -8,21 +8,22 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Error, Result, ensure};
-use etcd_syncer::archive::write::{
+use etcd_syncer_archive::write::{
     self, Archiver, LogSource, Recorder, Settings, SnapshotMember, Snapshots,
 };
-use etcd_syncer::archive::{Clock, Location, Store, Timestamp};
-use etcd_syncer::etcd::ids::{MemberId, Term};
-use etcd_syncer::etcd::log_position::{LogPosition, MemberIds};
-use etcd_syncer::etcd::pb::etcdpb::PutRequest;
-use etcd_syncer::exit::{Cause, Fatal};
-use etcd_syncer::pipeline::CommittedEntry;
-use etcd_syncer::pipeline::entry::Committed;
-use serde::Serialize;
-
-use crate::harness::{
+use etcd_syncer_archive::{Location, Store};
+use etcd_syncer_base::etcd::ids::{MemberId, Term};
+use etcd_syncer_base::etcd::log_position::{LogPosition, MemberIds};
+use etcd_syncer_base::etcd::pb::etcdpb::PutRequest;
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::time::{Clock, Timestamp};
+use etcd_syncer_harness::{
     Archive, Cluster, Process, STREAM, assert_identical, binary, flush_archive, read_keys,
 };
+use etcd_syncer_model::pipeline::CommittedEntry;
+use etcd_syncer_model::pipeline::entry::Committed;
+use serde::Serialize;
+
 use crate::load::{self, Until};
 use crate::setup::Setup;
 
@@ -136,8 +137,8 @@ pub(crate) async fn run(setup: &Setup, etcdbrctl: Option<&Path>) -> Result<Vec<R
     }
     extend_log(setup, &archive, 9 * revisions, 50_000).await?;
     rows.push(restore(&archive, 10 * revisions).await?);
-    let file = etcd_syncer::snapshot::DbFile::open(&archive.path("restored.db"))?;
-    let keys = etcd_syncer::snapshot::read(file)?.keys;
+    let file = etcd_syncer_model::snapshot::DbFile::open(&archive.path("restored.db"))?;
+    let keys = etcd_syncer_model::snapshot::read(file)?.keys;
     let reached = keys
         .iter()
         .map(|key| key.modified.0)

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use anyhow::Result;
+use etcd_syncer_harness::{Binaries, Cluster, ClusterBuilder, Login, Version, clusters, seed};
 
 use crate::args::Args;
-use crate::harness::{Binaries, Cluster, ClusterBuilder, Login, Version, clusters, seed};
 use crate::load::{self, Until, Written};
 use crate::results::Conditions;
 use crate::tool::Kind;

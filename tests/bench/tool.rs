@@ -4,9 +4,9 @@
 use std::process::Command;
 
 use anyhow::{Context, Result, bail};
+use etcd_syncer_harness::{Cluster, Process, Source, Syncer, SyncerBuilder, primary_args};
 use serde::Serialize;
 
-use crate::harness::{Cluster, Process, Source, Syncer, SyncerBuilder, primary_args};
 use crate::setup::Setup;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, clap::ValueEnum)]

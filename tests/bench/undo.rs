@@ -5,8 +5,8 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::{DeleteOptions, GetOptions};
+use etcd_syncer_harness::{Archive, STREAM, binary, flush_archive};
 
-use crate::harness::{Archive, STREAM, binary, flush_archive};
 use crate::load::Until;
 use crate::restore::{PREFIX, Restore, measure};
 use crate::setup::Setup;

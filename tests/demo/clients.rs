@@ -6,11 +6,10 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::{Client, Compare, CompareOp, KeyValue, LockOptions, Txn, TxnOp, WatchOptions};
+use etcd_syncer_harness::connect;
 use tokio::sync::watch::{Receiver, Sender};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
-
-use crate::harness::connect;
 
 pub(crate) const LOCK: &str = "locks/worker";
 pub(crate) const ORDERS: &str = "orders/";

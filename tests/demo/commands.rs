@@ -4,9 +4,9 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
+use etcd_syncer_harness::{PATIENCE, Process, binary, eventually};
 use tempfile::TempDir;
 
-use crate::harness::{PATIENCE, Process, binary, eventually};
 use crate::screen::Screen;
 
 const CONFIG_VARIABLE: &str = "ETCD_SYNCER_CONFIG";

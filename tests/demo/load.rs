@@ -3,9 +3,9 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
+use etcd_syncer_harness::{Cluster, Workload, http_get};
 use tokio::task::JoinSet;
 
-use crate::harness::{Cluster, Workload, http_get};
 use crate::screen::Screen;
 
 const CLIENTS: usize = 4;

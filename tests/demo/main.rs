@@ -8,9 +8,6 @@
 
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "terminal output")]
 
-#[path = "../harness/mod.rs"]
-mod harness;
-
 mod clients;
 mod commands;
 mod load;

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use anyhow::{Result, bail};
+use etcd_syncer_harness::{
+    Archive, Cluster, Process, Version, Workload, clusters, eventually, free_port,
+};
 
 use crate::clients::{Clients, LEASE_TTL, LOCK, ORDERS};
 use crate::commands::Commands;
-use crate::harness::{
-    Archive, Cluster, Process, Version, Workload, clusters, eventually, free_port,
-};
 use crate::screen::Screen;
 use crate::{Args, load, switchover};
 

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use etcd_client::GetOptions;
+use etcd_syncer_harness::{Cluster, Fatal, eventually};
 use tokio::time::{sleep, timeout};
 
 use crate::clients::{Clients, LOCK, ORDERS, acquire_lock, read_key};
 use crate::commands::Commands;
-use crate::harness::{Cluster, Fatal, eventually};
 use crate::screen::Screen;
 
 const MOVED_WITHIN: Duration = Duration::from_secs(15);

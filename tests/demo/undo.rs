@@ -2,9 +2,9 @@
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::{DeleteOptions, GetOptions};
+use etcd_syncer_harness::{Cluster, PATIENCE, eventually};
 
 use crate::commands::Commands;
-use crate::harness::{Cluster, PATIENCE, eventually};
 use crate::screen::Screen;
 
 const SETTINGS: [(&str, &str); 2] = [("settings/currency", "EUR"), ("settings/tax", "19")];

@@ -3,11 +3,11 @@
 
 use std::time::Duration;
 
-use etcd_syncer::etcd::ids::{LeaseId, RaftIndex};
-use etcd_syncer::etcd::pb::etcdpb::InternalRaftRequest;
-use etcd_syncer::ledger::LedgerSizes;
-use etcd_syncer::pipeline::reserved;
-use etcd_syncer::replica::{FollowEnd, ReplayLimit, RevisionMode, resync};
+use etcd_syncer_base::etcd::ids::{LeaseId, RaftIndex};
+use etcd_syncer_base::etcd::pb::etcdpb::InternalRaftRequest;
+use etcd_syncer_model::ledger::LedgerSizes;
+use etcd_syncer_model::pipeline::reserved;
+use etcd_syncer_replica::{FollowEnd, ReplayLimit, RevisionMode, resync};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::crash::connection::{Counted, Event, FaultyConnection};

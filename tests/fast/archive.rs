@@ -6,15 +6,14 @@ use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use etcd_syncer::archive::read::{Reader, Selection, aftermath};
-use etcd_syncer::archive::{Location, Store, Target};
-use etcd_syncer::command::archive::undo::{Revert, Reverted};
-use etcd_syncer::etcd::ids::Revision;
-use etcd_syncer::snapshot::{self, DbFile};
+use etcd_syncer_archive::read::{Reader, Selection, aftermath};
+use etcd_syncer_archive::{Location, Store, Target};
+use etcd_syncer_base::etcd::ids::Revision;
+use etcd_syncer_harness::program::assert_contains_all;
+use etcd_syncer_harness::{Archive, STREAM, assert_fails};
+use etcd_syncer_history::undo::{Revert, Reverted};
+use etcd_syncer_model::snapshot::{self, DbFile};
 use serde_json::{Value, json};
-
-use crate::harness::program::assert_contains_all;
-use crate::harness::{Archive, STREAM, assert_fails};
 
 const FIXTURE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/archive");
 
@@ -275,7 +274,7 @@ async fn a_stored_watch_continues_its_log() -> Result<()> {
     let contents = assert_has_keys(&archive, &format!("{WATCHED}/latest.json"))?;
     ensure!(contents.leases.iter().map(|lease| lease.ttl).eq([600, 600]));
     let position = fs::read(format!("{WATCHED}/watch-position.json"))?;
-    let position: etcd_syncer::archive::write::WatchPosition = serde_json::from_slice(&position)?;
+    let position: etcd_syncer_archive::write::WatchPosition = serde_json::from_slice(&position)?;
     ensure!(ranges[1]["timeline"] == position.timeline.to_string() && position.revision.0 == 6);
     Ok(())
 }

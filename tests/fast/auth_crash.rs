@@ -5,12 +5,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use etcd_syncer::etcd::pb::etcdpb::InternalRaftRequest;
-use etcd_syncer::ledger::LedgerSizes;
-use etcd_syncer::pipeline::CommittedEntry;
-use etcd_syncer::pipeline::entry;
-use etcd_syncer::pipeline::resolve::{DigestKey, Password, Position, PrimaryState};
-use etcd_syncer::replica::RevisionMode;
+use etcd_syncer_base::etcd::pb::etcdpb::InternalRaftRequest;
+use etcd_syncer_model::ledger::LedgerSizes;
+use etcd_syncer_model::pipeline::resolve::{DigestKey, Password, Position, PrimaryState};
+use etcd_syncer_model::pipeline::{CommittedEntry, entry};
+use etcd_syncer_replica::RevisionMode;
 
 use crate::fast::auth_model::StoredPassword;
 use crate::fast::crash::connection::{Counted, Event, FaultyConnection};

@@ -3,12 +3,12 @@
 
 use std::time::Duration;
 
-use etcd_syncer::etcd::secret::Secret;
-use etcd_syncer::pipeline::plan::auth::{KnownPasswords, StandbyLogin};
-use etcd_syncer::pipeline::resolve::{
+use etcd_syncer_base::etcd::secret::Secret;
+use etcd_syncer_model::pipeline::plan::auth::{KnownPasswords, StandbyLogin};
+use etcd_syncer_model::pipeline::resolve::{
     AuthState, DigestKey, Login, Password, Permission, Role, User,
 };
-use etcd_syncer::replica::AuthReconciler;
+use etcd_syncer_replica::AuthReconciler;
 use tokio::sync::watch;
 use tokio::time::Instant;
 

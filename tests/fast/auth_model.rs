@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use etcd_syncer::pipeline::plan::auth::{AuthCall, FirstPassword, NewPassword};
-use etcd_syncer::pipeline::resolve::{AuthState, Login, Password, Permission};
+use etcd_syncer_model::pipeline::plan::auth::{AuthCall, FirstPassword, NewPassword};
+use etcd_syncer_model::pipeline::resolve::{AuthState, Login, Password, Permission};
 
 /// The user that etcd-syncer logs in as.
 pub(crate) const SYNCER_USER: &str = "etcd-syncer";
@@ -228,7 +228,7 @@ impl Model {
 }
 
 /// The password that the standby should have for this user of the primary.
-fn stored_password(user: &etcd_syncer::pipeline::resolve::User) -> Option<StoredPassword> {
+fn stored_password(user: &etcd_syncer_model::pipeline::resolve::User) -> Option<StoredPassword> {
     match (&user.login, &user.password) {
         (Login::NoPassword, _) => None,
         (_, Password::None) => Some(StoredPassword::Random),

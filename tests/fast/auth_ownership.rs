@@ -4,17 +4,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use etcd_syncer::etcd::ids::ClusterId;
-use etcd_syncer::etcd::secret::Secret;
-use etcd_syncer::pipeline::plan::auth::{
+use etcd_syncer_base::etcd::ids::ClusterId;
+use etcd_syncer_base::etcd::secret::Secret;
+use etcd_syncer_model::pipeline::plan::auth::{
     AuthCall, FirstPassword, KnownPasswords, Name, Names, Neighbour, Neighbours, NewPassword,
     Owners, ReconcileOptions, Share, StandbyLogin, Tenant, UserSelection, Version, reconcile,
 };
-use etcd_syncer::pipeline::resolve::{
+use etcd_syncer_model::pipeline::resolve::{
     AuthState, DigestKey, Login, Password, Permission, Role, User,
 };
-use etcd_syncer::pipeline::scope::{Prefixes, Scope};
-use etcd_syncer::replica::StoredOptions;
+use etcd_syncer_model::pipeline::scope::{Prefixes, Scope};
+use etcd_syncer_replica::StoredOptions;
 use fastrand::Rng;
 
 use super::auth_model::{Model, SYNCER_USER, StoredPassword};

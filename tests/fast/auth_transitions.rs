@@ -5,12 +5,12 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use etcd_syncer::etcd::secret::Secret;
-use etcd_syncer::pipeline::plan::auth::{
+use etcd_syncer_base::etcd::secret::Secret;
+use etcd_syncer_model::pipeline::plan::auth::{
     AuthCall, FirstPassword, KnownPasswords, NewPassword, Plan, ReconcileOptions, StandbyLogin,
     Store, reconcile,
 };
-use etcd_syncer::pipeline::resolve::{
+use etcd_syncer_model::pipeline::resolve::{
     AuthState, DigestKey, Login, Password, Permission, Role, User,
 };
 

@@ -6,9 +6,9 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use etcd_syncer::pipeline::plan::auth::AuthCall;
-use etcd_syncer::pipeline::resolve::Permission;
-use etcd_syncer::standby::{Auth, Failure};
+use etcd_syncer_model::pipeline::plan::auth::AuthCall;
+use etcd_syncer_model::pipeline::resolve::Permission;
+use etcd_syncer_replica::standby::{Auth, Failure};
 
 use crate::fast::auth_model::Model;
 

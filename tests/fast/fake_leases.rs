@@ -2,8 +2,8 @@
 
 use std::collections::btree_map::Entry;
 
-use etcd_syncer::etcd::ids::{LeaseId, MemberId};
-use etcd_syncer::standby::{Failure, GrantedLease, Leases};
+use etcd_syncer_base::etcd::ids::{LeaseId, MemberId};
+use etcd_syncer_replica::standby::{Failure, GrantedLease, Leases};
 
 use super::fake_standby::FakeStandby;
 

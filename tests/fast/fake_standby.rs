@@ -8,13 +8,13 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use etcd_syncer::etcd::ids::{ClusterId, LeaseId, Revision};
-use etcd_syncer::etcd::pager::{BoundedRange, PageRequest};
-use etcd_syncer::pipeline::plan::{Nested, Put, Write};
-use etcd_syncer::pipeline::reserved;
-use etcd_syncer::pipeline::resolve::Value;
-use etcd_syncer::pipeline::scope::Scope;
-use etcd_syncer::standby::{
+use etcd_syncer_base::etcd::ids::{ClusterId, LeaseId, Revision};
+use etcd_syncer_base::etcd::pager::{BoundedRange, PageRequest};
+use etcd_syncer_model::pipeline::plan::{Nested, Put, Write};
+use etcd_syncer_model::pipeline::reserved;
+use etcd_syncer_model::pipeline::resolve::Value;
+use etcd_syncer_model::pipeline::scope::Scope;
+use etcd_syncer_replica::standby::{
     ClusterHeader, Failure, Guard, KeyRevisions, KeyValue, Standby, StoredValue, Transaction,
     TxnOutcome,
 };

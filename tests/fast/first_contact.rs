@@ -1,12 +1,12 @@
 //! Tests the scope checks at first contact: a stream may not change its scope, or overlap with
 //! another stream in the same standby.
 
-use etcd_syncer::etcd::ids::{ClusterId, MemberId, RaftIndex, Term};
-use etcd_syncer::ledger::checkpoint::Checkpoint;
-use etcd_syncer::pipeline::reserved;
-use etcd_syncer::pipeline::scope::{Prefixes, Rewrite, Scope, parse};
-use etcd_syncer::replica::{Claim, Contact, ContactError, first_contact};
-use etcd_syncer::standby::Guard;
+use etcd_syncer_base::etcd::ids::{ClusterId, MemberId, RaftIndex, Term};
+use etcd_syncer_model::ledger::checkpoint::Checkpoint;
+use etcd_syncer_model::pipeline::reserved;
+use etcd_syncer_model::pipeline::scope::{Prefixes, Rewrite, Scope, parse};
+use etcd_syncer_replica::standby::Guard;
+use etcd_syncer_replica::{Claim, Contact, ContactError, first_contact};
 
 use crate::fast::fake_standby::FakeStandby;
 

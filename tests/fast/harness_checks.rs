@@ -1,7 +1,7 @@
 //! Tests the harness itself: that its comparison of two clusters, on which the other suites rely,
 //! finds differences, and that its workload is deterministic.
 
-use crate::harness::{
+use etcd_syncer_harness::{
     Keys, LeaseInfo, Leases, Stored, Workload, key_differences, lease_differences,
 };
 

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use super::sources::sources;
+use etcd_syncer_harness::sources::sources;
 
 /// The methods of `Syncer` that take the identifier of an event.
 const METHODS: [&str; 3] = ["has_logged", "wait_logged", "events"];

@@ -3,9 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::sources::Source;
+use etcd_syncer_harness::sources::Source;
 
-/// The segments of a path from the crate root.
+/// The segments of a path from `src`.
 type ItemPath = Vec<String>;
 /// Two modules in one directory, such as `("peer/state", "peer/snapshot")`.
 type Import = (String, String);
@@ -14,6 +14,8 @@ type Import = (String, String);
 pub(super) struct ImportGraph {
     code: BTreeMap<ItemPath, String>,
     uses: BTreeMap<ItemPath, BTreeMap<String, ItemPath>>,
+    /// The directories that are crates. The other files belong to the binary's crate.
+    crates: BTreeSet<String>,
 }
 
 impl ImportGraph {
@@ -32,6 +34,11 @@ impl ImportGraph {
         let mut graph = Self {
             code: code.collect(),
             uses: BTreeMap::new(),
+            crates: sources
+                .iter()
+                .filter_map(|source| source.name.strip_suffix("/lib"))
+                .map(str::to_owned)
+                .collect(),
         };
         for (module, code) in &graph.code {
             let leaves = use_trees(code).flat_map(|tree| flatten("", tree));
@@ -67,9 +74,12 @@ impl ImportGraph {
     /// `None` for a path into another crate.
     fn absolute(&self, module: &[String], path: &str) -> Option<ItemPath> {
         let mut absolute = module.to_vec();
+        let is_in_crate = module
+            .first()
+            .is_some_and(|name| self.crates.contains(name));
         for (position, segment) in path.split("::").enumerate() {
             match segment {
-                "crate" => absolute.clear(),
+                "crate" => absolute.truncate(usize::from(is_in_crate)),
                 "super" => drop(absolute.pop()),
                 "self" => {}
                 name => {
@@ -154,6 +164,9 @@ fn a_cycle_is_found_through_lists_reexports_and_inline_paths() {
         ("a/y/deep", "fn f() -> crate::a::X {}"),
         ("a/z", "use super::Own;\nuse crate::{b};"),
         ("b", "// use crate::a::X;"),
+        ("c/lib", ""),
+        ("c/p", "use crate::q::Q;"),
+        ("c/q", ""),
     ];
     let files = files.map(|(name, text)| Source {
         path: name.into(),
@@ -162,6 +175,7 @@ fn a_cycle_is_found_through_lists_reexports_and_inline_paths() {
     });
     let imports = ImportGraph::of(&files).between_siblings();
     assert!(imports.contains(&("a".to_owned(), "b".to_owned())));
-    assert_eq!(imports.len(), 3, "{imports:?}");
+    assert!(imports.contains(&("c/p".to_owned(), "c/q".to_owned())));
+    assert_eq!(imports.len(), 4, "{imports:?}");
     assert_eq!(cycles(&imports), ["a/x imports a/y", "a/y imports a/x"]);
 }

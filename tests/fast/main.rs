@@ -9,8 +9,6 @@
     clippy::wildcard_enum_match_arm
 )]
 
-// Files shared with `tests/main.rs` must be `crate::fast::..` in both binaries.
+// Files shared with `tests/real/main.rs` must be `crate::fast::..` in both binaries.
 #[path = "mod.rs"]
 mod fast;
-#[path = "../harness/mod.rs"]
-mod harness;

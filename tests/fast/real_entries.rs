@@ -7,14 +7,14 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
-use etcd_syncer::etcd::ids::{RaftIndex, Term};
-use etcd_syncer::pipeline::entry::Committed;
-use etcd_syncer::pipeline::plan::{BatchLimits, Put, Write};
-use etcd_syncer::pipeline::resolve::{
+use etcd_syncer_base::etcd::ids::{RaftIndex, Term};
+use etcd_syncer_model::pipeline::entry::Committed;
+use etcd_syncer_model::pipeline::plan::{BatchLimits, Put, Write};
+use etcd_syncer_model::pipeline::resolve::{
     DigestKey, Position, PrimaryState, ResolverSettings, Rules, Value, Version,
 };
-use etcd_syncer::pipeline::scope::Scope;
-use etcd_syncer::pipeline::{CommittedEntry, HistoryPolicy, Pipeline, Polled};
+use etcd_syncer_model::pipeline::scope::Scope;
+use etcd_syncer_model::pipeline::{CommittedEntry, HistoryPolicy, Pipeline, Polled};
 
 /// A key's create revision, mod revision, version and lease.
 type Meta = (i64, i64, i64, i64);

@@ -1,11 +1,11 @@
 //! Builders for the requests and log entries of a simulated primary.
 
 use bytes::Bytes;
-use etcd_syncer::etcd::base64;
-use etcd_syncer::etcd::ids::{RaftIndex, Term};
-use etcd_syncer::etcd::pb::etcdpb::{self, InternalRaftRequest, request_op};
-use etcd_syncer::pipeline::CommittedEntry;
-use etcd_syncer::pipeline::entry::Committed;
+use etcd_syncer_base::etcd::base64;
+use etcd_syncer_base::etcd::ids::{RaftIndex, Term};
+use etcd_syncer_base::etcd::pb::etcdpb::{self, InternalRaftRequest, request_op};
+use etcd_syncer_model::pipeline::CommittedEntry;
+use etcd_syncer_model::pipeline::entry::Committed;
 use prost::Message as _;
 
 /// Turns requests into committed entries, starting at index 1 and sent by root.

@@ -1,70 +1,20 @@
-//! Rules for the source tree that the compiler does not check: the direction of imports, the purity
-//! of modules, and the length of files, functions and lines.
+//! Rules for the source tree that the compiler does not check: import cycles within a crate, the
+//! purity of modules, and the length of files, functions and lines.
+
+use etcd_syncer_harness::repository;
+use etcd_syncer_harness::sources::{Source, sources};
 
 use super::import_graph::{ImportGraph, cycles};
-use super::sources::{Source, sources};
-
-/// Each top-level module, bottom up, with the modules that it may import besides `HELPERS`.
-const LAYERS: &[(&str, &str)] = &[
-    ("text", ""),
-    ("service_files", ""),
-    ("tls", ""),
-    ("etcd", "tls"),
-    ("exit", "etcd tls"),
-    ("client", "etcd exit tls"),
-    ("pipeline", "etcd"),
-    ("roles", "etcd exit pipeline"),
-    ("ledger", "etcd exit pipeline"),
-    ("snapshot", "etcd pipeline"),
-    ("archive", "client etcd exit ledger pipeline snapshot tls"),
-    ("peer", "etcd exit tls"),
-    ("zookeeper", "etcd tls"),
-    ("standby", "client etcd exit peer pipeline tls"),
-    (
-        "replica",
-        "client etcd exit ledger pipeline snapshot standby tls",
-    ),
-    (
-        "config",
-        "archive client etcd exit pipeline replica standby tls zookeeper",
-    ),
-    (
-        "status",
-        "archive client etcd exit ledger peer pipeline replica roles standby tls",
-    ),
-    (
-        "source",
-        "archive client config etcd exit ledger peer pipeline replica snapshot standby status tls \
-         zookeeper",
-    ),
-    (
-        "command",
-        "archive client config etcd exit ledger peer pipeline replica roles snapshot source \
-         standby status tls",
-    ),
-    (
-        "daemon",
-        "archive client command config etcd exit ledger pipeline replica roles source standby \
-         status",
-    ),
-    (
-        "cli",
-        "archive client command config daemon etcd exit ledger pipeline replica snapshot source \
-         roles status tls zookeeper",
-    ),
-];
-
-const HELPERS: [&str; 2] = ["text", "service_files"];
 
 /// Directories in which every file is pure. Any other pure file says "Pure." in its first comment.
 const PURE_DIRECTORIES: [&str; 7] = [
-    "etcd/pager/",
-    "ledger/",
-    "peer/codec/",
-    "pipeline/",
-    "snapshot/bbolt/",
-    "snapshot/keys/",
-    "snapshot/store/",
+    "base/etcd/pager/",
+    "model/ledger/",
+    "model/pipeline/",
+    "model/snapshot/bbolt/",
+    "model/snapshot/keys/",
+    "model/snapshot/store/",
+    "net/peer/codec/",
 ];
 /// A pure file has no clock, socket, file, task or randomness.
 const IMPURE: [&str; 11] = [
@@ -87,14 +37,15 @@ const FILE_LINES_MAX: usize = 600;
 const FUNCTION_LINES_MAX: usize = 90;
 const LINE_CHARS_MAX: usize = 100;
 
-impl Source {
-    fn is_pure(&self) -> bool {
-        let mut head = self.text.lines().take_while(|line| line.starts_with("//!"));
-        head.any(|line| line.ends_with(" Pure."))
-            || PURE_DIRECTORIES
-                .iter()
-                .any(|directory| self.name.starts_with(directory))
-    }
+fn is_pure(source: &Source) -> bool {
+    let mut head = source
+        .text
+        .lines()
+        .take_while(|line| line.starts_with("//!"));
+    head.any(|line| line.ends_with(" Pure."))
+        || PURE_DIRECTORIES
+            .iter()
+            .any(|directory| source.name.starts_with(directory))
 }
 
 fn assert_none(violations: &[String], rule: &str) {
@@ -103,26 +54,6 @@ fn assert_none(violations: &[String], rule: &str) {
         "{rule}:\n  {}",
         violations.join("\n  ")
     );
-}
-
-#[test]
-fn modules_import_only_lower_layers() {
-    for (position, (module, allowed)) in LAYERS.iter().enumerate() {
-        for import in allowed.split_whitespace() {
-            let is_lower = LAYERS[..position].iter().any(|(name, _)| *name == import);
-            assert!(is_lower, "the table: {import} is not below {module}");
-        }
-    }
-    let mut violations = Vec::new();
-    for (from, to) in ImportGraph::of(&sources("src")).between_siblings() {
-        let allowed = LAYERS.iter().find(|(name, _)| *name == from);
-        let is_allowed =
-            allowed.is_some_and(|(_, names)| names.split_whitespace().any(|name| name == to));
-        if !from.contains('/') && !HELPERS.contains(&&*to) && !is_allowed {
-            violations.push(format!("{from} imports {to}"));
-        }
-    }
-    assert_none(&violations, "imports that the table does not allow");
 }
 
 #[test]
@@ -147,10 +78,7 @@ fn sources_do_not_import_each_other() {
     let is_source = |name: &str| {
         name.starts_with("source/")
             && name.matches('/').count() == 1
-            && std::path::Path::new(env!("CARGO_MANIFEST_DIR"))
-                .join("src")
-                .join(name)
-                .is_dir()
+            && repository().join("src").join(name).is_dir()
     };
     let imports = ImportGraph::of(&sources("src")).between_siblings();
     let imports = imports
@@ -181,7 +109,7 @@ fn the_kind_of_source_is_named_in_few_places() {
         patterns.extend(["Raft", "Watch", "ZooKeeper"].map(|kind| format!("{of}::{kind}")));
     }
     // The option `status --watch`, and the name of a TLS connection.
-    let unrelated = ["cli/help/summaries", "tls/settings"];
+    let unrelated = ["cli/help/summaries", "net/tls/settings"];
     let mut sources = sources("src");
     sources.retain(|source| {
         !source.name.starts_with("source/") && !unrelated.contains(&&*source.name)
@@ -198,8 +126,8 @@ fn the_kind_of_source_is_named_in_few_places() {
     let expected = [
         "config/source",
         "config/zookeeper",
-        "ledger/checkpoint/source",
-        "pipeline/scope/prefixes",
+        "model/ledger/checkpoint/source",
+        "model/pipeline/scope/prefixes",
         "status/source_kinds",
     ];
     assert_eq!(found, expected);
@@ -228,34 +156,40 @@ fn reads_span_few_keys() {
     ];
     // The others are two watches, and two deletions of a stream's own records.
     let expected = [
-        "client/kv",
-        "client/watch",
         "command/sites/choice",
-        "command/switchover/forget",
-        "standby/shared/other_writers",
+        "moves/forget",
+        "net/client/kv",
+        "net/client/watch",
+        "replica/standby/shared/other_writers",
     ];
     assert_eq!(files_with(&ends), expected);
     let exceptions = [
-        ("command/check/members", "hashing walks all keys anyway"),
-        ("command/check/reader", "until the ledger is read"),
-        (
-            "command/switchover/context/clusters",
-            "the stream is promoted",
-        ),
+        ("check/members", "hashing walks all keys anyway"),
+        ("check/reader", "until the ledger is read"),
+        ("moves/context/clusters", "the stream is promoted"),
         ("replica/audit/auditor", "each page ends at a known key"),
         ("replica/bulk_delete", "the deletion walks these keys too"),
         ("replica/inspect/overlap", "the streams are unknown"),
         ("replica/install/standby_keys", "there is no ledger"),
+        ("replica/standby/etcd/mod", "the standby should be empty"),
+        (
+            "replica/standby/shared/mod",
+            "the deletion walks these keys too",
+        ),
+        (
+            "replica/standby/shared/other_writers",
+            "before the first survey",
+        ),
+        (
+            "replica/standby/shared/read",
+            "streams and residents are unknown",
+        ),
         ("source/watch/primary", "before the first copy"),
         ("source/zookeeper/check", "other writers' keys are unknown"),
         (
             "source/zookeeper/operator_requests",
             "a few requests of operators",
         ),
-        ("standby/etcd/mod", "the standby should be empty"),
-        ("standby/shared/mod", "the deletion walks these keys too"),
-        ("standby/shared/other_writers", "before the first survey"),
-        ("standby/shared/read", "streams and residents are unknown"),
     ];
     let unbounded = ["Landmarks::unavailable", "BoundedRange::unchecked"];
     assert_eq!(files_with(&unbounded), exceptions.map(|(name, _)| name));
@@ -285,7 +219,7 @@ fn pure_modules_are_pure() {
         assert!(exists, "the list: there is no {directory}");
     }
     let mut violations = Vec::new();
-    for source in sources.iter().filter(|source| source.is_pure()) {
+    for source in sources.iter().filter(|source| is_pure(source)) {
         for (number, line) in source.program() {
             // A pure function may take a time as an argument.
             let line = line.replace("tokio::time::Instant", "");
@@ -305,7 +239,7 @@ fn outside_text_is_escaped_in_one_place() {
     let mut violations = Vec::new();
     for source in sources("src")
         .iter()
-        .filter(|source| source.name != "text/escape")
+        .filter(|source| source.name != "base/text/escape")
     {
         let mut lines = source.program();
         lines.retain(|(_, line)| line.contains("escape_ascii") || line.contains("escape_debug"));
@@ -346,7 +280,7 @@ fn files_are_short() {
     }
     assert_none(
         &violations,
-        "files with more than 500 lines before their tests",
+        &format!("files with more than {FILE_LINES_MAX} lines before their tests"),
     );
 }
 
@@ -398,7 +332,10 @@ fn functions_are_short() {
         }
     }
     assert!(count > 500, "only {count} functions were found");
-    assert_none(&violations, "functions with more than 70 lines");
+    assert_none(
+        &violations,
+        &format!("functions with more than {FUNCTION_LINES_MAX} lines"),
+    );
 }
 
 #[test]
@@ -444,4 +381,25 @@ fn every_module_has_a_header_comment() {
         .map(|source| source.path.display().to_string())
         .collect();
     assert_none(&silent, "modules without a header comment");
+}
+
+/// `bound` applies its limit only in the soak's part `bounds`, which selects tests by module.
+#[test]
+fn the_soak_runs_every_module_that_has_a_bound() {
+    let script = std::fs::read_to_string(repository().join("tests/soak/run.sh")).unwrap();
+    let (_, rest) = script.split_once("\nbounded=(").unwrap();
+    let (list, _) = rest.split_once(')').unwrap();
+    let mut with_bound = Vec::new();
+    for source in ["tests/program", "tests/real"]
+        .into_iter()
+        .flat_map(sources)
+    {
+        let mut words = source
+            .text
+            .split(|c: char| !c.is_alphanumeric() && !"._(".contains(c));
+        if words.any(|word| word.starts_with("bound(") || word.contains("(bound(")) {
+            with_bound.push(source.name.replace('/', "::"));
+        }
+    }
+    assert_eq!(Vec::from_iter(list.split_whitespace()), with_bound);
 }

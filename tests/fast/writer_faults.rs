@@ -6,18 +6,18 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use etcd_syncer::etcd::ids::{ClusterId, LeaseId, MemberId, RaftIndex, Term};
-use etcd_syncer::etcd::range::KeyRange;
-use etcd_syncer::ledger::checkpoint::Checkpoint;
-use etcd_syncer::pipeline::plan::{Nested, Put, Write, nest};
-use etcd_syncer::pipeline::reserved;
-use etcd_syncer::pipeline::resolve::Value;
-use etcd_syncer::pipeline::scope::{Prefixes, Scope};
-use etcd_syncer::replica::{
+use etcd_syncer_base::etcd::ids::{ClusterId, LeaseId, MemberId, RaftIndex, Term};
+use etcd_syncer_base::etcd::range::KeyRange;
+use etcd_syncer_base::text::Message;
+use etcd_syncer_model::ledger::checkpoint::Checkpoint;
+use etcd_syncer_model::pipeline::plan::{Nested, Put, Write, nest};
+use etcd_syncer_model::pipeline::reserved;
+use etcd_syncer_model::pipeline::resolve::Value;
+use etcd_syncer_model::pipeline::scope::{Prefixes, Scope};
+use etcd_syncer_replica::standby::{Failure, Guard, Standby};
+use etcd_syncer_replica::{
     Claim, Contact, ContactError, StreamWriter, WriteError as Error, first_contact,
 };
-use etcd_syncer::standby::{Failure, Guard, Standby};
-use etcd_syncer::text::Message;
 use tokio::sync::watch;
 
 use crate::fast::fake_standby::{CLUSTER, FOREIGN_CHECKPOINT, FakeStandby, Fault};

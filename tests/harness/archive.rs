@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::process::Output;
 
 use anyhow::{Context, Result, ensure};
-use etcd_syncer::archive::Timestamp;
+use etcd_syncer_base::time::Timestamp;
 use serde_json::Value;
 
 use super::cluster::Cluster;

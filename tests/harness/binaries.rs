@@ -1,5 +1,6 @@
 //! Locates or installs the etcd binaries, and selects the etcd versions that a test runs on.
 
+use crate::repository;
 use std::collections::HashMap;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
@@ -166,9 +167,9 @@ impl std::fmt::Display for Version {
 }
 
 fn install(version: &str) -> Result<Binaries> {
-    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/etcd/install.sh");
+    let script = "tests/etcd/install.sh";
     let output = Command::new("bash")
-        .arg(script)
+        .arg(repository().join(script))
         .arg(version)
         .stdin(Stdio::null())
         .output()

@@ -6,15 +6,15 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use etcd_client::{Client, ConnectOptions, Error};
-use etcd_syncer::client::{ClusterOptions, Role};
-use etcd_syncer::etcd::auth_session::AuthSession;
-use etcd_syncer::standby::EtcdStandby;
+use etcd_syncer_net::client::auth_session::AuthSession;
+use etcd_syncer_net::client::{ClusterOptions, Role};
+use etcd_syncer_replica::standby::EtcdStandby;
 use tonic::Code;
 
 use super::secured_cluster::Access;
 
 /// The request timeout of clients from [`connect`].
-pub const REQUEST_WITHIN: Duration = Duration::from_secs(5);
+pub(crate) const REQUEST_WITHIN: Duration = Duration::from_secs(5);
 
 /// Creates etcd-syncer's own standby client, for tests that call the library directly.
 #[must_use]
@@ -26,14 +26,14 @@ pub fn standby(endpoints: Vec<String>, session: AuthSession) -> EtcdStandby {
         retry_timeout: Duration::ZERO,
         needs_leader: true,
     };
-    EtcdStandby::new(etcd_syncer::client::Cluster::new(options, session))
+    EtcdStandby::new(etcd_syncer_net::client::Cluster::new(options, session))
 }
 
 /// The harness's credentials for each secured cluster, by endpoint.
 static ACCESS: Mutex<Option<HashMap<String, Access>>> = Mutex::new(None);
 
 /// Registers the credentials that [`connect`] uses for `endpoint`.
-pub fn remember_access(endpoint: String, access: Access) {
+pub(crate) fn remember_access(endpoint: String, access: Access) {
     let mut known = ACCESS.lock().unwrap_or_else(PoisonError::into_inner);
     known.get_or_insert_default().insert(endpoint, access);
 }

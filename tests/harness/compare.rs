@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use etcd_client::{Client, GetOptions, LeaseTimeToLiveOptions};
-use etcd_syncer::etcd::ids::MemberId;
-use etcd_syncer::pipeline::liveness_probe;
-use etcd_syncer::replica::Signal;
-use etcd_syncer::standby::lock_lease_id;
+use etcd_syncer_base::etcd::ids::MemberId;
+use etcd_syncer_model::pipeline::liveness_probe;
+use etcd_syncer_replica::LeaseSignal;
+use etcd_syncer_replica::standby::lock_lease_id;
 
 use super::cluster::Cluster;
 use super::ledger::ledger;
@@ -115,11 +115,11 @@ pub async fn read_leases(client: &Client) -> Result<Leases> {
 /// True for the leases by which stream `test` signals its contact with the primary's leader.
 #[must_use]
 pub fn is_leader_signal(lease: i64) -> bool {
-    let id = |signal: Signal| signal.lease("test").0;
-    [Signal::LeaderContact, Signal::Drained]
+    let id = |signal: LeaseSignal| signal.lease("test").0;
+    [LeaseSignal::LeaderContact, LeaseSignal::Drained]
         .map(id)
         .contains(&lease)
-        || lease >> 32 == id(Signal::Learner(MemberId(0))) >> 32
+        || lease >> 32 == id(LeaseSignal::Learner(MemberId(0))) >> 32
 }
 
 /// Like [`read_leases`], but omits the leases that etcd-syncer uses for stream `test`: the lock,
@@ -291,7 +291,7 @@ fn show_bytes(bytes: &[u8]) -> String {
 /// Simulates disk corruption: changes the standby in a transaction that looks like the stream's
 /// own, so that only a comparison of the keys can detect it.
 pub async fn damage_standby(standby: &Client, mut ops: Vec<etcd_client::TxnOp>) -> Result<()> {
-    let padding = etcd_syncer::pipeline::reserved::padding_key(super::STREAM);
+    let padding = etcd_syncer_model::pipeline::reserved::padding_key(super::STREAM);
     ops.push(etcd_client::TxnOp::put(padding.as_ref(), "", None));
     let txn = etcd_client::Txn::new().and_then(ops);
     standby.kv_client().txn(txn).await?;

@@ -17,7 +17,7 @@ use super::process::{Process, read_log};
 use super::subcommand::STREAM;
 use super::test_dir::TestDir;
 
-const SHIPPED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/deploy/haproxy");
+const SHIPPED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy/haproxy");
 const USER: &str = "haproxy";
 
 #[derive(Debug)]

@@ -3,10 +3,10 @@
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
-use etcd_syncer::ledger::Loader;
-use etcd_syncer::ledger::checkpoint::{Checkpoint, Phase};
-use etcd_syncer::pipeline::reserved;
-use etcd_syncer::pipeline::resolve::{
+use etcd_syncer_model::ledger::Loader;
+use etcd_syncer_model::ledger::checkpoint::{Checkpoint, Phase};
+use etcd_syncer_model::pipeline::reserved;
+use etcd_syncer_model::pipeline::resolve::{
     DEFAULT_LEASE_TTL_MIN, DigestKey, Position, PrimaryState, ResolverSettings, Rules, Version,
 };
 

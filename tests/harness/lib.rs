@@ -1,9 +1,6 @@
 //! The shared test harness: real etcd clusters and ZooKeeper ensembles, the real `etcd-syncer`
 //! process, certificates, proxies, random workloads, and comparisons of a primary with its standby.
 //!
-//! A test binary includes it with `mod harness;` or, from its own directory, with `#[path =
-//! "../harness/mod.rs"] mod harness;`.
-//!
 //! ```ignore
 //! let pair = Pair::start(Cluster::builder(Version::V3_6).members(3), Version::V3_7).await?;
 //! Workload::new(1).run(&pair.primary).await?;
@@ -15,10 +12,12 @@
 //! is printed. etcd processes are left behind only if the test process is killed with SIGKILL.
 
 #![allow(
-    dead_code,
-    unused_imports,
-    unreachable_pub,
-    reason = "each test binary includes this module and uses a part of it"
+    clippy::unwrap_used,
+    clippy::expect_used,
+    clippy::panic,
+    clippy::print_stdout,
+    clippy::cast_possible_truncation,
+    clippy::wildcard_enum_match_arm
 )]
 
 mod aligned;
@@ -49,6 +48,8 @@ mod ports;
 mod prefix_check;
 mod process;
 pub mod program;
+pub mod report_wording;
+mod repository;
 mod restore;
 mod s3;
 mod s3_front;
@@ -56,12 +57,14 @@ mod scene;
 mod secured_cluster;
 mod sites;
 mod source;
+pub mod sources;
 mod start_replication;
 pub mod state_dump;
 mod subcommand;
 mod syncer;
 mod terminal;
 mod test_dir;
+mod uncommitted;
 mod wording;
 mod workload;
 pub mod zookeeper;
@@ -96,6 +99,7 @@ pub use poll::{Fatal, PATIENCE, bound, eventually};
 pub use ports::free_port;
 pub use prefix_check::{PrefixCheck, compare_at_checkpoint};
 pub use process::Process;
+pub use repository::{released_fixtures, repository};
 pub use s3::{S3, S3_SECRET};
 pub use s3_front::{Quirks, S3Front};
 pub use scene::{Scene, SceneOutcome};
@@ -112,5 +116,6 @@ pub use subcommand::{
 };
 pub use syncer::{Host, Syncer, SyncerBuilder, binary};
 pub use terminal::Terminal;
+pub use uncommitted::kill_with_uncommitted_puts;
 pub use wording::{assert_wording, assert_wording_and_numbers};
-pub use workload::{Counters, Op, OpStream, Workload};
+pub use workload::{Counters, OpStream, Workload};

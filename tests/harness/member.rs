@@ -18,12 +18,12 @@ use super::process::{Process, read_log};
 use super::secured_cluster::Security;
 
 /// How long a started member may take to become ready.
-pub const READY_WITHIN: Duration = Duration::from_secs(30);
+pub(crate) const READY_WITHIN: Duration = Duration::from_secs(30);
 const STOP_WITHIN: Duration = Duration::from_secs(15);
 
 /// The settings shared by all members of a cluster.
 #[derive(Clone, Debug)]
-pub struct Flags {
+pub(crate) struct Flags {
     pub token: String,
     pub log_level: String,
     pub fsync: bool,
@@ -39,7 +39,7 @@ pub struct Flags {
 
 /// A member with fixed ports and a fixed data directory, whether or not its process is running.
 #[derive(Debug)]
-pub struct Member {
+pub(crate) struct Member {
     pub name: String,
     pub version: Version,
     pub binaries: Binaries,
@@ -64,7 +64,7 @@ pub struct Member {
 
 impl Member {
     /// Allocates ports for a member, without starting it.
-    pub fn new(
+    pub(crate) fn new(
         name: &str,
         version: Version,
         binaries: &Binaries,
@@ -90,7 +90,7 @@ impl Member {
     }
 
     /// Applies the cluster-wide settings, and issues a certificate if the cluster is secured.
-    pub fn set_up(mut self, flags: &Flags, security: Option<&Security>) -> Result<Self> {
+    pub(crate) fn set_up(mut self, flags: &Flags, security: Option<&Security>) -> Result<Self> {
         if let Some(host) = &flags.host {
             host.clone_into(&mut self.host);
         }
@@ -110,25 +110,25 @@ impl Member {
         Ok(self)
     }
 
-    pub fn peer_url(&self) -> String {
+    pub(crate) fn peer_url(&self) -> String {
         format!("{}://{}:{}", self.peer_scheme, self.host, self.peer_port)
     }
 
-    pub fn client_url(&self) -> String {
+    pub(crate) fn client_url(&self) -> String {
         format!("{}://{}", self.scheme, self.client_address())
     }
 
-    pub fn data_dir(&self) -> &Path {
+    pub(crate) fn data_dir(&self) -> &Path {
         &self.data_dir
     }
 
     /// The `host:port` at which the member serves clients.
-    pub fn client_address(&self) -> String {
+    pub(crate) fn client_address(&self) -> String {
         format!("{}:{}", self.host, self.client_port)
     }
 
     /// The member's entry in `--initial-cluster`.
-    pub fn initial(&self) -> String {
+    pub(crate) fn initial(&self) -> String {
         format!("{}={}", self.name, self.peer_url())
     }
 
@@ -138,7 +138,12 @@ impl Member {
     /// # Errors
     /// If the member is already running, its version does not support a requested flag, or etcd
     /// cannot be executed.
-    pub fn spawn(&mut self, flags: &Flags, initial_cluster: &str, state: &str) -> Result<()> {
+    pub(crate) fn spawn(
+        &mut self,
+        flags: &Flags,
+        initial_cluster: &str,
+        state: &str,
+    ) -> Result<()> {
         if self.is_running()? {
             bail!("member {} is already running", self.name);
         }
@@ -187,7 +192,7 @@ impl Member {
     }
 
     /// A paused process counts as running.
-    pub fn is_running(&mut self) -> Result<bool> {
+    pub(crate) fn is_running(&mut self) -> Result<bool> {
         match &mut self.process {
             Some(process) => Ok(process.exit_status()?.is_none()),
             None => Ok(false),
@@ -196,13 +201,13 @@ impl Member {
 
     /// Whether the member was started and the harness has not stopped it since. It may have exited
     /// by itself.
-    pub fn is_started(&self) -> bool {
+    pub(crate) fn is_started(&self) -> bool {
         self.process.is_some()
     }
 
     /// Waits until the member serves a linearizable read, and records its id. Fails at once, with
     /// an excerpt of the log, if the process exits.
-    pub async fn wait_ready(&mut self, within: Duration) -> Result<()> {
+    pub(crate) async fn wait_ready(&mut self, within: Duration) -> Result<()> {
         let what = format!("member {} responds", self.name);
         // Polling the health endpoint is cheaper than retrying a gRPC client on a closed port.
         let address = self.client_address();
@@ -260,14 +265,14 @@ impl Member {
     }
 
     /// Whether the process exited because one of its ports was in use.
-    pub fn lost_its_port(&mut self) -> bool {
+    pub(crate) fn lost_its_port(&mut self) -> bool {
         let has_exited = !self.is_running().unwrap_or(true);
         let log = self.process.as_ref().map(Process::log_excerpt);
         has_exited && log.is_some_and(|log| log.contains("address already in use"))
     }
 
     /// Kills the process with SIGKILL, if it is running.
-    pub fn kill(&mut self) -> Result<()> {
+    pub(crate) fn kill(&mut self) -> Result<()> {
         if let Some(mut process) = self.process.take() {
             process.kill()?;
         }
@@ -277,7 +282,7 @@ impl Member {
 
     /// Stops the process with SIGTERM and waits up to 15 seconds for it to exit. Fails if it is not
     /// running.
-    pub async fn stop(&mut self) -> Result<()> {
+    pub(crate) async fn stop(&mut self) -> Result<()> {
         self.running()?.terminate(STOP_WITHIN).await?;
         self.process = None;
         self.paused = false;
@@ -285,7 +290,7 @@ impl Member {
     }
 
     /// Pauses the process with SIGSTOP, or resumes it with SIGCONT.
-    pub fn set_paused(&mut self, paused: bool) -> Result<()> {
+    pub(crate) fn set_paused(&mut self, paused: bool) -> Result<()> {
         let signal = if paused { Signal::STOP } else { Signal::CONT };
         self.running()?.signal(signal)?;
         self.paused = paused;
@@ -293,19 +298,19 @@ impl Member {
     }
 
     /// The process, or an error if the member was never started or has been stopped.
-    pub fn running(&mut self) -> Result<&mut Process> {
+    pub(crate) fn running(&mut self) -> Result<&mut Process> {
         self.process
             .as_mut()
             .with_context(|| format!("member {} is not running", self.name))
     }
 
     /// The path of the bbolt file.
-    pub fn database(&self) -> PathBuf {
+    pub(crate) fn database(&self) -> PathBuf {
         self.data_dir.join("member/snap/db")
     }
 
     /// The member's complete log, across restarts.
-    pub fn log(&self) -> Result<String> {
+    pub(crate) fn log(&self) -> Result<String> {
         read_log(&self.log)
     }
 }

@@ -2,8 +2,8 @@
 //! keys at the checkpoint's revision. The `Observer` calls this every second.
 
 use anyhow::{Context, Result};
-use etcd_syncer::ledger::checkpoint::{Checkpoint, Phase};
-use etcd_syncer::pipeline::reserved;
+use etcd_syncer_model::ledger::checkpoint::{Checkpoint, Phase};
+use etcd_syncer_model::pipeline::reserved;
 
 use super::client::connect;
 use super::compare::{key_differences, read_keys, read_keys_at};

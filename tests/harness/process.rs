@@ -183,7 +183,7 @@ impl Drop for Process {
 }
 
 /// Reads a whole log file. A missing file counts as empty.
-pub fn read_log(path: &Path) -> Result<String> {
+pub(crate) fn read_log(path: &Path) -> Result<String> {
     match fs::read(path) {
         Ok(bytes) => Ok(String::from_utf8_lossy(&bytes).into_owned()),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(String::new()),

@@ -1,4 +1,4 @@
-//! Compares the whole output of a text renderer with its snapshot in `src/cli/snapshots`. Each
+//! Compares the whole output of a text renderer with its snapshot in `tests/wording/reports`. Each
 //! branch that states a different fact has a case, whose heading describes the input.
 //!
 //! After a change, run the tests with `INSTA_UPDATE=always`, and check in the diff that every
@@ -8,17 +8,18 @@ use std::io;
 
 /// The outputs of one renderer.
 #[derive(Default)]
-pub(super) struct Cases(Vec<String>);
+pub struct Cases(Vec<String>);
 
 impl Cases {
-    pub(super) fn add(&mut self, heading: &str, text: &str) {
+    pub fn add(&mut self, heading: &str, text: &str) {
         let text = text.trim_matches('\n');
         self.0.push(format!("## {heading}\n{text}"));
     }
 
     /// Panics with a diff unless the cases match the snapshot `name`.
-    pub(super) fn assert(self, name: &str) {
+    pub fn assert(self, name: &str) {
         let mut settings = insta::Settings::new();
+        settings.set_snapshot_path(crate::repository().join("tests/wording/reports"));
         settings.set_prepend_module_to_snapshot(false);
         settings.set_omit_expression(true);
         // Ages in this format are measured against the system clock.
@@ -28,18 +29,18 @@ impl Cases {
 }
 
 /// Returns what `print` writes.
-pub(super) fn printed(print: impl FnOnce(&mut Vec<u8>) -> io::Result<()>) -> String {
+pub fn printed(print: impl FnOnce(&mut Vec<u8>) -> io::Result<()>) -> String {
     let mut out = Vec::new();
     print(&mut out).unwrap();
     String::from_utf8(out).unwrap()
 }
 
 /// Returns `value` after a change.
-pub(super) fn changed<T>(mut value: T, change: impl FnOnce(&mut T)) -> T {
+pub fn changed<T>(mut value: T, change: impl FnOnce(&mut T)) -> T {
     change(&mut value);
     value
 }
 
-pub(super) fn strings(texts: &[&str]) -> Vec<String> {
+pub fn strings(texts: &[&str]) -> Vec<String> {
     texts.iter().map(|&text| text.to_owned()).collect()
 }

@@ -1,28 +1,29 @@
 //! Reads the Rust sources of the repository.
 
-use std::path::{Path, PathBuf};
+use crate::repository;
+use std::path::PathBuf;
 
 /// A source file.
-pub(crate) struct Source {
-    pub(crate) path: PathBuf,
+pub struct Source {
+    pub path: PathBuf,
     /// The path below the directory, without the extension.
-    pub(crate) name: String,
-    pub(crate) text: String,
+    pub name: String,
+    pub text: String,
 }
 
 impl Source {
-    pub(crate) fn lines(&self) -> impl Iterator<Item = (usize, &str)> {
+    pub fn lines(&self) -> impl Iterator<Item = (usize, &str)> {
         (1..).zip(self.text.lines())
     }
 
     /// True for files of tests and their helpers.
-    pub(crate) fn is_test(&self) -> bool {
+    pub fn is_test(&self) -> bool {
         let last = self.name.rsplit('/').next().unwrap_or_default();
         last == "tests" || last.ends_with("_tests") || self.name.contains("tests/")
     }
 
     /// The lines that are compiled into the program, without tests and comments.
-    pub(crate) fn program(&self) -> Vec<(usize, &str)> {
+    pub fn program(&self) -> Vec<(usize, &str)> {
         let mut program = Vec::new();
         if self.is_test() {
             return program;
@@ -43,13 +44,13 @@ impl Source {
         program
     }
 
-    pub(crate) fn at(&self, line: usize) -> String {
+    pub fn at(&self, line: usize) -> String {
         format!("{}:{line}", self.path.display())
     }
 }
 
-pub(crate) fn sources(directory: &str) -> Vec<Source> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+pub fn sources(directory: &str) -> Vec<Source> {
+    let root = repository();
     let base = root.join(directory);
     let mut directories = vec![base.clone()];
     let mut found = Vec::new();

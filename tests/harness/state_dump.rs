@@ -7,14 +7,14 @@ use anyhow::{Context, Result, ensure};
 use etcd_client::Client;
 use serde::Deserialize;
 
-use crate::harness::{Cluster, read_keys, read_leases};
+use crate::{Cluster, read_keys, read_leases};
 
 /// A key's create revision, mod revision, version and lease.
 type Meta = (i64, i64, i64, i64);
 
 /// The parsed output of `--dump-state`.
 #[derive(Debug, Default)]
-pub(crate) struct Dump {
+pub struct Dump {
     revision: i64,
     keys: BTreeMap<Vec<u8>, Meta>,
     leases: BTreeMap<i64, Vec<Vec<u8>>>,
@@ -40,7 +40,7 @@ enum Line {
 }
 
 impl Dump {
-    pub(crate) fn read(path: &Path) -> Result<Self> {
+    pub fn read(path: &Path) -> Result<Self> {
         let text = std::fs::read_to_string(path).with_context(|| format!("{}", path.display()))?;
         let mut dump = Self::default();
         for line in text.lines() {
@@ -74,12 +74,12 @@ fn bytes(hex: &str) -> Result<Vec<u8>> {
 }
 
 /// Checks that the revision, every key's metadata, and every lease with its keys match the primary.
-pub(crate) async fn assert_same_state(dump: &Dump, primary: &Cluster) -> Result<()> {
+pub async fn assert_same_state(dump: &Dump, primary: &Cluster) -> Result<()> {
     assert_same_state_of(dump, &primary.client().await?).await
 }
 
 /// Like `assert_same_state`, through a client that has permission to read all keys.
-pub(crate) async fn assert_same_state_of(dump: &Dump, primary: &Client) -> Result<()> {
+pub async fn assert_same_state_of(dump: &Dump, primary: &Client) -> Result<()> {
     let (revision, keys) = read_keys(primary).await?;
     let theirs: BTreeMap<Vec<u8>, Meta> = keys
         .into_iter()

@@ -25,11 +25,13 @@ const REPLAY_LIMIT: &str = "ETCD_SYNCER_EXACT_REPLAY_MAX";
 
 /// The path of the binary under test.
 pub fn binary() -> &'static str {
-    static OTHER: LazyLock<Option<String>> =
-        LazyLock::new(|| std::env::var("ETCD_SYNCER_TEST_BINARY").ok());
-    OTHER
-        .as_deref()
-        .unwrap_or(env!("CARGO_BIN_EXE_etcd-syncer"))
+    static BINARY: LazyLock<String> = LazyLock::new(|| {
+        // Cargo sets the second variable only for the tests of the binary's own package.
+        std::env::var("ETCD_SYNCER_TEST_BINARY")
+            .or_else(|_| std::env::var("CARGO_BIN_EXE_etcd-syncer"))
+            .expect("run this test with `make test ONLY=NAME`, or set ETCD_SYNCER_TEST_BINARY")
+    });
+    &BINARY
 }
 
 /// The network location of a [`Syncer`].

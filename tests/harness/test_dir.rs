@@ -8,12 +8,12 @@ use tempfile::TempDir;
 /// A temporary directory that is deleted on drop. With `ETCD_SYNCER_KEEP=1` it is kept and its path
 /// is printed.
 #[derive(Debug)]
-pub struct TestDir(TempDir);
+pub(crate) struct TestDir(TempDir);
 
 impl TestDir {
     /// Creates an empty directory whose name starts with `etcd-syncer-<kind>-`.
     #[allow(clippy::print_stderr, reason = "the developer needs the path")]
-    pub fn new(kind: &str) -> Result<Self> {
+    pub(crate) fn new(kind: &str) -> Result<Self> {
         let mut dir = tempfile::Builder::new()
             .prefix(&format!("etcd-syncer-{kind}-"))
             .tempdir()
@@ -25,7 +25,7 @@ impl TestDir {
         Ok(Self(dir))
     }
 
-    pub fn path(&self) -> &Path {
+    pub(crate) fn path(&self) -> &Path {
         self.0.path()
     }
 }

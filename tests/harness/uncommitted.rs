@@ -5,11 +5,11 @@ use std::path::Path;
 
 use anyhow::{Result, bail, ensure};
 
-use crate::harness::{Cluster, PATIENCE, eventually};
+use crate::{Cluster, PATIENCE, eventually};
 
 /// Kills the followers, lets the leader append a put for each key, and kills the leader. Returns
 /// the leader's index.
-pub(in crate::real) async fn kill_with_uncommitted_puts(
+pub async fn kill_with_uncommitted_puts(
     cluster: &mut Cluster,
     keys: &[&str],
     value: &str,

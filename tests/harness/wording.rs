@@ -1,6 +1,8 @@
 //! Compares whole messages with the snapshots in `tests/wording`, so that a rewording shows as a
 //! change to those files and breaks no other assertion.
 
+use crate::repository;
+
 /// A pattern for a part that differs between runs, and its placeholder.
 type Filter = (&'static str, &'static str);
 
@@ -32,7 +34,7 @@ pub fn assert_wording_and_numbers(name: &str, text: &str) {
 
 fn assert_snapshot(name: &str, text: &str, filters: &[Filter]) {
     let mut settings = insta::Settings::new();
-    settings.set_snapshot_path(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/wording"));
+    settings.set_snapshot_path(repository().join("tests/wording"));
     settings.set_prepend_module_to_snapshot(false);
     settings.set_omit_expression(true);
     settings.set_filters(filters.iter().copied());

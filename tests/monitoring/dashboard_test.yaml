@@ -1,4 +1,4 @@
-# Tests the dashboard's queries. tests/real/monitoring.rs writes them to dashboard.json in a scratch
+# Tests the dashboard's queries. tests/program/monitoring.rs writes them to dashboard.json in a scratch
 # directory, as recording rules named <panel title>:<refId>, with all streams selected.
 # The table "Streams" has the columns A (state), B (in sync), C (lag) and D (instances).
 # States: 8 split brain, 7 roles undecided, 6 halted, 5 absent, 4 not in sync, 3 installing snapshot,

@@ -1,7 +1,7 @@
 //! The scenarios that are tested.
 
-use etcd_syncer::exit::Aftermath;
-use etcd_syncer::text::Side;
+use etcd_syncer_base::exit::Aftermath;
+use etcd_syncer_base::text::Side;
 use itertools::iproduct;
 
 use crate::commands::Ending;

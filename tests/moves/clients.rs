@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd_syncer::text::Side;
+use etcd_syncer_base::text::Side;
 use tokio::time::{Instant, sleep};
 
 use crate::fake_etcd::Renewal;

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use etcd_syncer::archive::{Clock, Timestamp};
+use etcd_syncer_base::time::{Clock, Timestamp};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::Notify;
 

@@ -3,14 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd_syncer::command::switchover::back::{Failback, RejoinOptions, RejoinReport};
-use etcd_syncer::command::switchover::step_timings::{FinishedStep, StepKind};
-use etcd_syncer::command::switchover::{
-    Clusters, Margins, Move, MoveKind, PromotionReport, hold_leases,
-};
-use etcd_syncer::config::{PrimaryArgs, StandbyArgs};
-use etcd_syncer::exit::{Aftermath, Fatal};
-use etcd_syncer::text::Side;
+use etcd_syncer_base::exit::{Aftermath, Fatal};
+use etcd_syncer_base::text::Side;
+use etcd_syncer_config::{PrimaryArgs, StandbyArgs};
+use etcd_syncer_moves::rejoin::{Rejoin, RejoinOptions, RejoinReport};
+use etcd_syncer_moves::step_timings::{FinishedStep, StepKind};
+use etcd_syncer_moves::{Clusters, Margins, Move, MoveKind, PromotionReport, hold_leases};
 use tokio::time::timeout;
 use tracing::Instrument as _;
 
@@ -130,7 +128,7 @@ async fn execute(process: &Process, verb: Verb) -> Result<Outcome, Fatal> {
             let directory = process.world.failback_directory();
             let mut options = RejoinOptions::new(standby, primary.unwrap(), stream, directory);
             options.force = force;
-            let failback = Box::pin(Failback::check(options, is_all)).await?;
+            let failback = Box::pin(Rejoin::check(options, is_all)).await?;
             checks::failback::confirmed(process);
             process.notes().is_confirmed = true;
             let reports = Box::pin(failback.execute(|step| show(process, step))).await?;

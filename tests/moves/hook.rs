@@ -3,8 +3,6 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use etcd_syncer::config;
-
 use crate::process::Process;
 use crate::scenario::Hook;
 
@@ -17,14 +15,14 @@ fn file(process: &Process) -> PathBuf {
     process.world.directory.join(format!("hook{}", process.id))
 }
 
-pub(crate) fn option(process: &Process) -> Option<config::Hook> {
+pub(crate) fn option(process: &Process) -> Option<etcd_syncer_config::Hook> {
     let end = match process.world.scenario.hook? {
         Hook::Succeeds => "exit 0",
         Hook::Fails => "exit 3",
         // The simulated clock does not wait for a stopped process.
         Hook::Hangs => "kill -STOP $$",
     };
-    Some(config::Hook {
+    Some(etcd_syncer_config::Hook {
         command: format!("echo {VARIABLES} >> '{}'; {end}", file(process).display()),
         timeout: TIMEOUT,
     })

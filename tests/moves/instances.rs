@@ -5,12 +5,12 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd_syncer::config::{Config, RunArgs, SourceConfig};
-use etcd_syncer::daemon::Instance;
-use etcd_syncer::exit::Cause;
-use etcd_syncer::source::{Configured, Context, Control, OpenSource};
-use etcd_syncer::status::Board;
-use etcd_syncer::text::Side;
+use etcd_syncer_base::exit::Cause;
+use etcd_syncer_base::text::Side;
+use etcd_syncer_config::{Config, RunArgs, SourceConfig};
+use etcd_syncer_daemon::Instance;
+use etcd_syncer_source::{Configured, Context, Control, OpenSource};
+use etcd_syncer_status::Board;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument as _;

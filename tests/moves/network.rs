@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use etcd_syncer::config::ClusterConfig;
-use etcd_syncer::etcd::grpc_channel::{GrpcService, Network};
-use etcd_syncer::text::Side;
+use etcd_syncer_base::text::Side;
+use etcd_syncer_config::ClusterConfig;
+use etcd_syncer_net::client::grpc_channel::{GrpcService, Network};
 use fastrand::Rng;
 use tokio::time::sleep;
 

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd_syncer::exit::Fatal;
+use etcd_syncer_base::exit::Fatal;
 use futures_util::stream::{self, StreamExt as _};
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::sleep;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use etcd_syncer::text::Side;
+use etcd_syncer_base::text::Side;
 
 use crate::fake_etcd::grpc::Call;
 use crate::faults::{Fault, Injection, Trigger};

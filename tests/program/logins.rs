@@ -2,9 +2,8 @@
 //! takes precedence over a certificate, and that the logins outlast moves.
 
 use anyhow::{Context, Result, ensure};
-
-use crate::harness::Direction::{Forward, Reverse};
-use crate::harness::{
+use etcd_syncer_harness::Direction::{Forward, Reverse};
+use etcd_syncer_harness::{
     Cluster, HOST, Installation, Login, PASSWORD, PATIENCE, Pair, Version, as_strs, assert_fails,
     attach, clusters, command, error_id, program, wait_in_sync, wait_same_keys_and_values,
 };

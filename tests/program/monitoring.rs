@@ -6,13 +6,14 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
+use etcd_syncer_harness::repository;
 use serde_json::{Value, json};
 
-const DIRECTORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/deploy/monitoring");
+const DIRECTORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy/monitoring");
 
 /// Locates `promtool`, either on `PATH` or where `tests/setup.sh` unpacks it from Debian's package.
 fn promtool() -> Result<PathBuf> {
-    let install = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/monitoring/install.sh");
+    let install = repository().join("tests/monitoring/install.sh");
     let found = Command::new(install).output().context("run install.sh")?;
     ensure!(found.status.success(), "no promtool: {found:?}");
     let path = String::from_utf8(found.stdout)?;

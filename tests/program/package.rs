@@ -5,12 +5,13 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Result, ensure};
+use etcd_syncer_harness::repository;
 
 fn run(directory: &Path, script: &str) -> Result<String> {
     let mut shell = Command::new("sh");
     shell.args(["-ec", script]).current_dir(directory);
-    shell.env("SOURCE", env!("CARGO_MANIFEST_DIR"));
-    shell.env("NATIVE", crate::harness::binary());
+    shell.env("SOURCE", repository());
+    shell.env("NATIVE", etcd_syncer_harness::binary());
     let output = shell.output()?;
     ensure!(output.status.success(), "{script}: {output:?}");
     Ok(String::from_utf8(output.stdout)?)

@@ -4,17 +4,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use etcd_syncer::archive::{Location, Store};
+use etcd_syncer_archive::{Location, Store};
+use etcd_syncer_harness::program::{self, assert_contains_all};
+use etcd_syncer_harness::{
+    Archive, Cluster, Quirks, S3, S3_SECRET, S3Front, STREAM, Terminal, Version, assert_fails,
+    flush_archive,
+};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
 use rustls::pki_types::PrivatePkcs8KeyDer;
 use tokio::net::{TcpListener, TcpStream};
 use tokio_util::task::AbortOnDropHandle;
-
-use crate::harness::program::{self, assert_contains_all};
-use crate::harness::{
-    Archive, Cluster, Quirks, S3, S3_SECRET, S3Front, STREAM, Terminal, Version, assert_fails,
-    flush_archive,
-};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn object_lock_renewed_keys_and_brief_failures_need_no_operator() -> Result<()> {

@@ -6,18 +6,18 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
 use etcd_client::{Client, ConnectOptions};
-use etcd_syncer::client::MemberClients;
-use etcd_syncer::etcd::auth_session::AuthSession;
-use etcd_syncer::etcd::ids::LeaseId;
-use etcd_syncer::etcd::secret::{Credentials, Secret};
-use etcd_syncer::pipeline::plan::auth::{AuthCall, FirstPassword, NewPassword};
-use etcd_syncer::pipeline::resolve::Permission;
-use etcd_syncer::standby::{Auth, EtcdStandby, Failure, Leases, Standby, read_store};
-use etcd_syncer::tls::{KeyPairPaths, Link, Tls, TlsSettings};
+use etcd_syncer_base::etcd::ids::LeaseId;
+use etcd_syncer_base::etcd::secret::{Credentials, Secret};
+use etcd_syncer_harness::{Cluster, Login, PATIENCE, SYNCER, Version, eventually, on, standby};
+use etcd_syncer_model::pipeline::plan::auth::{AuthCall, FirstPassword, NewPassword};
+use etcd_syncer_model::pipeline::resolve::Permission;
+use etcd_syncer_net::client::MemberClients;
+use etcd_syncer_net::client::auth_session::AuthSession;
+use etcd_syncer_net::tls::{KeyPairPaths, Link, Tls, TlsSettings};
+use etcd_syncer_replica::standby::{Auth, EtcdStandby, Failure, Leases, Standby, read_store};
 
 use crate::fast::auth_model::{SYNCER_USER, StoredPassword};
 use crate::fast::fake_auth::FakeAuth;
-use crate::harness::{Cluster, Login, PATIENCE, SYNCER, Version, eventually, on, standby};
 
 /// The password of etcd-syncer's own user.
 const SYNCER_PASSWORD: &str = "the password of etcd-syncer";
@@ -545,7 +545,7 @@ async fn a_cancelled_first_login_is_repeated() -> Result<()> {
     })?;
     let root = Credentials {
         name: "root".to_owned(),
-        password: Secret::new(crate::harness::PASSWORD),
+        password: Secret::new(etcd_syncer_harness::PASSWORD),
     };
     let session = AuthSession::new(Some(root)).with_tls(Some(tls));
     let members = MemberClients::new(cluster.client_endpoints(), &session);

@@ -13,12 +13,12 @@ use etcd_client::{
     AlarmAction, AlarmOptions, Channel, Client, Compare, CompareOp, GetOptions, LeaseGrantOptions,
     LeaseTimeToLiveOptions, PutOptions, Txn, TxnOp, WatchOptions,
 };
-use etcd_syncer::client::parse_alarm;
-use etcd_syncer::snapshot;
+use etcd_syncer_harness::{Cluster, PATIENCE, Version, eventually};
+use etcd_syncer_model::snapshot;
+use etcd_syncer_net::client::parse_alarm;
 
 use crate::fake_etcd::FakeEtcd;
 use crate::fake_etcd::grpc::{self, Call, Reply, Route};
-use crate::harness::{Cluster, PATIENCE, Version, eventually};
 
 struct Direct;
 

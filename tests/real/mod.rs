@@ -1,20 +1,15 @@
-//! Tests against real etcd. `e2e` runs the etcd-syncer binary between clusters, and `commands` and
-//! `manual_steps` run the documented commands. `histories` compares the evaluation of entries with
+//! Tests of the libraries against real etcd. `histories` compares the evaluation of entries with
 //! etcd's, `offline` and `snapshot` read etcd's files, and `peer` and `tls` test connections. The
 //! three suites check that the fakes behave like etcd.
 
+mod archive_stores;
 mod auth_suite;
-mod chart;
-mod commands;
-mod e2e;
 mod fake_etcd_suite;
 mod histories;
-mod logins;
-mod manual_steps;
-mod monitoring;
 mod offline;
 mod ordered_proposals;
-mod package;
+mod overtaken_rejoin;
+mod overtaken_undo;
 mod pagination;
 mod peer;
 mod slow_logins;

@@ -6,15 +6,15 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
-use etcd_syncer::etcd::range::KeyRange;
-use etcd_syncer::pipeline::plan::{Nested, Write};
-use etcd_syncer::pipeline::resolve::Value;
-use etcd_syncer::replica::{StreamWriter, WriteError};
-use etcd_syncer::standby::{Failure, Link};
+use etcd_syncer_base::etcd::range::KeyRange;
+use etcd_syncer_harness::{Version, on};
+use etcd_syncer_model::pipeline::plan::{Nested, Write};
+use etcd_syncer_model::pipeline::resolve::Value;
+use etcd_syncer_replica::standby::{Failure, Link};
+use etcd_syncer_replica::{StreamWriter, WriteError};
 use fastrand::Rng;
 
 use super::standby_suite::{Contents, Real, Subject, checkpoint_key, claimed, put_value};
-use crate::harness::{Version, on};
 
 const REQUEST_BYTES_MAX: usize = 2_048;
 const TXN_OPS_MAX: usize = 12;

@@ -3,12 +3,11 @@
 use anyhow::{Result, ensure};
 use bytes::Bytes;
 use etcd_client::{Client, GetOptions, Txn, TxnOp};
-use etcd_syncer::etcd::auth_session::AuthSession;
-use etcd_syncer::etcd::pager::{Landmarks, PageSize, PageSummary, Pager};
-use etcd_syncer::etcd::range::KeyRange;
-use etcd_syncer::standby::Pages;
-
-use crate::harness::{Cluster, Version, standby};
+use etcd_syncer_base::etcd::pager::{Landmarks, PageSize, PageSummary, Pager};
+use etcd_syncer_base::etcd::range::KeyRange;
+use etcd_syncer_harness::{Cluster, Version, standby};
+use etcd_syncer_net::client::auth_session::AuthSession;
+use etcd_syncer_replica::standby::Pages;
 
 /// Puts `count` keys numbered from `from`, with values of `bytes` bytes. Returns the next number.
 async fn fill(client: &Client, from: usize, count: usize, bytes: usize) -> Result<usize> {

@@ -3,13 +3,12 @@
 use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
-use etcd_syncer::client::{self, ClusterOptions, Role};
-use etcd_syncer::etcd::auth_session::AuthSession;
-use etcd_syncer::etcd::secret::{Credentials, Secret};
+use etcd_syncer_base::etcd::secret::{Credentials, Secret};
+use etcd_syncer_harness::{Cluster, Link, PASSWORD, PATIENCE, Version};
+use etcd_syncer_net::client::auth_session::AuthSession;
+use etcd_syncer_net::client::{self, ClusterOptions, Role};
 use futures_util::future::try_join_all;
 use tokio::time::timeout;
-
-use crate::harness::{Cluster, Link, PASSWORD, PATIENCE, Version};
 
 const LOGINS: &str = "grpc_server_started_total{grpc_method=\"Authenticate\"";
 const GIVE_UP_AFTER: Duration = Duration::from_millis(100);

@@ -2,10 +2,9 @@
 
 use anyhow::{Result, ensure};
 use bytes::Bytes;
-use etcd_syncer::etcd::auth_session::AuthSession;
-use etcd_syncer::standby::Standby as _;
-
-use crate::harness::{Cluster, Link, Version, standby};
+use etcd_syncer_harness::{Cluster, Link, Version, standby};
+use etcd_syncer_net::client::auth_session::AuthSession;
+use etcd_syncer_replica::standby::Standby as _;
 
 #[tokio::test]
 async fn a_standby_that_accepts_a_hundred_writes_per_second_is_padded() -> Result<()> {

@@ -11,17 +11,19 @@ use etcd_client::{
     LeaseGrantOptions, Permission, PutOptions, RoleRevokePermissionOptions, Txn, TxnOp,
     UserAddOptions,
 };
-use etcd_syncer::pipeline::resolve::{
+use etcd_syncer_harness::{
+    Cluster, Keys, LeaseInfo, Version, Workload, on, read_keys, read_leases,
+};
+use etcd_syncer_model::pipeline::resolve::{
     DigestKey, Login, Password, PrimaryState, ResolverSettings, Rules,
 };
-use etcd_syncer::snapshot::bbolt::BboltError;
-use etcd_syncer::snapshot::{
+use etcd_syncer_model::snapshot::bbolt::BboltError;
+use etcd_syncer_model::snapshot::{
     Contents, DatabaseError, DbFile, FileError, FileForm, check_hash, digests, read, value,
 };
 
 use crate::fast::snapshot::compare::{assert_equal, elements};
 use crate::fast::snapshot::judge::ReferenceReader;
-use crate::harness::{Cluster, Keys, LeaseInfo, Version, Workload, on, read_keys, read_leases};
 
 /// The type, key and range end of a permission.
 type Granted = (i32, Vec<u8>, Vec<u8>);
@@ -192,7 +194,7 @@ fn assert_matches_responses(
     assert!(!contents.compaction.is_pending());
     assert_eq!(contents.keys.len(), responses.keys.len());
     for (key, (name, stored)) in contents.keys.iter().zip(&responses.keys) {
-        let found = crate::harness::Stored {
+        let found = etcd_syncer_harness::Stored {
             value: value(file, key.value)?.to_vec(),
             create_revision: key.created.0,
             mod_revision: key.modified.0,
@@ -301,7 +303,7 @@ fn assert_state(contents: &Contents, file: &DbFile, responses: &Responses) -> Re
     let settings = ResolverSettings {
         digest_key: key.clone(),
         lease_ttl_min: 2,
-        rules: Rules::of(etcd_syncer::pipeline::resolve::Version::new(3, 6, 14))?,
+        rules: Rules::of(etcd_syncer_model::pipeline::resolve::Version::new(3, 6, 14))?,
         voters: 1,
     };
     let found = digests(file, &contents.keys, &key)?;

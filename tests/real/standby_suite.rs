@@ -6,20 +6,20 @@ use std::collections::BTreeMap;
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use etcd_client::{Client, DeleteOptions, GetOptions};
-use etcd_syncer::etcd::auth_session::AuthSession;
-use etcd_syncer::etcd::ids::{ClusterId, LeaseId, Revision};
-use etcd_syncer::etcd::range::KeyRange;
-use etcd_syncer::pipeline::plan::{Nested, Put, Write, nest};
-use etcd_syncer::pipeline::reserved;
-use etcd_syncer::pipeline::resolve::{Change, Digest, KeyMeta, Row, Value};
-use etcd_syncer::pipeline::scope::{Scope, parse};
-use etcd_syncer::replica::{StreamWriter, WriteError, Written};
-use etcd_syncer::standby::{
+use etcd_syncer_base::etcd::ids::{ClusterId, LeaseId, Revision};
+use etcd_syncer_base::etcd::range::KeyRange;
+use etcd_syncer_harness::{Cluster, Version, read_keys, standby};
+use etcd_syncer_model::pipeline::plan::{Nested, Put, Write, nest};
+use etcd_syncer_model::pipeline::reserved;
+use etcd_syncer_model::pipeline::resolve::{Change, Digest, KeyMeta, Row, Value};
+use etcd_syncer_model::pipeline::scope::{Scope, parse};
+use etcd_syncer_net::client::auth_session::AuthSession;
+use etcd_syncer_replica::standby::{
     EtcdStandby, Failure, Guard, Link, PeerPort, Standby, StoredValue, Transaction, TxnOutcome,
 };
+use etcd_syncer_replica::{StreamWriter, WriteError, Written};
 
 use crate::fast::fake_standby::{CLUSTER, FakeStandby};
-use crate::harness::{Cluster, Version, read_keys, standby};
 
 /// The value, mod revision and version of each key.
 pub(crate) type Contents = BTreeMap<Vec<u8>, (Vec<u8>, i64, i64)>;
@@ -62,7 +62,7 @@ impl Real {
 
     pub(crate) fn ordered(mut self) -> Self {
         self.peer_port = Some(PeerPort::new(
-            etcd_syncer::client::PeerUrls::configured(self.cluster.peer_urls()),
+            etcd_syncer_net::client::PeerUrls::configured(self.cluster.peer_urls()),
             None,
         ));
         self

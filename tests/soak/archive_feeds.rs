@@ -6,15 +6,14 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::{Client, PutOptions};
-use etcd_syncer::archive::Timestamp;
+use etcd_syncer_base::time::Timestamp;
+use etcd_syncer_harness::Site::{self, Berlin, Paris};
+use etcd_syncer_harness::{
+    Archive, Cluster, Keys, NamedSites, S3, Source, Version, clusters, read_keys,
+};
 use serde_json::Value;
 use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
-
-use crate::harness::Site::{self, Berlin, Paris};
-use crate::harness::{
-    Archive, Cluster, Keys, NamedSites, S3, Source, Version, clusters, read_keys,
-};
 
 /// A base of this small database takes less than the last two seconds.
 const AGE_MAX_SECONDS: f64 = 32.0;

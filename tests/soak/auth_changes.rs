@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::{Client, ConnectOptions, Permission};
+use etcd_syncer_harness::{Cluster, PATIENCE, Pair, Version, eventually, report};
 use tokio::task::JoinSet;
 
-use crate::harness::{Cluster, PATIENCE, Pair, Version, eventually, report};
 use crate::lag_recorder::{delays, observe, show};
 use crate::settings::{setting, sized};
 

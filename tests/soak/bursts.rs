@@ -4,12 +4,11 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use futures_util::future::try_join_all;
-use serde_json::Value;
-
-use crate::harness::{
+use etcd_syncer_harness::{
     Cluster, META_PREFIX, Syncer, Version, attach_within, clusters, read_keys, seed,
 };
+use futures_util::future::try_join_all;
+use serde_json::Value;
 
 const WITHIN: Duration = Duration::from_secs(300);
 

@@ -3,12 +3,12 @@
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, Result, ensure};
-use serde_json::Value;
-
-use crate::harness::{
+use etcd_syncer_harness::{
     CertificateSpec, Cluster, LEARNER, Login, PATIENCE, Pair, SYNCER, Syncer, Version, eventually,
     wait_phase, wait_same_keys_and_values,
 };
+use serde_json::Value;
+
 use crate::steady_load::SteadyLoad;
 
 const RENEWALS: usize = 20;

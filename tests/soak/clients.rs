@@ -2,10 +2,10 @@
 //! and failover. They are the Go program in `clients/`, which uses etcd's official client.
 
 use anyhow::{Context, Result, ensure};
+use etcd_syncer_harness::{Cluster, Login, PASSWORD, Pair, Version, as_strs, cases, report};
 use serde_json::{Value, json};
 
 use crate::go_client::{GoClient, RESPONSE_TIMEOUT};
-use crate::harness::{Cluster, Login, PASSWORD, Pair, Version, as_strs, cases, report};
 
 /// Small enough for the standby to catch up without merging revisions.
 const BURST: &str = "burst 3000";

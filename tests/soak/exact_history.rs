@@ -4,10 +4,11 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use etcd_syncer_harness::{
+    Cluster, PATIENCE, Pair, Syncer, Version, attach_within, clusters, seed,
+};
 use futures_util::future::try_join_all;
 use tokio::task::JoinSet;
-
-use crate::harness::{Cluster, PATIENCE, Pair, Syncer, Version, attach_within, clusters, seed};
 
 /// Together they write 300 times a second.
 const WRITERS: usize = 3;

@@ -12,15 +12,15 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::{Client, ConnectOptions};
+use etcd_syncer_harness::state_dump::{Dump, assert_same_state_of};
+use etcd_syncer_harness::{
+    Cluster, Pair, Version, eventually, key_differences, known_leases, lease_differences, put_last,
+    read_keys, read_leases, read_standby_leases,
+};
 
 use self::history::Statistics;
 use self::load::{Load, Passwords};
 use self::timing::{Hits, Observer, Target};
-use crate::harness::state_dump::{Dump, assert_same_state_of};
-use crate::harness::{
-    Cluster, Pair, Version, eventually, key_differences, known_leases, lease_differences, put_last,
-    read_keys, read_leases, read_standby_leases,
-};
 use crate::settings::{setting, sized};
 
 const KILLS: usize = 100;

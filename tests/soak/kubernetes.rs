@@ -11,12 +11,12 @@ mod manifests;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use etcd_syncer_harness::{Pair, Version, attach_seeded, clusters, eventually, read_keys, report};
 use serde_json::{Map, Value, json};
 
 use self::api_server::ApiServer;
 use self::forwarder::Forwarder;
 use crate::go_client::{GoClient, RESPONSE_TIMEOUT};
-use crate::harness::{Pair, Version, attach_seeded, clusters, eventually, read_keys, report};
 
 const BURST: &str = "burst 3000";
 /// Written while the standby is paused, so that these revisions arrive as a backlog.

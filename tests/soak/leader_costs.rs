@@ -9,8 +9,8 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use etcd_syncer_harness::{Cluster, Syncer, Version, attach, clusters, http_get};
 
-use crate::harness::{Cluster, Syncer, Version, attach, clusters, http_get};
 use crate::settings::{load_duration, sized};
 
 const VALUE_BYTES: usize = 8 << 10;

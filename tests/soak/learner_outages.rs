@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
+use etcd_syncer_harness::{Cluster, Version, attach, clusters, connect};
 use tokio::task::JoinSet;
 
-use crate::harness::{Cluster, Version, attach, clusters, connect};
 use crate::settings::{outage_duration, sized};
 
 const WRITERS: usize = 16;

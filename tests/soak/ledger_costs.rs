@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::{EventType, WatchOptions};
+use etcd_syncer_harness::{Cluster, META_PREFIX, Version, attach, clusters};
 use tokio::task::JoinHandle;
 
-use crate::harness::{Cluster, META_PREFIX, Version, attach, clusters};
 use crate::settings::{load_duration, sized};
 use crate::snapshots::{Load, fill};
 

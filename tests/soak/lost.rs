@@ -8,14 +8,13 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::{Client, ConnectOptions, LeaseGrantOptions, Permission, PutOptions, Txn, TxnOp};
-use futures_util::stream::{self, StreamExt, TryStreamExt};
-use tokio::sync::watch;
-use tokio::task::JoinSet;
-
-use crate::harness::{
+use etcd_syncer_harness::{
     Cluster, Login, PASSWORD, Version, attach_seeded, clusters, eventually, read_keys, report,
     wait_same_keys_and_values,
 };
+use futures_util::stream::{self, StreamExt, TryStreamExt};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
 
 /// Members per cluster. With three each, the test would only measure contention for two cores.
 const MEMBERS: usize = 1;

@@ -15,9 +15,6 @@
     clippy::print_stdout
 )]
 
-#[path = "../harness/mod.rs"]
-mod harness;
-
 mod archive_feeds;
 mod auth_changes;
 mod bursts;

@@ -8,13 +8,13 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use etcd_syncer_harness::{
+    Archive, Cluster, PATIENCE, Process, Source, Terminal, Version, eventually, read_keys,
+};
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use crate::go_client::install;
-use crate::harness::{
-    Archive, Cluster, PATIENCE, Process, Source, Terminal, Version, eventually, read_keys,
-};
 use crate::kubernetes::api_server::ApiServer;
 
 const OBSERVED: Duration = Duration::from_secs(60);

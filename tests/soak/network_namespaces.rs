@@ -13,8 +13,7 @@
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-
-use crate::harness::Host;
+use etcd_syncer_harness::Host;
 
 /// The far end of one of an instance's links.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -4,8 +4,10 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use etcd_syncer_harness::{
+    Cluster, Syncer, Version, attach_both, clusters, eventually, wait_phase,
+};
 
-use crate::harness::{Cluster, Syncer, Version, attach_both, clusters, eventually, wait_phase};
 use crate::network_namespaces::{Network, To};
 use crate::steady_load::SteadyLoad;
 

@@ -3,11 +3,10 @@
 
 use anyhow::{Result, ensure};
 use etcd_client::Permission;
-use serde_json::Value;
-
-use crate::harness::{
+use etcd_syncer_harness::{
     Binaries, Cluster, PASSWORD, PATIENCE, Syncer, Version, as_strs, attach_within, command,
 };
+use serde_json::Value;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn read_only_user_verifies_sync_and_detects_a_running_primary() -> Result<()> {

@@ -7,10 +7,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::{Client, Permission, PutOptions, TxnOp};
+use etcd_syncer_harness::{Cluster, Pair, Version, command, damage_standby};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
-
-use crate::harness::{Cluster, Pair, Version, command, damage_standby};
 
 const ROUNDS: usize = 10;
 const PUTS_PER_SECOND: usize = 2_000;

@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use etcd_syncer_harness::{Cluster, Pair, Version, http_get};
 
-use crate::harness::{Cluster, Pair, Version, http_get};
 use crate::settings::{setting, sized};
 use crate::snapshots::Load;
 

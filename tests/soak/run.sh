@@ -31,39 +31,49 @@ cd "$(dirname "$0")/../.."
 mkdir -p target/soak
 ln -sf "$binary" target/soak/etcd-syncer
 export ETCD_SYNCER_TEST_BINARY=$PWD/target/soak/etcd-syncer NEXTEST_PROFILE=soak
-export RUSTC_WORKSPACE_WRAPPER=$PWD/tests/optimising-rustc.sh
 
 # The tests that assert on a duration or a rate, or that use both processors.
 timed='test(/^(auth_changes|bursts|certificates::certificates_are|exact_history|kills|kubernetes::kubernetes_|learner_outages|ledger_costs|lost|moves::control_plane|partitions|repairs|revision_costs|service_registry|sites|sizes|snapshots|switchovers|takeovers|voters|watch::coming_back|zookeeper::(delay|first_copy))/)'
 
-# The tests in tests/real that call `bound`.
-bounded='test(/e2e::bad_input::(joining|messages|standby|startup|status)|lease_grants_revocations|rolling_upgrade_is|passive_instance_takes_over|damaged_wal_and_snap|a_store_that_hangs/)'
+# The modules of tests/program and tests/real that call `bound`. tests/fast/tidy.rs checks the list.
+bounded=(
+  e2e::archive::failover
+  e2e::archive::failover_after_gap
+  e2e::bad_input
+  e2e::leases
+  e2e::primary_upgrade
+  e2e::two_instances
+  e2e::verdict
+  offline::damaged_files
+)
 
-# Arguments: TARGET TESTS_AT_ONCE FILTER [OPTION...]
+# Arguments: TARGETS TESTS_AT_ONCE FILTER [OPTION...]
 run() {
-  tests/nextest.sh --test "$1" --test-threads "${TEST_THREADS:-$2}" --filterset "$3" "${@:4}" ${ONLY:+"$ONLY"}
+  local target targets=()
+  for target in $1; do targets+=(--test "$target"); done
+  tests/nextest.sh "${targets[@]}" --test-threads "${TEST_THREADS:-$2}" --filterset "$3" "${@:4}" ${ONLY:+"$ONLY"}
 }
 
 run_part() {
   case $1 in
-    long) env -u ETCD_SYNCER_TEST_BINARY -u NEXTEST_PROFILE make test-long ;;
+    long) env -u ETCD_SYNCER_TEST_BINARY -u NEXTEST_PROFILE make test ;;
     faults) run soak 3 "not $timed" ;;
     timings) run soak 1 "$timed" ;;
-    bounds) ETCD_SYNCER_TEST_BOUNDS=1 run main 1 "$bounded" ;;
+    bounds) ETCD_SYNCER_TEST_BOUNDS=1 run 'program real' 1 "test(/($(IFS='|'; echo "${bounded[*]}"))::/)" ;;
     versions)
       ETCD_SYNCER_TEST_RELEASES=all NEXTEST_PROFILE=default \
-        tests/share-processors.sh tests/nextest.sh --test main ${ONLY:+"$ONLY"}
+        tests/share-processors.sh tests/nextest.sh --test program --test real ${ONLY:+"$ONLY"}
       ;;
     workloads)
       ETCD_SYNCER_TEST_RELEASES=all ETCD_SYNCER_TEST_OPERATIONS=${ETCD_SYNCER_TEST_OPERATIONS:-$operations} \
-        run main 1 'test(differential::)'
+        run program 1 'test(differential::)'
       ;;
-    leases) ETCD_SYNCER_TEST_LEASES=${ETCD_SYNCER_TEST_LEASES:-$leases} run main 1 'test(leases_of_living)' ;;
-    losses) ETCD_SYNCER_TEST_LOSSES=${ETCD_SYNCER_TEST_LOSSES:-$losses} run main 2 'test(replay::lost)' ;;
-    interruptions) run main 2 'test(interrupted_moves::)' --run-ignored only ;;
+    leases) ETCD_SYNCER_TEST_LEASES=${ETCD_SYNCER_TEST_LEASES:-$leases} run program 1 'test(leases_of_living)' ;;
+    losses) ETCD_SYNCER_TEST_LOSSES=${ETCD_SYNCER_TEST_LOSSES:-$losses} run program 2 'test(replay::lost)' ;;
+    interruptions) run program 2 'test(interrupted_moves::)' --run-ignored only ;;
     histories)
       ETCD_SYNCER_TEST_RELEASES=all ETCD_SYNCER_TEST_MINUTES=${MINUTES:-$minutes} \
-        run main 1 'test(/histories::(random|archived)/)'
+        run real 1 'test(/histories::(random|archived)/)'
       ;;
     simulation)
       ETCD_SYNCER_TEST_ALL_FAULTS=1 ETCD_SYNCER_TEST_SEEDS=${ETCD_SYNCER_TEST_SEEDS:-0..$seeds} \

@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::{Client, LeaseGrantOptions, PutOptions};
+use etcd_syncer_harness::{Cluster, Pair, Version, connect, wait_same};
 use tokio::task::JoinSet;
 
-use crate::harness::{Cluster, Pair, Version, connect, wait_same};
 use crate::lag_recorder::{delays, observe, show};
 use crate::settings::{setting, sized};
 

@@ -5,11 +5,13 @@
 use std::sync::Arc;
 
 use anyhow::{Context, Result, ensure};
+use etcd_syncer_harness::Site::{self, Berlin, Paris};
+use etcd_syncer_harness::{
+    Authority, Cluster, Haproxy, Login, NamedSites, Source, Version, clusters,
+};
 use serde_json::json;
 
 use crate::go_client::GoClient;
-use crate::harness::Site::{self, Berlin, Paris};
-use crate::harness::{Authority, Cluster, Haproxy, Login, NamedSites, Source, Version, clusters};
 
 const SWITCHOVERS: [Site; 4] = [Berlin, Paris, Berlin, Paris];
 const FAILOVERS: [Site; 2] = [Berlin, Paris];

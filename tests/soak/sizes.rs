@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use etcd_syncer_harness::{Cluster, Source, Syncer, Version, attach_within, clusters};
 
-use crate::harness::{Cluster, Source, Syncer, Version, attach_within, clusters};
 use crate::settings::{optional_setting, sized};
 use crate::snapshots::fill;
 

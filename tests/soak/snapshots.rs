@@ -7,13 +7,13 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::{Txn, TxnOp};
-use serde_json::Value;
-use tokio::task::JoinHandle;
-
-use crate::harness::{
+use etcd_syncer_harness::{
     Cluster, Pair, Syncer, Version, at_one_revision, attach, attach_within, clusters, connect,
     merged, put_last, wait_same_keys_and_values,
 };
+use serde_json::Value;
+use tokio::task::JoinHandle;
+
 use crate::settings::{outage_duration, setting, sized};
 
 const VALUE_BYTES: usize = 256;

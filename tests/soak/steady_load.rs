@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::Client;
+use etcd_syncer_harness::{Cluster, META_PREFIX, PATIENCE, eventually, key_differences, read_keys};
 use tokio::task::JoinSet;
 
-use crate::harness::{Cluster, META_PREFIX, PATIENCE, eventually, key_differences, read_keys};
 use crate::lag_recorder::{EventTimes, delays, observe};
 
 const PUTS_PER_SECOND: u32 = 1_000;

@@ -6,13 +6,13 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::{Client, GetOptions, LeaseGrantOptions, PutOptions};
-use tokio::sync::watch;
-use tokio::task::JoinSet;
-
-use crate::harness::{
+use etcd_syncer_harness::{
     Cluster, Pair, Syncer, Version, attach, clusters, fill, report, wait_phase,
     wait_same_keys_and_values,
 };
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
 use crate::settings::{setting, sized};
 
 /// The default of `ETCD_SYNCER_TEST_SWITCHES`. Every second switchover is a failback.

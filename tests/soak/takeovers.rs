@@ -4,11 +4,11 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use serde_json::Value;
-
-use crate::harness::{
+use etcd_syncer_harness::{
     Cluster, Login, PATIENCE, Syncer, Version, attach_pair, clusters, wait_phase,
 };
+use serde_json::Value;
+
 use crate::lag_recorder::show;
 use crate::settings::{setting, sized};
 use crate::steady_load::SteadyLoad;

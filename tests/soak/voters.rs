@@ -4,8 +4,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-
-use crate::harness::{Cluster, Pair, Version, eventually};
+use etcd_syncer_harness::{Cluster, Pair, Version, eventually};
 
 /// Measures sequential puts per second, over two seconds.
 async fn rate(primary: &mut Cluster) -> Result<f64> {

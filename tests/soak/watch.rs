@@ -6,16 +6,16 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::Client;
-use futures_util::future::try_join_all;
-use tokio::time::sleep;
-
-use crate::fault_proxy::{Condition, Direction, Proxies, Route};
-use crate::harness::state_dump::{Dump, assert_same_state};
-use crate::harness::{
+use etcd_syncer_harness::state_dump::{Dump, assert_same_state};
+use etcd_syncer_harness::{
     Binaries, Cluster, META_PREFIX, Source, Stored, Syncer, Version, Workload, assert_aligned,
     assert_same_keys_and_values, at_one_revision, cases, clusters, eventually, merged, put_last,
     read_keys, report, seed, wait_in_sync, wait_same,
 };
+use futures_util::future::try_join_all;
+use tokio::time::sleep;
+
+use crate::fault_proxy::{Condition, Direction, Proxies, Route};
 use crate::settings::{outage_duration, sized};
 
 const SOON: Duration = Duration::from_secs(120);

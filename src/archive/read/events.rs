@@ -2,14 +2,15 @@
 //!
 //! An event is an effect, so no rules of an etcd version are needed.
 
+use etcd_syncer_base::etcd::ids::Revision;
+use etcd_syncer_base::etcd::pb::storagepb::KeyValue;
+use etcd_syncer_base::etcd::range::KeyRange;
+use etcd_syncer_base::text::Escape as _;
+use etcd_syncer_model::pipeline::resolve::{Change, PrimaryState, UNKNOWN_TTL};
+use etcd_syncer_model::snapshot::RevisionChanges;
+
 use super::key_changes::RequestKind;
-use crate::archive::leases::RecordedLeases;
-use crate::etcd::ids::Revision;
-use crate::etcd::pb::storagepb::KeyValue;
-use crate::etcd::range::KeyRange;
-use crate::pipeline::resolve::{Change, PrimaryState, UNKNOWN_TTL};
-use crate::snapshot::RevisionChanges;
-use crate::text::Escape as _;
+use crate::leases::RecordedLeases;
 
 /// What the events of one revision do.
 pub(super) struct Effect {
@@ -25,7 +26,7 @@ pub fn by_revision(events: &[KeyValue]) -> impl Iterator<Item = (Revision, &[Key
 }
 
 /// The events that a watch would have delivered for a revision in a database's history.
-pub(in crate::archive) fn events_of(changes: RevisionChanges) -> Vec<KeyValue> {
+pub(crate) fn events_of(changes: RevisionChanges) -> Vec<KeyValue> {
     let events = changes.keys.into_iter().map(|(key, version)| {
         let deletion = KeyValue {
             key,

@@ -3,6 +3,11 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::ids::Revision;
+use etcd_syncer_base::etcd::revision_range::RevisionRange;
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::{Message, message};
+use etcd_syncer_base::time::Timestamp;
 
 use super::key_changes::{KeyChange, KeyChanges, KeyVersions, RequestKind, Resumption, Vanished};
 use super::past_state::PastState;
@@ -12,16 +17,11 @@ use super::replay::{Reached, Replay, Step, Until};
 use super::selection::Selection;
 use super::step_changes::{changes_of, keys_to_delete};
 use super::watched_times::WatchedTimes;
-use crate::archive::catalog::Catalog;
-use crate::archive::note::Relation;
-use crate::archive::object::{Base, Object, Timeline};
-use crate::archive::range::Range;
-use crate::archive::target::Target;
-use crate::archive::time::Timestamp;
-use crate::etcd::ids::Revision;
-use crate::etcd::revision_range::RevisionRange;
-use crate::exit::{Cause, Fatal};
-use crate::text::{Message, message};
+use crate::catalog::Catalog;
+use crate::note::Relation;
+use crate::object::{Base, Object, Timeline};
+use crate::range::Range;
+use crate::target::Target;
 
 /// An accident may have begun this long before the time that is asked for.
 const LOOK_BACK: Duration = Duration::from_secs(600);

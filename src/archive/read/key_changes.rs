@@ -3,16 +3,16 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::ids::{LeaseId, Revision};
+use etcd_syncer_base::etcd::lock_key::is_lock_key;
+use etcd_syncer_base::etcd::revision_range::RevisionRange;
+use etcd_syncer_base::time::Timestamp;
+use etcd_syncer_model::pipeline::resolve::{Change, Digest};
+use etcd_syncer_model::snapshot::ValueAt;
 use itertools::Itertools as _;
 
 use super::deletion_mark::DeletionMark;
-use crate::archive::object::Timeline;
-use crate::archive::time::Timestamp;
-use crate::etcd::ids::{LeaseId, Revision};
-use crate::etcd::lock_key::is_lock_key;
-use crate::etcd::revision_range::RevisionRange;
-use crate::pipeline::resolve::{Change, Digest};
-use crate::snapshot::ValueAt;
+use crate::object::Timeline;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KeyVersion {

@@ -3,26 +3,26 @@
 
 use std::time::Duration;
 
+use etcd_syncer_base::etcd::ids::{MemberId, RaftIndex, Revision};
+use etcd_syncer_base::etcd::membership::{CONF_CHANGE, conf_change};
+use etcd_syncer_base::etcd::pb::archivepb::Record;
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_model::ledger::checkpoint::{Checkpoint, RecordedLearner};
+use etcd_syncer_model::pipeline::resolve::PrimaryState;
+use etcd_syncer_model::pipeline::scope::Scope;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use itertools::Itertools as _;
 
 use super::loader::Loader;
 use super::past_state::PastState;
 use super::replay::{Reached, Replay, Until};
-use crate::archive::catalog::Catalog;
-use crate::archive::note::{Course, Link, Note, Origin, Relation};
-use crate::archive::object::{Base, Feed, Object, Segment, Timeline};
-use crate::archive::read_error::{Obstacle, ReadError};
-use crate::archive::segment;
-use crate::archive::store::{Store, Tail};
-use crate::archive::users::ArchivedUsers;
-use crate::etcd::ids::{MemberId, RaftIndex, Revision};
-use crate::etcd::membership::{CONF_CHANGE, conf_change};
-use crate::etcd::pb::archivepb::Record;
-use crate::exit::{Cause, Fatal};
-use crate::ledger::checkpoint::{Checkpoint, RecordedLearner};
-use crate::pipeline::resolve::PrimaryState;
-use crate::pipeline::scope::Scope;
+use crate::catalog::Catalog;
+use crate::note::{Course, Link, Note, Origin, Relation};
+use crate::object::{Base, Feed, Object, Segment, Timeline};
+use crate::read_error::{Obstacle, ReadError};
+use crate::segment;
+use crate::store::{Store, Tail};
+use crate::users::ArchivedUsers;
 
 const REQUESTS_MAX: usize = 32;
 /// By this factor a listing starts further back, until it has the segment with a given index.
@@ -69,18 +69,18 @@ pub struct Successor {
 }
 
 /// The records of consecutive segments, up to the first segment that cannot be read.
-pub(crate) struct Readable {
-    pub(crate) records: Vec<Record>,
+pub struct Readable {
+    pub records: Vec<Record>,
     /// The error of that segment, if there is one.
-    pub(crate) end: Result<(), Fatal>,
+    pub end: Result<(), Fatal>,
 }
 
 /// The last state of a timeline, or the one before a damaged segment.
-pub(crate) struct IntactState {
-    pub(crate) past: PastState,
-    pub(crate) reached: Reached,
+pub struct IntactState {
+    pub past: PastState,
+    pub reached: Reached,
     /// The error of that segment, if there is one.
-    pub(crate) end: Result<(), Fatal>,
+    pub end: Result<(), Fatal>,
 }
 
 pub struct LaterWrites {
@@ -363,7 +363,7 @@ impl LaterWrites {
     }
 
     /// Evaluates the state as `restore` does.
-    pub(crate) async fn restore(&self, state: LastState) -> Result<IntactState, Fatal> {
+    pub async fn restore(&self, state: LastState) -> Result<IntactState, Fatal> {
         let base = state.base;
         let log = self.remainder(base.timeline, base.content.index).await?;
         let segments = log.iter().flat_map(|log| &log.segments).collect_vec();
@@ -384,7 +384,7 @@ impl LaterWrites {
 
     /// True if a cluster with the same ID was archived after this state, and is not known to have
     /// its history. The cluster may have been emptied in between.
-    pub(crate) async fn is_superseded(&self, reached: &Reached) -> Result<bool, Fatal> {
+    pub async fn is_superseded(&self, reached: &Reached) -> Result<bool, Fatal> {
         let others = self.announced().filter(|other| {
             other.cluster == self.own.cluster && !self.notes.are_joined(*other, reached.timeline)
         });
@@ -438,7 +438,7 @@ impl LaterWrites {
         end.map(|()| records)
     }
 
-    pub(crate) async fn read_until_failure(&self, segments: &[Object<Segment>]) -> Readable {
+    pub async fn read_until_failure(&self, segments: &[Object<Segment>]) -> Readable {
         let reads = segments
             .iter()
             .map(|segment| self.read_one(*segment))

@@ -6,6 +6,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::ids::Revision;
+use etcd_syncer_base::etcd::membership::Membership;
+use etcd_syncer_base::etcd::range::KeyRange;
+use etcd_syncer_base::etcd::version::Version;
+use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_model::pipeline::resolve::{
+    Change, DEFAULT_LEASE_TTL_MIN, DigestKey, Position, ResolverSettings, Rules, UNKNOWN_TTL,
+};
+use etcd_syncer_model::snapshot::{self, DbFile};
 use lz4_flex::frame::FrameDecoder;
 use raft::eraftpb::ConfState;
 use tokio::sync::Mutex;
@@ -13,19 +22,10 @@ use tokio::sync::Mutex;
 use super::events::events_of;
 use super::past_state::PastState;
 use super::value_file::ValueFile;
-use crate::archive::object::{Base, Object};
-use crate::archive::read_error::ReadError;
-use crate::archive::scratch::{Scratch, ScratchFile};
-use crate::archive::store::Store;
-use crate::etcd::ids::Revision;
-use crate::etcd::membership::Membership;
-use crate::etcd::range::KeyRange;
-use crate::etcd::version::Version;
-use crate::exit::Fatal;
-use crate::pipeline::resolve::{
-    Change, DEFAULT_LEASE_TTL_MIN, DigestKey, Position, ResolverSettings, Rules, UNKNOWN_TTL,
-};
-use crate::snapshot::{self, DbFile};
+use crate::object::{Base, Object};
+use crate::read_error::ReadError;
+use crate::scratch::{Scratch, ScratchFile};
+use crate::store::Store;
 
 /// In stored bytes.
 #[derive(Debug, Default)]
@@ -36,11 +36,11 @@ pub struct Progress {
 }
 
 #[derive(Clone, Debug)]
-pub(in crate::archive) struct Loader {
+pub(crate) struct Loader {
     pub(super) store: Store,
-    pub(in crate::archive) scratch: Scratch,
+    pub(crate) scratch: Scratch,
     /// Held while a base is on disk twice, so that the disk needs that space only once.
-    pub(in crate::archive) disk: Arc<Mutex<()>>,
+    pub(crate) disk: Arc<Mutex<()>>,
     /// Decides the entries that the recorded versions apply differently.
     pub(super) version: Option<Version>,
     pub(super) progress: Arc<Progress>,
@@ -51,7 +51,7 @@ pub(in crate::archive) struct Loader {
 }
 
 impl Loader {
-    pub(in crate::archive) fn for_instance(store: Store, scratch: Scratch) -> Self {
+    pub(crate) fn for_instance(store: Store, scratch: Scratch) -> Self {
         Self {
             store,
             scratch,
@@ -77,10 +77,7 @@ impl Loader {
         }
     }
 
-    pub(in crate::archive) async fn load(
-        &self,
-        base: Object<Base>,
-    ) -> Result<PastState, ReadError> {
+    pub(crate) async fn load(&self, base: Object<Base>) -> Result<PastState, ReadError> {
         let disk = Arc::clone(&self.disk).lock_owned().await;
         let failed = |error: io::Error| self.scratch.failed(&error);
         let mut compressed = self.scratch.create().map_err(failed)?;

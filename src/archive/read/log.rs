@@ -4,21 +4,21 @@ use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_syncer_base::etcd::fingerprint::Fingerprint;
+use etcd_syncer_base::etcd::pb::archivepb::Record;
+use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_model::pipeline::VersionRange;
+use etcd_syncer_model::pipeline::entry::{self, Entry, EntryError};
 use futures_util::StreamExt as _;
 use futures_util::stream::{self, BoxStream};
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::archive::object::{Object, Segment};
-use crate::archive::read_error::ReadError;
-use crate::archive::segment;
-use crate::archive::store::Store;
-use crate::etcd::fingerprint::Fingerprint;
-use crate::etcd::pb::archivepb::Record;
-use crate::exit::Fatal;
-use crate::pipeline::VersionRange;
-use crate::pipeline::entry::{self, Entry, EntryError};
+use crate::object::{Object, Segment};
+use crate::read_error::ReadError;
+use crate::segment;
+use crate::store::Store;
 
 /// Most segments are small, so the store's latency limits a restore unless many are in flight.
 const DOWNLOADS_MAX: usize = 96;
@@ -137,7 +137,7 @@ fn decode(downloaded: &Downloaded) -> Result<Decoded, ReadError> {
     let records = segment::decode(&downloaded.content);
     let records = records.map_err(|error| ReadError::damaged(&source.segment, &error))?;
     let arrivals = records.into_iter().map(|mut record| {
-        let last = record.last();
+        let last = segment::last_index(&record);
         let entries = std::mem::take(&mut record.entries).into_iter();
         let entries = entries.map(|raw| (Fingerprint::of(&raw.data), entry::decode(&raw.into())));
         Arrival {

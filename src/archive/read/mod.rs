@@ -26,7 +26,7 @@ pub use history::{Aftermath, Observer, aftermath, history};
 pub use key_changes::{
     KeyChange, KeyChanges, KeyVersion, KeyVersions, RequestKind, Resumption, Vanished,
 };
-pub(crate) use later_writes::IntactState;
+pub use later_writes::IntactState;
 pub use later_writes::{LastState, LaterWrites, Remainder, ResponseLimits, Successor, timeline_of};
 pub(super) use loader::Loader;
 pub use loader::Progress;

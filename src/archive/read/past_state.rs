@@ -4,6 +4,16 @@ use std::collections::BTreeMap;
 use std::io::{self, Seek, Write};
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::ids::{RaftIndex, Revision};
+use etcd_syncer_base::etcd::membership::Membership;
+use etcd_syncer_base::etcd::pb::storagepb;
+use etcd_syncer_base::etcd::secret::Secret;
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_model::pipeline::entry::{Entry, Op};
+use etcd_syncer_model::pipeline::resolve::{
+    AuthState, Change, KeyMeta, Password, Position, PrimaryState, Resolution, ResolveError, Values,
+};
+use etcd_syncer_model::snapshot;
 use itertools::Itertools as _;
 use prost::Message as _;
 
@@ -11,18 +21,8 @@ use super::deletion_mark::DeletionMark;
 use super::key_changes::{KeyVersion, KeyVersions};
 use super::selection::Selection;
 use super::value_file::ValueFile;
-use crate::archive::read_error::{Obstacle, ReadError};
-use crate::archive::scratch::Scratch;
-use crate::etcd::ids::{RaftIndex, Revision};
-use crate::etcd::membership::Membership;
-use crate::etcd::pb::storagepb;
-use crate::etcd::secret::Secret;
-use crate::exit::{Cause, Fatal};
-use crate::pipeline::entry::{Entry, Op};
-use crate::pipeline::resolve::{
-    AuthState, Change, KeyMeta, Password, Position, PrimaryState, Resolution, ResolveError, Values,
-};
-use crate::snapshot;
+use crate::read_error::{Obstacle, ReadError};
+use crate::scratch::Scratch;
 
 /// etcd's default for `--bcrypt-cost`.
 const BCRYPT_COST: u32 = 10;

@@ -4,26 +4,26 @@
 //! equal keys alone, because a script that refills the cluster creates them again.
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::ids::{RaftIndex, Revision};
+use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_base::time::Timestamp;
+use etcd_syncer_model::ledger::checkpoint::{Checkpoint, RecordedLearner, StreamRecord};
+use etcd_syncer_model::pipeline::reserved;
+use etcd_syncer_model::pipeline::resolve::{KeyMeta, PrimaryState};
 use itertools::Itertools as _;
 
 use super::later_writes::timeline_of;
 use super::loader::Loader;
 use super::past_state::PastState;
 use super::replay::{Replay, Until};
-use crate::archive::catalog::Catalog;
-use crate::archive::note::{Course, Link, Origin, Relation};
-use crate::archive::object::{Base, Object, Timeline};
-use crate::archive::range::Range;
-use crate::archive::read_error::ReadError;
-use crate::archive::time::Timestamp;
-use crate::etcd::ids::{RaftIndex, Revision};
-use crate::exit::Fatal;
-use crate::ledger::checkpoint::{Checkpoint, RecordedLearner, StreamRecord};
-use crate::pipeline::reserved;
-use crate::pipeline::resolve::{KeyMeta, PrimaryState};
+use crate::catalog::Catalog;
+use crate::note::{Course, Link, Origin, Relation};
+use crate::object::{Base, Object, Timeline};
+use crate::range::Range;
+use crate::read_error::ReadError;
 
 /// `first` is the oldest usable base of the new timeline.
-pub(in crate::archive) async fn find_origin(
+pub(crate) async fn find_origin(
     loader: &Loader,
     catalog: &Catalog,
     first: Object<Base>,
@@ -115,7 +115,7 @@ pub(in crate::archive) async fn find_origin(
 /// True if `own` records the history that `other` does, and has reached the end of `other`. A
 /// cluster that has gone back to old data therefore does not pass as `own`. Neither does one that
 /// was promoted between the two, because it may have the data of another cluster.
-pub(in crate::archive) async fn is_same_history(
+pub(crate) async fn is_same_history(
     loader: &Loader,
     own: &Range<'_>,
     other: &Range<'_>,

@@ -3,9 +3,10 @@
 
 use std::cmp::Reverse;
 
-use crate::archive::object::{Base, Object};
-use crate::archive::range::Range;
-use crate::etcd::ids::Revision;
+use etcd_syncer_base::etcd::ids::Revision;
+
+use crate::object::{Base, Object};
+use crate::range::Range;
 
 /// A base, and its log up to the next base.
 #[derive(Clone, Copy)]

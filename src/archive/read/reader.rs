@@ -4,21 +4,23 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use etcd_syncer_base::etcd::ids::{ClusterId, Revision};
+use etcd_syncer_base::etcd::version::Version;
+use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_base::text::message;
+use etcd_syncer_base::time::Timestamp;
+
 use super::loader::{Loader, Progress};
 use super::past_state::PastState;
 use super::replay::{ArchivedState, Reached, Replay, Until};
-use crate::archive::catalog::Catalog;
-use crate::archive::note::Relation;
-use crate::archive::object::{Base, Object, ObjectId, Timeline};
-use crate::archive::range::Range;
-use crate::archive::read_error::{Obstacle, ReadError};
-use crate::archive::store::Store;
-use crate::archive::target::{Choice, Choices, Target};
-use crate::archive::time::{SEGMENT_STEP_MAX, Timestamp, UPLOAD_DELAY_MAX};
-use crate::etcd::ids::{ClusterId, Revision};
-use crate::etcd::version::Version;
-use crate::exit::Fatal;
-use crate::text::message;
+use crate::catalog::Catalog;
+use crate::note::Relation;
+use crate::object::{Base, Object, ObjectId, Timeline};
+use crate::range::Range;
+use crate::read_error::{Obstacle, ReadError};
+use crate::segment_timing::{SEGMENT_STEP_MAX, UPLOAD_DELAY_MAX};
+use crate::store::Store;
+use crate::target::{Choice, Choices, Target};
 
 pub struct Reader {
     pub store: Store,

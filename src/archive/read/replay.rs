@@ -5,6 +5,15 @@ use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use etcd_syncer_base::etcd::fingerprint::Fingerprint;
+use etcd_syncer_base::etcd::ids::{RaftIndex, Revision};
+use etcd_syncer_base::etcd::pb::archivepb::Record;
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::{Message, ToMessage};
+use etcd_syncer_base::time::Timestamp;
+use etcd_syncer_model::pipeline::entry::{Entry, Op};
+use etcd_syncer_model::pipeline::resolve::{Change, Position, UnknownUsers};
+use etcd_syncer_model::pipeline::{VersionRange, reserved};
 use futures_util::TryStreamExt as _;
 
 use super::events::{Effect, by_revision, check_continues, effect, effect_of_poll};
@@ -12,24 +21,14 @@ use super::key_changes::RequestKind;
 use super::loader::Loader;
 use super::log::{self, Arrival, Source};
 use super::past_state::PastState;
-use crate::archive::leases::RecordedLeases;
-use crate::archive::moment::Moment;
-use crate::archive::object::{Base, Object, ObjectId, Segment, Timeline};
-use crate::archive::read_error::{Obstacle, ReadError};
-use crate::archive::time::Timestamp;
-use crate::archive::users::ArchivedUsers;
-use crate::etcd::fingerprint::Fingerprint;
-use crate::etcd::ids::{RaftIndex, Revision};
-use crate::etcd::pb::archivepb::Record;
-use crate::exit::{Cause, Fatal};
-use crate::pipeline::VersionRange;
-use crate::pipeline::entry::{Entry, Op};
-use crate::pipeline::reserved;
-use crate::pipeline::resolve::{Change, Position, UnknownUsers};
-use crate::text::{Message, ToMessage};
+use crate::leases::RecordedLeases;
+use crate::moment::Moment;
+use crate::object::{Base, Object, ObjectId, Segment, Timeline};
+use crate::read_error::{Obstacle, ReadError};
+use crate::users::ArchivedUsers;
 
 /// An instance that follows the primary confirms its log more often.
-pub(in crate::archive) const CONFIRMED_WITHIN: Duration = Duration::from_secs(3);
+pub(crate) const CONFIRMED_WITHIN: Duration = Duration::from_secs(3);
 
 /// Where a roll forward has stopped.
 #[derive(Clone, Copy, Debug, serde::Serialize)]
@@ -68,7 +67,7 @@ pub(super) struct Step<'a> {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::archive) enum Until {
+pub(crate) enum Until {
     End,
     Index(RaftIndex),
     Revision(Revision),
@@ -91,11 +90,11 @@ struct Omission {
     unknown: UnknownUsers,
 }
 
-pub(in crate::archive) struct Replay {
-    pub(in crate::archive) base: Object<Base>,
+pub(crate) struct Replay {
+    pub(crate) base: Object<Base>,
     pub(super) past: PastState,
     /// The versions under which the last segment was evaluated.
-    pub(in crate::archive) versions: Option<VersionRange>,
+    pub(crate) versions: Option<VersionRange>,
     /// Segments that need not be read unless they have further entries.
     pub(super) skipped: BTreeSet<ObjectId>,
     /// Continue past a change of users that cannot be evaluated, in order to deliver the keys.
@@ -112,10 +111,7 @@ pub(in crate::archive) struct Replay {
 }
 
 impl Replay {
-    pub(in crate::archive) async fn start(
-        loader: &Loader,
-        base: Object<Base>,
-    ) -> Result<Self, ReadError> {
+    pub(crate) async fn start(loader: &Loader, base: Object<Base>) -> Result<Self, ReadError> {
         Ok(Self {
             base,
             past: loader.load(base).await?,
@@ -133,18 +129,18 @@ impl Replay {
         })
     }
 
-    pub(in crate::archive) fn index(&self) -> RaftIndex {
+    pub(crate) fn index(&self) -> RaftIndex {
         self.past.state.position().index
     }
 
     /// The revision at which the cluster was last made the primary.
-    pub(in crate::archive) fn opened(&self) -> Option<Revision> {
+    pub(crate) fn opened(&self) -> Option<Revision> {
         let key = reserved::open_key(&self.loader.store.stream);
         self.past.state.key(&key).map(|open| open.modified)
     }
 
     /// `log` is in log order, and may start before the state's index.
-    pub(in crate::archive) async fn roll(
+    pub(crate) async fn roll(
         &mut self,
         log: &[&Object<Segment>],
         until: Until,
@@ -209,7 +205,7 @@ impl Replay {
     }
 
     /// A segment without further entries still shows until when the state was current.
-    pub(in crate::archive) fn needs(&self, segment: &Object<Segment>) -> bool {
+    pub(crate) fn needs(&self, segment: &Object<Segment>) -> bool {
         let last = segment.content.last;
         last > self.index() || last == self.index() && !self.skipped.contains(&segment.id())
     }
@@ -223,7 +219,7 @@ impl Replay {
         self.is_backlog || time.since(self.complete_at) > CONFIRMED_WITHIN
     }
 
-    pub(in crate::archive) fn reached(&self, until: Until) -> Reached {
+    pub(crate) fn reached(&self, until: Until) -> Reached {
         let time = until.moment().map_or(self.time, |moment| moment.time);
         let is_incomplete = self.is_behind_at(time) && !self.is_at(until);
         let is_watch = self.base.timeline.is_watch();

@@ -1,11 +1,10 @@
 //! Selects keys by prefixes and patterns. Pure.
 
 use bytes::Bytes;
+use etcd_syncer_base::text::{Message, message, unescape};
+use etcd_syncer_model::pipeline::reserved;
+use etcd_syncer_model::pipeline::scope::parse_prefix;
 use wildcard::Wildcard;
-
-use crate::pipeline::reserved;
-use crate::pipeline::scope::parse_prefix;
-use crate::text::{Message, message, unescape};
 
 /// Without any prefix or pattern, all keys. etcd-syncer's own keys are never selected.
 #[derive(Debug)]
@@ -86,8 +85,9 @@ fn unescape_pattern(text: &str) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
+    use etcd_syncer_base::text::Escape as _;
+
     use super::*;
-    use crate::text::Escape as _;
 
     #[test]
     fn a_printed_key_selects_itself() {

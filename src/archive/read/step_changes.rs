@@ -1,16 +1,16 @@
 //! Finds what one step of a replay did, or tried to do, to the selected keys. IO.
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::pb::etcdpb::request_op::Request;
+use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_model::pipeline::entry::Op;
 
 use super::deletion_mark::{DeletionMark, namespace_of};
 use super::key_changes::{KeyChange, KeyChanges, KeyVersions, RequestKind};
 use super::past_state::PastState;
 use super::replay::Step;
 use super::selection::Selection;
-use crate::archive::object::Timeline;
-use crate::etcd::pb::etcdpb::request_op::Request;
-use crate::exit::Fatal;
-use crate::pipeline::entry::Op;
+use crate::object::Timeline;
 
 /// A change has only the deleted ranges, so `live` tracks the selected keys that exist.
 pub(super) fn changes_of(

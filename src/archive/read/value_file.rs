@@ -6,12 +6,12 @@ use std::io::{self, BufWriter, Write as _};
 use std::os::unix::fs::FileExt as _;
 
 use bytes::Bytes;
+use etcd_syncer_model::pipeline::resolve::{Change, Digest, DigestKey, PrimaryState, Value};
+use etcd_syncer_model::snapshot::ValueAt;
+use etcd_syncer_model::snapshot::bbolt::PageSource;
 use itertools::Itertools as _;
 
-use crate::archive::scratch::ScratchFile;
-use crate::pipeline::resolve::{Change, Digest, DigestKey, PrimaryState, Value};
-use crate::snapshot::ValueAt;
-use crate::snapshot::bbolt::PageSource;
+use crate::scratch::ScratchFile;
 
 pub(super) struct ValueFile {
     places: HashMap<Digest, ValueAt>,

@@ -1,17 +1,17 @@
 //! Verifies an archive: rolls each base forward, and compares the result with the next base. IO.
 
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::{Escape as _, Message, message};
+use etcd_syncer_model::pipeline::resolve::AuthState;
 use itertools::Itertools as _;
 
 use super::loader::Loader;
 use super::past_state::PastState;
 use super::reader::Reader;
 use super::replay::{Replay, Until};
-use crate::archive::object::{Base, Object, Segment};
-use crate::archive::range::Range;
-use crate::archive::read_error::ReadError;
-use crate::exit::{Cause, Fatal};
-use crate::pipeline::resolve::AuthState;
-use crate::text::{Escape as _, Message, message};
+use crate::object::{Base, Object, Segment};
+use crate::range::Range;
+use crate::read_error::ReadError;
 
 /// Returns the problems. Continues after each with the next base.
 pub async fn verify(reader: &Reader) -> Vec<Message> {
@@ -82,7 +82,7 @@ fn find_lost_segments(ranges: &[Range<'_>], range: &Range<'_>) -> Option<Fatal> 
 }
 
 /// Returns what differs between `base`, and `previous` with its log.
-pub(in crate::archive) async fn compare_with_log(
+pub(crate) async fn compare_with_log(
     loader: &Loader,
     previous: Object<Base>,
     log: &[&Object<Segment>],
@@ -121,7 +121,7 @@ fn difference(rolled: &PastState, stored: &PastState, base: &Object<Base>) -> Op
     Some(difference)
 }
 
-pub(in crate::archive) fn differs(base: &Object<Base>, what: Option<&str>) -> Fatal {
+pub(crate) fn differs(base: &Object<Base>, what: Option<&str>) -> Fatal {
     let what = what.map(|what| format!(" in {what}")).unwrap_or_default();
     let text = message![
         "{base} differs{what} from the previous base with its log, so the states between them may \

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use etcd_syncer_base::time::Timestamp;
 use futures_util::TryStreamExt as _;
 use itertools::Itertools as _;
 
@@ -10,7 +11,6 @@ use super::log::{self, Source};
 use super::read_order::Stretch;
 use super::reader::Reader;
 use super::replay::Step;
-use crate::archive::time::Timestamp;
 
 /// By the last revision of each record.
 #[derive(Default)]

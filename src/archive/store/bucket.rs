@@ -7,6 +7,8 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use etcd_syncer_base::text::Message;
+use etcd_syncer_net::error_chain::with_causes;
 use object_store::ObjectStore;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key, Checksum};
 use object_store::client::HttpClient;
@@ -18,8 +20,6 @@ use super::credentials::{self, CredentialsFile, Variables};
 use super::http::{self, Connector, Patience};
 use super::location::Bucket;
 use super::response::is_rejection;
-use crate::exit::with_causes;
-use crate::text::Message;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Operation {

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use etcd_syncer_base::text::{Message, message};
 use object_store::CredentialProvider;
 use object_store::aws::AwsCredential;
 
 use super::location::Bucket;
-use crate::text::{Message, message};
 
 pub(super) type Variables = BTreeMap<String, String>;
 

@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::time::Duration;
 
-use crate::service_files;
+use etcd_syncer_net::service_files;
 
 /// No writer still works on a partial file of this age.
 const ABANDONED_AFTER: Duration = Duration::from_secs(3600);

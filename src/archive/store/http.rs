@@ -6,6 +6,8 @@ use std::io;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use etcd_syncer_base::text::Message;
+use etcd_syncer_net::error_chain::with_causes;
 use hyper::StatusCode;
 use object_store::client::HttpService;
 use object_store::client::{
@@ -17,8 +19,6 @@ use rustls::pki_types::pem::PemObject as _;
 use tokio::time::Instant;
 
 use super::response::root_cause;
-use crate::exit::with_causes;
-use crate::text::Message;
 
 const CONNECT_WITHIN: Duration = Duration::from_secs(5);
 /// Enough for a segment, or a part of a base, at 100 kB/s. A download may take any time, as long
@@ -104,7 +104,8 @@ fn trusting(path: &str) -> Result<rustls::ClientConfig, String> {
     let roots: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&pem).collect();
     let roots = roots.ok().filter(|roots| !roots.is_empty());
     let roots = roots.ok_or_else(|| format!("{path} contains no valid certificate"))?;
-    crate::tls::client_trusting(roots).map_err(|error| format!("cannot use {path}: {error}"))
+    etcd_syncer_net::tls::client_trusting(roots)
+        .map_err(|error| format!("cannot use {path}: {error}"))
 }
 
 #[derive(Debug)]

@@ -3,9 +3,8 @@
 use std::fmt;
 use std::path::PathBuf;
 
+use etcd_syncer_base::text::{Message, message};
 use reqwest::Url;
-
-use crate::text::{Message, message};
 
 /// Displayed as its URL, which contains no secret.
 #[derive(Clone, Debug)]

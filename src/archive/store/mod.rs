@@ -19,6 +19,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::ids::RaftIndex;
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::{Escape as _, Message, message};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
@@ -30,9 +33,6 @@ use super::catalog::Catalog;
 use super::note::Note;
 use super::object::{Base, Content, Object, Segment, Tag, Timeline};
 use super::read_error::{Obstacle, ReadError};
-use crate::etcd::ids::RaftIndex;
-use crate::exit::{Cause, Fatal};
-use crate::text::{Escape as _, Message, message};
 use bucket::{Clients, Operation};
 use http::Patience;
 use location::Kind;
@@ -129,7 +129,7 @@ impl Store {
     }
 
     /// The same store, for a failover, which has only one chance to read it.
-    pub(crate) fn retrying(self) -> Self {
+    pub fn retrying(self) -> Self {
         Self {
             patience: Patience::Seconds,
             ..self
@@ -332,7 +332,7 @@ impl Store {
     }
 
     /// The local directories in which an instance creates objects. A bucket has none.
-    pub(crate) fn directories(&self) -> impl Iterator<Item = PathBuf> {
+    pub fn directories(&self) -> impl Iterator<Item = PathBuf> {
         let roots = self.directory.iter();
         roots.flat_map(|root| [OBJECTS, NOTES, WATCHED].map(|name| root.join(name)))
     }

@@ -2,9 +2,8 @@
 
 use std::error::Error;
 
+use etcd_syncer_base::text::printable;
 use itertools::Itertools as _;
-
-use crate::text::printable;
 
 const MESSAGE_CHARS_MAX: usize = 400;
 /// Session tokens are longer than this, and resource names are shorter.

@@ -3,6 +3,7 @@
 use std::io::{BufRead as _, BufReader, ErrorKind, Write as _};
 use std::net::TcpListener;
 
+use etcd_syncer_base::text::Message;
 use object_store::ObjectStoreExt as _;
 
 use super::bucket::{Clients, Operation};
@@ -10,7 +11,6 @@ use super::credentials::{CredentialsFile, Variables};
 use super::http::Patience;
 use super::location::Bucket;
 use super::response::explain;
-use crate::text::Message;
 
 fn clients(pairs: &[(&str, &str)]) -> Result<Clients, Message> {
     let bucket = Bucket {

@@ -6,6 +6,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_syncer_base::command_hints::Connections;
+use etcd_syncer_base::etcd::ids::{ClusterId, RaftIndex};
+use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_base::text::message;
+use etcd_syncer_base::time::{Clock, Timestamp};
 use tokio::sync::{Mutex, Notify, watch};
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -17,15 +22,10 @@ use super::snapshot_rate_limit::Pace;
 use super::spool::{Closing, Spool};
 use super::spool_file::{Counted, SpoolFile, SpooledWrites, StoredSegment};
 use super::status::{ArchiveStatus, Task};
-use crate::archive::range::Range;
-use crate::archive::read::Loader;
-use crate::archive::scratch::Scratch;
-use crate::archive::store::Store;
-use crate::archive::time::{Clock, Timestamp};
-use crate::etcd::command_hints::Connections;
-use crate::etcd::ids::{ClusterId, RaftIndex};
-use crate::exit::Fatal;
-use crate::text::message;
+use crate::range::Range;
+use crate::read::Loader;
+use crate::scratch::Scratch;
+use crate::store::Store;
 
 pub const SPOOL_DIRECTORY: &str = "archive-spool";
 /// Leaves a second for the upload, so that a write is stored within five.
@@ -300,13 +300,13 @@ pub fn last_spooled(data_dir: &Path, counted: Counted) -> io::Result<Vec<Spooled
 mod tests {
     use std::fs;
 
+    use etcd_syncer_base::etcd::pb::archivepb::Record;
+    use etcd_syncer_base::etcd::pb::storagepb::KeyValue;
+    use etcd_syncer_base::etcd::pb::{etcdpb, raftpb};
     use prost::Message as _;
 
     use super::*;
-    use crate::archive::object::Timeline;
-    use crate::etcd::pb::archivepb::Record;
-    use crate::etcd::pb::storagepb::KeyValue;
-    use crate::etcd::pb::{etcdpb, raftpb};
+    use crate::object::Timeline;
 
     #[test]
     fn a_spooled_login_never_counts_and_a_membership_change_only_on_request() {
@@ -355,7 +355,7 @@ mod tests {
             ..Record::default()
         };
         let name = "0_8cc9da78b36d1115-ca3bace83d7c593e_3.6.1_3.6.1";
-        fs::write(spool.join(name), record.framed()).unwrap();
+        fs::write(spool.join(name), crate::segment::framed(&record)).unwrap();
         let last = |counted| last_spooled(data_dir.path(), counted).unwrap()[0].last;
         assert_eq!(last(Counted::Data), RaftIndex(6));
         assert_eq!(last(Counted::DataAndMembership), RaftIndex(8));
@@ -375,7 +375,11 @@ mod tests {
             after: 5,
             ..Record::default()
         };
-        fs::write(spool.join(format!("0_{timeline}")), record.framed()).unwrap();
+        fs::write(
+            spool.join(format!("0_{timeline}")),
+            crate::segment::framed(&record),
+        )
+        .unwrap();
         assert!(ends().is_empty());
 
         let base = spool.join(format!("base_{timeline}_1"));
@@ -387,7 +391,11 @@ mod tests {
             mod_revision: 6,
             ..KeyValue::default()
         });
-        fs::write(spool.join(format!("1_{timeline}")), record.framed()).unwrap();
+        fs::write(
+            spool.join(format!("1_{timeline}")),
+            crate::segment::framed(&record),
+        )
+        .unwrap();
         assert_eq!(ends(), [6]);
     }
 }

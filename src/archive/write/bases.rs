@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_base::text::message;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -16,9 +18,7 @@ use super::snapshot_rate_limit::Pace;
 use super::status::Task;
 use super::upkeep::Upkeep;
 use super::upload_base::{RETRY_AFTER, upload_base};
-use crate::archive::base_schedule::BaseReason;
-use crate::exit::Fatal;
-use crate::text::message;
+use crate::base_schedule::BaseReason;
 
 /// A store that has not accepted the first segment of a watch by then is unavailable.
 const FIRST_UPLOAD_WITHIN: Duration = Duration::from_secs(5);

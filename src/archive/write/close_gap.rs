@@ -8,20 +8,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::ids::{ClusterId, RaftIndex, Revision};
+use etcd_syncer_base::etcd::pb::archivepb::{LeaseTtl, Record};
+use etcd_syncer_base::etcd::pb::storagepb::KeyValue;
+use etcd_syncer_base::time::Timestamp;
+use etcd_syncer_model::ledger::checkpoint::{Checkpoint, StreamRecord};
+use etcd_syncer_model::pipeline::reserved;
+use etcd_syncer_model::snapshot::{self, Contents, DbFile, RevisionChanges};
 
 use super::inventory::Inventory;
 use super::spool_file::StoredSegment;
-use crate::archive::object::{Base, Object, Segment, Timeline};
-use crate::archive::read::{Loader, Replay, Until, events_of};
-use crate::archive::read_error::ReadError;
-use crate::archive::segment;
-use crate::archive::time::Timestamp;
-use crate::etcd::ids::{ClusterId, RaftIndex, Revision};
-use crate::etcd::pb::archivepb::{LeaseTtl, Record};
-use crate::etcd::pb::storagepb::KeyValue;
-use crate::ledger::checkpoint::{Checkpoint, StreamRecord};
-use crate::pipeline::reserved;
-use crate::snapshot::{self, Contents, DbFile, RevisionChanges};
+use crate::object::{Base, Object, Segment, Timeline};
+use crate::read::{Loader, Replay, Until, events_of};
+use crate::read_error::ReadError;
+use crate::segment;
 
 const SEGMENT_BYTES: usize = 4 << 20;
 /// The segments are kept in memory. More of them leave the gap open.
@@ -252,7 +252,7 @@ impl Backlog {
             is_backlog: true,
             ..Record::default()
         };
-        self.frames.extend(record.framed());
+        self.frames.extend(segment::framed(&record));
         self.last = revision;
         if self.frames.len() >= SEGMENT_BYTES {
             self.end_segment()

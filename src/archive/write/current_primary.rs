@@ -4,16 +4,16 @@ use std::path::Path;
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use etcd_syncer_base::etcd::ids::{ClusterId, Revision};
+use etcd_syncer_base::etcd::pb::archivepb::{LeaseList, LeaseTtl};
+use etcd_syncer_base::etcd::pb::storagepb::KeyValue;
+use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_model::pipeline::resolve::AuthState;
 use tokio::time::Instant;
 
 use super::fetch_base::Snapshots;
 use super::watch_position::WatchPosition;
-use crate::archive::range::Head;
-use crate::etcd::ids::{ClusterId, Revision};
-use crate::etcd::pb::archivepb::{LeaseList, LeaseTtl};
-use crate::etcd::pb::storagepb::KeyValue;
-use crate::exit::Fatal;
-use crate::pipeline::resolve::AuthState;
+use crate::range::Head;
 
 #[async_trait]
 pub trait CurrentPrimary: Send + Sync {

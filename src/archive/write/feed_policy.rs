@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::archive::object::Feed;
+use crate::object::Feed;
 
 /// A feed that has not been complete for this long has stopped. Longer than a takeover.
 pub(super) const STOPPED_AFTER: Duration = Duration::from_secs(8);

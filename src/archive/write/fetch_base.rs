@@ -3,19 +3,19 @@
 use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, BufWriter, Seek as _};
 
+use etcd_syncer_base::etcd::ids::{RaftIndex, Revision};
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::{ToMessage, message};
+use etcd_syncer_base::time::{Clock, Timestamp};
+use etcd_syncer_model::pipeline::resolve::AuthState;
+use etcd_syncer_model::snapshot::{self, DatabaseError, DbFile, FileForm};
 use lz4_flex::frame::FrameEncoder;
 use xxhash_rust::xxh3::Xxh3;
 
 use super::close_gap::Seam;
 use super::spool_file::StoredSegment;
-use crate::archive::object::{Base, Object, Timeline};
-use crate::archive::scratch::{Scratch, ScratchFile, check_space};
-use crate::archive::time::{Clock, Timestamp};
-use crate::etcd::ids::{RaftIndex, Revision};
-use crate::exit::{Cause, Fatal};
-use crate::pipeline::resolve::AuthState;
-use crate::snapshot::{self, DatabaseError, DbFile, FileForm};
-use crate::text::{ToMessage, message};
+use crate::object::{Base, Object, Timeline};
+use crate::scratch::{Scratch, ScratchFile, check_space};
 
 /// The primary, as the source of bases.
 #[async_trait::async_trait]

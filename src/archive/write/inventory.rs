@@ -5,18 +5,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_base::text::message;
+use etcd_syncer_base::time::Timestamp;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout};
 
 use super::status::{ArchiveStatus, Task};
-use crate::archive::catalog::Catalog;
-use crate::archive::note::{Note, Origin, Verdict};
-use crate::archive::object::{Content, Object, Segment, Tag, Timeline};
-use crate::archive::read_error::{Obstacle, ReadError};
-use crate::archive::store::{Store, Tail};
-use crate::archive::time::Timestamp;
-use crate::exit::Fatal;
-use crate::text::message;
+use crate::catalog::Catalog;
+use crate::note::{Note, Origin, Verdict};
+use crate::object::{Content, Object, Segment, Tag, Timeline};
+use crate::read_error::{Obstacle, ReadError};
+use crate::store::{Store, Tail};
 
 /// A longer listing takes more requests, and is repeated less often.
 const LIST_TAIL_AFTER_MIN: Duration = Duration::from_secs(10);

@@ -3,17 +3,17 @@
 
 use std::collections::BTreeSet;
 
+use etcd_syncer_base::exit::Fatal;
 use tokio::time::timeout;
 
 use super::archiver::Archiver;
 use super::feed_policy::STOPPED_AFTER;
 use super::recording::Recording;
-use crate::archive::catalog::Catalog;
-use crate::archive::object::Timeline;
-use crate::archive::range::Range;
-use crate::archive::read::is_same_history;
-use crate::archive::read_error::ReadError;
-use crate::exit::Fatal;
+use crate::catalog::Catalog;
+use crate::object::Timeline;
+use crate::range::Range;
+use crate::read::is_same_history;
+use crate::read_error::ReadError;
 
 pub(super) struct Joiner<'a> {
     archiver: &'a Archiver,

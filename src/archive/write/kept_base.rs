@@ -8,13 +8,13 @@ use std::io::{self, Seek as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
+use etcd_syncer_base::time::Timestamp;
+use etcd_syncer_net::service_files::{self, remove_if_present};
 use itertools::Itertools as _;
 
 use super::fetch_base::Snapshot;
-use crate::archive::object::Timeline;
-use crate::archive::scratch::check_space;
-use crate::archive::time::Timestamp;
-use crate::service_files::{self, remove_if_present};
+use crate::object::Timeline;
+use crate::scratch::check_space;
 
 const PARTIAL: &str = "base.partial";
 
@@ -103,14 +103,15 @@ fn copy(mut source: &File, path: &Path) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use etcd_syncer_base::etcd::ids::ClusterId;
+
     use super::*;
-    use crate::etcd::ids::ClusterId;
 
     #[test]
     fn the_file_of_an_earlier_process_is_found_and_replaced() {
         let stored = concat!(
             env!("CARGO_MANIFEST_DIR"),
-            "/fixtures/polled-users/latest.db"
+            "/../../fixtures/polled-users/latest.db"
         );
         let directory = tempfile::tempdir().unwrap();
         let directory = directory.path();

@@ -1,14 +1,15 @@
 //! Gives a timeline its place in a history: joins it with the other recordings of its cluster, and
 //! links their group to its predecessor. Needs no primary. IO.
 
+use etcd_syncer_base::exit::Fatal;
+
 use super::archiver::Archiver;
 use super::join_timelines::Joiner;
 use super::recording::Recording;
-use crate::archive::note::{Note, Origin};
-use crate::archive::object::{Base, Object, Timeline};
-use crate::archive::range::Range;
-use crate::archive::read::find_origin;
-use crate::exit::Fatal;
+use crate::note::{Note, Origin};
+use crate::object::{Base, Object, Timeline};
+use crate::range::Range;
+use crate::read::find_origin;
 
 pub(super) struct Linker<'a> {
     archiver: &'a Archiver,

@@ -2,13 +2,13 @@
 
 use std::fs::File;
 
+use etcd_syncer_base::etcd::ids::{ClusterId, MemberId, RaftIndex, Revision};
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_net::client::Cluster;
 use futures_util::future::join_all;
 
 use super::fetch_base::{Applied, SnapshotMember, Snapshots};
-use crate::archive::range::Head;
-use crate::client::Cluster;
-use crate::etcd::ids::{ClusterId, MemberId, RaftIndex, Revision};
-use crate::exit::{Cause, Fatal};
+use crate::range::Head;
 
 pub struct LivePrimary {
     /// Creates a client with the primary's current endpoints.

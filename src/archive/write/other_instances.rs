@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::archive::object::Timeline;
-use crate::archive::range::Head;
-use crate::archive::time::SEGMENT_STEP_MAX;
+use crate::object::Timeline;
+use crate::range::Head;
+use crate::segment_timing::SEGMENT_STEP_MAX;
 
 /// After a write, the recording instance has this long to store a segment. It includes the time in
 /// which that instance changes its feed.
@@ -87,8 +87,9 @@ impl OtherInstances {
 
 #[cfg(test)]
 mod tests {
+    use etcd_syncer_base::etcd::ids::{ClusterId, RaftIndex, Revision};
+
     use super::*;
-    use crate::etcd::ids::{ClusterId, RaftIndex, Revision};
 
     fn head(revision: i64) -> Head {
         Head {

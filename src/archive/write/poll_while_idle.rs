@@ -4,6 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_syncer_base::etcd::ids::ClusterId;
+use etcd_syncer_base::exit::Fatal;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -11,11 +13,9 @@ use super::archiver::Archiver;
 use super::current_primary::CurrentPrimary;
 use super::other_instances::{OtherInstances, Sighting};
 use super::status::Task;
-use crate::archive::object::{Object, Segment};
-use crate::archive::range::Head;
-use crate::archive::time::SEGMENT_STEP_MAX;
-use crate::etcd::ids::ClusterId;
-use crate::exit::Fatal;
+use crate::object::{Object, Segment};
+use crate::range::Head;
+use crate::segment_timing::SEGMENT_STEP_MAX;
 
 const POLL_EVERY: Duration = Duration::from_secs(3);
 /// A store that hangs must not keep the primary from being polled.

@@ -2,6 +2,12 @@
 
 use std::sync::Arc;
 
+use etcd_syncer_base::etcd::fingerprint::Fingerprint;
+use etcd_syncer_base::etcd::ids::MemberId;
+use etcd_syncer_base::etcd::log_position::LogPosition;
+use etcd_syncer_base::etcd::pb::{archivepb, raftpb};
+use etcd_syncer_base::time::Timestamp;
+use etcd_syncer_model::pipeline::{CommittedEntry, VersionRange};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -9,14 +15,8 @@ use super::archiver::Archiver;
 use super::fetch_base::Snapshots;
 use super::recording::{Progress, Recording};
 use super::spool_file::Origin;
-use crate::archive::object::{Timeline, are_known};
-use crate::archive::read::CONFIRMED_WITHIN;
-use crate::archive::time::Timestamp;
-use crate::etcd::fingerprint::Fingerprint;
-use crate::etcd::ids::MemberId;
-use crate::etcd::log_position::LogPosition;
-use crate::etcd::pb::{archivepb, raftpb};
-use crate::pipeline::{CommittedEntry, VersionRange};
+use crate::object::{Timeline, are_known};
+use crate::read::CONFIRMED_WITHIN;
 
 /// Where a log comes from.
 pub struct LogSource {

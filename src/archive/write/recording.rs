@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
+use etcd_syncer_base::etcd::ids::MemberId;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::current_primary::PolledUsers;
 use super::fetch_base::Snapshots;
-use crate::archive::object::Timeline;
-use crate::etcd::ids::MemberId;
+use crate::object::Timeline;
 
 #[derive(Clone)]
 pub(super) struct Recording {

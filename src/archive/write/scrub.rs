@@ -7,8 +7,8 @@ use itertools::Itertools as _;
 use tokio::time::sleep;
 
 use super::inventory::Inventory;
-use crate::archive::object::{Content, Object};
-use crate::archive::read_error::Obstacle;
+use crate::object::{Content, Object};
+use crate::read_error::Obstacle;
 
 /// An instance that keeps crashing does not download the archive each time.
 const START_AFTER: Duration = Duration::from_secs(300);

@@ -9,17 +9,18 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_syncer_base::etcd::pb::archivepb::Record;
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::{ToMessage, message};
+use etcd_syncer_base::time::Timestamp;
+use etcd_syncer_net::service_files;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 use super::spool_file::{Origin, SpoolFile};
 use super::status::{ArchiveStatus, Task};
-use crate::archive::object::Feed;
-use crate::archive::time::Timestamp;
-use crate::etcd::pb::archivepb::Record;
-use crate::exit::{Cause, Fatal};
-use crate::service_files;
-use crate::text::{ToMessage, message};
+use crate::object::Feed;
+use crate::segment;
 
 const FILE_BYTES_MAX: u64 = 4 << 20;
 /// The limit for records that wait for the thread.
@@ -231,15 +232,18 @@ impl Files {
             .take()
             .map_or_else(|| self.create(origin, time, now), Ok)?;
         let open = lane.open.insert(open);
-        if !continues || record.last() != record.after || record.listed_leases.is_some() {
+        if !continues
+            || segment::last_index(record) != record.after
+            || record.listed_leases.is_some()
+        {
             open.due = now;
         }
-        let frame = record.framed();
+        let frame = segment::framed(record);
         open.file.write_all(&frame)?;
         open.name.bytes += frame.len() as u64;
         lane.end = Some(LaneEnd {
             origin,
-            index: record.last(),
+            index: segment::last_index(record),
         });
         if is_step {
             self.close(lane.open.take())?;

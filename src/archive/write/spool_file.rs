@@ -4,17 +4,17 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::ids::RaftIndex;
+use etcd_syncer_base::etcd::pb::archivepb::Record;
+use etcd_syncer_base::time::Timestamp;
+use etcd_syncer_model::pipeline::VersionRange;
+use etcd_syncer_model::pipeline::entry::{self, Committed, Op};
+use etcd_syncer_model::pipeline::resolve::may_change_data;
 use itertools::Itertools as _;
 use prost::Message as _;
 
-use crate::archive::object::{Object, Segment, Timeline, parse_versions};
-use crate::archive::segment;
-use crate::archive::time::Timestamp;
-use crate::etcd::ids::RaftIndex;
-use crate::etcd::pb::archivepb::Record;
-use crate::pipeline::VersionRange;
-use crate::pipeline::entry::{self, Committed, Op};
-use crate::pipeline::resolve::may_change_data;
+use crate::object::{Object, Segment, Timeline, parse_versions};
+use crate::segment;
 
 /// What all records of a file have in common.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -137,7 +137,7 @@ impl SpoolFile {
         Ok(Some(Segment {
             after: RaftIndex(Record::decode(first.clone())?.after),
             time: Timestamp(last.time),
-            last: RaftIndex(last.last()),
+            last: RaftIndex(segment::last_index(&last)),
             versions: self.origin.versions,
         }))
     }

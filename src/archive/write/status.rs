@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use etcd_syncer_base::text::{Message, ToMessage};
+use etcd_syncer_base::time::Timestamp;
 use tokio::sync::watch;
 
-use crate::archive::object::{Feed, Timeline};
-use crate::archive::time::Timestamp;
-use crate::text::{Message, ToMessage};
+use crate::object::{Feed, Timeline};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Task {

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_syncer_base::etcd::ids::ClusterId;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
@@ -19,8 +20,7 @@ use super::recording::Recording;
 use super::status::Task;
 use super::watch_position::WatchPosition;
 use super::watch_recorder::WatchRecorder;
-use crate::archive::object::{Base, Feed, Object};
-use crate::etcd::ids::ClusterId;
+use crate::object::{Base, Feed, Object};
 
 const CHOOSE_EVERY: Duration = Duration::from_millis(500);
 /// A log that is silent for this long starts the lookout, whose findings are then ready in time.

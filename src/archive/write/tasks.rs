@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use etcd_syncer_base::exit::{Cause, Fatal};
 use tokio::runtime::Builder;
 use tokio::time::sleep;
 
@@ -11,7 +12,6 @@ use super::status::Task;
 use super::supervisor::Supervisor;
 use super::upload_base::upload_kept_bases;
 use super::verifier::Verifier;
-use crate::exit::{Cause, Fatal};
 
 /// Runs the tasks, which compress and hash, on a thread that replication does not use.
 pub fn start(archiver: &Arc<Archiver>) -> Result<(), Fatal> {

@@ -3,6 +3,9 @@
 
 use std::time::Duration;
 
+use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_base::text::message;
+use etcd_syncer_net::backoff::Backoff;
 use itertools::Itertools as _;
 use tokio::time::{Instant, timeout_at};
 
@@ -11,14 +14,11 @@ use super::inventory::Inventory;
 use super::link_timelines::Linker;
 use super::recording::Recording;
 use super::status::Task;
-use crate::archive::note::{Course, Link, Note, Origin, Verdict};
-use crate::archive::object::{Base, Object, Segment, Timeline};
-use crate::archive::read::{CONFIRMED_WITHIN, compare_with_log, differs};
-use crate::archive::read_error::ReadError;
-use crate::archive::retention::Retention;
-use crate::etcd::backoff::Backoff;
-use crate::exit::Fatal;
-use crate::text::message;
+use crate::note::{Course, Link, Note, Origin, Verdict};
+use crate::object::{Base, Object, Segment, Timeline};
+use crate::read::{CONFIRMED_WITHIN, compare_with_log, differs};
+use crate::read_error::ReadError;
+use crate::retention::Retention;
 
 const RETRY_AFTER_MIN: Duration = Duration::from_secs(2);
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(60);

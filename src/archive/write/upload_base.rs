@@ -3,6 +3,8 @@
 use std::io::ErrorKind;
 use std::time::Duration;
 
+use etcd_syncer_base::exit::Fatal;
+
 use super::archiver::Archiver;
 use super::close_gap;
 use super::fetch_base::{BaseError, Description, Fetched};
@@ -11,8 +13,7 @@ use super::kept_base::KeptBase;
 use super::link_timelines::Linker;
 use super::spool_file::StoredSegment;
 use super::status::Task;
-use crate::archive::base_schedule::BaseReason;
-use crate::exit::Fatal;
+use crate::base_schedule::BaseReason;
 
 pub(super) const RETRY_AFTER: Duration = Duration::from_secs(4);
 /// Later bases wait for the link of a kept base, so a lasting error must not block them.

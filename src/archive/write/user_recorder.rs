@@ -3,6 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_syncer_base::etcd::pb::archivepb::Users;
+use etcd_syncer_base::text::message;
+use etcd_syncer_model::pipeline::resolve::AuthState;
 use prost::Message as _;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -12,10 +15,7 @@ use super::archiver::Archiver;
 use super::current_primary::{CurrentPrimary, PolledUsers};
 use super::recording::Recording;
 use super::status::Task;
-use crate::archive::users::ArchivedUsers;
-use crate::etcd::pb::archivepb::Users;
-use crate::pipeline::resolve::AuthState;
-use crate::text::message;
+use crate::users::ArchivedUsers;
 
 /// Unchanged users are repeated at this rate. Readers then know how current the users are, and
 /// find them near the end of the timeline.

@@ -4,6 +4,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_base::text::message;
+use etcd_syncer_base::time::Timestamp;
+use etcd_syncer_net::backoff::Backoff;
 use futures_util::future::OptionFuture;
 use itertools::Itertools as _;
 use tokio::time::sleep;
@@ -11,15 +15,11 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::inventory::Inventory;
 use super::status::{Restorable, Task};
-use crate::archive::note::{Note, Origin};
-use crate::archive::object::{Base, Object, Segment};
-use crate::archive::range::Range;
-use crate::archive::read::{Loader, Replay, Until};
-use crate::archive::read_error::{Obstacle, ReadError};
-use crate::archive::time::Timestamp;
-use crate::etcd::backoff::Backoff;
-use crate::exit::Fatal;
-use crate::text::message;
+use crate::note::{Note, Origin};
+use crate::object::{Base, Object, Segment};
+use crate::range::Range;
+use crate::read::{Loader, Replay, Until};
+use crate::read_error::{Obstacle, ReadError};
 
 const RETRY_AFTER_MIN: Duration = Duration::from_secs(2);
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(60);

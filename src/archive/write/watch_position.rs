@@ -7,14 +7,14 @@ use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
+use etcd_syncer_base::etcd::ids::Revision;
+use etcd_syncer_base::etcd::pb::storagepb::KeyValue;
+use etcd_syncer_net::service_files;
 use prost::Message as _;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::archive::object::Timeline;
-use crate::etcd::ids::Revision;
-use crate::etcd::pb::storagepb::KeyValue;
-use crate::service_files;
+use crate::object::Timeline;
 
 const FILE: &str = "watch-position.json";
 

@@ -5,6 +5,11 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_syncer_base::etcd::pb::archivepb::{LeaseTtl, Record};
+use etcd_syncer_base::etcd::pb::storagepb::KeyValue;
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::message;
+use etcd_syncer_net::backoff::Backoff;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
@@ -15,13 +20,8 @@ use super::spool_file::Origin;
 use super::status::Task;
 use super::user_recorder::UserRecorder;
 use super::watch_position::{WatchPosition, digest_of};
-use crate::archive::object::Timeline;
-use crate::archive::read::by_revision;
-use crate::etcd::backoff::Backoff;
-use crate::etcd::pb::archivepb::{LeaseTtl, Record};
-use crate::etcd::pb::storagepb::KeyValue;
-use crate::exit::{Cause, Fatal};
-use crate::text::message;
+use crate::object::Timeline;
+use crate::read::by_revision;
 
 const RETRY_AFTER_MIN: Duration = Duration::from_millis(200);
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(5);

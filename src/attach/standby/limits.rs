@@ -12,17 +12,17 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use etcd_client::{Error, GetOptions};
+use etcd_syncer_base::etcd::ids::MemberId;
+use etcd_syncer_base::etcd::member::Member;
+use etcd_syncer_net::client::auth_session::AuthSession;
+use etcd_syncer_net::client::{Cluster, ClusterOptions, Role};
+use etcd_syncer_net::peer::member_flags::Flags;
+use etcd_syncer_replica::standby::Space;
 use futures_util::future::join_all;
 use itertools::Itertools as _;
 
-use crate::client::{Cluster, ClusterOptions, Role};
-use crate::command::attach::check_rules::{QUOTA_BYTES, REQUEST_BYTES};
-use crate::command::attach::primary::RESPONSE_TIMEOUT;
-use crate::etcd::auth_session::AuthSession;
-use crate::etcd::ids::MemberId;
-use crate::etcd::member::Member;
-use crate::peer::member_flags::Flags;
-use crate::standby::Space;
+use crate::check_rules::{QUOTA_BYTES, REQUEST_BYTES};
+use crate::primary::RESPONSE_TIMEOUT;
 
 /// etcd's `grpcOverheadBytes`: how much a message may exceed `--max-request-bytes`.
 const OVERHEAD_BYTES: u64 = 512 << 10;
@@ -80,7 +80,7 @@ pub(super) async fn of(
 }
 
 /// The `--max-request-bytes` at each of the cluster's endpoints that responds.
-pub(in crate::command) async fn request_limits_at_endpoints(cluster: &Cluster) -> Vec<u64> {
+pub async fn request_limits_at_endpoints(cluster: &Cluster) -> Vec<u64> {
     let queries = cluster.endpoints().iter().map(|url| async {
         let member = connect_member(url, cluster.session()).await?;
         Some(query_limits(&member, url).await?.request_bytes)

@@ -1,16 +1,16 @@
 //! The check of `attach` for ordered writes: tests the standby's peer port if it is configured, and
 //! otherwise suggests configuring it.
 
+use etcd_syncer_base::etcd::member::Member;
+use etcd_syncer_base::etcd::url::canonical;
+use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_base::text::{Message, message, shell_word};
+use etcd_syncer_config::{ClusterConfig, Config};
+use etcd_syncer_replica::standby::PeerPort;
+use etcd_syncer_replica::{Contact, RevisionMode};
 use itertools::Itertools as _;
 
-use crate::command::attach::checklist::{Checklist, joined};
-use crate::config::{ClusterConfig, Config};
-use crate::etcd::member::Member;
-use crate::etcd::url::canonical;
-use crate::exit::Fatal;
-use crate::replica::{Contact, RevisionMode};
-use crate::standby::PeerPort;
-use crate::text::{Message, message, shell_word};
+use crate::checklist::{Checklist, joined};
 
 const WHAT: &str = "ordered writes";
 const REACH_PEER_PORT: &str = "open the standby's peer port to this host. With TLS, \

@@ -1,14 +1,17 @@
 //! The checks of `attach` that announce what the stream does outside its keys: to users, roles,
 //! auth and the history of other clients.
 
-use crate::client::{Failure, Role};
-use crate::command::attach::checklist::Checklist;
-use crate::config::{ClusterConfig, Config};
-use crate::etcd::ids::ClusterId;
-use crate::pipeline::plan::CompactionPolicy;
-use crate::pipeline::plan::auth::{Name, Store, UserSelection, list_of_names, names_of};
-use crate::replica::Tenancy;
-use crate::standby::{Auth as _, EtcdStandby, read_users};
+use etcd_syncer_base::etcd::ids::ClusterId;
+use etcd_syncer_config::{ClusterConfig, Config};
+use etcd_syncer_model::pipeline::plan::CompactionPolicy;
+use etcd_syncer_model::pipeline::plan::auth::{
+    Name, Store, UserSelection, list_of_names, names_of,
+};
+use etcd_syncer_net::client::{Failure, Role};
+use etcd_syncer_replica::Tenancy;
+use etcd_syncer_replica::standby::{Auth as _, EtcdStandby, read_users};
+
+use crate::checklist::Checklist;
 
 const ALL_USERS: &str = "every user and role of the primary is copied, unless its name is taken, \
                          and its permissions then apply to the keys of the standby's other clients";

@@ -36,7 +36,7 @@ impl Member {
 }
 
 /// Deserializes a list that may be `null`, as Go encodes a nil slice.
-pub(crate) fn list<'de, D, T>(deserializer: D) -> Result<Vec<T>, D::Error>
+pub fn list<'de, D, T>(deserializer: D) -> Result<Vec<T>, D::Error>
 where
     D: Deserializer<'de>,
     T: Deserialize<'de>,

@@ -223,7 +223,7 @@ impl Membership {
 
 impl MemberChange {
     /// The equivalent change for raft-rs; `None` if raft's configuration does not change.
-    pub(crate) fn for_raft(&self) -> Option<eraftpb::ConfChange> {
+    pub fn for_raft(&self) -> Option<eraftpb::ConfChange> {
         let (change_type, id) = match self {
             Self::Added(member) if member.is_learner => {
                 (eraftpb::ConfChangeType::AddLearnerNode, member.id)
@@ -268,7 +268,7 @@ impl fmt::Display for MemberChange {
 
 /// Checks that an etcd cluster can have this configuration. raft-rs panics on some invalid ones,
 /// and etcd never uses joint consensus.
-pub(crate) fn check(group: &eraftpb::ConfState) -> Result<(), &'static str> {
+pub fn check(group: &eraftpb::ConfState) -> Result<(), &'static str> {
     let mut seen = BTreeSet::new();
     let all = group.voters.iter().chain(&group.learners);
     let is_joint = !group.voters_outgoing.is_empty() || !group.learners_next.is_empty();

@@ -1,10 +1,11 @@
-//! The protobuf types generated from `proto/`, and `Debug` implementations that redact values and
-//! secrets.
+//! The protobuf types generated from `proto/`, their few methods, and `Debug` implementations that
+//! redact values and secrets.
 //!
 //! The `Debug` output of a put, a comparison, a log entry or a password request never contains the
 //! value, payload, password or hash, at most its length.
 
 use std::fmt;
+use std::time::{Duration, UNIX_EPOCH};
 
 macro_rules! generated {
     ($name:ident, $doc:literal) => {
@@ -75,3 +76,26 @@ impl fmt::Debug for etcdpb::Compare {
         shown.field("range_end", &self.range_end).finish()
     }
 }
+
+impl raftpb::Message {
+    /// The index of an append's last entry or, if it has no entries, the preceding index.
+    pub fn last_index(&self) -> u64 {
+        self.entries.last().map_or(self.index, |entry| entry.index)
+    }
+
+    pub fn snapshot_metadata(&self) -> Option<&raftpb::SnapshotMetadata> {
+        self.snapshot.as_ref()?.metadata.as_ref()
+    }
+}
+
+impl fmt::Display for checkpointpb::Holder {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // An out-of-range time is shown as the Unix epoch.
+        let since = UNIX_EPOCH.checked_add(Duration::from_secs(self.since));
+        let since = humantime::format_rfc3339_seconds(since.unwrap_or(UNIX_EPOCH));
+        write!(f, "since {since} by {}", self.url)
+    }
+}
+
+// prost does not derive `Eq` for a message with a repeated message field.
+impl Eq for checkpointpb::ZooKeeper {}

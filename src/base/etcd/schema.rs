@@ -8,7 +8,7 @@ use super::wire::{Wire, WireError, WireFields};
 
 /// The fields of a message.
 #[derive(Debug)]
-pub(crate) struct Schema(&'static [Field]);
+pub struct Schema(&'static [Field]);
 
 /// A field's number, name and type.
 type Field = (u64, &'static str, Form);
@@ -52,7 +52,7 @@ pub enum SchemaError {
 
 /// Maximum nesting depth; each level of a Txn counts twice. etcd accepts 129 levels unless
 /// `--max-txn-ops` is raised. Recursion to this depth must fit a thread's stack.
-pub(crate) const DEPTH_MAX: usize = 300;
+pub const DEPTH_MAX: usize = 300;
 
 include!(concat!(env!("OUT_DIR"), "/schema.rs"));
 
@@ -60,7 +60,7 @@ impl Schema {
     /// Checks every field of a message, which errors call `name`. There is no depth limit, so the
     /// schema must be shallow. Malformed data anywhere takes precedence over an unknown field,
     /// because it does not indicate a newer etcd version.
-    pub(crate) fn check(&self, name: &str, bytes: &[u8]) -> Result<(), SchemaError> {
+    pub fn check(&self, name: &str, bytes: &[u8]) -> Result<(), SchemaError> {
         let mut walk = Walk::of(name);
         walk.check(self, bytes)?;
         walk.unknown.map_or(Ok(()), Err)
@@ -68,7 +68,7 @@ impl Schema {
 
     /// Returns the request without the parts that members ignore, or None if it has none. Fails on
     /// malformed data, and on an unknown top-level field, which no client can cause.
-    pub(crate) fn strip_ignored(
+    pub fn strip_ignored(
         &self,
         name: &str,
         bytes: &[u8],

@@ -74,6 +74,33 @@ impl fmt::Display for Version {
     }
 }
 
+/// The latest patch of each minor version whose rules the resolver knows.
+pub const LAST_KNOWN: [Version; 4] = [
+    Version::new(3, 4, 45),
+    Version::new(3, 5, 37),
+    Version::new(3, 6, 18),
+    Version::new(3, 7, 5),
+];
+
+impl Version {
+    /// The latest patch of this minor version whose rules are known; `None` for a pre-release.
+    #[must_use]
+    pub fn last_known(self) -> Option<Self> {
+        let mut known = LAST_KNOWN.into_iter();
+        let known = known.find(|known| known.major_minor() == self.major_minor());
+        known.filter(|_| !self.is_prerelease())
+    }
+
+    /// True for a patch version that is newer than the known rules. It is assumed to apply entries
+    /// like the latest known patch of its minor version.
+    #[must_use]
+    pub fn is_beyond_known(self) -> bool {
+        LAST_KNOWN
+            .iter()
+            .any(|known| known.minor == self.minor && *known < self)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

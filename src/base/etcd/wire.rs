@@ -4,7 +4,7 @@
 //! Protobuf groups are not supported: etcd's messages have none.
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Wire<'a> {
+pub enum Wire<'a> {
     /// A number, an enum or a bool.
     Varint(u64),
     /// A string, bytes, a nested message or packed numbers.
@@ -28,17 +28,17 @@ pub enum WireError {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct WireFields<'a> {
+pub struct WireFields<'a> {
     rest: &'a [u8],
 }
 
 impl<'a> WireFields<'a> {
-    pub(crate) fn of(bytes: &'a [u8]) -> Self {
+    pub fn of(bytes: &'a [u8]) -> Self {
         Self { rest: bytes }
     }
 
     /// The next field's number and value; None at the end.
-    pub(crate) fn next(&mut self) -> Result<Option<(u64, Wire<'a>)>, WireError> {
+    pub fn next(&mut self) -> Result<Option<(u64, Wire<'a>)>, WireError> {
         if self.rest.is_empty() {
             return Ok(None);
         }
@@ -69,7 +69,7 @@ impl<'a> WireFields<'a> {
         Ok(())
     }
 
-    pub(crate) fn rest_bytes(&self) -> usize {
+    pub fn rest_bytes(&self) -> usize {
         self.rest.len()
     }
 

@@ -15,7 +15,8 @@ use super::escape::HINT_PREFIX;
 ///
 /// A message or an error interpolated in a format string becomes plain text and loses its hints,
 /// its commands and its identifier, so pass it as a separate value.
-macro_rules! message {
+#[macro_export]
+macro_rules! build_message {
     (@into $message:ident;) => {};
     (@into $message:ident; hint = $($rest:tt)+) => {
         $message.start_hint();
@@ -35,7 +36,7 @@ macro_rules! message {
         message
     }};
 }
-pub(crate) use message;
+pub use build_message as message;
 
 /// A message is displayed and serialized as one line, in which each command is enclosed in
 /// backticks.

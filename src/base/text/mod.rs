@@ -9,11 +9,11 @@ mod command;
 mod duration;
 mod escape;
 mod message;
+pub mod plural;
 mod several_servers;
 
 pub use command::{Command, Side, Target};
 pub use duration::parse_duration;
 pub use escape::{Escape, printable, shell_word, unescape};
-pub(crate) use message::message;
-pub use message::{Message, ToMessage};
+pub use message::{Message, ToMessage, message};
 pub use several_servers::{SharedError, by_cause, join_by_cause, join_failures};

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::io::Write;
 use std::path::PathBuf;
 
+use etcd_syncer_base::text::{ToMessage as _, printable};
+use etcd_syncer_model::pipeline::resolve::{Digest, DigestKey};
+use etcd_syncer_model::snapshot::{self, LiveKey};
 use serde_json::json;
 
 use super::Stop;
 use super::items::{self, Database, Fields, HIDDEN, Item, Show};
-use crate::pipeline::resolve::{Digest, DigestKey};
-use crate::snapshot::{self, LiveKey};
-use crate::text::{ToMessage as _, printable};
 
 /// Options of `dump diff`.
 #[derive(Debug, clap::Args)]

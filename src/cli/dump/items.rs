@@ -4,15 +4,14 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use etcd_syncer_base::etcd::ids::{LeaseId, MemberId};
+use etcd_syncer_base::etcd::member::Member;
+use etcd_syncer_base::etcd::secret::Secret;
+use etcd_syncer_base::text::{Escape as _, Message, ToMessage as _, message};
+use etcd_syncer_model::pipeline::resolve::{Login, Password, Permission, User};
+use etcd_syncer_model::snapshot::bbolt::BboltError;
+use etcd_syncer_model::snapshot::{self, Contents, DbFile, FileForm, LiveKey};
 use serde_json::{Map, Value, json};
-
-use crate::etcd::ids::{LeaseId, MemberId};
-use crate::etcd::member::Member;
-use crate::etcd::secret::Secret;
-use crate::pipeline::resolve::{Login, Password, Permission, User};
-use crate::snapshot::bbolt::BboltError;
-use crate::snapshot::{self, Contents, DbFile, FileForm, LiveKey};
-use crate::text::{Escape as _, Message, ToMessage as _, message};
 
 /// What may be shown.
 #[derive(Clone, Copy, Debug, Default, clap::Args)]

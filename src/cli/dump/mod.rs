@@ -10,8 +10,8 @@ mod wal_entries;
 
 use std::io::{BufWriter, Write};
 
-use crate::exit::{Cause, Exit, Fatal};
-use crate::text::{Message, ToMessage};
+use etcd_syncer_base::exit::{Cause, Exit, Fatal};
+use etcd_syncer_base::text::{Message, ToMessage};
 
 /// What to dump.
 #[derive(Debug, clap::Subcommand)]

@@ -2,16 +2,16 @@
 //! included only on request.
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::ids::{LeaseId, MemberId};
+use etcd_syncer_base::etcd::pb::etcdpb::compare::TargetUnion;
+use etcd_syncer_base::etcd::pb::etcdpb::request_op::Request;
+use etcd_syncer_base::etcd::pb::etcdpb::{Compare, Permission, PutRequest, RequestOp, TxnRequest};
+use etcd_syncer_base::etcd::pb::raftpb::ConfChange;
+use etcd_syncer_base::etcd::range::KeyRange;
+use etcd_syncer_model::pipeline::entry::Op;
 use serde_json::{Value, json};
 
 use super::items::{Fields, HIDDEN, Show, fields, text};
-use crate::etcd::ids::{LeaseId, MemberId};
-use crate::etcd::pb::etcdpb::compare::TargetUnion;
-use crate::etcd::pb::etcdpb::request_op::Request;
-use crate::etcd::pb::etcdpb::{Compare, Permission, PutRequest, RequestOp, TxnRequest};
-use crate::etcd::pb::raftpb::ConfChange;
-use crate::etcd::range::KeyRange;
-use crate::pipeline::entry::Op;
 
 /// A key range as JSON.
 pub(super) fn range(range: &KeyRange) -> Value {

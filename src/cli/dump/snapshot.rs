@@ -3,12 +3,12 @@
 use std::io::Write;
 use std::path::PathBuf;
 
+use etcd_syncer_base::text::printable;
+use etcd_syncer_model::snapshot::{self, FileForm};
 use serde_json::{Value, json};
 
 use super::Stop;
 use super::items::{self, Database, Fields, Show};
-use crate::snapshot::{self, FileForm};
-use crate::text::printable;
 
 /// Options of `dump snapshot`.
 #[derive(Debug, clap::Args)]

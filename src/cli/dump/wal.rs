@@ -3,22 +3,22 @@
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
+use etcd_syncer_base::etcd::ids::RaftIndex;
+use etcd_syncer_base::etcd::version::Version;
+use etcd_syncer_base::etcd::wal::{self, Directory, Wal, WalEnd};
+use etcd_syncer_base::text::{Message, ToMessage as _, message};
+use etcd_syncer_model::pipeline::entry::Committed;
+use etcd_syncer_model::pipeline::resolve::{
+    DEFAULT_LEASE_TTL_MIN, DigestKey, Position, PrimaryState, ResolverSettings, Rules,
+};
+use etcd_syncer_model::snapshot;
+use etcd_syncer_source::files::offline::{self, ComparedKeys, OfflineResolver};
+use etcd_syncer_source::raft::learner::{Membership, conf_state_to_raft};
 use serde_json::{Value, json};
 
 use super::Stop;
 use super::items::Database;
 use super::wal_entries::{Lines, Listing};
-use crate::etcd::ids::RaftIndex;
-use crate::etcd::version::Version;
-use crate::etcd::wal::{self, Directory, Wal, WalEnd};
-use crate::pipeline::entry::Committed;
-use crate::pipeline::resolve::{
-    DEFAULT_LEASE_TTL_MIN, DigestKey, Position, PrimaryState, ResolverSettings, Rules,
-};
-use crate::snapshot;
-use crate::source::files::offline::{self, ComparedKeys, OfflineResolver};
-use crate::source::raft::learner::{Membership, conf_state_to_raft};
-use crate::text::{Message, ToMessage as _, message};
 
 /// Options of `dump wal`.
 #[derive(Debug, clap::Args)]
@@ -28,7 +28,7 @@ pub(in crate::cli) struct Args {
     dir: PathBuf,
     /// Evaluate the effect of each entry as this etcd version (such as 3.5.33) applies it, starting
     /// from the first entry or from --state. A captured log records the version.
-    #[arg(long, value_name = "VERSION", value_parser = crate::cli::replay::version)]
+    #[arg(long, value_name = "VERSION", value_parser = etcd_syncer_command::value_parsers::version)]
     etcd_version: Option<Version>,
     /// Evaluate the entries that follow this database: a saved snapshot, a database file, or the
     /// data directory of a stopped member.

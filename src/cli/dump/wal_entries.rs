@@ -3,16 +3,15 @@
 use std::collections::BTreeMap;
 use std::io::Write;
 
+use etcd_syncer_base::etcd::ids::RaftIndex;
+use etcd_syncer_model::pipeline::entry::{self, Committed};
+use etcd_syncer_model::pipeline::resolve::{EntryOutcome, Resolved};
+use etcd_syncer_source::files::offline::{self, OfflineResolver};
+use etcd_syncer_source::raft::learner::Membership;
 use serde_json::{Value, json};
 
-use super::Stop;
 use super::items::{Fields, Show, text};
-use super::request_fields;
-use crate::etcd::ids::RaftIndex;
-use crate::pipeline::entry::{self, Committed};
-use crate::pipeline::resolve::{EntryOutcome, Resolved};
-use crate::source::files::offline::{self, OfflineResolver};
-use crate::source::raft::learner::Membership;
+use super::{Stop, request_fields};
 
 /// Which entries are printed, and how.
 #[derive(Debug, clap::Args)]

@@ -1,27 +1,28 @@
 //! The arguments and report of `etcd-syncer seed`, including the commands that it suggests next.
 
+pub mod write_seed;
+
 use std::io::{self, Write};
 use std::path::PathBuf;
 
-use itertools::Itertools as _;
-
-use super::initial_cluster::{self, member, restore_commands};
-use super::output;
-use super::parse::Sources;
-use super::replay::cluster;
-use super::sites::{Pair, ToSite};
-use crate::client::log_if_slow;
-use crate::command::archive::InitialMember;
-use crate::command::seed::{SeedOptions, SeedReport, SeedSource};
-use crate::config::{
+use etcd_syncer_base::command_hints::{ConnectionFlags, Connections};
+use etcd_syncer_base::etcd::ids::ClusterId;
+use etcd_syncer_base::etcd::url::with_port_offset;
+use etcd_syncer_base::exit::{Cause, Exit, Fatal};
+use etcd_syncer_base::text::plural::pluralize;
+use etcd_syncer_base::text::{Command, Message, message};
+use etcd_syncer_command::initial_cluster::{self, InitialMember, member, restore_commands};
+use etcd_syncer_command::option_sources::Sources;
+use etcd_syncer_command::output;
+use etcd_syncer_command::sites::direction::{Pair, ToSite};
+use etcd_syncer_command::value_parsers::cluster;
+use etcd_syncer_config::{
     AUTO, CLIENT_URLS, PEER_URLS, PrimaryArgs, SourceKind, SourceName, StreamName, TlsArgs, Urls,
 };
-use crate::etcd::command_hints::{ConnectionFlags, Connections};
-use crate::etcd::ids::ClusterId;
-use crate::etcd::plural::pluralize;
-use crate::etcd::url::with_port_offset;
-use crate::exit::{Cause, Exit, Fatal};
-use crate::text::{Command, Message, message};
+use etcd_syncer_net::client::log_if_slow;
+use itertools::Itertools as _;
+
+use crate::cli::seed::write_seed::{SeedOptions, SeedReport, SeedSource};
 
 /// Options of `seed`.
 #[derive(Debug, clap::Args)]
@@ -108,7 +109,7 @@ struct CheckedRoles {
 
 /// Refuses to copy a site that is not the primary.
 fn check_roles(pair: &Pair) -> Result<CheckedRoles, Fatal> {
-    let survey = super::runtime()?.block_on(pair.survey());
+    let survey = etcd_syncer_command::runtime()?.block_on(pair.survey());
     survey
         .permit_seed()
         .map_err(|error| error.completed(&pair.connections))?;
@@ -171,7 +172,7 @@ pub(super) fn main(
         output: args.output,
         overwrite: args.force,
     };
-    let report = super::runtime()?.block_on(log_if_slow(
+    let report = etcd_syncer_command::runtime()?.block_on(log_if_slow(
         "copying the primary's database",
         options.seed(),
     ))?;
@@ -331,9 +332,10 @@ fn print(next: &NextSteps<'_>, out: &mut impl Write) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use etcd_syncer_base::etcd::ids::{RaftIndex, Revision, Term};
+    use etcd_syncer_harness::report_wording::{Cases, changed, printed, strings};
+
     use super::*;
-    use crate::cli::wording::{Cases, changed, printed, strings};
-    use crate::etcd::ids::{RaftIndex, Revision, Term};
 
     fn report() -> SeedReport {
         SeedReport {

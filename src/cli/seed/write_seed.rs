@@ -13,24 +13,23 @@
 use std::path::PathBuf;
 
 use bytes::Bytes;
-
-use super::output_file;
-use crate::command::primary_status::require_one_cluster;
-use crate::config::{ClusterConfig, SourceKind};
-use crate::etcd::ids::{ClusterId, RaftIndex, Revision, Term, as_text};
-use crate::exit::{Cause, Fatal};
-use crate::ledger;
-use crate::ledger::checkpoint::{Checkpoint, Numbering};
-use crate::pipeline::reserved;
-use crate::pipeline::resolve::{
+use etcd_syncer_base::etcd::ids::{ClusterId, RaftIndex, Revision, Term, as_text};
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::message;
+use etcd_syncer_command::output_file;
+use etcd_syncer_command::primary_status::require_one_cluster;
+use etcd_syncer_config::{ClusterConfig, SourceKind};
+use etcd_syncer_model::ledger;
+use etcd_syncer_model::ledger::checkpoint::{Checkpoint, Numbering};
+use etcd_syncer_model::pipeline::reserved;
+use etcd_syncer_model::pipeline::resolve::{
     DEFAULT_LEASE_TTL_MIN, Digest, DigestKey, PrimaryState, ResolverSettings, Rules,
 };
-use crate::pipeline::scope::Prefixes;
-use crate::replica::unix_now;
-use crate::snapshot::{self, Contents, DbFile};
-use crate::source::raft::fetch_snapshot::DatabaseOrigin;
-use crate::source::seed;
-use crate::text::message;
+use etcd_syncer_model::pipeline::scope::Prefixes;
+use etcd_syncer_model::snapshot::{self, Contents, DbFile};
+use etcd_syncer_replica::unix_now;
+use etcd_syncer_source::raft::fetch_snapshot::DatabaseOrigin;
+use etcd_syncer_source::seed;
 
 #[derive(Clone, Debug)]
 pub struct SeedOptions {

@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
+use etcd_syncer_base::text::printable;
+use etcd_syncer_command::terminal::Screen;
+use etcd_syncer_status::{Page, PhaseName, Severity, State};
 use indicatif::HumanDuration;
-
-use crate::cli::terminal::Screen;
-use crate::status::{Page, PhaseName, Severity, State};
-use crate::text::printable;
 
 pub(super) fn of(page: &Page, screen: Screen) -> String {
     let text = match details(page) {

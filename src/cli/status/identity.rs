@@ -1,7 +1,7 @@
 //! Decides whether a status page belongs to the configuration of the `status` command. All streams
 //! have the same status port by default, so another stream's instance may respond. Pure.
 
-use crate::text::{Escape as _, Message, message};
+use etcd_syncer_base::text::{Escape as _, Message, message};
 
 /// What the configuration specifies. The default matches any instance.
 #[derive(Default)]

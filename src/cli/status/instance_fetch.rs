@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::{Message, message};
+use etcd_syncer_net::error_chain::with_causes;
+use etcd_syncer_net::tls::http_client::{HttpCall, HttpError};
+use etcd_syncer_net::tls::{KeyPairPaths, Link, Tls, TlsSettings};
+use etcd_syncer_status::Page;
 
 use super::Args;
-use crate::exit::{Cause, Fatal, with_causes};
-use crate::status::Page;
-use crate::text::{Message, message};
-use crate::tls::http_client::{HttpCall, HttpError};
-use crate::tls::{KeyPairPaths, Link, Tls, TlsSettings};
 
 const RESPONSE_BYTES_MAX: usize = 4 << 20;
 

@@ -4,16 +4,16 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, UNIX_EPOCH};
 
+use etcd_syncer_base::etcd::url::canonical;
+use etcd_syncer_base::text::plural::pluralize;
+use etcd_syncer_base::text::{Escape as _, Message, message};
+use etcd_syncer_command::sites::table::site_table;
+use etcd_syncer_command::terminal::Screen;
+use etcd_syncer_status::{CheckPage, EventPage, Page, PhaseName, SnapshotPage, State};
 use indicatif::{HumanBytes, HumanCount};
 use itertools::Itertools as _;
 
 use super::headline::{self, time};
-use crate::cli::site_table;
-use crate::cli::terminal::Screen;
-use crate::etcd::plural::pluralize;
-use crate::etcd::url::canonical;
-use crate::status::{CheckPage, EventPage, Page, PhaseName, SnapshotPage, State};
-use crate::text::{Escape as _, Message, message};
 
 const INDENT: usize = 12;
 /// Events and a source's details are shown only while the labelled rows have fewer lines.
@@ -41,7 +41,7 @@ pub(super) fn of(page: &Page, screen: Screen) -> String {
     let room = LINES_MAX.saturating_sub(sync_row.lines().count());
     let mut lines = vec![headline::of(page, screen)];
     if !page.sites.is_empty() {
-        lines.push(format!("\n{}\n", site_table::of(&page.sites)));
+        lines.push(format!("\n{}\n", site_table(&page.sites)));
     }
     lines.extend(details(page, screen, room));
     // A problem and its remedy follow the headline. The evidence for good news comes last.

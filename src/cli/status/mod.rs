@@ -15,21 +15,23 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::parser::ValueSource;
+use etcd_syncer_base::exit::{Cause, Exit, Fatal};
+use etcd_syncer_base::text::message;
+use etcd_syncer_command::option_sources::Sources;
+use etcd_syncer_command::output::{ignore_broken_pipe, output_error};
+use etcd_syncer_command::sites::direction::Pair;
+use etcd_syncer_command::sites::table::site_table;
+use etcd_syncer_command::terminal::Screen;
+use etcd_syncer_config::{PrimaryArgs, STATUS_ADDRESS, STATUS_URL, StandbyArgs, StreamName};
+use etcd_syncer_net::client::log_if_slow;
+use etcd_syncer_status::{Page, SitePage};
 use futures_util::future::join_all;
+use serde_json::json;
+
+use super::parse;
 use identity::Expected;
 use instance_fetch::{Response, StatusClient};
 use overview_fetch::{ExpectedStream, Standby};
-use serde_json::json;
-
-use super::output::{ignore_broken_pipe, output_error};
-use super::parse::{self, Sources};
-use super::sites::Pair;
-use super::terminal::Screen;
-use crate::client::log_if_slow;
-use crate::config::{PrimaryArgs, STATUS_ADDRESS, STATUS_URL, StandbyArgs, StreamName};
-use crate::exit::{Cause, Exit, Fatal};
-use crate::status::{Page, SitePage};
-use crate::text::message;
 
 /// Options of `status`.
 #[derive(Debug, clap::Args)]
@@ -134,7 +136,7 @@ const CLEAR: &str = "\x1b[H\x1b[J";
 pub(super) fn main(args: &Args, sources: &Sources) -> Result<Exit, Fatal> {
     let view = view(args, sources)?;
     let client = StatusClient::new(args)?;
-    let runtime = super::runtime()?;
+    let runtime = etcd_syncer_command::runtime()?;
     let mut out = io::stdout();
     loop {
         let rendered = runtime.block_on(render(args, &view, &client));
@@ -177,7 +179,7 @@ async fn print_roles(sources: &Sources) -> Result<(), Fatal> {
             };
             format!(
                 "{headline}{advice}\n\n{}\n",
-                super::site_table::of(&SitePage::both(&survey))
+                site_table(&SitePage::both(&survey))
             )
         }
         Err(error) => message!["cannot read the roles: ", error].with_hint_lines(),

@@ -4,17 +4,17 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use etcd_syncer_base::etcd::url::canonical;
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::{Message, message};
+use etcd_syncer_config::ClusterConfig;
+use etcd_syncer_net::client::{Cluster, ClusterHeader, Failure, Role};
+use etcd_syncer_status::{Page, PhaseName, StoredStream, stored_streams};
 use futures_util::stream::{self, FuturesUnordered, StreamExt as _};
 use tokio::time::timeout;
 
 use super::instance_fetch::StatusClient;
 use super::overview_text::{Overview, Stream, WriterStatus};
-use crate::client::{Cluster, ClusterHeader, Failure, Role};
-use crate::config::ClusterConfig;
-use crate::etcd::url::canonical;
-use crate::exit::{Cause, Fatal};
-use crate::status::{Page, PhaseName, StoredStream, stored_streams};
-use crate::text::{Message, message};
 
 /// How long the primary or an instance may take to respond. One dead host must not delay the table.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(1_500);

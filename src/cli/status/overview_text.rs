@@ -2,13 +2,12 @@
 
 use std::fmt::Write as _;
 
+use etcd_syncer_base::exit::Exit;
+use etcd_syncer_base::text::plural::pluralize;
+use etcd_syncer_base::text::{Message, printable};
+use etcd_syncer_command::terminal::Screen;
+use etcd_syncer_status::{CheckPage, StoredState, StoredStream};
 use serde::Serialize;
-
-use crate::cli::terminal::Screen;
-use crate::etcd::plural::pluralize;
-use crate::exit::Exit;
-use crate::status::{CheckPage, StoredState, StoredStream};
-use crate::text::{Message, printable};
 
 #[derive(Serialize)]
 pub(super) struct Overview {
@@ -225,9 +224,10 @@ impl Stream {
 
 #[cfg(test)]
 mod tests {
+    use etcd_syncer_base::text::message;
+    use etcd_syncer_harness::report_wording::{Cases, changed, strings};
+
     use super::*;
-    use crate::cli::wording::{Cases, changed, strings};
-    use crate::text::message;
 
     /// A stream whose active instance reports that it is in sync.
     fn stream(name: &str, change: impl FnOnce(&mut Stream)) -> Stream {

@@ -5,7 +5,7 @@ mod query;
 mod responses;
 
 pub use query::require_one_cluster;
-pub(crate) use query::{Patience, PrimaryMembers, sort_endpoints};
+pub use query::{Patience, PrimaryMembers, sort_endpoints};
 pub use responses::{
     MemberResponse, PrimaryStatus, QueriedMember, QueryError, ReportedStatus, Status,
 };

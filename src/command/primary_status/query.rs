@@ -11,22 +11,22 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use etcd_client::{GetOptions, StatusResponse};
+use etcd_syncer_base::etcd::ids::{ClusterId, MemberId, RaftIndex};
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::message;
+use etcd_syncer_config::ClusterConfig;
+use etcd_syncer_net::client::{Cluster, Failure, Role, parse_alarm};
 use futures_util::future;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 
 use super::responses::{MemberResponse, PrimaryStatus, QueriedMember, QueryError, Status};
-use crate::client::{Cluster, Failure, Role, parse_alarm};
-use crate::command::freeze_alarms::{nospace_lifts_corrupt, write_blocking_members};
-use crate::config::ClusterConfig;
-use crate::etcd::ids::{ClusterId, MemberId, RaftIndex};
-use crate::exit::{Cause, Fatal};
-use crate::text::message;
+use crate::freeze_alarms::{nospace_lifts_corrupt, write_blocking_members};
 
 /// The timeout for a member's response. A linearizable read without a quorum blocks for longer.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Patience {
+pub enum Patience {
     /// Waits long enough for a leader election.
     Election,
     /// Does not wait for an election. A member that was silent gets this long to respond.
@@ -35,11 +35,11 @@ pub(crate) enum Patience {
 
 impl Patience {
     /// The patience of a query that is repeated in the background.
-    pub(crate) const POLL: Self = Self::Return(RESPONSE_TIMEOUT);
+    pub const POLL: Self = Self::Return(RESPONSE_TIMEOUT);
 }
 
 /// The primary's members, each with its own connections.
-pub(crate) struct PrimaryMembers(Vec<Member>);
+pub struct PrimaryMembers(Vec<Member>);
 
 struct Member {
     client: Cluster,
@@ -59,7 +59,7 @@ impl PrimaryStatus {
 
 impl PrimaryMembers {
     /// `earlier` shows which members have responded so far.
-    pub(crate) fn new(primary: Option<&ClusterConfig>, earlier: &PrimaryStatus) -> Self {
+    pub fn new(primary: Option<&ClusterConfig>, earlier: &PrimaryStatus) -> Self {
         let Some(primary) = primary else {
             return Self(Vec::new());
         };
@@ -81,7 +81,7 @@ impl PrimaryMembers {
         Self(members.collect())
     }
 
-    pub(crate) fn client(&self, endpoint: &str) -> Option<&Cluster> {
+    pub fn client(&self, endpoint: &str) -> Option<&Cluster> {
         let mut clients = self.0.iter().map(|member| &member.client);
         clients.find(|client| client.endpoint() == endpoint)
     }
@@ -95,7 +95,7 @@ impl PrimaryMembers {
 
     /// Like `query`, for a primary that `new_primary` replaces. Returns as soon as one member has
     /// a current status.
-    pub(crate) async fn poll(&self, patience: Patience, new_primary: ClusterId) -> PrimaryStatus {
+    pub async fn poll(&self, patience: Patience, new_primary: ClusterId) -> PrimaryStatus {
         let queries = self.0.iter().map(|member| member.query(patience));
         let mut queries = FuturesUnordered::from_iter(queries);
         let mut status = PrimaryStatus::default();
@@ -277,7 +277,7 @@ async fn failing_endpoints(cluster: &ClusterConfig) -> Vec<String> {
 }
 
 /// Moves the failing endpoints to the end, and returns them.
-pub(crate) async fn sort_endpoints(cluster: &mut ClusterConfig) -> Vec<String> {
+pub async fn sort_endpoints(cluster: &mut ClusterConfig) -> Vec<String> {
     let failing = failing_endpoints(cluster).await;
     cluster
         .endpoints
@@ -287,8 +287,9 @@ pub(crate) async fn sort_endpoints(cluster: &mut ClusterConfig) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
+    use etcd_syncer_model::pipeline::freeze;
+
     use super::*;
-    use crate::pipeline::freeze;
 
     const FROZEN: [&str; 2] = ["NOSPACE", "CORRUPT"];
 

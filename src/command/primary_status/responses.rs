@@ -1,12 +1,11 @@
 //! The responses of the primary's members, and what follows from them. Pure.
 
+use etcd_syncer_base::etcd::ids::{ClusterId, MemberId, RaftIndex, Revision};
+use etcd_syncer_base::text::{Message, ToMessage, join_by_cause};
+use etcd_syncer_model::ledger::checkpoint::Checkpoint;
+use etcd_syncer_model::pipeline::freeze;
+use etcd_syncer_status::{Doubt, Proof, Writability};
 use itertools::Itertools as _;
-
-use crate::etcd::ids::{ClusterId, MemberId, RaftIndex, Revision};
-use crate::ledger::checkpoint::Checkpoint;
-use crate::pipeline::freeze;
-use crate::status::{Doubt, Proof, Writability};
-use crate::text::{Message, ToMessage, join_by_cause};
 
 #[derive(Clone, Debug)]
 pub struct QueriedMember {
@@ -65,14 +64,14 @@ pub struct ReportedStatus<'a> {
 }
 
 impl Status {
-    pub(crate) fn is_of_other_history(&self, checkpoint: &Checkpoint) -> bool {
+    pub fn is_of_other_history(&self, checkpoint: &Checkpoint) -> bool {
         checkpoint.is_other_history(self.index, Revision(self.revision))
     }
 
     /// The number of entries that the member has beyond a checkpoint. `None` if the member is
     /// behind or has a different history. Without a raft index, only entries with a revision can be
     /// counted.
-    pub(crate) fn ahead_of(&self, checkpoint: &Checkpoint) -> Option<u64> {
+    pub fn ahead_of(&self, checkpoint: &Checkpoint) -> Option<u64> {
         if self.is_of_other_history(checkpoint) {
             return None;
         }
@@ -171,7 +170,7 @@ impl PrimaryStatus {
     }
 
     /// The endpoints with the unresponsive ones last, because requests try them in order.
-    pub(crate) fn sorted_endpoints(&self) -> Vec<String> {
+    pub fn sorted_endpoints(&self) -> Vec<String> {
         let members = self
             .members
             .iter()
@@ -180,7 +179,7 @@ impl PrimaryStatus {
     }
 
     /// Replaces the responses of the members of `cluster` with an error.
-    pub(crate) fn disregard(&mut self, cluster: ClusterId, why: &QueryError) {
+    pub fn disregard(&mut self, cluster: ClusterId, why: &QueryError) {
         for QueriedMember { response, .. } in &mut self.members {
             let status = response
                 .as_ref()
@@ -193,7 +192,7 @@ impl PrimaryStatus {
     }
 
     /// A DNS name or a load balancer of the old primary may have been pointed at the new one.
-    pub(crate) fn disregard_new_primary(&mut self, cluster: ClusterId) {
+    pub fn disregard_new_primary(&mut self, cluster: ClusterId) {
         let why = QueryError::Silent("now leads to the new primary".into());
         self.disregard(cluster, &why);
     }
@@ -205,7 +204,7 @@ impl PrimaryStatus {
     }
 
     /// The endpoint and the status of the first member whose status is current.
-    pub(crate) fn serving(&self) -> Option<ReportedStatus<'_>> {
+    pub fn serving(&self) -> Option<ReportedStatus<'_>> {
         self.members.iter().find_map(|member| {
             let status = member.response.as_ref().ok()?.current_status()?;
             Some(ReportedStatus {

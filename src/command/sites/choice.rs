@@ -4,27 +4,26 @@
 //! delayed request therefore does no harm.
 
 use etcd_client::{Compare, CompareOp, DeleteOptions, Txn, TxnOp};
-
-use crate::client::{Cluster, Failure};
-use crate::exit::{Cause, Fatal};
-use crate::ledger::checkpoint::Promotion;
-use crate::pipeline::freeze::GuardPolicy;
-use crate::pipeline::reserved;
-use crate::roles::{End, Survey};
-use crate::text::message;
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::message;
+use etcd_syncer_model::ledger::checkpoint::Promotion;
+use etcd_syncer_model::pipeline::freeze::GuardPolicy;
+use etcd_syncer_model::pipeline::reserved;
+use etcd_syncer_net::client::{Cluster, Failure};
+use etcd_syncer_roles::{End, Survey};
 
 /// A choice of one site, valid while its records stay as the survey has found them.
-pub(crate) struct Choice<'a> {
-    pub(crate) survey: &'a Survey,
-    pub(crate) chosen: End,
-    pub(crate) time: u64,
-    pub(crate) policy: GuardPolicy,
+pub struct Choice<'a> {
+    pub survey: &'a Survey,
+    pub chosen: End,
+    pub time: u64,
+    pub policy: GuardPolicy,
     /// False to replace the site's record by one that says nothing about the other site's data.
-    pub(crate) keeps_promotion: bool,
+    pub keeps_promotion: bool,
 }
 
 impl Choice<'_> {
-    pub(crate) async fn write(&self, cluster: &Cluster) -> Result<(), Fatal> {
+    pub async fn write(&self, cluster: &Cluster) -> Result<(), Fatal> {
         let name = &self.survey[self.chosen].name;
         let written = self.try_write(cluster).await;
         if written.map_err(|failure| cluster.fatal("record the roles in", &failure))? {
@@ -90,18 +89,14 @@ impl Choice<'_> {
 
 /// Tells a site the time of the other site's choice. This only orders later choices, so it needs
 /// no condition.
-pub(crate) async fn note_other_choice(
-    cluster: &Cluster,
-    stream: &str,
-    time: u64,
-) -> Result<(), Failure> {
+pub async fn note_other_choice(cluster: &Cluster, stream: &str, time: u64) -> Result<(), Failure> {
     let put = TxnOp::put(reserved::other_open_key(stream), time.to_string(), None);
     cluster.txn(&Txn::new().and_then([put])).await.map(drop)
 }
 
 /// Forbids instances to freeze the other site on behalf of the choice at `time`. `site` is the
 /// cluster's name, without which the file's default would apply.
-pub(crate) async fn lower_guard(
+pub async fn lower_guard(
     cluster: &Cluster,
     site: Option<&str>,
     stream: &str,
@@ -114,11 +109,7 @@ pub(crate) async fn lower_guard(
 }
 
 /// Ends the claim of the choice at `time` to have replaced the other site.
-pub(crate) async fn release_guard(
-    cluster: &Cluster,
-    stream: &str,
-    time: u64,
-) -> Result<(), Failure> {
+pub async fn release_guard(cluster: &Cluster, stream: &str, time: u64) -> Result<(), Failure> {
     let delete = TxnOp::delete(reserved::guard_key(stream), None);
     change_guard(cluster, stream, time, vec![delete]).await
 }

@@ -5,18 +5,19 @@
 
 use std::time::Duration;
 
-use crate::client::{Cluster, Failure};
-use crate::command::held_signals::HeldSignals;
-use crate::exit::{Cause, Fatal};
-use crate::replica::Signal;
-use crate::text::message;
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::message;
+use etcd_syncer_net::client::{Cluster, Failure};
+use etcd_syncer_replica::LeaseSignal;
+
+use crate::held_lease_signals::HeldLeaseSignals;
 
 /// The lock of a killed command expires within this time.
 const WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// Fails with [`Cause::ConcurrentMove`] if another command keeps the lock.
-pub(crate) async fn lock_choice(cluster: &Cluster, stream: &str) -> Result<HeldSignals, Fatal> {
-    match HeldSignals::acquire(cluster, stream, Signal::Choosing, &[], WAIT_MAX).await {
+pub async fn lock_choice(cluster: &Cluster, stream: &str) -> Result<HeldLeaseSignals, Fatal> {
+    match HeldLeaseSignals::acquire(cluster, stream, LeaseSignal::Choosing, &[], WAIT_MAX).await {
         Err(Failure::AlreadyDone(_)) => {
             let text = message![
                 "another command is changing the roles",

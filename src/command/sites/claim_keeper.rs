@@ -4,32 +4,29 @@
 //! The records come from the cluster's own history, so an instance that starts later finds them
 //! too, and an emptied cluster gets none. They keep their time, so every later choice still wins.
 
+use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_model::pipeline::reserved;
+use etcd_syncer_net::client::{Cluster, Failure};
+use etcd_syncer_roles::{End, RoleClaim, SiteState, Survey};
+
 use super::choice::Choice;
 use super::record_history::{claim_at, last_revision_with};
 use super::surveyor::Surveyor;
-use crate::client::{Cluster, Failure};
-use crate::exit::Fatal;
-use crate::pipeline::reserved;
-use crate::roles::{End, RoleClaim, SiteState, Survey};
 
 /// Follows the records of one site.
-pub(crate) struct ClaimKeeper {
+pub struct ClaimKeeper {
     end: End,
     /// The latest reading that left nothing to restore.
     settled: Option<SiteState>,
 }
 
 impl ClaimKeeper {
-    pub(crate) fn new(end: End) -> Self {
+    pub fn new(end: End) -> Self {
         Self { end, settled: None }
     }
 
     /// Restores the site's claim if it was deleted, and then reads `survey` again.
-    pub(crate) async fn restore(
-        &mut self,
-        surveyor: &Surveyor,
-        survey: &mut Survey,
-    ) -> Result<(), Fatal> {
+    pub async fn restore(&mut self, surveyor: &Surveyor, survey: &mut Survey) -> Result<(), Fatal> {
         let (Some(&state), Some(cluster)) = (survey.state(self.end), surveyor.client(self.end))
         else {
             return Ok(());

@@ -1,23 +1,24 @@
 //! Gives a command its direction between two named sites: from its arguments, or from the roles.
 
-use super::parse::Sources;
-use crate::client::log_if_slow;
-use crate::command::sites::Surveyor;
-use crate::config::{Direction, PrimaryArgs, StandbyArgs, StreamName};
-use crate::etcd::command_hints::Connections;
-use crate::exit::{Cause, Fatal};
-use crate::roles::{End, Survey};
-use crate::text::{Escape as _, Message, message};
+use etcd_syncer_base::command_hints::Connections;
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::{Escape as _, Message, message};
+use etcd_syncer_config::{Direction, PrimaryArgs, StandbyArgs, StreamName};
+use etcd_syncer_net::client::log_if_slow;
+use etcd_syncer_roles::{End, Survey};
+
+use crate::option_sources::Sources;
+use crate::sites::Surveyor;
 
 #[derive(Debug, clap::Args)]
-pub(super) struct ToSite {
+pub struct ToSite {
     /// With sites in the configuration file: the site that is to receive the data or the clients.
     #[arg(long, value_name = "SITE")]
     to: Option<String>,
 }
 
 /// How a command's direction is found.
-pub(super) enum Wanted<'a> {
+pub enum Wanted<'a> {
     Any,
     To(&'a str),
     /// The command must name its site, so that it means the same whenever it is repeated.
@@ -43,20 +44,20 @@ struct BothSites {
     stream: StreamName,
 }
 
-pub(super) struct Pair {
+pub struct Pair {
     surveyor: Surveyor,
-    pub(super) connections: Connections,
+    pub connections: Connections,
 }
 
 impl ToSite {
-    pub(super) fn or<'a>(&'a self, otherwise: Wanted<'a>) -> Wanted<'a> {
+    pub fn or<'a>(&'a self, otherwise: Wanted<'a>) -> Wanted<'a> {
         self.to.as_deref().map_or(otherwise, Wanted::To)
     }
 }
 
 impl Pair {
     /// `None` unless the sites have names.
-    pub(super) fn of(sources: &Sources) -> Result<Option<Self>, Fatal> {
+    pub fn of(sources: &Sources) -> Result<Option<Self>, Fatal> {
         if sources.file.direction.is_none() {
             return Ok(None);
         }
@@ -78,13 +79,13 @@ impl Pair {
         }))
     }
 
-    pub(super) async fn survey(&self) -> Survey {
+    pub async fn survey(&self) -> Survey {
         log_if_slow("reading the roles of the sites", self.surveyor.read()).await
     }
 }
 
 /// The end of the direction in `sources` that is to be the command's primary.
-pub(super) fn choose(wanted: &Wanted<'_>, sources: &Sources) -> Result<End, Fatal> {
+pub fn choose(wanted: &Wanted<'_>, sources: &Sources) -> Result<End, Fatal> {
     let usage = |text: Message| Err(Fatal::new(Cause::Usage, text));
     let Some(Direction { primary, standby }) = &sources.file.direction else {
         if let Wanted::To(_) = wanted {
@@ -121,7 +122,7 @@ pub(super) fn choose(wanted: &Wanted<'_>, sources: &Sources) -> Result<End, Fata
     let Some(pair) = Pair::of(sources)? else {
         return Ok(End::Source);
     };
-    let survey = super::runtime()?.block_on(pair.survey());
+    let survey = crate::runtime()?.block_on(pair.survey());
     find(&survey).ok_or_else(|| {
         let role = if let Wanted::ToStandby | Wanted::ToStandbyOfMove = wanted {
             "standby"

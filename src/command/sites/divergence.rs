@@ -1,13 +1,13 @@
 //! Stores the proof that a standby's primary has lost data. The proof is lost when that primary's
 //! clients have written beyond the standby's position. IO.
 
-use crate::config::ClusterConfig;
-use crate::ledger::checkpoint::Checkpoint;
-use crate::replica::resync::{self, ResyncError};
-use crate::roles::{End, SiteState, Survey};
+use etcd_syncer_config::ClusterConfig;
+use etcd_syncer_model::ledger::checkpoint::Checkpoint;
+use etcd_syncer_replica::resync::{self, ResyncError};
+use etcd_syncer_roles::{End, SiteState, Survey};
 
 /// `standby` is the site at `end`. Returns true if its checkpoint was marked now.
-pub(crate) async fn record_divergence(
+pub async fn record_divergence(
     survey: &Survey,
     end: End,
     standby: &ClusterConfig,

@@ -1,12 +1,11 @@
 //! Reads a site's role records as they were at an earlier revision. IO.
 
 use bytes::Bytes;
+use etcd_syncer_model::pipeline::freeze::GuardPolicy;
+use etcd_syncer_model::pipeline::reserved;
+use etcd_syncer_net::client::{Cluster, Failure};
+use etcd_syncer_roles::RoleClaim;
 use futures_util::future;
-
-use crate::client::{Cluster, Failure};
-use crate::pipeline::freeze::GuardPolicy;
-use crate::pipeline::reserved;
-use crate::roles::RoleClaim;
 
 pub(super) async fn value_at(
     member: &Cluster,

@@ -4,24 +4,22 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::ids::ClusterId;
+use etcd_syncer_base::text::{Command, Escape as _, Message, Side, message};
+use etcd_syncer_config::ClusterConfig;
+use etcd_syncer_model::ledger::checkpoint::{Phase, Promotion, StreamRecord};
+use etcd_syncer_model::pipeline::freeze::{self, GuardPolicy};
+use etcd_syncer_model::pipeline::reserved;
+use etcd_syncer_net::client::{Cluster, Failure, Role, parse_alarm};
+use etcd_syncer_replica::promoted_user;
+use etcd_syncer_replica::standby::shared::stream_names;
+use etcd_syncer_roles::{Contents, Position, SiteState, Unreadable};
 use futures_util::future::{self, FutureExt as _};
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use tokio::time::{sleep, timeout};
 
 use super::record_history::{parse_time, value_at};
-use crate::client::{Cluster, Failure, Role, parse_alarm};
-use crate::command::freeze_alarms::{
-    is_out_of_space, nospace_lifts_corrupt, write_blocking_members,
-};
-use crate::config::ClusterConfig;
-use crate::etcd::ids::ClusterId;
-use crate::ledger::checkpoint::{Phase, Promotion, StreamRecord};
-use crate::pipeline::freeze::{self, GuardPolicy};
-use crate::pipeline::reserved;
-use crate::replica::promoted_user;
-use crate::roles::{Contents, Position, SiteState, Unreadable};
-use crate::standby::shared::stream_names;
-use crate::text::{Command, Escape as _, Message, Side, message};
+use crate::freeze_alarms::{is_out_of_space, nospace_lifts_corrupt, write_blocking_members};
 
 /// How long the member that responded last is asked alone.
 const HEAD_START: Duration = Duration::from_millis(300);

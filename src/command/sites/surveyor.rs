@@ -1,15 +1,15 @@
 //! Reads both sites, and compares the readings. Adds no entry to either log, except for a login.
 
+use etcd_syncer_base::etcd::ids::ClusterId;
+use etcd_syncer_base::text::Escape as _;
+use etcd_syncer_config::ClusterConfig;
+use etcd_syncer_net::client::{Cluster, Role};
+use etcd_syncer_roles::{Contents, End, Roles, Site, SiteState, Survey, Unreadable};
 use futures_util::future::{self, BoxFuture, FutureExt as _};
 use tokio::time::timeout;
 
 use super::record_history::choice_in_history;
 use super::site_reader::{READ_WITHIN, SiteReader, misnamed, unreachable};
-use crate::client::{Cluster, Role};
-use crate::config::ClusterConfig;
-use crate::etcd::ids::ClusterId;
-use crate::roles::{Contents, End, Roles, Site, SiteState, Survey, Unreadable};
-use crate::text::Escape as _;
 
 pub struct Surveyor {
     source: Option<SiteReader>,

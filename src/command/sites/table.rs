@@ -1,8 +1,8 @@
 //! Formats the roles of both sites as a table. Pure.
 
-use crate::status::SitePage;
+use etcd_syncer_status::SitePage;
 
-pub(super) fn of(sites: &[SitePage]) -> String {
+pub fn site_table(sites: &[SitePage]) -> String {
     let width = sites
         .iter()
         .map(|site| site.name.len())

@@ -4,14 +4,14 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
+use etcd_syncer_base::text::message;
+use etcd_syncer_config::ClusterConfig;
+use etcd_syncer_model::pipeline::freeze::GuardPolicy;
+use etcd_syncer_net::client::{Cluster, Failure, Role};
 use tokio::time::sleep;
 
 use super::GuardContext;
 use super::examine::OldPrimaryMembers;
-use crate::client::{Cluster, Failure, Role};
-use crate::config::ClusterConfig;
-use crate::pipeline::freeze::GuardPolicy;
-use crate::text::message;
 
 /// Each check costs the old primary a password hash, and a line in its log.
 const CHECK_EVERY: Duration = Duration::from_secs(30);

@@ -1,25 +1,25 @@
 //! Determines which cluster responds at the old primary's endpoints, and whether it accepts writes.
 //! IO.
 
+use etcd_syncer_base::text::{Message, message};
+use etcd_syncer_command::freeze_alarms::nospace_lifts_corrupt;
+use etcd_syncer_command::old_primary::{Identity, Replaced, UNKNOWN_CLUSTER};
+use etcd_syncer_command::primary_status::{
+    Patience, PrimaryMembers, PrimaryStatus, ReportedStatus, Status,
+};
+use etcd_syncer_command::sites::Surveyor;
+use etcd_syncer_config::ClusterConfig;
+use etcd_syncer_model::ledger::HistorySample;
+use etcd_syncer_model::pipeline::freeze;
+use etcd_syncer_net::client::auth_session::AuthSession;
+use etcd_syncer_net::client::{Cluster, Failure};
+use etcd_syncer_roles::Survey;
+use etcd_syncer_status::Writability;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::GuardContext;
 use super::exit_condition::OldPrimaryFinding;
-use crate::client::{Cluster, Failure};
-use crate::command::freeze_alarms::nospace_lifts_corrupt;
-use crate::command::old_primary::{Identity, Replaced, UNKNOWN_CLUSTER};
-use crate::command::primary_status::{
-    Patience, PrimaryMembers, PrimaryStatus, ReportedStatus, Status,
-};
-use crate::command::sites::Surveyor;
-use crate::config::ClusterConfig;
-use crate::etcd::auth_session::AuthSession;
-use crate::ledger::HistorySample;
-use crate::pipeline::freeze;
-use crate::roles::Survey;
-use crate::status::Writability;
-use crate::text::{Message, message};
 
 pub(super) struct OldPrimaryMembers {
     members: PrimaryMembers,

@@ -3,9 +3,8 @@
 
 use std::time::Duration;
 
+use etcd_syncer_model::pipeline::freeze::GuardPolicy;
 use tokio::time::Instant;
-
-use crate::pipeline::freeze::GuardPolicy;
 
 /// A frozen primary without clients counts as stopped after an outage of this length. An election
 /// is shorter.

@@ -9,13 +9,12 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::time::Duration;
 
+use etcd_syncer_base::etcd::ids::LeaseId;
+use etcd_syncer_base::text::{Escape as _, message};
+use etcd_syncer_command::lease_renewal_inference::{AWAITED_TTL_MAX, RenewalDetector, seconds};
+use etcd_syncer_net::client::{Cluster, Failure};
+use etcd_syncer_status::LeaseLeftBehind;
 use tokio::time::{Instant, sleep, sleep_until};
-
-use crate::client::{Cluster, Failure};
-use crate::command::lease_renewal_inference::{AWAITED_TTL_MAX, RenewalDetector, seconds};
-use crate::etcd::ids::LeaseId;
-use crate::status::LeaseLeftBehind;
-use crate::text::{Escape as _, message};
 
 /// The status lists at most this many leases, and `LISTED_KEYS` keys of each.
 pub(super) const LISTED_LEASES: usize = 100;

@@ -21,15 +21,15 @@ mod start_and_end;
 
 use std::time::Duration;
 
+use etcd_syncer_base::etcd::ids::ClusterId;
+use etcd_syncer_config::ClusterConfig;
+use etcd_syncer_model::ledger::checkpoint::Checkpoint;
+use etcd_syncer_model::pipeline::freeze::GuardPolicy;
+use etcd_syncer_net::client::{Cluster, Role};
+use etcd_syncer_status::PromotionPage;
 use tokio::sync::watch;
 
 use self::exit_condition::GuardDuties;
-use crate::client::{Cluster, Role};
-use crate::config::ClusterConfig;
-use crate::etcd::ids::ClusterId;
-use crate::ledger::checkpoint::Checkpoint;
-use crate::pipeline::freeze::GuardPolicy;
-use crate::status::PromotionPage;
 
 pub(super) use self::start_and_end::Next;
 

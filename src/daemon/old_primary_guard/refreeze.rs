@@ -4,18 +4,20 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_command::freeze_alarms::Freezing as _;
+use etcd_syncer_command::old_primary;
+use etcd_syncer_command::sites::Surveyor;
+use etcd_syncer_model::pipeline::freeze::{self, GuardPolicy};
+use etcd_syncer_net::client::{Cluster, Failure};
+use etcd_syncer_replica::standby::EtcdStandby;
+use etcd_syncer_replica::{LeaseSignal, read_guard_policy};
+use etcd_syncer_roles::{End, Survey};
+use etcd_syncer_status::OldPrimaryState;
+
 use super::GuardContext;
 use super::examine::{Examination, OldPrimaryMembers};
 use super::exit_condition::OldPrimaryFinding;
-use crate::client::{Cluster, Failure};
-use crate::command::old_primary;
-use crate::command::sites::Surveyor;
-use crate::exit::{Cause, Fatal};
-use crate::pipeline::freeze::{self, GuardPolicy};
-use crate::replica::{Signal, read_guard_policy};
-use crate::roles::{End, Survey};
-use crate::standby::EtcdStandby;
-use crate::status::OldPrimaryState;
 
 /// Writes that the old primary acknowledges within this time are lost.
 const POLL_TO_FREEZE: Duration = Duration::from_millis(200);
@@ -83,7 +85,7 @@ pub(super) async fn guard(context: &GuardContext<'_>, members: &OldPrimaryMember
 /// If the new primary cannot be read, a writable old primary counts as a split brain.
 async fn is_rejoining(context: &GuardContext<'_>, new: &mut EtcdStandby) -> bool {
     let name = context.last.primary.to_string();
-    Signal::Rejoining.is_raised(new, &name).await == Ok(true)
+    LeaseSignal::Rejoining.is_raised(new, &name).await == Ok(true)
         || read_guard_policy(new, context.stream).await == Ok(None)
 }
 
@@ -129,7 +131,7 @@ async fn freeze_again(
     // Up to etcd 3.5, two interleaved freezes can leave both alarms raised and deletes allowed.
     // The signal is named after the old primary, which several streams may guard.
     let name = context.last.primary.to_string();
-    match Signal::Freezing.claim(new, &name).await {
+    match LeaseSignal::Freezing.claim(new, &name).await {
         // A full cluster grants the signal to no process.
         Ok(true) | Err(Failure::NoSpace(_)) => {}
         Ok(false) => return Ok(()),
@@ -138,7 +140,7 @@ async fn freeze_again(
     // Read the records only now: a rejoin changes them before it releases the signal.
     let survey = surveyor.read().await;
     if !survey.permits_freeze(context.default_policy) {
-        Signal::Freezing.lower(new, &name).await?;
+        LeaseSignal::Freezing.lower(new, &name).await?;
         return if survey.unprotected().is_some() && survey.source.reading.is_ok() {
             Ok(())
         } else {
@@ -148,7 +150,7 @@ async fn freeze_again(
     // Another instance may have been faster. Up to etcd 3.5, freezing begins with unfreezing, to
     // which that instance would react in turn.
     if !old.frozen_by().await?.is_empty() {
-        return Ok(Signal::Freezing.lower(new, &name).await?);
+        return Ok(LeaseSignal::Freezing.lower(new, &name).await?);
     }
     let member = freeze::member(context.new_id, context.stream, fastrand::u16(..));
     let frozen = old.freeze_again(member).await;
@@ -167,7 +169,7 @@ async fn freeze_again(
             "froze the old primary: any write to it since the promotion is not replicated"
         );
     }
-    Signal::Freezing.lower(new, &name).await?;
+    LeaseSignal::Freezing.lower(new, &name).await?;
     frozen
 }
 

@@ -9,6 +9,14 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_syncer_base::etcd::ids::LeaseId;
+use etcd_syncer_base::text::{ToMessage as _, message};
+use etcd_syncer_command::lease_renewal_inference::RenewalDetector;
+use etcd_syncer_command::old_primary::observe_leases;
+use etcd_syncer_net::client::{Cluster, Failure};
+use etcd_syncer_replica::LeaseSignal;
+use etcd_syncer_replica::standby::EtcdStandby;
+use etcd_syncer_status::LeaseLeftBehind;
 use futures_util::future;
 use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
 use tokio::time::Instant;
@@ -19,13 +27,6 @@ use super::exit_condition::OldPrimaryFinding;
 use super::leases_while_unreachable::{
     LISTED_LEASES, Outage, SILENT_AFTER, bridge_silence, listed_keys,
 };
-use crate::client::{Cluster, Failure};
-use crate::command::lease_renewal_inference::RenewalDetector;
-use crate::etcd::ids::LeaseId;
-use crate::replica::Signal;
-use crate::standby::EtcdStandby;
-use crate::status::LeaseLeftBehind;
-use crate::text::{ToMessage as _, message};
 
 const POLL_EVERY: Duration = Duration::from_millis(50);
 const RETRY_AFTER: Duration = Duration::from_millis(200);
@@ -193,8 +194,8 @@ impl LeaseGuard<'_> {
         if self.context.duties.borrow().has_command && self.confirm_at <= Instant::now() {
             let new = &mut self.new;
             let stream = self.context.stream;
-            if Signal::Guard.is_raised(new, stream).await? {
-                Signal::Guard.lower(new, stream).await?;
+            if LeaseSignal::Guard.is_raised(new, stream).await? {
+                LeaseSignal::Guard.lower(new, stream).await?;
             }
             self.confirm_at = Instant::now() + CONFIRM_EVERY;
         }
@@ -241,7 +242,7 @@ impl LeaseGuard<'_> {
     async fn round(&mut self, old: &Cluster) -> Result<usize, Failure> {
         let due = self.renewals.due(Instant::now(), ROUND_MAX);
         if !due.is_empty() {
-            for (lease, observation) in due.iter().zip(old.observe_leases(&due).await?) {
+            for (lease, observation) in due.iter().zip(observe_leases(old, &due).await?) {
                 self.renewals.observe(*lease, observation);
             }
         }

@@ -4,26 +4,26 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
+use etcd_syncer_base::exit::{Cause, Exit, Fatal};
+use etcd_syncer_base::text::{ToMessage, message};
+use etcd_syncer_command::sites::Surveyor;
+use etcd_syncer_command::standby_login::{StandbyConnection, StandbyLogins};
+use etcd_syncer_config::{AfterPromotion, ClusterConfig};
+use etcd_syncer_model::ledger::checkpoint::{Promotion, StreamRecord};
+use etcd_syncer_model::pipeline::freeze::GuardPolicy;
+use etcd_syncer_model::pipeline::reserved;
+use etcd_syncer_net::client::{Failure, RetryTimer};
+use etcd_syncer_replica::standby::{Guard, Leases as _, Standby as _, lock_lease_id};
+use etcd_syncer_replica::{LeaseSignal, StoredRecord, read_guard_policy, read_valid_record};
+use etcd_syncer_source::Event;
+use etcd_syncer_status::{OldPrimaryState, PromotionPage};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use super::exit_condition::GuardDuties;
 use super::{GuardContext, check_login, examine, refreeze, renew_leases};
-use crate::client::{Failure, RetryTimer};
-use crate::command::sites::Surveyor;
-use crate::command::switchover::{Clusters, StandbyConnection};
-use crate::config::{AfterPromotion, ClusterConfig};
-use crate::daemon::instance::Instance;
-use crate::daemon::known_members;
-use crate::exit::{Cause, Exit, Fatal};
-use crate::ledger::checkpoint::{Promotion, StreamRecord};
-use crate::pipeline::freeze::GuardPolicy;
-use crate::pipeline::reserved;
-use crate::replica::{Signal, StoredRecord, read_guard_policy, read_valid_record};
-use crate::source::Event;
-use crate::standby::{Guard, Leases as _, Standby as _, lock_lease_id};
-use crate::status::{OldPrimaryState, PromotionPage};
-use crate::text::{ToMessage, message};
+use crate::instance::Instance;
+use crate::known_members;
 
 /// Leases with a short TTL must be renewed within a second after the standby opens to clients.
 const POLL_WHILE_PROMOTING: Duration = Duration::from_millis(100);
@@ -37,7 +37,7 @@ const COMMAND_ENDED_AFTER: Duration = Duration::from_secs(2);
 /// `switch --back` has finished when the checkpoint has not changed for this long.
 const REJOINED_AFTER: Duration = Duration::from_secs(10);
 
-pub(in crate::daemon) enum Next {
+pub(crate) enum Next {
     Replicate,
     End(Result<Exit, Fatal>),
 }
@@ -68,7 +68,9 @@ struct UnchangedCheckpoint {
 
 /// A connection to the former standby, as whichever of the stream's two users can log in.
 struct NewPrimary {
-    clusters: Clusters,
+    config: ClusterConfig,
+    stream: String,
+    logins: StandbyLogins,
     default_policy: GuardPolicy,
     session: Option<StandbyConnection>,
 }
@@ -85,12 +87,12 @@ impl NewPrimary {
     async fn read_once(&mut self) -> Result<Records, Failure> {
         let mut session = match self.session.take() {
             Some(session) => session,
-            None => self.clusters.connect_standby().await?,
+            None => self.logins.connect(&self.config).await?,
         };
         let etcd = &mut session.standby;
-        let stream = &self.clusters.stream;
+        let stream = &self.stream;
         // Read the signal first: a command clears it only after its last write.
-        let has_command = Signal::Promoting.is_raised(etcd, stream).await?;
+        let has_command = LeaseSignal::Promoting.is_raised(etcd, stream).await?;
         let stored = read_valid_record(etcd, stream).await?;
         let mut policy = read_guard_policy(etcd, stream).await?;
         if policy == Some(GuardPolicy::Alert) && policy != Some(self.default_policy) {
@@ -120,7 +122,7 @@ impl Records {
 impl Instance {
     /// Decides what follows the end of replication. The instance exits with `ended` unless a
     /// promotion was the cause.
-    pub(in crate::daemon) async fn after_replication(
+    pub(crate) async fn after_replication(
         &self,
         standby: &ClusterConfig,
         ended: Result<Option<Cause>, Fatal>,
@@ -156,7 +158,9 @@ impl Instance {
             } else {
                 GuardPolicy::Alert
             },
-            clusters: Clusters::of_standby(standby, self.context.config.replica.stream.clone()),
+            config: standby,
+            stream: self.context.config.replica.stream.clone(),
+            logins: StandbyLogins::default(),
             session: None,
         };
         let records = read_first_records(&mut new, cause).await;
@@ -277,7 +281,7 @@ impl Instance {
             .board()
             .standby
             .send_replace(Some(context.new_id));
-        let standby = new.clusters.standby.clone();
+        let standby = new.config.clone();
         tokio::select! {
             end = self.supervise(new, &context, records) => end,
             never = self.run_duties(&standby, &context) => match never {},

@@ -2,14 +2,15 @@
 
 use std::time::Duration;
 
+use etcd_syncer_archive::read::Reader;
+use etcd_syncer_archive::{Head, Origin, Range, Timeline};
+use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_base::text::plural::pluralize;
+use etcd_syncer_base::time::Timestamp;
+use etcd_syncer_net::client::{Cluster, log_if_slow};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::options::ReaderArgs;
-use crate::archive::read::Reader;
-use crate::archive::{Head, Origin, Range, Timeline, Timestamp};
-use crate::client::{Cluster, log_if_slow};
-use crate::etcd::plural::pluralize;
-use crate::exit::Fatal;
 
 const RESPONSE_WITHIN: Duration = Duration::from_secs(3);
 /// Twice the time within which a write is stored.

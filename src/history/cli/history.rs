@@ -4,6 +4,15 @@
 use std::io::{self, Write as _};
 use std::time::Duration;
 
+use etcd_syncer_archive::read::{KeyChanges, Observer, Reader, Resumption, Vanished, history};
+use etcd_syncer_base::command_hints::{ConfigFile, Connections};
+use etcd_syncer_base::exit::{Exit, Fatal};
+use etcd_syncer_base::text::Message;
+use etcd_syncer_base::text::plural::pluralize;
+use etcd_syncer_base::time::Timestamp;
+use etcd_syncer_command::output::{ignore_broken_pipe, print_wrapped};
+use etcd_syncer_config::{PrimaryArgs, TlsArgs};
+use etcd_syncer_net::client::Role;
 use itertools::Itertools as _;
 
 use super::catch_up::{self, Opened};
@@ -11,23 +20,14 @@ use super::history_advice::Advice;
 use super::history_rows::{dropped_updates, lines, table, write_json};
 use super::options::{KeyArgs, ReaderArgs};
 use super::progress::with_progress;
-use crate::archive::Timestamp;
-use crate::archive::read::{KeyChanges, Observer, Reader, Resumption, Vanished, history};
-use crate::cli::output::{ignore_broken_pipe, print_wrapped};
-use crate::client::Role;
-use crate::command::archive::history::{Deletions, Removals, Updates};
-use crate::config::{PrimaryArgs, TlsArgs};
-use crate::etcd::command_hints::{ConfigFile, Connections};
-use crate::etcd::plural::pluralize;
-use crate::exit::{Exit, Fatal};
-use crate::text::Message;
+use crate::history::{Deletions, Removals, Updates};
 
 /// A longer history is summarised.
 const LINES_MAX: usize = 60;
 
 /// Options of `history`.
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct Args {
+pub struct Args {
     /// Start at this time or age.
     #[arg(long, value_name = "TIME", default_value = "24h", value_parser = Timestamp::parse)]
     since: Timestamp,
@@ -140,10 +140,10 @@ impl Listing {
     }
 }
 
-pub(in crate::cli) fn main(args: &Args, file: Option<ConfigFile>) -> Result<Exit, Fatal> {
+pub fn main(args: &Args, file: Option<ConfigFile>) -> Result<Exit, Fatal> {
     let selection = args.keys.selection()?;
     let primary = args.primary.clone().check(args.tls.min_version)?;
-    let runtime = crate::cli::runtime()?;
+    let runtime = etcd_syncer_command::runtime()?;
     let Opened {
         reader, coverage, ..
     } = runtime.block_on(async {

@@ -1,18 +1,18 @@
 //! Prints the `undo` commands with which `history` ends, and what is uncertain about each.
 
+use etcd_syncer_archive::read::{Reader, Vanished};
+use etcd_syncer_archive::{Target, Timeline};
+use etcd_syncer_base::command_hints::Connections;
+use etcd_syncer_base::etcd::ids::Revision;
+use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_base::text::plural::pluralize;
+use etcd_syncer_base::text::{Command, Escape as _};
+use etcd_syncer_command::output::print_wrapped;
 use itertools::Itertools as _;
 
 use super::history_rows::most_important;
 use super::options::{KeyArgs, ReaderArgs};
-use crate::archive::read::{Reader, Vanished};
-use crate::archive::{Target, Timeline};
-use crate::cli::output::print_wrapped;
-use crate::command::archive::history::{Activity, Deletion, Deletions};
-use crate::etcd::command_hints::Connections;
-use crate::etcd::ids::Revision;
-use crate::etcd::plural::pluralize;
-use crate::exit::Fatal;
-use crate::text::{Command, Escape as _};
+use crate::history::{Activity, Deletion, Deletions};
 
 const COMMANDS_MAX: usize = 8;
 const KEYS_IN_COMMAND_MAX: usize = 20;

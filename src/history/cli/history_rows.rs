@@ -3,12 +3,12 @@
 use std::cmp::Reverse;
 use std::io::{self, Write};
 
+use etcd_syncer_archive::read::{KeyChange, KeyChanges, RequestKind, Resumption};
+use etcd_syncer_base::text::Escape as _;
+use etcd_syncer_base::text::plural::pluralize;
 use itertools::Itertools as _;
 
-use crate::archive::read::{KeyChange, KeyChanges, RequestKind, Resumption};
-use crate::command::archive::history::Activity;
-use crate::etcd::plural::pluralize;
-use crate::text::Escape as _;
+use crate::history::Activity;
 
 /// The limit for each revision. JSON has all keys.
 const KEYS_SHOWN: usize = 5;

@@ -3,25 +3,26 @@
 use std::io::{self, Write};
 use std::time::Duration;
 
+use etcd_syncer_archive::read::verify;
+use etcd_syncer_archive::{Catalog, Feed, Gap, Range, Timeline};
+use etcd_syncer_base::etcd::ids::Revision;
+use etcd_syncer_base::exit::{Exit, Fatal};
+use etcd_syncer_base::text::Message;
+use etcd_syncer_base::text::plural::pluralize;
+use etcd_syncer_base::time::Timestamp;
+use etcd_syncer_command::output;
 use indicatif::HumanBytes;
 use itertools::Itertools as _;
 
 use super::options::ReaderArgs;
 use super::progress::with_progress;
-use crate::archive::read::verify;
-use crate::archive::{Catalog, Feed, Gap, Range, Timeline, Timestamp};
-use crate::cli::output;
-use crate::etcd::ids::Revision;
-use crate::etcd::plural::pluralize;
-use crate::exit::{Exit, Fatal};
-use crate::text::Message;
 
 /// An idle primary's archive advances twice in this time.
 const CURRENT_WITHIN: Duration = Duration::from_secs(75);
 
 /// Options of `archive`.
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct Args {
+pub struct Args {
     /// Also roll each base forward, and compare it with the next. Exits with code 1 on a problem.
     #[arg(long)]
     verify: bool,
@@ -76,8 +77,8 @@ impl Row {
     }
 }
 
-pub(in crate::cli) fn main(args: &Args) -> Result<Exit, Fatal> {
-    let runtime = crate::cli::runtime()?;
+pub fn main(args: &Args) -> Result<Exit, Fatal> {
+    let runtime = etcd_syncer_command::runtime()?;
     let reader = runtime.block_on(args.reader.open())?;
     let catalog = &reader.catalog;
     catalog.required_ranges()?;

@@ -2,12 +2,12 @@
 //! what they share.
 
 mod catch_up;
-pub(super) mod history;
+pub mod history;
 mod history_advice;
 mod history_rows;
-pub(super) mod list;
-pub(super) mod options;
+pub mod list;
+pub mod options;
 mod progress;
-pub(super) mod restore;
-pub(super) mod undo;
+pub mod restore;
+pub mod undo;
 mod undo_report;

@@ -2,21 +2,22 @@
 
 use std::io::{self, Write};
 
-use crate::archive::read::{Reached, Reader, Selection};
-use crate::archive::{Target, Timeline, Timestamp};
-use crate::client::log_if_slow;
-use crate::config::{ArchiveUrl, StreamName};
-use crate::etcd::ids::Revision;
-use crate::etcd::version::Version;
-use crate::exit::{Cause, Fatal};
+use etcd_syncer_archive::read::{Reached, Reader, Selection};
+use etcd_syncer_archive::{Target, Timeline};
+use etcd_syncer_base::etcd::ids::Revision;
+use etcd_syncer_base::etcd::version::Version;
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::time::Timestamp;
+use etcd_syncer_config::{ArchiveUrl, StreamName};
+use etcd_syncer_net::client::log_if_slow;
 
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct ReaderArgs {
+pub struct ReaderArgs {
     /// Use this timeline instead of the latest one.
     #[arg(long, value_name = "ID", value_parser = Timeline::parse)]
     pub(super) timeline: Option<Timeline>,
     /// Evaluate entries as this etcd version does. [default: the recorded versions]
-    #[arg(long, value_name = "VERSION", value_parser = crate::cli::replay::version)]
+    #[arg(long, value_name = "VERSION", value_parser = etcd_syncer_command::value_parsers::version)]
     pub(super) primary_version: Option<Version>,
     /// Print JSON.
     #[arg(long)]
@@ -39,7 +40,7 @@ impl ReaderArgs {
 }
 
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct TargetArgs {
+pub struct TargetArgs {
     /// Use the state at this time (2026-03-01T14:05:00Z) or age (10m).
     #[arg(long, value_name = "TIME", value_parser = Timestamp::parse)]
     until_time: Option<Timestamp>,
@@ -99,7 +100,7 @@ pub(super) fn warn_of_inexact_users(at: &Reached, out: &mut impl Write) -> io::R
 }
 
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct KeyArgs {
+pub struct KeyArgs {
     /// Select the keys that start with P. May be repeated.
     #[arg(long, value_name = "P")]
     pub(super) prefix: Vec<String>,

@@ -5,10 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use etcd_syncer_archive::read::{Progress, Reader};
 use indicatif::{HumanBytes, ProgressBar, ProgressFinish, ProgressStyle};
 use tokio::time::sleep;
-
-use crate::archive::read::{Progress, Reader};
 
 const SHOWN_AFTER: Duration = Duration::from_secs(3);
 const DRAW_EVERY: Duration = Duration::from_millis(200);

@@ -3,21 +3,23 @@
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
+use etcd_syncer_archive::Target;
+use etcd_syncer_archive::read::Reached;
+use etcd_syncer_archive::write::{Counted, SpooledWrites, last_spooled};
+use etcd_syncer_base::exit::{Exit, Fatal};
+use etcd_syncer_base::text::plural::pluralize;
+use etcd_syncer_base::text::{Command, message};
+use etcd_syncer_base::time::Timestamp;
+use etcd_syncer_command::initial_cluster::{self, InitialMember, restore_commands};
+use etcd_syncer_command::output;
+
 use super::options::{ReaderArgs, TargetArgs, warn_if_incomplete, warn_of_inexact_users};
 use super::progress::with_progress;
-use crate::archive::read::Reached;
-use crate::archive::write::{Counted, SpooledWrites, last_spooled};
-use crate::archive::{Target, Timestamp};
-use crate::cli::initial_cluster::{self, restore_commands};
-use crate::cli::output;
-use crate::command::archive::{InitialMember, Restored, restore};
-use crate::etcd::plural::pluralize;
-use crate::exit::{Exit, Fatal};
-use crate::text::{Command, message};
+use crate::{Restored, restore};
 
 /// Options of `restore`.
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct Args {
+pub struct Args {
     /// Snapshot file to write.
     #[arg(value_name = "FILE")]
     output: PathBuf,
@@ -47,9 +49,9 @@ struct Report<'a> {
     restore: Vec<Command>,
 }
 
-pub(in crate::cli) fn main(args: &Args, data_dir: Option<&Path>) -> Result<Exit, Fatal> {
+pub fn main(args: &Args, data_dir: Option<&Path>) -> Result<Exit, Fatal> {
     initial_cluster::check(&args.initial_cluster)?;
-    let runtime = crate::cli::runtime()?;
+    let runtime = etcd_syncer_command::runtime()?;
     let file = &args.output;
     let mut reader = runtime.block_on(args.reader.open())?;
     let target = args.target.target().unwrap_or(Target::Latest);
@@ -167,9 +169,10 @@ fn print(report: &Report<'_>, out: &mut impl Write) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use etcd_syncer_archive::Timeline;
+    use etcd_syncer_base::etcd::ids::{ClusterId, RaftIndex, Revision};
+
     use super::*;
-    use crate::archive::Timeline;
-    use crate::etcd::ids::{ClusterId, RaftIndex, Revision};
 
     #[test]
     fn the_spool_of_another_cluster_counts_if_it_is_newer() {

@@ -1,27 +1,28 @@
 //! The arguments and the sequence of `etcd-syncer undo`: preview, checks, prompt and writes.
 
+use etcd_syncer_archive::read::{Reader, Selection};
+use etcd_syncer_base::command_hints::Connections;
+use etcd_syncer_base::etcd::ids::ClusterId;
+use etcd_syncer_base::etcd::revision_range::RevisionRange;
+use etcd_syncer_base::exit::{Cause, Exit, Fatal};
+use etcd_syncer_base::text::plural::pluralize;
+use etcd_syncer_base::text::{Escape as _, Message, message};
+use etcd_syncer_command::confirm::confirm;
+use etcd_syncer_config::{ClusterConfig, PrimaryArgs, StandbyArgs};
+use etcd_syncer_net::client::{Cluster, Role, log_if_slow};
+
 use super::catch_up::{self, Coverage, Opened};
 use super::options::{KeyArgs, ReaderArgs, TargetArgs};
 use super::progress::with_progress;
 use super::undo_report::{CurrentValues, Report};
-use crate::archive::read::{Reader, Selection};
-use crate::cli::confirm::confirm;
-use crate::client::{Cluster, Role, log_if_slow};
-use crate::command::archive::undo::{
+use crate::undo::{
     Extent, Overwrite, Reverted, Undo, UndoItem, UndoState, check_containers,
     check_is_not_replaced, check_is_primary, check_owners, check_space, descends,
 };
-use crate::config::{ClusterConfig, PrimaryArgs, StandbyArgs};
-use crate::etcd::command_hints::Connections;
-use crate::etcd::ids::ClusterId;
-use crate::etcd::plural::pluralize;
-use crate::etcd::revision_range::RevisionRange;
-use crate::exit::{Cause, Exit, Fatal};
-use crate::text::{Escape as _, Message, message};
 
 /// Options of `undo`.
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct Args {
+pub struct Args {
     /// Give each key that was deleted in these revisions its last good value.
     #[arg(long, value_name = "FIRST-LAST", value_parser = RevisionRange::parse)]
     #[arg(conflicts_with_all = ["changes", "until_time", "until_revision"])]
@@ -94,7 +95,7 @@ impl Args {
     }
 }
 
-pub(in crate::cli) fn main(args: &Args, connections: &mut Connections) -> Result<Exit, Fatal> {
+pub fn main(args: &Args, connections: &mut Connections) -> Result<Exit, Fatal> {
     let selection = args.keys.selection()?;
     let extent = args
         .extent()
@@ -105,7 +106,7 @@ pub(in crate::cli) fn main(args: &Args, connections: &mut Connections) -> Result
         .clone()
         .required(args.standby.min_version(), "--primary-endpoints is missing")?;
     *connections = primary.primary_connections();
-    crate::cli::runtime()?.block_on(run(args, &primary, &selection, extent))
+    etcd_syncer_command::runtime()?.block_on(run(args, &primary, &selection, extent))
 }
 
 async fn run(

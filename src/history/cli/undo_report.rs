@@ -6,20 +6,20 @@ use std::io::{self, Write};
 use std::time::Duration;
 
 use bytes::Bytes;
+use etcd_syncer_archive::read::Reached;
+use etcd_syncer_base::etcd::base64;
+use etcd_syncer_base::etcd::revision_range::RevisionRange;
+use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_base::text::plural::pluralize;
+use etcd_syncer_base::text::{Escape as _, printable};
+use etcd_syncer_command::output::{ignore_broken_pipe, output_error, print_json, print_wrapped};
 use itertools::Itertools as _;
 use serde::Serialize;
 use similar::TextDiff;
 
 use super::options::warn_if_incomplete;
-use crate::archive::read::Reached;
-use crate::cli::output::{ignore_broken_pipe, output_error, print_json, print_wrapped};
-use crate::command::archive::directory;
-use crate::command::archive::undo::{Extent, Reverted, Undo, UndoItem, UndoState};
-use crate::etcd::base64;
-use crate::etcd::plural::pluralize;
-use crate::etcd::revision_range::RevisionRange;
-use crate::exit::Fatal;
-use crate::text::{Escape as _, printable};
+use crate::directory;
+use crate::undo::{Extent, Reverted, Undo, UndoItem, UndoState};
 
 /// The limit for each list. JSON has all keys, and whole values.
 const KEYS_SHOWN: usize = 20;

@@ -4,12 +4,13 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use etcd_syncer_archive::Timeline;
+use etcd_syncer_archive::read::{KeyChanges, RequestKind};
+use etcd_syncer_base::etcd::ids::Revision;
+use etcd_syncer_base::etcd::revision_range::RevisionRange;
+use etcd_syncer_base::time::Timestamp;
 
-use crate::archive::read::{KeyChanges, RequestKind};
-use crate::archive::{Timeline, Timestamp};
-use crate::command::archive::key_path::shorten_to_common;
-use crate::etcd::ids::Revision;
-use crate::etcd::revision_range::RevisionRange;
+use crate::key_path::shorten_to_common;
 
 /// Requests with shorter pauses belong together.
 pub(super) const PAUSE_MAX: Duration = Duration::from_secs(10);

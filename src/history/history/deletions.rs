@@ -5,15 +5,15 @@ use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::ids::Revision;
+use etcd_syncer_base::time::Timestamp;
 use itertools::Itertools as _;
 
 use super::activity::{Activity, PAUSE_MAX, Request};
 use super::encrypted::{EncryptedUpdates, PossibleMark};
 use super::removals::{Removal, Removals, Replacement};
 use super::routine::{Verdict, classify, is_soon_after};
-use crate::archive::Timestamp;
-use crate::command::archive::key_path::{collection, directory_name, name};
-use crate::etcd::ids::Revision;
+use crate::key_path::{collection, directory_name, name};
 
 /// This many deletions at a steady pace are the steps of one slow script.
 const STEPS_MIN: usize = 4;

@@ -5,11 +5,11 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use etcd_syncer_archive::read::{DeletionMark, KeyChange};
+use etcd_syncer_base::etcd::ids::Revision;
 
 use super::activity::Request;
-use crate::archive::read::{DeletionMark, KeyChange};
-use crate::command::archive::key_path::name;
-use crate::etcd::ids::Revision;
+use crate::key_path::name;
 
 /// How long a deletion is assumed to wait for a finalizer or a hook.
 const FINALIZED_WITHIN: Duration = Duration::from_secs(600);

@@ -5,16 +5,16 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use etcd_syncer_archive::read::{
+    KeyChange, KeyChanges, KeyVersion, KeyVersions, RequestKind, Resumption,
+};
+use etcd_syncer_base::etcd::ids::Revision;
+use etcd_syncer_base::time::Timestamp;
+use etcd_syncer_model::pipeline::resolve::Digest;
 
 use super::activity::Request;
 use super::encrypted::{EncryptedUpdates, PossibleMark};
-use crate::archive::Timestamp;
-use crate::archive::read::{
-    KeyChange, KeyChanges, KeyVersion, KeyVersions, RequestKind, Resumption,
-};
-use crate::command::archive::key_path::collection;
-use crate::etcd::ids::Revision;
-use crate::pipeline::resolve::Digest;
+use crate::key_path::collection;
 
 const AGE_PRECISION: Duration = Duration::from_secs(1);
 

@@ -11,7 +11,7 @@ use itertools::Itertools as _;
 
 use super::encrypted::release_of;
 use super::removals::Removal;
-use crate::command::archive::key_path::{collection, directory, name};
+use crate::key_path::{collection, directory, name};
 
 /// More than the accidents and undos of a bad night.
 const GENERATIONS_MIN: usize = 5;

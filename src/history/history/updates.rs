@@ -3,9 +3,10 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use etcd_syncer_archive::read::KeyChanges;
+
 use super::activity::{Activity, PAUSE_MAX, Request};
-use crate::archive::read::KeyChanges;
-use crate::command::archive::key_path::collection;
+use crate::key_path::collection;
 
 const BURSTS_MAX: usize = 5;
 

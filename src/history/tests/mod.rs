@@ -3,9 +3,10 @@
 mod model;
 mod random_accidents;
 
+use etcd_syncer_archive::read::DeletionMark::{Absent, Hidden, Present};
+use etcd_syncer_base::etcd::revision_range::RevisionRange;
+
 use super::undo::{Overwrite, Reverted, UndoState};
-use crate::archive::read::DeletionMark::{Absent, Hidden, Present};
-use crate::etcd::revision_range::RevisionRange;
 use model::Model;
 
 const NAMESPACE: &str = "/registry/namespaces/shop";

@@ -3,18 +3,19 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-
-use crate::archive::read::{
+use etcd_syncer_archive::Timeline;
+use etcd_syncer_archive::read::{
     DeletionMark, KeyChange, KeyChanges, KeyVersion, KeyVersions, Observer as _, RequestKind,
     Resumption,
 };
-use crate::archive::{Timeline, Timestamp};
-use crate::command::archive::history::{Deletions, Removals};
-use crate::command::archive::undo::{LiveKey, Overwrite, Revert, Reverted, UndoState};
-use crate::etcd::ids::{LeaseId, Revision};
-use crate::etcd::revision_range::RevisionRange;
-use crate::pipeline::resolve::Digest;
-use crate::snapshot::ValueAt;
+use etcd_syncer_base::etcd::ids::{LeaseId, Revision};
+use etcd_syncer_base::etcd::revision_range::RevisionRange;
+use etcd_syncer_base::time::Timestamp;
+use etcd_syncer_model::pipeline::resolve::Digest;
+use etcd_syncer_model::snapshot::ValueAt;
+
+use crate::history::{Deletions, Removals};
+use crate::undo::{LiveKey, Overwrite, Revert, Reverted, UndoState};
 
 #[derive(Default)]
 pub(super) struct Model {

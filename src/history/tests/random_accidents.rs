@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use etcd_syncer_archive::read::{DeletionMark, RequestKind};
+use etcd_syncer_model::pipeline::resolve::Digest;
 use fastrand::Rng;
 use itertools::Itertools as _;
 
 use super::model::Model;
-use crate::archive::read::{DeletionMark, RequestKind};
-use crate::pipeline::resolve::Digest;
 
 const SEEDS: u64 = 500;
 const LEADER: &str = "/app/leader";

@@ -3,6 +3,18 @@
 use std::collections::{BTreeSet, HashSet};
 use std::time::Duration;
 
+use etcd_syncer_archive::read::DeletionMark;
+use etcd_syncer_base::etcd::ids::ClusterId;
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::plural::pluralize;
+use etcd_syncer_base::text::{Command, Escape as _, Side, message};
+use etcd_syncer_command::sites::Surveyor;
+use etcd_syncer_config::ClusterConfig;
+use etcd_syncer_model::pipeline::freeze;
+use etcd_syncer_net::client::{Cluster, Failure, parse_alarm};
+use etcd_syncer_replica::find_checkpoint;
+use etcd_syncer_replica::standby::Space;
+use etcd_syncer_roles::{Contents, End};
 use futures_util::future::join_all;
 use indicatif::HumanBytes;
 use itertools::Itertools as _;
@@ -12,19 +24,7 @@ use super::kubernetes::{Object, without_owner};
 use super::live_keys::look_up;
 use super::read_archive::Undo;
 use super::restore_or_skip::UndoItem;
-use crate::archive::read::DeletionMark;
-use crate::client::{Cluster, Failure, parse_alarm};
-use crate::command::archive::key_path::name;
-use crate::command::sites::Surveyor;
-use crate::config::ClusterConfig;
-use crate::etcd::ids::ClusterId;
-use crate::etcd::plural::pluralize;
-use crate::exit::{Cause, Fatal};
-use crate::pipeline::freeze;
-use crate::replica::find_checkpoint;
-use crate::roles::{Contents, End};
-use crate::standby::Space;
-use crate::text::{Command, Escape as _, Side, message};
+use crate::key_path::name;
 
 /// What etcd stores with a key and its value.
 const RECORD_BYTES: u64 = 64;

@@ -3,16 +3,16 @@
 //! The cluster ID alone is none, because an emptied cluster gets its old ID again, and clusters
 //! from one template share one.
 
+use etcd_syncer_archive::Timeline;
+use etcd_syncer_archive::read::{PastState, Reader, promoted_timeline};
+use etcd_syncer_base::etcd::ids::ClusterId;
+use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_model::pipeline::reserved;
+use etcd_syncer_net::client::{Cluster, Failure};
 use itertools::Itertools as _;
 
 use super::live_keys::look_up;
 use super::read_archive::Undo;
-use crate::archive::Timeline;
-use crate::archive::read::{PastState, Reader, promoted_timeline};
-use crate::client::{Cluster, Failure};
-use crate::etcd::ids::ClusterId;
-use crate::exit::Fatal;
-use crate::pipeline::reserved;
 
 const SAMPLE_KEYS: usize = 32;
 

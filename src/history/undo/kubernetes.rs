@@ -6,10 +6,9 @@
 use std::collections::HashSet;
 
 use bytes::Bytes;
+use etcd_syncer_archive::read::DeletionMark;
 use prost::Message as _;
 use serde::Deserialize;
-
-use crate::archive::read::DeletionMark;
 
 const PROTOBUF: &[u8] = b"k8s\0";
 const CBOR: &[u8] = b"\xd9\xd9\xf7";

@@ -4,13 +4,13 @@
 use std::collections::HashMap;
 
 use bytes::Bytes;
-
-use super::restore_or_skip::{Replaces, UndoItem, UndoState};
-use crate::archive::read::{
+use etcd_syncer_archive::read::{
     DeletionMark, KeyChange, KeyChanges, KeyVersion, Observer, RequestKind, Resumption,
 };
-use crate::etcd::ids::Revision;
-use crate::exit::Fatal;
+use etcd_syncer_base::etcd::ids::Revision;
+use etcd_syncer_base::exit::Fatal;
+
+use super::restore_or_skip::{Replaces, UndoItem, UndoState};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reverted {

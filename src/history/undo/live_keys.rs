@@ -8,17 +8,17 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use etcd_client::{Compare, CompareOp, KeyValue, PutOptions, Txn, TxnOp, TxnOpResponse};
+use etcd_syncer_archive::read::{DeletionMark, PastState};
+use etcd_syncer_base::etcd::ids::{LeaseId, Revision};
+use etcd_syncer_base::etcd::revision_range::RevisionRange;
+use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_net::client::{Cluster, Failure};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use itertools::Itertools as _;
 
 use super::kubernetes::may_be_object;
 use super::read_archive::Undo;
 use super::restore_or_skip::{LiveKey, Overwrite, UndoItem, UndoState};
-use crate::archive::read::{DeletionMark, PastState};
-use crate::client::{Cluster, Failure};
-use crate::etcd::ids::{LeaseId, Revision};
-use crate::etcd::revision_range::RevisionRange;
-use crate::exit::Fatal;
 
 /// etcd's default for `--max-txn-ops`, and a third of that for `--max-request-bytes`.
 const BATCH_KEYS_MAX: usize = 128;

@@ -3,19 +3,19 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use bytes::Bytes;
-
-use super::last_good_value::{Revert, Reverted};
-use super::restore_or_skip::{Overwrite, Replaces, UndoItem, UndoState};
-use crate::archive::read::{
+use etcd_syncer_archive::read::{
     ArchivedState, KeyChanges, Observer, PastState, Reached, Reader, Resumption, Selection,
     aftermath, containers_of,
 };
-use crate::archive::{Target, Timeline};
-use crate::command::archive::key_path::{directory_name, name};
-use crate::etcd::ids::Revision;
-use crate::etcd::revision_range::RevisionRange;
-use crate::exit::{Cause, Fatal};
-use crate::text::{Message, message};
+use etcd_syncer_archive::{Target, Timeline};
+use etcd_syncer_base::etcd::ids::Revision;
+use etcd_syncer_base::etcd::revision_range::RevisionRange;
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::{Message, message};
+
+use super::last_good_value::{Revert, Reverted};
+use super::restore_or_skip::{Overwrite, Replaces, UndoItem, UndoState};
+use crate::key_path::{directory_name, name};
 
 #[derive(Clone, Copy, Debug)]
 pub enum Extent {

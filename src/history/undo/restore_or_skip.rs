@@ -1,11 +1,10 @@
 //! Decides what `undo` does with one key. Pure.
 
 use bytes::Bytes;
-
-use crate::archive::read::{KeyChange, KeyVersion};
-use crate::etcd::ids::{LeaseId, Revision};
-use crate::etcd::lock_key::is_lock_key;
-use crate::pipeline::resolve::Digest;
+use etcd_syncer_archive::read::{KeyChange, KeyVersion};
+use etcd_syncer_base::etcd::ids::{LeaseId, Revision};
+use etcd_syncer_base::etcd::lock_key::is_lock_key;
+use etcd_syncer_model::pipeline::resolve::Digest;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
 #[serde(rename_all = "snake_case")]

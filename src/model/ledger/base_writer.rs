@@ -5,11 +5,11 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::ids::{LeaseId, RaftIndex};
+use etcd_syncer_base::etcd::range::KeyRange;
 
 use super::change_codec;
 use super::envelope::{self, Kind};
-use crate::etcd::ids::{LeaseId, RaftIndex};
-use crate::etcd::range::KeyRange;
 use crate::pipeline::resolve::{Change, PrimaryState};
 
 const CHUNK_LEASES_MAX: usize = 20_000;

@@ -5,13 +5,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use etcd_syncer_base::etcd::ids::{LeaseId, MemberId, Revision};
+use etcd_syncer_base::etcd::pb::ledgerpb;
+use etcd_syncer_base::etcd::range::KeyRange;
 use prost::Message as _;
 
 use super::envelope::RecordError;
 use super::{decode_limits, key_columns};
-use crate::etcd::ids::{LeaseId, MemberId, Revision};
-use crate::etcd::pb::ledgerpb;
-use crate::etcd::range::KeyRange;
 use crate::pipeline::resolve::{
     Alarms, AuthChange, Change, DigestKey, Layers, Login, Password, Permission, Role, StaleUser,
     StaleUsers, User,

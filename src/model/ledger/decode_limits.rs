@@ -3,8 +3,9 @@
 //! An element of two bytes takes about a hundred once decoded, and almost none when compressed, so
 //! a small record could otherwise exhaust memory.
 
+use etcd_syncer_base::etcd::wire::{Wire, WireFields};
+
 use super::envelope::RecordError;
-use crate::etcd::wire::{Wire, WireFields};
 
 #[derive(Clone, Copy)]
 struct Limits {

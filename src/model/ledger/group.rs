@@ -10,11 +10,11 @@
 //! A group is kept until the journals are folded into a new base, for readers that have an older
 //! checkpoint.
 
+use etcd_syncer_base::etcd::wire::{Wire, WireFields};
 use prost::encoding::{WireType, encode_key, encode_varint};
 
 use super::change_codec;
 use super::envelope::RecordError;
-use crate::etcd::wire::{Wire, WireFields};
 use crate::pipeline::resolve::{Change, DigestKey};
 
 /// With fewer changes a group saves no put.

@@ -2,9 +2,9 @@
 //! them, so that the old primary can be told from another cluster with the same cluster id.
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::pb::storagepb::KeyValue;
 use prost::Message as _;
 
-use crate::etcd::pb::storagepb::KeyValue;
 use crate::pipeline::reserved;
 use crate::pipeline::resolve::{KeyMeta, PrimaryState};
 
@@ -63,8 +63,9 @@ impl HistorySample {
 
 #[cfg(test)]
 mod tests {
+    use etcd_syncer_base::etcd::ids::{LeaseId, Revision};
+
     use super::*;
-    use crate::etcd::ids::{LeaseId, Revision};
     use crate::pipeline::resolve::Digest;
 
     fn created_at(revision: i64) -> KeyMeta {

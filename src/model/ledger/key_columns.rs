@@ -2,11 +2,11 @@
 //! shared with the previous key. Pure.
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::ids::{LeaseId, Revision};
+use etcd_syncer_base::etcd::pb::ledgerpb;
 use itertools::izip;
 
 use super::envelope::RecordError;
-use crate::etcd::ids::{LeaseId, Revision};
-use crate::etcd::pb::ledgerpb;
 use crate::pipeline::resolve::{Digest, KeyMeta};
 
 /// Limits the total size of a record's keys after their prefixes are expanded, so that a malformed

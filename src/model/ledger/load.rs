@@ -2,13 +2,13 @@
 //! caller fetches the records. Pure.
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::ids::LeaseId;
+use etcd_syncer_base::etcd::pager::Landmarks;
+use etcd_syncer_base::etcd::range::KeyRange;
 
 use super::envelope::{self, Kind, RecordError};
 use super::manifest::Ledger;
 use super::{change_codec, group};
-use crate::etcd::ids::LeaseId;
-use crate::etcd::pager::Landmarks;
-use crate::etcd::range::KeyRange;
 use crate::ledger::checkpoint::LedgerExtent;
 use crate::pipeline::reserved;
 use crate::pipeline::resolve::{Change, Position, PrimaryState, ResolverSettings};

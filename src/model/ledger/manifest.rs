@@ -4,13 +4,13 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::ids::RaftIndex;
+use etcd_syncer_base::etcd::range::KeyRange;
 
 use super::base_writer::BaseWriter;
 use super::change_codec;
 use super::envelope::{self, Kind};
 use super::group::Group;
-use crate::etcd::ids::RaftIndex;
-use crate::etcd::range::KeyRange;
 use crate::ledger::checkpoint::LedgerExtent;
 use crate::pipeline::reserved;
 use crate::pipeline::resolve::{Change, DigestKey, PrimaryState};

@@ -3,12 +3,13 @@
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 
+use bytes::Bytes;
+use etcd_syncer_base::etcd::ids::{LeaseId, MemberId, RaftIndex, Revision};
+use etcd_syncer_base::etcd::range::KeyRange;
 use proptest::prelude::*;
 
 use super::envelope::{self, Kind};
 use super::*;
-use crate::etcd::ids::{LeaseId, MemberId, RaftIndex, Revision};
-use crate::etcd::range::KeyRange;
 use crate::ledger::checkpoint::LedgerExtent;
 use crate::pipeline::reserved;
 use crate::pipeline::resolve::{
@@ -16,7 +17,6 @@ use crate::pipeline::resolve::{
     PrimaryState, ResolverSettings, Role, Rules, StaleUser, StaleUsers, User, Version,
 };
 use crate::pipeline::scope::Scope;
-use bytes::Bytes;
 
 const STREAM: &str = "s";
 
@@ -447,7 +447,7 @@ fn missing_or_misplaced_record_is_reported_by_key() {
 
 #[test]
 fn a_hash_or_password_is_not_in_the_ledger() {
-    let secret = |text: &'static str| crate::etcd::secret::Secret::new(text);
+    let secret = |text: &'static str| etcd_syncer_base::etcd::secret::Secret::new(text);
     let user = |password| {
         Some(User {
             password,

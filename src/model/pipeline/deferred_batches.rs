@@ -3,9 +3,10 @@
 
 use std::time::Duration;
 
+use etcd_syncer_base::etcd::ids::Revision;
+
 use super::Pipeline;
 use super::plan::Batch;
-use crate::etcd::ids::Revision;
 
 /// How the revision of an aligned standby relates to the primary's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,10 +1,11 @@
 //! The errors of `Pipeline::poll`. Each halts the stream, and identifies the entry or revision.
 
+use etcd_syncer_base::etcd::ids::{RaftIndex, Revision};
+use etcd_syncer_base::text::{Message, ToMessage, message};
+
 use super::entry;
 use super::plan::TooLarge;
 use super::resolve::{self, DisplayKey, UnknownVersion};
-use crate::etcd::ids::{RaftIndex, Revision};
-use crate::text::{Message, ToMessage, message};
 
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 #[error("{}", self.to_message())]

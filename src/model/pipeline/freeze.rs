@@ -10,7 +10,7 @@
 //! therefore identifies the standby: only a switchover to that standby may resume or abort the
 //! freeze.
 
-use crate::etcd::ids::{ClusterId, MemberId};
+use etcd_syncer_base::etcd::ids::{ClusterId, MemberId};
 
 /// The upper 32 bits of a freeze's member id.
 const FREEZE_ID_PREFIX: u64 = 0x5357_4348;

@@ -1,13 +1,13 @@
 //! The two kinds of input that `Pipeline::push` accepts: raft entries, and updates from a source
 //! that already knows their effects, such as a watch. Pure.
 
+use etcd_syncer_base::etcd::range::KeyRange;
 use raft::eraftpb::ConfState;
 
 use super::entry::Committed;
 use super::plan::Update;
 use super::resolve::{DisplayKey, PrimaryState};
 use super::{Pipeline, PipelineError};
-use crate::etcd::range::KeyRange;
 
 #[derive(Clone, Debug)]
 pub struct CommittedEntry {

@@ -5,7 +5,8 @@
 //! which etcd sends through its raft log. The reply is a lease in the standby, which has no keys,
 //! expires by itself and does not change the revision.
 
-use crate::etcd::ids::{LeaseId, MemberId};
+use etcd_syncer_base::etcd::ids::{LeaseId, MemberId};
+
 use crate::pipeline::entry::Op;
 
 /// The upper 32 bits of a probe's member id.

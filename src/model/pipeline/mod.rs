@@ -28,9 +28,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::ids::{MemberId, RaftIndex, Revision};
+use etcd_syncer_base::text::Message;
 
-use crate::etcd::ids::{MemberId, RaftIndex, Revision};
-use crate::text::Message;
 use plan::{Batch, BatchLimits, HistoryMode, Planner, Update};
 use resolve::{Change, Disagreement, Evidence, PrimaryState};
 use resolver::Resolver;

@@ -3,11 +3,12 @@
 
 use std::collections::VecDeque;
 
+use etcd_syncer_base::text::Message;
+
 use super::entry::{self, Entry};
 use super::resolve::{self, Change, Evidence, LookupVerdict, PrimaryState, Resolution, Values};
 use super::version_tracking::LOOK_AHEAD_BYTES_MAX;
 use super::{CommittedEntry, PipelineError};
-use crate::text::Message;
 
 #[derive(Debug, Default)]
 pub(super) struct PrimaryLookup {

@@ -5,8 +5,7 @@
 //! replayed range delete, and excluded from comparisons.
 
 use bytes::Bytes;
-
-use crate::etcd::range::KeyRange;
+use etcd_syncer_base::etcd::range::KeyRange;
 
 /// The prefix of every key that etcd-syncer stores in a standby for itself.
 pub const PREFIX: &str = "-etcd-syncer-meta-/";

@@ -5,6 +5,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::fingerprint::Fingerprint;
+use etcd_syncer_base::etcd::ids::{MemberId, RaftIndex};
 
 use super::entry::{self, Entry, Op};
 use super::plan::{Update, UpdateOrigin};
@@ -15,8 +17,6 @@ use super::resolve::{
 use super::scope::Scope;
 use super::version_tracking::{LookAhead, VersionTracker};
 use super::{CommittedEntry, PipelineError, VersionRange, liveness_probe};
-use crate::etcd::fingerprint::Fingerprint;
-use crate::etcd::ids::{MemberId, RaftIndex};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Tally {

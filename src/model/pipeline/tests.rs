@@ -1,12 +1,12 @@
 //! Tests of the whole pipeline, from raft entries to batches.
 
+use etcd_syncer_base::etcd::ids::{ClusterId, RaftIndex, Term};
+use etcd_syncer_base::etcd::pb::etcdpb::{self, InternalRaftRequest};
+use etcd_syncer_base::etcd::schema::DEPTH_MAX;
 use prost::Message as _;
 
 use super::deferred_batches::{BUFFERED_ENTRIES_MAX, FROZEN_CHECKPOINT_DELAY, MERGE_DELAY};
 use super::*;
-use crate::etcd::ids::{ClusterId, RaftIndex, Term};
-use crate::etcd::pb::etcdpb::{self, InternalRaftRequest};
-use crate::etcd::schema::DEPTH_MAX;
 use crate::pipeline::entry::Committed;
 use crate::pipeline::plan::{Put, Write};
 use crate::pipeline::resolve::{
@@ -141,7 +141,7 @@ fn written(key: &str, value: &str) -> Write {
     Write::Put(Put {
         key: key.to_owned().into(),
         value,
-        lease: crate::etcd::ids::LeaseId(0),
+        lease: etcd_syncer_base::etcd::ids::LeaseId(0),
     })
 }
 
@@ -369,7 +369,7 @@ fn keys_out_of_scope_only_advance_the_checkpoint() {
     assert_eq!(pipeline.state().keys().len(), 3, "all are known");
     pipeline.push([committed(4, put("a/1", "1")), committed(5, delete)]);
     let range = |start: &'static str, end: &'static str| {
-        let range = crate::etcd::range::KeyRange::between(start.into(), end.into());
+        let range = etcd_syncer_base::etcd::range::KeyRange::between(start.into(), end.into());
         Write::Delete(range.unwrap())
     };
     let writes = vec![range("copy/x0", "copy0"), written("copy/1", "1")];

@@ -1,6 +1,6 @@
 //! A range of etcd versions, as tracked for each entry and stored in the checkpoint. Pure.
 
-use crate::etcd::version::Version;
+use etcd_syncer_base::etcd::version::Version;
 
 /// An inclusive range of etcd versions that members run or ran.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

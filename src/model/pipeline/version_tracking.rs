@@ -8,10 +8,11 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use crate::etcd::ids::{MemberId, RaftIndex};
-use crate::etcd::version::Version;
+use etcd_syncer_base::etcd::ids::{MemberId, RaftIndex};
+use etcd_syncer_base::etcd::version::{LAST_KNOWN, Version};
+
 use crate::pipeline::entry::Entry;
-use crate::pipeline::resolve::{LAST_KNOWN, PrimaryState, Rules, UnknownVersion, known_versions};
+use crate::pipeline::resolve::{PrimaryState, Rules, UnknownVersion, known_versions};
 use crate::pipeline::{CommittedEntry, Pipeline, VersionRange, entry};
 
 /// The result of querying one member for its version.

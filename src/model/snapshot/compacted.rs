@@ -4,13 +4,13 @@
 use std::collections::BTreeMap;
 use std::io::{self, Seek, Write};
 
+use etcd_syncer_base::etcd::ids::{LeaseId, RaftIndex, Revision};
+use etcd_syncer_base::etcd::pb::storagepb;
 use prost::Message as _;
 
 use super::Contents;
 use super::bbolt::BboltWriter;
 use super::store::{RecordKey, stored_role, stored_user};
-use crate::etcd::ids::{LeaseId, RaftIndex, Revision};
-use crate::etcd::pb::storagepb;
 use crate::pipeline::resolve::AuthState;
 
 const EMPTY: [&str; 4] = ["alarm", "cluster", "members", "members_removed"];

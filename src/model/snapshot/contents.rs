@@ -1,12 +1,13 @@
 //! The result of reading a database: raft position, members, keys, leases, auth and alarms, but no
 //! values. Pure.
 
+use etcd_syncer_base::etcd::ids::{MemberId, RaftIndex, Revision, Term};
+use etcd_syncer_base::etcd::log_position::MemberIds;
+use etcd_syncer_base::etcd::member::Member;
+
 use super::bbolt::Meta;
 use super::keys::{LiveKeys, Reputs};
 use super::store::{ConfState, Downgrade, LeaseRecord};
-use crate::etcd::ids::{MemberId, RaftIndex, Revision, Term};
-use crate::etcd::log_position::MemberIds;
-use crate::etcd::member::Member;
 use crate::pipeline::resolve::{AuthState, Position};
 
 /// The state of a cluster at one log index.

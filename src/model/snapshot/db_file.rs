@@ -6,9 +6,10 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
+use etcd_syncer_base::text::{Message, ToMessage, message};
+
 use super::bbolt::PageSource;
 use super::hash_trailer::FileForm;
-use crate::text::{Message, ToMessage, message};
 
 /// A database file, opened read-only, that no etcd is writing to.
 #[derive(Debug)]

@@ -1,7 +1,8 @@
 //! Errors from reading an etcd database. Pure.
 
+use etcd_syncer_base::text::{Message, ToMessage, message};
+
 use super::{bbolt, store};
-use crate::text::{Message, ToMessage, message};
 
 #[derive(Debug, thiserror::Error)]
 #[error("{}", self.to_message())]

@@ -4,12 +4,12 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::ids::{LeaseId, Revision};
 
 use super::bbolt::{Database, Order, PageSource};
 use super::error::DatabaseError;
 use super::read::Buckets;
 use super::store::{KeyRecord, RecordKey};
-use crate::etcd::ids::{LeaseId, Revision};
 
 /// The changes of one revision.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -42,5 +42,5 @@ pub use keys::{LiveKey, LiveKeys, Reputs, ValueAt};
 pub use read::{auth, cluster, position, read};
 pub use seed::{SeedError, write_seed};
 pub use store::{ConfState, Downgrade, LeaseRecord, RecordDecodeError};
-pub(crate) use store::{role, stored_role, stored_user, user};
+pub use store::{role, stored_role, stored_user, user};
 pub use values::{ValueReader, digests, value};

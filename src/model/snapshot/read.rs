@@ -3,12 +3,13 @@
 
 use std::collections::BTreeMap;
 
+use etcd_syncer_base::etcd::ids::{LeaseId, RaftIndex, Revision, Term};
+
 use super::bbolt::{Bucket, Database, Element, Order, PageSource, Walker};
 use super::contents::{ClusterInfo, Compaction, Contents, RaftPosition};
 use super::error::DatabaseError;
 use super::keys::{Collector, LiveKeys, Reputs, ValueAt};
 use super::store::{self, KeyRecord, RecordDecodeError, RecordKey};
-use crate::etcd::ids::{LeaseId, RaftIndex, Revision, Term};
 use crate::pipeline::resolve::AuthState;
 
 /// Reads everything except the values of keys, in one pass over the file.

@@ -18,14 +18,14 @@
 use std::io::{self, Seek, Write};
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::ids::Revision;
+use etcd_syncer_base::text::{Message, ToMessage};
 
 use super::bbolt::{self, BboltWriter, Database, Order, PageSource, Walker};
 use super::contents::Contents;
 use super::error::DatabaseError;
 use super::store::{self, KeyRecord, RecordKey};
-use crate::etcd::ids::Revision;
 use crate::pipeline::reserved;
-use crate::text::{Message, ToMessage};
 
 #[derive(Debug, thiserror::Error)]
 pub enum SeedError {

@@ -2,26 +2,27 @@
 
 use std::io::{self, Write as _};
 
+use etcd_syncer_base::command_hints::Connections;
+use etcd_syncer_base::exit::{Exit, Fatal};
+use etcd_syncer_base::time::Timestamp;
+use etcd_syncer_command::confirm::confirm;
+use etcd_syncer_command::output::{self, output_error};
+use etcd_syncer_command::sites::table::site_table;
+use etcd_syncer_roles::{End, Roles};
+use etcd_syncer_status::SitePage;
+
 use super::Dialogue;
 use super::move_clients::{exit_after_hook, unless_interrupted};
 use super::progress::printer;
 use super::report_text::{REJOIN, print_hook};
-use crate::archive::Timestamp;
-use crate::cli::confirm::confirm;
-use crate::cli::output::{self, output_error};
-use crate::cli::site_table;
-use crate::command::switchover::{AsIs, Clusters};
-use crate::etcd::command_hints::Connections;
-use crate::exit::{Exit, Fatal};
-use crate::roles::{End, Roles};
-use crate::status::SitePage;
+use crate::{AsIs, Clusters};
 
 pub(super) fn main(
     args: &Dialogue,
     clusters: Clusters,
     connections: &Connections,
 ) -> Result<Exit, Fatal> {
-    let runtime = crate::cli::runtime()?;
+    let runtime = etcd_syncer_command::runtime()?;
     let plan = runtime.block_on(AsIs::check(clusters))?;
     let chosen = plan.survey.target.name.clone();
     let other = &plan.survey.source.name;
@@ -35,7 +36,7 @@ pub(super) fn main(
             describe_archive(runtime.block_on(plan.later_state_in_archive()), &chosen)
         )
     };
-    writeln!(io::stderr(), "{}\n\n{effect}", site_table::of(&sites)).map_err(output_error)?;
+    writeln!(io::stderr(), "{}\n\n{effect}", site_table(&sites)).map_err(output_error)?;
     if args.dry_run {
         if args.json {
             output::print_json(&serde_json::json!({ "sites": sites }))?;

@@ -2,13 +2,13 @@
 //! switchover or `switch --back`, and format the summary, the progress and the result.
 
 mod as_is;
-mod back;
 mod move_clients;
 mod progress;
-pub(super) mod rejoin;
+pub mod rejoin;
 mod report_text;
 mod several;
 mod summary;
+mod switch_back;
 #[cfg(test)]
 mod tests;
 
@@ -16,17 +16,19 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use etcd_syncer_base::command_hints::{ConfigFile, Connections};
+use etcd_syncer_base::exit::{Cause, Exit, Fatal};
+use etcd_syncer_command::confirm::confirm;
+use etcd_syncer_command::option_sources::Sources;
+use etcd_syncer_command::output::{self, output_error};
+use etcd_syncer_command::sites::direction::{ToSite, Wanted};
+use etcd_syncer_config::{ArchiveUrl, FenceArgs, HookArgs, PrimaryArgs, StandbyArgs, StreamName};
+use etcd_syncer_net::client::log_if_slow;
+
 use self::move_clients::run;
 use self::progress::printer;
-use super::confirm::confirm;
-use super::output::{self, output_error};
-use super::sites::{ToSite, Wanted};
-use crate::client::log_if_slow;
-use crate::command::switchover::drill::DrillOptions;
-use crate::command::switchover::{self, Clusters, Handover, MoveKind, RecoveryOptions};
-use crate::config::{self, ArchiveUrl, FenceArgs, HookArgs, PrimaryArgs, StandbyArgs, StreamName};
-use crate::etcd::command_hints::{ConfigFile, Connections};
-use crate::exit::{Cause, Exit, Fatal};
+use crate::drill::DrillOptions;
+use crate::{Clusters, Handover, MoveKind, RecoveryOptions};
 
 /// The options that `promote` and `switch` share.
 #[derive(Debug, clap::Args)]
@@ -71,7 +73,7 @@ struct Dialogue {
 
 /// Options of `promote`.
 #[derive(Debug, clap::Args)]
-pub(super) struct Promote {
+pub struct Promote {
     /// Fail over even if the primary accepts writes. Later writes to the primary are lost.
     #[arg(long)]
     force: bool,
@@ -100,7 +102,7 @@ pub(super) struct Promote {
 
 /// Options of `switch`.
 #[derive(Debug, clap::Args)]
-pub(super) struct Switch {
+pub struct Switch {
     /// Start a failback: make the old primary (--standby-endpoints) the standby of the cluster that
     /// replaced it (--primary-endpoints), by writing only the differences. Unreplicated writes on
     /// the old primary are listed and saved first. With --reverse, also runs `attach`.
@@ -116,7 +118,7 @@ pub(super) struct Switch {
     dir: PathBuf,
     /// Keep renewing the clients' leases for this long after the switchover, for clients that take
     /// longer than their lease's TTL to move.
-    #[arg(long, value_name = "TIME", value_parser = config::period)]
+    #[arg(long, value_name = "TIME", value_parser = etcd_syncer_config::period)]
     hold: Option<Duration>,
     #[command(flatten)]
     common: Common,
@@ -124,7 +126,7 @@ pub(super) struct Switch {
 
 /// Options of `drill`.
 #[derive(Debug, clap::Args)]
-pub(super) struct Drill {
+pub struct Drill {
     #[command(flatten)]
     standby: StandbyArgs,
     #[command(flatten)]
@@ -163,7 +165,7 @@ impl Common {
 }
 
 impl Promote {
-    pub(super) fn direction(&self) -> Wanted<'_> {
+    pub fn direction(&self) -> Wanted<'_> {
         if self.forget {
             self.common.to.or(Wanted::ToServing)
         } else {
@@ -173,12 +175,12 @@ impl Promote {
 }
 
 impl Switch {
-    pub(super) fn direction(&self) -> Wanted<'_> {
+    pub fn direction(&self) -> Wanted<'_> {
         self.common.direction()
     }
 }
 
-pub(super) fn drill(args: Drill, connections: &mut Connections) -> Result<Exit, Fatal> {
+pub fn drill(args: Drill, connections: &mut Connections) -> Result<Exit, Fatal> {
     let options = Clusters {
         force: true,
         ..Clusters::of_standby(args.standby.check()?, args.stream.name)
@@ -190,10 +192,10 @@ pub(super) fn drill(args: Drill, connections: &mut Connections) -> Result<Exit, 
     *connections = options.connections();
     let drill = log_if_slow(
         "running the drill",
-        switchover::drill(&options, &drill_options, printer(args.verbose, connections)),
+        crate::drill(&options, &drill_options, printer(args.verbose, connections)),
     );
-    let report = super::runtime()?.block_on(async {
-        let stop = super::signals_and_logging::stop_on_signals(std::future::ready(()))?;
+    let report = etcd_syncer_command::runtime()?.block_on(async {
+        let stop = etcd_syncer_command::signals::stop_on_signals(std::future::ready(()))?;
         let result = stop.run_until_cancelled(drill).await;
         let interrupted = "interrupted: the copy was deleted, and nothing was changed";
         result.unwrap_or_else(|| Err(Fatal::new(Cause::Failed, interrupted)))
@@ -202,7 +204,7 @@ pub(super) fn drill(args: Drill, connections: &mut Connections) -> Result<Exit, 
     Ok(Exit::Ok)
 }
 
-pub(super) fn promote(
+pub fn promote(
     args: Promote,
     file: Option<ConfigFile>,
     instance_data_dir: Option<PathBuf>,
@@ -234,19 +236,21 @@ pub(super) fn promote(
     run(&args.common, options, connections, MoveKind::Failover, None)
 }
 
-pub(super) fn switch(
+pub fn switch(
     args: Switch,
-    file: Option<ConfigFile>,
+    sources: &Sources,
     connections: &mut Connections,
 ) -> Result<Exit, Fatal> {
     if args.back {
-        return back::main(&args, file, connections);
+        return switch_back::main(&args, sources, connections);
     }
     let options = Clusters {
         force: true,
         ..options(&args.common)?
     };
-    *connections = args.common.connections(&options, file);
+    *connections = args
+        .common
+        .connections(&options, sources.config_file.clone());
     run(
         &args.common,
         options,
@@ -269,10 +273,10 @@ fn options(args: &Common) -> Result<Clusters, Fatal> {
 }
 
 fn forget(args: &Common, options: &Clusters) -> Result<Exit, Fatal> {
-    let runtime = super::runtime()?;
+    let runtime = etcd_syncer_command::runtime()?;
     runtime.block_on(log_if_slow(
         "checking the promotion, and for clients on the old primary",
-        switchover::check_forget(options, args.all_streams),
+        crate::check_forget(options, args.all_streams),
     ))?;
     let host = options.standby.connection_flags.host().unwrap_or_default();
     let what = match options.standby.site() {
@@ -291,7 +295,7 @@ fn forget(args: &Common, options: &Clusters) -> Result<Exit, Fatal> {
         confirm(&question, "nothing was removed")?;
     }
     let show = printer(args.dialogue.verbose, &options.connections());
-    let removal = switchover::forget(options, args.all_streams, show);
+    let removal = crate::forget(options, args.all_streams, show);
     runtime.block_on(log_if_slow("removing etcd-syncer's keys and user", removal))?;
     Ok(Exit::Ok)
 }

@@ -5,22 +5,22 @@ use std::cell::RefCell;
 use std::io::{self, Write};
 use std::time::Duration;
 
+use etcd_syncer_base::command_hints::Connections;
+use etcd_syncer_base::exit::{Cause, Exit, Fatal};
+use etcd_syncer_base::text::plural::pluralize;
+use etcd_syncer_base::text::{Command, message};
+use etcd_syncer_command::confirm::confirm;
+use etcd_syncer_command::output::{self, output_error};
+use etcd_syncer_command::signals::{stop_on_signals, survive_hangups};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde::Serialize;
 
 use super::progress::{SharedProgress, printer};
 use super::summary::{Summary, row};
 use super::{Common, report_text, several};
-use crate::cli::confirm::confirm;
-use crate::cli::output::{self, output_error};
-use crate::cli::signals_and_logging::{stop_on_signals, survive_hangups};
-use crate::command::switchover::{
-    self, Clusters, Forecast, Move, MoveKind, Preflight, PromotionReport, Streams, list_of_streams,
+use crate::{
+    Clusters, Forecast, Move, MoveKind, Preflight, PromotionReport, Streams, list_of_streams,
 };
-use crate::etcd::command_hints::Connections;
-use crate::etcd::plural::pluralize;
-use crate::exit::{Cause, Exit, Fatal};
-use crate::text::{Command, message};
 
 /// The JSON output: one stream's report, or with `--all-streams` a list of reports.
 #[derive(Serialize)]
@@ -68,7 +68,7 @@ pub(super) fn run(
     kind: MoveKind,
     hold: Option<Duration>,
 ) -> Result<Exit, Fatal> {
-    let runtime = crate::cli::runtime()?;
+    let runtime = etcd_syncer_command::runtime()?;
     if args.all_streams {
         allow_many_connections();
     }
@@ -171,7 +171,7 @@ fn print_summary(
 fn finish_dry_run(args: &Common, streams: &Streams, checks: &[Preflight]) -> Result<Exit, Fatal> {
     let mut forecasts = Vec::new();
     for (clusters, Preflight { forecast, .. }) in streams.selected.iter().zip(checks) {
-        crate::source::files::check_data_dirs(&clusters.recovery.data_dirs)?;
+        etcd_syncer_source::files::check_data_dirs(&clusters.recovery.data_dirs)?;
         let stream = &clusters.stream;
         forecasts.push(StreamForecast { stream, forecast });
     }
@@ -280,7 +280,7 @@ async fn hold(streams: &Streams, time: Duration) -> Result<(), Fatal> {
     // Continue even if the terminal is closed.
     let text = humantime::format_duration(time);
     let _gone = writeln!(err, "\nRenewing leases for {text}: move the clients now.");
-    let renewal = streams.check(async |clusters| switchover::hold_leases(clusters, time).await);
+    let renewal = streams.check(async |clusters| crate::hold_leases(clusters, time).await);
     let Some(counts) = stop.run_until_cancelled(renewal).await else {
         let message = "interrupted: the standby accepts writes, and --hold has ended early";
         return Err(Fatal::new(Cause::Failed, message));

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::io::{self, Write};
 
+use etcd_syncer_base::command_hints::Connections;
+use etcd_syncer_base::text::{Escape as _, message};
 use tokio::time::Instant;
 
-use crate::command::switchover::step_timings::{FinishedStep, StepKind};
-use crate::etcd::command_hints::Connections;
-use crate::text::{Escape as _, message};
+use crate::step_timings::{FinishedStep, StepKind};
 
 /// An internal step is printed if nothing was printed for this many seconds. A slow step logs
 /// after 3 s, so a series of steps is never silent for more than 5 s.

@@ -3,27 +3,29 @@
 use std::io::Write as _;
 use std::path::PathBuf;
 
+use etcd_syncer_attach::cli::for_failback;
+use etcd_syncer_base::command_hints::Connections;
+use etcd_syncer_base::etcd::url::canonical;
+use etcd_syncer_base::exit::{Cause, Exit, Fatal};
+use etcd_syncer_base::text::Command;
+use etcd_syncer_command::confirm::confirm;
+use etcd_syncer_command::output;
+use etcd_syncer_config::{Config, RunArgs};
+use etcd_syncer_net::client::{Role, log_if_slow};
+
 use super::progress::printer;
-use super::{Dialogue, back};
-use crate::cli::confirm::confirm;
-use crate::cli::{attach, output};
-use crate::client::{Role, log_if_slow};
-use crate::command::switchover::back::{Failback, RejoinOptions, RejoinReport};
-use crate::config::{Config, RunArgs};
-use crate::etcd::command_hints::Connections;
-use crate::etcd::url::canonical;
-use crate::exit::{Cause, Exit, Fatal};
-use crate::text::Command;
+use super::{Dialogue, switch_back};
+use crate::rejoin::{Rejoin, RejoinOptions, RejoinReport};
 
 const OTHER_INSTANCES: &str = "Neither site lists the peer URLs of other instances. If other hosts \
                                run one, run this on each:";
 
 /// Options of `rejoin`: those of `run`, and what to do.
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct Args {
+pub struct Args {
     /// The site to overwrite. Writes that only this site has are listed and saved first.
     #[arg(value_name = "SITE")]
-    pub(in crate::cli) site: String,
+    pub site: String,
     /// Continue although clients still renew leases on the site. They lose their locks.
     #[arg(long)]
     force: bool,
@@ -43,7 +45,7 @@ struct Report {
     is_replicating: bool,
 }
 
-pub(in crate::cli) fn main(args: Args, connections: &mut Connections) -> Result<Exit, Fatal> {
+pub fn main(args: Args, connections: &mut Connections) -> Result<Exit, Fatal> {
     let config = args.run.check()?;
     let Some((standby, primary)) = config.standby.clone().zip(config.primary.clone()) else {
         return Err(Fatal::new(Cause::Usage, "a site has no endpoints"));
@@ -56,18 +58,18 @@ pub(in crate::cli) fn main(args: Args, connections: &mut Connections) -> Result<
 }
 
 fn rejoin(options: &RejoinOptions, config: &Config, args: &Dialogue) -> Result<Exit, Fatal> {
-    let runtime = crate::cli::runtime()?;
+    let runtime = etcd_syncer_command::runtime()?;
     let connections = config.connections();
-    let plan = runtime.block_on(Failback::check(options.clone(), false))?;
+    let plan = runtime.block_on(Rejoin::check(options.clone(), false))?;
     if plan.has_work() {
         // The site is no standby yet, so only the primary is checked.
         let of_primary = Config {
             standby: None,
             ..config.clone()
         };
-        runtime.block_on(attach::for_failback(of_primary, &[], true))?;
+        runtime.block_on(for_failback(of_primary, &[], true))?;
     }
-    if !back::confirm_plan(&plan, args, false, &connections)? {
+    if !switch_back::confirm_plan(&plan, args, false, &connections)? {
         return Ok(Exit::Ok);
     }
     if !args.yes && !plan.has_work() {
@@ -99,7 +101,7 @@ fn rejoin(options: &RejoinOptions, config: &Config, args: &Dialogue) -> Result<E
         },
         args.json,
         |report, out| {
-            back::print(&report.rejoined, &connections, out)?;
+            switch_back::print(&report.rejoined, &connections, out)?;
             if !knows_all_instances {
                 let attach = connections.complete(&Command::syncer("attach"));
                 writeln!(out, "{OTHER_INSTANCES} {attach}")?;
@@ -136,7 +138,7 @@ async fn move_learner(options: &RejoinOptions, config: &Config) -> Result<bool, 
         .iter()
         .any(|url| peers.learner_urls.contains(&canonical(url)));
     let urls = if is_current { &urls[..] } else { &[] };
-    attach::for_failback(config.clone(), urls, false).await?;
+    for_failback(config.clone(), urls, false).await?;
     if let Some(old) = old {
         standby.remove_member(old.id).await?;
     }

@@ -2,12 +2,11 @@
 
 use std::io::{self, Write};
 
-use crate::command::switchover::{
-    ClientImpact, DataLoss, HookReport, PromotionReport, list_of_streams,
-};
-use crate::etcd::command_hints::ConnectionFlags;
-use crate::etcd::plural::pluralize;
-use crate::text::{Command, Escape as _, Message, Side, ToMessage, message, printable};
+use etcd_syncer_base::command_hints::ConnectionFlags;
+use etcd_syncer_base::text::plural::pluralize;
+use etcd_syncer_base::text::{Command, Escape as _, Message, Side, ToMessage, message, printable};
+
+use crate::{ClientImpact, DataLoss, HookReport, PromotionReport, list_of_streams};
 
 const MOVE_CLIENTS: &str = "point clients at this cluster";
 const RESTART_CLIENTS: &str = "RESTART EVERY CLIENT, and only then point it at this cluster";

@@ -1,6 +1,6 @@
 //! Combines the output of several streams, for `--all-streams`. Pure.
 
-use crate::command::switchover::{PromotionReport, list_of_streams};
+use crate::{PromotionReport, list_of_streams};
 
 struct Line<'a> {
     text: String,

@@ -5,16 +5,17 @@ use std::fmt::Display;
 use std::io::{self, Write};
 use std::time::Duration;
 
-use crate::command::primary_status::{MemberResponse, QueriedMember};
-use crate::command::switchover::{
+use etcd_syncer_base::command_hints::Connections;
+use etcd_syncer_base::text::plural::pluralize;
+use etcd_syncer_base::text::{Escape as _, Message, ToMessage as _, by_cause, message, printable};
+use etcd_syncer_command::primary_status::{MemberResponse, QueriedMember};
+use etcd_syncer_model::ledger::checkpoint::{Promotion, PromotionStep};
+use etcd_syncer_replica::unix_now;
+use etcd_syncer_status::{Doubt, Proof, Writability};
+
+use crate::{
     Assessment, Forecast, Handover, RecoveryOptions, replay_unfinished, unguarded_warning,
 };
-use crate::etcd::command_hints::Connections;
-use crate::etcd::plural::pluralize;
-use crate::ledger::checkpoint::{Promotion, PromotionStep};
-use crate::replica::unix_now;
-use crate::status::{Doubt, Proof, Writability};
-use crate::text::{Escape as _, Message, ToMessage as _, by_cause, message, printable};
 
 pub(super) struct Summary<'a> {
     pub(super) assessment: &'a Assessment,

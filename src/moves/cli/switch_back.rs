@@ -2,27 +2,27 @@
 
 use std::io::{self, Write};
 
+use etcd_syncer_base::command_hints::Connections;
+use etcd_syncer_base::exit::{Cause, Exit, Fatal};
+use etcd_syncer_base::text::plural::pluralize;
+use etcd_syncer_base::text::{Command, Escape as _, ToMessage as _, message, printable};
+use etcd_syncer_command::confirm::confirm;
+use etcd_syncer_command::option_sources::Sources;
+use etcd_syncer_command::output;
+use etcd_syncer_config::RunArgs;
 use serde_json::{Value, json};
 
 use super::progress::printer;
 use super::summary::row;
 use super::{Common, Dialogue, Switch, several};
-use crate::cli::confirm::confirm;
-use crate::cli::output;
-use crate::command::switchover::back::{
-    Failback, Findings, LostWrites, RejoinOptions, RejoinReport, Stage,
-};
-use crate::etcd::command_hints::{ConfigFile, Connections};
-use crate::etcd::plural::pluralize;
-use crate::exit::{Cause, Exit, Fatal};
-use crate::text::{Command, Escape as _, ToMessage as _, message, printable};
+use crate::rejoin::{Findings, LostWrites, Rejoin, RejoinOptions, RejoinReport, Stage};
 
 /// The number of keys shown for each kind of change, except in a dry run. `--json` lists all.
 const SHOWN: usize = 10;
 
 pub(super) fn main(
     switch: &Switch,
-    file: Option<ConfigFile>,
+    sources: &Sources,
     connections: &mut Connections,
 ) -> Result<Exit, Fatal> {
     let args = &switch.common;
@@ -43,17 +43,22 @@ pub(super) fn main(
     );
     options.force = switch.force;
     *connections = Connections {
-        config: file,
+        config: sources.config_file.clone(),
         ..options
             .standby
             .connections(Some(&options.primary), &options.stream)
     };
-    rejoin(options, args, connections)
+    rejoin(options, args, sources, connections)
 }
 
-fn rejoin(options: RejoinOptions, args: &Common, connections: &Connections) -> Result<Exit, Fatal> {
-    let runtime = crate::cli::runtime()?;
-    let plan = runtime.block_on(Failback::check(options, args.all_streams))?;
+fn rejoin(
+    options: RejoinOptions,
+    args: &Common,
+    sources: &Sources,
+    connections: &Connections,
+) -> Result<Exit, Fatal> {
+    let runtime = etcd_syncer_command::runtime()?;
+    let plan = runtime.block_on(Rejoin::check(options, args.all_streams))?;
     if !confirm_plan(&plan, &args.dialogue, args.all_streams, connections)? {
         return Ok(Exit::Ok);
     }
@@ -71,12 +76,12 @@ fn rejoin(options: RejoinOptions, args: &Common, connections: &Connections) -> R
         args.dialogue.json,
         |_, out| out.write_all(text.as_bytes()),
     )?;
-    finish(args, connections)
+    finish(args, sources, connections)
 }
 
 /// Prints the findings, and prompts. Returns false after a dry run.
 pub(super) fn confirm_plan(
-    plan: &Failback,
+    plan: &Rejoin,
     args: &Dialogue,
     is_all: bool,
     connections: &Connections,
@@ -110,15 +115,14 @@ pub(super) fn confirm_plan(
 }
 
 /// Adds the learner if the configuration file was reversed, and prints the next steps.
-fn finish(args: &Common, connections: &Connections) -> Result<Exit, Fatal> {
+fn finish(args: &Common, sources: &Sources, connections: &Connections) -> Result<Exit, Fatal> {
     let file = connections.config.as_ref().filter(|_| !args.all_streams);
     let command = |words| connections.connect(Command::syncer(words)).to_message();
     let start = match file {
         Some(file) if file.is_reversed => {
-            let options =
-                crate::cli::attach_options(&connections.connect(Command::syncer("attach --yes")))?;
-            let attachment = crate::cli::attach::for_failback(options.run.check()?, &[], false);
-            crate::cli::runtime()?
+            let options: RunArgs = sources.shared_options()?;
+            let attachment = etcd_syncer_attach::cli::for_failback(options.check()?, &[], false);
+            etcd_syncer_command::runtime()?
                 .block_on(attachment)
                 .map_err(|error| {
                     error.with_hint("the old primary is a standby; run this command again")
@@ -273,9 +277,10 @@ pub(super) fn print(
 
 #[cfg(test)]
 mod tests {
+    use etcd_syncer_base::etcd::ids::{ClusterId, RaftIndex, Revision};
+    use etcd_syncer_harness::report_wording::{Cases, printed, strings};
+
     use super::*;
-    use crate::cli::wording::{Cases, printed, strings};
-    use crate::etcd::ids::{ClusterId, RaftIndex, Revision};
 
     fn findings(lost_writes: LostWrites) -> Findings {
         Findings {

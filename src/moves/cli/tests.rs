@@ -3,27 +3,26 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use etcd_syncer_base::command_hints::{ConfigFile, Connections, NamedSite};
+use etcd_syncer_base::etcd::ids::{ClusterId, MemberId, RaftIndex, Revision, Term};
+use etcd_syncer_base::text::message;
+use etcd_syncer_command::primary_status::{
+    MemberResponse, PrimaryStatus, QueriedMember, QueryError, Status,
+};
+use etcd_syncer_config::Hook;
+use etcd_syncer_harness::report_wording::{Cases, changed, printed};
+use etcd_syncer_model::ledger::checkpoint::{
+    Basis, Checkpoint, Phase, Promotion, PromotionStep, RecordedSource,
+};
+use etcd_syncer_model::pipeline::scope::Scope;
+use etcd_syncer_replica::standby::Guard;
+use etcd_syncer_replica::{StoredRecord, unix_now};
+
 use super::progress::Progress;
 use super::several;
 use super::summary::Summary;
-use crate::cli::wording::{Cases, changed, printed};
-use crate::command::primary_status::{
-    MemberResponse, PrimaryStatus, QueriedMember, QueryError, Status,
-};
-use crate::command::switchover::step_timings::{FinishedStep, StepKind};
-use crate::command::switchover::{
-    Assessment, Caveat, ClientImpact, Forecast, Handover, RecoveryOptions,
-};
-use crate::config::Hook;
-use crate::etcd::command_hints::{ConfigFile, Connections, NamedSite};
-use crate::etcd::ids::{ClusterId, MemberId, RaftIndex, Revision, Term};
-use crate::ledger::checkpoint::{
-    Basis, Checkpoint, Phase, Promotion, PromotionStep, RecordedSource,
-};
-use crate::pipeline::scope::Scope;
-use crate::replica::{StoredRecord, unix_now};
-use crate::standby::Guard;
-use crate::text::message;
+use crate::step_timings::{FinishedStep, StepKind};
+use crate::{Assessment, Caveat, ClientImpact, Forecast, Handover, RecoveryOptions};
 
 const PRIMARY: ClusterId = ClusterId(0xa);
 const FREEZE: MemberId = MemberId(0xf);

@@ -2,16 +2,16 @@
 //! for a standby that cannot be promoted. Only `require_free_space` does I/O.
 
 use etcd_client::AlarmType;
+use etcd_syncer_base::etcd::ids::{ClusterId, MemberId};
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::{Command, Escape as _, Message, Side, message};
+use etcd_syncer_command::primary_status::PrimaryStatus;
+use etcd_syncer_model::ledger::checkpoint::{Checkpoint, Phase, Promotion};
+use etcd_syncer_replica::StoredRecord;
+use etcd_syncer_replica::standby::Leases;
 
 use super::clusters::{Clusters, replay_unfinished};
-use crate::command::primary_status::PrimaryStatus;
-use crate::command::switchover::step::Start;
-use crate::etcd::ids::{ClusterId, MemberId};
-use crate::exit::{Cause, Fatal};
-use crate::ledger::checkpoint::{Checkpoint, Phase, Promotion};
-use crate::replica::StoredRecord;
-use crate::standby::Leases;
-use crate::text::{Command, Escape as _, Message, Side, message};
+use crate::step::Start;
 
 /// The facts gathered before anything is changed.
 #[derive(Debug)]
@@ -30,9 +30,9 @@ pub struct Assessment {
     pub is_unguarded: bool,
     /// The time to record for this choice of a primary.
     pub chosen_at: u64,
-    /// See [`crate::roles::Survey::repeats_blindly`].
+    /// See [`etcd_syncer_roles::Survey::repeats_blindly`].
     pub repeats_blindly: bool,
-    /// See [`crate::roles::Survey::has_leftover_freeze`].
+    /// See [`etcd_syncer_roles::Survey::has_leftover_freeze`].
     pub has_leftover_freeze: bool,
 }
 
@@ -91,18 +91,6 @@ impl Assessment {
 /// freeze have no effect.
 pub(crate) fn backlog(checkpoint: &Checkpoint) -> Option<u64> {
     (checkpoint.frozen.is_none() && checkpoint.backlog > 0).then_some(checkpoint.backlog)
-}
-
-/// The error for a checkpoint that [has diverged](Checkpoint::is_marked_diverged) or is ahead of
-/// the primary.
-pub(crate) fn diverged_history_message() -> Message {
-    message![
-        "the primary has a different history than the standby, as after a restore from a backup, \
-         so the standby may have the only copy of later writes",
-        hint = "promote the standby, or discard those writes with ",
-        Command::syncer("resync")
-    ]
-    .with_id("history-diverged")
 }
 
 #[must_use]

@@ -5,31 +5,31 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_syncer_base::command_hints::Connections;
+use etcd_syncer_base::etcd::ids::ClusterId;
+use etcd_syncer_base::etcd::pager::Landmarks;
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::{Command, message};
+use etcd_syncer_base::time::Clock;
+use etcd_syncer_command::primary_status::sort_endpoints;
+use etcd_syncer_command::sites::Surveyor;
+use etcd_syncer_command::standby_login::StandbyConnection;
+use etcd_syncer_command::wait_for_stream;
+use etcd_syncer_config::ClusterConfig;
+use etcd_syncer_model::ledger::checkpoint::{Checkpoint, Promotion, StreamRecord};
+use etcd_syncer_model::pipeline::resolve::Rules;
+use etcd_syncer_net::client::{Cluster, Role};
+use etcd_syncer_replica::standby::{EtcdStandby, Failure};
+use etcd_syncer_replica::{
+    Claimable, ClaimedPrimary, LedgerCache, ReplicaStatus, RevisionScan, StoredRecord,
+    unreadable_checkpoint_hint,
+};
 use futures_util::future;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use super::group::Group;
 use super::options::{Handover, Margins, RecoveryOptions, Sharing};
-use crate::archive::Clock;
-use crate::client::{Cluster, Role};
-use crate::command::primary_status::sort_endpoints;
-use crate::command::sites::Surveyor;
-use crate::command::wait_for_stream;
-use crate::config::ClusterConfig;
-use crate::etcd::auth_session::AuthSession;
-use crate::etcd::command_hints::Connections;
-use crate::etcd::ids::ClusterId;
-use crate::etcd::pager::Landmarks;
-use crate::exit::{Cause, Fatal};
-use crate::ledger::checkpoint::{Checkpoint, Promotion, StreamRecord};
-use crate::pipeline::resolve::Rules;
-use crate::replica::{
-    self, Claimable, ClaimedPrimary, LedgerCache, ReplicaStatus, RevisionScan, StoredRecord,
-    promoted_user, unreadable_checkpoint_hint,
-};
-use crate::standby::{EtcdStandby, Failure};
-use crate::text::{Command, message};
 
 #[derive(Clone, Debug)]
 pub struct Clusters {
@@ -51,20 +51,6 @@ pub struct Clusters {
     pub sharing: Sharing,
     /// The streams that are promoted together.
     pub group: Arc<Group>,
-}
-
-pub struct StandbyConnection {
-    /// The configuration with the login and the endpoint that have worked.
-    pub config: ClusterConfig,
-    pub standby: EtcdStandby,
-    pub cluster: ClusterId,
-}
-
-/// What a connection does if the standby rejects its password.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum OnRejection {
-    Fail,
-    UseCertificate,
 }
 
 /// The timeout for the first writes to the standby when a command takes over the stream.
@@ -110,61 +96,9 @@ impl Clusters {
         Ok(self.connect_standby().await?.standby)
     }
 
-    /// Connects to the standby as the stream's user, or else as the user that replaces it in a
-    /// promotion: an unfinished promotion may already have removed the stream's user.
-    ///
-    /// The client certificate's user is the last resort. It may be able to read and write, but the
-    /// steps that manage users need a password that the standby accepts.
+    /// Connects to the standby with the logins that all steps and streams of the command share.
     pub async fn connect_standby(&self) -> Result<StandbyConnection, Failure> {
-        let user = &self.standby.user;
-        let base = &self.standby.session;
-        let log_in = |name: &str| {
-            let session = self.group.session(base, name);
-            self.connect_standby_as(session, OnRejection::Fail)
-        };
-        let as_own = match log_in(user).await {
-            Ok(connected) => return Ok(connected),
-            Err(failure) => failure,
-        };
-        let as_promoted = match log_in(&promoted_user(user)).await {
-            Ok(connected) => return Ok(connected),
-            Err(failure) => failure,
-        };
-        if as_own.is_retryable() {
-            return Err(as_own);
-        }
-        if as_promoted.is_retryable() {
-            return Err(as_promoted);
-        }
-        // A new session, because the shared one may still have the token of a removed user.
-        let session = base.as_user(user);
-        if !session.has_unused_password() {
-            return Err(as_own);
-        }
-        self.connect_standby_as(session, OnRejection::UseCertificate)
-            .await
-    }
-
-    async fn connect_standby_as(
-        &self,
-        session: AuthSession,
-        on_rejection: OnRejection,
-    ) -> Result<StandbyConnection, Failure> {
-        let client = ClusterConfig {
-            session,
-            ..self.standby.clone()
-        };
-        let standby = client.open();
-        match standby.cluster().require_password_login().await {
-            Err(Failure::Refused(_)) if on_rejection == OnRejection::UseCertificate => {}
-            login => login?,
-        }
-        let header = standby.cluster().find_reachable_endpoint().await?;
-        Ok(StandbyConnection {
-            config: client.starting_at(standby.endpoint()),
-            standby,
-            cluster: header.cluster,
-        })
+        self.group.logins.connect(&self.standby).await
     }
 
     /// The stream's user, if it logs in with a password that a replacement user can share. With
@@ -221,7 +155,7 @@ impl Clusters {
         &self,
         standby: EtcdStandby,
         status: ReplicaStatus,
-    ) -> Result<replica::Replica<EtcdStandby>, Fatal> {
+    ) -> Result<etcd_syncer_replica::Replica<EtcdStandby>, Fatal> {
         self.claim(standby, status, |claimable| claimable).await
     }
 
@@ -229,7 +163,7 @@ impl Clusters {
     /// of an aligned standby is then still the primary's.
     pub(crate) async fn continue_stream(
         &self,
-    ) -> Result<Box<replica::Replica<EtcdStandby>>, Fatal> {
+    ) -> Result<Box<etcd_syncer_replica::Replica<EtcdStandby>>, Fatal> {
         let standby = self.standby().await?;
         self.claim(
             standby,
@@ -245,7 +179,7 @@ impl Clusters {
         mut standby: EtcdStandby,
         status: ReplicaStatus,
         configure: fn(Claimable<EtcdStandby>) -> Claimable<EtcdStandby>,
-    ) -> Result<replica::Replica<EtcdStandby>, Fatal> {
+    ) -> Result<etcd_syncer_replica::Replica<EtcdStandby>, Fatal> {
         let checkpoint = self.checkpoint(&mut standby).await?;
         let options = wait_for_stream::options(&self.standby, &self.stream, &checkpoint)?;
         let stop = CancellationToken::new();
@@ -315,7 +249,7 @@ impl Clusters {
         &self,
         standby: &mut EtcdStandby,
     ) -> Result<Option<StoredRecord>, Fatal> {
-        let Some(stored) = replica::read_record(standby, &self.stream).await? else {
+        let Some(stored) = etcd_syncer_replica::read_record(standby, &self.stream).await? else {
             return Ok(None);
         };
         let stored = stored.decoded().map_err(|why| {

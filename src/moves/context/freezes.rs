@@ -2,14 +2,14 @@
 //! streams.
 
 use etcd_client::AlarmType;
+use etcd_syncer_base::etcd::ids::{ClusterId, MemberId};
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::{Command, Message, Side, message};
+use etcd_syncer_command::freeze_alarms::{frozen_by, half_frozen_by, is_out_of_space};
+use etcd_syncer_model::pipeline::freeze;
+use etcd_syncer_net::client::Cluster;
 
 use super::clusters::Clusters;
-use crate::client::Cluster;
-use crate::command::freeze_alarms::{frozen_by, half_frozen_by, is_out_of_space};
-use crate::etcd::ids::{ClusterId, MemberId};
-use crate::exit::{Cause, Fatal};
-use crate::pipeline::freeze;
-use crate::text::{Command, Message, Side, message};
 
 /// No stream has this name.
 const ALL_STREAMS: &str = "\0all";

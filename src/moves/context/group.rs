@@ -8,13 +8,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_command::standby_login::StandbyLogins;
+use etcd_syncer_command::temporary_database::TemporaryDatabase;
+use etcd_syncer_replica::{LedgerCache, RevisionScan};
 use tokio::sync::{MutexGuard, OnceCell, watch};
 
-use crate::command::switchover::step::Step;
-use crate::command::temporary_database::TemporaryDatabase;
-use crate::etcd::auth_session::AuthSession;
-use crate::exit::Fatal;
-use crate::replica::{LedgerCache, RevisionScan};
+use crate::step::Step;
 
 #[derive(Debug, Default)]
 struct State {
@@ -38,7 +38,7 @@ pub struct Group {
     pub(crate) promoted: Vec<String>,
     state: watch::Sender<State>,
     turn: tokio::sync::Mutex<()>,
-    sessions: Mutex<BTreeMap<String, AuthSession>>,
+    pub(crate) logins: StandbyLogins,
     writers: Mutex<BTreeSet<u64>>,
     /// What the command has read of each stream.
     caches: Mutex<BTreeMap<String, StreamCaches>>,
@@ -111,13 +111,6 @@ impl Group {
     /// Excludes the other streams from steps that affect the whole standby.
     pub(crate) async fn turn(&self) -> MutexGuard<'_, ()> {
         self.turn.lock().await
-    }
-
-    /// A login for a user. All steps and streams share it, because each costs a password hash.
-    pub(crate) fn session(&self, base: &AuthSession, user: &str) -> AuthSession {
-        let mut sessions = self.sessions.lock().unwrap_or_else(PoisonError::into_inner);
-        let session = sessions.entry(user.to_owned());
-        session.or_insert_with(|| base.as_user(user)).clone()
     }
 
     /// Waits until all streams have finished the steps before `step`.

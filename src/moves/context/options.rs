@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
-use crate::config::{ArchiveUrl, Hook};
-use crate::pipeline::freeze::GuardPolicy;
+use etcd_syncer_config::{ArchiveUrl, Hook};
+use etcd_syncer_model::pipeline::freeze::GuardPolicy;
 
 /// What a promotion must spare in a standby that others use.
 #[derive(Clone, Copy, Debug, Default)]

@@ -3,13 +3,13 @@
 
 use std::time::Duration;
 
+use etcd_syncer_net::client::Failure;
+use etcd_syncer_replica::LeaseSignal;
+use etcd_syncer_replica::standby::EtcdStandby;
 use futures_util::future::join_all;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::clusters::Clusters;
-use crate::client::Failure;
-use crate::replica::Signal;
-use crate::standby::EtcdStandby;
 
 const RENEW_EVERY: Duration = Duration::from_secs(1);
 /// A short timeout is enough for lowering the signal, because it also expires by itself.
@@ -51,7 +51,7 @@ impl PromotionSignal {
             drop(renewal);
             let lowering = async {
                 let mut standby = clusters.standby().await?;
-                Signal::Promoting
+                LeaseSignal::Promoting
                     .lower(&mut standby, &clusters.stream)
                     .await
             };
@@ -72,7 +72,7 @@ async fn renew(clusters: &Clusters, connected: &mut Option<EtcdStandby>) {
             None => clusters.standby().await?,
         };
         let stream = &clusters.stream;
-        Signal::Promoting.keep(&mut standby, stream).await?;
+        LeaseSignal::Promoting.keep(&mut standby, stream).await?;
         Ok::<_, Failure>(standby)
     };
     match renewing.await {

@@ -1,10 +1,12 @@
 //! Recognises a stream that `switch --all-streams` has selected only because its primary has the
 //! same cluster id as another.
 
+use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_base::text::message;
+use etcd_syncer_command::old_primary::is_old_primary;
+use etcd_syncer_model::ledger::HistorySample;
+
 use super::clusters::Clusters;
-use crate::exit::Fatal;
-use crate::ledger::HistorySample;
-use crate::text::message;
 
 /// Adds the cause to the error of a failed check, if the stream seems to have another primary.
 pub(super) async fn explain(clusters: &Clusters, error: Fatal) -> Fatal {
@@ -36,7 +38,5 @@ async fn lacks_replicated_keys(clusters: &Clusters) -> Result<bool, Fatal> {
         return Ok(false);
     }
     let primary = clusters.connect_primary().await?;
-    Ok(!primary
-        .is_old_primary(&sample, &recorded.checkpoint)
-        .await?)
+    Ok(!is_old_primary(&primary, &sample, &recorded.checkpoint).await?)
 }

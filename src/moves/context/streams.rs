@@ -2,24 +2,25 @@
 
 use std::sync::Arc;
 
+use etcd_syncer_base::etcd::ids::ClusterId;
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::plural::pluralize;
+use etcd_syncer_base::text::{Escape as _, Message, message};
+use etcd_syncer_command::primary_status::PrimaryStatus;
+use etcd_syncer_command::standby_login::StandbyConnection;
+use etcd_syncer_command::wait_for_stream::with_direction_hint;
+use etcd_syncer_model::pipeline::plan::CompactionPolicy;
+use etcd_syncer_net::client::Failure;
+use etcd_syncer_replica::StoredOptions;
+use etcd_syncer_status::{StoredState, StoredStream, stored_streams};
 use futures_util::future::{join_all, try_join_all};
 use itertools::Itertools as _;
 
 use super::assessment::Assessment;
-use super::clusters::{Clusters, StandbyConnection};
+use super::clusters::Clusters;
 use super::group::Group;
 use super::options::Sharing;
 use super::shared_cluster_id;
-use crate::client::Failure;
-use crate::command::primary_status::PrimaryStatus;
-use crate::command::wait_for_stream::with_direction_hint;
-use crate::etcd::ids::ClusterId;
-use crate::etcd::plural::pluralize;
-use crate::exit::{Cause, Fatal};
-use crate::pipeline::plan::CompactionPolicy;
-use crate::replica::StoredOptions;
-use crate::status::{StoredState, StoredStream, stored_streams};
-use crate::text::{Escape as _, Message, message};
 
 /// More names than this are counted instead of listed.
 const NAMES_MAX: usize = 50;
@@ -304,10 +305,10 @@ impl Streams {
 #[cfg(test)]
 mod tests {
     use clap::{Args as _, FromArgMatches as _};
+    use etcd_syncer_base::text::Command;
+    use etcd_syncer_config::StandbyArgs;
 
     use super::*;
-    use crate::config::StandbyArgs;
-    use crate::text::Command;
 
     fn green_stream() -> Clusters {
         let words = ["switch", "--standby-endpoints=http://s:2379"];

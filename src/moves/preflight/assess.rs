@@ -1,33 +1,29 @@
 //! The preflight checks of `promote` and `switch`: inspects both clusters and decides whether the
 //! standby may be promoted. Neither cluster is changed.
 
+use etcd_syncer_base::etcd::ids::ClusterId;
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::{Command, message};
+use etcd_syncer_command::compaction_permission::check_may_compact;
+use etcd_syncer_command::old_primary::{self, Identity, Replaced, UNKNOWN_CLUSTER};
+use etcd_syncer_command::primary_status::{PrimaryStatus, QueryError, ReportedStatus};
+use etcd_syncer_command::standby_login::StandbyConnection;
+use etcd_syncer_model::ledger::checkpoint::Checkpoint;
+use etcd_syncer_model::pipeline::freeze::GuardPolicy;
+use etcd_syncer_model::pipeline::plan::auth::ROOT;
+use etcd_syncer_replica::read_guard_policy;
+use etcd_syncer_replica::standby::{EtcdStandby, Leases as _, lock_lease_id};
+use etcd_syncer_roles::Survey;
 use futures_util::future::{FutureExt as _, try_join};
 
 use super::direction::check_direction;
-use crate::command::old_primary::{self, Identity, Replaced, UNKNOWN_CLUSTER};
-use crate::command::primary_status::{PrimaryStatus, QueryError, ReportedStatus};
-use crate::command::switchover::context::assessment::{
-    Assessment, not_promotable, require_free_space,
-};
-use crate::command::switchover::context::clusters::{Clusters, StandbyConnection};
-use crate::command::switchover::step::MoveKind;
-use crate::command::switchover::steps::open_archive::{
-    ArchiveFindings, archive_can_complete, check_archive,
-};
-use crate::command::switchover::steps::recover_entries::{
-    can_complete, check_data_dirs_are_usable, check_survivor,
-};
-use crate::command::switchover::steps::refuse_live_primary::check_primary_is_lost;
-use crate::command::switchover::steps::wait_for_instance;
-use crate::etcd::ids::ClusterId;
-use crate::exit::{Cause, Fatal};
-use crate::ledger::checkpoint::Checkpoint;
-use crate::pipeline::freeze::GuardPolicy;
-use crate::pipeline::plan::auth::ROOT;
-use crate::replica::read_guard_policy;
-use crate::roles::Survey;
-use crate::standby::{EtcdStandby, Leases as _, Standby as _, lock_lease_id};
-use crate::text::{Command, message};
+use crate::context::assessment::{Assessment, not_promotable, require_free_space};
+use crate::context::clusters::Clusters;
+use crate::step::MoveKind;
+use crate::steps::open_archive::{ArchiveFindings, archive_can_complete, check_archive};
+use crate::steps::recover_entries::{can_complete, check_data_dirs_are_usable, check_survivor};
+use crate::steps::refuse_live_primary::check_primary_is_lost;
+use crate::steps::wait_for_instance;
 
 /// What the checks found about a standby that may be promoted.
 pub(crate) struct Promotable {
@@ -256,22 +252,6 @@ async fn check_still_frozen(
         Command::syncer("promote --fence-primary")
     ];
     Err(Fatal::new(Cause::Failed, message))
-}
-
-/// Newer etcd versions allow only role root to compact. A promotion compacts after it has fenced
-/// the stream, so the permission is checked in advance.
-pub async fn check_may_compact(standby: &mut EtcdStandby) -> Result<(), Fatal> {
-    // This compacts nothing: etcd rejects a future revision even for a user with permission.
-    match standby.compact(i64::MAX).await {
-        Err(failure) if failure.is_permission_denied() => {
-            let message = message![
-                "a promotion compacts the standby, and the standby denies that: ",
-                failure
-            ];
-            Err(Fatal::new(Cause::StandbyRefuses, message))
-        }
-        Ok(()) | Err(_) => Ok(()),
-    }
 }
 
 /// Fails if the standby was emptied and has not caught up with its earlier index, and neither a

@@ -1,14 +1,15 @@
 //! Keeps `switch` and `promote` from silently opening a standby whose users differ from the
 //! primary's. A switchover refuses while clients are still being served, and a failover warns.
 
-use crate::command::stray_users::ReplicatedUsers;
-use crate::command::switchover::context::assessment::Assessment;
-use crate::command::switchover::context::clusters::Clusters;
-use crate::command::switchover::report::caveat::Caveat;
-use crate::config::ClusterConfig;
-use crate::exit::{Cause, Fatal};
-use crate::standby::Auth as _;
-use crate::text::{Command, Message, message};
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::{Command, Message, message};
+use etcd_syncer_command::stray_users::ReplicatedUsers;
+use etcd_syncer_config::ClusterConfig;
+use etcd_syncer_replica::standby::Auth as _;
+
+use crate::context::assessment::Assessment;
+use crate::context::clusters::Clusters;
+use crate::report::caveat::Caveat;
 
 /// A larger snapshot would delay the switchover, and could fill the temporary directory.
 const SNAPSHOT_BYTES_MAX: u64 = 256 << 20;

@@ -1,21 +1,21 @@
 //! Lists the ways in which the promoted standby would differ from the primary. `promote` and
 //! `switch` print them before they prompt for confirmation. Neither cluster is changed.
 
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::{Escape as _, Message, message};
+use etcd_syncer_command::standby_members::find_divergence;
+use etcd_syncer_model::pipeline::scope::Scope;
+use etcd_syncer_net::client::{Failure, MemberClients};
+use etcd_syncer_replica::promoted_user;
+use etcd_syncer_replica::standby::shared::{Copies, KeySample};
+use etcd_syncer_replica::standby::{Auth as _, EtcdStandby};
 use itertools::Itertools as _;
 
 use super::{changed_users, other_tenants};
-use crate::client::{Failure, MemberClients};
-use crate::command::standby_members::find_divergence;
-use crate::command::switchover::context::assessment::Assessment;
-use crate::command::switchover::context::clusters::Clusters;
-use crate::command::switchover::report::caveat::Caveat;
-use crate::command::switchover::steps::refuse_stray_writes;
-use crate::exit::{Cause, Fatal};
-use crate::pipeline::scope::Scope;
-use crate::replica::promoted_user;
-use crate::standby::shared::{Copies, KeySample};
-use crate::standby::{Auth as _, EtcdStandby};
-use crate::text::{Escape as _, Message, message};
+use crate::context::assessment::Assessment;
+use crate::context::clusters::Clusters;
+use crate::report::caveat::Caveat;
+use crate::steps::refuse_stray_writes;
 
 const RESTORED: &str = "the primary has a different history, as after a restore: nothing is \
                         recovered from its members";

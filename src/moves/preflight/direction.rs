@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-use crate::client::{Failure, RetryTimer};
-use crate::command::primary_status::PrimaryStatus;
-use crate::command::switchover::context::clusters::Clusters;
-use crate::command::switchover::step::MoveKind;
-use crate::exit::Fatal;
-use crate::roles::Survey;
+use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_command::primary_status::PrimaryStatus;
+use etcd_syncer_net::client::{Failure, RetryTimer};
+use etcd_syncer_roles::Survey;
+
+use crate::context::clusters::Clusters;
+use crate::step::MoveKind;
 
 /// This limit is long enough for a leader election.
 const RETRY_FOR: Duration = Duration::from_secs(10);

@@ -1,12 +1,13 @@
 //! Detects a user that would have more permissions in the promoted standby than on the primary.
 //! `promote` and `switch` warn about it before and after the promotion.
 
-use crate::command::switchover::context::assessment::Assessment;
-use crate::command::switchover::context::clusters::Clusters;
-use crate::command::switchover::report::elevated_user::ElevatedUser;
-use crate::exit::Fatal;
-use crate::pipeline::plan::auth::StandbyLogin;
-use crate::standby::Auth as _;
+use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_model::pipeline::plan::auth::StandbyLogin;
+use etcd_syncer_replica::standby::Auth as _;
+
+use crate::context::assessment::Assessment;
+use crate::context::clusters::Clusters;
+use crate::report::elevated_user::ElevatedUser;
 
 /// Finds the elevated user before a promotion, using the ledger of the running stream.
 pub(crate) async fn elevated_user(

@@ -1,14 +1,15 @@
 //! What a promotion does outside its streams' keys, in a standby that others use: the caveats about
 //! users, auth and history. Neither cluster is changed.
 
-use crate::command::switchover::context::assessment::Assessment;
-use crate::command::switchover::context::clusters::Clusters;
-use crate::command::switchover::report::caveat::Caveat;
-use crate::exit::Fatal;
-use crate::pipeline::plan::auth::UserSelection;
-use crate::replica::{Tenancy, is_replaceable, promoted_user};
-use crate::standby::{Auth as _, EtcdStandby, read_users};
-use crate::text::{Escape as _, message};
+use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_base::text::{Escape as _, message};
+use etcd_syncer_model::pipeline::plan::auth::UserSelection;
+use etcd_syncer_replica::standby::{Auth as _, EtcdStandby, read_users};
+use etcd_syncer_replica::{Tenancy, is_replaceable, promoted_user};
+
+use crate::context::assessment::Assessment;
+use crate::context::clusters::Clusters;
+use crate::report::caveat::Caveat;
 
 /// The subject of the caveats that the final report repeats.
 pub(crate) const OWNERSHIP: &str = "ownership";

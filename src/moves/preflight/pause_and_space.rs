@@ -5,15 +5,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use etcd_client::KeyValue;
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::message;
+use etcd_syncer_base::text::plural::pluralize;
+use etcd_syncer_model::pipeline::resolve::PrimaryState;
+use etcd_syncer_model::pipeline::scope::Scope;
+use etcd_syncer_replica::standby::Space;
 use indicatif::HumanBytes;
 
-use crate::command::switchover::context::clusters::Clusters;
-use crate::etcd::plural::pluralize;
-use crate::exit::{Cause, Fatal};
-use crate::pipeline::resolve::PrimaryState;
-use crate::pipeline::scope::Scope;
-use crate::standby::Space;
-use crate::text::message;
+use crate::context::clusters::Clusters;
 
 /// The ledger has no sizes, so values are read. This many are enough for a rough estimate.
 pub(crate) const SAMPLE_KEYS: usize = 256;

@@ -5,17 +5,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::ids::LeaseId;
+use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_base::text::Escape as _;
+use etcd_syncer_base::text::plural::pluralize;
+use etcd_syncer_command::lease_renewal_inference::{AWAITED_TTL_MAX, Observation, RenewalDetector};
+use etcd_syncer_command::old_primary::observe_leases;
+use etcd_syncer_model::pipeline::resolve::PrimaryState;
+use etcd_syncer_model::pipeline::scope::Scope;
+use etcd_syncer_net::client::Cluster;
 use itertools::Itertools as _;
 use tokio::time::{Instant, sleep};
-
-use crate::client::Cluster;
-use crate::command::lease_renewal_inference::{AWAITED_TTL_MAX, Observation, RenewalDetector};
-use crate::etcd::ids::LeaseId;
-use crate::etcd::plural::pluralize;
-use crate::exit::Fatal;
-use crate::pipeline::resolve::PrimaryState;
-use crate::pipeline::scope::Scope;
-use crate::text::Escape as _;
 
 const POLL_EVERY: Duration = Duration::from_secs(1);
 /// The seconds without a renewal after which a lease counts as abandoned.
@@ -41,8 +41,7 @@ pub(crate) async fn find_renewals(
     let mut undecided = BTreeSet::from_iter(detector.due(began, usize::MAX));
     while !undecided.is_empty() && began.elapsed() < OBSERVED_MAX {
         let due = Vec::from_iter(undecided.iter().copied());
-        let observed = old
-            .observe_leases(&due)
+        let observed = observe_leases(old, &due)
             .await
             .map_err(|failure| old.fatal("read the leases of", &failure))?;
         for (lease, observation) in due.into_iter().zip(observed) {

@@ -5,18 +5,18 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use etcd_client::GetOptions;
+use etcd_syncer_base::etcd::range::KeyRange;
+use etcd_syncer_base::etcd::range_set::RangeSet;
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::{Message, message};
+use etcd_syncer_command::primary_status::ReportedStatus;
+use etcd_syncer_model::pipeline::reserved;
+use etcd_syncer_net::client::{Failure, Role, log_if_slow, over};
+use etcd_syncer_replica::read_record;
+use etcd_syncer_replica::standby::shared::{KeySample, stream_names};
 
-use crate::client::{Failure, Role, log_if_slow, over};
-use crate::command::primary_status::ReportedStatus;
-use crate::command::switchover::context::assessment::Assessment;
-use crate::command::switchover::context::clusters::Clusters;
-use crate::etcd::range::KeyRange;
-use crate::etcd::range_set::RangeSet;
-use crate::exit::{Cause, Fatal};
-use crate::pipeline::reserved;
-use crate::replica::read_record;
-use crate::standby::shared::{KeySample, stream_names};
-use crate::text::{Message, message};
+use crate::context::assessment::Assessment;
+use crate::context::clusters::Clusters;
 
 /// The warning about such keys, if there are any.
 pub(crate) async fn warning(

@@ -5,20 +5,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::ids::{LeaseId, MemberId, RaftIndex};
+use etcd_syncer_base::etcd::range::KeyRange;
+use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_command::freeze_alarms::Freezing as _;
+use etcd_syncer_command::temporary_database::TemporaryDatabase;
+use etcd_syncer_model::pipeline::resolve::{Change, PrimaryState};
+use etcd_syncer_net::client::Cluster;
+use etcd_syncer_replica::standby::Leases as _;
+use etcd_syncer_replica::{LedgerParts, promoted_user, state_at};
 
 use super::database;
 use super::lost_writes::LostWrites;
 use super::options::RejoinOptions;
 use super::records::{ClusterPair, Records, Stage};
-use crate::client::Cluster;
-use crate::command::switchover::preflight::remaining_clients::{ClientLeases, leases_in_scope};
-use crate::command::temporary_database::TemporaryDatabase;
-use crate::etcd::ids::{LeaseId, MemberId, RaftIndex};
-use crate::etcd::range::KeyRange;
-use crate::exit::Fatal;
-use crate::pipeline::resolve::{Change, PrimaryState};
-use crate::replica::{LedgerParts, promoted_user, state_at};
-use crate::standby::Leases as _;
+use crate::preflight::remaining_clients::{ClientLeases, leases_in_scope};
 
 /// The old primary at one point in time, for all streams.
 pub(super) struct OldCluster {

@@ -5,14 +5,14 @@ use std::io::{self, Seek as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
-use crate::client::Cluster;
-use crate::command::temporary_database::TemporaryDatabase;
-use crate::etcd::ids::ClusterId;
-use crate::exit::{Cause, Fatal};
-use crate::pipeline::resolve::{Digest, PrimaryState, ResolverSettings};
-use crate::service_files::remove_if_present;
-use crate::snapshot::{self, DatabaseError, DbFile};
-use crate::text::{ToMessage, message};
+use etcd_syncer_base::etcd::ids::ClusterId;
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::{ToMessage, message};
+use etcd_syncer_command::temporary_database::TemporaryDatabase;
+use etcd_syncer_model::pipeline::resolve::{Digest, PrimaryState, ResolverSettings};
+use etcd_syncer_model::snapshot::{self, DatabaseError, DbFile};
+use etcd_syncer_net::client::Cluster;
+use etcd_syncer_net::service_files::remove_if_present;
 
 pub(super) fn create(directory: &Path) -> Result<TemporaryDatabase, Fatal> {
     TemporaryDatabase::create_in(directory).map_err(|error| unwritable(directory, &error))

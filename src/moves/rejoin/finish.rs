@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
+use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_command::sites::release_guard;
+use etcd_syncer_net::client::Role;
+use etcd_syncer_replica::LeaseSignal;
+use etcd_syncer_roles::{End, Roles};
 use tokio::time::{Instant, sleep};
 
 use super::options::RejoinOptions;
 use super::report::RejoinReport;
-use crate::client::Role;
-use crate::command::sites::release_guard;
-use crate::exit::Fatal;
-use crate::replica::Signal;
-use crate::roles::{End, Roles};
 
 /// An instance reads the roles, takes the lock, and joins the primary within this time.
 const STARTS_WITHIN: Duration = Duration::from_secs(20);
@@ -54,7 +54,7 @@ impl RejoinOptions {
         let site = self.as_standby(&self.standby);
         let mut standby = site.standby().await?;
         let deadline = Instant::now() + STARTS_WITHIN;
-        while !Signal::LeaderContact
+        while !LeaseSignal::LeaderContact
             .is_raised(&mut standby, &self.stream)
             .await?
             || site.checkpoint(&mut standby).await?.resync

@@ -6,25 +6,32 @@
 use std::time::Duration;
 
 use etcd_client::{Txn, TxnOp};
+use etcd_syncer_base::etcd::ids::ClusterId;
+use etcd_syncer_command::held_lease_signals::HeldLeaseSignals;
+use etcd_syncer_model::ledger::checkpoint::StreamRecord;
+use etcd_syncer_model::pipeline::reserved;
+use etcd_syncer_net::client::Failure;
+use etcd_syncer_replica::standby::shared::stream_names;
+use etcd_syncer_replica::{LeaseSignal, read_record};
 
 use super::records::ClusterPair;
-use crate::client::Failure;
-use crate::command::held_signals::HeldSignals;
-use crate::etcd::ids::ClusterId;
-use crate::ledger::checkpoint::StreamRecord;
-use crate::pipeline::reserved;
-use crate::replica::{Signal, read_record};
-use crate::standby::shared::stream_names;
 
 /// Until the signals are released, no instance and no other failback changes the old primary's
 /// alarms. `replaced` is its id at the promotion. Only the step's deadline limits the wait.
 pub(super) async fn suspend(
     both: &ClusterPair,
     replaced: ClusterId,
-) -> Result<HeldSignals, Failure> {
+) -> Result<HeldLeaseSignals, Failure> {
     let name = replaced.to_string();
-    let others = [Signal::Rejoining];
-    HeldSignals::acquire(&both.new, &name, Signal::Freezing, &others, Duration::MAX).await
+    let others = [LeaseSignal::Rejoining];
+    HeldLeaseSignals::acquire(
+        &both.new,
+        &name,
+        LeaseSignal::Freezing,
+        &others,
+        Duration::MAX,
+    )
+    .await
 }
 
 /// Deletes the guard key of every stream that was promoted from the old primary: a freeze by any of

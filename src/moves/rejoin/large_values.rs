@@ -1,14 +1,13 @@
 //! Finds a value of the new primary that does not fit into a request to the old primary. Pure.
 
 use bytes::Bytes;
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::message;
+use etcd_syncer_model::pipeline::resolve::{DisplayKey, PrimaryState};
+use etcd_syncer_model::pipeline::scope::Scope;
+use etcd_syncer_model::snapshot::bbolt::PageSource;
+use etcd_syncer_model::snapshot::{self, DatabaseError, LiveKey};
 use indicatif::HumanBytes;
-
-use crate::exit::{Cause, Fatal};
-use crate::pipeline::resolve::{DisplayKey, PrimaryState};
-use crate::pipeline::scope::Scope;
-use crate::snapshot::bbolt::PageSource;
-use crate::snapshot::{self, DatabaseError, LiveKey};
-use crate::text::message;
 
 /// Allows for the checkpoint and the ledger record in the same request.
 const METADATA_BYTES: u64 = 2 << 10;

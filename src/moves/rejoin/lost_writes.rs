@@ -3,9 +3,9 @@
 
 use std::collections::BTreeSet;
 
-use crate::pipeline::resolve::{AuthState, DigestKey, PrimaryState, Role, User};
-use crate::pipeline::scope::Scope;
-use crate::text::Escape as _;
+use etcd_syncer_base::text::Escape as _;
+use etcd_syncer_model::pipeline::resolve::{AuthState, DigestKey, PrimaryState, Role, User};
+use etcd_syncer_model::pipeline::scope::Scope;
 
 /// The unreplicated changes, by name and without values.
 #[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize)]
@@ -94,9 +94,12 @@ fn changed(
 
 #[cfg(test)]
 mod tests {
+    use etcd_syncer_base::etcd::ids::{LeaseId, Revision};
+    use etcd_syncer_model::pipeline::resolve::{
+        KeyMeta, Login, Password, Position, ResolverSettings, Rules,
+    };
+
     use super::*;
-    use crate::etcd::ids::{LeaseId, Revision};
-    use crate::pipeline::resolve::{KeyMeta, Login, Password, Position, ResolverSettings, Rules};
 
     /// Builds a state from keys, each with its value and lease id, and users, each with one role.
     fn state(keys: &[(&str, &str, i64)], users: &[(&str, &str)]) -> PrimaryState {

@@ -2,9 +2,9 @@
 //! replaced it.
 //!
 //! ```text
-//! Failback::check     records --> unreplicated writes --> limits --> remaining clients
+//! Rejoin::check     records --> unreplicated writes --> limits --> remaining clients
 //!                     the operator confirms
-//! Failback::execute   fetch --> freeze --> save --> unfreeze as a standby --> install
+//! Rejoin::execute   fetch --> freeze --> save --> unfreeze as a standby --> install
 //! ```
 //!
 //! If no client has changed the old primary since the switchover, it stays aligned: the new
@@ -17,15 +17,15 @@ mod guard;
 mod large_values;
 mod lost_writes;
 mod options;
+mod overwrite;
 mod preflight;
 mod records;
-mod rejoin;
 mod report;
-mod run_failback;
+mod run_rejoin;
 mod space;
 
 pub use lost_writes::LostWrites;
 pub use options::RejoinOptions;
-pub use preflight::{Failback, Findings};
+pub use preflight::{Findings, Rejoin};
 pub use records::Stage;
 pub use report::RejoinReport;

@@ -2,16 +2,17 @@
 
 use std::path::PathBuf;
 
-use crate::archive::Clock;
-use crate::command::sites::Surveyor;
-use crate::command::switchover::Clusters;
-use crate::command::switchover::steps::borrowed_login::BorrowedLogin;
-use crate::config::ClusterConfig;
-use crate::exit::{Cause, Fatal};
-use crate::pipeline::scope::Prefixes;
-use crate::roles::Survey;
-use crate::status::{StoredState, stored_streams};
-use crate::text::message;
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::message;
+use etcd_syncer_base::time::Clock;
+use etcd_syncer_command::sites::Surveyor;
+use etcd_syncer_config::ClusterConfig;
+use etcd_syncer_model::pipeline::scope::Prefixes;
+use etcd_syncer_roles::Survey;
+use etcd_syncer_status::{StoredState, stored_streams};
+
+use crate::Clusters;
+use crate::steps::borrowed_login::BorrowedLogin;
 
 /// The two clusters, named by their new roles.
 #[derive(Clone, Debug)]

@@ -6,26 +6,27 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use etcd_client::{Txn, TxnOp};
+use etcd_syncer_base::etcd::ids::{ClusterId, RaftIndex, Revision, Term};
+use etcd_syncer_base::etcd::range::KeyRange;
+use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_base::text::plural::pluralize;
+use etcd_syncer_command::freeze_alarms::Freezing as _;
+use etcd_syncer_model::ledger::checkpoint::{Basis, Checkpoint, Numbering, Phase};
+use etcd_syncer_model::pipeline::reserved;
+use etcd_syncer_model::pipeline::resolve::{Change, KeyMeta, Lease, PrimaryState, Rules};
+use etcd_syncer_model::pipeline::scope::Scope;
+use etcd_syncer_replica::install::SnapshotFile;
+use etcd_syncer_replica::standby::Standby as _;
+use etcd_syncer_replica::{
+    Rejoining, ReplicaStatus, StoredOptions, StoredOwners, locked_out_users, restore_stream_user,
+    update_owners,
+};
 
 use super::compare::Comparison;
 use super::options::RejoinOptions;
 use super::report::RejoinReport;
 use super::space::Copying;
-use crate::command::switchover::step_timings::StepLog;
-use crate::etcd::ids::{ClusterId, RaftIndex, Revision, Term};
-use crate::etcd::plural::pluralize;
-use crate::etcd::range::KeyRange;
-use crate::exit::Fatal;
-use crate::ledger::checkpoint::{Basis, Checkpoint, Numbering, Phase};
-use crate::pipeline::reserved;
-use crate::pipeline::resolve::{Change, KeyMeta, Lease, PrimaryState, Rules};
-use crate::pipeline::scope::Scope;
-use crate::replica::install::SnapshotFile;
-use crate::replica::{
-    Rejoining, ReplicaStatus, StoredOptions, StoredOwners, locked_out_users, restore_stream_user,
-    update_owners,
-};
-use crate::standby::Standby as _;
+use crate::step_timings::StepLog;
 
 /// How long to watch for writes of other clients. Clients that were not moved retry continuously,
 /// so a short time is enough.

@@ -1,9 +1,17 @@
-//! `Failback`, the entry point of `switch --back`, and its preflight checks. They change nothing in
+//! `Rejoin`, the entry point of `switch --back`, and its preflight checks. They change nothing in
 //! either cluster, and leave no file.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use etcd_syncer_attach::request_limits_at_endpoints;
+use etcd_syncer_base::etcd::ids::ClusterId;
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::message;
+use etcd_syncer_command::primary_status::sort_endpoints;
+use etcd_syncer_command::temporary_database::TemporaryDatabase;
+use etcd_syncer_net::client::log_if_slow;
+use etcd_syncer_replica::standby::Space;
 use futures_util::future;
 
 use super::compare::{Comparison, OldCluster};
@@ -13,16 +21,8 @@ use super::lost_writes::LostWrites;
 use super::options::RejoinOptions;
 use super::records::{ClusterPair, Records, Stage};
 use super::space::{Copying, Growth, require_quota};
-use crate::client::log_if_slow;
-use crate::command::attach::request_limits_at_endpoints;
-use crate::command::primary_status::sort_endpoints;
-use crate::command::switchover::preflight::remaining_clients::find_renewals;
-use crate::command::switchover::steps::borrowed_login::BorrowedLogin;
-use crate::command::temporary_database::TemporaryDatabase;
-use crate::etcd::ids::ClusterId;
-use crate::exit::{Cause, Fatal};
-use crate::standby::Space;
-use crate::text::message;
+use crate::preflight::remaining_clients::find_renewals;
+use crate::steps::borrowed_login::BorrowedLogin;
 
 pub(super) const NO_HISTORY: &str = "the new primary's history does not fit into the old primary's \
                                      quota, so only the current keys are copied: when clients are \
@@ -32,7 +32,7 @@ pub(super) const NO_HISTORY: &str = "the new primary's history does not fit into
 const TINY_DATABASE_BYTES: u64 = 64 << 10;
 
 /// A failback that has passed its preflight checks, and has changed nothing yet.
-pub struct Failback {
+pub struct Rejoin {
     pub(super) options: RejoinOptions,
     pub(super) both: ClusterPair,
     pub(super) old: OldCluster,
@@ -71,7 +71,7 @@ impl StreamPlan {
     }
 }
 
-impl Failback {
+impl Rejoin {
     /// Runs the preflight checks of the stream in `options`, or of all streams that were moved.
     pub async fn check(options: RejoinOptions, is_all: bool) -> Result<Self, Fatal> {
         let mut plan = log_if_slow(

@@ -2,21 +2,24 @@
 //! may become the standby of the new one. Neither cluster is changed.
 
 use etcd_client::AlarmType;
+use etcd_syncer_base::etcd::ids::{ClusterId, MemberId, RaftIndex};
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::{Message, message};
+use etcd_syncer_command::freeze_alarms::Freezing as _;
+use etcd_syncer_model::ledger::checkpoint::{
+    Checkpoint, Numbering, Phase, Promotion, StreamRecord,
+};
+use etcd_syncer_model::pipeline::freeze;
+use etcd_syncer_model::pipeline::scope::Scope;
+use etcd_syncer_net::client::{Cluster, Role};
+use etcd_syncer_replica::standby::{EtcdStandby, Space};
+use etcd_syncer_replica::{Claim, ContactError, check_no_overlap};
+use etcd_syncer_roles::{Contents, End, SiteState, Survey};
 
 use super::options::RejoinOptions;
 use super::space::require_space_again;
-use crate::client::{Cluster, Role};
-use crate::command::switchover::steps::borrowed_login::OLD_PRIMARY;
-use crate::command::switchover::steps::prepare_switch::RAISED_MAX;
-use crate::etcd::ids::{ClusterId, MemberId, RaftIndex};
-use crate::exit::{Cause, Fatal};
-use crate::ledger::checkpoint::{Checkpoint, Numbering, Phase, Promotion, StreamRecord};
-use crate::pipeline::freeze;
-use crate::pipeline::scope::Scope;
-use crate::replica::{Claim, ContactError, check_no_overlap};
-use crate::roles::{Contents, End, SiteState, Survey};
-use crate::standby::{EtcdStandby, Space};
-use crate::text::{Message, message};
+use crate::steps::borrowed_login::OLD_PRIMARY;
+use crate::steps::prepare_switch::RAISED_MAX;
 
 pub(super) struct ClusterPair {
     pub(super) old: Cluster,

@@ -2,10 +2,11 @@
 
 use std::path::PathBuf;
 
+use etcd_syncer_base::etcd::ids::{ClusterId, RaftIndex, Revision, as_text};
+use etcd_syncer_model::ledger::checkpoint::Checkpoint;
+
 use super::lost_writes::LostWrites;
-use crate::command::switchover::step_timings::FinishedStep;
-use crate::etcd::ids::{ClusterId, RaftIndex, Revision, as_text};
-use crate::ledger::checkpoint::Checkpoint;
+use crate::step_timings::FinishedStep;
 
 #[derive(Clone, Debug, Default, serde::Serialize)]
 pub struct RejoinReport {

@@ -1,37 +1,37 @@
-//! Runs a confirmed failback, with one method for each `FailbackStep`.
+//! Runs a confirmed failback, with one method for each `RejoinStep`.
 
 use std::path::{Path, PathBuf};
 
+use etcd_syncer_base::etcd::ids::{ClusterId, Revision};
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::{Command, Escape as _, Message, message};
+use etcd_syncer_command::freeze_alarms::Freezing as _;
+use etcd_syncer_command::held_lease_signals::HeldLeaseSignals;
+use etcd_syncer_command::sites::{Choice, lock_choice, note_other_choice};
+use etcd_syncer_command::temporary_database::TemporaryDatabase;
+use etcd_syncer_model::pipeline::freeze::GuardPolicy;
+use etcd_syncer_model::pipeline::plan::auth::AuthCall;
+use etcd_syncer_model::pipeline::{freeze, reserved};
+use etcd_syncer_net::client::log_if_slow;
+use etcd_syncer_replica::install::SnapshotFile;
+use etcd_syncer_replica::promoted_user;
+use etcd_syncer_replica::standby::Auth as _;
+use etcd_syncer_roles::{Contents, End, Roles};
+use etcd_syncer_source::raft::fetch_snapshot::fetch_target;
 use futures_util::future::{FutureExt as _, LocalBoxFuture};
 
 use super::compare::OldCluster;
-use super::database;
-use super::guard;
-use super::preflight::{Failback, NO_HISTORY, StreamPlan};
+use super::overwrite::first_checkpoint;
+use super::preflight::{NO_HISTORY, Rejoin, StreamPlan};
 use super::records::Stage;
-use super::rejoin::first_checkpoint;
 use super::report::RejoinReport;
-use crate::client::log_if_slow;
-use crate::command::held_signals::HeldSignals;
-use crate::command::sites::{Choice, lock_choice, note_other_choice};
-use crate::command::switchover::end_stuck_step::{from_earlier_step, limit};
-use crate::command::switchover::step::FailbackStep;
-use crate::command::switchover::step_timings::{FinishedStep, StepLog};
-use crate::command::temporary_database::TemporaryDatabase;
-use crate::etcd::ids::{ClusterId, Revision};
-use crate::exit::{Cause, Fatal};
-use crate::pipeline::freeze::GuardPolicy;
-use crate::pipeline::plan::auth::AuthCall;
-use crate::pipeline::{freeze, reserved};
-use crate::replica::install::SnapshotFile;
-use crate::replica::promoted_user;
-use crate::roles::{Contents, End, Roles};
-use crate::source::raft::fetch_snapshot::fetch_target;
-use crate::standby::Auth as _;
-use crate::text::{Command, Escape as _, Message, message};
+use super::{database, guard};
+use crate::end_stuck_step::{from_earlier_step, limit};
+use crate::step::RejoinStep;
+use crate::step_timings::{FinishedStep, StepLog};
 
 struct Run<'a> {
-    plan: Failback,
+    plan: Rejoin,
     steps: StepLog<'a>,
     /// The position in `plan.streams` of the stream whose turn it is.
     current: usize,
@@ -39,10 +39,10 @@ struct Run<'a> {
     /// `None` if the old primary is already the standby of every stream.
     fetched: Option<Fetched>,
     saved: Option<PathBuf>,
-    suspension: Option<HeldSignals>,
+    suspension: Option<HeldLeaseSignals>,
     claimed_at: Option<u64>,
     /// Held until a named site has its checkpoint.
-    lock: Option<HeldSignals>,
+    lock: Option<HeldLeaseSignals>,
 }
 
 /// The new primary's database.
@@ -52,7 +52,7 @@ struct Fetched {
     _file: TemporaryDatabase,
 }
 
-impl Failback {
+impl Rejoin {
     /// Makes the old primary the standby of the new one, and returns a report for each stream. Data
     /// that only the old primary has is saved to a file, and then overwritten.
     ///
@@ -73,14 +73,14 @@ impl Failback {
             claimed_at: None,
             lock: None,
         });
-        for step in FailbackStep::FOR_ALL_STREAMS {
+        for step in RejoinStep::FOR_ALL_STREAMS {
             run.run_step(step).await?;
         }
         let shared_steps = run.steps.take_done();
         let mut reports = Vec::new();
         for current in 0..run.plan.streams.len() {
             run.begin_stream(current);
-            for step in FailbackStep::FOR_EACH_STREAM {
+            for step in RejoinStep::FOR_EACH_STREAM {
                 run.run_step(step).await?;
             }
             run.report.steps = [shared_steps.clone(), run.steps.take_done()].concat();
@@ -91,7 +91,7 @@ impl Failback {
 }
 
 impl Run<'_> {
-    async fn run_step(&mut self, step: FailbackStep) -> Result<(), Fatal> {
+    async fn run_step(&mut self, step: RejoinStep) -> Result<(), Fatal> {
         let rule = step.rule();
         let old = self.plan.options.old_primary();
         let watched = rule.needs_writes.then_some(&old);
@@ -102,18 +102,18 @@ impl Run<'_> {
         }
     }
 
-    fn perform(&mut self, step: FailbackStep) -> LocalBoxFuture<'_, Result<(), Fatal>> {
+    fn perform(&mut self, step: RejoinStep) -> LocalBoxFuture<'_, Result<(), Fatal>> {
         match step {
-            FailbackStep::DeleteOldLogin => self.delete_old_login().boxed_local(),
-            FailbackStep::Fetch => self.fetch().boxed_local(),
-            FailbackStep::Freeze => self.freeze().boxed_local(),
-            FailbackStep::SaveLostWrites => self.save_lost_writes().boxed_local(),
-            FailbackStep::CreateLogin => self.create_login().boxed_local(),
-            FailbackStep::SuspendGuard => self.suspend_guard().boxed_local(),
-            FailbackStep::Unfreeze => self.unfreeze().boxed_local(),
-            FailbackStep::EndGuard => self.end_guard().boxed_local(),
-            FailbackStep::Install => self.install().boxed_local(),
-            FailbackStep::Inspect => self.inspect().boxed_local(),
+            RejoinStep::DeleteOldLogin => self.delete_old_login().boxed_local(),
+            RejoinStep::Fetch => self.fetch().boxed_local(),
+            RejoinStep::Freeze => self.freeze().boxed_local(),
+            RejoinStep::SaveLostWrites => self.save_lost_writes().boxed_local(),
+            RejoinStep::CreateLogin => self.create_login().boxed_local(),
+            RejoinStep::SuspendGuard => self.suspend_guard().boxed_local(),
+            RejoinStep::Unfreeze => self.unfreeze().boxed_local(),
+            RejoinStep::EndGuard => self.end_guard().boxed_local(),
+            RejoinStep::Install => self.install().boxed_local(),
+            RejoinStep::Inspect => self.inspect().boxed_local(),
         }
     }
 
@@ -233,7 +233,7 @@ impl Run<'_> {
     async fn save_lost_writes(&mut self) -> Result<(), Fatal> {
         let plan = &mut self.plan;
         let lost_writes =
-            |plan: &Failback| Vec::from_iter(plan.streams.iter().map(StreamPlan::lost_writes));
+            |plan: &Rejoin| Vec::from_iter(plan.streams.iter().map(StreamPlan::lost_writes));
         let confirmed = lost_writes(plan);
         let now = OldCluster::read(&plan.both.old).await?;
         if !plan.old.has_stayed_frozen(&now) {
@@ -383,9 +383,9 @@ impl Run<'_> {
     }
 
     /// Freezes an old primary again that was unfrozen and has no checkpoint, and resumes the guard.
-    async fn clean_up(&mut self, step: FailbackStep, error: Fatal) -> Fatal {
+    async fn clean_up(&mut self, step: RejoinStep, error: Fatal) -> Fatal {
         let mut state = Message::default();
-        if step == FailbackStep::Unfreeze
+        if step == RejoinStep::Unfreeze
             && self.is_frozen()
             && let Err(why) = self.freeze_unless_standby().await
         {

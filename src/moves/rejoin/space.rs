@@ -1,15 +1,14 @@
 //! Estimates what `switch --back` adds to the old primary's database, and decides how much of the
 //! new primary's history fits. Pure.
 
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::message;
+use etcd_syncer_model::pipeline::resolve::{Lease, PrimaryState};
+use etcd_syncer_model::pipeline::scope::Scope;
+use etcd_syncer_model::snapshot::bbolt::PageSource;
+use etcd_syncer_model::snapshot::{self, DatabaseError};
+use etcd_syncer_replica::standby::Space;
 use indicatif::HumanBytes;
-
-use crate::exit::{Cause, Fatal};
-use crate::pipeline::resolve::{Lease, PrimaryState};
-use crate::pipeline::scope::Scope;
-use crate::snapshot::bbolt::PageSource;
-use crate::snapshot::{self, DatabaseError};
-use crate::standby::Space;
-use crate::text::message;
 
 /// What etcd stores with a key and its value.
 const RECORD_BYTES: u64 = 64;

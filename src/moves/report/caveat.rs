@@ -1,6 +1,6 @@
 //! One way in which the promoted standby would differ from the primary, or affect others.
 
-use crate::text::Message;
+use etcd_syncer_base::text::Message;
 
 #[derive(Clone, Debug, serde::Serialize)]
 pub struct Caveat {

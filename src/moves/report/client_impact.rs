@@ -2,9 +2,8 @@
 //! `promote` and `switch`. Pure.
 
 use bytes::Bytes;
-
-use crate::standby::shared::KeySample;
-use crate::text::{Message, message};
+use etcd_syncer_base::text::{Message, message};
+use etcd_syncer_replica::standby::shared::KeySample;
 
 const LOCKS_NAMED: usize = 10;
 

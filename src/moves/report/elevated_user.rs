@@ -1,10 +1,9 @@
 //! A user that has more permissions in the promoted standby than on the primary. Pure.
 
+use etcd_syncer_base::text::{Escape as _, Message, message};
+use etcd_syncer_model::pipeline::plan::auth::{ROOT, StandbyLogin};
+use etcd_syncer_model::pipeline::resolve::AuthState;
 use itertools::Itertools as _;
-
-use crate::pipeline::plan::auth::{ROOT, StandbyLogin};
-use crate::pipeline::resolve::AuthState;
-use crate::text::{Escape as _, Message, message};
 
 /// A user of the primary whose name is also the common name of etcd-syncer's certificate. In the
 /// standby that user has role root, and a promotion cannot replace it, so an application with the

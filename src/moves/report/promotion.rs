@@ -1,14 +1,15 @@
 //! The report of a promotion and the result of `--dry-run`, which the command line prints as text
 //! or JSON. Pure.
 
+use etcd_syncer_archive::Timeline;
+use etcd_syncer_base::etcd::ids::{ClusterId, RaftIndex, Revision};
+use etcd_syncer_base::text::Message;
+use etcd_syncer_replica::Attached;
+
 use super::caveat::Caveat;
 use super::client_impact::ClientImpact;
 use super::elevated_user::ElevatedUser;
 use super::step_timings::FinishedStep;
-use crate::archive::Timeline;
-use crate::etcd::ids::{ClusterId, RaftIndex, Revision};
-use crate::replica::Attached;
-use crate::text::Message;
 
 /// The findings and steps of a promotion, suitable as an audit record.
 #[derive(Clone, Debug, serde::Serialize)]

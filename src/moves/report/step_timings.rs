@@ -1,9 +1,8 @@
 //! Records the finished steps of a command with their durations, for progress output and the
 //! report.
 
+use etcd_syncer_base::text::Message;
 use tokio::time::Instant;
-
-use crate::text::Message;
 
 /// Decides whether a step is printed without `--verbose`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -4,22 +4,23 @@
 use std::time::Duration;
 
 use etcd_client::AlarmType;
+use etcd_syncer_base::etcd::ids::{ClusterId, MemberId};
+use etcd_syncer_base::exit::{Aftermath, Cause, Fatal};
+use etcd_syncer_base::text::{Command, ToMessage as _, message};
+use etcd_syncer_command::freeze_alarms::{Freezing as _, half_frozen_by, is_out_of_space};
+use etcd_syncer_command::primary_status::PrimaryStatus;
+use etcd_syncer_command::standby_login::StandbyConnection;
+use etcd_syncer_model::ledger::checkpoint::Promotion;
+use etcd_syncer_model::pipeline::freeze;
+use etcd_syncer_replica::StoredRecord;
 
-use crate::command::freeze_alarms::{half_frozen_by, is_out_of_space};
-use crate::command::primary_status::PrimaryStatus;
-use crate::command::switchover::context::clusters::{Clusters, StandbyConnection};
-use crate::command::switchover::context::freezes::disarm_hint;
-use crate::command::switchover::end_stuck_step::limit;
-use crate::command::switchover::report::step_timings::{FinishedStep, StepLog};
-use crate::command::switchover::step::MoveKind;
-use crate::command::switchover::steps::take_over;
-use crate::command::switchover::steps::thaw_lock::acquire_thaw_lock;
-use crate::etcd::ids::{ClusterId, MemberId};
-use crate::exit::{Aftermath, Cause, Fatal};
-use crate::ledger::checkpoint::Promotion;
-use crate::pipeline::freeze;
-use crate::replica::StoredRecord;
-use crate::text::{Command, ToMessage as _, message};
+use crate::context::clusters::Clusters;
+use crate::context::freezes::disarm_hint;
+use crate::end_stuck_step::limit;
+use crate::report::step_timings::{FinishedStep, StepLog};
+use crate::step::MoveKind;
+use crate::steps::take_over;
+use crate::steps::thaw_lock::acquire_thaw_lock;
 
 /// Detaching the keys takes as long as attaching them.
 const RESTORE_DEADLINE: Duration = Duration::from_secs(600);

@@ -7,21 +7,21 @@
 
 use std::time::Duration;
 
+use etcd_syncer_base::exit::{Aftermath, Cause, Fatal};
+use etcd_syncer_base::text::{Command, Message, message};
+use etcd_syncer_command::freeze_alarms::{Freezing as _, frozen_by, half_frozen_by};
+use etcd_syncer_model::ledger::checkpoint::Promotion;
+use etcd_syncer_net::client::log_if_slow;
+use etcd_syncer_replica::StoredRecord;
+use etcd_syncer_status::Writability;
 use tokio::time::timeout;
 
 use super::abort::{restore_checkpoint, unfrozen_state};
-use crate::client::log_if_slow;
-use crate::command::freeze_alarms::{frozen_by, half_frozen_by};
-use crate::command::switchover::context::assessment::Assessment;
-use crate::command::switchover::context::clusters::Clusters;
-use crate::command::switchover::report::step_timings::StepLog;
-use crate::command::switchover::step::{MoveKind, Rollback};
-use crate::command::switchover::steps::thaw_lock::acquire_thaw_lock;
-use crate::exit::{Aftermath, Cause, Fatal};
-use crate::ledger::checkpoint::Promotion;
-use crate::replica::StoredRecord;
-use crate::status::Writability;
-use crate::text::{Command, Message, message};
+use crate::context::assessment::Assessment;
+use crate::context::clusters::Clusters;
+use crate::report::step_timings::StepLog;
+use crate::step::{MoveKind, Rollback};
+use crate::steps::thaw_lock::acquire_thaw_lock;
 
 /// How long a standby that may be lost can keep the primary frozen.
 const STANDBY_TIMEOUT: Duration = Duration::from_secs(3);

@@ -2,13 +2,13 @@
 //! before its rejoin, or a site that was restored from the other site's data.
 
 use etcd_client::UserAddOptions;
+use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_base::text::Escape as _;
+use etcd_syncer_config::ClusterConfig;
+use etcd_syncer_net::client::{Failure, Role};
 
-use crate::client::{Failure, Role};
-use crate::command::switchover::context::clusters::Clusters;
-use crate::command::switchover::report::step_timings::StepLog;
-use crate::config::ClusterConfig;
-use crate::exit::Fatal;
-use crate::text::Escape as _;
+use crate::context::clusters::Clusters;
+use crate::report::step_timings::StepLog;
 
 pub(crate) const OLD_PRIMARY: Role = Role::STANDBY.with_name("old primary");
 

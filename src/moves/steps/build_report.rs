@@ -1,19 +1,19 @@
 //! Builds the report of a promotion from the state of the standby that it has just opened.
 
 use etcd_client::AlarmType;
+use etcd_syncer_base::etcd::ids::MemberId;
+use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_model::ledger::checkpoint::Checkpoint;
+use etcd_syncer_replica::standby::{Auth as _, EtcdStandby, Leases as _, Standby as _};
+use etcd_syncer_replica::{Promoting, locked_out_users};
 
 use super::open_standby::Opened;
-use crate::command::switchover::context::assessment::{Assessment, backlog};
-use crate::command::switchover::context::clusters::Clusters;
-use crate::command::switchover::report::client_impact::lost_locks;
-use crate::command::switchover::report::elevated_user::ElevatedUser;
-use crate::command::switchover::report::promotion::PromotionReport;
-use crate::command::switchover::report::step_timings::StepLog;
-use crate::etcd::ids::MemberId;
-use crate::exit::Fatal;
-use crate::ledger::checkpoint::Checkpoint;
-use crate::replica::{Promoting, locked_out_users};
-use crate::standby::{Auth as _, EtcdStandby, Leases as _, Standby as _};
+use crate::context::assessment::{Assessment, backlog};
+use crate::context::clusters::Clusters;
+use crate::report::client_impact::lost_locks;
+use crate::report::elevated_user::ElevatedUser;
+use crate::report::promotion::PromotionReport;
+use crate::report::step_timings::StepLog;
 
 const AUTH_KEPT: &str =
     "left auth enabled, although the primary had it disabled at the last replicated entry";

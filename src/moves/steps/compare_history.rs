@@ -1,11 +1,12 @@
 //! Decides from the standby's ledger whether an archived state continues its history, if no link
 //! between timelines says so. A cluster ID is no evidence: an emptied cluster gets it again.
 
-use crate::archive::read::{IntactState, LaterWrites, PastState};
-use crate::command::switchover::context::clusters::Clusters;
-use crate::exit::Fatal;
-use crate::pipeline::resolve::PrimaryState;
-use crate::pipeline::scope::Scope;
+use etcd_syncer_archive::read::{IntactState, LaterWrites, PastState};
+use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_model::pipeline::resolve::PrimaryState;
+use etcd_syncer_model::pipeline::scope::Scope;
+
+use crate::context::clusters::Clusters;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum History {

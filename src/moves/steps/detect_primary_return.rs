@@ -4,17 +4,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_syncer_base::etcd::ids::ClusterId;
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::{Command, Message, message};
+use etcd_syncer_command::primary_status::{Patience, PrimaryMembers};
+use etcd_syncer_model::ledger::checkpoint::Checkpoint;
+use etcd_syncer_status::Writability;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::refuse_live_primary::unverifiable;
-use crate::command::primary_status::{Patience, PrimaryMembers};
-use crate::command::switchover::context::assessment::Assessment;
-use crate::command::switchover::context::clusters::Clusters;
-use crate::etcd::ids::ClusterId;
-use crate::exit::{Cause, Fatal};
-use crate::ledger::checkpoint::Checkpoint;
-use crate::status::Writability;
-use crate::text::{Command, Message, message};
+use crate::context::assessment::Assessment;
+use crate::context::clusters::Clusters;
 
 const POLL_EVERY: Duration = Duration::from_millis(500);
 /// Clients wait for the last query. A member that is slower is found by the queries before it.

@@ -3,19 +3,19 @@
 
 use std::time::Duration;
 
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::message;
+use etcd_syncer_net::client::Failure;
+use etcd_syncer_replica::standby::EtcdStandby;
+use etcd_syncer_replica::standby::shared::KeySample;
+use etcd_syncer_replica::{LeaseKeeper, LeaseSignal, LedgerParts, Promoting, state_at};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::open_standby::NAMED_KEYS;
-use crate::client::Failure;
-use crate::command::switchover::context::assessment::Assessment;
-use crate::command::switchover::context::clusters::Clusters;
-use crate::command::switchover::report::step_timings::Outcome;
-use crate::exit::{Cause, Fatal};
-use crate::replica::{LeaseKeeper, LedgerParts, Promoting, Signal, state_at};
-use crate::standby::EtcdStandby;
-use crate::standby::shared::KeySample;
-use crate::text::message;
+use crate::context::assessment::Assessment;
+use crate::context::clusters::Clusters;
+use crate::report::step_timings::Outcome;
 
 /// The delay between two attempts to reach the standby.
 const RETRY_EVERY: Duration = Duration::from_millis(100);
@@ -62,8 +62,8 @@ pub(crate) async fn hand_over_leases(
     let standby = promoting.standby();
     let stream = &clusters.stream;
     let waiting = async {
-        Signal::Guard.raise(standby, stream).await?;
-        while Signal::Guard.is_raised(standby, stream).await? {
+        LeaseSignal::Guard.raise(standby, stream).await?;
+        while LeaseSignal::Guard.is_raised(standby, stream).await? {
             tokio::time::sleep(POLL_EVERY).await;
         }
         Ok::<_, Failure>(())

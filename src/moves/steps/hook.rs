@@ -5,21 +5,20 @@ use std::io;
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
+use etcd_syncer_base::etcd::ids::ClusterId;
+use etcd_syncer_command::hook_syntax::SHELL;
+use etcd_syncer_config::Hook;
+use etcd_syncer_model::ledger::checkpoint::Checkpoint;
+use etcd_syncer_net::client::log_if_slow;
 use rustix::process::{Pid, Signal, kill_process_group, setsid};
 use tokio::io::AsyncReadExt as _;
 use tokio::net::unix::pipe;
 use tokio::process::Command;
 use tokio::time::{Instant, timeout};
 
-use crate::client::log_if_slow;
-use crate::command::switchover::context::clusters::Clusters;
-use crate::command::switchover::report::promotion::HookReport;
-use crate::config::Hook;
-use crate::etcd::ids::ClusterId;
-use crate::exit::{Cause, Fatal};
-use crate::ledger::checkpoint::Checkpoint;
+use crate::context::clusters::Clusters;
+use crate::report::promotion::HookReport;
 
-const SHELL: &str = "/bin/sh";
 /// The report keeps only this much from the end of the output.
 const OUTPUT_BYTES_MAX: usize = 16 << 10;
 /// How long to wait for the end of the output after the command exits. A background process that
@@ -35,18 +34,6 @@ impl Drop for RunningGroup {
             tracing::warn!(%error, "cannot kill the --on-open command");
         }
     }
-}
-
-/// Fails if there is no shell, or the command has a syntax error. Does not run the command.
-pub async fn check(hook: &Hook) -> Result<(), Fatal> {
-    let mut shell = Command::new(SHELL);
-    shell.args(["-n", "-c", "--", &hook.command]);
-    let why = match shell.stdin(Stdio::null()).output().await {
-        Ok(checked) if checked.status.success() => return Ok(()),
-        Ok(checked) => String::from_utf8_lossy(&checked.stderr).trim().to_owned(),
-        Err(error) => format!("cannot run {SHELL}: {error}"),
-    };
-    Err(Fatal::new(Cause::Usage, format!("--on-open: {why}")).about_option("on-open"))
 }
 
 /// Runs the command with these variables, and kills its process group at the time limit.
@@ -180,6 +167,9 @@ pub(crate) async fn move_clients(
 
 #[cfg(test)]
 mod tests {
+    use etcd_syncer_base::exit::Cause;
+    use etcd_syncer_command::hook_syntax::check_hook;
+
     use super::*;
 
     fn hook(command: &str) -> Hook {
@@ -264,8 +254,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_syntax_error_is_found_without_running_the_command() {
-        check(&hook("exit 1")).await.unwrap();
-        let error = check(&hook("echo \"open")).await.unwrap_err();
+        check_hook(&hook("exit 1")).await.unwrap();
+        let error = check_hook(&hook("echo \"open")).await.unwrap_err();
         assert_eq!(error.cause, Cause::Usage);
     }
 }

@@ -2,18 +2,18 @@
 
 use std::time::Duration;
 
+use etcd_syncer_archive::read::{LaterWrites, ResponseLimits, Successor, timeline_of};
+use etcd_syncer_archive::write::{Counted, SpooledWrites, last_spooled};
+use etcd_syncer_archive::{Store, Timeline};
+use etcd_syncer_base::etcd::ids::Revision;
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::{Command, Message, message};
+use etcd_syncer_model::ledger::checkpoint::{Checkpoint, RecordedLearner};
 use tokio::time::{Instant, sleep};
 
 use super::recover_state::{Candidate, accepts_state, candidates, index_in};
-use crate::archive::read::{LaterWrites, ResponseLimits, Successor, timeline_of};
-use crate::archive::write::{Counted, SpooledWrites, last_spooled};
-use crate::archive::{Store, Timeline};
-use crate::command::switchover::context::clusters::Clusters;
-use crate::command::switchover::report::promotion::ArchiveEnd;
-use crate::etcd::ids::Revision;
-use crate::exit::{Cause, Fatal};
-use crate::ledger::checkpoint::{Checkpoint, RecordedLearner};
-use crate::text::{Command, Message, message};
+use crate::context::clusters::Clusters;
+use crate::report::promotion::ArchiveEnd;
 
 /// The limits are short, because clients are waiting. A store that has responded once may have
 /// writes, which are worth a few retries.
@@ -301,10 +301,11 @@ pub(super) fn restore_hint(
 
 #[cfg(test)]
 mod tests {
+    use etcd_syncer_base::etcd::ids::{ClusterId, MemberId, RaftIndex};
+    use etcd_syncer_base::time::Timestamp;
+    use etcd_syncer_model::pipeline::scope::Prefixes;
+
     use super::*;
-    use crate::archive::Timestamp;
-    use crate::etcd::ids::{ClusterId, MemberId, RaftIndex};
-    use crate::pipeline::scope::Prefixes;
 
     #[test]
     fn a_timeline_is_suggested_only_if_its_learner_is_recorded() {

@@ -2,17 +2,18 @@
 //! keys. `promote` and `switch` both end with these steps. Each step is
 //! idempotent, so a repeated command resumes an interrupted one.
 
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::Message;
+use etcd_syncer_base::text::plural::pluralize;
+use etcd_syncer_model::ledger::checkpoint::Promotion;
+use etcd_syncer_net::client::log_if_slow;
+use etcd_syncer_replica::standby::shared::KeySample;
+use etcd_syncer_replica::standby::{Leases, Standby};
+use etcd_syncer_replica::{Attached, Promoting, WatermarkReading};
+
 use super::refuse_stray_writes;
-use crate::client::log_if_slow;
-use crate::command::switchover::report::client_impact::ClientImpact;
-use crate::command::switchover::report::step_timings::StepLog;
-use crate::etcd::plural::pluralize;
-use crate::exit::{Cause, Fatal};
-use crate::ledger::checkpoint::Promotion;
-use crate::replica::{Attached, Promoting, WatermarkReading};
-use crate::standby::shared::KeySample;
-use crate::standby::{Leases, Standby};
-use crate::text::Message;
+use crate::report::client_impact::ClientImpact;
+use crate::report::step_timings::StepLog;
 
 /// How many keys a warning about locks names.
 pub(crate) const NAMED_KEYS: usize = 10;

@@ -6,13 +6,13 @@
 
 use std::time::Duration;
 
+use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_net::client::Cluster;
+use etcd_syncer_replica::standby::EtcdStandby;
 use tokio::time::{Instant, sleep};
 
 use super::lag_allowance::LagAllowance;
-use crate::client::Cluster;
-use crate::command::switchover::context::clusters::Clusters;
-use crate::exit::Fatal;
-use crate::standby::EtcdStandby;
+use crate::context::clusters::Clusters;
 
 /// How long a slice may delay replication: a small part of the lag at which revisions are merged.
 const SLICE_TIME: Duration = Duration::from_millis(50);

@@ -5,27 +5,27 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use etcd_client::AlarmType;
+use etcd_syncer_base::etcd::ids::{LeaseId, MemberId, RaftIndex, Revision};
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::plural::pluralize;
+use etcd_syncer_base::text::{Command, Side, message};
+use etcd_syncer_command::diverged_history::diverged_history_message;
+use etcd_syncer_command::freeze_alarms::{is_out_of_space, nospace_lifts_corrupt};
+use etcd_syncer_command::wait_for_stream;
+use etcd_syncer_command::wait_for_stream::Goal;
+use etcd_syncer_model::pipeline::{freeze, liveness_probe, reserved};
+use etcd_syncer_net::client::{Cluster, MemberClients, log_if_slow};
+use etcd_syncer_replica::standby::{EtcdStandby, Standby as _};
+use etcd_syncer_replica::{LeaseKeeper, Watermark, client_impact, scan_revisions};
 use tokio::time::Instant;
 
 use super::pacer::Pacer;
-use super::refuse_stray_writes;
 use super::revision_margins::{SWITCHOVER_ENTRIES_MAX, raise_index};
-use super::wait_for_instance;
-use crate::client::{Cluster, MemberClients, log_if_slow};
-use crate::command::freeze_alarms::{is_out_of_space, nospace_lifts_corrupt};
-use crate::command::switchover::context::assessment::{Assessment, diverged_history_message};
-use crate::command::switchover::context::clusters::Clusters;
-use crate::command::switchover::report::client_impact::ClientImpact;
-use crate::command::switchover::report::step_timings::{Outcome, StepLog};
-use crate::command::wait_for_stream;
-use crate::command::wait_for_stream::Goal;
-use crate::etcd::ids::{LeaseId, MemberId, RaftIndex, Revision};
-use crate::etcd::plural::pluralize;
-use crate::exit::{Cause, Fatal};
-use crate::pipeline::{freeze, liveness_probe, reserved};
-use crate::replica::{self, LeaseKeeper, Watermark, client_impact, scan_revisions};
-use crate::standby::{EtcdStandby, Standby as _};
-use crate::text::{Command, Side, message};
+use super::{refuse_stray_writes, wait_for_instance};
+use crate::context::assessment::Assessment;
+use crate::context::clusters::Clusters;
+use crate::report::client_impact::ClientImpact;
+use crate::report::step_timings::{Outcome, StepLog};
 
 /// The maximum lag of the standby at the freeze. `CATCH_UP_TIMEOUT` is the time allowed to get
 /// there.
@@ -267,7 +267,7 @@ async fn catch_up(
 pub(crate) struct SwitchoverImpact {
     pub(crate) clients: ClientImpact,
     /// The facts from which `clients` follows.
-    pub(crate) findings: replica::ClientImpact,
+    pub(crate) findings: etcd_syncer_replica::ClientImpact,
 }
 
 /// How a switchover would affect clients now.
@@ -476,8 +476,9 @@ fn check_alarms(alarms: &[(MemberId, AlarmType)]) -> Result<(), Fatal> {
 
 #[cfg(test)]
 mod tests {
+    use etcd_syncer_base::etcd::ids::ClusterId;
+
     use super::*;
-    use crate::etcd::ids::ClusterId;
 
     #[test]
     fn error_never_suggests_clearing_the_alarms_of_a_switchover() {

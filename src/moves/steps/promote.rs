@@ -1,28 +1,27 @@
 //! The steps that only a failover has: recovers what is left of a lost primary, and keeps a primary
 //! that is not lost from accepting writes.
 
+use etcd_syncer_base::etcd::ids::Revision;
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::{Message, message};
+use etcd_syncer_command::freeze_alarms::Freezing as _;
+use etcd_syncer_command::sites::record_divergence;
+use etcd_syncer_net::client::log_if_slow;
+use etcd_syncer_replica::standby::EtcdStandby;
+use etcd_syncer_replica::{Promoting, Replica};
+use etcd_syncer_roles::{End, Survey};
+use etcd_syncer_source::watch;
+use etcd_syncer_status::Writability;
+
 use super::detect_primary_return::{LostPrimary, returned, unless_returned};
 use super::recover_entries::recover_entries;
 use super::recover_from_archive::recover_from_archive;
 use super::refuse_live_primary::check_primary_is_lost;
-use super::take_over;
-use super::wait_for_instance;
-use crate::client::log_if_slow;
-use crate::command::sites::record_divergence;
-use crate::command::switchover::context::assessment::{
-    Assessment, require_free_space, unguarded_warning,
-};
-use crate::command::switchover::context::clusters::Clusters;
-use crate::command::switchover::report::promotion::ArchiveEnd;
-use crate::command::switchover::report::step_timings::StepLog;
-use crate::etcd::ids::Revision;
-use crate::exit::{Cause, Fatal};
-use crate::replica::{Promoting, Replica};
-use crate::roles::{End, Survey};
-use crate::source::watch;
-use crate::standby::EtcdStandby;
-use crate::status::Writability;
-use crate::text::{Message, message};
+use super::{take_over, wait_for_instance};
+use crate::context::assessment::{Assessment, require_free_space, unguarded_warning};
+use crate::context::clusters::Clusters;
+use crate::report::promotion::ArchiveEnd;
+use crate::report::step_timings::StepLog;
 
 const NOT_GUARDED: &str = "ignored --fence-primary: the old primary was made a standby, or an \
                            earlier version promoted this cluster";

@@ -13,23 +13,23 @@
 
 use std::time::Duration;
 
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::plural::pluralize;
+use etcd_syncer_base::text::{Command, Message, message};
+use etcd_syncer_command::primary_status::ReportedStatus;
+use etcd_syncer_command::temporary_database::TemporaryDatabase;
+use etcd_syncer_command::wait_for_stream;
+use etcd_syncer_config::ClusterConfig;
+use etcd_syncer_model::ledger::checkpoint::Checkpoint;
+use etcd_syncer_net::client::Role;
+use etcd_syncer_replica::ReplicaStatus;
+use etcd_syncer_source::{files, watch};
 use tokio_util::sync::CancellationToken;
 
-use crate::client::Role;
-use crate::command::primary_status::ReportedStatus;
-use crate::command::switchover::context::assessment::Assessment;
-use crate::command::switchover::context::clusters::Clusters;
-use crate::command::switchover::report::step_timings::StepLog;
-use crate::command::switchover::step::Start;
-use crate::command::temporary_database::TemporaryDatabase;
-use crate::command::wait_for_stream;
-use crate::config::ClusterConfig;
-use crate::etcd::plural::pluralize;
-use crate::exit::{Cause, Fatal};
-use crate::ledger::checkpoint::Checkpoint;
-use crate::replica::{self, ReplicaStatus};
-use crate::source::{files, watch};
-use crate::text::{Command, Message, message};
+use crate::context::assessment::Assessment;
+use crate::context::clusters::Clusters;
+use crate::report::step_timings::StepLog;
+use crate::step::Start;
 
 /// The remedy for entries that cannot be fetched.
 const REMEDY: &str = "stop that member and pass its data directory with --data-dir, or pass \
@@ -201,9 +201,11 @@ async fn replay(
         include_undetermined: false,
         until_index: None,
         until_revision: None,
-        replica: replica::ReplicaOptions {
+        replica: etcd_syncer_replica::ReplicaOptions {
             // Merge revisions early, because clients are waiting.
-            exact_replay_max: replica::ReplayLimit::Fixed(replica::HURRIED_REPLAY_MAX),
+            exact_replay_max: etcd_syncer_replica::ReplayLimit::Fixed(
+                etcd_syncer_replica::HURRIED_REPLAY_MAX,
+            ),
             ..wait_for_stream::options(&clusters.standby, &clusters.stream, checkpoint)?
         },
         dump_state: None,

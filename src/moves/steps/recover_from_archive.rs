@@ -8,21 +8,23 @@
 mod report;
 mod users;
 
+use etcd_syncer_archive::read::{IntactState, LastState, LaterWrites, Reached, Remainder};
+use etcd_syncer_archive::{ArchivedUsers, Timeline};
+use etcd_syncer_base::etcd::ids::{RaftIndex, Revision};
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::{Message, message};
+use etcd_syncer_base::time::Timestamp;
+use etcd_syncer_model::ledger::checkpoint::{Checkpoint, Phase};
+
 use super::compare_history::{History, compare_history};
 use super::open_archive::{
     OpenArchive, Purpose, await_upload, open, spool_warning, successor_warning, unchecked_warning,
 };
 use super::recover_state::{self, Candidate, accepts_state, candidates, index_in};
 use super::write_archived::{OTHER_HISTORY, write_entries, write_revisions};
-use crate::archive::read::{IntactState, LastState, LaterWrites, Reached, Remainder};
-use crate::archive::{ArchivedUsers, Timeline, Timestamp};
-use crate::command::switchover::context::clusters::Clusters;
-use crate::command::switchover::report::promotion::ArchiveEnd;
-use crate::command::switchover::report::step_timings::StepLog;
-use crate::etcd::ids::{RaftIndex, Revision};
-use crate::exit::{Cause, Fatal};
-use crate::ledger::checkpoint::{Checkpoint, Phase};
-use crate::text::{Message, message};
+use crate::context::clusters::Clusters;
+use crate::report::promotion::ArchiveEnd;
+use crate::report::step_timings::StepLog;
 
 const GAP: &str = "the archive has a gap before them";
 

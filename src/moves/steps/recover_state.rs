@@ -5,18 +5,18 @@ use std::cmp::Reverse;
 use std::io::{self, BufWriter, Write as _};
 
 use etcd_client::{Compare, CompareOp, Txn, TxnOp};
+use etcd_syncer_archive::read::{LastState, LaterWrites, PastState, Reached, Remainder};
+use etcd_syncer_archive::{ArchivedUsers, Timeline};
+use etcd_syncer_base::etcd::ids::{RaftIndex, Revision};
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_command::temporary_database::TemporaryDatabase;
+use etcd_syncer_model::ledger::checkpoint::Checkpoint;
+use etcd_syncer_model::pipeline::reserved;
+use etcd_syncer_model::pipeline::scope::Scope;
+use etcd_syncer_source::watch::{adopt_checkpoint, install_saved};
 
 use super::recovery_room::Room;
-use crate::archive::read::{LastState, LaterWrites, PastState, Reached, Remainder};
-use crate::archive::{ArchivedUsers, Timeline};
-use crate::command::switchover::context::clusters::Clusters;
-use crate::command::temporary_database::TemporaryDatabase;
-use crate::etcd::ids::{RaftIndex, Revision};
-use crate::exit::{Cause, Fatal};
-use crate::ledger::checkpoint::Checkpoint;
-use crate::pipeline::reserved;
-use crate::pipeline::scope::Scope;
-use crate::source::watch::{adopt_checkpoint, install_saved};
+use crate::context::clusters::Clusters;
 
 /// What etcd and the ledger add to one key.
 const KEY_BYTES: usize = 96;

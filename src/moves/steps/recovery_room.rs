@@ -3,14 +3,13 @@
 
 use std::time::Duration;
 
+use etcd_syncer_base::etcd::pb::archivepb::Record;
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_model::pipeline::entry::Committed;
+use etcd_syncer_model::pipeline::scope::Scope;
+use etcd_syncer_replica::standby::{EtcdStandby, Space, Standby as _, compact_within_quota};
 use prost::Message as _;
 use tokio::time::{Instant, sleep};
-
-use crate::etcd::pb::archivepb::Record;
-use crate::exit::{Cause, Fatal};
-use crate::pipeline::entry::Committed;
-use crate::pipeline::scope::Scope;
-use crate::standby::{EtcdStandby, Space, Standby as _, compact_within_quota};
 
 /// What etcd, the ledger and the checkpoint add to one event.
 const EVENT_BYTES: u64 = 608;

@@ -3,16 +3,16 @@
 
 use std::time::Duration;
 
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::{Command, Message, message};
+use etcd_syncer_command::primary_status::PrimaryStatus;
+use etcd_syncer_replica::LeaseSignal;
+use etcd_syncer_replica::standby::{EtcdStandby, Leases as _};
+use etcd_syncer_status::Writability;
 use tokio::time::Instant;
 
-use crate::command::primary_status::PrimaryStatus;
-use crate::command::switchover::context::assessment::Assessment;
-use crate::command::switchover::context::clusters::Clusters;
-use crate::exit::{Cause, Fatal};
-use crate::replica::Signal;
-use crate::standby::{EtcdStandby, Leases as _};
-use crate::status::Writability;
-use crate::text::{Command, Message, message};
+use crate::context::assessment::Assessment;
+use crate::context::clusters::Clusters;
 
 const POLL_EVERY: Duration = Duration::from_millis(50);
 /// Added to the signal's TTL: etcd revokes an expired lease within half a second, and a leader that
@@ -114,7 +114,7 @@ pub(super) fn unverifiable(primary: &PrimaryStatus) -> Fatal {
 /// True if the leader-contact signal outlives its TTL, which means that an instance renewed it.
 async fn has_leader_contact(standby: &mut EtcdStandby, stream: &str) -> Result<bool, Fatal> {
     let started = Instant::now();
-    let lease = Signal::LeaderContact.lease(stream);
+    let lease = LeaseSignal::LeaderContact.lease(stream);
     while let Some(Some(signal)) = standby.query_leases(&[lease]).await?.pop() {
         if started.elapsed() > Duration::from_secs(signal.ttl.unsigned_abs()) + MARGIN {
             return Ok(true);

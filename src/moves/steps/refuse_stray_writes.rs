@@ -9,18 +9,18 @@
 
 use std::time::Duration;
 
-use tokio::time::Instant;
-
-use crate::command::switchover::context::assessment::Assessment;
-use crate::command::switchover::context::clusters::Clusters;
-use crate::command::switchover::report::step_timings::{Outcome, StepLog};
-use crate::exit::{Cause, Fatal};
-use crate::replica::{
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::{Message, message};
+use etcd_syncer_replica::standby::shared::KeySample;
+use etcd_syncer_replica::standby::{EtcdStandby, Standby};
+use etcd_syncer_replica::{
     Promoting, Watermark, WatermarkReading, temporary_stray_file, unverified_keys,
 };
-use crate::standby::shared::KeySample;
-use crate::standby::{EtcdStandby, Standby};
-use crate::text::{Message, message};
+use tokio::time::Instant;
+
+use crate::context::assessment::Assessment;
+use crate::context::clusters::Clusters;
+use crate::report::step_timings::{Outcome, StepLog};
 
 const REPAIRED_WITHIN: Duration = Duration::from_secs(10);
 const POLL_EVERY: Duration = Duration::from_millis(500);

@@ -1,18 +1,19 @@
 //! How far a promotion raises the standby's revision and raft index, so that they are beyond any
 //! that clients have seen on the primary.
 
+use etcd_syncer_base::etcd::ids::RaftIndex;
+use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_base::text::message;
+use etcd_syncer_model::ledger::checkpoint::Checkpoint;
+use etcd_syncer_replica::PADDING_MAX;
+use etcd_syncer_replica::standby::Standby as _;
+
 use super::open_standby::OutgoingPrimary;
 use super::pacer::Pacer;
-use crate::command::switchover::context::assessment::Assessment;
-use crate::command::switchover::context::clusters::Clusters;
-use crate::command::switchover::report::client_impact::ClientImpact;
-use crate::command::switchover::report::step_timings::Outcome;
-use crate::etcd::ids::RaftIndex;
-use crate::exit::Fatal;
-use crate::ledger::checkpoint::Checkpoint;
-use crate::replica::PADDING_MAX;
-use crate::standby::Standby as _;
-use crate::text::message;
+use crate::context::assessment::Assessment;
+use crate::context::clusters::Clusters;
+use crate::report::client_impact::ClientImpact;
+use crate::report::step_timings::Outcome;
 
 /// The most entries that are written to raise the raft index in a failover: about five seconds.
 const FAILOVER_ENTRIES_MAX: u64 = 50_000;

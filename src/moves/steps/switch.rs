@@ -8,26 +8,27 @@
 
 use std::time::Duration;
 
+use etcd_syncer_base::etcd::ids::{MemberId, Revision};
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::{Command, Message, Side, message};
+use etcd_syncer_command::freeze_alarms::Freezing as _;
+use etcd_syncer_command::sites::note_other_choice;
+use etcd_syncer_command::wait_for_stream::{self, CheckpointRequest};
+use etcd_syncer_model::ledger::checkpoint::{Checkpoint, Phase, Promotion};
+use etcd_syncer_net::client::Cluster;
+use etcd_syncer_replica::standby::{EtcdStandby, Leases as _};
+use etcd_syncer_replica::{LeaseKeeper, Replica, Watermark};
+use etcd_syncer_source::watch::LastPoll;
 use futures_util::future;
 use tokio::time::Instant;
 
 use super::prepare_switch::{CatchUpMode, prepare};
 use super::take_over::take_stream;
 use super::thaw_lock::wait_for_thaw;
-use crate::client::Cluster;
-use crate::command::sites::note_other_choice;
-use crate::command::switchover::context::assessment::Assessment;
-use crate::command::switchover::context::clusters::Clusters;
-use crate::command::switchover::context::freezes::EarlierFreezes;
-use crate::command::switchover::report::step_timings::StepLog;
-use crate::command::wait_for_stream::{self, CheckpointRequest};
-use crate::etcd::ids::{MemberId, Revision};
-use crate::exit::{Cause, Fatal};
-use crate::ledger::checkpoint::{Checkpoint, Phase, Promotion};
-use crate::replica::{LeaseKeeper, Replica, Watermark};
-use crate::source::watch::LastPoll;
-use crate::standby::{EtcdStandby, Leases as _};
-use crate::text::{Command, Message, Side, message};
+use crate::context::assessment::Assessment;
+use crate::context::clusters::Clusters;
+use crate::context::freezes::EarlierFreezes;
+use crate::report::step_timings::StepLog;
 
 /// How long the primary stays frozen while the standby is missing its last entries.
 const FROZEN_MAX: Duration = Duration::from_secs(10);

@@ -1,18 +1,18 @@
 //! Makes a command the only writer of a stream: takes over from the instance or from an earlier
 //! command, and replaces the user that their delayed requests would carry.
 
+use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_base::text::Escape as _;
+use etcd_syncer_base::text::plural::pluralize;
+use etcd_syncer_command::wait_for_stream::stored_checkpoint;
+use etcd_syncer_model::ledger::checkpoint::Promotion;
+use etcd_syncer_replica::standby::EtcdStandby;
+use etcd_syncer_replica::{Promoting, Replica, ReplicaStatus, StoredRecord, resync};
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::command::switchover::context::assessment::{HALF_INSTALLED_WARNING, not_promotable};
-use crate::command::switchover::context::clusters::Clusters;
-use crate::command::switchover::report::step_timings::StepLog;
-use crate::command::wait_for_stream::stored_checkpoint;
-use crate::etcd::plural::pluralize;
-use crate::exit::Fatal;
-use crate::ledger::checkpoint::Promotion;
-use crate::replica::{Promoting, Replica, ReplicaStatus, StoredRecord, resync};
-use crate::standby::EtcdStandby;
-use crate::text::Escape as _;
+use crate::context::assessment::{HALF_INSTALLED_WARNING, not_promotable};
+use crate::context::clusters::Clusters;
+use crate::report::step_timings::StepLog;
 
 /// Loads the ledger in the background, while a failover waits for the primary and the instance.
 pub(crate) fn preload_ledger(clusters: &Clusters) -> AbortOnDropHandle<()> {

@@ -11,14 +11,15 @@
 
 use std::time::Duration;
 
+use etcd_syncer_base::etcd::ids::LeaseId;
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::message;
+use etcd_syncer_replica::standby::{
+    EtcdStandby, Failure, Leases as _, Standby as _, thaw_lease_id,
+};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::command::switchover::context::clusters::Clusters;
-use crate::etcd::ids::LeaseId;
-use crate::exit::{Cause, Fatal};
-use crate::standby::thaw_lease_id;
-use crate::standby::{EtcdStandby, Failure, Leases as _, Standby as _};
-use crate::text::message;
+use crate::context::clusters::Clusters;
 
 /// The lease's TTL in seconds, which is how long it outlives a command that crashed.
 const TTL: u32 = 10;

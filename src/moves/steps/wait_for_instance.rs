@@ -3,15 +3,14 @@
 
 use std::time::Duration;
 
+use etcd_syncer_base::etcd::ids::RaftIndex;
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::message;
+use etcd_syncer_command::primary_status::PrimaryStatus;
+use etcd_syncer_command::wait_for_stream::{StoredCheckpoint, checkpoint, stored_checkpoint};
+use etcd_syncer_replica::LeaseSignal;
+use etcd_syncer_replica::standby::{EtcdStandby, Leases as _, lock_lease_id};
 use tokio::time::Instant;
-
-use crate::command::primary_status::PrimaryStatus;
-use crate::command::wait_for_stream::{StoredCheckpoint, checkpoint, stored_checkpoint};
-use crate::etcd::ids::RaftIndex;
-use crate::exit::{Cause, Fatal};
-use crate::replica::Signal;
-use crate::standby::{EtcdStandby, Leases as _, lock_lease_id};
-use crate::text::message;
 
 /// A checkpoint that has not changed for this long includes everything that the instance buffered.
 const IDLE_FOR: Duration = Duration::from_secs(1);
@@ -124,7 +123,7 @@ pub(crate) async fn wait_until_idle(
 /// True if no instance holds the lock, or the holder signals that it has written everything. After
 /// a failure, the caller judges by the checkpoint alone.
 async fn is_drained(standby: &mut EtcdStandby, stream: &str) -> bool {
-    let leases = [lock_lease_id(stream), Signal::Drained.lease(stream)];
+    let leases = [lock_lease_id(stream), LeaseSignal::Drained.lease(stream)];
     let found = standby.query_leases(&leases).await;
     matches!(found.as_deref(), Ok([None, _] | [_, Some(_)]))
 }
@@ -150,8 +149,8 @@ pub(crate) async fn is_being_completed(
 /// write. A failure does not abort a promotion, because the caller polls again.
 pub(crate) async fn request_merging(standby: &mut EtcdStandby, stream: &str) -> bool {
     let signalling = async {
-        Signal::Hurry.raise(standby, stream).await?;
-        Signal::Busy.is_raised(standby, stream).await
+        LeaseSignal::Hurry.raise(standby, stream).await?;
+        LeaseSignal::Busy.is_raised(standby, stream).await
     };
     signalling.await.unwrap_or_else(|failure| {
         tracing::warn!(%failure, "cannot signal etcd-syncer to merge its backlog");

@@ -1,21 +1,21 @@
 //! Replays an archived log, or an archived watch, to the standby of a failover.
 
+use etcd_syncer_archive::read::{LaterWrites, Remainder};
+use etcd_syncer_archive::{Object, Segment};
+use etcd_syncer_base::etcd::membership::Membership;
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_model::pipeline::entry::Committed;
+use etcd_syncer_model::pipeline::resolve::Rules;
+use etcd_syncer_model::pipeline::{ApplyRules, Feed};
+use etcd_syncer_replica::standby::EtcdStandby;
+use etcd_syncer_replica::{FollowEnd, Input, Replica};
+use etcd_syncer_source::files::offline::with_members;
+use etcd_syncer_source::watch::{ArchivedUpdates, adopt_checkpoint};
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::recovery_room::{Room, bytes_of, bytes_of_entry};
-use crate::archive::read::{LaterWrites, Remainder};
-use crate::archive::{Object, Segment};
-use crate::command::switchover::context::clusters::Clusters;
-use crate::etcd::membership::Membership;
-use crate::exit::{Cause, Fatal};
-use crate::pipeline::entry::Committed;
-use crate::pipeline::resolve::Rules;
-use crate::pipeline::{ApplyRules, Feed};
-use crate::replica::{FollowEnd, Input, Replica};
-use crate::source::files::offline::with_members;
-use crate::source::watch::{ArchivedUpdates, adopt_checkpoint};
-use crate::standby::EtcdStandby;
+use crate::context::clusters::Clusters;
 
 /// The segments that are in memory at once.
 const SEGMENTS_AT_ONCE: usize = 32;

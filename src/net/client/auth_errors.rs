@@ -1,8 +1,9 @@
 //! Error messages for a rejected login or a missing permission, with the options or the command
 //! that fix it.
 
+use etcd_syncer_base::text::{Command, Escape as _, Message, Side, message};
+
 use super::{Cluster, Failure, Role};
-use crate::text::{Command, Escape as _, Message, Side, message};
 
 /// The identifier of the message for a wrong password or an unknown user.
 const LOGIN_REJECTED: &str = "login-rejected";
@@ -151,8 +152,8 @@ impl Cluster {
 #[cfg(test)]
 mod tests {
     use crate::client::MemberClients;
-    use crate::etcd::auth_session::AuthSession;
-    use crate::etcd::password_file::PasswordFile;
+    use crate::client::auth_session::AuthSession;
+    use crate::client::password_file::PasswordFile;
 
     #[test]
     fn an_unusable_password_file_gets_a_hint() {

@@ -20,20 +20,20 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use etcd_client::{Client, ConnectOptions};
+use etcd_syncer_base::etcd::pb::etcdpb;
+use etcd_syncer_base::etcd::secret::{Credentials, Secret};
 use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tonic::Status;
 use tonic::codegen::http::uri::PathAndQuery;
 
-use crate::etcd::auth_responses::{is_auth_off, is_rejected};
-use crate::etcd::auth_token::{AUTHENTICATE, Token, TokenState, WithToken};
-use crate::etcd::grpc_channel::{ChannelTimeouts, EndpointChannel, GrpcService, Network};
-use crate::etcd::grpc_codec::{self, Encode, RawCodec};
-use crate::etcd::login_queue::LoginQueue;
-use crate::etcd::password_file::PasswordFile;
-use crate::etcd::pb::etcdpb;
-use crate::etcd::secret::{Credentials, Secret};
+use crate::client::auth_responses::{is_auth_off, is_rejected};
+use crate::client::auth_token::{AUTHENTICATE, Token, TokenState, WithToken};
+use crate::client::grpc_channel::{ChannelTimeouts, EndpointChannel, GrpcService, Network};
+use crate::client::grpc_codec::{self, Encode, RawCodec};
+use crate::client::login_queue::LoginQueue;
+use crate::client::password_file::PasswordFile;
 use crate::tls::Tls;
 
 /// Half of etcd's default token TTL.

@@ -3,11 +3,11 @@
 
 use std::time::Duration;
 
+use etcd_syncer_base::etcd::pb::etcdpb;
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
 use super::{Cluster, Failure};
-use crate::etcd::pb::etcdpb;
 
 /// How long to wait for a cluster version. A new cluster agrees on one about 4 s after it starts,
 /// but never does while one of its initial members has not joined.

@@ -10,11 +10,12 @@
 
 use std::error::Error as _;
 
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::{Command, Message, Side, ToMessage, message};
 use tonic::Code;
 
-use crate::etcd::auth_responses;
-use crate::exit::{Cause, Fatal, own_message};
-use crate::text::{Command, Message, Side, ToMessage, message};
+use crate::client::auth_responses;
+use crate::error_chain::own_message;
 use crate::tls::is_caused_by_rejection;
 
 /// Why a request failed. The `Display` messages assume that the cluster is the standby;

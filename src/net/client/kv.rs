@@ -3,14 +3,14 @@
 
 use bytes::Bytes;
 use etcd_client::{GetOptions, GetResponse, KeyValue, ResponseHeader, Txn, TxnResponse};
+use etcd_syncer_base::etcd::ids::ClusterId;
+use etcd_syncer_base::etcd::pager::BoundedRange;
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::message;
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt as _, stream};
 
 use super::{Cluster, Failure, RESPONSE_BYTES_MAX, Role};
-use crate::etcd::ids::ClusterId;
-use crate::etcd::pager::BoundedRange;
-use crate::exit::{Cause, Fatal};
-use crate::text::message;
 
 const CONCURRENT_READS: usize = 32;
 

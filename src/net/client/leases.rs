@@ -10,12 +10,12 @@ use std::collections::BTreeMap;
 
 use etcd_client::proto::{PbLeaseLeasesResponse, PbLeaseTimeToLiveResponse};
 use etcd_client::{Error, LeaseGrantOptions, LeaseKeepAliveStream, LeaseKeeper};
+use etcd_syncer_base::etcd::ids::{LeaseId, Term};
+use etcd_syncer_base::etcd::pb::etcdpb;
 use futures_util::future::{self, BoxFuture, Either};
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 
 use super::{Cluster, Failure};
-use crate::etcd::ids::{LeaseId, Term};
-use crate::etcd::pb::etcdpb;
 
 const LEASES: &str = "/etcdserverpb.Lease/LeaseLeases";
 const TIME_TO_LIVE: &str = "/etcdserverpb.Lease/LeaseTimeToLive";

@@ -7,15 +7,15 @@ use std::time::Duration;
 use etcd_client::{
     AlarmAction, AlarmOptions, AlarmType, HashKvResponse, MemberAddOptions, StatusResponse,
 };
+use etcd_syncer_base::etcd::ids::{LeaseId, MemberId, RaftIndex};
+use etcd_syncer_base::etcd::member::Member;
+use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_base::text::message;
 use futures_util::future::{self, BoxFuture};
 use futures_util::stream::{self, StreamExt};
 
 use super::{Cluster, Failure, RetryTimer};
-use crate::etcd::auth_session::Connection;
-use crate::etcd::ids::{LeaseId, MemberId, RaftIndex};
-use crate::etcd::member::Member;
-use crate::exit::Fatal;
-use crate::text::message;
+use crate::client::auth_session::Connection;
 
 /// Maximum number of requests in flight.
 const IN_FLIGHT_MAX: usize = 64;

@@ -21,11 +21,18 @@
 //! [`Cluster::auth_status`] therefore sends it only if all members run 3.5 or later.
 
 mod auth_errors;
+pub mod auth_responses;
+pub mod auth_session;
+mod auth_token;
 mod cluster_version;
 mod failure;
+pub mod grpc_channel;
+mod grpc_codec;
 mod kv;
 mod leases;
+mod login_queue;
 mod maintenance;
+pub mod password_file;
 mod peer_urls;
 mod per_member;
 mod retry;
@@ -39,7 +46,7 @@ use std::time::Duration;
 use futures_util::future::{BoxFuture, FutureExt as _};
 use tokio::time::Instant;
 
-pub use crate::etcd::auth_session::RESPONSE_BYTES_MAX;
+pub use crate::client::auth_session::RESPONSE_BYTES_MAX;
 pub use auth_errors::is_access_error;
 pub use failure::Failure;
 pub use kv::{ClusterHeader, StoredValue, over};
@@ -51,11 +58,11 @@ pub use retry::{RetryTimer, log_if_slow};
 pub use snapshot_download::{SnapshotError, Stalled};
 pub use watch::{Watch, WatchMessage, to_stored_key_value};
 
-use crate::etcd::auth_responses;
-use crate::etcd::auth_session::{AuthSession, Connection, LoginOutcome};
-use crate::etcd::grpc_channel::ChannelTimeouts;
-use crate::exit::{Cause, Fatal};
-use crate::text::{Message, Side, ToMessage, message};
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::{Message, Side, ToMessage, message};
+
+use crate::client::auth_session::{AuthSession, Connection, LoginOutcome};
+use crate::client::grpc_channel::ChannelTimeouts;
 
 /// Must exceed etcd's `--grpc-keepalive-min-time` (5 s): etcd closes connections that ping more
 /// often.

@@ -3,9 +3,8 @@
 use std::fmt;
 use std::sync::Arc;
 
+use etcd_syncer_base::etcd::secret::Secret;
 use tokio::sync::watch;
-
-use super::secret::Secret;
 
 /// Clones share the accepted password.
 #[derive(Clone)]

@@ -2,11 +2,11 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
+use etcd_syncer_base::etcd::url::canonical;
+use etcd_syncer_base::text::{Message, Side, message};
 use futures_util::future::{BoxFuture, select_ok};
 
 use super::Cluster;
-use crate::etcd::url::canonical;
-use crate::text::{Message, Side, message};
 
 /// Clones share what was discovered.
 #[derive(Clone, Debug)]

@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use etcd_client::StatusResponse;
+use etcd_syncer_base::etcd::ids::{ClusterId, LeaseId, MemberId, RaftIndex, Revision};
+use etcd_syncer_base::text::Message;
 use futures_util::future::{BoxFuture, join_all};
 use itertools::Itertools as _;
 
 use super::{Cluster, ClusterOptions, Failure, Role};
-use crate::etcd::auth_session::AuthSession;
-use crate::etcd::ids::{ClusterId, LeaseId, MemberId, RaftIndex, Revision};
-use crate::text::Message;
+use crate::client::auth_session::AuthSession;
 
 /// A member's status, read twice in a row because etcd does not sample its indexes and its revision
 /// atomically.

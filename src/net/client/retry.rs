@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::future::{BoxFuture, Either, select};
 use tokio::time::Instant;
 
-use crate::etcd::backoff::Backoff;
+use crate::backoff::Backoff;
 
 /// The reason for a wait is first logged after this delay, and then repeated at the interval below.
 const FIRST_LOG_DELAY: Duration = Duration::from_secs(3);

@@ -13,13 +13,13 @@ use std::io::Write as _;
 use std::time::Duration;
 
 use etcd_client::{GetOptions, SnapshotStreaming};
+use etcd_syncer_base::etcd::ids::MemberId;
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::{Message, ToMessage, message};
 use futures_util::future::BoxFuture;
 use tokio::time::{sleep, timeout};
 
 use super::{Cluster, Failure};
-use crate::etcd::ids::MemberId;
-use crate::exit::{Cause, Fatal};
-use crate::text::{Message, ToMessage, message};
 
 /// Timeout for each chunk of a snapshot. The first chunk arrives only after the member's backend
 /// has committed.
@@ -84,7 +84,7 @@ impl Cluster {
     }
 
     /// The error for a caller that gives up after a failed `download`.
-    pub(crate) fn not_saved(&self, error: &SnapshotError) -> Fatal {
+    pub fn not_saved(&self, error: &SnapshotError) -> Fatal {
         let name = self.role().name;
         let message = message!["cannot save a snapshot of the {name}: ", error];
         Fatal::new(Cause::Failed, message)

@@ -4,11 +4,11 @@
 use bytes::Bytes;
 use etcd_client::proto::{PbKeyValue, PbWatchResponse};
 use etcd_client::{EventType, WatchOptions, WatchStream};
+use etcd_syncer_base::etcd::ids::Revision;
+use etcd_syncer_base::etcd::pb::storagepb::KeyValue;
+use etcd_syncer_base::etcd::range::KeyRange;
 
 use super::{Cluster, Failure, RESPONSE_BYTES_MAX};
-use crate::etcd::ids::Revision;
-use crate::etcd::pb::storagepb::KeyValue;
-use crate::etcd::range::KeyRange;
 
 /// An open watch stream. Dropping it cancels the watch.
 pub struct Watch(WatchStream);

@@ -28,7 +28,7 @@ use super::member_link::{MemberLink, StreamKind};
 use super::state::{Sender, TransportState};
 use super::stats::Channel;
 use super::version::Version;
-use crate::exit::with_causes;
+use crate::error_chain::with_causes;
 use crate::tls::http_client::Exchange;
 
 /// Minimum interval between dials of one stream: ten per second, as in etcd.

@@ -47,11 +47,11 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::ids::{MemberId, RaftIndex, Term};
+use etcd_syncer_base::etcd::pb::raftpb::Message;
 use tokio::time::Instant;
 
 use super::message_kind::MessageKind;
-use crate::etcd::ids::{MemberId, RaftIndex, Term};
-use crate::etcd::pb::raftpb::Message;
 
 /// Number of heartbeat contexts remembered per member. A context is 8 bytes in all etcd versions.
 const CONTEXTS_MAX: usize = 1024;

@@ -1,6 +1,7 @@
-use super::*;
-use crate::etcd::pb::raftpb::Entry;
+use etcd_syncer_base::etcd::pb::raftpb::Entry;
 use proptest::prelude::*;
+
+use super::*;
 
 const PEER: MemberId = MemberId(7);
 const US: MemberId = MemberId(9);

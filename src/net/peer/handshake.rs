@@ -10,12 +10,12 @@
 //! etcd 3.7.1 `server/etcdserver/api/rafthttp/http.go`, `util.go`, `stream.go`; same in 3.3 to 3.6.
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::ids::{ClusterId, MemberId};
 use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use hyper::{Method, StatusCode};
 
 use super::member_link::StreamKind;
 use super::version::{self, Version};
-use crate::etcd::ids::{ClusterId, MemberId};
 use crate::tls::http_client::HttpCall;
 
 /// Size limit on the response to a POST or to a refused stream dial.

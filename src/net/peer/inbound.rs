@@ -1,8 +1,9 @@
 //! Events that the transport passes to the learner.
 
+use etcd_syncer_base::etcd::ids::{ClusterId, MemberId};
+use etcd_syncer_base::etcd::pb::raftpb::Message;
+
 use super::snapshot::ReceivedSnapshot;
-use crate::etcd::ids::{ClusterId, MemberId};
-use crate::etcd::pb::raftpb::Message;
 
 #[derive(Debug, PartialEq)]
 #[allow(clippy::large_enum_variant, reason = "nearly all are messages")]

@@ -8,10 +8,10 @@
 
 use std::time::Duration;
 
+use etcd_syncer_base::etcd::ids::{MemberId, RaftIndex};
 use serde::Deserialize;
 
 use super::member_queries::{FetchError, fetch};
-use crate::etcd::ids::{MemberId, RaftIndex};
 use crate::tls::Tls;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]

@@ -5,13 +5,13 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::ids::MemberId;
+use etcd_syncer_base::etcd::pb::raftpb::Message;
 use tokio::sync::{Semaphore, mpsc};
 use tokio_util::sync::CancellationToken;
 
 use super::codec;
 use super::snapshot_backoff::SnapshotBackoff;
-use crate::etcd::ids::MemberId;
-use crate::etcd::pb::raftpb::Message;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum StreamKind {

@@ -8,18 +8,19 @@
 
 use std::time::Duration;
 
+use etcd_syncer_base::etcd::ids::{ClusterId, MemberId};
+use etcd_syncer_base::etcd::member::Member;
+use etcd_syncer_base::text::{
+    Command, Escape as _, Message, Side, ToMessage, join_by_cause, message,
+};
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use tokio::time::{Instant, timeout_at};
 
 use super::handshake::Identity;
 use super::member_queries::{FetchError, MemberListing, fetch_members, fetch_version};
 use super::version::Versions;
-use crate::etcd::ids::{ClusterId, MemberId};
-use crate::etcd::member::Member;
-use crate::text::{Command, Escape as _, Message, Side, ToMessage, join_by_cause, message};
-use crate::tls::Tls;
 use crate::tls::http_client::HttpError;
-use crate::tls::is_caused_by_rejection;
+use crate::tls::{Tls, is_caused_by_rejection};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Lookup {

@@ -17,6 +17,8 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_syncer_base::etcd::ids::{ClusterId, MemberId};
+use etcd_syncer_base::etcd::member::Member;
 use futures_util::future::join_all;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
@@ -27,8 +29,6 @@ use super::member_queries::{MemberListing, fetch_members, fetch_version};
 use super::state::TransportState;
 use super::version::Versions;
 use super::voter_acks::is_voter;
-use crate::etcd::ids::{ClusterId, MemberId};
-use crate::etcd::member::Member;
 
 pub(super) async fn run(shared: Arc<TransportState>) {
     let mut joined = shared.identity.subscribe();

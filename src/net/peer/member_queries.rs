@@ -6,15 +6,15 @@
 
 use std::time::{Duration, SystemTime};
 
+use etcd_syncer_base::etcd::ids::{ClusterId, MemberId};
+use etcd_syncer_base::etcd::member::Member;
+use etcd_syncer_base::text::{Message, ToMessage, message};
 use hyper::StatusCode;
 use serde::Deserialize;
 
 use super::handshake;
 use super::version::{ClusterVersion, Version, Versions};
-use crate::etcd::ids::{ClusterId, MemberId};
-use crate::etcd::member::Member;
-use crate::exit::with_causes;
-use crate::text::{Message, ToMessage, message};
+use crate::error_chain::with_causes;
 use crate::tls::Tls;
 use crate::tls::http_client::{HttpCall, HttpError, Reply};
 

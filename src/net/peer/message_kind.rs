@@ -1,7 +1,7 @@
 //! The raft message types and their wire numbers, used by the transport and the learner. Pure.
 
-use crate::etcd::ids::MemberId;
-use crate::etcd::pb::raftpb::{Message, SnapshotMetadata};
+use etcd_syncer_base::etcd::ids::MemberId;
+use etcd_syncer_base::etcd::pb::raftpb::Message;
 
 /// The discriminant is the value of `raftpb.Message.type`.
 ///
@@ -89,17 +89,6 @@ impl MessageKind {
             term: message.term,
             ..Message::default()
         }
-    }
-}
-
-impl Message {
-    /// The index of an append's last entry or, if it has no entries, the preceding index.
-    pub(crate) fn last_index(&self) -> u64 {
-        self.entries.last().map_or(self.index, |entry| entry.index)
-    }
-
-    pub(crate) fn snapshot_metadata(&self) -> Option<&SnapshotMetadata> {
-        self.snapshot.as_ref()?.metadata.as_ref()
     }
 }
 

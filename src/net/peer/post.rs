@@ -13,7 +13,7 @@ use tokio::sync::mpsc;
 use super::handshake::{self, REFUSAL_BYTES_MAX};
 use super::member_link::MemberLink;
 use super::state::{Sender, TransportState};
-use crate::exit::with_causes;
+use crate::error_chain::with_causes;
 
 pub(super) async fn run(
     shared: Arc<TransportState>,

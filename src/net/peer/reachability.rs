@@ -18,6 +18,8 @@
 
 use std::time::Duration;
 
+use etcd_syncer_base::etcd::ids::{ClusterId, MemberId};
+use etcd_syncer_base::etcd::pb::raftpb::Message;
 use hyper::StatusCode;
 use hyper::header::{HeaderName, HeaderValue};
 use prost::Message as _;
@@ -27,8 +29,6 @@ use super::handshake::{self, Identity};
 use super::member_queries::FetchError;
 use super::message_kind::MessageKind;
 use super::version::Version;
-use crate::etcd::ids::{ClusterId, MemberId};
-use crate::etcd::pb::raftpb::Message;
 use crate::tls::Tls;
 use crate::tls::http_client::{HttpCall, HttpError, Reply};
 

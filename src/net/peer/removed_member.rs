@@ -9,11 +9,12 @@
 
 use std::time::Duration;
 
+use etcd_syncer_base::etcd::ids::MemberId;
+
 use super::handshake::{self, DialResponse, Identity};
 use super::member_link::StreamKind;
 use super::member_lookup::Enrollment;
 use super::member_queries::{self, fetch_members};
-use crate::etcd::ids::MemberId;
 use crate::tls::Tls;
 
 /// Whether an id is, or ever was, a member of a cluster.

@@ -5,10 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
+use etcd_syncer_base::etcd::ids::{ClusterId, MemberId, Term};
+use etcd_syncer_base::etcd::member::Member;
+use etcd_syncer_base::etcd::pb::raftpb::Message;
 use tokio::sync::{Notify, Semaphore, mpsc, watch};
 use tokio::time::Instant;
 
-use super::codec;
 use super::config::TransportConfig;
 use super::filter::{self, Filter, Refused};
 use super::handshake::Identity;
@@ -19,10 +21,7 @@ use super::snapshot::Cancelled;
 use super::snapshot::transfer::Transfers;
 use super::stats::Stats;
 use super::version::{Version, Versions};
-use super::voter_acks;
-use crate::etcd::ids::{ClusterId, MemberId, Term};
-use crate::etcd::member::Member;
-use crate::etcd::pb::raftpb::Message;
+use super::{codec, voter_acks};
 
 /// Bounds memory: a cluster has few members, but a client can send any id.
 const SENDER_IDS_MAX: usize = 256;

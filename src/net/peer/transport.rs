@@ -5,6 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use etcd_syncer_base::etcd::ids::{MemberId, RaftIndex};
+use etcd_syncer_base::etcd::member::Member;
+use etcd_syncer_base::etcd::pb::raftpb::Message;
 use hyper::service::service_fn;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
@@ -22,9 +25,6 @@ use super::state::{PreJoinSender, TransportState};
 use super::stats::Stats;
 use super::version::{Version, Versions};
 use super::{dial, member_poll, post, server};
-use crate::etcd::ids::{MemberId, RaftIndex};
-use crate::etcd::member::Member;
-use crate::etcd::pb::raftpb::Message;
 use crate::tls::HttpServer;
 
 /// A short queue is enough because the learner never blocks for long. Each append is at most 1 MiB,
@@ -270,7 +270,7 @@ impl Transport {
     }
 
     /// Aborts the snapshot transfer that is being received from this leader, if any.
-    pub fn fail_snapshot(&self, from: MemberId, why: crate::text::Message) {
+    pub fn fail_snapshot(&self, from: MemberId, why: etcd_syncer_base::text::Message) {
         if let Some(transfer) = self.shared.transfers.latest()
             && transfer.offer.from == from
             && transfer.progress().phase == super::snapshot::TransferPhase::Receiving

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-pub use crate::etcd::version::Version;
+pub use etcd_syncer_base::etcd::version::Version;
 
 /// The version that etcd assumes when a version header is missing.
 pub(crate) const ABSENT: Version = Version::new(2, 0, 0);

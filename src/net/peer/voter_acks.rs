@@ -18,10 +18,11 @@
 //! # Source
 //! raft v3.7.0 `raft.go` stepLeader; `quorum/majority.go`.
 
+use etcd_syncer_base::etcd::ids::MemberId;
+use etcd_syncer_base::etcd::member::Member;
+use etcd_syncer_base::etcd::pb::raftpb::Message;
+
 use super::message_kind::MessageKind;
-use crate::etcd::ids::MemberId;
-use crate::etcd::member::Member;
-use crate::etcd::pb::raftpb::Message;
 
 /// Whether the list contains `us` as a voter. In etcd before 3.5.31 and 3.6.12, `member update`
 /// turns a learner into a voter: immediately in the member list, and in raft after a later restart
@@ -53,8 +54,9 @@ pub(super) fn acknowledge(us: MemberId, kind: MessageKind, message: &Message) ->
 
 #[cfg(test)]
 mod tests {
+    use etcd_syncer_base::etcd::pb::raftpb::{Entry, Snapshot, SnapshotMetadata};
+
     use super::*;
-    use crate::etcd::pb::raftpb::{Entry, Snapshot, SnapshotMetadata};
 
     /// This member's bit in a set of members.
     const US: u32 = 1;

@@ -1,11 +1,11 @@
 //! A summary of an X.509 certificate (names, validity and serial number), and host name matching.
 //! Pure.
 
-use crate::text::Escape as _;
 use std::fmt;
 use std::net::IpAddr;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use etcd_syncer_base::text::Escape as _;
 use rustls::pki_types::CertificateDer;
 use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::GeneralName;

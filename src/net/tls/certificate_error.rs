@@ -3,8 +3,9 @@
 use std::net::IpAddr;
 use std::time::SystemTime;
 
+use etcd_syncer_base::text::{Escape as _, Message, ToMessage, message};
+
 use super::certificate::{Host, TlsRole};
-use crate::text::{Escape as _, Message, ToMessage, message};
 
 /// Why a certificate is rejected. The message follows the certificate's description: "our
 /// certificate /x/tls.crt expired at ..".

@@ -4,10 +4,10 @@ use std::error::Error;
 use std::io;
 use std::time::Duration;
 
+use etcd_syncer_base::text::{Escape as _, Message, ToMessage, message};
 use rustls::AlertDescription;
 
 use super::certificate_error::CertificateFault;
-use crate::text::{Escape as _, Message, ToMessage, message};
 
 /// `who` is the remote end, as host and port or as an IP address.
 #[derive(Debug, thiserror::Error)]

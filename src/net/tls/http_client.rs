@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use etcd_syncer_base::text::{Message, ToMessage, message};
 use futures_util::future::BoxFuture;
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
@@ -18,7 +19,6 @@ use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{ConnectionError, Stream, Target, Tls, UrlError};
-use crate::text::{Message, ToMessage, message};
 
 /// The largest read from a connection, which also limits the size of a response's headers.
 const RECEIVE_BUFFER_BYTES: usize = 256 << 10;

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use etcd_syncer_base::text::{Message, ToMessage as _};
 use hyper::body::{Body, Incoming};
 use hyper::server::conn::http1;
 use hyper::service::Service;
@@ -22,7 +23,6 @@ use super::certificate_error::list;
 use super::reload::Tls;
 use super::settings::Link;
 use super::stream::Stream;
-use crate::text::{Message, ToMessage as _};
 
 /// Timeout for the handshake, and again for the request headers. Each connection serves one
 /// request, so none is ever idle.

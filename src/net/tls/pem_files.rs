@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use etcd_syncer_base::text::{Message, ToMessage, message};
 use rustls::pki_types::pem::{self, PemObject as _};
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
@@ -16,7 +17,6 @@ use super::private_key;
 use super::settings::{KeyPairPaths, Link, TlsSettings};
 use super::trust::{Revoked, Trust};
 use super::x509::Parsed;
-use crate::text::{Message, ToMessage, message};
 
 #[derive(Debug, thiserror::Error)]
 #[error("{}", self.to_message())]
@@ -246,7 +246,7 @@ impl LocalIdentity {
     /// Generates a self-signed certificate, for peers that do not verify it.
     pub(super) fn generate(link: Link) -> Result<Self, FilesError> {
         let failed = |why: String| FilesError::Generate { link, why };
-        let made = rcgen::generate_simple_self_signed([env!("CARGO_PKG_NAME").to_owned()]);
+        let made = rcgen::generate_simple_self_signed(["etcd-syncer".to_owned()]);
         let made = made.map_err(|error| failed(error.to_string()))?;
         let der = made.cert.der().clone();
         let certificate = Certificate::read(&der)

@@ -13,12 +13,12 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
+use etcd_syncer_base::text::{Message, ToMessage as _, message};
 use tokio::time::Instant;
 
 use super::certificate_error::{CertificateFault, shown};
 use super::pem_files::{FilesError, LocalIdentity, Material, PemFiles};
 use super::settings::{Link, TlsSettings};
-use crate::text::{Message, ToMessage as _, message};
 
 /// The TLS settings and current certificates of a link. Clones share them.
 #[derive(Clone, Debug)]

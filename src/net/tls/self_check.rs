@@ -4,6 +4,7 @@
 use std::net::IpAddr;
 use std::time::SystemTime;
 
+use etcd_syncer_base::text::{Message, message};
 use rustls::pki_types::ServerName;
 
 use super::certificate::TlsRole;
@@ -12,7 +13,6 @@ use super::pem_files::{LocalIdentity, Material};
 use super::reload::Tls;
 use super::settings::{Link, TlsSettings};
 use super::trust::Presenter;
-use crate::text::{Message, message};
 
 impl Tls {
     /// Checks the local certificate as a client certificate for the address `seen_at`, and as a

@@ -1,8 +1,7 @@
 //! Parses a server's URL into its host, port and whether it uses TLS. Pure.
 
+use etcd_syncer_base::text::{Message, ToMessage, message};
 use hyper::Uri;
-
-use crate::text::{Message, ToMessage, message};
 
 /// A parsed `http://` or `https://` URL.
 #[derive(Clone, Debug, PartialEq, Eq)]

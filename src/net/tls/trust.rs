@@ -9,12 +9,12 @@
 use std::collections::BTreeSet;
 use std::time::SystemTime;
 
+use etcd_syncer_base::text::Escape as _;
 use rustls::pki_types::{CertificateDer, ServerName};
 
 use super::certificate::{Certificate, TlsRole};
 use super::certificate_error::CertificateFault;
 use super::x509::{self, ChainRules, Parsed};
-use crate::text::Escape as _;
 
 #[derive(Debug)]
 pub(super) struct Trust {

@@ -9,9 +9,8 @@
 use std::time::Duration;
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
-
-use crate::etcd::secret::Credentials;
-use crate::text::{Message, ToMessage, message};
+use etcd_syncer_base::etcd::secret::Credentials;
+use etcd_syncer_base::text::{Message, ToMessage, message};
 
 const GET_DATA: i32 = 4;
 const GET_CHILDREN: i32 = 8;

@@ -8,12 +8,12 @@ use std::io;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use etcd_syncer_base::text::{Message, ToMessage, message};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
 
 use super::codec::{self, BadResponse, HANDSHAKE_BYTES_MAX, Incoming, Read, Reply, Request};
-use crate::text::{Message, ToMessage, message};
 use crate::tls::{ConnectionError, Stream, Target, Tls};
 
 const SESSION_TIMEOUT: Duration = Duration::from_secs(30);

@@ -12,13 +12,15 @@ pub mod path;
 use std::time::Duration;
 
 use bytes::Bytes;
+use etcd_syncer_base::exit::{Cause, Fatal};
 use tokio::time::timeout;
 
 pub use connection::{Connection, Disconnect};
 
-use crate::etcd::ids::ClusterId;
-use crate::etcd::secret::Credentials;
-use crate::text::{Message, join_failures, message};
+use etcd_syncer_base::etcd::ids::ClusterId;
+use etcd_syncer_base::etcd::secret::Credentials;
+use etcd_syncer_base::text::{Message, join_failures, message};
+
 use crate::tls::{Target, Tls};
 use codec::{MARSHALLING_ERROR, Read, ReadOutcome, Request, UNIMPLEMENTED};
 
@@ -179,5 +181,14 @@ impl ZooKeeperSession {
     /// Waits until there is an event. Cancel safe.
     pub async fn changed(&mut self) -> Result<(), Disconnect> {
         self.connection.changed().await
+    }
+}
+
+impl From<Disconnect> for Fatal {
+    fn from(reason: Disconnect) -> Self {
+        Self::new(
+            Cause::CannotTell,
+            message!["cannot read ZooKeeper: ", reason],
+        )
     }
 }

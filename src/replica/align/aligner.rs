@@ -3,19 +3,19 @@
 
 use std::time::Duration;
 
+use etcd_syncer_base::etcd::ids::{LeaseId, Revision};
+use etcd_syncer_model::ledger::checkpoint::{Checkpoint, Numbering};
+use etcd_syncer_model::pipeline::Alignment;
+use etcd_syncer_model::pipeline::plan::Batch;
+use etcd_syncer_model::pipeline::resolve::{Change, Row};
+use etcd_syncer_model::pipeline::scope::Scope;
 use tokio::time::Instant;
 
 use super::merge_policy::{BacklogSample, Decision, MergePolicy, ReplayLimit};
 use super::padding::Padding;
-use crate::etcd::ids::{LeaseId, Revision};
-use crate::ledger::checkpoint::{Checkpoint, Numbering};
-use crate::pipeline::Alignment;
-use crate::pipeline::plan::Batch;
-use crate::pipeline::resolve::{Change, Row};
-use crate::pipeline::scope::Scope;
-use crate::replica::exactly_once_writer::StreamWriter;
-use crate::replica::write_error::WriteError;
+use crate::exactly_once_writer::StreamWriter;
 use crate::standby::Standby;
+use crate::write_error::WriteError;
 
 /// The most padding (about half a second) that is written so that a leased key gets the primary's
 /// create revision. If more is owed, the key gets a different one, and a lock based on that key
@@ -23,7 +23,7 @@ use crate::standby::Standby;
 const PADDED_FOR_LEASE_MAX: i64 = 5_000;
 
 /// A standby that other clients' writes put further ahead than this stops being aligned.
-pub(in crate::replica) const AHEAD_MAX: i64 = 1_000;
+pub(crate) const AHEAD_MAX: i64 = 1_000;
 
 /// The limit on exact replay while a command is waiting.
 pub const HURRIED_REPLAY_MAX: Duration = Duration::from_secs(1);
@@ -32,7 +32,7 @@ pub const HURRIED_REPLAY_MAX: Duration = Duration::from_secs(1);
 const EXACT_AGAIN: i64 = 100;
 
 #[derive(Debug)]
-pub(in crate::replica) struct Aligner {
+pub(crate) struct Aligner {
     /// The standby's last known revision.
     standby_revision: i64,
     /// Revisions created by other clients, capped at the standby's lead over the primary.
@@ -47,7 +47,7 @@ pub(in crate::replica) struct Aligner {
 }
 
 impl Aligner {
-    pub(in crate::replica) fn new(standby_revision: i64, exact_replay_max: ReplayLimit) -> Self {
+    pub(crate) fn new(standby_revision: i64, exact_replay_max: ReplayLimit) -> Self {
         Self {
             standby_revision,
             foreign_revisions: 0,
@@ -59,17 +59,17 @@ impl Aligner {
         }
     }
 
-    pub(in crate::replica) fn standby_revision(&self) -> i64 {
+    pub(crate) fn standby_revision(&self) -> i64 {
         self.standby_revision
     }
 
     /// True if the standby needs a transaction for each revision of the primary: it is aligned, and
     /// no other stream or client has put it ahead.
-    pub(in crate::replica) fn needs_every_revision(&self, checkpoint: &Checkpoint) -> bool {
+    pub(crate) fn needs_every_revision(&self, checkpoint: &Checkpoint) -> bool {
         checkpoint.is_aligned() && self.foreign_revisions <= 0
     }
 
-    pub(in crate::replica) fn misaligned_leased_keys(&self) -> usize {
+    pub(crate) fn misaligned_leased_keys(&self) -> usize {
         self.misaligned_leased_keys
     }
 
@@ -81,12 +81,12 @@ impl Aligner {
     }
 
     /// True if the standby is aligned and needs padding.
-    pub(in crate::replica) fn needs_padding(&self, checkpoint: &Checkpoint) -> bool {
+    pub(crate) fn needs_padding(&self, checkpoint: &Checkpoint) -> bool {
         self.owed_revisions(checkpoint).is_some_and(|owed| owed > 0)
     }
 
     /// How the standby's next revision relates to the primary's. `None` if it is not aligned.
-    pub(in crate::replica) fn alignment(&self, checkpoint: &Checkpoint) -> Option<Alignment> {
+    pub(crate) fn alignment(&self, checkpoint: &Checkpoint) -> Option<Alignment> {
         Some(match self.owed_revisions(checkpoint)? {
             ..=0 => Alignment::Next(Revision(self.standby_revision + 1)),
             1..=PADDED_FOR_LEASE_MAX => Alignment::Behind,
@@ -96,7 +96,7 @@ impl Aligner {
 
     /// Records that a transaction at standby revision `at` replaced the checkpoint `before`. Gives
     /// up alignment in `checkpoint` after too many writes by other clients.
-    pub(in crate::replica) fn note_commit(
+    pub(crate) fn note_commit(
         &mut self,
         before: &Checkpoint,
         checkpoint: &mut Checkpoint,
@@ -107,7 +107,7 @@ impl Aligner {
     }
 
     /// Like [`Self::note_commit`], for the last transaction of a bulk delete.
-    pub(in crate::replica) fn note_bulk_delete(
+    pub(crate) fn note_bulk_delete(
         &mut self,
         before: &Checkpoint,
         checkpoint: &mut Checkpoint,
@@ -165,7 +165,7 @@ impl Aligner {
 
     /// Counts the leased keys that standby revision `at` created, but that have a different create
     /// revision on the primary. `before` is the checkpoint that precedes the change.
-    pub(in crate::replica) fn count_misaligned_keys(
+    pub(crate) fn count_misaligned_keys(
         &mut self,
         before: &Checkpoint,
         scope: &Scope,
@@ -192,7 +192,7 @@ impl Aligner {
 
     /// Replaces the count from the start of an audit pass with the pass's own. Keys that got a
     /// different create revision during the pass may be counted twice, until the next pass.
-    pub(in crate::replica) fn recount_misaligned_keys(&mut self, at_start: usize, audited: usize) {
+    pub(crate) fn recount_misaligned_keys(&mut self, at_start: usize, audited: usize) {
         self.misaligned_leased_keys = audited + self.misaligned_leased_keys - at_start;
     }
 
@@ -226,27 +226,27 @@ impl Aligner {
     }
 
     /// Records the rate of exact replay, from `entries` that were written since `started`.
-    pub(in crate::replica) fn note_exact_write(&mut self, entries: usize, started: Instant) {
+    pub(crate) fn note_exact_write(&mut self, entries: usize, started: Instant) {
         let now = Instant::now();
         let took = started.elapsed();
         self.merge_policy.note_exact(now, entries, took);
     }
 
     /// Like [`Self::note_exact_write`], for merged revisions.
-    pub(in crate::replica) fn note_merged_write(&mut self, entries: usize, started: Instant) {
+    pub(crate) fn note_merged_write(&mut self, entries: usize, started: Instant) {
         let now = Instant::now();
         let took = started.elapsed();
         self.merge_policy.note_merged(now, entries, took);
     }
 
     /// Records that a snapshot has replaced the backlog.
-    pub(in crate::replica) fn end_backlog(&mut self) {
+    pub(crate) fn end_backlog(&mut self) {
         self.merge_policy.end();
     }
 
     /// Writes the padding that precedes a batch which must get its exact revision, unless too much
     /// is owed.
-    pub(in crate::replica) async fn pad_before(
+    pub(crate) async fn pad_before(
         &mut self,
         writer: &mut StreamWriter<impl Standby>,
         stream: &str,
@@ -263,7 +263,7 @@ impl Aligner {
     }
 
     /// Writes one round of padding revisions, if any are owed.
-    pub(in crate::replica) async fn pad_owed(
+    pub(crate) async fn pad_owed(
         &mut self,
         writer: &mut StreamWriter<impl Standby>,
         stream: &str,
@@ -278,7 +278,7 @@ impl Aligner {
         Ok(())
     }
 
-    pub(in crate::replica) async fn pad(
+    pub(crate) async fn pad(
         &mut self,
         writer: &mut StreamWriter<impl Standby>,
         stream: &str,

@@ -11,11 +11,12 @@
 //! the mod revision would be unsafe: another process's write could produce the revision that a link
 //! expects.
 
-use crate::ledger::LedgerWrites;
-use crate::ledger::checkpoint::Checkpoint;
-use crate::pipeline::plan::Batch;
-use crate::replica::{Replica, WriteError, Written};
+use etcd_syncer_model::ledger::LedgerWrites;
+use etcd_syncer_model::ledger::checkpoint::Checkpoint;
+use etcd_syncer_model::pipeline::plan::Batch;
+
 use crate::standby::{Failure, GROUP_BYTES_MAX, Leases, Link, Standby};
+use crate::{Replica, WriteError, Written};
 
 /// How many links of a full-length chain carry a step of folding the ledger. Steps are small and
 /// spread out, because each delays the revisions behind it. Together they delete at least twice as
@@ -26,31 +27,31 @@ const STEPS_PER_CHAIN: usize = 8;
 const GROUP_CHANGES_MAX: usize = 127;
 
 /// A batch's transaction, ready to be sent alone or in a chain.
-pub(in crate::replica) struct PreparedTxn {
-    pub(in crate::replica) link: Link,
-    pub(in crate::replica) effect: TxnEffect,
+pub(crate) struct PreparedTxn {
+    pub(crate) link: Link,
+    pub(crate) effect: TxnEffect,
 }
 
 /// What the replica records in memory once a transaction is applied.
-pub(in crate::replica) struct TxnEffect {
-    pub(in crate::replica) ledger_writes: LedgerWrites,
-    pub(in crate::replica) checkpoint: Checkpoint,
+pub(crate) struct TxnEffect {
+    pub(crate) ledger_writes: LedgerWrites,
+    pub(crate) checkpoint: Checkpoint,
 }
 
 /// Batches of consecutive revisions, collected for one chain.
 #[derive(Debug, Default)]
-pub(in crate::replica) struct Chain {
-    pub(in crate::replica) batches: Vec<Batch>,
+pub(crate) struct Chain {
+    pub(crate) batches: Vec<Batch>,
     bytes: usize,
 }
 
 impl Chain {
-    pub(in crate::replica) fn push(&mut self, batch: Batch) {
+    pub(crate) fn push(&mut self, batch: Batch) {
         self.bytes += batch.size().bytes;
         self.batches.push(batch);
     }
 
-    pub(in crate::replica) fn is_full(&self, standby: &impl Standby) -> bool {
+    pub(crate) fn is_full(&self, standby: &impl Standby) -> bool {
         self.batches.len() >= standby.chain_len_max() || self.bytes >= GROUP_BYTES_MAX
     }
 }
@@ -58,7 +59,7 @@ impl Chain {
 impl<S: Standby + Leases> Replica<S> {
     /// Writes batches from the end of `batches` as one chain, and removes those that were written.
     /// `None` if the next batch must be written alone.
-    pub(in crate::replica) async fn commit_chain(
+    pub(crate) async fn commit_chain(
         &mut self,
         batches: &mut Vec<Batch>,
     ) -> Result<Option<Written>, WriteError> {

@@ -5,9 +5,10 @@
 //! the standby is effectively current without them. They are written with the next revision, or
 //! when a command needs them.
 
-use crate::etcd::ids::MemberId;
-use crate::pipeline::liveness_probe;
-use crate::replica::Replica;
+use etcd_syncer_base::etcd::ids::MemberId;
+use etcd_syncer_model::pipeline::liveness_probe;
+
+use crate::Replica;
 use crate::standby::{Auth, Failure, Leases, Standby};
 
 /// TTL in seconds of the lease that answers a probe. Must exceed the time that a switchover waits
@@ -19,7 +20,7 @@ const ATTEMPTS: usize = 3;
 impl<S: Standby + Auth + Leases> Replica<S> {
     /// Publishes that only deferred entries are unwritten, and answers the liveness probes among
     /// them.
-    pub(in crate::replica) async fn publish_covered(&mut self) {
+    pub(crate) async fn publish_covered(&mut self) {
         let open = self.pipeline.open_updates();
         let covered = open
             .last()
@@ -39,7 +40,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
     }
 
     /// Publishes the members whose etcd version must be queried.
-    pub(in crate::replica) fn publish_unknown_versions(&self) {
+    pub(crate) fn publish_unknown_versions(&self) {
         let unknown = self.pipeline.unknown_members();
         send_if_changed(&self.status.unknown_versions, unknown);
     }

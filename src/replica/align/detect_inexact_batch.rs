@@ -1,13 +1,13 @@
 //! Decides whether a batch keeps an aligned standby's history identical to the primary's. If not,
 //! the commit path records the revision as merged. Pure.
 
-use crate::pipeline::plan::{Batch, Update, UpdateOrigin, Write};
-use crate::pipeline::reserved;
-use crate::pipeline::scope::Scope;
+use etcd_syncer_model::pipeline::plan::{Batch, Update, UpdateOrigin, Write};
+use etcd_syncer_model::pipeline::reserved;
+use etcd_syncer_model::pipeline::scope::Scope;
 
 /// True if a watch on the scope gets either no events from the batch, or exactly the events of the
 /// primary's revision `at`.
-pub(in crate::replica) fn is_exact(batch: &Batch, scope: &Scope, at: i64) -> bool {
+pub(crate) fn is_exact(batch: &Batch, scope: &Scope, at: i64) -> bool {
     let fits = |update: &Update| {
         let is_part = matches!(
             update.origin,
@@ -20,6 +20,6 @@ pub(in crate::replica) fn is_exact(batch: &Batch, scope: &Scope, at: i64) -> boo
 }
 
 /// False for a write to etcd-syncer's reserved keys, which no client watches.
-pub(in crate::replica) fn is_visible_to_clients(write: &Write) -> bool {
+pub(crate) fn is_visible_to_clients(write: &Write) -> bool {
     !write.first_key().starts_with(reserved::PREFIX.as_bytes())
 }

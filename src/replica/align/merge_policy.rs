@@ -38,7 +38,7 @@ const SUDDEN_BACKLOG_AGE: Duration = Duration::from_secs(2);
 const SAME_BURST: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
-pub(in crate::replica) struct MergePolicy {
+pub(crate) struct MergePolicy {
     exact: ReplayRate,
     /// The maximum chain length at the time `exact` was measured.
     chain_len_max: usize,
@@ -60,20 +60,20 @@ enum Stage {
 
 /// The state of replication before a write.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::replica) struct BacklogSample {
-    pub(in crate::replica) now: Instant,
+pub(crate) struct BacklogSample {
+    pub(crate) now: Instant,
     /// Entries or revisions that are received but not written.
-    pub(in crate::replica) received: usize,
+    pub(crate) received: usize,
     /// `received`, plus those that the primary is known to have but has not sent yet.
-    pub(in crate::replica) known: usize,
+    pub(crate) known: usize,
     /// Padding is owed, so batches are merged in any case.
-    pub(in crate::replica) is_owing: bool,
+    pub(crate) is_owing: bool,
     /// The deadline for replaying the backlog of an outage exactly.
-    pub(in crate::replica) deadline: Option<Instant>,
+    pub(crate) deadline: Option<Instant>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::replica) enum Decision {
+pub(crate) enum Decision {
     Exact,
     /// Exact replay is within the limit and would take this long, which may still be too long for a
     /// waiting command.
@@ -88,41 +88,37 @@ pub(in crate::replica) enum Decision {
 
 impl MergePolicy {
     /// Records the duration of an exact write that left a backlog.
-    pub(in crate::replica) fn note_exact(&mut self, now: Instant, entries: usize, took: Duration) {
+    pub(crate) fn note_exact(&mut self, now: Instant, entries: usize, took: Duration) {
         self.exact.note(now, entries, took);
     }
 
     /// Records the duration of a merged write, unless it was [merged fully](Decision::MergedFully).
-    pub(in crate::replica) fn note_merged(&mut self, now: Instant, entries: usize, took: Duration) {
+    pub(crate) fn note_merged(&mut self, now: Instant, entries: usize, took: Duration) {
         self.merged.note(now, entries, took);
     }
 
     /// Discards the measurements when the write path changes: ordered writes and the client API
     /// differ too much in speed.
-    pub(in crate::replica) fn note_chain_len_max(&mut self, len: usize) {
+    pub(crate) fn note_chain_len_max(&mut self, len: usize) {
         if std::mem::replace(&mut self.chain_len_max, len) != len {
             self.exact = ReplayRate::default();
         }
     }
 
-    pub(in crate::replica) fn begin(&mut self) {
+    pub(crate) fn begin(&mut self) {
         self.stage = Stage::Merging;
     }
 
     /// Resets the policy, so that the next backlog is measured from scratch.
-    pub(in crate::replica) fn end(&mut self) {
+    pub(crate) fn end(&mut self) {
         *self = Self::default();
     }
 
-    pub(in crate::replica) fn is_recent(&self) -> bool {
+    pub(crate) fn is_recent(&self) -> bool {
         matches!(self.stage, Stage::Merging | Stage::Merged(_))
     }
 
-    pub(in crate::replica) fn decide(
-        &mut self,
-        backlog: BacklogSample,
-        limit: ReplayLimit,
-    ) -> Decision {
+    pub(crate) fn decide(&mut self, backlog: BacklogSample, limit: ReplayLimit) -> Decision {
         match limit {
             ReplayLimit::Auto => self.decide_auto(backlog),
             ReplayLimit::Fixed(Duration::ZERO) if backlog.received > UNMERGED_ENTRIES_MAX => {

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use crate::etcd::ids::Revision;
+use etcd_syncer_base::etcd::ids::Revision;
 
 /// Added to the revisions that the latest batches left owed, so that the deficit shrinks.
 const EXTRA: i64 = 64;

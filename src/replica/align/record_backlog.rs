@@ -5,13 +5,13 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
+use etcd_syncer_model::ledger::checkpoint::Checkpoint;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 use super::merge_policy::{BacklogSample, Decision, ReplayLimit};
-use crate::ledger::checkpoint::Checkpoint;
-use crate::replica::{Replica, Signal, WriteError};
 use crate::standby::{Leases, Standby};
+use crate::{LeaseSignal, Replica, WriteError};
 
 /// The limit for a replay from files, whose entries are not at risk and delay no live traffic.
 pub const FILES_REPLAY_LIMIT: ReplayLimit = ReplayLimit::Fixed(Duration::from_secs(30));
@@ -20,12 +20,12 @@ const SIGNAL_TIMEOUT: Duration = Duration::from_secs(1);
 /// Timeout for recording the unapplied entries when replication halts.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(3);
 /// How often a replica with unapplied entries checks whether a promotion has started.
-pub(in crate::replica) const UNAPPLIED_CHECK_EVERY: Duration = Duration::from_millis(200);
+pub(crate) const UNAPPLIED_CHECK_EVERY: Duration = Duration::from_millis(200);
 
 impl<S: Standby + Leases> Replica<S> {
     /// Decides whether a backlog of `received` entries or revisions is written exactly, merged, or
     /// merged fully.
-    pub(in crate::replica) async fn decide_merge(&mut self, received: usize) -> Decision {
+    pub(crate) async fn decide_merge(&mut self, received: usize) -> Decision {
         let recorded = usize::try_from(self.checkpoint.backlog).unwrap_or(usize::MAX);
         let backlog = BacklogSample {
             now: Instant::now(),
@@ -63,7 +63,7 @@ impl<S: Standby + Leases> Replica<S> {
 
     /// Records the unapplied entries of a halted replica. A failure is only logged, so that it does
     /// not hide the reason for the halt.
-    pub(in crate::replica) async fn try_record_unapplied(&mut self) {
+    pub(crate) async fn try_record_unapplied(&mut self) {
         let error = match timeout(RECORD_TIMEOUT, self.record_unapplied()).await {
             Ok(Ok(())) => return,
             Ok(Err(error)) => error.to_string(),
@@ -79,7 +79,7 @@ impl<S: Standby + Leases> Replica<S> {
 
     /// Writes the checkpoint solely to record entries that cannot be applied, so that a promotion
     /// reports their loss. This costs an aligned standby one revision.
-    pub(in crate::replica) async fn record_unapplied(&mut self) -> Result<(), WriteError> {
+    pub(crate) async fn record_unapplied(&mut self) -> Result<(), WriteError> {
         let mut next = self.checkpoint.clone();
         next.backlog = next.backlog.max(1);
         self.note_backlog(&mut next);
@@ -93,7 +93,7 @@ impl<S: Standby + Leases> Replica<S> {
         Ok(())
     }
 
-    pub(in crate::replica) async fn is_hurried(&mut self) -> bool {
+    pub(crate) async fn is_hurried(&mut self) -> bool {
         let standby = self.writer.standby();
         is_hurried(
             standby,
@@ -106,14 +106,14 @@ impl<S: Standby + Leases> Replica<S> {
 
 impl<S> Replica<S> {
     /// Records in `checkpoint` how far the primary is known to be ahead of it.
-    pub(in crate::replica) fn note_backlog(&self, checkpoint: &mut Checkpoint) {
+    pub(crate) fn note_backlog(&self, checkpoint: &mut Checkpoint) {
         let behind = checkpoint.distance_to(*self.control.primary_revision.borrow());
         let backlog = behind.max(self.pipeline.unwritten() as u64);
         checkpoint.backlog = checkpoint.backlog.max(backlog);
     }
 }
 
-/// True if this instance is shutting down, or a command has raised `Signal::Hurry`. Errors are
+/// True if this instance is shutting down, or a command has raised `LeaseSignal::Hurry`. Errors are
 /// ignored, since the next write reports them.
 async fn is_hurried(
     standby: &mut impl Leases,
@@ -123,6 +123,6 @@ async fn is_hurried(
     if *is_shutting_down.borrow() {
         return true;
     }
-    let query = Signal::Hurry.is_raised(standby, stream);
+    let query = LeaseSignal::Hurry.is_raised(standby, stream);
     matches!(timeout(SIGNAL_TIMEOUT, query).await, Ok(Ok(true)))
 }

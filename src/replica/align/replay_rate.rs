@@ -21,7 +21,7 @@ const VALID_FOR: Duration = Duration::from_secs(10);
 const OUTLIER: u32 = 8;
 
 #[derive(Debug, Default)]
-pub(in crate::replica) struct ReplayRate(VecDeque<Sample>);
+pub(crate) struct ReplayRate(VecDeque<Sample>);
 
 #[derive(Clone, Copy, Debug)]
 struct Sample {
@@ -32,7 +32,7 @@ struct Sample {
 
 impl ReplayRate {
     /// Records a write of `entries` entries that has just completed.
-    pub(in crate::replica) fn note(&mut self, now: Instant, entries: usize, took: Duration) {
+    pub(crate) fn note(&mut self, now: Instant, entries: usize, took: Duration) {
         let began = now.checked_sub(took).unwrap_or(now);
         if self.is_outdated(began) {
             self.0.clear();
@@ -53,7 +53,7 @@ impl ReplayRate {
 
     /// The time to write `entries` entries, or `None` without enough recent samples. Outliers are
     /// capped, because a write that waited through an outage does not reflect the standby's speed.
-    pub(in crate::replica) fn time_for(&self, now: Instant, entries: usize) -> Option<Duration> {
+    pub(crate) fn time_for(&self, now: Instant, entries: usize) -> Option<Duration> {
         let span = || self.0.iter().map(|sample| sample.took).sum::<Duration>();
         let count = self.0.len();
         let is_enough = count >= SAMPLES_ENOUGH || count >= SAMPLES_MIN && span() >= SPAN_ENOUGH;

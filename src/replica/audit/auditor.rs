@@ -5,22 +5,22 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::ids::Revision;
+use etcd_syncer_base::etcd::pager::Landmarks;
+use etcd_syncer_base::etcd::range::KeyRange;
+use etcd_syncer_model::ledger::checkpoint::Checkpoint;
+use etcd_syncer_model::pipeline::reserved;
+use etcd_syncer_model::pipeline::resolve::PrimaryState;
+use etcd_syncer_model::pipeline::scope::Scope;
 use tokio::time::Instant;
 
 use super::page_read::{PageRead, TimedPage};
-use crate::etcd::ids::Revision;
-use crate::etcd::pager::Landmarks;
-use crate::etcd::range::KeyRange;
-use crate::ledger::checkpoint::Checkpoint;
-use crate::pipeline::reserved;
-use crate::pipeline::resolve::PrimaryState;
-use crate::pipeline::scope::Scope;
-use crate::replica::ReplicaOptions;
-use crate::replica::exactly_once_writer::StreamWriter;
-use crate::replica::key_diff::{Difference, differences};
-use crate::replica::stray::KEYS_PER_REPAIR;
-use crate::replica::write_error::WriteError;
+use crate::ReplicaOptions;
+use crate::exactly_once_writer::StreamWriter;
+use crate::key_diff::{Difference, differences};
 use crate::standby::{Failure, KeyValue, Pages, Standby};
+use crate::stray::KEYS_PER_REPAIR;
+use crate::write_error::WriteError;
 
 /// The interval between pages, which limits reads to about 10 MB per second.
 pub(super) const PAGE_EVERY: Duration = Duration::from_millis(100);
@@ -42,7 +42,7 @@ pub(super) const PASSES_MAX: u32 = 5;
 
 /// The schedule and progress of the audit.
 #[derive(Debug)]
-pub(in crate::replica) struct Auditor {
+pub(crate) struct Auditor {
     every: Option<Duration>,
     next: Instant,
     /// When to poll for a request next.
@@ -105,7 +105,7 @@ pub(super) struct FinishedPass {
 }
 
 impl Auditor {
-    pub(in crate::replica) fn new(options: &ReplicaOptions) -> Self {
+    pub(crate) fn new(options: &ReplicaOptions) -> Self {
         let every = options.check_every;
         let first = every.unwrap_or_default().min(SOON);
         let now = Instant::now();
@@ -124,7 +124,7 @@ impl Auditor {
     }
 
     /// When the audit next has work to do.
-    pub(in crate::replica) fn due(&self) -> Option<Instant> {
+    pub(crate) fn due(&self) -> Option<Instant> {
         self.comparison_due()
             .into_iter()
             .chain(self.next_restore)

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use etcd_syncer_base::etcd::ids::Revision;
+use etcd_syncer_base::etcd::pager::PageRequest;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::etcd::ids::Revision;
-use crate::etcd::pager::PageRequest;
 use crate::standby::{Failure, KeyValue, Standby};
 
 #[derive(Debug)]

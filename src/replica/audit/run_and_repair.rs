@@ -1,19 +1,19 @@
 //! Runs the steps that `Auditor` schedules, and repairs the keys that differ from the ledger.
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::range::KeyRange;
+use etcd_syncer_base::text::Escape as _;
+use etcd_syncer_model::pipeline::plan::Write;
+use etcd_syncer_model::pipeline::reserved;
+use etcd_syncer_net::client::MemberClients;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::auditor::{AuditResult, AuditStep, PAGE_EVERY, PASSES_MAX};
-use crate::client::MemberClients;
-use crate::etcd::range::KeyRange;
-use crate::pipeline::plan::Write;
-use crate::pipeline::reserved;
-use crate::replica::key_diff::Difference;
-use crate::replica::stray::corrections;
-use crate::replica::{CommitError, Replica, WriteError};
+use crate::key_diff::Difference;
 use crate::standby::{Auth, Leases, Standby};
-use crate::text::Escape as _;
+use crate::stray::corrections;
+use crate::{CommitError, Replica, WriteError};
 
 impl<S: Standby + Leases> Replica<S> {
     /// Handles stray writes and deleted shared keys. Then compares the next page, if it is due, has

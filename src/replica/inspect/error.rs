@@ -4,16 +4,16 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::ids::{ClusterId, RaftIndex};
+use etcd_syncer_base::etcd::range::KeyRange;
+use etcd_syncer_base::exit::Cause;
+use etcd_syncer_base::text::{Command, Escape as _, Message, Side, ToMessage, message};
+use etcd_syncer_model::ledger::checkpoint;
+use etcd_syncer_model::pipeline::reserved;
+use etcd_syncer_model::pipeline::resolve::DisplayKey;
+use etcd_syncer_model::pipeline::scope::{self, Scope};
 
-use crate::etcd::ids::{ClusterId, RaftIndex};
-use crate::etcd::range::KeyRange;
-use crate::exit::Cause;
-use crate::ledger::checkpoint;
-use crate::pipeline::reserved;
-use crate::pipeline::resolve::DisplayKey;
-use crate::pipeline::scope::{self, Scope};
 use crate::standby::Failure;
-use crate::text::{Command, Escape as _, Message, Side, ToMessage, message};
 
 /// The stream, primary and scope that a process intends to replicate into a standby.
 #[derive(Clone, Copy, Debug)]
@@ -247,7 +247,7 @@ fn last_wrote(time: u64) -> String {
     })
 }
 
-pub(in crate::replica) fn contact_error(failure: Failure) -> ContactError {
+pub(crate) fn contact_error(failure: Failure) -> ContactError {
     if let Failure::Refused(_) = failure {
         return ContactError::Refused(failure);
     }

@@ -1,12 +1,13 @@
 //! The read-only checks at first contact with a standby: its identity, its contents, and whether
 //! the stream may write to it.
 
+use etcd_syncer_base::etcd::ids::ClusterId;
+use etcd_syncer_model::ledger::checkpoint::{Checkpoint, StreamRecord};
+use etcd_syncer_model::pipeline::scope::Scope;
+
 use super::error::{Claim, ContactError, contact_error};
 use super::overlap;
 use super::read_checkpoint::{StoredRecord, read_record};
-use crate::etcd::ids::ClusterId;
-use crate::ledger::checkpoint::{Checkpoint, StreamRecord};
-use crate::pipeline::scope::Scope;
 use crate::standby::{ClusterHeader, Guard, Standby};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -74,7 +75,7 @@ pub async fn check_not_promoted<S: Standby>(
 }
 
 /// The checkpoint and its guard, if the stream exists. Fails if the standby was promoted.
-pub(in crate::replica) async fn read_active_checkpoint<S: Standby>(
+pub(crate) async fn read_active_checkpoint<S: Standby>(
     standby: &mut S,
     stream: &str,
 ) -> Result<Option<StoredRecord<Checkpoint>>, ContactError> {

@@ -3,12 +3,12 @@
 
 use std::sync::Arc;
 
+use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_model::ledger::Loaded;
 use tokio::sync::{MappedMutexGuard, Mutex, MutexGuard};
 
 use super::LedgerParts;
 use super::read_ledger_unclaimed::{RecordedState, read_since};
-use crate::exit::Fatal;
-use crate::ledger::Loaded;
 use crate::standby::Standby;
 
 /// Clones share the ledger. A read that fails or is cancelled leaves the cache empty.
@@ -29,7 +29,7 @@ impl LedgerCache {
     }
 
     /// Empties the cache, after any read that is in progress.
-    pub(in crate::replica) async fn take(&self) -> Option<Loaded> {
+    pub(crate) async fn take(&self) -> Option<Loaded> {
         self.0.lock().await.take().map(RecordedState::into_loaded)
     }
 }

@@ -3,21 +3,21 @@
 
 use std::time::Duration;
 
+use etcd_syncer_base::etcd::pager::Landmarks;
+use etcd_syncer_base::etcd::range::KeyRange;
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_model::ledger::checkpoint::{Checkpoint, LedgerExtent, Numbering, Phase};
+use etcd_syncer_model::ledger::{Ledger, LedgerDamage, Loaded, Loader};
+use etcd_syncer_model::pipeline::reserved;
+use etcd_syncer_model::pipeline::resolve::{
+    DEFAULT_LEASE_TTL_MIN, DigestKey, Position, PrimaryState, ResolverSettings, Rules,
+};
+use etcd_syncer_net::backoff::Backoff;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::error::Claim;
 use super::first_start_checks::Contact;
-use crate::etcd::backoff::Backoff;
-use crate::etcd::pager::Landmarks;
-use crate::etcd::range::KeyRange;
-use crate::exit::{Cause, Fatal};
-use crate::ledger::checkpoint::{Checkpoint, LedgerExtent, Numbering, Phase};
-use crate::ledger::{Ledger, LedgerDamage, Loaded, Loader};
-use crate::pipeline::reserved;
-use crate::pipeline::resolve::{
-    DEFAULT_LEASE_TTL_MIN, DigestKey, Position, PrimaryState, ResolverSettings, Rules,
-};
 use crate::standby::{Failure, KeyValue, Pages, Standby};
 
 const FIRST_WAIT: Duration = Duration::from_millis(100);
@@ -27,9 +27,9 @@ const LONGEST_WAIT: Duration = Duration::from_secs(3);
 const JOURNAL_LANDMARKS_MAX: usize = 10_000;
 
 /// A checkpoint, and the ledger and primary state that belong to it.
-pub(in crate::replica) struct StreamState {
-    pub(in crate::replica) checkpoint: Checkpoint,
-    pub(in crate::replica) stored: Loaded,
+pub(crate) struct StreamState {
+    pub(crate) checkpoint: Checkpoint,
+    pub(crate) stored: Loaded,
 }
 
 enum LoadError {
@@ -46,7 +46,7 @@ pub enum LedgerParts {
 
 /// Loads the ledger at a checkpoint that is no longer advancing, in one attempt. Here and below,
 /// `earlier` is the result of an earlier load of the same parts, whose records are not read again.
-pub(in crate::replica) async fn load_ledger<S: Standby>(
+pub(crate) async fn load_ledger<S: Standby>(
     standby: &mut S,
     stream: &str,
     checkpoint: &Checkpoint,
@@ -66,7 +66,7 @@ pub(in crate::replica) async fn load_ledger<S: Standby>(
 }
 
 /// Loads the primary state from the standby, retrying while it is unavailable. `None` if cancelled.
-pub(in crate::replica) async fn load<S: Standby>(
+pub(crate) async fn load<S: Standby>(
     standby: &mut S,
     claim: &Claim<'_>,
     contact: &Contact,
@@ -142,7 +142,7 @@ async fn load_existing<S: Standby>(
 }
 
 /// Reloads the state after completing a bulk delete that was in progress at the first load.
-pub(in crate::replica) async fn load_again<S: Standby>(
+pub(crate) async fn load_again<S: Standby>(
     standby: &mut S,
     stream: &str,
     before: Loaded,
@@ -180,11 +180,7 @@ fn new_stream(claim: &Claim<'_>, contact: &Contact, rules: Rules) -> StreamState
 }
 
 /// Discards the ledger, so that the next snapshot is compared with the standby's keys.
-pub(in crate::replica) fn without_ledger(
-    stream: &str,
-    checkpoint: &Checkpoint,
-    rules: Rules,
-) -> StreamState {
+pub(crate) fn without_ledger(stream: &str, checkpoint: &Checkpoint, rules: Rules) -> StreamState {
     let digest_key = new_digest_key();
     let ledger = Ledger::new(stream, Some(&checkpoint.ledger), &digest_key);
     let mut checkpoint = checkpoint.clone();

@@ -2,13 +2,13 @@
 //! keys only if both are shared.
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::pager::BoundedRange;
+use etcd_syncer_base::etcd::range::KeyRange;
+use etcd_syncer_model::ledger::checkpoint::StreamRecord;
+use etcd_syncer_model::pipeline::reserved;
+use etcd_syncer_model::pipeline::scope::Scope;
 
 use super::error::{Claim, ContactError, contact_error};
-use crate::etcd::pager::BoundedRange;
-use crate::etcd::range::KeyRange;
-use crate::ledger::checkpoint::StreamRecord;
-use crate::pipeline::reserved;
-use crate::pipeline::scope::Scope;
 use crate::standby::Standby;
 
 /// Another stream that writes some of the same keys.

@@ -1,13 +1,14 @@
 //! Reads a stream's checkpoint or promotion record, and its guard policy, from the standby.
 
-use crate::client::Cluster;
-use crate::etcd::pager::BoundedRange;
-use crate::exit::{Cause, Fatal};
-use crate::ledger::checkpoint::{Checkpoint, CheckpointError, Promotion, StreamRecord};
-use crate::pipeline::freeze::GuardPolicy;
-use crate::pipeline::reserved;
+use etcd_syncer_base::etcd::pager::BoundedRange;
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::Message;
+use etcd_syncer_model::ledger::checkpoint::{Checkpoint, CheckpointError, Promotion, StreamRecord};
+use etcd_syncer_model::pipeline::freeze::GuardPolicy;
+use etcd_syncer_model::pipeline::reserved;
+use etcd_syncer_net::client::Cluster;
+
 use crate::standby::{Failure, Guard, Standby};
-use crate::text::Message;
 
 /// A stream's record, or one kind of it, as it was read from a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]

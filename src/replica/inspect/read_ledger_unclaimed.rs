@@ -4,17 +4,17 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::pager::Landmarks;
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::message;
+use etcd_syncer_model::ledger::checkpoint::Checkpoint;
+use etcd_syncer_model::ledger::{Ledger, Loaded};
+use etcd_syncer_model::pipeline::reserved;
+use etcd_syncer_model::pipeline::resolve::PrimaryState;
 
 use super::{LedgerParts, load_ledger};
-use crate::etcd::pager::Landmarks;
-use crate::exit::{Cause, Fatal};
-use crate::ledger::checkpoint::Checkpoint;
-use crate::ledger::{Ledger, Loaded};
-use crate::pipeline::reserved;
-use crate::pipeline::resolve::PrimaryState;
-use crate::replica::decode_active_checkpoint;
+use crate::decode_active_checkpoint;
 use crate::standby::Standby;
-use crate::text::message;
 
 /// The primary state at a checkpoint.
 #[derive(Debug)]

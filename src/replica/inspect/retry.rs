@@ -2,18 +2,19 @@
 
 use std::time::Duration;
 
+use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_base::text::{Message, message};
+use etcd_syncer_net::backoff::Backoff;
+
 use super::error::ContactError;
-use crate::etcd::backoff::Backoff;
-use crate::exit::Fatal;
 use crate::standby::Standby;
-use crate::text::{Message, message};
 
 const FIRST_WAIT: Duration = Duration::from_millis(200);
 const LONGEST_WAIT: Duration = Duration::from_secs(3);
 
 /// Backoff for an unavailable standby, which logs each new error only once.
 #[derive(Debug)]
-pub(in crate::replica) struct StandbyRetry {
+pub(crate) struct StandbyRetry {
     backoff: Backoff,
     last_message: String,
 }
@@ -29,7 +30,7 @@ impl Default for StandbyRetry {
 
 impl StandbyRetry {
     /// The delay before the next attempt, or an error if retrying cannot help.
-    pub(in crate::replica) fn after<S: Standby>(
+    pub(crate) fn after<S: Standby>(
         &mut self,
         error: ContactError,
         standby: &mut S,
@@ -51,7 +52,7 @@ impl StandbyRetry {
     }
 
     /// True if `what` differs from the previous message.
-    pub(in crate::replica) fn is_new_message(&mut self, what: &str) -> bool {
+    pub(crate) fn is_new_message(&mut self, what: &str) -> bool {
         let is_new = self.last_message != what;
         what.clone_into(&mut self.last_message);
         is_new

@@ -5,18 +5,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use itertools::EitherOrBoth::{Both, Left, Right};
-use itertools::Itertools as _;
-
-use crate::etcd::ids::Revision;
-use crate::etcd::lock_key::is_lock_key;
-use crate::etcd::range::KeyRange;
-use crate::pipeline::resolve::{
+use etcd_syncer_base::etcd::ids::Revision;
+use etcd_syncer_base::etcd::lock_key::is_lock_key;
+use etcd_syncer_base::etcd::range::KeyRange;
+use etcd_syncer_model::pipeline::resolve::{
     AuthChange, Change, Digest, KeyMeta, Lease, PrimaryState, ResolverSettings, Row, Value,
 };
-use crate::pipeline::scope::Scope;
-use crate::snapshot::bbolt::{self, PageSource};
-use crate::snapshot::{Contents, LiveKey, ValueAt, ValueReader};
+use etcd_syncer_model::pipeline::scope::Scope;
+use etcd_syncer_model::snapshot::bbolt::{self, PageSource};
+use etcd_syncer_model::snapshot::{Contents, LiveKey, ValueAt, ValueReader};
+use itertools::EitherOrBoth::{Both, Left, Right};
+use itertools::Itertools as _;
 
 /// Operations per part. Larger parts do not increase the standby's throughput.
 const OPS_MAX: usize = 1_000;

@@ -1,12 +1,13 @@
 //! The errors of a snapshot installation, with their exit codes and messages.
 
-use crate::etcd::ids::{RaftIndex, Revision};
-use crate::exit::{Cause, Halt};
-use crate::pipeline::resolve::DisplayKey;
-use crate::replica::{CommitError, WriteError};
-use crate::snapshot;
+use etcd_syncer_base::etcd::ids::{RaftIndex, Revision};
+use etcd_syncer_base::exit::{Cause, Halt};
+use etcd_syncer_base::text::{Command, Message, ToMessage, message};
+use etcd_syncer_model::pipeline::resolve::DisplayKey;
+use etcd_syncer_model::snapshot;
+
 use crate::standby::Failure;
-use crate::text::{Command, Message, ToMessage, message};
+use crate::{CommitError, WriteError};
 
 /// Why a snapshot was not installed. The ledger includes whatever was already written, so the next
 /// installation resumes from there.

@@ -8,13 +8,12 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::ids::Revision;
+use etcd_syncer_model::pipeline::resolve::{Digest, KeyMeta, PrimaryState};
+use etcd_syncer_model::pipeline::scope::Scope;
+use etcd_syncer_model::snapshot::bbolt::PageSource;
+use etcd_syncer_model::snapshot::{self, Contents, DatabaseError, LiveKey, LiveKeys};
 use itertools::{EitherOrBoth, merge_join_by};
-
-use crate::etcd::ids::Revision;
-use crate::pipeline::resolve::{Digest, KeyMeta, PrimaryState};
-use crate::pipeline::scope::Scope;
-use crate::snapshot::bbolt::PageSource;
-use crate::snapshot::{self, Contents, DatabaseError, LiveKey, LiveKeys};
 
 /// A write on which the snapshot and the standby disagree.
 pub(super) struct DivergentWrite {

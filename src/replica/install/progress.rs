@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use etcd_syncer_base::etcd::ids::RaftIndex;
 use tokio::time::Instant;
 
 use super::diff::InstallCounts;
-use crate::etcd::ids::RaftIndex;
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct Progress {

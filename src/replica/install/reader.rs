@@ -6,6 +6,14 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use etcd_syncer_base::etcd::ids::{MemberId, RaftIndex, Revision, Term};
+use etcd_syncer_model::pipeline::plan::{Update, UpdateOrigin};
+use etcd_syncer_model::pipeline::resolve::{
+    Change, DisplayKey, Position, PrimaryState, ResolverSettings,
+};
+use etcd_syncer_model::pipeline::scope::Scope;
+use etcd_syncer_model::snapshot::bbolt::PageSource;
+use etcd_syncer_model::snapshot::{self, Contents, DbFile, LeaseRecord};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
@@ -13,12 +21,6 @@ use super::diff::{Diff, InstallCounts, remaining_change};
 use super::error::InstallError;
 use super::history_check::{DivergentWrite, contradiction, never_written};
 use super::replay_history;
-use crate::etcd::ids::{MemberId, RaftIndex, Revision, Term};
-use crate::pipeline::plan::{Update, UpdateOrigin};
-use crate::pipeline::resolve::{Change, DisplayKey, Position, PrimaryState, ResolverSettings};
-use crate::pipeline::scope::Scope;
-use crate::snapshot::bbolt::PageSource;
-use crate::snapshot::{self, Contents, DbFile, LeaseRecord};
 
 /// The number of updates to read ahead. Each may be as large as a batch.
 const QUEUE_LEN: usize = 16;

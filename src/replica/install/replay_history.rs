@@ -4,15 +4,17 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::ids::{LeaseId, Revision};
+use etcd_syncer_base::etcd::lock_key::is_lock_key;
+use etcd_syncer_base::etcd::range::KeyRange;
+use etcd_syncer_model::pipeline::plan::{Update, UpdateOrigin};
+use etcd_syncer_model::pipeline::resolve::{
+    Change, DEFAULT_LEASE_TTL_MIN, KeyMeta, PrimaryState, Row, Value,
+};
+use etcd_syncer_model::snapshot::bbolt::PageSource;
+use etcd_syncer_model::snapshot::{self, Contents, LiveKey, RevisionChanges};
 
 use super::diff::new_leases;
-use crate::etcd::ids::{LeaseId, Revision};
-use crate::etcd::lock_key::is_lock_key;
-use crate::etcd::range::KeyRange;
-use crate::pipeline::plan::{Update, UpdateOrigin};
-use crate::pipeline::resolve::{Change, DEFAULT_LEASE_TTL_MIN, KeyMeta, PrimaryState, Row, Value};
-use crate::snapshot::bbolt::PageSource;
-use crate::snapshot::{self, Contents, LiveKey, RevisionChanges};
 
 /// Up to this many compacted revisions are merged into one, in memory, and the history after them
 /// is still replayed. An old primary that rejoins is missing a few revisions that the promotion

@@ -4,6 +4,11 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use etcd_syncer_base::etcd::ids::{RaftIndex, Revision};
+use etcd_syncer_model::ledger::checkpoint::{Basis, Numbering, Phase};
+use etcd_syncer_model::pipeline::Alignment;
+use etcd_syncer_model::pipeline::plan::{Update, UpdateOrigin};
+use etcd_syncer_model::pipeline::resolve::{ResolverSettings, Rules};
 use tokio::time::Instant;
 
 use super::diff::{InstallCounts, revision_of_locks};
@@ -11,15 +16,10 @@ use super::error::InstallError;
 use super::progress::{Progress, Stage};
 use super::reader::{Baseline, FinalUpdate, ReaderEvent, SnapshotFile, start};
 use super::standby_keys::state_from_keys;
-use crate::etcd::ids::{RaftIndex, Revision};
-use crate::ledger::checkpoint::{Basis, Numbering, Phase};
-use crate::pipeline::Alignment;
-use crate::pipeline::plan::{Update, UpdateOrigin};
-use crate::pipeline::resolve::{ResolverSettings, Rules};
-use crate::replica::align::chain::Chain;
-use crate::replica::align::merge_policy::Decision;
-use crate::replica::{CommitError, Replica};
+use crate::align::chain::Chain;
+use crate::align::merge_policy::Decision;
 use crate::standby::{Auth, Leases, Standby};
+use crate::{CommitError, Replica};
 
 /// The most padding, about ten seconds, with which an installation gives locks the primary's create
 /// revisions. Later locks keep only their order.

@@ -1,20 +1,21 @@
 //! Builds a primary state from the standby's keys, as the baseline for a comparison when the ledger
 //! is not valid.
 
-use crate::etcd::ids::{RaftIndex, Revision};
-use crate::etcd::pager::Landmarks;
-use crate::pipeline::resolve::{KeyMeta, Position, PrimaryState, ResolverSettings};
-use crate::pipeline::scope::Scope;
-use crate::replica::exactly_once_writer::StreamWriter;
-use crate::replica::write_error::WriteError;
+use etcd_syncer_base::etcd::ids::{RaftIndex, Revision};
+use etcd_syncer_base::etcd::pager::Landmarks;
+use etcd_syncer_model::pipeline::resolve::{KeyMeta, Position, PrimaryState, ResolverSettings};
+use etcd_syncer_model::pipeline::scope::Scope;
+
+use crate::exactly_once_writer::StreamWriter;
 use crate::standby::{Pages, Standby};
+use crate::write_error::WriteError;
 
 /// Reads the standby's keys in `scope` into a state, under their names on the primary. The state
 /// has digests of the values, but no revisions.
 ///
 /// # Errors
 /// [`WriteError::Refused`] if the standby rejects the reads. Other failures are retried.
-pub(in crate::replica) async fn state_from_keys<S: Standby>(
+pub(crate) async fn state_from_keys<S: Standby>(
     writer: &mut StreamWriter<S>,
     scope: &Scope,
     settings: ResolverSettings,

@@ -4,15 +4,15 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::ids::LeaseId;
+use etcd_syncer_base::text::Escape as _;
+use etcd_syncer_model::ledger::checkpoint::Phase;
+use etcd_syncer_model::pipeline::plan::Write;
+use etcd_syncer_model::pipeline::resolve::{Lease, PrimaryState};
+use etcd_syncer_model::pipeline::scope::Scope;
 
-use crate::etcd::ids::LeaseId;
-use crate::ledger::checkpoint::Phase;
-use crate::pipeline::plan::Write;
-use crate::pipeline::resolve::{Lease, PrimaryState};
-use crate::pipeline::scope::Scope;
-use crate::replica::{CommitError, Replica, WriteError, key_diff};
 use crate::standby::{Failure, Leases, Pages, Standby};
-use crate::text::Escape as _;
+use crate::{CommitError, Replica, WriteError, key_diff};
 
 /// Keys detached in one transaction.
 const KEYS_MAX: usize = 100;
@@ -23,7 +23,7 @@ impl<S: Standby + Leases> Replica<S> {
     ///
     /// # Cancel safety
     /// Not cancel safe. The next instance resumes the work.
-    pub(in crate::replica) async fn detach_keys(&mut self) -> Result<(), CommitError> {
+    pub(crate) async fn detach_keys(&mut self) -> Result<(), CommitError> {
         let Some(ended) = self.checkpoint.detaching else {
             return Ok(());
         };

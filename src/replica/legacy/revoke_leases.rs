@@ -8,28 +8,29 @@
 //! Leases are revoked one at a time, because a revoke has no guard: one that arrived after a
 //! promotion would delete the keys of a live lease.
 
-use crate::etcd::ids::LeaseId;
-use crate::pipeline::resolve::{Lease, PrimaryState};
-use crate::pipeline::scope::Scope;
-use crate::replica::exactly_once_writer::{LeaseCall, StreamWriter};
-use crate::replica::query_primary::ttl_checks::MIN_TTL_UPPER_BOUND;
-use crate::replica::write_error::WriteError;
+use etcd_syncer_base::etcd::ids::LeaseId;
+use etcd_syncer_model::pipeline::resolve::{Lease, PrimaryState};
+use etcd_syncer_model::pipeline::scope::Scope;
+
+use crate::exactly_once_writer::{LeaseCall, StreamWriter};
+use crate::query_primary::ttl_checks::MIN_TTL_UPPER_BOUND;
 use crate::standby::{Leases, Standby};
+use crate::write_error::WriteError;
 
 /// Leases that an older release of etcd-syncer may have left in the standby.
 #[derive(Debug, Default)]
-pub(in crate::replica) struct LegacyLeases {
+pub(crate) struct LegacyLeases {
     candidates: Vec<LeaseId>,
 }
 
 impl LegacyLeases {
-    pub(in crate::replica) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.candidates.is_empty()
     }
 
     /// Lists the candidates. If the standby may have clients of its own, the leases are left to
     /// expire instead.
-    pub(in crate::replica) async fn find(
+    pub(crate) async fn find(
         &mut self,
         standby: &mut impl Leases,
         scope: &Scope,
@@ -59,7 +60,7 @@ impl LegacyLeases {
     }
 
     /// Revokes the next candidate, if there is one.
-    pub(in crate::replica) async fn revoke_next(
+    pub(crate) async fn revoke_next(
         &mut self,
         writer: &mut StreamWriter<impl Standby + Leases>,
         state: &PrimaryState,

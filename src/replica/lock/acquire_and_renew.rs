@@ -2,18 +2,18 @@
 
 use std::time::Duration;
 
+use etcd_syncer_base::etcd::ids::LeaseId;
+use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_base::text::Message;
+use etcd_syncer_model::ledger::checkpoint::Holder;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use super::expiry_and_takeover::{HeldLock, LockWaiter, Lost, WaiterAction, has_missed_renewal};
 use super::port_probe::PortProbe;
-use crate::etcd::ids::LeaseId;
-use crate::exit::Fatal;
-use crate::ledger::checkpoint::Holder;
-use crate::replica::inspect::{ContactError, StandbyRetry, contact_error, read_active_checkpoint};
-use crate::replica::unix_now;
+use crate::inspect::{ContactError, StandbyRetry, contact_error, read_active_checkpoint};
 use crate::standby::{EtcdStandby, Failure, Leases, Standby, lock_lease_id};
-use crate::text::Message;
+use crate::unix_now;
 
 /// Polling interval while another instance holds the lock.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);

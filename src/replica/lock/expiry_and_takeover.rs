@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
+use etcd_syncer_model::ledger::checkpoint::{Checkpoint, Holder};
 use tokio::time::Instant;
-
-use crate::ledger::checkpoint::{Checkpoint, Holder};
 
 /// Whether a lock with this many whole seconds left has missed a renewal. A holder renews after a
 /// third of the TTL, so at least half of it always remains.
@@ -162,9 +161,10 @@ impl LockWaiter {
 
 #[cfg(test)]
 mod tests {
+    use etcd_syncer_base::etcd::ids::ClusterId;
+    use etcd_syncer_model::pipeline::scope::Prefixes;
+
     use super::*;
-    use crate::etcd::ids::ClusterId;
-    use crate::pipeline::scope::Prefixes;
 
     const TTL: Duration = Duration::from_secs(5);
 

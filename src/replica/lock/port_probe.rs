@@ -3,13 +3,13 @@
 
 use std::time::Duration;
 
+use etcd_syncer_net::tls::Target;
 use futures_util::future::join_all;
 use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::expiry_and_takeover::PortState;
-use crate::tls::Target;
 
 const CONNECT_TIME_MAX: Duration = Duration::from_millis(200);
 /// Interval between probes while some instance is unreachable.

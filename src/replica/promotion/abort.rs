@@ -1,9 +1,10 @@
 //! Turns an unfinished promotion back into a checkpoint, so that replication can resume.
 
+use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_model::ledger::checkpoint::{Checkpoint, PromotionStep};
+
 use super::{Promoting, users};
-use crate::exit::Fatal;
-use crate::ledger::checkpoint::{Checkpoint, PromotionStep};
-use crate::replica::align::aligner::AHEAD_MAX;
+use crate::align::aligner::AHEAD_MAX;
 use crate::standby::{Auth, Standby};
 
 impl<S: Standby + Auth> Promoting<S> {

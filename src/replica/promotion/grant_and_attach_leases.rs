@@ -4,17 +4,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::ids::LeaseId;
+use etcd_syncer_model::ledger::checkpoint::PromotionStep;
+use etcd_syncer_model::pipeline::resolve::Lease;
+use etcd_syncer_net::client::RetryTimer;
 
 use super::{Attached, Promoting, RETRY_FOR};
-use crate::client::RetryTimer;
-use crate::etcd::ids::LeaseId;
-use crate::ledger::checkpoint::PromotionStep;
-use crate::pipeline::resolve::Lease;
-use crate::replica::lease_attach::LeaseAttacher;
-use crate::replica::promotion::lease_keeper::LeaseKeeper;
-use crate::replica::{Signal, WriteError, key_diff};
-use crate::standby::{Failure, KeyValue, Leases, Standby};
-use crate::standby::{lock_lease_id, thaw_lease_id};
+use crate::lease_attach::LeaseAttacher;
+use crate::promotion::lease_keeper::LeaseKeeper;
+use crate::standby::{Failure, KeyValue, Leases, Standby, lock_lease_id, thaw_lease_id};
+use crate::{LeaseSignal, WriteError, key_diff};
 
 impl<S: Standby> Promoting<S> {
     #[must_use]
@@ -162,7 +161,7 @@ impl<S: Standby + Leases> Promoting<S> {
         if !self.scope.is_whole() {
             return Ok(());
         }
-        let command = Signal::Promoting.lease(&self.stream);
+        let command = LeaseSignal::Promoting.lease(&self.stream);
         let own_leases = [
             lock_lease_id(&self.stream),
             thaw_lease_id(&self.stream),

@@ -8,12 +8,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use etcd_syncer_base::etcd::ids::LeaseId;
+use etcd_syncer_base::text::message;
 use itertools::Itertools as _;
 use tokio::time::Instant;
 
-use crate::etcd::ids::LeaseId;
 use crate::standby::{Failure, Leases};
-use crate::text::message;
 
 /// Grants between two rounds of renewals; they take about 0.4 s.
 const GRANTS_AT_ONCE: usize = 4_096;

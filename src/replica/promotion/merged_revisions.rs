@@ -10,13 +10,13 @@
 //! because Kubernetes expects one object per revision.
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::ids::LeaseId;
 
 use super::{PADDING_MAX, Promoting};
-use crate::etcd::ids::LeaseId;
-use crate::replica::WriteError;
-use crate::replica::lease_attach::LeaseAttacher;
-use crate::replica::promotion::revision_diff::RevisionDiff;
-use crate::replica::promotion::revision_scan::{Expected, RevisionScan};
+use crate::WriteError;
+use crate::lease_attach::LeaseAttacher;
+use crate::promotion::revision_diff::RevisionDiff;
+use crate::promotion::revision_scan::{Expected, RevisionScan};
 use crate::standby::{Standby, compact_within_quota};
 
 /// Up to this many keys get one revision each, which takes about a second. More keys are written

@@ -28,8 +28,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use lease_keeper::LeaseKeeper;
-use revision_scan::RevisionScan;
+use etcd_syncer_base::etcd::ids::MemberId;
+use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_base::text::message;
+use etcd_syncer_model::ledger::Ledger;
+use etcd_syncer_model::ledger::checkpoint::{Checkpoint, Holder, Promotion, PromotionStep};
+use etcd_syncer_model::pipeline::plan::{Write, list_max, nest};
+use etcd_syncer_model::pipeline::reserved;
+use etcd_syncer_model::pipeline::resolve::PrimaryState;
+use etcd_syncer_model::pipeline::scope::Scope;
+use etcd_syncer_net::client::RetryTimer;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -37,18 +45,10 @@ use super::exactly_once_writer::StreamWriter;
 use super::inspect::read_checkpoint::StoredRecord;
 use super::inspect::{LedgerParts, load_ledger};
 use super::{Replica, unix_now};
-use crate::client::RetryTimer;
-use crate::etcd::ids::MemberId;
-use crate::exit::Fatal;
-use crate::ledger::Ledger;
-use crate::ledger::checkpoint::{Checkpoint, Holder, Promotion, PromotionStep};
-use crate::pipeline::plan::{Write, list_max, nest};
-use crate::pipeline::reserved;
-use crate::pipeline::resolve::PrimaryState;
-use crate::pipeline::scope::Scope;
-use crate::replica::WriteError;
+use crate::WriteError;
 use crate::standby::{Failure, Standby};
-use crate::text::message;
+use lease_keeper::LeaseKeeper;
+use revision_scan::RevisionScan;
 
 pub use raise_revision::PADDING_MAX;
 

@@ -1,16 +1,16 @@
 //! Writes the records that open a promoted standby, including the policy for the old primary.
 
 use bytes::Bytes;
+use etcd_syncer_model::ledger::HistorySample;
+use etcd_syncer_model::ledger::checkpoint::PromotionStep;
+use etcd_syncer_model::pipeline::freeze::GuardPolicy;
+use etcd_syncer_model::pipeline::plan::Write;
+use etcd_syncer_model::pipeline::reserved;
 
 use super::Promoting;
-use crate::ledger::HistorySample;
-use crate::ledger::checkpoint::PromotionStep;
-use crate::pipeline::freeze::GuardPolicy;
-use crate::pipeline::plan::Write;
-use crate::pipeline::reserved;
-use crate::replica::inspect::read_checkpoint::read_guard_policy;
-use crate::replica::{WriteError, site_write, unix_now};
+use crate::inspect::read_checkpoint::read_guard_policy;
 use crate::standby::{Failure, Standby};
+use crate::{WriteError, site_write, unix_now};
 
 impl<S: Standby> Promoting<S> {
     /// Lets `run` freeze the old primary whenever it accepts writes, as after a switchover. Also

@@ -1,8 +1,9 @@
 //! Raises the standby's revision during a promotion, up to a limit, and compacts the history.
 
+use etcd_syncer_model::pipeline::reserved;
+
 use super::Promoting;
-use crate::pipeline::reserved;
-use crate::replica::WriteError;
+use crate::WriteError;
 use crate::standby::{Failure, Standby, compact_within_quota};
 
 /// The most revisions that a promotion pads. Padding writes about 4,000 per second.

@@ -9,21 +9,21 @@
 //! is complete, the checkpoint marks it as invalid.
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::ids::LeaseId;
+use etcd_syncer_base::etcd::range::KeyRange;
+use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_model::ledger;
+use etcd_syncer_model::ledger::checkpoint::{Checkpoint, Phase};
+use etcd_syncer_model::pipeline::plan::{Write, list_max, nest};
+use etcd_syncer_model::pipeline::reserved;
+use etcd_syncer_model::pipeline::resolve::PrimaryState;
 use tokio::sync::watch;
 
-use crate::etcd::ids::LeaseId;
-use crate::etcd::range::KeyRange;
-use crate::exit::Fatal;
-use crate::ledger;
-use crate::ledger::checkpoint::{Checkpoint, Phase};
-use crate::pipeline::plan::{Write, list_max, nest};
-use crate::pipeline::reserved;
-use crate::pipeline::resolve::PrimaryState;
-use crate::replica::align::detect_inexact_batch::is_visible_to_clients;
-use crate::replica::exactly_once_writer::StreamWriter;
-use crate::replica::lease_attach::LeaseAttacher;
-use crate::replica::{WriteError, read_record, unix_now};
+use crate::align::detect_inexact_batch::is_visible_to_clients;
+use crate::exactly_once_writer::StreamWriter;
+use crate::lease_attach::LeaseAttacher;
 use crate::standby::{Failure, Guard, Standby};
+use crate::{WriteError, read_record, unix_now};
 
 #[derive(Debug)]
 pub struct Rejoining<S> {
@@ -115,10 +115,7 @@ impl<S: Standby> Rejoining<S> {
     async fn write_provisional(&mut self, mut writes: Vec<Write>) -> Result<(), WriteError> {
         if !self.is_cleared {
             writes.push(Write::Delete(reserved::ledger(&self.stream)));
-            writes.extend(crate::replica::site_write(
-                &self.stream,
-                self.site.as_deref(),
-            ));
+            writes.extend(crate::site_write(&self.stream, self.site.as_deref()));
             if let Some(time) = self.primary_chosen_at {
                 writes.push(Write::put(
                     reserved::other_open_key(&self.stream),

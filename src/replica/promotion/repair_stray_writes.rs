@@ -5,17 +5,17 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::ids::LeaseId;
+use etcd_syncer_model::ledger::checkpoint::PromotionStep;
+use etcd_syncer_model::pipeline::plan::Write;
+use etcd_syncer_net::client::MemberClients;
 use tokio::sync::watch;
 
 use super::Promoting;
-use crate::client::MemberClients;
-use crate::etcd::ids::LeaseId;
-use crate::ledger::checkpoint::PromotionStep;
-use crate::pipeline::plan::Write;
-use crate::replica::key_diff::{Difference, KeyMismatch};
-use crate::replica::stray::{History, KEYS_PER_REPAIR, StrayStatus, Strays, WatermarkReading};
-use crate::replica::{Watermark, WriteError};
+use crate::key_diff::{Difference, KeyMismatch};
 use crate::standby::{Failure, Standby};
+use crate::stray::{History, KEYS_PER_REPAIR, StrayStatus, Strays, WatermarkReading};
+use crate::{Watermark, WriteError};
 
 /// The outcome of a promotion's repair of stray writes.
 #[derive(Debug, Default)]

@@ -1,22 +1,22 @@
 //! Classifies the keys whose revisions in an aligned standby differ from the primary's. Pure.
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::ids::Revision;
+use etcd_syncer_model::pipeline::resolve::PrimaryState;
+use etcd_syncer_model::pipeline::scope::Scope;
 
-use crate::etcd::ids::Revision;
-use crate::pipeline::resolve::PrimaryState;
-use crate::pipeline::scope::Scope;
 use crate::standby::KeyRevisions;
 
 #[derive(Debug, Default)]
-pub(in crate::replica) struct RevisionDiff {
+pub(crate) struct RevisionDiff {
     /// The standby names of unleased keys with a different mod revision.
-    pub(in crate::replica) keys: Vec<Bytes>,
+    pub(crate) keys: Vec<Bytes>,
     /// The number of unleased keys that have the primary's mod revision, but another create
     /// revision or version. No write can correct those.
-    pub(in crate::replica) with_other_history: u64,
+    pub(crate) with_other_history: u64,
     /// The leased keys with a different create revision. etcd's locks and elections are ordered by
     /// create revision.
-    pub(in crate::replica) misaligned_leased_keys: Vec<Bytes>,
+    pub(crate) misaligned_leased_keys: Vec<Bytes>,
 }
 
 impl RevisionDiff {

@@ -8,16 +8,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::ids::Revision;
+use etcd_syncer_model::ledger::checkpoint::{Checkpoint, Merged};
+use etcd_syncer_model::pipeline::resolve::{KeyMeta, PrimaryState};
+use etcd_syncer_model::pipeline::scope::Scope;
 use tokio::sync::Mutex;
 
 use super::revision_diff::RevisionDiff;
-use crate::etcd::ids::Revision;
-use crate::ledger::checkpoint::{Checkpoint, Merged};
-use crate::pipeline::resolve::{KeyMeta, PrimaryState};
-use crate::pipeline::scope::Scope;
-use crate::replica::stray::History;
-use crate::replica::{Watermark, key_diff};
 use crate::standby::{Failure, KeyRevisions, Standby, read_all_revisions};
+use crate::stray::History;
+use crate::{Watermark, key_diff};
 
 /// Reading a single key takes about as long as reading this many in a page.
 const SINGLE_READ_COST: usize = 32;

@@ -4,19 +4,19 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use etcd_client::GetOptions;
+use etcd_syncer_base::etcd::ids::Revision;
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::plural::pluralize;
+use etcd_syncer_base::text::{Command, message};
+use etcd_syncer_model::pipeline::reserved;
+use etcd_syncer_model::pipeline::scope::Scope;
+use etcd_syncer_net::client::over;
 
 use super::revision_diff::RevisionDiff;
 use super::revision_scan::{Expected, RevisionScan};
-use crate::client::over;
-use crate::etcd::ids::Revision;
-use crate::etcd::plural::pluralize;
-use crate::exit::{Cause, Fatal};
-use crate::pipeline::reserved;
-use crate::pipeline::scope::Scope;
-use crate::replica::inspect::read_ledger_unclaimed::RecordedState;
-use crate::replica::promoted_login::locked_out_users;
+use crate::inspect::read_ledger_unclaimed::RecordedState;
+use crate::promoted_login::locked_out_users;
 use crate::standby::{EtcdStandby, Standby};
-use crate::text::{Command, message};
 
 /// The differences from the primary that clients would notice after moving to the standby.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -1,11 +1,12 @@
 //! The steps of a promotion that concern auth: replaces the stream's user, and enables auth.
 
+use etcd_syncer_model::pipeline::plan::auth::{AuthCall, FirstPassword, NewPassword, ROOT};
+
 use super::Promoting;
-use crate::pipeline::plan::auth::{AuthCall, FirstPassword, NewPassword, ROOT};
-use crate::replica::WriteError;
-use crate::replica::promoted_login::promoted_user;
-use crate::replica::tenancy::may_enable_auth;
+use crate::WriteError;
+use crate::promoted_login::promoted_user;
 use crate::standby::{Auth, Failure, Standby};
+use crate::tenancy::may_enable_auth;
 
 impl<S: Standby + Auth> Promoting<S> {
     /// Switches to a new user and deletes the stream's user, whose delayed unguarded requests could

@@ -4,14 +4,13 @@
 use std::time::Duration;
 
 use etcd_client::GetOptions;
+use etcd_syncer_base::etcd::ids::{ClusterId, LeaseId, RaftIndex, Revision};
+use etcd_syncer_base::etcd::pager::{BoundedRange, Landmarks};
+use etcd_syncer_base::text::{Message, message};
+use etcd_syncer_model::pipeline::resolve::{Change, Evidence, KeyMeta, PrimaryState};
+use etcd_syncer_net::client::{Cluster, Failure, MemberClients, RetryTimer, over};
 use futures_util::future::join_all;
 use itertools::Itertools as _;
-
-use crate::client::{Cluster, Failure, MemberClients, RetryTimer, over};
-use crate::etcd::ids::{ClusterId, LeaseId, RaftIndex, Revision};
-use crate::etcd::pager::{BoundedRange, Landmarks};
-use crate::pipeline::resolve::{Change, Evidence, KeyMeta, PrimaryState};
-use crate::text::{Message, message};
 
 /// Long enough for a leader election.
 const RETRY_FOR: Duration = Duration::from_secs(10);
@@ -24,7 +23,7 @@ struct MemberResponse {
 }
 
 /// Queries every member. Fails if none responds, or if two disagree.
-pub(in crate::replica) async fn look_up_write(
+pub(crate) async fn look_up_write(
     members: Option<&MemberClients>,
     primary: ClusterId,
     state: &PrimaryState,

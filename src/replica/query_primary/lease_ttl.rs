@@ -1,22 +1,22 @@
 //! Runs the TTL checks from the replication loop, and commits their corrections to the ledger.
 
+use etcd_syncer_model::pipeline::plan::{Update, UpdateOrigin};
+use etcd_syncer_model::pipeline::resolve::Change;
+use etcd_syncer_net::client::MemberClients;
 use tokio_util::sync::CancellationToken;
 
-use crate::client::MemberClients;
-use crate::pipeline::plan::{Update, UpdateOrigin};
-use crate::pipeline::resolve::Change;
-use crate::replica::{FollowEnd, Replica};
 use crate::standby::{Auth, Leases, Standby};
+use crate::{FollowEnd, Replica};
 
 impl<S: Standby + Auth + Leases> Replica<S> {
     /// False while unwritten entries could undo a correction, or while the primary is frozen and
     /// the checkpoint must not change.
-    pub(in crate::replica) fn can_correct_ttls(&self) -> bool {
+    pub(crate) fn can_correct_ttls(&self) -> bool {
         self.pipeline.is_fully_batched() && self.checkpoint.frozen.is_none()
     }
 
     /// Queries the primary if a lease's TTL is unverified, and corrects the ledger.
-    pub(in crate::replica) async fn check_ttls(
+    pub(crate) async fn check_ttls(
         &mut self,
         primary: Option<&MemberClients>,
         stop: &CancellationToken,

@@ -8,15 +8,14 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use etcd_syncer_base::etcd::ids::{LeaseId, RaftIndex};
+use etcd_syncer_model::pipeline::resolve::{DEFAULT_LEASE_TTL_MIN, Lease, PrimaryState};
+use etcd_syncer_net::backoff::Backoff;
+use etcd_syncer_net::client::{Failure, MemberClients};
 use tokio::time::Instant;
 
-use crate::client::{Failure, MemberClients};
-use crate::etcd::backoff::Backoff;
-use crate::etcd::ids::{LeaseId, RaftIndex};
-use crate::pipeline::resolve::{DEFAULT_LEASE_TTL_MIN, Lease, PrimaryState};
-
 /// The highest possible minimum TTL in seconds: 1.5 times etcd's longest election timeout of 50 s.
-pub(in crate::replica) const MIN_TTL_UPPER_BOUND: i64 = 75;
+pub(crate) const MIN_TTL_UPPER_BOUND: i64 = 75;
 /// Timeout of a query, which blocks replication.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 /// The interval between queries. It backs off while they fail.
@@ -25,7 +24,7 @@ const LONGEST_WAIT: Duration = Duration::from_secs(60);
 
 /// Leases whose TTL the primary may have raised.
 #[derive(Debug)]
-pub(in crate::replica) struct TtlChecks {
+pub(crate) struct TtlChecks {
     /// The unverified leases, with the shortest TTL first.
     leases: BTreeSet<RecordedLease>,
     due: Option<Instant>,
@@ -64,7 +63,7 @@ impl Default for TtlChecks {
 
 impl TtlChecks {
     /// Adds newly granted leases. A new grant of an id invalidates a pending mismatch for it.
-    pub(in crate::replica) fn add(&mut self, leases: impl IntoIterator<Item = (LeaseId, i64)>) {
+    pub(crate) fn add(&mut self, leases: impl IntoIterator<Item = (LeaseId, i64)>) {
         for (id, ttl) in leases {
             self.mismatch.take_if(|mismatch| mismatch.lease == id);
             if ttl < MIN_TTL_UPPER_BOUND {
@@ -74,7 +73,7 @@ impl TtlChecks {
     }
 
     /// When to query next. `None` if there is nothing to query.
-    pub(in crate::replica) fn due(&self) -> Option<Instant> {
+    pub(crate) fn due(&self) -> Option<Instant> {
         self.due
             .filter(|_| !self.leases.is_empty() && self.mismatch.is_none())
     }

@@ -2,9 +2,10 @@
 
 use std::future::Future;
 
+use etcd_syncer_model::pipeline::plan::auth::{AuthCall, Store};
+use etcd_syncer_model::pipeline::resolve::Permission;
+
 use super::Failure;
-use crate::pipeline::plan::auth::{AuthCall, Store};
-use crate::pipeline::resolve::Permission;
 
 /// etcd's Auth API. Each call is one attempt with a deadline; the caller handles failures.
 pub trait Auth: Send {

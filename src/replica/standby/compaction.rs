@@ -7,9 +7,10 @@
 //! # Source
 //! etcd `server/storage/mvcc/kvstore_compaction.go`.
 
+use etcd_syncer_net::client::Cluster;
+
 use super::member_metric::member_metric;
 use super::{Failure, Space, Standby};
-use crate::client::Cluster;
 
 const STEPS: i64 = 16;
 /// With more keys, one commit covers a small part of them, and each step would scan them all.

@@ -1,8 +1,7 @@
 //! The fixed ids of the leases that serve as a stream's locks in the standby. Pure.
 
+use etcd_syncer_base::etcd::ids::LeaseId;
 use xxhash_rust::xxh3::xxh3_64;
-
-use crate::etcd::ids::LeaseId;
 
 /// The id of the lease that serves as a stream's lock.
 #[must_use]

@@ -3,9 +3,9 @@
 use std::future::Future;
 
 use etcd_client::AlarmType;
+use etcd_syncer_base::etcd::ids::{LeaseId, MemberId};
 
 use super::{Failure, GrantedLease};
-use crate::etcd::ids::{LeaseId, MemberId};
 
 /// etcd's Lease API and its list of alarms. Each call is one attempt.
 pub trait Leases: Send {

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use crate::client::Cluster;
-use crate::tls::http_client::HttpCall;
+use etcd_syncer_net::client::Cluster;
+use etcd_syncer_net::tls::http_client::HttpCall;
 
 const TIMEOUT: Duration = Duration::from_secs(3);
 const BYTES_MAX: usize = 16 << 20;

@@ -31,12 +31,12 @@ pub use ordered::{GROUP_BYTES_MAX, OrderedStatus, PeerPort};
 pub use pages::{Pages, read_all_revisions};
 pub use space::Space;
 
-use crate::client::Cluster;
-pub use crate::client::{ClusterHeader, Failure, GrantedLease, StoredValue};
-use crate::etcd::ids::{LeaseId, Revision};
-use crate::etcd::pager::{BoundedRange, Landmarks, PageRequest};
-use crate::pipeline::plan::{Nested, Write};
-use crate::pipeline::scope::Scope;
+use etcd_syncer_base::etcd::ids::{LeaseId, Revision};
+use etcd_syncer_base::etcd::pager::{BoundedRange, Landmarks, PageRequest};
+use etcd_syncer_model::pipeline::plan::{Nested, Write};
+use etcd_syncer_model::pipeline::scope::Scope;
+use etcd_syncer_net::client::Cluster;
+pub use etcd_syncer_net::client::{ClusterHeader, Failure, GrantedLease, StoredValue};
 
 /// A guarded transaction: writes the checkpoint and all `writes` if the guard holds, and nothing
 /// otherwise.

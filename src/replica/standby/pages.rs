@@ -1,10 +1,10 @@
 //! Reads a key range of any size from the standby in pages of bounded size.
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::pager::{Landmarks, PageRequest, PageSize, PageSummary, Pager};
+use etcd_syncer_base::etcd::range::KeyRange;
 
 use super::{Failure, KeyRevisions, KeyValue, Standby};
-use crate::etcd::pager::{Landmarks, PageRequest, PageSize, PageSummary, Pager};
-use crate::etcd::range::KeyRange;
 
 /// Starts with small pages, because ledger values are large.
 const VALUES: PageSize = PageSize::adaptive(4);

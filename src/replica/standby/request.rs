@@ -6,16 +6,18 @@
 //! including the user name, counts against `--max-request-bytes`.
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::pb::etcdpb::compare::TargetUnion;
+use etcd_syncer_base::etcd::pb::etcdpb::request_op::Request;
+use etcd_syncer_base::etcd::pb::etcdpb::{
+    Compare, DeleteRangeRequest, PutRequest, RequestOp, TxnRequest,
+};
+use etcd_syncer_base::etcd::range::KeyRange;
+use etcd_syncer_model::pipeline::plan::{Nested, Put, Write};
+use etcd_syncer_model::pipeline::reserved;
+use etcd_syncer_model::pipeline::resolve::Value;
 use prost::Message as _;
 
 use super::{Guard, Transaction};
-use crate::etcd::pb::etcdpb::compare::TargetUnion;
-use crate::etcd::pb::etcdpb::request_op::Request;
-use crate::etcd::pb::etcdpb::{Compare, DeleteRangeRequest, PutRequest, RequestOp, TxnRequest};
-use crate::etcd::range::KeyRange;
-use crate::pipeline::plan::{Nested, Put, Write};
-use crate::pipeline::reserved;
-use crate::pipeline::resolve::Value;
 
 /// Allows for the request header with the user name, and for numbers that grow.
 const MARGIN_BYTES: usize = 1 << 10;

@@ -5,9 +5,9 @@
 //! as a metric. Unlike the member's flags, both include its environment and configuration file.
 
 use etcd_client::StatusResponse;
+use etcd_syncer_net::client::Cluster;
 
 use super::member_metric::member_metric;
-use crate::client::Cluster;
 
 const QUOTA_METRIC: &str = "etcd_server_quota_backend_bytes";
 

@@ -6,26 +6,26 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use etcd_client::{GetOptions, Txn, TxnOp, TxnOpResponse};
+use etcd_syncer_base::etcd::ids::{LeaseId, Revision};
+use etcd_syncer_base::etcd::pager::{PageSize, PageSummary, Pager};
+use etcd_syncer_base::etcd::pb::storagepb;
+use etcd_syncer_base::etcd::range::KeyRange;
+use etcd_syncer_base::etcd::version::Version;
+use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_base::text::message;
+use etcd_syncer_model::ledger::checkpoint::Checkpoint;
+use etcd_syncer_model::pipeline::reserved;
+use etcd_syncer_model::pipeline::resolve::PrimaryState;
+use etcd_syncer_model::pipeline::scope::Scope;
+use etcd_syncer_net::client::{Cluster, Failure, Watch, WatchMessage, over, to_stored_key_value};
 use futures_util::future::try_join_all;
 use tokio::time::{Instant, timeout};
 
 use super::suspects::StrayWrite;
 use super::watermark::{OwnRevisions, Watermark, WatermarkReading};
-use crate::client::{Cluster, Failure, Watch, WatchMessage, over, to_stored_key_value};
-use crate::etcd::ids::{LeaseId, Revision};
-use crate::etcd::pager::{PageSize, PageSummary, Pager};
-use crate::etcd::pb::storagepb;
-use crate::etcd::range::KeyRange;
-use crate::etcd::version::Version;
-use crate::exit::Fatal;
-use crate::ledger::checkpoint::Checkpoint;
-use crate::pipeline::reserved;
-use crate::pipeline::resolve::PrimaryState;
-use crate::pipeline::scope::Scope;
-use crate::replica::key_diff::{Difference, differences};
-use crate::replica::{LedgerParts, read_recorded_state};
+use crate::key_diff::{Difference, differences};
 use crate::standby::{EtcdStandby, KeyValue};
-use crate::text::message;
+use crate::{LedgerParts, read_recorded_state};
 
 /// The longest history that is read. etcd loads all of it into memory, and again for each 1,000
 /// revisions that it sends.
@@ -42,10 +42,10 @@ const QUIET: Duration = Duration::from_millis(500);
 
 /// The stray writes in a range of revisions, oldest first.
 #[derive(Debug, Default)]
-pub(in crate::replica) struct FoundWrites {
-    pub(in crate::replica) writes: Vec<StrayWrite>,
+pub(crate) struct FoundWrites {
+    pub(crate) writes: Vec<StrayWrite>,
     /// There may be more, which only a comparison of all keys can find.
-    pub(in crate::replica) is_partial: bool,
+    pub(crate) is_partial: bool,
 }
 
 impl FoundWrites {
@@ -71,7 +71,7 @@ impl From<Failure> for Interrupted {
 
 /// Read access to the history of a stream whose keys are exclusive.
 #[derive(Clone, Copy)]
-pub(in crate::replica) struct History<'a> {
+pub(crate) struct History<'a> {
     pub(super) cluster: &'a Cluster,
     stream: &'a str,
     pub(super) scope: &'a Scope,
@@ -79,7 +79,7 @@ pub(in crate::replica) struct History<'a> {
 
 impl<'a> History<'a> {
     /// `None` without a client, or for a shared scope, where other writers are expected.
-    pub(in crate::replica) fn of(
+    pub(crate) fn of(
         cluster: Option<&'a Cluster>,
         stream: &'a str,
         scope: &'a Scope,
@@ -93,7 +93,7 @@ impl<'a> History<'a> {
     }
 
     /// Reads the current watermark with one linearizable read, which adds nothing to the raft log.
-    pub(in crate::replica) async fn reading(self) -> Result<WatermarkReading, Failure> {
+    pub(crate) async fn reading(self) -> Result<WatermarkReading, Failure> {
         let keys = [
             reserved::checkpoint_key(self.stream),
             reserved::padding_key(self.stream),
@@ -159,7 +159,7 @@ impl<'a> History<'a> {
 
     /// Like `writes`, but reports a failure as a partial result. For commands, which then compare
     /// all keys instead of retrying.
-    pub(in crate::replica) async fn writes_or_unknown(
+    pub(crate) async fn writes_or_unknown(
         self,
         since: Watermark,
         until: &WatermarkReading,
@@ -244,13 +244,13 @@ impl<'a> History<'a> {
     }
 
     /// Compares all keys at `revision` (0 means the latest) with `state`.
-    pub(in crate::replica) async fn compare(
+    pub(crate) async fn compare(
         self,
         state: &PrimaryState,
         revision: i64,
         mut visit: impl FnMut(Difference),
     ) -> Result<(), Failure> {
-        let landmarks = crate::replica::key_diff::landmarks(self.scope, state);
+        let landmarks = crate::key_diff::landmarks(self.scope, state);
         for (_, range) in self.scope.parts() {
             let mut pager = Pager::new(range.clone(), PageSize::adaptive(100), landmarks.clone());
             while let Some(request) = pager.request() {

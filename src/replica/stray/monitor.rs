@@ -4,14 +4,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_syncer_net::client::Cluster;
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::history::{FoundWrites, History};
 use super::watermark::Watermark;
-use crate::client::Cluster;
-use crate::replica::ReplicaOptions;
+use crate::ReplicaOptions;
 
 const POLL_EVERY: Duration = Duration::from_secs(1);
 /// After this many consecutive failures to read the history, all keys are compared instead.

@@ -4,6 +4,11 @@
 use std::path::PathBuf;
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::range::KeyRange;
+use etcd_syncer_base::text::Escape as _;
+use etcd_syncer_model::pipeline::plan::Write;
+use etcd_syncer_model::pipeline::resolve::PrimaryState;
+use etcd_syncer_net::client::{Failure, MemberClients};
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
@@ -11,15 +16,10 @@ use tokio::sync::watch;
 use super::history::History;
 use super::save_file;
 use super::suspects::{StrayWrite, Suspects};
-use crate::client::{Failure, MemberClients};
-use crate::etcd::range::KeyRange;
-use crate::pipeline::plan::Write;
-use crate::pipeline::resolve::PrimaryState;
-use crate::replica::key_diff::{Difference, ExpectedKey, KeyMismatch};
-use crate::text::Escape as _;
+use crate::key_diff::{Difference, ExpectedKey, KeyMismatch};
 
 /// Keys per repair step. Batches wait during a step.
-pub(in crate::replica) const KEYS_PER_REPAIR: usize = 50;
+pub(crate) const KEYS_PER_REPAIR: usize = 50;
 /// Of the writes that are found together, this many are logged individually.
 const LOGGED_MAX: usize = 5;
 
@@ -38,7 +38,7 @@ pub struct StrayStatus {
 
 /// The stray writes that have been found but not repaired.
 #[derive(Debug)]
-pub(in crate::replica) struct Strays {
+pub(crate) struct Strays {
     /// `None` for a writer that makes no repairs, such as a replay.
     file: Option<PathBuf>,
     pub(super) suspects: Suspects,
@@ -47,7 +47,7 @@ pub(in crate::replica) struct Strays {
 }
 
 impl Strays {
-    pub(in crate::replica) fn new(file: Option<PathBuf>, view: watch::Sender<StrayStatus>) -> Self {
+    pub(crate) fn new(file: Option<PathBuf>, view: watch::Sender<StrayStatus>) -> Self {
         Self {
             file,
             suspects: Suspects::default(),
@@ -56,21 +56,21 @@ impl Strays {
         }
     }
 
-    pub(in crate::replica) fn keys(&self) -> impl ExactSizeIterator<Item = &Bytes> {
+    pub(crate) fn keys(&self) -> impl ExactSizeIterator<Item = &Bytes> {
         self.suspects.keys()
     }
 
-    pub(in crate::replica) fn is_suspect(&self, key: &[u8]) -> bool {
+    pub(crate) fn is_suspect(&self, key: &[u8]) -> bool {
         self.suspects.contains(key)
     }
 
     /// True while some writes are not saved to the file. Nothing is repaired until they are.
-    pub(in crate::replica) fn is_blocked(&self) -> bool {
+    pub(crate) fn is_blocked(&self) -> bool {
         !self.unsaved.is_empty()
     }
 
     /// Adds, logs and saves the writes found in the history up to revision `until`.
-    pub(in crate::replica) async fn add_history(&mut self, writes: Vec<StrayWrite>, until: i64) {
+    pub(crate) async fn add_history(&mut self, writes: Vec<StrayWrite>, until: i64) {
         let new = self.suspects.add_history(writes, until);
         self.record(new).await;
     }
@@ -122,7 +122,7 @@ impl Strays {
 
     /// Compares keys with the ledger, saves those that differ, and returns the writes that repair
     /// them. A key is skipped if it cannot be saved, or if its correct value is unavailable.
-    pub(in crate::replica) async fn plan_repair(
+    pub(crate) async fn plan_repair(
         &mut self,
         history: History<'_>,
         state: &PrimaryState,
@@ -194,7 +194,7 @@ impl Strays {
     }
 
     /// Records that these keys were written with their correct state.
-    pub(in crate::replica) fn note_repaired(&mut self, keys: &[Bytes]) {
+    pub(crate) fn note_repaired(&mut self, keys: &[Bytes]) {
         keys.iter().for_each(|key| self.suspects.remove(key));
         let left = self.suspects.keys().len();
         self.view.send_modify(|view| view.unrepaired_keys = left);
@@ -206,7 +206,7 @@ impl Strays {
 
 /// The writes that repair `differences`. A value from the primary is used only if it matches the
 /// digest in the ledger; otherwise its key is skipped.
-pub(in crate::replica) async fn corrections(
+pub(crate) async fn corrections(
     differences: Vec<Difference>,
     state: &PrimaryState,
     primary: Option<&MemberClients>,

@@ -2,17 +2,17 @@
 //! their repairs.
 
 use bytes::Bytes;
+use etcd_syncer_net::client::MemberClients;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::history::History;
-use crate::client::MemberClients;
-use crate::replica::{CommitError, Replica};
 use crate::standby::{Leases, Standby};
+use crate::{CommitError, Replica};
 
 impl<S: Standby + Leases> Replica<S> {
     /// Takes the monitor's next finding, and runs one repair step if it is due.
-    pub(in crate::replica) async fn handle_strays(
+    pub(crate) async fn handle_strays(
         &mut self,
         primary: Option<&MemberClients>,
         stop: &CancellationToken,
@@ -82,7 +82,7 @@ impl<S: Standby + Leases> Replica<S> {
 
     /// Saves and repairs those of `keys` that differ from the ledger. Returns the number left
     /// unrepaired.
-    pub(in crate::replica) async fn repair_strays(
+    pub(crate) async fn repair_strays(
         &mut self,
         keys: &[Bytes],
         primary: Option<&MemberClients>,

@@ -6,12 +6,12 @@ use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
+use etcd_syncer_base::etcd::base64;
+use etcd_syncer_base::text::Escape as _;
+use etcd_syncer_net::service_files;
 use serde_json::json;
 
 use super::suspects::StrayWrite;
-use crate::etcd::base64;
-use crate::service_files;
-use crate::text::Escape as _;
 
 /// Nothing is appended once the file has this size. It is never rotated, because it may contain the
 /// only copy of the writes.

@@ -4,6 +4,11 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_model::pipeline::plan::Write;
+use etcd_syncer_model::pipeline::resolve::PrimaryState;
+use etcd_syncer_model::pipeline::scope::Scope;
+use etcd_syncer_net::client::{Cluster, MemberClients};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -11,13 +16,8 @@ use super::history::History;
 use super::monitor::{Finding, Monitor};
 use super::repair::{KEYS_PER_REPAIR, StrayStatus, Strays};
 use super::watermark::Watermark;
-use crate::client::{Cluster, MemberClients};
-use crate::exit::Fatal;
-use crate::pipeline::plan::Write;
-use crate::pipeline::resolve::PrimaryState;
-use crate::pipeline::scope::Scope;
-use crate::replica::ReplicaOptions;
-use crate::replica::inspect::{StandbyRetry, contact_error};
+use crate::ReplicaOptions;
+use crate::inspect::{StandbyRetry, contact_error};
 use crate::standby::Standby;
 
 /// The interval between attempts to save, and between rounds over keys that could not be repaired.
@@ -44,7 +44,7 @@ enum Comparison {
 
 /// The progress and schedule of a running stream's handling of stray writes.
 #[derive(Debug)]
-pub(in crate::replica) struct StrayRepair {
+pub(crate) struct StrayRepair {
     strays: Strays,
     monitor: Option<Monitor>,
     arrived: Option<Finding>,
@@ -67,7 +67,7 @@ pub(in crate::replica) struct StrayRepair {
 
 /// The watermark from which a new writer of the stream searches for stray writes. Retries while the
 /// standby is unavailable.
-pub(in crate::replica) async fn initial_watermark<S: Standby>(
+pub(crate) async fn initial_watermark<S: Standby>(
     standby: &mut S,
     options: &ReplicaOptions,
 ) -> Result<Option<Watermark>, Fatal> {
@@ -85,7 +85,7 @@ pub(in crate::replica) async fn initial_watermark<S: Standby>(
 }
 
 impl StrayRepair {
-    pub(in crate::replica) fn new(
+    pub(crate) fn new(
         standby: Option<&Cluster>,
         options: &ReplicaOptions,
         verified: Option<Watermark>,
@@ -114,16 +114,16 @@ impl StrayRepair {
     }
 
     /// The watermark to store with the next transaction, unless it is already stored.
-    pub(in crate::replica) fn to_store(&self) -> Option<Watermark> {
+    pub(crate) fn to_store(&self) -> Option<Watermark> {
         self.verified.filter(|_| self.verified != self.stored)
     }
 
-    pub(in crate::replica) fn note_stored(&mut self) {
+    pub(crate) fn note_stored(&mut self) {
         self.stored = self.verified;
     }
 
     /// Records that a comparison of all keys has completed.
-    pub(in crate::replica) fn note_compared(&mut self) {
+    pub(crate) fn note_compared(&mut self) {
         if self.comparison == Comparison::Running {
             self.comparison = Comparison::NotNeeded;
             let view = &self.strays.view;
@@ -132,7 +132,7 @@ impl StrayRepair {
     }
 
     /// Waits until `Replica::handle_strays` has work. Cancel safe.
-    pub(in crate::replica) async fn ready(&mut self) {
+    pub(crate) async fn ready(&mut self) {
         let due = self.due();
         let can_receive = self.can_receive();
         let receiving = async {
@@ -157,7 +157,7 @@ impl StrayRepair {
     }
 
     /// True if every stray write found so far is repaired.
-    pub(in crate::replica) fn is_settled(&self) -> bool {
+    pub(crate) fn is_settled(&self) -> bool {
         self.strays.keys().len() == 0 && self.comparison == Comparison::NotNeeded
     }
 
@@ -176,7 +176,7 @@ impl StrayRepair {
     }
 
     /// True if the stream's keys are exclusive, so that any difference is a stray write.
-    pub(in crate::replica) fn is_tracking(&self) -> bool {
+    pub(crate) fn is_tracking(&self) -> bool {
         self.verified.is_some()
     }
 
@@ -309,7 +309,7 @@ impl StrayRepair {
 
     /// False while compacting at `revision` could discard stray writes that are not found yet, or
     /// the values that they replaced. `Replica::handle_strays` then retries the compaction.
-    pub(in crate::replica) async fn may_compact(
+    pub(crate) async fn may_compact(
         &mut self,
         standby: Option<&Cluster>,
         options: &ReplicaOptions,

@@ -4,24 +4,24 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::ids::{LeaseId, Revision};
+use etcd_syncer_base::etcd::range::KeyRange;
+use etcd_syncer_base::text::Escape as _;
+use etcd_syncer_model::pipeline::resolve::PrimaryState;
+use etcd_syncer_model::pipeline::scope::Scope;
 
-use crate::etcd::ids::{LeaseId, Revision};
-use crate::etcd::range::KeyRange;
-use crate::pipeline::resolve::PrimaryState;
-use crate::pipeline::scope::Scope;
-use crate::replica::key_diff::{Difference, differences};
+use crate::key_diff::{Difference, differences};
 use crate::standby::KeyValue;
-use crate::text::Escape as _;
 
 /// A put or delete by another client, or the state of a key after one.
 #[derive(Clone, PartialEq, Eq)]
-pub(in crate::replica) struct StrayWrite {
+pub(crate) struct StrayWrite {
     /// The key's name in the standby.
-    pub(in crate::replica) key: Bytes,
+    pub(crate) key: Bytes,
     /// 0 for a key that was found missing.
     pub(super) revision: i64,
     /// `None` for a delete.
-    pub(in crate::replica) value: Option<Bytes>,
+    pub(crate) value: Option<Bytes>,
     pub(super) lease: LeaseId,
 }
 
@@ -42,7 +42,7 @@ impl StrayWrite {
     }
 
     /// False for the deletion of a key that should not exist anyway, as when a stray key expires.
-    pub(in crate::replica) fn matters(&self, scope: &Scope, state: &PrimaryState) -> bool {
+    pub(crate) fn matters(&self, scope: &Scope, state: &PrimaryState) -> bool {
         let key = scope.to_primary(&self.key);
         self.value.is_some() || key.is_some_and(|key| state.key(&key).is_some())
     }

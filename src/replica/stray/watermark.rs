@@ -6,22 +6,22 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use etcd_syncer_model::pipeline::plan::Write;
+use etcd_syncer_model::pipeline::reserved;
 
 use super::suspects::StrayWrite;
-use crate::pipeline::plan::Write;
-use crate::pipeline::reserved;
 
 /// A point in the standby's history.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Watermark {
-    pub(in crate::replica) revision: i64,
+    pub(crate) revision: i64,
     /// The number of revisions that the stream had created by then.
     pub(super) own: i64,
 }
 
 impl Watermark {
     /// True if the stream created every revision since `earlier`.
-    pub(in crate::replica) fn is_clean_since(self, earlier: Self) -> bool {
+    pub(crate) fn is_clean_since(self, earlier: Self) -> bool {
         self.foreign_since(earlier) == 0
     }
 
@@ -30,7 +30,7 @@ impl Watermark {
     }
 
     /// The write that stores this as the stream's verified watermark.
-    pub(in crate::replica) fn to_write(self, stream: &str) -> Write {
+    pub(crate) fn to_write(self, stream: &str) -> Write {
         Write::put(reserved::verified_key(stream), self.encode())
     }
 
@@ -52,7 +52,7 @@ impl Watermark {
 /// keys.
 #[derive(Clone, Copy, Debug)]
 pub struct WatermarkReading {
-    pub(in crate::replica) now: Watermark,
+    pub(crate) now: Watermark,
     /// The checkpoint's mod revision, or 0 if there is no checkpoint.
     pub(super) checkpoint_at: i64,
     pub(super) stored: Option<Watermark>,
@@ -62,7 +62,7 @@ impl WatermarkReading {
     /// The point up to which the standby counts as verified. Without a stored watermark, as after
     /// `seed` or an upgrade, that is the last checkpoint. Later padding then looks like another
     /// client's writes, which costs one read of the history.
-    pub(in crate::replica) fn verified(&self) -> Watermark {
+    pub(crate) fn verified(&self) -> Watermark {
         let stored = self
             .stored
             .filter(|stored| stored.revision <= self.now.revision);

@@ -2,12 +2,11 @@
 //! the standby, so that every command honours them, on any host.
 
 use bytes::Bytes;
+use etcd_syncer_model::pipeline::plan::auth::UserSelection;
+use etcd_syncer_model::pipeline::plan::{CompactionPolicy, Write};
+use etcd_syncer_model::pipeline::reserved;
+use etcd_syncer_net::client::{Cluster, Failure};
 use serde::{Deserialize, Serialize};
-
-use crate::client::{Cluster, Failure};
-use crate::pipeline::plan::auth::UserSelection;
-use crate::pipeline::plan::{CompactionPolicy, Write};
-use crate::pipeline::reserved;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -30,7 +29,7 @@ impl StoredOptions {
         serde_json::json!(self).to_string().into()
     }
 
-    pub(in crate::replica) fn to_write(self, stream: &str) -> Write {
+    pub(crate) fn to_write(self, stream: &str) -> Write {
         Write::put(reserved::options_key(stream), self.encode())
     }
 }

@@ -5,23 +5,23 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use etcd_client::{Compare, CompareOp};
+use etcd_syncer_base::etcd::ids::ClusterId;
+use etcd_syncer_base::etcd::range::KeyRange;
+use etcd_syncer_base::etcd::range_set::RangeSet;
+use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_model::ledger::checkpoint::{Checkpoint, StreamRecord};
+use etcd_syncer_model::pipeline::plan::auth::{
+    Names, Neighbour, Neighbours, Owners, Share, Store, Tenant, UserSelection, Version, names_of,
+};
+use etcd_syncer_model::pipeline::reserved;
+use etcd_syncer_model::pipeline::resolve::AuthState;
+use etcd_syncer_model::pipeline::scope::Scope;
+use etcd_syncer_net::client::{Cluster, Failure};
 
 use super::options::StoredOptions;
 use super::owners::StoredOwners;
 use super::recent_keys::has_recent_key;
-use crate::client::{Cluster, Failure};
-use crate::etcd::ids::ClusterId;
-use crate::etcd::range::KeyRange;
-use crate::etcd::range_set::RangeSet;
-use crate::exit::Fatal;
-use crate::ledger::checkpoint::{Checkpoint, StreamRecord};
-use crate::pipeline::plan::auth::{
-    Names, Neighbour, Neighbours, Owners, Share, Store, Tenant, UserSelection, Version, names_of,
-};
-use crate::pipeline::reserved;
-use crate::pipeline::resolve::AuthState;
-use crate::pipeline::scope::Scope;
-use crate::replica::ReplicaOptions;
+use crate::ReplicaOptions;
 use crate::standby::shared::{first_key, more_stream_names};
 
 /// A stream's share of the users and roles, and the record of owners that it is based on.
@@ -221,12 +221,12 @@ impl Tenancy {
         })
     }
 
-    pub(in crate::replica) fn set_guard(&mut self, checkpoint_written_at: i64) {
+    pub(crate) fn set_guard(&mut self, checkpoint_written_at: i64) {
         self.guard = checkpoint_written_at;
     }
 
     /// Replaces the record. False if another stream has done so since it was read.
-    pub(in crate::replica) async fn write(
+    pub(crate) async fn write(
         &self,
         stored: &mut StoredOwners,
         new: Owners,
@@ -246,17 +246,17 @@ impl Tenancy {
         }
     }
 
-    pub(in crate::replica) fn note_applied(&mut self, auth: &AuthState) {
+    pub(crate) fn note_applied(&mut self, auth: &AuthState) {
         self.applied = Version::of(auth);
     }
 
-    pub(in crate::replica) fn switch_endpoint(&self) {
+    pub(crate) fn switch_endpoint(&self) {
         self.cluster.switch_endpoint();
     }
 }
 
 /// True if the promotion of a stream with a partial scope may enable auth, as replication would.
-pub(in crate::replica) async fn may_enable_auth(
+pub(crate) async fn may_enable_auth(
     cluster: &Cluster,
     stream: &str,
     primary: ClusterId,

@@ -4,12 +4,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use etcd_client::{Compare, CompareOp, Txn, TxnOp};
+use etcd_syncer_base::text::{Escape as _, message};
+use etcd_syncer_model::pipeline::plan::auth::Owners;
+use etcd_syncer_model::pipeline::reserved;
+use etcd_syncer_net::client::{Cluster, Failure, RetryTimer};
 use serde::de::DeserializeOwned;
-
-use crate::client::{Cluster, Failure, RetryTimer};
-use crate::pipeline::plan::auth::Owners;
-use crate::pipeline::reserved;
-use crate::text::{Escape as _, message};
 
 const RETRY_FOR: Duration = Duration::from_secs(30);
 

@@ -5,12 +5,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::ids::Revision;
+use etcd_syncer_base::etcd::range::KeyRange;
+use etcd_syncer_base::etcd::range_set::RangeSet;
+use etcd_syncer_net::client::{Cluster, Failure, WatchMessage};
 use tokio::time::{sleep, timeout};
-
-use crate::client::{Cluster, Failure, WatchMessage};
-use crate::etcd::ids::Revision;
-use crate::etcd::range::KeyRange;
-use crate::etcd::range_set::RangeSet;
 
 const REVISIONS: i64 = 200;
 /// etcd walks the keys of a smaller database in less time than it takes to start a watch.

@@ -1,10 +1,11 @@
 //! Chooses the etcd version under whose rules a replay applies the entries. IO.
 
+use etcd_syncer_base::etcd::version::Version;
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::message;
+use etcd_syncer_model::pipeline::resolve::Rules;
+
 use super::input::ReplayFiles;
-use crate::etcd::version::Version;
-use crate::exit::{Cause, Fatal};
-use crate::pipeline::resolve::Rules;
-use crate::text::message;
 
 /// Returns the rules of `--primary-version`, or else of the version that the files indicate.
 pub(super) fn rules(source: &ReplayFiles) -> Result<Rules, Fatal> {

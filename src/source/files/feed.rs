@@ -3,15 +3,15 @@
 
 use std::collections::VecDeque;
 
+use etcd_syncer_base::etcd::ids::RaftIndex;
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_model::ledger::checkpoint::Checkpoint;
+use etcd_syncer_model::pipeline::resolve::{Rules, UnknownVersion};
+use etcd_syncer_model::pipeline::{ApplyRules, CommittedEntry};
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 
 use super::input::ReplayFiles;
-use crate::etcd::ids::RaftIndex;
-use crate::exit::{Cause, Fatal};
-use crate::ledger::checkpoint::Checkpoint;
-use crate::pipeline::resolve::{Rules, UnknownVersion};
-use crate::pipeline::{ApplyRules, CommittedEntry};
 
 #[derive(Debug)]
 pub(super) struct FileFeed {

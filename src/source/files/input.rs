@@ -3,16 +3,17 @@
 
 use std::path::{Path, PathBuf};
 
+use etcd_syncer_base::etcd::ids::{ClusterId, MemberId, RaftIndex};
+use etcd_syncer_base::etcd::version::Version;
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::message;
+use etcd_syncer_model::ledger::checkpoint::Checkpoint;
+use etcd_syncer_model::pipeline::CommittedEntry;
+use etcd_syncer_model::snapshot::{self, Contents, DbFile};
+
 use super::report::PendingTail;
 use super::{ReplayFrom, ReplayOptions};
-use crate::etcd::ids::{ClusterId, MemberId, RaftIndex};
-use crate::etcd::version::Version;
-use crate::exit::{Cause, Fatal};
-use crate::ledger::checkpoint::Checkpoint;
-use crate::pipeline::CommittedEntry;
-use crate::snapshot::{self, Contents, DbFile};
-use crate::source::files::offline::{MemberDir, Recovery, RecoveryError, Undetermined};
-use crate::text::message;
+use crate::files::offline::{MemberDir, Recovery, RecoveryError, Undetermined};
 
 /// The input files of a replay, all from one primary.
 #[derive(Debug)]
@@ -229,7 +230,7 @@ pub fn check_data_dirs(dirs: &[PathBuf]) -> Result<(), Fatal> {
 pub fn have_entries_after(dirs: &[PathBuf], checkpoint: &Checkpoint) -> Result<bool, Fatal> {
     let dirs = dirs.iter().map(|path| MemberDir::open(path));
     let recovery = Recovery::of(dirs.collect::<Result<_, _>>()?)?;
-    if checkpoint.is_from_watch() {
+    if checkpoint.source.is_watch() {
         return Ok(true);
     }
     Ok(match recovery.entries_after(checkpoint) {

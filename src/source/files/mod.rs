@@ -20,20 +20,20 @@ mod report;
 
 use std::path::PathBuf;
 
+use etcd_syncer_base::etcd::ids::{ClusterId, RaftIndex, Revision};
+use etcd_syncer_base::etcd::version::Version;
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::{ToMessage, message};
+use etcd_syncer_model::pipeline;
+use etcd_syncer_model::pipeline::ApplyRules;
+use etcd_syncer_model::pipeline::resolve::Rules;
+use etcd_syncer_replica::standby::EtcdStandby;
+use etcd_syncer_replica::{Claimable, ClaimedPrimary, Replica, ReplicaStatus, dump_state};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::etcd::ids::{ClusterId, RaftIndex, Revision};
-use crate::etcd::version::Version;
-use crate::exit::{Cause, Fatal};
-use crate::pipeline;
-use crate::pipeline::ApplyRules;
-use crate::pipeline::resolve::Rules;
-use crate::replica::{self, Claimable, ClaimedPrimary, Replica, ReplicaStatus, dump_state};
-use crate::source::blocking::block_in_place;
-use crate::standby::EtcdStandby;
-use crate::text::{ToMessage, message};
+use crate::blocking::block_in_place;
 use feed::FileFeed;
 use input::ReplayFiles;
 use plan::ReplayPlan;
@@ -63,7 +63,7 @@ pub struct ReplayOptions {
     pub until_index: Option<RaftIndex>,
     /// The last revision to apply.
     pub until_revision: Option<Revision>,
-    pub replica: replica::ReplicaOptions,
+    pub replica: etcd_syncer_replica::ReplicaOptions,
     /// Where to write the primary's state at the end.
     pub dump_state: Option<PathBuf>,
 }
@@ -104,7 +104,7 @@ pub async fn run(
     let installed = plan.install.as_ref().map(|target| target.index);
     if let Some(target) = plan.install {
         tracing::info!(index = %target.index, "installing {}", target.path.display());
-        let is_watched = replica.checkpoint().is_from_watch();
+        let is_watched = replica.checkpoint().source.is_watch();
         let installation = replica.install(target, rules);
         let done = stop.run_until_cancelled(installation).await;
         done.ok_or_else(stopped)?.map_err(|error| {
@@ -166,7 +166,7 @@ async fn apply_entries(
     let (rules_sender, apply_rules) = watch::channel(Ok(ApplyRules::Fixed(rules)));
     let feed = FileFeed::new(entries_in, durable, rules_sender, until);
     let feed_task = tokio::task::spawn_blocking(move || feed.run(&source, &checkpoint));
-    let input = replica::Input {
+    let input = etcd_syncer_replica::Input {
         entries,
         durable: durable_in,
         primary: None,
@@ -189,19 +189,19 @@ async fn apply_entries(
         )
     };
     match &end {
-        replica::FollowEnd::Closed => match feed_result {
+        etcd_syncer_replica::FollowEnd::Closed => match feed_result {
             Ok(()) => Ok(None),
             Err(fatal) => Err(failed(fatal.cause, &fatal)),
         },
-        replica::FollowEnd::Pipeline(
+        etcd_syncer_replica::FollowEnd::Pipeline(
             beyond @ pipeline::PipelineError::BeyondLastRevision { .. },
         ) => Ok(Some(beyond.to_string())),
-        replica::FollowEnd::Stopped
-        | replica::FollowEnd::StoppedInFlight
-        | replica::FollowEnd::Pipeline(_)
-        | replica::FollowEnd::Version(_)
-        | replica::FollowEnd::Write(_)
-        | replica::FollowEnd::TooLarge { .. } => {
+        etcd_syncer_replica::FollowEnd::Stopped
+        | etcd_syncer_replica::FollowEnd::StoppedInFlight
+        | etcd_syncer_replica::FollowEnd::Pipeline(_)
+        | etcd_syncer_replica::FollowEnd::Version(_)
+        | etcd_syncer_replica::FollowEnd::Write(_)
+        | etcd_syncer_replica::FollowEnd::TooLarge { .. } => {
             let halt = end
                 .halt()
                 .ok_or_else(|| failed(Cause::Failed, &stopped()))?;

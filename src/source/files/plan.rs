@@ -3,16 +3,17 @@
 
 use std::path::{Path, PathBuf};
 
+use etcd_syncer_base::etcd::ids::RaftIndex;
+use etcd_syncer_base::etcd::log_position::MemberIds;
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::{Command, message};
+use etcd_syncer_model::ledger::checkpoint::{Checkpoint, Phase};
+use etcd_syncer_model::snapshot::{self, Contents, DbFile};
+use etcd_syncer_replica::install::SnapshotFile;
+
 use super::ReplayOptions;
 use super::input::{ReplayFiles, unreadable};
-use crate::etcd::ids::RaftIndex;
-use crate::etcd::log_position::MemberIds;
-use crate::exit::{Cause, Fatal};
-use crate::ledger::checkpoint::{Checkpoint, Phase};
-use crate::replica::install::SnapshotFile;
-use crate::snapshot::{self, Contents, DbFile};
-use crate::source::files::offline::{LocatedDatabase, MemberDir, RecoveryError};
-use crate::text::{Command, message};
+use crate::files::offline::{LocatedDatabase, MemberDir, RecoveryError};
 
 #[derive(Debug)]
 pub(super) struct ReplayPlan {
@@ -40,7 +41,7 @@ impl ReplayPlan {
     ) -> Result<Self, Fatal> {
         check_until(stored, options)?;
         let database = source.database(options)?;
-        if stored.is_from_watch() && !stored.is_by_content() {
+        if stored.source.is_watch() && !stored.is_by_content() {
             let database = database
                 .filter(|database| database.contents.revision >= stored.revision)
                 .ok_or_else(|| watch_checkpoint_error(stored))?;
@@ -174,7 +175,7 @@ fn older_database_error(path: &Path, installed: &Checkpoint, stored: &Checkpoint
 fn check_until(stored: &Checkpoint, options: &ReplayOptions) -> Result<(), Fatal> {
     let index = options
         .until_index
-        .filter(|until| *until < stored.index && !stored.is_from_watch());
+        .filter(|until| *until < stored.index && !stored.source.is_watch());
     let revision = options
         .until_revision
         .filter(|until| *until < stored.revision && stored.index > RaftIndex(0));

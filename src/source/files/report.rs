@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use etcd_syncer_base::etcd::ids::{ClusterId, MemberId, RaftIndex, Revision, Term, as_text};
+use etcd_syncer_base::etcd::pb::etcdpb::request_op::Request;
+use etcd_syncer_base::etcd::pb::etcdpb::{RequestOp, TxnRequest};
+use etcd_syncer_base::etcd::range::KeyRange;
+use etcd_syncer_model::pipeline::Tally;
+use etcd_syncer_model::pipeline::entry::{self, Committed, Op};
 use serde::Serialize;
-
-use crate::etcd::ids::{ClusterId, MemberId, RaftIndex, Revision, Term, as_text};
-use crate::etcd::pb::etcdpb::{RequestOp, TxnRequest, request_op::Request};
-use crate::etcd::range::KeyRange;
-use crate::pipeline::Tally;
-use crate::pipeline::entry::{self, Committed, Op};
 
 #[derive(Clone, Debug, Serialize)]
 pub struct ReplayReport {

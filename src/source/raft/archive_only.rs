@@ -3,6 +3,14 @@
 
 use std::time::Duration;
 
+use etcd_syncer_archive::Timeline;
+use etcd_syncer_archive::write::Archiver;
+use etcd_syncer_base::etcd::ids::{ClusterId, MemberId};
+use etcd_syncer_base::etcd::version::Version;
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_model::pipeline::VersionRange;
+use etcd_syncer_net::client::Role;
+use etcd_syncer_net::peer::Inbound;
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -11,16 +19,8 @@ use super::archive_position::Position;
 use super::archive_tap::ArchiveTap;
 use super::learner::{Delivery, LearnerEnd, LearnerError};
 use super::shared_state::{ActiveLearner, LearnerChannels};
-use crate::archive::Timeline;
-use crate::archive::write::Archiver;
-use crate::client::Role;
-use crate::etcd::ids::{ClusterId, MemberId};
-use crate::etcd::version::Version;
-use crate::exit::{Cause, Fatal};
-use crate::peer::Inbound;
-use crate::pipeline::VersionRange;
-use crate::source::interface::Stop;
-use crate::source::phase::Event;
+use crate::interface::Stop;
+use crate::phase::Event;
 
 const SYNC_EVERY: Duration = Duration::from_millis(50);
 const RETRY_AFTER: Duration = Duration::from_secs(3);

@@ -7,16 +7,15 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write as _};
 use std::path::Path;
 
+use etcd_syncer_archive::write::SPOOL_DIRECTORY;
+use etcd_syncer_base::etcd::ids::{MemberId, RaftIndex, Term};
+use etcd_syncer_base::etcd::log_position::{LogPosition, MemberIds};
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::message;
+use etcd_syncer_net::client::Cluster;
+use etcd_syncer_net::service_files;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
-
-use crate::archive::write::SPOOL_DIRECTORY;
-use crate::client::Cluster;
-use crate::etcd::ids::{MemberId, RaftIndex, Term};
-use crate::etcd::log_position::{LogPosition, MemberIds};
-use crate::exit::{Cause, Fatal};
-use crate::service_files;
-use crate::text::message;
 
 const FILE: &str = "position.json";
 
@@ -48,7 +47,7 @@ fn unusable(directory: &Path, error: &io::Error) -> Fatal {
 
 /// The learner that has run with this data directory and without a standby, unless a standby has
 /// caught up with it since. A file that cannot be read is no evidence.
-pub(crate) fn archive_only_learner(data_dir: &Path) -> Option<MemberId> {
+pub fn archive_only_learner(data_dir: &Path) -> Option<MemberId> {
     let position = Position::load(&data_dir.join(SPOOL_DIRECTORY)).ok()??;
     Some(position.learner)
 }

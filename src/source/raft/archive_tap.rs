@@ -3,19 +3,19 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use etcd_syncer_archive::Timeline;
+use etcd_syncer_archive::write::{Identity, LivePrimary, LogSource, Recorder};
+use etcd_syncer_base::etcd::ids::{MemberId, RaftIndex};
+use etcd_syncer_base::etcd::log_position::LogPosition;
+use etcd_syncer_model::ledger::checkpoint::Checkpoint;
+use etcd_syncer_model::pipeline::VersionRange;
+use etcd_syncer_net::client::Role;
+use etcd_syncer_net::peer::Transport;
+use etcd_syncer_status::{Board, COMMIT_INDEX_KNOWN_AFTER};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::shared_state::ActiveLearner;
-use crate::archive::Timeline;
-use crate::archive::write::{Identity, LivePrimary, LogSource, Recorder};
-use crate::client::Role;
-use crate::etcd::ids::{MemberId, RaftIndex};
-use crate::etcd::log_position::LogPosition;
-use crate::ledger::checkpoint::Checkpoint;
-use crate::peer::Transport;
-use crate::pipeline::VersionRange;
-use crate::status::{Board, COMMIT_INDEX_KNOWN_AFTER};
 
 const CONFIRM_EVERY: Duration = Duration::from_millis(500);
 

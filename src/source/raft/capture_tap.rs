@@ -1,15 +1,15 @@
 //! Passes committed entries to the capture log before they go to the standby, if `--capture` is
 //! set.
 
-use super::shared_state::ActiveLearner;
-use super::shared_state::ReplicationState;
-use crate::etcd::ids::{MemberId, RaftIndex};
-use crate::etcd::pb::raftpb::ConfState;
-use crate::etcd::wal::{Metadata, Snapshot};
-use crate::exit::{Cause, Fatal};
-use crate::ledger::checkpoint::Checkpoint;
-use crate::pipeline::CommittedEntry;
-use crate::source::raft::capture::Capture;
+use etcd_syncer_base::etcd::ids::{MemberId, RaftIndex};
+use etcd_syncer_base::etcd::pb::raftpb::ConfState;
+use etcd_syncer_base::etcd::wal::{Metadata, Snapshot};
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_model::ledger::checkpoint::Checkpoint;
+use etcd_syncer_model::pipeline::CommittedEntry;
+
+use super::shared_state::{ActiveLearner, ReplicationState};
+use crate::raft::capture::Capture;
 
 impl ActiveLearner<'_> {
     /// Starts or repositions the capture, so that it continues after `checkpoint`.

@@ -1,16 +1,17 @@
 //! Finds the primary's current peer and client URLs when its members were replaced and the
 //! configured URLs no longer respond. IO.
 
+use etcd_syncer_base::etcd::ids::ClusterId;
+use etcd_syncer_base::etcd::url::is_as_secure;
+use etcd_syncer_base::text::message;
+use etcd_syncer_config::ClusterConfig;
+use etcd_syncer_net::client::MemberClients;
+use etcd_syncer_net::peer::Transport;
+use etcd_syncer_net::peer::member_lookup::{self, Enrollment, Lookup};
+use etcd_syncer_replica::find_checkpoint;
+
 use super::join::JOIN_TIMEOUT;
 use super::shared_state::ActiveLearner;
-use crate::client::MemberClients;
-use crate::config::ClusterConfig;
-use crate::etcd::ids::ClusterId;
-use crate::etcd::url::is_as_secure;
-use crate::peer::Transport;
-use crate::peer::member_lookup::{self, Enrollment, Lookup};
-use crate::replica::find_checkpoint;
-use crate::text::message;
 
 impl ActiveLearner<'_> {
     /// Queries the members that connect to this instance's peer port, which send their own peer

@@ -19,23 +19,22 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use etcd_client::{ResponseHeader, StatusResponse, Txn, TxnOp};
+use etcd_syncer_base::etcd::ids::{ClusterId, MemberId, RaftIndex, Term};
+use etcd_syncer_base::etcd::log_position::MemberIds;
+use etcd_syncer_base::etcd::member::Member;
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::{ToMessage, join_failures, message};
+use etcd_syncer_config::ClusterConfig;
+use etcd_syncer_model::snapshot::{self, Contents, DbFile, RaftPosition};
+use etcd_syncer_net::client::{Cluster, Role};
+use etcd_syncer_replica::install::SnapshotFile;
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
-use crate::client::{Cluster, Role};
-use crate::config::ClusterConfig;
-use crate::etcd::ids::{ClusterId, MemberId, RaftIndex, Term};
-use crate::etcd::log_position::MemberIds;
-use crate::etcd::member::Member;
-use crate::exit::{Cause, Fatal};
-use crate::replica::install::SnapshotFile;
-use crate::snapshot::{self, Contents, DbFile, RaftPosition};
-use crate::text::{ToMessage, join_failures, message};
-
 /// The metadata that a database file does not contain, as far as it is known.
 #[derive(Clone, Debug)]
-pub(crate) struct DatabaseOrigin {
-    pub(crate) cluster: ClusterId,
+pub struct DatabaseOrigin {
+    pub cluster: ClusterId,
     /// `None` for a snapshot that was saved earlier.
     metadata: Option<MemberMetadata>,
 }
@@ -230,7 +229,7 @@ impl MemberStatus {
 
 impl DatabaseOrigin {
     /// The origin of a saved snapshot, of which only the cluster id is known.
-    pub(crate) fn of(cluster: ClusterId) -> Self {
+    pub fn of(cluster: ClusterId) -> Self {
         Self {
             cluster,
             metadata: None,
@@ -263,7 +262,7 @@ impl DatabaseOrigin {
         Err(Fatal::new(Cause::Failed, message).with_id("term-unknown"))
     }
 
-    pub(crate) fn member_ids(&self, contents: &Contents) -> MemberIds {
+    pub fn member_ids(&self, contents: &Contents) -> MemberIds {
         self.reported_member_ids()
             .unwrap_or_else(|| contents.member_ids())
     }
@@ -285,7 +284,7 @@ impl DatabaseOrigin {
         })
     }
 
-    pub(crate) fn voters<'a>(&'a self, contents: &'a Contents) -> impl Iterator<Item = &'a Member> {
+    pub fn voters<'a>(&'a self, contents: &'a Contents) -> impl Iterator<Item = &'a Member> {
         let reported = self.metadata.as_ref().map(|metadata| &metadata.members);
         reported
             .unwrap_or(&contents.cluster.members)

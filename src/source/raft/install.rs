@@ -7,25 +7,23 @@ use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_syncer_base::etcd::log_position::LogPosition;
+use etcd_syncer_base::exit::{Cause, Fatal, Halt};
+use etcd_syncer_base::text::{Message, message};
+use etcd_syncer_model::pipeline::resolve::Rules;
+use etcd_syncer_net::client::Cluster;
+use etcd_syncer_net::peer::snapshot::{SpoolFile, TransferPhase};
+use etcd_syncer_replica::Replica;
+use etcd_syncer_replica::install::SnapshotFile;
+use etcd_syncer_replica::standby::EtcdStandby;
 use futures_util::future::join_all;
 
 use super::fetch_snapshot::{fetch_target, with_root_hint};
-use super::shared_state::ActiveLearner;
-use super::shared_state::{LearnerChannels, ReplicationState};
+use super::shared_state::{ActiveLearner, LearnerChannels, ReplicationState};
 use super::unfinished_snapshot;
-use crate::client::Cluster;
-use crate::etcd::log_position::LogPosition;
-use crate::exit::{Cause, Fatal, Halt};
-use crate::peer::snapshot::{SpoolFile, TransferPhase};
-use crate::pipeline::resolve::Rules;
-use crate::replica::Replica;
-use crate::replica::install::SnapshotFile;
-use crate::source::Event;
-use crate::source::raft::learner::Delivery;
-use crate::source::watch::WatchedPrimary;
-use crate::source::{NewHistory, Stop, snapshot_file};
-use crate::standby::EtcdStandby;
-use crate::text::{Message, message};
+use crate::raft::learner::Delivery;
+use crate::watch::WatchedPrimary;
+use crate::{Event, NewHistory, Stop, snapshot_file};
 
 const PROBE_EVERY: Duration = Duration::from_millis(500);
 

@@ -3,26 +3,26 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
+use etcd_syncer_base::command_hints::{ConnectionFlags, Connections};
+use etcd_syncer_base::etcd::ids::ClusterId;
+use etcd_syncer_base::etcd::member::Member;
+use etcd_syncer_base::etcd::url::first_shared;
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::{Message, ToMessage as _, message};
+use etcd_syncer_config::{Config, RaftSettings};
+use etcd_syncer_net::backoff::Backoff;
+use etcd_syncer_net::client::MemberClients;
+use etcd_syncer_net::client::auth_session::AuthSession;
+use etcd_syncer_net::peer::member_lookup::{self, Enrollment, JoinError, Lookup};
+use etcd_syncer_net::peer::{Transport, member_queries};
+use etcd_syncer_replica::ContactError;
+use etcd_syncer_status::{Board, Reach};
 use tokio::time::sleep;
 
 use super::join_advice::NotListed;
 use super::shared_state::ActiveLearner;
-use crate::client::MemberClients;
-use crate::config::{Config, RaftSettings};
-use crate::etcd::auth_session::AuthSession;
-use crate::etcd::backoff::Backoff;
-use crate::etcd::command_hints::{ConnectionFlags, Connections};
-use crate::etcd::ids::ClusterId;
-use crate::etcd::member::Member;
-use crate::etcd::url::first_shared;
-use crate::exit::{Cause, Fatal};
-use crate::peer::member_lookup::{self, Enrollment, JoinError, Lookup};
-use crate::peer::{Transport, member_queries};
-use crate::replica::ContactError;
-use crate::source::Stop;
-use crate::source::raft::learner::LearnerEnd;
-use crate::status::{Board, Reach};
-use crate::text::{Message, ToMessage as _, message};
+use crate::Stop;
+use crate::raft::learner::LearnerEnd;
 
 /// How long a member may take to respond to a request for the member list.
 pub(super) const JOIN_TIMEOUT: Duration = Duration::from_secs(3);
@@ -259,7 +259,7 @@ fn join_cause(error: &JoinError) -> Option<Cause> {
 }
 
 /// Finds the learner with this instance's advertised URL.
-pub(crate) async fn look_up(peers: &RaftSettings) -> Result<Lookup, JoinError> {
+pub async fn look_up(peers: &RaftSettings) -> Result<Lookup, JoinError> {
     let tls = peers.tls.as_ref();
     let own_url = &peers.advertise;
     let urls = peers

@@ -1,11 +1,11 @@
 //! Builds the message that tells an operator how to add or update the learner, when the primary's
 //! member list lacks this instance's peer URL. Pure.
 
-use crate::etcd::command_hints::Connections;
-use crate::etcd::ids::ClusterId;
-use crate::etcd::member::Member;
-use crate::etcd::version::Version;
-use crate::text::{Command, Escape as _, Message, ToMessage, message};
+use etcd_syncer_base::command_hints::Connections;
+use etcd_syncer_base::etcd::ids::ClusterId;
+use etcd_syncer_base::etcd::member::Member;
+use etcd_syncer_base::etcd::version::Version;
+use etcd_syncer_base::text::{Command, Escape as _, Message, ToMessage, message};
 
 /// No member of the primary has this instance's peer URL.
 #[derive(Debug)]
@@ -71,9 +71,10 @@ impl ToMessage for NotListed<'_> {
 
 #[cfg(test)]
 mod tests {
+    use etcd_syncer_base::command_hints::ConnectionFlags;
+    use etcd_syncer_base::etcd::ids::MemberId;
+
     use super::*;
-    use crate::etcd::command_hints::ConnectionFlags;
-    use crate::etcd::ids::MemberId;
 
     fn member(id: u64, url: &str, is_learner: bool) -> Member {
         Member {

@@ -4,18 +4,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use etcd_syncer_base::etcd::ids::MemberId;
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_model::pipeline::resolve::{Rules, UnknownVersion, Version};
+use etcd_syncer_model::pipeline::{
+    ApplyRules, MemberVersions, PendingVersion, VersionRange, VersionResponse,
+};
+use etcd_syncer_net::peer::Transport;
+use etcd_syncer_net::peer::member_lookup::Enrollment;
+use etcd_syncer_status::LearnerStatus;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use itertools::Itertools as _;
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
-
-use crate::etcd::ids::MemberId;
-use crate::exit::{Cause, Fatal};
-use crate::peer::Transport;
-use crate::peer::member_lookup::Enrollment;
-use crate::pipeline::resolve::{Rules, UnknownVersion, Version};
-use crate::pipeline::{ApplyRules, MemberVersions, PendingVersion, VersionRange, VersionResponse};
-use crate::status::LearnerStatus;
 
 /// The primary's etcd version when the learner joined.
 #[derive(Clone, Copy, Debug)]

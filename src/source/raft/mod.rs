@@ -1,7 +1,7 @@
 //! The raft source: etcd-syncer as a learner of the primary.
 //!
 //! `source` and `session` implement the daemon's traits. `join` finds this member in the primary,
-//! [`learner`] turns the messages of [`crate::peer`] into committed entries and snapshots, and
+//! [`learner`] turns the messages of [`etcd_syncer_net::peer`] into committed entries and snapshots, and
 //! `replicate` and `install` write those to the standby. The `voter_*` files handle a learner that
 //! was promoted by mistake, and the `archive_*` files feed the archive.
 
@@ -29,7 +29,7 @@ mod voter_quorum;
 mod voter_removal;
 mod voter_shutdown;
 
-pub(crate) use archive_position::archive_only_learner;
-pub(crate) use join::look_up as find_own_learner;
+pub use archive_position::archive_only_learner;
+pub use join::look_up as find_own_learner;
 pub(super) use source::RaftSource;
 pub use voter_shutdown::until_not_needed_for_quorum;

@@ -17,14 +17,13 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use etcd_syncer_config::RaftSettings;
+use etcd_syncer_net::peer::Transport;
+use etcd_syncer_net::tls::HttpServer;
 use tokio::net::TcpSocket;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
-
-use crate::config::RaftSettings;
-use crate::peer::Transport;
-use crate::tls::HttpServer;
 
 /// A member uses about five at a time.
 const CONNECTIONS_MAX: usize = 512;

@@ -5,6 +5,15 @@ use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_syncer_base::etcd::ids::{MemberId, RaftIndex};
+use etcd_syncer_base::etcd::log_position::LogPosition;
+use etcd_syncer_base::exit::{Cause, Fatal, Halt};
+use etcd_syncer_model::ledger::checkpoint;
+use etcd_syncer_model::pipeline::CommittedEntry;
+use etcd_syncer_net::peer::Inbound;
+use etcd_syncer_replica::Replica;
+use etcd_syncer_replica::standby::EtcdStandby;
+use etcd_syncer_status::COMMIT_INDEX_KNOWN_AFTER;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -13,17 +22,7 @@ use super::archive_tap::ArchiveTap;
 use super::learner::{self, Delivery, Learner, LearnerEnd, LearnerError};
 use super::shared_state::{ActiveLearner, LearnerChannels, ReplicationState};
 use super::{join, unfinished_snapshot};
-use crate::etcd::ids::{MemberId, RaftIndex};
-use crate::etcd::log_position::LogPosition;
-use crate::exit::{Cause, Fatal, Halt};
-use crate::ledger::checkpoint;
-use crate::peer::Inbound;
-use crate::pipeline::CommittedEntry;
-use crate::replica::{self, Replica};
-use crate::source::Event;
-use crate::source::{NewHistory, Stop};
-use crate::standby::EtcdStandby;
-use crate::status::COMMIT_INDEX_KNOWN_AFTER;
+use crate::{Event, NewHistory, Stop};
 
 const CHECK_EVERY: Duration = Duration::from_millis(200);
 /// A leader that is silent for this long may be lost: an election rarely takes longer.
@@ -164,7 +163,7 @@ impl ActiveLearner<'_> {
         let (entries_in, entries) = mpsc::unbounded_channel();
         let flush = Arc::<Notify>::default();
         let interrupted = CancellationToken::new();
-        let input = replica::Input {
+        let input = etcd_syncer_replica::Input {
             entries,
             durable: channels.durable.clone(),
             primary: self.context.primary_members(),
@@ -198,7 +197,7 @@ impl ActiveLearner<'_> {
             Some(end) => end,
             None => writer.as_mut().await,
         };
-        if let (replica::FollowEnd::Closed, Some(delivery)) = (&end, delivery) {
+        if let (etcd_syncer_replica::FollowEnd::Closed, Some(delivery)) = (&end, delivery) {
             return Ok(Continue(delivery));
         }
         Ok(Break(end.halt().or(diverged).into()))

@@ -3,17 +3,17 @@
 
 use std::time::Duration;
 
+use etcd_syncer_base::etcd::ids::{MemberId, RaftIndex};
+use etcd_syncer_base::exit::{Cause, Halt};
+use etcd_syncer_model::ledger::checkpoint::{self, Checkpoint, RecordedLearner};
+use etcd_syncer_net::backoff::Backoff;
+use etcd_syncer_net::peer::member_lookup::{Enrollment, Lookup};
+use etcd_syncer_net::peer::removed_member::{self, MemberHistory};
+
 use super::join::look_up;
 use super::shared_state::ActiveLearner;
-use crate::etcd::backoff::Backoff;
-use crate::etcd::ids::{MemberId, RaftIndex};
-use crate::exit::{Cause, Halt};
-use crate::ledger::checkpoint::{self, Checkpoint, RecordedLearner};
-use crate::peer::member_lookup::{Enrollment, Lookup};
-use crate::peer::removed_member::{self, MemberHistory};
-use crate::source::Event;
-use crate::source::raft::learner::{self, NewHistory};
-use crate::source::{self, Stop};
+use crate::raft::learner::{self, NewHistory};
+use crate::{Event, Stop};
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 const FIRST_WAIT: Duration = Duration::from_millis(200);
@@ -24,7 +24,7 @@ impl ActiveLearner<'_> {
         &self,
         joined: &Enrollment,
         checkpoint: &Checkpoint,
-    ) -> Result<Option<source::NewHistory>, Stop> {
+    ) -> Result<Option<crate::NewHistory>, Stop> {
         let us = joined.identity.us;
         let index = checkpoint.index;
         let is_empty = index == RaftIndex(0) && checkpoint.phase == checkpoint::Phase::Streaming;
@@ -47,7 +47,7 @@ impl ActiveLearner<'_> {
             }
             RecordedLearner::Diverged => Some(NewHistory::FoundBefore { index }),
         };
-        Ok(evidence.map(|evidence| source::NewHistory {
+        Ok(evidence.map(|evidence| crate::NewHistory {
             evidence: evidence.to_string(),
             halt: Halt::new(
                 Cause::ForeignCheckpoint,

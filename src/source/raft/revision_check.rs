@@ -5,20 +5,20 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_syncer_base::etcd::ids::ClusterId;
+use etcd_syncer_base::exit::{Cause, Halt};
+use etcd_syncer_base::text::message;
+use etcd_syncer_config::ClusterConfig;
+use etcd_syncer_net::client::{Failure, MemberClients, StatusReading};
+use etcd_syncer_net::peer::Transport;
+use etcd_syncer_replica::RevisionVerifier;
+use etcd_syncer_status::Board;
 use tokio::time::Instant;
 
 use super::discover_urls;
 use super::shared_state::ActiveLearner;
-use crate::client::{Failure, MemberClients, StatusReading};
-use crate::config::ClusterConfig;
-use crate::etcd::ids::ClusterId;
-use crate::exit::{Cause, Halt};
-use crate::peer::Transport;
-use crate::replica::RevisionVerifier;
-use crate::source::Control;
-use crate::source::control::MemberUrls;
-use crate::status::Board;
-use crate::text::message;
+use crate::Control;
+use crate::control::MemberUrls;
 
 const PERIOD: Duration = Duration::from_secs(1);
 /// A round takes longer only if this instance was suspended, and its readings are then stale.

@@ -4,21 +4,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use etcd_syncer_base::exit::{Cause, Halt};
+use etcd_syncer_model::ledger::checkpoint::Checkpoint;
+use etcd_syncer_model::pipeline::ApplyRules;
+use etcd_syncer_net::peer::Inbound;
+use etcd_syncer_net::peer::member_lookup::Enrollment;
+use etcd_syncer_replica::Replica;
+use etcd_syncer_replica::standby::EtcdStandby;
+use etcd_syncer_status::{Joined, Reach};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
 use super::member_versions::{PrimaryVersion, VersionQuery};
 use super::revision_check;
 use super::shared_state::{ActiveLearner, ReplicationState};
-use crate::exit::{Cause, Halt};
-use crate::ledger::checkpoint::Checkpoint;
-use crate::peer::Inbound;
-use crate::peer::member_lookup::Enrollment;
-use crate::pipeline::ApplyRules;
-use crate::replica::Replica;
-use crate::source::{NewHistory, Primary, Session, Stop};
-use crate::standby::EtcdStandby;
-use crate::status::{Joined, Reach};
+use crate::{NewHistory, Primary, Session, Stop};
 
 /// Seven heartbeats, at etcd's default interval.
 const SILENCE_MAX: Duration = Duration::from_millis(700);
@@ -102,7 +102,7 @@ impl<'a> RaftSession<'a> {
 
     async fn run(&mut self, replica: &mut Replica<EtcdStandby>) -> Result<Stop, Stop> {
         let inbox = self.inbox.take().ok_or(Stop::Yield)?;
-        if replica.checkpoint().is_from_watch() {
+        if replica.checkpoint().source.is_watch() {
             let conversion = self.learner.convert_from_watch(replica, self.version.rules);
             let converted = self.learner.context.unless_stopped(conversion).await;
             converted.ok_or(Stop::Cancelled)??;

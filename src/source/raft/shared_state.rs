@@ -1,19 +1,17 @@
 //! The state of the raft source while its instance holds the lock, shared by the files beside it.
 
+use etcd_syncer_base::etcd::ids::{MemberId, RaftIndex};
+use etcd_syncer_base::etcd::member::Member;
+use etcd_syncer_base::etcd::url::canonical;
+use etcd_syncer_config::RaftSettings;
+use etcd_syncer_model::pipeline::ApplyRules;
+use etcd_syncer_model::pipeline::resolve::UnknownVersion;
+use etcd_syncer_net::peer::Transport;
 use tokio::sync::{mpsc, watch};
 
 use super::capture::Capture;
 use super::learner::Delivery;
-use crate::config::RaftSettings;
-use crate::etcd::ids::{MemberId, RaftIndex};
-use crate::etcd::log_position::{LogPosition, MemberIds};
-use crate::etcd::member::Member;
-use crate::etcd::url::canonical;
-use crate::ledger::checkpoint::Checkpoint;
-use crate::peer::Transport;
-use crate::pipeline::ApplyRules;
-use crate::pipeline::resolve::UnknownVersion;
-use crate::source::Context;
+use crate::Context;
 
 pub(super) struct ActiveLearner<'a> {
     pub(super) context: &'a Context,
@@ -29,21 +27,6 @@ impl ActiveLearner<'_> {
             .map(|url| canonical(url))
             .filter(|url| *url != self.peers.advertise)
             .collect()
-    }
-}
-
-impl Checkpoint {
-    /// Only the checkpoint of a raft source is a position in the primary's log.
-    pub(super) fn log_position(&self) -> LogPosition {
-        LogPosition {
-            index: self.index,
-            term: self.term,
-            fingerprint: self.fingerprint,
-            members: MemberIds {
-                voters: self.voters.clone(),
-                learners: self.learners.clone(),
-            },
-        }
     }
 }
 

@@ -6,6 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_config::RaftSettings;
+use etcd_syncer_net::client::Role;
+use etcd_syncer_net::peer::{self, Inbound, Transport};
+use etcd_syncer_replica::RevisionVerifier;
+use etcd_syncer_status::Phase;
 use tokio::sync::{Mutex, mpsc};
 use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
@@ -14,20 +20,14 @@ use super::peer_listener::PeerListener;
 use super::session::RaftSession;
 use super::shared_state::ActiveLearner;
 use super::{join, voter_removal};
-use crate::client::Role;
-use crate::config::RaftSettings;
-use crate::exit::{Cause, Fatal};
-use crate::peer::{self, Inbound, Transport};
-use crate::replica::RevisionVerifier;
-use crate::source::{Context, Identity, Outcome, Session, Source, Stop};
-use crate::status::{self, Phase};
+use crate::{Context, Identity, Outcome, Session, Source, Stop};
 
 /// How often a passive instance checks that the primary lists its URL.
 const CHECK_URL_EVERY: Duration = Duration::from_secs(30);
 /// After `attach`, this instance may be the only one that can replicate.
 const CHECK_MISSING_URL_EVERY: Duration = Duration::from_secs(3);
 
-pub(in crate::source) struct RaftSource {
+pub(crate) struct RaftSource {
     /// The context of the process, not that of a session.
     context: Context,
     peers: RaftSettings,
@@ -42,7 +42,7 @@ pub(in crate::source) struct RaftSource {
 
 impl RaftSource {
     /// Binds the peer port and leaves it closed, so members move on to the active instance's URL.
-    pub(in crate::source) async fn bind(
+    pub(crate) async fn bind(
         context: &Context,
         peers: &RaftSettings,
         is_first: bool,
@@ -64,7 +64,7 @@ impl RaftSource {
                 .proof
                 .send_replace(Some(RevisionVerifier::default()));
             let primary = primary.cluster(Role::PRIMARY, Duration::ZERO);
-            tokio::spawn(status::poll_log_retention(
+            tokio::spawn(etcd_syncer_status::poll_log_retention(
                 Arc::clone(context.board()),
                 primary,
             ))

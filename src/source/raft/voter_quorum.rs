@@ -3,8 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::etcd::ids::MemberId;
-use crate::etcd::member::Member;
+use etcd_syncer_base::etcd::ids::MemberId;
+use etcd_syncer_base::etcd::member::Member;
 
 /// True if a majority of the other voters is reachable. Otherwise the primary can commit writes
 /// only with this member's acknowledgements.

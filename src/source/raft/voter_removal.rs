@@ -8,21 +8,21 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
+use etcd_syncer_base::etcd::ids::MemberId;
+use etcd_syncer_base::exit::{Cause, Fatal, Halt};
+use etcd_syncer_base::text::{Command, Message, Side, ToMessage as _, join_failures, message};
+use etcd_syncer_config::Config;
+use etcd_syncer_net::client::Role;
+use etcd_syncer_net::peer::Transport;
+use etcd_syncer_net::peer::member_lookup::{self, Enrollment};
+use etcd_syncer_status::{Board, Joined};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::join;
 use super::shared_state::ActiveLearner;
 use super::voter_quorum::has_quorum_without;
-use crate::client::Role;
-use crate::config::Config;
-use crate::etcd::ids::MemberId;
-use crate::exit::{Cause, Fatal, Halt};
-use crate::peer::Transport;
-use crate::peer::member_lookup::{self, Enrollment};
-use crate::source::{Control, Event, Stop};
-use crate::status::{Board, Joined};
-use crate::text::{Command, Message, Side, ToMessage as _, join_failures, message};
+use crate::{Control, Event, Stop};
 
 /// Gives an operator who promoted the learner by mistake a moment to undo that. Kept short: until
 /// the member is removed, losing the leader may leave the primary without one.

@@ -6,11 +6,11 @@
 
 use std::time::Duration;
 
+use etcd_syncer_base::text::{Command, Side, message};
+use etcd_syncer_status::{Board, Joined};
 use tokio::time::sleep;
 
 use super::voter_quorum::is_needed_for_quorum;
-use crate::status::{Board, Joined};
-use crate::text::{Command, Side, message};
 
 const CHECK_EVERY: Duration = Duration::from_millis(200);
 

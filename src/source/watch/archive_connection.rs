@@ -3,12 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_syncer_archive::write::choose_member;
+use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_config::ClusterConfig;
+use etcd_syncer_model::pipeline::scope::Scope;
+use etcd_syncer_net::client::{Cluster, Role};
+
 use super::WatchedPrimary;
-use crate::archive::write::choose_member;
-use crate::client::{Cluster, Role};
-use crate::config::ClusterConfig;
-use crate::exit::Fatal;
-use crate::pipeline::scope::Scope;
 
 /// Returns the client settings with the cluster's current endpoints.
 pub(super) type CurrentConfig = Arc<dyn Fn() -> ClusterConfig + Send + Sync>;

@@ -5,6 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use etcd_syncer_archive::Head;
+use etcd_syncer_archive::write::{
+    CurrentPrimary, Delivery, EventStream, Identity, LivePrimary, OpenWatch, PolledUsers,
+    Snapshots, UserPolls, WatchEnd, WatchPosition,
+};
+use etcd_syncer_base::etcd::ids::{ClusterId, Revision};
+use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_config::ClusterConfig;
 use itertools::Itertools as _;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
@@ -14,14 +22,6 @@ use super::archive_connection::{CurrentConfig, connect, discover};
 use super::archive_leases::LeaseQueries;
 use super::archive_users::Polls;
 use super::{Interruption, Reader, WatchedPrimary};
-use crate::archive::Head;
-use crate::archive::write::{
-    CurrentPrimary, Delivery, EventStream, Identity, LivePrimary, OpenWatch, PolledUsers,
-    Snapshots, UserPolls, WatchEnd, WatchPosition,
-};
-use crate::config::ClusterConfig;
-use crate::etcd::ids::{ClusterId, Revision};
-use crate::exit::Fatal;
 
 /// A member serves a watch that is further behind under the lock that all writes need. The archive
 /// then takes a base instead.

@@ -5,19 +5,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use etcd_client::GetOptions;
+use etcd_syncer_archive::only_deletes;
+use etcd_syncer_archive::read::by_revision;
+use etcd_syncer_archive::write::Delivery;
+use etcd_syncer_base::etcd::ids::LeaseId;
+use etcd_syncer_base::etcd::pb::archivepb::{LeaseList, LeaseTtl};
+use etcd_syncer_base::etcd::pb::storagepb::KeyValue;
+use etcd_syncer_base::text::message;
+use etcd_syncer_net::client::Failure;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use itertools::Itertools as _;
 use tokio::time::{Instant, timeout};
 
 use super::WatchedPrimary;
-use crate::archive::only_deletes;
-use crate::archive::read::by_revision;
-use crate::archive::write::Delivery;
-use crate::client::Failure;
-use crate::etcd::ids::LeaseId;
-use crate::etcd::pb::archivepb::{LeaseList, LeaseTtl};
-use crate::etcd::pb::storagepb::KeyValue;
-use crate::text::message;
 
 const POLL_EVERY: Duration = Duration::from_secs(2);
 /// Limits what a long list costs the primary and the store.

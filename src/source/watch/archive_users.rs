@@ -4,15 +4,15 @@ use std::path::Path;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use etcd_syncer_archive::Head;
+use etcd_syncer_archive::write::{PolledUsers, UserPolls};
+use etcd_syncer_base::etcd::ids::{ClusterId, RaftIndex};
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_model::pipeline::resolve::AuthState;
 use tokio::time::{Instant, sleep};
 
 use super::archive_connection::{CurrentConfig, discover};
 use super::{Interruption, UserPoller, WatchedPrimary};
-use crate::archive::Head;
-use crate::archive::write::{PolledUsers, UserPolls};
-use crate::etcd::ids::{ClusterId, RaftIndex};
-use crate::exit::{Cause, Fatal};
-use crate::pipeline::resolve::AuthState;
 
 const POLL_EVERY: Duration = Duration::from_secs(4);
 

@@ -2,28 +2,29 @@
 
 use std::collections::BTreeMap;
 
+use etcd_syncer_archive::RecordedLeases;
+use etcd_syncer_archive::read::by_revision;
+use etcd_syncer_base::etcd::ids::LeaseId;
+use etcd_syncer_base::etcd::pb::archivepb::Record;
+use etcd_syncer_model::pipeline::plan::Update;
+use etcd_syncer_model::pipeline::resolve::PrimaryState;
+use etcd_syncer_model::pipeline::scope::Scope;
+
 use super::events::RevisionEvents;
 use super::leases::{Ttls, change_from_poll};
 use super::mirror::{Mirror, split_change};
-use crate::archive::RecordedLeases;
-use crate::archive::read::by_revision;
-use crate::etcd::ids::LeaseId;
-use crate::etcd::pb::archivepb::Record;
-use crate::pipeline::plan::Update;
-use crate::pipeline::resolve::PrimaryState;
-use crate::pipeline::scope::Scope;
 
-pub(crate) struct ArchivedUpdates {
+pub struct ArchivedUpdates {
     mirror: Mirror,
     /// The TTLs of the primary's leases. The mirror gets those without keys only at the end,
     /// because each update without a revision would shift the standby's revisions.
     leases: BTreeMap<LeaseId, i64>,
     /// True once the watch is known to record the history that the standby has.
-    pub(crate) is_same_history: bool,
+    pub is_same_history: bool,
 }
 
 impl ArchivedUpdates {
-    pub(crate) fn new(state: &PrimaryState, is_same_history: bool) -> Self {
+    pub fn new(state: &PrimaryState, is_same_history: bool) -> Self {
         Self {
             mirror: Mirror::new(state, None),
             leases: state
@@ -36,7 +37,7 @@ impl ArchivedUpdates {
 
     /// The updates after the standby's revision. There are none unless the history is known to be
     /// the same, which the events of that revision can prove.
-    pub(crate) fn of(&mut self, records: &[Record], scope: &Scope) -> Vec<Update> {
+    pub fn of(&mut self, records: &[Record], scope: &Scope) -> Vec<Update> {
         let mut updates = Vec::new();
         for record in records {
             let leases = RecordedLeases::of(record);
@@ -76,7 +77,7 @@ impl ArchivedUpdates {
     }
 
     /// The updates of the leases without keys, after the last revision.
-    pub(crate) fn finish(mut self) -> Vec<Update> {
+    pub fn finish(mut self) -> Vec<Update> {
         let mut ttls: Ttls = self.mirror.leases.keys().map(|id| (*id, None)).collect();
         ttls.extend(self.leases.iter().map(|(id, ttl)| (*id, Some(*ttl))));
         let mut parts = split_change(change_from_poll(&self.mirror.leases, ttls));

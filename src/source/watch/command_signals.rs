@@ -4,23 +4,23 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
+use etcd_syncer_model::ledger::checkpoint::{RecordedSource, SourceTraits};
+use etcd_syncer_replica::LeaseSignal;
+use etcd_syncer_replica::standby::{EtcdStandby, Failure, Standby as _};
 use tokio::time::Instant;
 
 use super::session::WatchSession;
-use crate::ledger::checkpoint::{RecordedSource, SourceTraits};
-use crate::replica::Signal;
-use crate::standby::{EtcdStandby, Failure, Standby as _};
 
 const CHECK_EVERY: Duration = Duration::from_millis(300);
 /// How long after a command's signal no update is deferred.
 const AWAITED_FOR: Duration = Duration::from_secs(30);
 
 /// The traits of a running source that has signalled that it is not yet in the checkpoint.
-pub(crate) async fn announced_traits(
+pub async fn announced_traits(
     standby: &mut EtcdStandby,
     stream: &str,
 ) -> Result<Option<SourceTraits>, Failure> {
-    let is_announced = Signal::Watching.is_raised(standby, stream).await?;
+    let is_announced = LeaseSignal::Watching.is_raised(standby, stream).await?;
     Ok(is_announced.then(|| RecordedSource::Watch(None).traits()))
 }
 
@@ -52,12 +52,15 @@ impl WatchSession<'_> {
     async fn announce(&self, standby: &mut EtcdStandby) -> Result<bool, Failure> {
         let stream = &self.context.config.replica.stream;
         if self.context.board().replica.follow.borrow().batches > 0 {
-            return Signal::Watching
+            return LeaseSignal::Watching
                 .lower(standby, stream)
                 .await
                 .map(|()| false);
         }
-        Signal::Watching.raise(standby, stream).await.map(|()| true)
+        LeaseSignal::Watching
+            .raise(standby, stream)
+            .await
+            .map(|()| true)
     }
 
     /// True while a poll is under way for a command.
@@ -69,7 +72,7 @@ impl WatchSession<'_> {
         let stream = &self.context.config.replica.stream;
         let progress = &self.primary.progress;
         if !is_polling {
-            let is_requested = Signal::Poll.is_raised(standby, stream).await?;
+            let is_requested = LeaseSignal::Poll.is_raised(standby, stream).await?;
             let awaited_until = is_requested.then(|| Instant::now() + AWAITED_FOR);
             progress.send_modify(|progress| {
                 progress.is_poll_requested = is_requested;
@@ -80,6 +83,9 @@ impl WatchSession<'_> {
         if progress.borrow().is_poll_requested || self.lacks_users(&progress.borrow()) {
             return Ok(true);
         }
-        Signal::Poll.lower(standby, stream).await.map(|()| false)
+        LeaseSignal::Poll
+            .lower(standby, stream)
+            .await
+            .map(|()| false)
     }
 }

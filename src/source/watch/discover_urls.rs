@@ -6,12 +6,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::client::{Cluster, Failure, Role};
-use crate::config::ClusterConfig;
-use crate::etcd::ids::ClusterId;
-use crate::etcd::url::is_as_secure;
-use crate::source::control::{Control, MemberUrls};
-use crate::text::message;
+use etcd_syncer_base::etcd::ids::ClusterId;
+use etcd_syncer_base::etcd::url::is_as_secure;
+use etcd_syncer_base::text::message;
+use etcd_syncer_config::ClusterConfig;
+use etcd_syncer_net::client::{Cluster, Failure, Role};
+
+use crate::control::{Control, MemberUrls};
 
 const POLL_EVERY: Duration = Duration::from_secs(2);
 

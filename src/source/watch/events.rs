@@ -1,15 +1,14 @@
 //! Groups watch events into whole revisions and detects missing revisions. Also defines the error
 //! type of the watch source. Pure.
 
+use etcd_syncer_base::etcd::fingerprint::Fingerprint;
+use etcd_syncer_base::etcd::ids::{ClusterId, Revision};
+use etcd_syncer_base::etcd::pb::storagepb::KeyValue;
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::{Command, Message, ToMessage, message};
+use etcd_syncer_net::client::Failure;
 use itertools::Itertools as _;
 use xxhash_rust::xxh3::Xxh3Default;
-
-use crate::client::Failure;
-use crate::etcd::fingerprint::Fingerprint;
-use crate::etcd::ids::{ClusterId, Revision};
-use crate::etcd::pb::storagepb::KeyValue;
-use crate::exit::{Cause, Fatal};
-use crate::text::{Command, Message, ToMessage, message};
 
 /// Memory overhead of a buffered revision and of each event, excluding keys and values.
 const REVISION_BYTES: usize = 2_000;

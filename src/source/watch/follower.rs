@@ -5,18 +5,18 @@ use std::convert::Infallible;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use etcd_syncer_base::etcd::ids::Revision;
+use etcd_syncer_base::text::{ToMessage as _, message};
+use etcd_syncer_config::WatchSettings;
+use etcd_syncer_model::pipeline::plan::Update;
+use etcd_syncer_model::pipeline::resolve::Change;
+use etcd_syncer_net::backoff::Backoff;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::events::RevisionEvents;
 use super::leases::{self, Ttls};
 use super::{IdleScope, Interruption, Mirror, Reader, UserPoller, WatchedPrimary};
-use crate::config::WatchSettings;
-use crate::etcd::backoff::Backoff;
-use crate::etcd::ids::Revision;
-use crate::pipeline::plan::Update;
-use crate::pipeline::resolve::Change;
-use crate::text::{ToMessage as _, message};
 
 /// How long a revision may be delayed by fetching the TTLs of its leases.
 const TTL_TIMEOUT: Duration = Duration::from_secs(2);

@@ -13,6 +13,13 @@ use std::path::Path;
 
 use bytes::Bytes;
 use etcd_client::{GetOptions, ResponseHeader};
+use etcd_syncer_base::etcd::ids::{LeaseId, RaftIndex, Revision, Term};
+use etcd_syncer_base::etcd::pager::{PageSize, PageSummary, Pager};
+use etcd_syncer_base::etcd::pb::storagepb::KeyValue;
+use etcd_syncer_base::text::{Message, ToMessage as _};
+use etcd_syncer_model::snapshot::{self, DbFile};
+use etcd_syncer_net::client::{Failure, SnapshotError, over, to_stored_key_value};
+use etcd_syncer_replica::install::SnapshotFile;
 use prost::Message as _;
 
 use super::leases::UNKNOWN_TTL;
@@ -20,14 +27,7 @@ use super::namespace_check::verify;
 use super::page_merge::PageMerge;
 use super::read_snapshot::contents_of;
 use super::{Interruption, Reader, WatchedPrimary};
-use crate::client::{Failure, SnapshotError, over, to_stored_key_value};
-use crate::etcd::ids::{LeaseId, RaftIndex, Revision, Term};
-use crate::etcd::pager::{PageSize, PageSummary, Pager};
-use crate::etcd::pb::storagepb::KeyValue;
-use crate::replica::install::SnapshotFile;
-use crate::snapshot::{self, DbFile};
-use crate::source::blocking::block_in_place;
-use crate::text::{Message, ToMessage as _};
+use crate::blocking::block_in_place;
 
 /// The lowest index of a copy: 0 and 1 denote a standby that has never replicated anything.
 pub const FIRST_INDEX: RaftIndex = RaftIndex(2);

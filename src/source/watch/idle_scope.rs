@@ -7,13 +7,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_syncer_base::etcd::ids::Revision;
+use etcd_syncer_model::pipeline::plan::Update;
+use etcd_syncer_model::pipeline::scope::Scope;
 use tokio::time::Instant;
 
 use super::Progress;
 use super::shared_state::DeferredRevisions;
-use crate::etcd::ids::Revision;
-use crate::pipeline::plan::Update;
-use crate::pipeline::scope::Scope;
 
 /// Keeps the checkpoint ahead of the primary's compaction, which would force a full copy.
 const AGE_MAX: Duration = Duration::from_secs(30);
@@ -93,12 +93,13 @@ impl IdleScope {
 
 #[cfg(test)]
 mod tests {
+    use etcd_syncer_base::etcd::ids::RaftIndex;
+    use etcd_syncer_base::etcd::range::KeyRange;
+    use etcd_syncer_model::pipeline::resolve::{Change, Position};
+    use etcd_syncer_model::pipeline::scope::Prefixes;
+
     use super::*;
-    use crate::etcd::ids::RaftIndex;
-    use crate::etcd::range::KeyRange;
-    use crate::pipeline::resolve::{Change, Position};
-    use crate::pipeline::scope::Prefixes;
-    use crate::source::watch::next_update;
+    use crate::watch::next_update;
 
     fn idle_scope(catch_up_max: usize) -> IdleScope {
         let prefixes = Prefixes {

@@ -6,11 +6,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use etcd_syncer_base::etcd::ids::LeaseId;
+
 use super::events::RevisionEvents;
 use super::packed_keys::PackedKeys;
-use crate::etcd::ids::LeaseId;
-pub use crate::pipeline::resolve::UNKNOWN_TTL;
-use crate::pipeline::resolve::{Change, Lease, PrimaryState};
+pub use etcd_syncer_model::pipeline::resolve::UNKNOWN_TTL;
+use etcd_syncer_model::pipeline::resolve::{Change, Lease, PrimaryState};
 
 /// How many known leases without keys one poll queries again.
 const KEYLESS_MAX: usize = 1_000;

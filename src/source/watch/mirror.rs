@@ -4,28 +4,22 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::fingerprint::Fingerprint;
+use etcd_syncer_base::etcd::ids::{LeaseId, Revision, Term};
+use etcd_syncer_base::etcd::pb::storagepb::KeyValue;
+use etcd_syncer_model::ledger::checkpoint::{Checkpoint, RecordedSource};
+use etcd_syncer_model::pipeline::plan::{Update, UpdateOrigin};
+use etcd_syncer_model::pipeline::resolve::{Change, Digest, KeyMeta, Position, PrimaryState};
+use etcd_syncer_model::pipeline::scope::Scope;
 
 use super::events::RevisionEvents;
 use super::leases::{KnownLeases, Ttls, UNKNOWN_TTL, change_from_poll, is_keyless, known_in};
 use super::packed_keys::{KeyState, PackedKeys};
-use crate::etcd::fingerprint::Fingerprint;
-use crate::etcd::ids::{LeaseId, Revision, Term};
-use crate::etcd::pb::storagepb::KeyValue;
-use crate::ledger::checkpoint::{Checkpoint, RecordedSource};
-use crate::pipeline::plan::{Update, UpdateOrigin};
-use crate::pipeline::resolve::{Change, Digest, KeyMeta, Position, PrimaryState};
-use crate::pipeline::scope::Scope;
 
 const LEASES_PER_UPDATE: usize = 5_000;
 const USERS_PER_UPDATE: usize = 200;
 /// The fingerprint of a revision whose events were not seen.
 const UNSEEN: Fingerprint = Fingerprint(0);
-
-impl Checkpoint {
-    pub(in crate::source) fn is_from_watch(&self) -> bool {
-        matches!(self.source, RecordedSource::Watch(_))
-    }
-}
 
 /// Returns a lower bound of the primary's raft index minus its revision, if the checkpoint's
 /// history can be trusted.
@@ -264,10 +258,11 @@ impl Mirror {
 
 #[cfg(test)]
 mod tests {
+    use etcd_syncer_base::etcd::range::KeyRange;
+    use etcd_syncer_model::pipeline::resolve::{DigestKey, ResolverSettings, Rules};
+
     use super::*;
-    use crate::etcd::range::KeyRange;
-    use crate::pipeline::resolve::{DigestKey, ResolverSettings, Rules};
-    use crate::source::watch::leases::{possibly_keyless, to_poll};
+    use crate::watch::leases::{possibly_keyless, to_poll};
 
     const LEASE: LeaseId = LeaseId(7);
 

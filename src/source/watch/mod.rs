@@ -46,7 +46,7 @@ mod switchover;
 mod users;
 
 pub use archive_feed::ArchivedCluster;
-pub(crate) use archived_updates::ArchivedUpdates;
+pub use archived_updates::ArchivedUpdates;
 pub use events::Interruption;
 pub use follower::Follower;
 pub use full_copy::{CompletedCopy, CopyAttempt, FIRST_INDEX, target};
@@ -58,5 +58,5 @@ pub use replicate::adopt_checkpoint;
 pub use shared_state::{Poll, Progress};
 pub(super) use source::WatchSource;
 pub use stream_reader::Reader;
-pub(crate) use switchover::{LastPoll, install_saved, unknown_ttls};
+pub use switchover::{LastPoll, install_saved, unknown_ttls};
 pub use users::{NOT_SHARED, UserPoller, not_root_warning, users_change};

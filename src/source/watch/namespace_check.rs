@@ -7,15 +7,15 @@
 use std::fs::File;
 
 use etcd_client::{GetOptions, KeyValue};
+use etcd_syncer_base::etcd::ids::Revision;
+use etcd_syncer_base::etcd::pager::{BoundedRange, Landmarks};
+use etcd_syncer_base::text::{ToMessage as _, message};
+use etcd_syncer_model::snapshot::Contents;
+use etcd_syncer_net::client::{Cluster, Failure, over};
 
 use super::primary::all_keys;
 use super::read_snapshot::contents_of;
 use super::{Interruption, WatchedPrimary};
-use crate::client::{Cluster, Failure, over};
-use crate::etcd::ids::Revision;
-use crate::etcd::pager::{BoundedRange, Landmarks};
-use crate::snapshot::Contents;
-use crate::text::{ToMessage as _, message};
 
 const SAMPLE_KEYS: i64 = 16;
 

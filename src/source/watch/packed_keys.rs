@@ -10,12 +10,11 @@ use std::collections::BTreeMap;
 use std::ops::{Bound, Range};
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::ids::{LeaseId, Revision};
+use etcd_syncer_base::etcd::pager::Landmarks;
+use etcd_syncer_base::etcd::range::KeyRange;
 use itertools::Itertools as _;
 use prost::encoding::encode_varint;
-
-use crate::etcd::ids::{LeaseId, Revision};
-use crate::etcd::pager::Landmarks;
-use crate::etcd::range::KeyRange;
 
 /// A chunk is split when it reaches twice this many entries.
 const CHUNK_KEYS: usize = 24;

@@ -8,8 +8,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-
-use crate::etcd::ids::Revision;
+use etcd_syncer_base::etcd::ids::Revision;
 
 pub(super) struct PageMerge<T> {
     /// `None` for a key that an event has deleted.

@@ -6,17 +6,17 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use etcd_client::GetOptions;
+use etcd_syncer_base::etcd::pager::BoundedRange;
+use etcd_syncer_base::etcd::range::KeyRange;
+use etcd_syncer_base::text::{Message, ToMessage as _, message};
+use etcd_syncer_model::pipeline::resolve::Change;
+use etcd_syncer_net::client::Failure;
 use tokio::time::{Instant, sleep};
 
 use super::{
     Follower, Interruption, Mirror, Poll, Progress, UserPoller, WatchedPrimary, leases,
     not_root_warning, split_change, users_change,
 };
-use crate::client::Failure;
-use crate::etcd::pager::BoundedRange;
-use crate::etcd::range::KeyRange;
-use crate::pipeline::resolve::Change;
-use crate::text::{Message, ToMessage as _, message};
 
 const RETRY_EVERY: Duration = Duration::from_secs(1);
 const RECHECK_INTERVAL: Duration = Duration::from_millis(50);

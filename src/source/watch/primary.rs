@@ -7,18 +7,18 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use etcd_client::{GetOptions, GetResponse, ResponseHeader};
+use etcd_syncer_base::etcd::ids::{ClusterId, MemberId, Revision};
+use etcd_syncer_base::etcd::pager::{BoundedRange, Landmarks};
+use etcd_syncer_base::etcd::range::KeyRange;
+use etcd_syncer_base::text::{Message, message};
+use etcd_syncer_config::ClusterConfig;
+use etcd_syncer_model::pipeline::freeze;
+use etcd_syncer_model::pipeline::scope::Scope;
+use etcd_syncer_net::client::{Cluster, Failure, Role, Watch, over, parse_alarm};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::{Interruption, Progress};
-use crate::client::{Cluster, Failure, Role, Watch, over, parse_alarm};
-use crate::config::ClusterConfig;
-use crate::etcd::ids::{ClusterId, MemberId, Revision};
-use crate::etcd::pager::{BoundedRange, Landmarks};
-use crate::etcd::range::KeyRange;
-use crate::pipeline::freeze;
-use crate::pipeline::scope::Scope;
-use crate::text::{Message, message};
 
 const CONTACT_EVERY: Duration = Duration::from_millis(1_500);
 /// Such a database has about 10,000 keys at most.

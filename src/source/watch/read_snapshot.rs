@@ -2,12 +2,11 @@
 
 use std::fs::File;
 
+use etcd_syncer_base::text::{Message, ToMessage as _};
+use etcd_syncer_model::pipeline::resolve::AuthState;
+use etcd_syncer_model::snapshot::{self, Contents, DatabaseError, DbFile};
+use etcd_syncer_net::client::SnapshotError;
 use tokio::task::spawn_blocking;
-
-use crate::client::SnapshotError;
-use crate::pipeline::resolve::AuthState;
-use crate::snapshot::{self, Contents, DatabaseError, DbFile};
-use crate::text::{Message, ToMessage as _};
 
 /// Verifies the hash of a saved snapshot and reads its contents.
 pub(super) async fn contents_of(file: &File) -> Result<Contents, SnapshotError> {

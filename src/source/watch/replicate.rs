@@ -6,6 +6,15 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use etcd_syncer_base::etcd::ids::{RaftIndex, Revision};
+use etcd_syncer_base::exit::{Cause, Halt};
+use etcd_syncer_base::text::{Message, ToMessage, message};
+use etcd_syncer_model::ledger::checkpoint::{self, RecordedSource};
+use etcd_syncer_model::pipeline::resolve::Rules;
+use etcd_syncer_model::pipeline::{self, ApplyRules};
+use etcd_syncer_net::backoff::Backoff;
+use etcd_syncer_replica::standby::EtcdStandby;
+use etcd_syncer_replica::{FollowEnd, Input, Replica};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
@@ -13,17 +22,7 @@ use tokio_util::sync::CancellationToken;
 use super::mirror::index_lead;
 use super::session::WatchSession;
 use super::{CopyAttempt, Follower, IdleScope, Interruption, Mirror, Reader, UserPoller, target};
-use crate::etcd::backoff::Backoff;
-use crate::etcd::ids::{RaftIndex, Revision};
-use crate::exit::{Cause, Halt};
-use crate::ledger::checkpoint::{self, RecordedSource};
-use crate::pipeline::resolve::Rules;
-use crate::pipeline::{self, ApplyRules};
-use crate::replica::{FollowEnd, Input, Replica};
-use crate::source::Event;
-use crate::source::{NewHistory, Stop, snapshot_file};
-use crate::standby::EtcdStandby;
-use crate::text::{Message, ToMessage, message};
+use crate::{Event, NewHistory, Stop, snapshot_file};
 
 const FIRST_WAIT: Duration = Duration::from_millis(100);
 /// The longest pause between comparisons that follow each other closely.

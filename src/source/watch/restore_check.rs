@@ -12,14 +12,14 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use etcd_client::StatusResponse;
+use etcd_syncer_base::etcd::ids::Revision;
+use etcd_syncer_base::text::message;
+use etcd_syncer_model::ledger::checkpoint::Checkpoint;
+use etcd_syncer_net::client::Failure;
 
 use super::mirror::index_lead;
 use super::primary::{MemberHead, member_of};
 use super::{Interruption, WatchedPrimary};
-use crate::client::Failure;
-use crate::etcd::ids::Revision;
-use crate::ledger::checkpoint::Checkpoint;
-use crate::text::message;
 
 /// etcd 3.3 updates its index after its revision, so a single low index proves nothing.
 const SHORT_LOG_CONFIRMATIONS: u32 = 3;

@@ -4,11 +4,11 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+use etcd_syncer_config::WatchSettings;
 use tokio::sync::Notify;
 
 use super::primary::WatchedPrimary;
-use crate::config::WatchSettings;
-use crate::source::Context;
+use crate::Context;
 
 pub(super) struct WatchSession<'a> {
     pub(super) context: &'a Context,

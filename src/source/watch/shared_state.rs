@@ -3,10 +3,9 @@
 
 use std::collections::VecDeque;
 
+use etcd_syncer_base::etcd::ids::{RaftIndex, Revision};
+use etcd_syncer_base::text::Message;
 use tokio::time::Instant;
-
-use crate::etcd::ids::{RaftIndex, Revision};
-use crate::text::Message;
 
 /// The outcome of the latest poll.
 #[derive(Clone, Debug, Default)]

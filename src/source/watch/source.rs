@@ -5,28 +5,27 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use etcd_syncer_base::text::ToMessage as _;
+use etcd_syncer_config::{ClusterConfig, WatchSettings};
+use etcd_syncer_model::ledger::checkpoint::RecordedSource;
+use etcd_syncer_model::pipeline::resolve::Rules;
+use etcd_syncer_net::backoff::Backoff;
+use etcd_syncer_replica::Replica;
+use etcd_syncer_replica::standby::EtcdStandby;
 use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::discover_urls::follow_members;
 use super::primary::WatchedPrimary;
 use super::session::WatchSession;
-use crate::config::{ClusterConfig, WatchSettings};
-use crate::etcd::backoff::Backoff;
-use crate::ledger::checkpoint::RecordedSource;
-use crate::pipeline::resolve::Rules;
-use crate::replica::Replica;
-use crate::source::Event;
-use crate::source::{Context, Primary, Session, Source, Stop};
-use crate::standby::EtcdStandby;
-use crate::text::ToMessage as _;
+use crate::{Context, Event, Primary, Session, Source, Stop};
 
 const FIRST_WAIT: Duration = Duration::from_millis(100);
 const LONGEST_WAIT: Duration = Duration::from_secs(3);
 /// An idle watch source reads from the primary every 1.5 s.
 const SILENCE_MAX: Duration = Duration::from_millis(2_500);
 
-pub(in crate::source) struct WatchSource {
+pub(crate) struct WatchSource {
     primary: ClusterConfig,
     settings: WatchSettings,
     is_namespace: AtomicBool,
@@ -34,11 +33,7 @@ pub(in crate::source) struct WatchSource {
 }
 
 impl WatchSource {
-    pub(in crate::source) fn new(
-        context: &Context,
-        primary: &ClusterConfig,
-        settings: WatchSettings,
-    ) -> Self {
+    pub(crate) fn new(context: &Context, primary: &ClusterConfig, settings: WatchSettings) -> Self {
         let member_poll = tokio::spawn(follow_members(
             primary.clone(),
             Arc::clone(&context.control),

@@ -3,13 +3,13 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
+use etcd_syncer_base::etcd::ids::Revision;
+use etcd_syncer_base::text::{Message, message};
+use etcd_syncer_status::{SourceRow, SourceView};
 use tokio::time::Instant;
 
 use super::session::WatchSession;
-use crate::etcd::ids::Revision;
-use crate::source::watch::{Interruption, NOT_SHARED, Poll, Progress};
-use crate::status::{SourceRow, SourceView};
-use crate::text::{Message, message};
+use crate::watch::{Interruption, NOT_SHARED, Poll, Progress};
 
 const CONTACT_EVERY: Duration = Duration::from_secs(1);
 const PUBLISH_EVERY: Duration = Duration::from_millis(50);

@@ -6,6 +6,10 @@ use std::convert::Infallible;
 use std::pin::pin;
 use std::time::Duration;
 
+use etcd_syncer_base::etcd::ids::Revision;
+use etcd_syncer_base::etcd::version::Version;
+use etcd_syncer_base::text::{Message, message};
+use etcd_syncer_net::client::{Failure, Watch, WatchMessage};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
@@ -13,10 +17,6 @@ use tokio_util::task::AbortOnDropHandle;
 use super::WatchedPrimary;
 use super::events::{Interruption, RevisionEvents, RevisionSequence};
 use super::primary::OpenedWatch;
-use crate::client::{Failure, Watch, WatchMessage};
-use crate::etcd::ids::Revision;
-use crate::etcd::version::Version;
-use crate::text::{Message, message};
 
 const HEAD_READ_INTERVAL: Duration = Duration::from_secs(1);
 /// A watch that is behind and delivers nothing for this many reads is abandoned.

@@ -5,27 +5,28 @@
 
 use std::path::Path;
 
+use etcd_syncer_base::etcd::ids::{MemberId, Revision};
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::plural::pluralize;
+use etcd_syncer_base::text::{Message, message};
+use etcd_syncer_config::ClusterConfig;
+use etcd_syncer_model::ledger::checkpoint::Checkpoint;
+use etcd_syncer_model::pipeline::resolve::{AuthState, Change, PrimaryState, Rules};
+use etcd_syncer_model::pipeline::scope::Scope;
+use etcd_syncer_net::client::log_if_slow;
+use etcd_syncer_replica::standby::{EtcdStandby, Failure};
+use etcd_syncer_replica::{RecordedState, Replica};
+
 use super::full_copy::target;
 use super::leases::{self, UNKNOWN_TTL};
 use super::mirror::{next_update, split_change};
 use super::primary::WatchedPrimary;
 use super::replicate::adopt_checkpoint;
 use super::users::{UserPoller, users_change};
-use crate::client::log_if_slow;
-use crate::config::ClusterConfig;
-use crate::etcd::ids::{MemberId, Revision};
-use crate::etcd::plural::pluralize;
-use crate::exit::{Cause, Fatal};
-use crate::ledger::checkpoint::Checkpoint;
-use crate::pipeline::resolve::{AuthState, Change, PrimaryState, Rules};
-use crate::pipeline::scope::Scope;
-use crate::replica::{RecordedState, Replica};
-use crate::standby::{EtcdStandby, Failure};
-use crate::text::{Message, message};
 
 /// The final poll of a watched primary. The keys are counted and the users are read before the
 /// freeze, so that clients do not have to wait for that.
-pub(crate) struct LastPoll {
+pub struct LastPoll {
     primary: WatchedPrimary,
     users: UserPoller,
     auth: AuthState,
@@ -34,10 +35,7 @@ pub(crate) struct LastPoll {
 }
 
 impl LastPoll {
-    pub(crate) async fn prepare(
-        client: &ClusterConfig,
-        recorded: &RecordedState,
-    ) -> Result<Self, Fatal> {
+    pub async fn prepare(client: &ClusterConfig, recorded: &RecordedState) -> Result<Self, Fatal> {
         let primary = WatchedPrimary::discover(client, &Scope::all()).await?;
         primary.landmarks.send_replace(recorded.landmarks.clone());
         let count_check = check_count(&primary, &recorded.checkpoint, &recorded.state);
@@ -57,7 +55,7 @@ impl LastPoll {
 
     /// Records the leases, the users and the freeze in a stream that has reached the primary's last
     /// revision. Returns the description of this step.
-    pub(crate) async fn finish(
+    pub async fn finish(
         mut self,
         replica: &mut Replica<EtcdStandby>,
         frozen: MemberId,
@@ -167,7 +165,7 @@ async fn check_count(
 
 /// Installs the snapshot of a surviving member. A watch source needs no term, so this also works
 /// for etcd 3.4.
-pub(crate) async fn install_saved(
+pub async fn install_saved(
     mut replica: Replica<EtcdStandby>,
     snapshot: &Path,
 ) -> Result<(), Fatal> {
@@ -181,13 +179,13 @@ pub(crate) async fn install_saved(
 }
 
 /// The step that reports leases whose TTL the watch may not have read before the primary was lost.
-pub(crate) fn unknown_ttls(replica: &Replica<EtcdStandby>) -> Option<String> {
+pub fn unknown_ttls(replica: &Replica<EtcdStandby>) -> Option<String> {
     let count = replica
         .state()
         .leases()
         .filter(|(_, lease)| lease.ttl() == UNKNOWN_TTL)
         .count();
-    (count > 0 && replica.checkpoint().is_from_watch()).then(|| {
+    (count > 0 && replica.checkpoint().source.is_watch()).then(|| {
         format!(
             "a TTL of {UNKNOWN_TTL} s is assumed for up to {} whose TTL is unknown",
             pluralize(count, "lease")

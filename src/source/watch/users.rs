@@ -7,18 +7,18 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use etcd_syncer_archive::check_space;
+use etcd_syncer_base::text::{Message, ToMessage as _, message};
+use etcd_syncer_model::pipeline::plan::auth::Store;
+use etcd_syncer_model::pipeline::resolve::{
+    AuthChange, AuthState, Change, Login, Password, PrimaryState, Role, User,
+};
+use etcd_syncer_net::client::{Cluster, Failure};
+use etcd_syncer_replica::standby::{Auth as _, EtcdStandby, read_users};
 use tokio::time::Instant;
 
 use super::WatchedPrimary;
 use super::read_snapshot::users_of;
-use crate::archive::check_space;
-use crate::client::{Cluster, Failure};
-use crate::pipeline::plan::auth::Store;
-use crate::pipeline::resolve::{
-    AuthChange, AuthState, Change, Login, Password, PrimaryState, Role, User,
-};
-use crate::standby::{Auth as _, EtcdStandby, read_users};
-use crate::text::{Message, ToMessage as _, message};
 
 #[must_use]
 pub fn not_root_warning() -> Message {

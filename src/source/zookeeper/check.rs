@@ -8,19 +8,17 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::ids::LeaseId;
+use etcd_syncer_base::etcd::pager::Landmarks;
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_model::pipeline::scope::Scope;
+use etcd_syncer_net::client::{Cluster, Failure};
+use etcd_syncer_net::zookeeper::codec::{Read, ReadOutcome};
+use etcd_syncer_net::zookeeper::{Disconnect, Ensemble, ZooKeeperSession, path};
+use etcd_syncer_replica::standby::shared::{Copies, Detail, KeyAndCopy, Ownership};
 use tokio::time::Instant;
 
 use super::read_queue::ReadQueue;
-use crate::client::{Cluster, Failure};
-use crate::etcd::ids::LeaseId;
-use crate::etcd::pager::Landmarks;
-use crate::exit::{Cause, Fatal};
-use crate::pipeline::scope::Scope;
-use crate::standby::shared::{Copies, Detail, KeyAndCopy, Ownership};
-use crate::text::message;
-use crate::zookeeper::codec::{Read, ReadOutcome};
-use crate::zookeeper::path;
-use crate::zookeeper::{Disconnect, Ensemble, ZooKeeperSession};
 
 const PAUSE: Duration = Duration::from_millis(200);
 
@@ -70,15 +68,6 @@ pub struct Comparison {
     pub nodes: usize,
     pub zxid: i64,
     pub findings: BTreeMap<Bytes, Finding>,
-}
-
-impl From<Disconnect> for Fatal {
-    fn from(reason: Disconnect) -> Self {
-        Self::new(
-            Cause::CannotTell,
-            message!["cannot read ZooKeeper: ", reason],
-        )
-    }
 }
 
 /// Compares the whole scope, and rereads each difference for up to `recheck_for`. Without a stream

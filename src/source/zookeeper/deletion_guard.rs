@@ -8,7 +8,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use crate::ledger::checkpoint::zookeeper::{Census, Hold};
+use etcd_syncer_model::ledger::checkpoint::zookeeper::{Census, Hold};
 
 const WINDOW: Duration = Duration::from_secs(60);
 /// Losing at most this many nodes never delays deletions.

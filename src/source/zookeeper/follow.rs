@@ -6,6 +6,17 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::range::KeyRange;
+use etcd_syncer_base::text::plural::pluralize;
+use etcd_syncer_base::text::{Message, ToMessage as _, message};
+use etcd_syncer_config::ZooKeeperSettings;
+use etcd_syncer_model::pipeline::resolve::Change;
+use etcd_syncer_net::backoff::Backoff;
+use etcd_syncer_net::client::Failure;
+use etcd_syncer_net::zookeeper::{Disconnect, ZooKeeperSession};
+use etcd_syncer_replica::standby::EtcdStandby;
+use etcd_syncer_replica::standby::shared::{Adoption, Copies, KeySample};
+use etcd_syncer_replica::{Replica, key_diff};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -13,17 +24,6 @@ use super::ZooKeeperView;
 use super::mirror::Mirror;
 use super::operator_requests::{PendingRequest, Request};
 use super::write::{SkippedKey, recover, stored_mark, write};
-use crate::client::Failure;
-use crate::config::ZooKeeperSettings;
-use crate::etcd::backoff::Backoff;
-use crate::etcd::plural::pluralize;
-use crate::etcd::range::KeyRange;
-use crate::pipeline::resolve::Change;
-use crate::replica::{self, Replica, key_diff};
-use crate::standby::EtcdStandby;
-use crate::standby::shared::{Adoption, Copies, KeySample};
-use crate::text::{Message, ToMessage as _, message};
-use crate::zookeeper::{Disconnect, ZooKeeperSession};
 
 /// The longest wait for an event: holds expire, and deleted keys are restored, without any event.
 const IDLE: Duration = Duration::from_millis(100);
@@ -40,7 +40,7 @@ enum Interruption {
     #[error(transparent)]
     ZooKeeper(#[from] Disconnect),
     #[error(transparent)]
-    Standby(#[from] replica::CommitError),
+    Standby(#[from] etcd_syncer_replica::CommitError),
 }
 
 /// Replicates until a write to the standby fails. The future may be dropped at any time, together
@@ -50,7 +50,7 @@ pub(super) async fn follow(
     settings: &ZooKeeperSettings,
     replica: &mut Replica<EtcdStandby>,
     show: &(dyn Fn(&ZooKeeperView) + Sync),
-) -> Result<Infallible, replica::CommitError> {
+) -> Result<Infallible, etcd_syncer_replica::CommitError> {
     recover(replica).await?;
     let scope = Arc::clone(&replica.options().scope);
     let mut mark = stored_mark(replica);
@@ -126,7 +126,7 @@ impl Follower<'_> {
         self.started_since_epoch + self.started.elapsed()
     }
 
-    async fn connect(&mut self) -> Result<ZooKeeperSession, replica::CommitError> {
+    async fn connect(&mut self) -> Result<ZooKeeperSession, etcd_syncer_replica::CommitError> {
         let ensemble = &self.settings.ensemble;
         let roots = &self.mirror.roots().to_vec();
         let began = Instant::now();
@@ -259,7 +259,7 @@ impl Follower<'_> {
 
     /// Periodic work on the standby that no event triggers: auditing keys, checking the fence, and
     /// serving operator requests.
-    async fn maintain_standby(&mut self) -> Result<(), replica::CommitError> {
+    async fn maintain_standby(&mut self) -> Result<(), etcd_syncer_replica::CommitError> {
         self.replica
             .audit_step(None, &CancellationToken::new())
             .await?;
@@ -275,7 +275,9 @@ impl Follower<'_> {
     }
 
     /// Serves one operator request. On an inner error the request stays pending.
-    async fn serve_request(&mut self) -> Result<Result<(), Failure>, replica::CommitError> {
+    async fn serve_request(
+        &mut self,
+    ) -> Result<Result<(), Failure>, etcd_syncer_replica::CommitError> {
         let options = self.replica.options().clone();
         let stream = &options.stream;
         let cluster = self.replica.standby().cluster();

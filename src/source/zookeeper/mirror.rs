@@ -20,18 +20,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::ids::{LeaseId, Revision};
+use etcd_syncer_model::ledger::checkpoint::zookeeper::{Census, Mark};
+use etcd_syncer_model::pipeline::resolve::{KeyMeta, PrimaryState, Row, Value};
+use etcd_syncer_model::pipeline::scope::Scope;
+use etcd_syncer_net::zookeeper::codec::{NodePart, Read, ReadOutcome, Znode};
+use etcd_syncer_net::zookeeper::{Watches, path};
 
 use super::deletion_guard::DeletionGuard;
 use super::read_queue::ReadQueue;
 use super::status::HeldDeletions;
 use super::tree_identity::TreeIdentity;
-use crate::etcd::ids::{LeaseId, Revision};
-use crate::ledger::checkpoint::zookeeper::{Census, Mark};
-use crate::pipeline::resolve::{KeyMeta, PrimaryState, Row, Value};
-use crate::pipeline::scope::Scope;
-use crate::zookeeper::Watches;
-use crate::zookeeper::codec::{NodePart, Read, ReadOutcome, Znode};
-use crate::zookeeper::path;
 
 /// The ledger's `version` field of a key stores the kind of the node.
 const PERSISTENT: i64 = 1;

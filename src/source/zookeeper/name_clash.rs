@@ -1,10 +1,10 @@
 //! Detects a ZooKeeper stream and an etcd stream that have the same name in one standby. IO.
 
-use crate::config::Config;
-use crate::exit::{Cause, Fatal};
-use crate::pipeline::scope::Mode;
-use crate::replica::find_checkpoint;
-use crate::text::message;
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::message;
+use etcd_syncer_config::Config;
+use etcd_syncer_model::pipeline::scope::Mode;
+use etcd_syncer_replica::find_checkpoint;
 
 /// Two such streams, typically with the default name, would wait for each other's lock like
 /// instances of one stream. Returns `None` if the standby does not respond: the claim rejects the

@@ -8,19 +8,18 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use etcd_client::{Compare, CompareOp, GetOptions, PutOptions, Txn, TxnOp};
+use etcd_syncer_base::etcd::ids::LeaseId;
+use etcd_syncer_base::etcd::pager::BoundedRange;
+use etcd_syncer_base::etcd::range::KeyRange;
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::{Message, message};
+use etcd_syncer_model::ledger::checkpoint::Checkpoint;
+use etcd_syncer_model::pipeline::reserved;
+use etcd_syncer_model::pipeline::scope::{Mode, Scope};
+use etcd_syncer_net::client::{Cluster, Failure, RetryTimer, over};
+use etcd_syncer_replica::standby::lock_lease_id;
+use etcd_syncer_replica::standby::shared::stream_names;
 use tokio_util::sync::CancellationToken;
-
-use crate::client::{Cluster, Failure, RetryTimer, over};
-use crate::etcd::ids::LeaseId;
-use crate::etcd::pager::BoundedRange;
-use crate::etcd::range::KeyRange;
-use crate::exit::{Cause, Fatal};
-use crate::ledger::checkpoint::Checkpoint;
-use crate::pipeline::reserved;
-use crate::pipeline::scope::{Mode, Scope};
-use crate::standby::lock_lease_id;
-use crate::standby::shared::stream_names;
-use crate::text::{Message, message};
 
 const TTL_SECONDS: i64 = 3;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -178,4 +177,24 @@ impl Request {
             .await
             .map(drop)
     }
+}
+
+/// The error for a standby that has no stream from ZooKeeper.
+#[must_use]
+pub fn no_stream() -> Fatal {
+    Fatal::new(
+        Cause::Failed,
+        message![
+            "the standby has no stream from ZooKeeper",
+            hint = "start one first"
+        ],
+    )
+}
+
+/// Asks the running instance for the stream's state.
+pub async fn describe(standby: &Cluster, stream: &str) -> Result<Message, Fatal> {
+    let state = Request::Describe
+        .send(standby, stream, &CancellationToken::new())
+        .await?;
+    Ok(message!["stream {stream:?}: ", state])
 }

@@ -4,8 +4,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-
-use crate::zookeeper::codec::{NodePart, Read, ReadOutcome};
+use etcd_syncer_net::zookeeper::codec::{NodePart, Read, ReadOutcome};
 
 /// The server builds replies in memory without any limit, and any node may have 1 MiB of data.
 const READS_MAX: usize = 32;

@@ -4,25 +4,24 @@ use std::convert::Infallible;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use etcd_syncer_base::exit::Halt;
+use etcd_syncer_base::text::{Message, message};
+use etcd_syncer_config::ZooKeeperSettings;
+use etcd_syncer_model::pipeline::resolve::Rules;
+use etcd_syncer_net::client::Cluster;
+use etcd_syncer_net::zookeeper::CLUSTER;
+use etcd_syncer_replica::Replica;
+use etcd_syncer_replica::standby::EtcdStandby;
+use etcd_syncer_replica::standby::shared::KeySample;
+use etcd_syncer_status::SourceView;
 use tokio_util::sync::CancellationToken;
 
 use super::follow::follow;
 use super::write::stored_mark;
 use super::{ZooKeeperView, check};
-use crate::client::Cluster;
-use crate::config::ZooKeeperSettings;
-use crate::exit::Halt;
-use crate::pipeline::resolve::Rules;
-use crate::replica::Replica;
-use crate::source::Event;
-use crate::source::{Context, Primary, Session, Source, Stop};
-use crate::standby::EtcdStandby;
-use crate::standby::shared::KeySample;
-use crate::status::SourceView;
-use crate::text::{Message, message};
-use crate::zookeeper::CLUSTER;
+use crate::{Context, Event, Primary, Session, Source, Stop};
 
-pub(in crate::source) struct ZooKeeperSource {
+pub(crate) struct ZooKeeperSource {
     settings: ZooKeeperSettings,
 }
 
@@ -32,7 +31,7 @@ struct ReplicationSession<'a> {
 }
 
 impl ZooKeeperSource {
-    pub(in crate::source) fn new(settings: &ZooKeeperSettings) -> Self {
+    pub(crate) fn new(settings: &ZooKeeperSettings) -> Self {
         Self {
             settings: settings.clone(),
         }

@@ -1,12 +1,11 @@
 //! The status that the ZooKeeper source publishes for the status page. Pure.
 
+use etcd_syncer_base::text::plural::pluralize;
+use etcd_syncer_base::text::{Command, Message, ToMessage, message};
+use etcd_syncer_model::ledger::checkpoint::zookeeper::Census;
+use etcd_syncer_net::zookeeper::Watches;
+use etcd_syncer_replica::standby::shared::KeySample;
 use tokio::time::Instant;
-
-use crate::etcd::plural::pluralize;
-use crate::ledger::checkpoint::zookeeper::Census;
-use crate::standby::shared::KeySample;
-use crate::text::{Command, Message, ToMessage, message};
-use crate::zookeeper::Watches;
 
 #[derive(Clone, Debug, Default)]
 pub struct ZooKeeperView {

@@ -1,10 +1,11 @@
 //! Converts the ZooKeeper source's status into the rows and figures of the status page. Pure.
 
+use etcd_syncer_base::text::message;
+use etcd_syncer_base::text::plural::pluralize;
+use etcd_syncer_net::zookeeper::Watches;
+use etcd_syncer_status::{SourceRow, SourceView};
+
 use super::status::ZooKeeperView;
-use crate::etcd::plural::pluralize;
-use crate::status::{SourceRow, SourceView};
-use crate::text::message;
-use crate::zookeeper::Watches;
 
 fn rows(view: &ZooKeeperView) -> Vec<SourceRow> {
     let mut rows = Vec::new();

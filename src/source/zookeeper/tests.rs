@@ -6,16 +6,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-
-use super::mirror::Mirror;
-use crate::etcd::range::KeyRange;
-use crate::ledger::checkpoint::zookeeper::Mark;
-use crate::pipeline::resolve::{
+use etcd_syncer_base::etcd::range::KeyRange;
+use etcd_syncer_model::ledger::checkpoint::zookeeper::Mark;
+use etcd_syncer_model::pipeline::resolve::{
     Change, DigestKey, Position, PrimaryState, ResolverSettings, Rules,
 };
-use crate::pipeline::scope::{Mode, Prefixes, Scope};
-use crate::zookeeper::Watches;
-use crate::zookeeper::codec::{NodePart, Read, ReadOutcome, Znode};
+use etcd_syncer_model::pipeline::scope::{Mode, Prefixes, Scope};
+use etcd_syncer_net::zookeeper::Watches;
+use etcd_syncer_net::zookeeper::codec::{NodePart, Read, ReadOutcome, Znode};
+
+use super::mirror::Mirror;
 
 const PATHS: [&str; 8] = [
     "/r/a", "/r/a/b", "/r/a/b/c", "/r/a/d", "/r/x", "/r/x/y", "/r/xx", "/rr",

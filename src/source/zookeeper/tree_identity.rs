@@ -10,10 +10,9 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-
-use crate::ledger::checkpoint::zookeeper::{Anchor, Mark};
-use crate::zookeeper::codec::Znode;
-use crate::zookeeper::path;
+use etcd_syncer_model::ledger::checkpoint::zookeeper::{Anchor, Mark};
+use etcd_syncer_net::zookeeper::codec::Znode;
+use etcd_syncer_net::zookeeper::path;
 
 /// Why the tree may not be the replicated one, so that a missing node proves nothing.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

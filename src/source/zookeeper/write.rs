@@ -1,16 +1,15 @@
 //! Writes the changes that the ZooKeeper mirror produces to the standby, through the replica. IO.
 
 use bytes::Bytes;
-
-use crate::client::Failure;
-use crate::etcd::fingerprint::Fingerprint;
-use crate::etcd::ids::{Revision, Term};
-use crate::ledger::checkpoint::RecordedSource;
-use crate::ledger::checkpoint::zookeeper::Mark;
-use crate::pipeline::plan::{Update, UpdateOrigin};
-use crate::pipeline::resolve::{Change, Position};
-use crate::replica::{self, Replica};
-use crate::standby::EtcdStandby;
+use etcd_syncer_base::etcd::fingerprint::Fingerprint;
+use etcd_syncer_base::etcd::ids::{Revision, Term};
+use etcd_syncer_model::ledger::checkpoint::RecordedSource;
+use etcd_syncer_model::ledger::checkpoint::zookeeper::Mark;
+use etcd_syncer_model::pipeline::plan::{Update, UpdateOrigin};
+use etcd_syncer_model::pipeline::resolve::{Change, Position};
+use etcd_syncer_net::client::Failure;
+use etcd_syncer_replica::Replica;
+use etcd_syncer_replica::standby::EtcdStandby;
 
 pub(super) fn stored_mark(replica: &Replica<EtcdStandby>) -> Mark {
     match &replica.checkpoint().source {
@@ -40,7 +39,7 @@ fn update(replica: &Replica<EtcdStandby>, origin: UpdateOrigin, change: Change) 
 /// Rebuilds a damaged or discarded ledger from the stream's copies of its keys.
 pub(super) async fn recover(
     replica: &mut Replica<EtcdStandby>,
-) -> Result<(), replica::CommitError> {
+) -> Result<(), etcd_syncer_replica::CommitError> {
     if !replica.checkpoint().is_by_content() {
         return Ok(());
     }
@@ -69,7 +68,7 @@ pub(super) async fn write(
     replica: &mut Replica<EtcdStandby>,
     change: Change,
     mark: Mark,
-) -> Result<Vec<SkippedKey>, replica::CommitError> {
+) -> Result<Vec<SkippedKey>, etcd_syncer_replica::CommitError> {
     let mut skipped = Vec::new();
     // Every session of every client advances the zxid, so a new zxid alone is not worth a write.
     let unchanged = Mark {
@@ -95,7 +94,7 @@ pub(super) async fn write(
         let origin = UpdateOrigin::Entry(Term(0), Fingerprint::of(&[]));
         let update = update(replica, origin, part.clone());
         match replica.apply_with_source(update, source).await {
-            Err(replica::CommitError::TooLarge(failure)) => {
+            Err(etcd_syncer_replica::CommitError::TooLarge(failure)) => {
                 match (part.split_off(), part.puts.keys().next()) {
                     (Some(second), _) => parts.extend([second, part]),
                     (None, Some(key)) => {
@@ -105,7 +104,9 @@ pub(super) async fn write(
                         });
                         parts.push(Change::default());
                     }
-                    (None, None) => return Err(replica::CommitError::TooLarge(failure)),
+                    (None, None) => {
+                        return Err(etcd_syncer_replica::CommitError::TooLarge(failure));
+                    }
                 }
             }
             written => written?,

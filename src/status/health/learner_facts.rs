@@ -3,14 +3,15 @@
 
 use std::time::Duration;
 
+use etcd_syncer_base::text::plural::pluralize;
+use etcd_syncer_base::text::{Command, Message, Side, message};
+use etcd_syncer_replica::RevisionVerifier;
+
 use super::source_facts::{LAG_MAX, SourceFacts, Wording};
-use crate::etcd::plural::pluralize;
-use crate::replica::RevisionVerifier;
-use crate::status::readings::Readings;
-use crate::status::snapshot::SnapshotPage;
-use crate::status::state::State;
-use crate::status::verdict::Finding;
-use crate::text::{Command, Message, Side, message};
+use crate::readings::Readings;
+use crate::snapshot::SnapshotPage;
+use crate::state::State;
+use crate::verdict::Finding;
 
 /// How long a successful revision comparison stays valid. There is a new one every second while the
 /// standby keeps up.

@@ -15,6 +15,8 @@ mod tests;
 use tokio::time::Instant;
 
 pub use self::learner_facts::COMMIT_INDEX_KNOWN_AFTER;
+use etcd_syncer_base::text::{Message, message};
+
 use self::rule::Replication;
 use self::source_facts::SourceFacts;
 use super::board::Board;
@@ -24,7 +26,6 @@ use super::readings::Readings;
 use super::role_verdict::finding_by_roles;
 use super::state::State;
 use super::verdict::{Facts, Finding};
-use crate::text::{Message, message};
 
 #[derive(Debug)]
 pub struct Health {

@@ -3,17 +3,18 @@
 
 use std::time::Duration;
 
+use etcd_syncer_base::text::plural::pluralize;
+use etcd_syncer_base::text::{Command, Message, message};
+use etcd_syncer_replica::{AuditResult, StrayStatus};
+
 use super::source_facts::{SourceFacts, Wording};
-use crate::etcd::plural::pluralize;
-use crate::replica::{AuditResult, StrayStatus};
-use crate::status::json_schema::LagPage;
-use crate::status::other_writers::why_shadowed;
-use crate::status::phase::Phase;
-use crate::status::promotion::{OldPrimaryState, PromotionPage};
-use crate::status::readings::Readings;
-use crate::status::state::State;
-use crate::status::verdict::Finding;
-use crate::text::{Command, Message, message};
+use crate::json_schema::LagPage;
+use crate::other_writers::why_shadowed;
+use crate::phase::Phase;
+use crate::promotion::{OldPrimaryState, PromotionPage};
+use crate::readings::Readings;
+use crate::state::State;
+use crate::verdict::Finding;
 
 /// The primary counts as lost after this long without contact. By default a leader sends a
 /// heartbeat every 100 ms, and a watch hears from the primary once a second.

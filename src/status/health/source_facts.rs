@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use crate::status::readings::Readings;
-use crate::status::state::State;
-use crate::status::verdict::Finding;
+use crate::readings::Readings;
+use crate::state::State;
+use crate::verdict::Finding;
 
 /// A standby that lags by more is not in sync: those writes exist only in the primary.
 pub(super) const LAG_MAX: Duration = Duration::from_secs(2);

@@ -2,16 +2,16 @@
 
 use std::time::Duration;
 
+use etcd_syncer_base::etcd::ids::{MemberId, RaftIndex, Revision};
+use etcd_syncer_base::exit::{Cause, Halt};
+use etcd_syncer_net::client::{Failure, StatusReading, StatusSample};
+use etcd_syncer_replica::install::{InstallCounts, Progress, Stage};
+use etcd_syncer_replica::{RevisionHistory, RevisionVerifier, StrayStatus};
 use tokio::time::Instant;
 
 use super::rule::{CONTACT_LOST_AFTER, lag_message};
 use super::*;
-use crate::client::{Failure, StatusReading, StatusSample};
-use crate::etcd::ids::{MemberId, RaftIndex, Revision};
-use crate::exit::{Cause, Halt};
-use crate::replica::install::{InstallCounts, Progress, Stage};
-use crate::replica::{RevisionHistory, RevisionVerifier, StrayStatus};
-use crate::status::{ArchiveSetup, Page, Phase, SourceView};
+use crate::{ArchiveSetup, Page, Phase, SourceView};
 
 /// A board that is streaming at index 12, revision 7.
 fn board(now: Instant) -> Board {

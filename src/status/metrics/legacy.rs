@@ -5,7 +5,7 @@ use super::row::Samples::{Computed, Path, Paths};
 use super::row::{Family, metric};
 
 /// When a metric is renamed, its former name is added here.
-pub(in crate::status) const ALL: &[Family] = &[
+pub(crate) const ALL: &[Family] = &[
     metric(
         "raft_index",
         "Older name of received_index, applied_index, durable_index and others, by stage.",
@@ -160,7 +160,7 @@ pub(in crate::status) const ALL: &[Family] = &[
 ];
 
 /// Pairs of a histogram's legacy name and the successor from which it is copied.
-pub(in crate::status) const HISTOGRAMS: &[(&str, &str)] = &[
+pub(crate) const HISTOGRAMS: &[(&str, &str)] = &[
     ("standby_txn_seconds", "batch_duration_seconds"),
     ("batch_ops", "batch_operations"),
 ];

@@ -134,7 +134,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::status::metrics::row::Samples;
+    use crate::metrics::row::Samples;
 
     const GUIDE: &str = include_str!("../../../docs/reference/metrics.md");
 
@@ -170,7 +170,7 @@ mod tests {
     #[test]
     fn the_guide_lists_nothing_else() {
         let registry = Registry::new();
-        crate::replica::Metrics::register(&registry).unwrap();
+        etcd_syncer_replica::Metrics::register(&registry).unwrap();
         let metrics = Metrics::register(registry).unwrap();
         let families = metrics
             .families
@@ -195,12 +195,12 @@ mod tests {
 
     /// A page with every optional section that a metric's path refers to.
     fn full_page() -> Page {
-        let mut json = json!(crate::status::compatibility_tests::page());
+        let mut json = json!(crate::compatibility_tests::page());
         json["check"] = json!({"keys": 9, "differed": 2, "left": 1, "seconds_ago": 1.0});
         json["revision"]["merged"] = json!([3, 5]);
         json["ordered_writes"] = json!({"fallback": "refused", "fallbacks": 2, "proposed": 7});
         json["archive"] = json!({"url": "", "has_standby": true, "summary": "", "spool_bytes": 0});
-        json["promotion"] = json!(crate::status::PromotionPage::default());
+        json["promotion"] = json!(crate::PromotionPage::default());
         serde_json::from_value(json).unwrap()
     }
 

@@ -2,10 +2,10 @@
 
 use super::row::Samples::{Computed, Path, Series};
 use super::row::{Family, metric, sample};
-use crate::status::json_schema::Page;
-use crate::status::promotion::PromotionPage;
-use crate::status::state::State;
-use crate::status::writability::Writability;
+use crate::json_schema::Page;
+use crate::promotion::PromotionPage;
+use crate::state::State;
+use crate::writability::Writability;
 
 pub(super) const FAMILIES: &[Family] = &[
     metric(

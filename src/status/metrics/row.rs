@@ -5,18 +5,18 @@
 
 use serde_json::Value;
 
-use crate::status::json_schema::Page;
+use crate::json_schema::Page;
 
 /// A metric. It is a counter if its name ends in `_total`, and a gauge otherwise.
 #[derive(Debug)]
-pub(in crate::status) struct Family {
+pub(crate) struct Family {
     /// Without the prefix `etcd_syncer_`.
-    pub(in crate::status) name: &'static str,
-    pub(in crate::status) help: &'static str,
-    pub(in crate::status) samples: Samples,
+    pub(crate) name: &'static str,
+    pub(crate) help: &'static str,
+    pub(crate) samples: Samples,
 }
 
-pub(in crate::status) struct Sample<'a> {
+pub(crate) struct Sample<'a> {
     /// The value of each of the family's labels.
     pub(super) labels: Vec<&'a str>,
     pub(super) value: f64,
@@ -27,7 +27,7 @@ pub(super) fn sample(labels: Vec<&str>, value: f64) -> Sample<'_> {
 }
 
 #[derive(Debug)]
-pub(in crate::status) enum Samples {
+pub(crate) enum Samples {
     Path(&'static str),
     /// A label, and a path for each of its values.
     Paths(&'static str, &'static [(&'static str, &'static str)]),
@@ -36,11 +36,7 @@ pub(in crate::status) enum Samples {
     Series(&'static [&'static str], fn(&Page) -> Vec<Sample<'_>>),
 }
 
-pub(in crate::status) const fn metric(
-    name: &'static str,
-    help: &'static str,
-    samples: Samples,
-) -> Family {
+pub(crate) const fn metric(name: &'static str, help: &'static str, samples: Samples) -> Family {
     Family {
         name,
         help,
@@ -49,11 +45,11 @@ pub(in crate::status) const fn metric(
 }
 
 impl Family {
-    pub(in crate::status) fn is_counter(&self) -> bool {
+    pub(crate) fn is_counter(&self) -> bool {
         self.name.ends_with("_total")
     }
 
-    pub(in crate::status) fn labels(&self) -> &[&'static str] {
+    pub(crate) fn labels(&self) -> &[&'static str] {
         match &self.samples {
             Samples::Path(_) | Samples::Computed(_) => &[],
             Samples::Paths(label, _) => std::slice::from_ref(label),
@@ -62,7 +58,7 @@ impl Family {
     }
 
     /// `json` is `page`, serialised.
-    pub(in crate::status) fn read<'a>(&self, page: &'a Page, json: &Value) -> Vec<Sample<'a>> {
+    pub(crate) fn read<'a>(&self, page: &'a Page, json: &Value) -> Vec<Sample<'a>> {
         match self.samples {
             Samples::Path(path) => vec![sample(Vec::new(), number(json, path))],
             Samples::Paths(_, paths) => paths

@@ -2,9 +2,9 @@
 
 use super::row::Samples::{Computed, Series};
 use super::row::{Family, metric, sample};
-use crate::status::json_schema::Page;
+use crate::json_schema::Page;
 
-pub(in crate::status) const SOURCE: &[Family] = &[
+pub(crate) const SOURCE: &[Family] = &[
     metric(
         "source_info",
         "The kind of source that the stream replicates from.",

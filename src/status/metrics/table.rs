@@ -3,13 +3,13 @@
 
 use super::row::Samples::{Computed, Path, Paths, Series};
 use super::row::{Family, metric, sample};
-use crate::status::failover_risks::CHECKS as RISKS;
-use crate::status::json_schema::Page;
-use crate::status::phase::PhaseName;
-use crate::status::state::State;
+use crate::failover_risks::CHECKS as RISKS;
+use crate::json_schema::Page;
+use crate::phase::PhaseName;
+use crate::state::State;
 
 /// Whether the standby is in sync, and its lag.
-pub(in crate::status) const SYNC: &[Family] = &[
+pub(crate) const SYNC: &[Family] = &[
     metric(
         "in_sync",
         "1 while the standby is verified to be in sync with the primary.",
@@ -100,7 +100,7 @@ pub(in crate::status) const SYNC: &[Family] = &[
     ),
 ];
 
-pub(in crate::status) const LOG: &[Family] = &[
+pub(crate) const LOG: &[Family] = &[
     metric(
         "primary_committed_index",
         "Highest index of the primary's log that is known to be committed.",
@@ -211,7 +211,7 @@ pub(in crate::status) const LOG: &[Family] = &[
     ),
 ];
 
-pub(in crate::status) const CLUSTERS: &[Family] = &[
+pub(crate) const CLUSTERS: &[Family] = &[
     metric(
         "primary_revision",
         "Revision of the primary at the durable index.",
@@ -326,7 +326,7 @@ pub(in crate::status) const CLUSTERS: &[Family] = &[
 ];
 
 /// Transfer and installation of the primary's latest snapshot. All 0 before the first snapshot.
-pub(in crate::status) const SNAPSHOT: &[Family] = &[
+pub(crate) const SNAPSHOT: &[Family] = &[
     metric(
         "snapshot_index",
         "Index of the latest snapshot of the primary.",
@@ -364,7 +364,7 @@ pub(in crate::status) const SNAPSHOT: &[Family] = &[
     ),
 ];
 
-pub(in crate::status) const CHECKS: &[Family] = &[
+pub(crate) const CHECKS: &[Family] = &[
     metric(
         "check_interval_seconds",
         "Interval between checks of all keys in the standby; 0 if disabled.",
@@ -418,7 +418,7 @@ pub(in crate::status) const CHECKS: &[Family] = &[
 ];
 
 /// Info metrics: the labels carry the information, and the value is always 1.
-pub(in crate::status) const INFO: &[Family] = &[
+pub(crate) const INFO: &[Family] = &[
     metric(
         "build_info",
         "Version of etcd-syncer.",
@@ -452,7 +452,7 @@ pub(in crate::status) const INFO: &[Family] = &[
 ];
 
 /// All metrics, under their headings in the guide.
-pub(in crate::status) const ALL: &[(&str, &[Family])] = &[
+pub(crate) const ALL: &[(&str, &[Family])] = &[
     ("Sync state and lag", SYNC),
     ("Data flow", LOG),
     ("Primary and standby", CLUSTERS),

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use etcd_syncer::archive::read::{ArchivedState, Reached, Reader};
-use etcd_syncer::archive::{Catalog, Range, Target, Timeline, Timestamp};
-use etcd_syncer::etcd::pb::storagepb::KeyValue;
-use etcd_syncer::exit::Fatal;
+use etcd_syncer_archive::read::{ArchivedState, Reached, Reader};
+use etcd_syncer_archive::{Catalog, Range, Target, Timeline};
+use etcd_syncer_base::etcd::pb::storagepb::KeyValue;
+use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_base::time::Timestamp;
 use object_store::memory::InMemory;
 
 use super::primary::State;

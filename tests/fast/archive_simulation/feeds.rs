@@ -5,12 +5,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd_syncer::archive::read::{
+use etcd_syncer_archive::read::{
     KeyChanges, Observer, Reader, Resumption, Selection, history, verify,
 };
-use etcd_syncer::archive::{Feed, Target, Timestamp};
-use etcd_syncer::etcd::ids::Revision;
-use etcd_syncer::exit::Fatal;
+use etcd_syncer_archive::{Feed, Target};
+use etcd_syncer_base::etcd::ids::Revision;
+use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_base::time::Timestamp;
 use fastrand::Rng;
 use itertools::Itertools as _;
 use object_store::memory::InMemory;

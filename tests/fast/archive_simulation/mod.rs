@@ -15,8 +15,8 @@ mod world;
 use std::ops::Range;
 use std::time::Duration;
 
-use etcd_syncer::archive::Target;
-use etcd_syncer::etcd::pb::etcdpb::{Compare, TxnRequest, compare};
+use etcd_syncer_archive::Target;
+use etcd_syncer_base::etcd::pb::etcdpb::{Compare, TxnRequest, compare};
 
 use primary::{Primary, ROLE_ADD, TXN};
 use store::Health;

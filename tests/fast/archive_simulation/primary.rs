@@ -6,14 +6,15 @@ use std::io::{self, Cursor, Write as _};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
-use etcd_syncer::archive::write::{Applied, SnapshotMember, Snapshots};
-use etcd_syncer::etcd::ids::{ClusterId, MemberId, RaftIndex, Revision, Term};
-use etcd_syncer::etcd::pb::etcdpb::{DeleteRangeRequest, PutRequest};
-use etcd_syncer::etcd::pb::storagepb::KeyValue;
-use etcd_syncer::exit::Fatal;
-use etcd_syncer::pipeline::CommittedEntry;
-use etcd_syncer::pipeline::entry::Committed;
-use etcd_syncer::snapshot::{self, bbolt::BboltWriter};
+use etcd_syncer_archive::write::{Applied, SnapshotMember, Snapshots};
+use etcd_syncer_base::etcd::ids::{ClusterId, MemberId, RaftIndex, Revision, Term};
+use etcd_syncer_base::etcd::pb::etcdpb::{DeleteRangeRequest, PutRequest};
+use etcd_syncer_base::etcd::pb::storagepb::KeyValue;
+use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_model::pipeline::CommittedEntry;
+use etcd_syncer_model::pipeline::entry::Committed;
+use etcd_syncer_model::snapshot;
+use etcd_syncer_model::snapshot::bbolt::BboltWriter;
 use itertools::Itertools as _;
 use prost::Message;
 

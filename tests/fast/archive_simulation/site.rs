@@ -4,14 +4,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
-use etcd_syncer::archive::write::{
+use etcd_syncer_archive::write::{
     self, ArchiveStatus, Archiver, LogSource, Recorder, Settings, Setup,
 };
-use etcd_syncer::archive::{Clock, Location, Store, Timeline, Timestamp};
-use etcd_syncer::etcd::ids::{MemberId, RaftIndex};
-use etcd_syncer::etcd::log_position::{LogPosition, MemberIds};
-use etcd_syncer::etcd::version::Version;
-use etcd_syncer::pipeline::VersionRange;
+use etcd_syncer_archive::{Location, Store, Timeline};
+use etcd_syncer_base::etcd::ids::{MemberId, RaftIndex};
+use etcd_syncer_base::etcd::log_position::{LogPosition, MemberIds};
+use etcd_syncer_base::etcd::version::Version;
+use etcd_syncer_base::time::{Clock, Timestamp};
+use etcd_syncer_model::pipeline::VersionRange;
 use object_store::ObjectStore;
 use tempfile::TempDir;
 use tokio::sync::watch;

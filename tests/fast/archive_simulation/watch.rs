@@ -4,14 +4,14 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd_syncer::archive::Head;
-use etcd_syncer::archive::write::{
+use etcd_syncer_archive::Head;
+use etcd_syncer_archive::write::{
     CurrentPrimary, Delivery, EventStream, OpenWatch, PolledUsers, Snapshots, UserPolls, WatchEnd,
     WatchPosition,
 };
-use etcd_syncer::etcd::ids::{ClusterId, Revision};
-use etcd_syncer::exit::Fatal;
-use etcd_syncer::pipeline::resolve::AuthState;
+use etcd_syncer_base::etcd::ids::{ClusterId, Revision};
+use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_model::pipeline::resolve::AuthState;
 use tokio::time::{Instant, sleep};
 
 use super::primary::Primary;

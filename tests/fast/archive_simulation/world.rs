@@ -4,8 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use etcd_syncer::archive::{Catalog, Timeline, Timestamp};
-use etcd_syncer::etcd::ids::{MemberId, RaftIndex};
+use etcd_syncer_archive::{Catalog, Timeline};
+use etcd_syncer_base::etcd::ids::{MemberId, RaftIndex};
+use etcd_syncer_base::time::Timestamp;
 use fastrand::Rng;
 use object_store::ObjectStoreExt as _;
 use object_store::memory::InMemory;

@@ -5,11 +5,11 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use etcd_syncer::etcd::ids::RaftIndex;
-use etcd_syncer::ledger::LedgerSizes;
-use etcd_syncer::ledger::checkpoint::{Checkpoint, Phase};
-use etcd_syncer::pipeline::reserved;
-use etcd_syncer::replica::{RevisionMode, resync};
+use etcd_syncer_base::etcd::ids::RaftIndex;
+use etcd_syncer_model::ledger::LedgerSizes;
+use etcd_syncer_model::ledger::checkpoint::{Checkpoint, Phase};
+use etcd_syncer_model::pipeline::reserved;
+use etcd_syncer_replica::{RevisionMode, resync};
 
 use super::connection::{Counted, EVENTS, Event, FaultyConnection};
 use super::instance::{self, Process, STREAM, Setup};

@@ -6,11 +6,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use etcd_syncer::etcd::ids::{LeaseId, MemberId};
-use etcd_syncer::etcd::pager::{BoundedRange, PageRequest};
-use etcd_syncer::pipeline::plan::auth::AuthCall;
-use etcd_syncer::pipeline::resolve::Permission;
-use etcd_syncer::standby::{
+use etcd_syncer_base::etcd::ids::{LeaseId, MemberId};
+use etcd_syncer_base::etcd::pager::{BoundedRange, PageRequest};
+use etcd_syncer_model::pipeline::plan::auth::AuthCall;
+use etcd_syncer_model::pipeline::resolve::Permission;
+use etcd_syncer_replica::standby::{
     Auth, ClusterHeader, Failure, GrantedLease, KeyRevisions, KeyValue, Leases, Standby,
     StoredValue, Transaction, TxnOutcome,
 };

@@ -4,10 +4,10 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use etcd_syncer::exit::{Cause, Fatal};
-use etcd_syncer::ledger::checkpoint::{Checkpoint, LedgerExtent, Phase};
-use etcd_syncer::pipeline::reserved;
-use etcd_syncer::replica::Replica;
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_model::ledger::checkpoint::{Checkpoint, LedgerExtent, Phase};
+use etcd_syncer_model::pipeline::reserved;
+use etcd_syncer_replica::Replica;
 use fastrand::Rng;
 
 use super::instance::{self, STREAM};

@@ -4,13 +4,13 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use etcd_syncer::command::switchover::{ClientImpact, open_standby};
-use etcd_syncer::etcd::ids::RaftIndex;
-use etcd_syncer::etcd::pb::etcdpb::InternalRaftRequest;
-use etcd_syncer::ledger::LedgerSizes;
-use etcd_syncer::ledger::checkpoint::Checkpoint;
-use etcd_syncer::pipeline::reserved;
-use etcd_syncer::replica::{RevisionMode, Signal};
+use etcd_syncer_base::etcd::ids::RaftIndex;
+use etcd_syncer_base::etcd::pb::etcdpb::InternalRaftRequest;
+use etcd_syncer_model::ledger::LedgerSizes;
+use etcd_syncer_model::ledger::checkpoint::Checkpoint;
+use etcd_syncer_model::pipeline::reserved;
+use etcd_syncer_moves::{ClientImpact, open_standby};
+use etcd_syncer_replica::{LeaseSignal, RevisionMode};
 
 use super::connection::{Counted, EVENTS, Event, FaultyConnection};
 use super::instance::{Process, STREAM, Setup};
@@ -212,7 +212,10 @@ async fn a_backlog_is_merged_only_if_it_takes_too_long_or_a_promotion_waits() {
             let mut connection = FaultyConnection::new(FakeStandby::new(), Counted::Writes, []);
             connection.delay = Duration::from_secs(1);
             if is_hurried {
-                Signal::Hurry.raise(&mut connection, STREAM).await.unwrap();
+                LeaseSignal::Hurry
+                    .raise(&mut connection, STREAM)
+                    .await
+                    .unwrap();
             }
             let limit = Duration::from_secs(limit);
             let mut process = Process::begin_merging(connection.clone(), setup(), limit).await;

@@ -4,21 +4,21 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd_syncer::etcd::ids::{ClusterId, MemberId, RaftIndex};
-use etcd_syncer::exit::Fatal;
-use etcd_syncer::ledger::LedgerSizes;
-use etcd_syncer::ledger::checkpoint::Checkpoint;
-use etcd_syncer::pipeline::plan::CompactionPolicy;
-use etcd_syncer::pipeline::plan::auth::StandbyLogin;
-use etcd_syncer::pipeline::resolve::{DigestKey, ResolverSettings, Rules, Version};
-use etcd_syncer::pipeline::scope::Scope;
-use etcd_syncer::pipeline::{ApplyRules, CommittedEntry, HistoryPolicy};
-use etcd_syncer::replica::install::SnapshotFile;
-use etcd_syncer::replica::{
+use etcd_syncer_base::etcd::ids::{ClusterId, MemberId, RaftIndex};
+use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_model::ledger::LedgerSizes;
+use etcd_syncer_model::ledger::checkpoint::Checkpoint;
+use etcd_syncer_model::pipeline::plan::CompactionPolicy;
+use etcd_syncer_model::pipeline::plan::auth::StandbyLogin;
+use etcd_syncer_model::pipeline::resolve::{DigestKey, ResolverSettings, Rules, Version};
+use etcd_syncer_model::pipeline::scope::Scope;
+use etcd_syncer_model::pipeline::{ApplyRules, CommittedEntry, HistoryPolicy};
+use etcd_syncer_replica::install::SnapshotFile;
+use etcd_syncer_replica::standby::{Auth, Leases, Standby};
+use etcd_syncer_replica::{
     Claimable, ClaimedPrimary, FILES_REPLAY_LIMIT, FollowEnd, Input, ReplayLimit, Replica,
     ReplicaControl, ReplicaOptions, ReplicaStatus, RevisionMode,
 };
-use etcd_syncer::standby::{Auth, Leases, Standby};
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 

@@ -3,10 +3,10 @@
 
 use std::path::Path;
 
-use etcd_syncer::etcd::ids::RaftIndex;
-use etcd_syncer::ledger::LedgerSizes;
-use etcd_syncer::pipeline::reserved;
-use etcd_syncer::replica::{LedgerCache, LedgerParts, RevisionMode, read_recorded_state};
+use etcd_syncer_base::etcd::ids::RaftIndex;
+use etcd_syncer_model::ledger::LedgerSizes;
+use etcd_syncer_model::pipeline::reserved;
+use etcd_syncer_replica::{LedgerCache, LedgerParts, RevisionMode, read_recorded_state};
 
 use super::connection::{Counted, Event, FaultyConnection};
 use super::instance::{Process, STREAM, Setup};

@@ -4,14 +4,13 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use etcd_syncer::etcd::ids::{MemberId, RaftIndex, Term};
-use etcd_syncer::etcd::range::KeyRange;
-use etcd_syncer::pipeline::CommittedEntry;
-use etcd_syncer::pipeline::entry;
-use etcd_syncer::pipeline::resolve::{
+use etcd_syncer_base::etcd::ids::{MemberId, RaftIndex, Term};
+use etcd_syncer_base::etcd::range::KeyRange;
+use etcd_syncer_model::pipeline::resolve::{
     DigestKey, Password, Position, PrimaryState, Resolution, Resolved, Value, Values,
 };
-use etcd_syncer::replica::install::SnapshotFile;
+use etcd_syncer_model::pipeline::{CommittedEntry, entry};
+use etcd_syncer_replica::install::SnapshotFile;
 use prost::Message;
 use raft::eraftpb::ConfState;
 

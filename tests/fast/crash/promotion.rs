@@ -4,16 +4,16 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use etcd_syncer::command::switchover::ClientImpact;
-use etcd_syncer::command::switchover::open_standby::{self, Opened, OutgoingPrimary};
-use etcd_syncer::command::switchover::step_timings::StepLog;
-use etcd_syncer::etcd::ids::LeaseId;
-use etcd_syncer::exit::{Cause, Fatal};
-use etcd_syncer::ledger::LedgerSizes;
-use etcd_syncer::ledger::checkpoint::{Phase, Promotion, PromotionStep, StreamRecord};
-use etcd_syncer::pipeline::reserved;
-use etcd_syncer::replica::{Promoting, RevisionMode, promoted_user, read_record};
-use etcd_syncer::standby::{Auth as _, Leases as _};
+use etcd_syncer_base::etcd::ids::LeaseId;
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_model::ledger::LedgerSizes;
+use etcd_syncer_model::ledger::checkpoint::{Phase, Promotion, PromotionStep, StreamRecord};
+use etcd_syncer_model::pipeline::reserved;
+use etcd_syncer_moves::ClientImpact;
+use etcd_syncer_moves::open_standby::{self, Opened, OutgoingPrimary};
+use etcd_syncer_moves::step_timings::StepLog;
+use etcd_syncer_replica::standby::{Auth as _, Leases as _};
+use etcd_syncer_replica::{Promoting, RevisionMode, promoted_user, read_record};
 
 use super::connection::{Counted, EVENTS, Event, FaultyConnection};
 use super::instance::{self, Process, STREAM, Setup};

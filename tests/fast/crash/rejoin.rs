@@ -2,14 +2,14 @@
 //! list a key that it does not contain, and the next attempt must reach the same final state.
 
 use bytes::Bytes;
-use etcd_syncer::etcd::ids::{LeaseId, RaftIndex, Revision, Term};
-use etcd_syncer::etcd::range::KeyRange;
-use etcd_syncer::exit::Fatal;
-use etcd_syncer::ledger::checkpoint::{Basis, Checkpoint, Phase};
-use etcd_syncer::pipeline::reserved;
-use etcd_syncer::pipeline::resolve::{Change, DigestKey, KeyMeta, Position, PrimaryState};
-use etcd_syncer::pipeline::scope::Prefixes;
-use etcd_syncer::replica::Rejoining;
+use etcd_syncer_base::etcd::ids::{LeaseId, RaftIndex, Revision, Term};
+use etcd_syncer_base::etcd::range::KeyRange;
+use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_model::ledger::checkpoint::{Basis, Checkpoint, Phase};
+use etcd_syncer_model::pipeline::reserved;
+use etcd_syncer_model::pipeline::resolve::{Change, DigestKey, KeyMeta, Position, PrimaryState};
+use etcd_syncer_model::pipeline::scope::Prefixes;
+use etcd_syncer_replica::Rejoining;
 
 use super::connection::{Counted, EVENTS, Event, FaultyConnection};
 use super::instance::{self, PRIMARY, STREAM};

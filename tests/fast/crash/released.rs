@@ -7,16 +7,16 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bytes::Bytes;
-use etcd_syncer::command::switchover::open_standby;
-use etcd_syncer::etcd::ids::{LeaseId, RaftIndex};
-use etcd_syncer::exit::Halt;
-use etcd_syncer::ledger::LedgerSizes;
-use etcd_syncer::ledger::checkpoint::{Checkpoint, Holder, PromotionStep};
-use etcd_syncer::pipeline::reserved;
-use etcd_syncer::pipeline::resolve::PrimaryState;
-use etcd_syncer::pipeline::scope::Prefixes;
-use etcd_syncer::replica::{LedgerParts, RevisionMode, read_recorded_state, resync};
-use etcd_syncer::source::files::offline::{MemberDir, Recovery};
+use etcd_syncer_base::etcd::ids::{LeaseId, RaftIndex};
+use etcd_syncer_base::exit::Halt;
+use etcd_syncer_model::ledger::LedgerSizes;
+use etcd_syncer_model::ledger::checkpoint::{Checkpoint, Holder, PromotionStep};
+use etcd_syncer_model::pipeline::reserved;
+use etcd_syncer_model::pipeline::resolve::PrimaryState;
+use etcd_syncer_model::pipeline::scope::Prefixes;
+use etcd_syncer_moves::open_standby;
+use etcd_syncer_replica::{LedgerParts, RevisionMode, read_recorded_state, resync};
+use etcd_syncer_source::files::offline::{MemberDir, Recovery};
 use tokio::time::sleep;
 
 use super::connection::{Counted, FaultyConnection};

@@ -6,13 +6,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use etcd_syncer::etcd::ids::LeaseId;
-use etcd_syncer::ledger::LedgerSizes;
-use etcd_syncer::ledger::checkpoint::{Checkpoint, Phase};
-use etcd_syncer::pipeline::CommittedEntry;
-use etcd_syncer::pipeline::reserved;
-use etcd_syncer::pipeline::resolve::{AuthState, Login, PrimaryState};
-use etcd_syncer::replica::{RevisionMode, resync};
+use etcd_syncer_base::etcd::ids::LeaseId;
+use etcd_syncer_model::ledger::LedgerSizes;
+use etcd_syncer_model::ledger::checkpoint::{Checkpoint, Phase};
+use etcd_syncer_model::pipeline::resolve::{AuthState, Login, PrimaryState};
+use etcd_syncer_model::pipeline::{CommittedEntry, reserved};
+use etcd_syncer_replica::{RevisionMode, resync};
 
 use super::connection::{Counted, EVENTS, Event, FaultyConnection};
 use super::instance::{self, MEMBER, PRIMARY, Process, STREAM, Setup};
@@ -97,7 +96,7 @@ fn many(from: usize) -> Vec<String> {
         .collect()
 }
 
-fn put_many(from: usize) -> etcd_syncer::etcd::pb::etcdpb::InternalRaftRequest {
+fn put_many(from: usize) -> etcd_syncer_base::etcd::pb::etcdpb::InternalRaftRequest {
     let names = many(from);
     put_all(names.iter().map(String::as_str), "m", 4)
 }
@@ -417,7 +416,7 @@ fn assert_same(loaded: &PrimaryState, primary: &Primary, run: &str) {
     for ((key, found), (expected_key, expected)) in loaded.keys().zip(state.keys()) {
         assert_eq!(key, expected_key, "{run}");
         let value = &after.content[key];
-        let expected = etcd_syncer::pipeline::resolve::KeyMeta {
+        let expected = etcd_syncer_model::pipeline::resolve::KeyMeta {
             digest: loaded.digest_key().digest(value),
             ..*expected
         };

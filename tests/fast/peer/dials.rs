@@ -3,14 +3,15 @@
 
 use std::time::{Duration, Instant};
 
-use etcd_syncer::etcd::ids::{ClusterId, MemberId};
-use etcd_syncer::peer::codec::encode_message;
-use etcd_syncer::peer::member_lookup::{Enrollment, JoinError, Lookup, find_self};
-use etcd_syncer::peer::member_queries::FetchError;
-use etcd_syncer::peer::message_kind::MessageKind;
-use etcd_syncer::peer::stats::Channel;
-use etcd_syncer::peer::{Inbound, Refused, TransportConfig};
-use etcd_syncer::tls::http_client::HttpError;
+use etcd_syncer_base::etcd::ids::{ClusterId, MemberId};
+use etcd_syncer_harness::PATIENCE;
+use etcd_syncer_net::peer::codec::encode_message;
+use etcd_syncer_net::peer::member_lookup::{Enrollment, JoinError, Lookup, find_self};
+use etcd_syncer_net::peer::member_queries::FetchError;
+use etcd_syncer_net::peer::message_kind::MessageKind;
+use etcd_syncer_net::peer::stats::Channel;
+use etcd_syncer_net::peer::{Inbound, Refused, TransportConfig};
+use etcd_syncer_net::tls::http_client::HttpError;
 use prost::Message as _;
 use tokio::time::timeout;
 
@@ -19,7 +20,6 @@ use crate::fast::peer::harness::{
     CLUSTER, IDENTITY, Learner, NEVER, VERSIONS, append, config, entry, eventually, outgoing, skip,
     without_timers,
 };
-use crate::harness::PATIENCE;
 
 fn refusal(status: u16, cluster: Option<ClusterId>, body: &str) -> Reply {
     let header = cluster.map(|id| format!("X-Etcd-Cluster-Id: {id}\r\n"));

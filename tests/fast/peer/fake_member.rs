@@ -4,8 +4,9 @@ use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 
-use etcd_syncer::etcd::ids::MemberId;
-use etcd_syncer::etcd::member::Member;
+use etcd_syncer_base::etcd::ids::MemberId;
+use etcd_syncer_base::etcd::member::Member;
+use etcd_syncer_harness::PATIENCE;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
@@ -14,7 +15,6 @@ use tokio::time::timeout;
 
 use crate::fast::peer::harness::{CLUSTER, US};
 use crate::fast::peer::raw_client::header;
-use crate::harness::PATIENCE;
 
 /// The scripted response for a path.
 #[derive(Clone, Debug)]

@@ -6,12 +6,12 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use etcd_syncer::etcd::ids::{RaftIndex, Term};
-use etcd_syncer::etcd::pb::raftpb::Message;
-use etcd_syncer::peer::codec::encode_message;
-use etcd_syncer::peer::message_kind::MessageKind;
-use etcd_syncer::peer::version::Version;
-use etcd_syncer::peer::{Inbound, Refused};
+use etcd_syncer_base::etcd::ids::{RaftIndex, Term};
+use etcd_syncer_base::etcd::pb::raftpb::Message;
+use etcd_syncer_net::peer::codec::encode_message;
+use etcd_syncer_net::peer::message_kind::MessageKind;
+use etcd_syncer_net::peer::version::Version;
+use etcd_syncer_net::peer::{Inbound, Refused};
 use prost::Message as _;
 use tokio::time::timeout;
 
@@ -460,12 +460,12 @@ async fn nothing_is_sent_before_joining_or_while_muted() {
     learner.transport.set_muted(false);
     assert_eq!(learner.transport.send(member.id, &response), Ok(()));
     let unknown = outgoing(
-        etcd_syncer::etcd::ids::MemberId(77),
+        etcd_syncer_base::etcd::ids::MemberId(77),
         MessageKind::HeartbeatResp,
         2,
         0,
     );
-    let to = etcd_syncer::etcd::ids::MemberId(77);
+    let to = etcd_syncer_base::etcd::ids::MemberId(77);
     assert_eq!(
         learner.transport.send(to, &unknown),
         Err(Refused::UnknownMember { to })

@@ -6,13 +6,16 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use etcd_syncer::etcd::ids::{ClusterId, MemberId, RaftIndex};
-use etcd_syncer::etcd::member::Member;
-use etcd_syncer::etcd::pb::raftpb::{ConfState, Entry, Message, Snapshot, SnapshotMetadata};
-use etcd_syncer::peer::message_kind::MessageKind;
-use etcd_syncer::peer::version::{ClusterVersion, Version, Versions};
-use etcd_syncer::peer::{Identity, Inbound, ReceivedSnapshot, Refused, Transport, TransportConfig};
-use etcd_syncer::tls::HttpServer;
+use etcd_syncer_base::etcd::ids::{ClusterId, MemberId, RaftIndex};
+use etcd_syncer_base::etcd::member::Member;
+use etcd_syncer_base::etcd::pb::raftpb::{ConfState, Entry, Message, Snapshot, SnapshotMetadata};
+use etcd_syncer_harness::PATIENCE;
+use etcd_syncer_net::peer::message_kind::MessageKind;
+use etcd_syncer_net::peer::version::{ClusterVersion, Version, Versions};
+use etcd_syncer_net::peer::{
+    Identity, Inbound, ReceivedSnapshot, Refused, Transport, TransportConfig,
+};
+use etcd_syncer_net::tls::HttpServer;
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
@@ -21,7 +24,6 @@ use tokio_util::sync::CancellationToken;
 
 use crate::fast::peer::fake_member::FakeMember;
 use crate::fast::peer::raw_client::{Dialled, RawResponse, Upload, call};
-use crate::harness::PATIENCE;
 
 pub(crate) const CLUSTER: ClusterId = ClusterId(0x1db5_8371_7a90_2f9c);
 pub(crate) const US: MemberId = MemberId(0x0535_bc51_9408_92e3);

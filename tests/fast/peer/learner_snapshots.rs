@@ -3,12 +3,13 @@
 
 use std::time::Duration;
 
-use etcd_syncer::etcd::ids::{RaftIndex, Term};
-use etcd_syncer::etcd::log_position::{LogPosition, MemberIds};
-use etcd_syncer::etcd::pb::raftpb::{ConfState, Message};
-use etcd_syncer::peer::Refused;
-use etcd_syncer::peer::message_kind::MessageKind;
-use etcd_syncer::source::raft::learner::{Delivery, LearnerEnd, LearnerError, conf_state_to_raft};
+use etcd_syncer_base::etcd::ids::{RaftIndex, Term};
+use etcd_syncer_base::etcd::log_position::{LogPosition, MemberIds};
+use etcd_syncer_base::etcd::pb::raftpb::{ConfState, Message};
+use etcd_syncer_harness::PATIENCE;
+use etcd_syncer_net::peer::Refused;
+use etcd_syncer_net::peer::message_kind::MessageKind;
+use etcd_syncer_source::raft::learner::{Delivery, LearnerEnd, LearnerError, conf_state_to_raft};
 use prost::Message as _;
 use tokio::time::timeout;
 
@@ -19,7 +20,6 @@ use crate::fast::peer::harness::{
 use crate::fast::peer::learner_task::{Delivered, LearnerTask};
 use crate::fast::peer::raw_client::{Dialled, Upload};
 use crate::fast::peer::snapshots::{A_WHILE, database};
-use crate::harness::PATIENCE;
 
 impl LearnerTask {
     /// Waits for the task to exit.
@@ -117,7 +117,7 @@ impl Setup {
 
     async fn send(&self, message: &Message) -> Upload {
         let mut upload = self.learner.upload_by(&self.leader).await;
-        let envelope = etcd_syncer::peer::codec::encode_message(message);
+        let envelope = etcd_syncer_net::peer::codec::encode_message(message);
         assert!(upload.chunk(&envelope).await);
         assert!(upload.chunk(&database(10_000)).await);
         upload.end().await;
@@ -217,10 +217,9 @@ async fn stuck_standby_aborts_the_request_and_stops_responses() {
     setup.post(&beat).await;
     let reply = setup.recv().await;
     assert_eq!(reply.r#type, MessageKind::HeartbeatResp.number());
-    setup
-        .running
-        .standby_error
-        .send_replace(Some(etcd_syncer::text::Message::plain("no space").into()));
+    setup.running.standby_error.send_replace(Some(
+        etcd_syncer_base::text::Message::plain("no space").into(),
+    ));
     setup.post(&beat).await;
     let upload = setup.send(&snapshot_message(leader, 4, 400)).await;
     let snapshot = setup.running.snapshot().await;
@@ -255,7 +254,7 @@ async fn installed_snapshot_is_acked_when_the_leader_sends_another() {
     assert_eq!(reply.r#type, MessageKind::HeartbeatResp.number());
 
     let mut upload = setup.learner.upload_by(&setup.leader).await;
-    let envelope = etcd_syncer::peer::codec::encode_message(&snapshot_message(leader, 4, 420));
+    let envelope = etcd_syncer_net::peer::codec::encode_message(&snapshot_message(leader, 4, 420));
     assert!(upload.chunk(&envelope).await);
     assert_eq!(setup.recv().await, setup.ack(4, 400));
     assert!(upload.response().await.is_none());
@@ -331,7 +330,7 @@ async fn waiting_learner_rejects_a_snapshot_that_does_not_list_it() {
         .unwrap();
     metadata.conf_state.as_mut().unwrap().learners.clear();
     let mut upload = learner.upload_by(&leader).await;
-    let envelope = etcd_syncer::peer::codec::encode_message(&message);
+    let envelope = etcd_syncer_net::peer::codec::encode_message(&message);
     assert!(upload.chunk(&[&envelope, &b"database"[..]].concat()).await);
     upload.end().await;
     let end = running.end().await;

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use etcd_syncer::etcd::ids::{MemberId, RaftIndex};
-use etcd_syncer::etcd::log_position::LogPosition;
-use etcd_syncer::peer::snapshot::SpoolFile;
-use etcd_syncer::peer::{Inbound, Transport};
-use etcd_syncer::source::raft::learner::{Channels, Delivery, Installed, Learner, LearnerEnd};
-use etcd_syncer::status::LearnerStatus;
+use etcd_syncer_base::etcd::ids::{MemberId, RaftIndex};
+use etcd_syncer_base::etcd::log_position::LogPosition;
+use etcd_syncer_net::peer::snapshot::SpoolFile;
+use etcd_syncer_net::peer::{Inbound, Transport};
+use etcd_syncer_source::raft::learner::{Channels, Delivery, Installed, Learner, LearnerEnd};
+use etcd_syncer_status::LearnerStatus;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -16,7 +16,7 @@ pub(crate) struct LearnerTask {
     pub(crate) end: JoinHandle<LearnerEnd>,
     pub(crate) deliveries: mpsc::UnboundedReceiver<Delivery>,
     pub(crate) durable: watch::Sender<RaftIndex>,
-    pub(crate) standby_error: watch::Sender<Option<etcd_syncer::replica::WriteFailure>>,
+    pub(crate) standby_error: watch::Sender<Option<etcd_syncer_replica::WriteFailure>>,
     pub(crate) view: watch::Receiver<LearnerStatus>,
     pub(crate) stop: CancellationToken,
 }

@@ -4,9 +4,10 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use etcd_syncer::peer::TransportConfig;
-use etcd_syncer::peer::codec::encode_message;
-use etcd_syncer::peer::stats::Channel;
+use etcd_syncer_harness::PATIENCE;
+use etcd_syncer_net::peer::TransportConfig;
+use etcd_syncer_net::peer::codec::encode_message;
+use etcd_syncer_net::peer::stats::Channel;
 use prost::Message as _;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -18,7 +19,6 @@ use crate::fast::peer::harness::{
     raft_headers, snapshot_message,
 };
 use crate::fast::peer::raw_client::{get, request};
-use crate::harness::PATIENCE;
 
 /// The allowed growth of resident memory, in bytes. Generous, because other tests may share the
 /// process.
@@ -65,11 +65,11 @@ async fn poke(address: SocketAddr, bytes: &[u8]) -> Option<u16> {
 }
 
 fn valid_requests() -> Vec<Vec<u8>> {
-    let headers = raft_headers(etcd_syncer::etcd::ids::MemberId(7));
+    let headers = raft_headers(etcd_syncer_base::etcd::ids::MemberId(7));
     let headers = borrowed(&headers);
-    let mut message = append(etcd_syncer::etcd::ids::MemberId(7), 2, 10);
+    let mut message = append(etcd_syncer_base::etcd::ids::MemberId(7), 2, 10);
     message.entries = vec![entry(2, 11, b"data"); 3];
-    let member = etcd_syncer::etcd::ids::MemberId(7);
+    let member = etcd_syncer_base::etcd::ids::MemberId(7);
     let envelope = encode_message(&snapshot_message(member, 2, 10));
     let snapshot = [&envelope[..], &[0xda; 5000]].concat();
     let mut chunked = request("POST", "/raft", &headers, b"");
@@ -209,7 +209,7 @@ async fn member_that_stops_reading_is_disconnected() {
     beat.commit = 10;
     member.write("message", &encode_message(&beat)).await;
     learner.recv_message().await;
-    let kind = etcd_syncer::peer::message_kind::MessageKind::HeartbeatResp;
+    let kind = etcd_syncer_net::peer::message_kind::MessageKind::HeartbeatResp;
     let mut response = crate::fast::peer::harness::outgoing(member.id, kind, 2, 0);
     response.context = beat.context;
     let started = Instant::now();
@@ -264,7 +264,7 @@ async fn corrupt_streams_from_a_member_do_no_harm() {
             let received = timeout(PATIENCE, learner.inbox.recv())
                 .await
                 .expect("the other member's message arrives");
-            let Some(etcd_syncer::peer::Inbound::Message(message)) = received else {
+            let Some(etcd_syncer_net::peer::Inbound::Message(message)) = received else {
                 continue;
             };
             if message.from == other.id.0 {

@@ -2,9 +2,10 @@
 
 use std::time::{Duration, SystemTime};
 
-use etcd_syncer::peer::codec::encode_message;
-use etcd_syncer::peer::message_kind::MessageKind;
-use etcd_syncer::peer::{Inbound, TransportConfig};
+use etcd_syncer_harness::PATIENCE;
+use etcd_syncer_net::peer::codec::encode_message;
+use etcd_syncer_net::peer::message_kind::MessageKind;
+use etcd_syncer_net::peer::{Inbound, TransportConfig};
 use prost::Message as _;
 use tokio::time::timeout;
 
@@ -14,7 +15,6 @@ use crate::fast::peer::harness::{
     raft_headers, without_timers,
 };
 use crate::fast::peer::raw_client::{Upload, call, exchange, get, header, parse, request};
-use crate::harness::PATIENCE;
 
 #[tokio::test]
 async fn stream_starts_immediately_and_sends_link_heartbeats() {

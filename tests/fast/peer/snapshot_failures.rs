@@ -4,10 +4,11 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use etcd_syncer::etcd::pb::raftpb::Message;
-use etcd_syncer::peer::codec::encode_message;
-use etcd_syncer::peer::snapshot::TransferPhase;
-use etcd_syncer::peer::{Inbound, TransportConfig};
+use etcd_syncer_base::etcd::pb::raftpb::Message;
+use etcd_syncer_harness::PATIENCE;
+use etcd_syncer_net::peer::codec::encode_message;
+use etcd_syncer_net::peer::snapshot::TransferPhase;
+use etcd_syncer_net::peer::{Inbound, TransportConfig};
 use prost::Message as _;
 
 use crate::fast::peer::fake_member::FakeMember;
@@ -16,7 +17,6 @@ use crate::fast::peer::harness::{
 };
 use crate::fast::peer::raw_client::{RawResponse, Upload, call, exchange, parse, request};
 use crate::fast::peer::snapshots::{begin, body, database, patient};
-use crate::harness::PATIENCE;
 
 type Posted = (Option<RawResponse>, Duration);
 
@@ -149,7 +149,7 @@ async fn without_a_spool_every_snapshot_fails() {
     let leader = FakeMember::start(7).await;
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
-    let (transport, mut inbox) = etcd_syncer::peer::Transport::new(config());
+    let (transport, mut inbox) = etcd_syncer_net::peer::Transport::new(config());
     let ended = tokio_util::sync::CancellationToken::new();
     let run = {
         let transport = transport.clone();
@@ -281,7 +281,9 @@ fn bad_envelopes(leader: &FakeMember) -> Vec<(&'static str, Vec<u8>)> {
         change(&mut message);
         encode_message(&message).to_vec()
     };
-    fn metadata(message: &mut Message) -> &mut etcd_syncer::etcd::pb::raftpb::SnapshotMetadata {
+    fn metadata(
+        message: &mut Message,
+    ) -> &mut etcd_syncer_base::etcd::pb::raftpb::SnapshotMetadata {
         let snapshot = message.snapshot.as_mut().unwrap();
         snapshot.metadata.as_mut().unwrap()
     }

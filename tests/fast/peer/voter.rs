@@ -1,7 +1,7 @@
 //! Tests of the transport without a learner: before it has joined, and when it counts as a voter.
 
-use etcd_syncer::etcd::pb::raftpb::Message;
-use etcd_syncer::peer::message_kind::MessageKind;
+use etcd_syncer_base::etcd::pb::raftpb::Message;
+use etcd_syncer_net::peer::message_kind::MessageKind;
 use prost::Message as _;
 
 use crate::fast::peer::fake_member::FakeMember;

@@ -1,10 +1,10 @@
 //! The invariants that the simulation checks for every seed.
 
 use anyhow::{Context, Result, ensure};
-use etcd_syncer::etcd::pb::raftpb::Message;
-use etcd_syncer::ledger::checkpoint::Checkpoint;
-use etcd_syncer::pipeline::resolve::PrimaryState;
-use etcd_syncer::pipeline::{CommittedEntry, reserved};
+use etcd_syncer_base::etcd::pb::raftpb::Message;
+use etcd_syncer_model::ledger::checkpoint::Checkpoint;
+use etcd_syncer_model::pipeline::resolve::PrimaryState;
+use etcd_syncer_model::pipeline::{CommittedEntry, reserved};
 
 use crate::fast::crash::connection::{Counted, FaultyConnection};
 use crate::fast::crash::instance::claim_standby;

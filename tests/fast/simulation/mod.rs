@@ -10,12 +10,12 @@ mod voters;
 
 use std::time::Duration;
 
-use etcd_syncer::etcd::log_position::{LogPosition, MemberIds};
-use etcd_syncer::etcd::pb::etcdpb::InternalRaftRequest;
-use etcd_syncer::ledger::LedgerSizes;
-use etcd_syncer::pipeline::{ApplyRules, CommittedEntry, reserved};
-use etcd_syncer::replica::{Input, RevisionMode};
-use etcd_syncer::source::raft::learner::{RaftNode, ReceiveBuffer};
+use etcd_syncer_base::etcd::log_position::{LogPosition, MemberIds};
+use etcd_syncer_base::etcd::pb::etcdpb::InternalRaftRequest;
+use etcd_syncer_model::ledger::LedgerSizes;
+use etcd_syncer_model::pipeline::{ApplyRules, CommittedEntry, reserved};
+use etcd_syncer_replica::{Input, RevisionMode};
+use etcd_syncer_source::raft::learner::{RaftNode, ReceiveBuffer};
 use fastrand::Rng;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep};

@@ -3,10 +3,10 @@
 
 use std::collections::BTreeSet;
 
-use etcd_syncer::etcd::ids::{RaftIndex, Term};
-use etcd_syncer::etcd::pb::raftpb;
-use etcd_syncer::pipeline::CommittedEntry;
-use etcd_syncer::pipeline::entry::Committed;
+use etcd_syncer_base::etcd::ids::{RaftIndex, Term};
+use etcd_syncer_base::etcd::pb::raftpb;
+use etcd_syncer_model::pipeline::CommittedEntry;
+use etcd_syncer_model::pipeline::entry::Committed;
 use fastrand::Rng;
 use protobuf::ProtobufEnum as _;
 use raft::eraftpb::{ConfState, Entry, Message, MessageType};

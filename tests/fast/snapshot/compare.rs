@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use etcd_syncer::snapshot::bbolt::{BboltError, Database, Order};
-use etcd_syncer::snapshot::{Contents, value};
+use etcd_syncer_model::snapshot::bbolt::{BboltError, Database, Order};
+use etcd_syncer_model::snapshot::{Contents, value};
 
 use super::judge::{Keyspace, ReferenceReader};
 

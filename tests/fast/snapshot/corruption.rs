@@ -3,8 +3,8 @@
 
 use std::io;
 
-use etcd_syncer::snapshot::bbolt::{BboltError, Database, PageCorruption, PageSource};
-use etcd_syncer::snapshot::{DatabaseError, read};
+use etcd_syncer_model::snapshot::bbolt::{BboltError, Database, PageCorruption, PageSource};
+use etcd_syncer_model::snapshot::{DatabaseError, read};
 use fastrand::Rng;
 
 use super::build::{Bucket, Built, Meta, Page, Shape, build};

@@ -4,12 +4,12 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
+use etcd_syncer_harness::error_id;
 use fastrand::Rng;
 use serde_json::{Value, json};
 
 use super::build::{Bucket, Shape, build};
 use super::history::{History, bucket_key};
-use crate::harness::error_id;
 
 const HASH: &str = "$2a$10$hash-of-alice";
 const VALUE: &str = "value-of-a";
@@ -81,7 +81,7 @@ impl Scratch {
 }
 
 fn dump(what: &str, paths: &[&Path], options: &[&str]) -> (Option<i32>, String, String) {
-    let program = crate::harness::binary();
+    let program = etcd_syncer_harness::binary();
     let output = Command::new(program)
         .args(["dump", what])
         .args(paths)
@@ -305,7 +305,7 @@ fn closed_stdout_pipe_is_not_an_error() {
     let directory = Scratch::new();
     let history = History::random(&mut Rng::with_seed(3), 3000, 3000, 10);
     let path = directory.write("db", &history.buckets());
-    let mut child = Command::new(crate::harness::binary())
+    let mut child = Command::new(etcd_syncer_harness::binary())
         .args(["dump", "snapshot"])
         .arg(&path)
         .stdout(Stdio::piped())

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use etcd_syncer::snapshot::bbolt::PageCorruption;
-use etcd_syncer::snapshot::read;
+use etcd_syncer_model::snapshot::bbolt::PageCorruption;
+use etcd_syncer_model::snapshot::read;
 
 use super::compare::{assert_equal, elements};
 use super::corruption::page_flaw;

@@ -3,9 +3,9 @@
 use std::cell::Cell;
 use std::io;
 
-use etcd_syncer::pipeline::resolve::DigestKey;
-use etcd_syncer::snapshot::bbolt::PageSource;
-use etcd_syncer::snapshot::{Contents, ValueReader, digests, read};
+use etcd_syncer_model::pipeline::resolve::DigestKey;
+use etcd_syncer_model::snapshot::bbolt::PageSource;
+use etcd_syncer_model::snapshot::{Contents, ValueReader, digests, read};
 use fastrand::Rng;
 
 use super::build::{Shape, build};

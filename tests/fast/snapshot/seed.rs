@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::io::Cursor;
 
 use bytes::Bytes;
-use etcd_syncer::pipeline::reserved;
-use etcd_syncer::snapshot::{Contents, read, write_seed};
+use etcd_syncer_model::pipeline::reserved;
+use etcd_syncer_model::snapshot::{Contents, read, write_seed};
 use fastrand::Rng;
 use prost::Message as _;
 

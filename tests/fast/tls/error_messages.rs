@@ -1,9 +1,9 @@
 //! Tests of the exact error message that each end reports for each kind of bad certificate, since
 //! operators have nothing else to go by.
 
-use etcd_syncer::exit::with_causes;
-use etcd_syncer::peer::member_queries;
-use etcd_syncer::tls::{ConnectionError, MinVersion};
+use etcd_syncer_net::error_chain::with_causes;
+use etcd_syncer_net::peer::member_queries;
+use etcd_syncer_net::tls::{ConnectionError, MinVersion};
 
 use super::*;
 

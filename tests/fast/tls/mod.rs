@@ -8,12 +8,13 @@ mod reload;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use etcd_syncer::tls::{KeyPairPaths, Link, Stream, Target, Tls, TlsSettings};
+use etcd_syncer_harness::{
+    Authority, CertificateSpec, Files, PATIENCE, assert_wording_and_numbers,
+};
+use etcd_syncer_net::tls::{KeyPairPaths, Link, Stream, Target, Tls, TlsSettings};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
-
-use crate::harness::{Authority, CertificateSpec, Files, PATIENCE, assert_wording_and_numbers};
 
 const HOUR: Duration = Duration::from_secs(3600);
 

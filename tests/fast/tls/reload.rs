@@ -1,7 +1,8 @@
 //! Tests of reloading certificates that are replaced while in use, and of expiry alarms.
 
+use etcd_syncer_harness::eventually;
+
 use super::*;
-use crate::harness::eventually;
 
 /// True if a client that expects a certificate for `host` can connect to the server.
 async fn is_for(server: &Tls, issuer: &Issuer, host: &str) -> bool {

@@ -6,7 +6,7 @@ use super::Workload;
 use super::op::{Op, Put, Read, Span};
 
 /// The number of key groups. Each group has its own prefix below the workload's prefix.
-pub const GROUPS: usize = 10;
+pub(super) const GROUPS: usize = 10;
 
 /// An endless sequence of operations, determined by the workload and the client's number.
 #[derive(Clone, Debug)]

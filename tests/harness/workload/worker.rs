@@ -25,7 +25,7 @@ struct Worker {
 }
 
 /// Runs `operations` in order. The client's number selects the first endpoint.
-pub async fn work(
+pub(super) async fn work(
     endpoints: Vec<String>,
     client: usize,
     operations: impl Iterator<Item = Op> + Send + 'static,

@@ -2,9 +2,9 @@
 //! reads.
 
 use anyhow::{Context, Result, bail};
-use etcd_syncer::tls::Target;
-use etcd_syncer::zookeeper::Connection;
-use etcd_syncer::zookeeper::codec::{NodePart, ReadOutcome, Request};
+use etcd_syncer_net::tls::Target;
+use etcd_syncer_net::zookeeper::Connection;
+use etcd_syncer_net::zookeeper::codec::{NodePart, ReadOutcome, Request};
 
 use super::super::eventually;
 use super::{PATIENCE, Tree};

@@ -1,5 +1,6 @@
 //! Starts and restarts a real ZooKeeper ensemble on the loopback address.
 
+use crate::repository;
 use std::fmt::Write as _;
 use std::fs;
 use std::path::PathBuf;
@@ -13,7 +14,7 @@ use super::Nodes;
 
 /// The class path for a ZooKeeper version, or for `dubbo`. Installs the jars if necessary.
 pub fn jars(name: &str) -> Result<String> {
-    let install = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/zookeeper/install.sh");
+    let install = repository().join("tests/zookeeper/install.sh");
     let output = Command::new(install).arg(name).output()?;
     ensure!(output.status.success(), "{output:?}");
     Ok(format!("{}/*", String::from_utf8(output.stdout)?.trim()))

@@ -3,8 +3,8 @@
 
 use etcd_client::AlarmType;
 use etcd_client::proto::PbKeyValue;
-use etcd_syncer::pipeline::reserved;
-use etcd_syncer::text::Side;
+use etcd_syncer_base::text::Side;
+use etcd_syncer_model::pipeline::reserved;
 use tokio::time::Instant;
 
 use super::contents::{has_checkpoint, tenant_of};

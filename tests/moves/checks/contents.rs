@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use etcd_client::proto::PbKeyValue;
-use etcd_syncer::ledger::checkpoint::StreamRecord;
-use etcd_syncer::pipeline::reserved;
+use etcd_syncer_model::ledger::checkpoint::StreamRecord;
+use etcd_syncer_model::pipeline::reserved;
 
 use crate::fake_etcd::Member;
 use crate::fake_etcd::store::Keys;

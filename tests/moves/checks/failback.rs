@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use etcd_syncer::command::switchover::back::RejoinReport;
-use etcd_syncer::exit::Fatal;
-use etcd_syncer::pipeline::reserved;
-use etcd_syncer::snapshot;
-use etcd_syncer::text::Side;
+use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_base::text::Side;
+use etcd_syncer_model::pipeline::reserved;
+use etcd_syncer_model::snapshot;
+use etcd_syncer_moves::rejoin::RejoinReport;
 
 use super::contents::{differences, flaw_as_standby, has_checkpoint, has_key, is_lock, of_tenant};
 use crate::clients::{self, Habit};

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use etcd_syncer::status::{OldPrimaryState, PromotionPage, Writability};
-use etcd_syncer::text::Side;
+use etcd_syncer_base::text::Side;
+use etcd_syncer_status::{OldPrimaryState, PromotionPage, Writability};
 use tokio::time::sleep;
 
 use super::contents::has_key;

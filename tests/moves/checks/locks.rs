@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use etcd_syncer::text::Side;
+use etcd_syncer_base::text::Side;
 use tokio::time::Instant;
 
 use super::contents::has_key;

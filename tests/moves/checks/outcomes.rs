@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use etcd_syncer::exit::{Aftermath, Fatal};
-use etcd_syncer::text::Side;
+use etcd_syncer_base::exit::{Aftermath, Fatal};
+use etcd_syncer_base::text::Side;
 
 use super::contents::flaw_as_standby;
 use super::{failback, reports};

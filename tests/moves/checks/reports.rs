@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use etcd_syncer::command::switchover::{ClientImpact, DataLoss, PromotionReport};
-use etcd_syncer::text::Side;
+use etcd_syncer_base::text::Side;
+use etcd_syncer_moves::{ClientImpact, DataLoss, PromotionReport};
 
 use super::contents::{TenantKeys, differences, is_lock, of_tenant};
 use super::locks;

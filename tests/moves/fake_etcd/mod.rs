@@ -14,8 +14,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use etcd_client::proto::{PbResponseHeader, PbTxnResponse};
 use etcd_client::{AlarmAction, AlarmType};
-use etcd_syncer::etcd::pb::etcdpb::request_op::Request;
-use etcd_syncer::etcd::pb::etcdpb::{
+use etcd_syncer_base::etcd::pb::etcdpb::request_op::Request;
+use etcd_syncer_base::etcd::pb::etcdpb::{
     AlarmRequest, CompactionRequest, DeleteRangeRequest, InternalRaftRequest, LeaseGrantRequest,
     LeaseRevokeRequest, PutRequest, RequestHeader, RequestOp, TxnRequest,
 };

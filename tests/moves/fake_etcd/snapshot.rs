@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::io::Cursor;
 
 use etcd_client::proto::{PbAlarmMember, PbKeyValue};
-use etcd_syncer::etcd::pb::storagepb;
-use etcd_syncer::snapshot::bbolt::BboltWriter;
+use etcd_syncer_base::etcd::pb::storagepb;
+use etcd_syncer_model::snapshot::bbolt::BboltWriter;
 use prost::Message as _;
 use sha2::{Digest as _, Sha256};
 

@@ -7,10 +7,10 @@ use etcd_client::proto::{
     PbDeleteResponse, PbKeyValue, PbPutResponse, PbRangeResponse, PbResponseOp, PbTxnOpResponse,
     PbTxnResponse,
 };
-use etcd_syncer::etcd::pb::etcdpb::compare::TargetUnion;
-use etcd_syncer::etcd::pb::etcdpb::request_op::Request;
-use etcd_syncer::etcd::pb::etcdpb::{Compare, PutRequest, RangeRequest, TxnRequest};
-use etcd_syncer::etcd::range::KeyRange;
+use etcd_syncer_base::etcd::pb::etcdpb::compare::TargetUnion;
+use etcd_syncer_base::etcd::pb::etcdpb::request_op::Request;
+use etcd_syncer_base::etcd::pb::etcdpb::{Compare, PutRequest, RangeRequest, TxnRequest};
+use etcd_syncer_base::etcd::range::KeyRange;
 use tonic::Status;
 
 /// etcd's default `--max-txn-ops`.

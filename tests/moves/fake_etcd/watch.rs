@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use etcd_client::EventType;
 use etcd_client::proto::{PbEvent, PbWatchResponse};
-use etcd_syncer::etcd::range::KeyRange;
+use etcd_syncer_base::etcd::range::KeyRange;
 use futures_util::stream::{self, Stream};
 use prost::Message;
 use tonic::Status;

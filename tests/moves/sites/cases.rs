@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use etcd_client::{AlarmAction, AlarmType};
-use etcd_syncer::etcd::ids::ClusterId;
-use etcd_syncer::ledger::checkpoint::StreamRecord;
-use etcd_syncer::pipeline::{freeze, reserved};
+use etcd_syncer_base::etcd::ids::ClusterId;
+use etcd_syncer_model::ledger::checkpoint::StreamRecord;
+use etcd_syncer_model::pipeline::{freeze, reserved};
 use tokio::time::sleep;
 
 use super::checks::eventually;

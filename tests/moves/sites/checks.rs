@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use etcd_syncer::pipeline::reserved;
-use etcd_syncer::status::{Page, Severity, State};
+use etcd_syncer_model::pipeline::reserved;
+use etcd_syncer_status::{Page, Severity, State};
 use tokio::time::{Instant, sleep};
 
 use super::commands::{Order, Verb};

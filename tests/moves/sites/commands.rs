@@ -3,14 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd_syncer::command::attach::mark_standby;
-use etcd_syncer::command::sites::Surveyor;
-use etcd_syncer::command::switchover::back::{Failback, RejoinOptions};
-use etcd_syncer::command::switchover::step_timings::FinishedStep;
-use etcd_syncer::command::switchover::{AsIs, Clusters, Margins, Move, MoveKind};
-use etcd_syncer::config::Hook;
-use etcd_syncer::exit::Fatal;
-use etcd_syncer::text::Command;
+use etcd_syncer_attach::mark_standby;
+use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_base::text::Command;
+use etcd_syncer_command::sites::Surveyor;
+use etcd_syncer_config::Hook;
+use etcd_syncer_moves::rejoin::{Rejoin, RejoinOptions};
+use etcd_syncer_moves::step_timings::FinishedStep;
+use etcd_syncer_moves::{AsIs, Clusters, Margins, Move, MoveKind};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument as _;
@@ -135,7 +135,7 @@ impl Order {
                     directory,
                 );
                 options.clock = clusters.clock;
-                let plan = Box::pin(Failback::check(options.clone(), false)).await?;
+                let plan = Box::pin(Rejoin::check(options.clone(), false)).await?;
                 sleep(hesitation).await;
                 let reports = Box::pin(plan.execute(show)).await?;
                 options.finish(&reports[0]).await

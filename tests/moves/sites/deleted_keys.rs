@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use etcd_syncer::etcd::pb::etcdpb::request_op::Request;
-use etcd_syncer::etcd::pb::etcdpb::{DeleteRangeRequest, RequestOp, TxnRequest};
-use etcd_syncer::pipeline::reserved;
+use etcd_syncer_base::etcd::pb::etcdpb::request_op::Request;
+use etcd_syncer_base::etcd::pb::etcdpb::{DeleteRangeRequest, RequestOp, TxnRequest};
+use etcd_syncer_model::pipeline::reserved;
 use tokio::time::sleep;
 
 use super::cases::{AT_ONCE, play};

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use etcd_syncer::config::{ClusterConfig, Config, RunArgs, SourceConfig};
-use etcd_syncer::etcd::command_hints::{ConfigFile, NamedSite};
-use etcd_syncer::etcd::grpc_channel::{GrpcService, Network};
+use etcd_syncer_base::command_hints::{ConfigFile, NamedSite};
+use etcd_syncer_config::{ClusterConfig, Config, RunArgs, SourceConfig};
+use etcd_syncer_net::client::grpc_channel::{GrpcService, Network};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_client::AlarmAction;
-use etcd_syncer::pipeline::reserved;
+use etcd_syncer_model::pipeline::reserved;
 use fastrand::Rng;
 use tokio::time::{Instant, sleep, sleep_until};
 

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd_syncer::config::Config;
-use etcd_syncer::daemon::{Current, Instance, board_for};
-use etcd_syncer::source::{Configured, Context, Control};
-use etcd_syncer::status::{Board, Page};
+use etcd_syncer_config::Config;
+use etcd_syncer_daemon::{Current, Instance, board_for};
+use etcd_syncer_source::{Configured, Context, Control};
+use etcd_syncer_status::{Board, Page};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument as _;

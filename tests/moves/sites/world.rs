@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use etcd_syncer::daemon::Current;
-use etcd_syncer::ledger::checkpoint::StreamRecord;
-use etcd_syncer::pipeline::reserved;
+use etcd_syncer_daemon::Current;
+use etcd_syncer_model::ledger::checkpoint::StreamRecord;
+use etcd_syncer_model::pipeline::reserved;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 

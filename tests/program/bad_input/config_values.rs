@@ -2,9 +2,8 @@
 //! `etcd-syncer config`, which opens no connection.
 
 use anyhow::{Context, Result, ensure};
-
-use crate::harness::assert_wording_and_numbers;
-use crate::harness::program::{assert_contains_all, last_error, run};
+use etcd_syncer_harness::assert_wording_and_numbers;
+use etcd_syncer_harness::program::{assert_contains_all, last_error, run};
 
 const SAMPLE: &str = include_str!("../../../deploy/etcd-syncer.yaml");
 

@@ -4,9 +4,8 @@
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
-
-use crate::harness::program::{last_error, run};
-use crate::harness::{Authority, CertificateSpec, LEARNER, assert_wording_and_numbers};
+use etcd_syncer_harness::program::{last_error, run};
+use etcd_syncer_harness::{Authority, CertificateSpec, LEARNER, assert_wording_and_numbers};
 
 /// The canary. It uses only characters that are valid in every file format under test.
 const SECRET: &str = "c4naryc4nary";

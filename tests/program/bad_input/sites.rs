@@ -1,10 +1,10 @@
 //! Tests mistakes and common spellings in a file with `sites`, and in the arguments beside it.
 
 use anyhow::{Context, Result, ensure};
+use etcd_syncer_harness::assert_wording_and_numbers;
+use etcd_syncer_harness::program::{assert_contains_all, run};
 
 use super::config_values::{accepted, config, values};
-use crate::harness::assert_wording_and_numbers;
-use crate::harness::program::{assert_contains_all, run};
 
 const FILE: &str = "\
 advertise-peer-url: http://127.0.0.1:3

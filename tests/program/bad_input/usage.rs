@@ -3,9 +3,8 @@
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
-
-use crate::harness::program::{assert_contains_all, last_error, run};
-use crate::harness::{as_strs, assert_wording_and_numbers, free_port};
+use etcd_syncer_harness::program::{assert_contains_all, last_error, run};
+use etcd_syncer_harness::{as_strs, assert_wording_and_numbers, free_port};
 
 const USAGE: i32 = 64;
 /// The exit code for a data directory that is a file. It proves that the configuration was

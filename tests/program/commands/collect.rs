@@ -3,13 +3,13 @@
 
 use std::fmt;
 use std::fs;
-use std::path::Path;
 
 use anyhow::Result;
-use etcd_syncer::text::{Command, Side};
+use etcd_syncer_base::text::{Command, Side};
+use etcd_syncer_harness::repository;
+use etcd_syncer_harness::sources::sources;
 
 use super::shape::{self, Shape};
-use crate::fast::sources::sources;
 
 /// A command that appears in a message or in the documentation, joined into one line.
 #[derive(Debug)]
@@ -199,7 +199,7 @@ fn in_one_line(text: &str) -> String {
 /// Returns the path and text of the README, and of each Markdown or YAML file under `deploy` and
 /// `docs`.
 pub(crate) fn pages() -> Result<Vec<(String, String)>> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let root = repository();
     let mut left = ["README.md", "deploy", "docs"]
         .map(|name| root.join(name))
         .to_vec();

@@ -2,15 +2,15 @@
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::{AlarmAction, AlarmOptions, AlarmType, Client, ConnectOptions, GetOptions};
-use etcd_syncer::etcd::command_hints::{ConnectionFlags, Connections};
-use etcd_syncer::pipeline::reserved::{checkpoint_key, stream_prefix};
+use etcd_syncer_base::command_hints::{ConnectionFlags, Connections};
+use etcd_syncer_harness::{Cluster, PASSWORD, PATIENCE, Version, eventually};
+use etcd_syncer_model::pipeline::reserved::{checkpoint_key, stream_prefix};
 use serde_json::Value;
 
 use super::collect::{self, DocumentedCommand};
 use super::shape::SYNCER;
 use super::{Operator, Shape};
-use crate::harness::{Cluster, PASSWORD, PATIENCE, Version, eventually};
-use crate::real::manual_steps;
+use crate::manual_steps;
 
 /// Peer URLs for a learner that is never started.
 const URL: &str = "http://127.0.0.1:1";

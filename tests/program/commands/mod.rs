@@ -10,12 +10,11 @@ mod syncer;
 use std::collections::BTreeSet;
 
 use anyhow::{Context, Result, ensure};
-use etcd_syncer::etcd::command_hints::Connections;
+use etcd_syncer_base::command_hints::Connections;
+use etcd_syncer_harness::{Binaries, Terminal};
 
 use collect::DocumentedCommand;
 use shape::Shape;
-
-use crate::harness::{Binaries, Terminal};
 
 /// Runs commands in a terminal and records which ones are covered.
 struct Operator<'a> {

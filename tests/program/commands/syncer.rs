@@ -2,19 +2,18 @@
 //! run.
 
 use std::collections::BTreeSet;
-use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
+use etcd_syncer_harness::{
+    Cluster, PATIENCE, Process, STREAM, Version, clusters, eventually, free_port, repository,
+};
 
 use super::Operator;
 use super::collect::{self, DocumentedCommand};
 use super::shape::{SYNCER, Shape};
-use crate::harness::{
-    Cluster, PATIENCE, Process, STREAM, Version, clusters, eventually, free_port,
-};
-use crate::real::manual_steps;
+use crate::manual_steps;
 
-/// Commands that other tests run: the file under `tests/real`, the test's name, and the commands.
+/// Commands that other tests run: the file under `tests/program`, the test's name, and the commands.
 const ELSEWHERE: &[(&str, &str, &[&str])] = &[
     (
         "e2e/archive/undo_safety.rs",
@@ -208,7 +207,7 @@ const ELSEWHERE: &[(&str, &str, &[&str])] = &[
 /// If a listed test does not exist, its file does not contain the words of a command, or the
 /// command appears in no message or documentation.
 fn elsewhere(documented: &[DocumentedCommand]) -> Result<BTreeSet<Shape>> {
-    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/real");
+    let directory = repository().join("tests/program");
     let mut shapes = BTreeSet::new();
     for &(file, test, commands) in ELSEWHERE {
         let text = std::fs::read_to_string(directory.join(file)).context(file)?;

@@ -8,12 +8,11 @@ use anyhow::{Context, Result, ensure};
 use etcd_client::{
     AlarmAction, AlarmType, Client, EventType, PutOptions, StatusResponse, WatchOptions,
 };
-use serde_json::Value;
-
-use crate::harness::{
+use etcd_syncer_harness::{
     Cluster, Keys, META_PREFIX, PATIENCE, Pair, Source, Stored, Version, Workload, as_strs,
     at_one_revision, cases, command, eventually, merged, primary_args, read_keys, wait_phase,
 };
+use serde_json::Value;
 
 /// Keeps the machine's speed from deciding whether revisions are merged.
 const NEVER_MERGE: &str = "--exact-replay-max=10m";

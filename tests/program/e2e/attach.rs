@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::{Txn, TxnOp};
-use etcd_syncer::replica::Signal;
-use serde_json::Value;
-
-use super::mvcc_history::wait_signal;
-use crate::harness::{
+use etcd_syncer_harness::{
     CertificateSpec, Cluster, ClusterBuilder, Login, PASSWORD, PATIENCE, Pair, Source, Syncer,
     Version, assert_wording, attach, binary, cases, clusters, eventually, free_port, wait_phase,
 };
+use etcd_syncer_replica::LeaseSignal;
+use serde_json::Value;
+
+use super::mvcc_history::wait_signal;
 
 /// Options of `attach`, by name.
 type Options = BTreeMap<&'static str, String>;
@@ -543,7 +543,7 @@ async fn the_learner_of_a_new_etcd_member_is_not_taken_over() -> Result<()> {
     let members = pair.primary.member_list().await?;
     let learner = members.iter().find(|member| member.is_learner());
     let learner = learner.context("no learner")?.id();
-    wait_signal(&pair.standby, Signal::LeaderContact).await?;
+    wait_signal(&pair.standby, LeaseSignal::LeaderContact).await?;
     pair.syncer.kill()?;
     pair.primary.remove_member(learner).await?;
     pair.primary.add_learner(&local(free_port()?)).await?;

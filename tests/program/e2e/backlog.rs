@@ -2,12 +2,11 @@
 
 use anyhow::{Result, ensure};
 use etcd_client::{Txn, TxnOp};
-use tokio::task::JoinSet;
-
-use crate::harness::{
+use etcd_syncer_harness::{
     PATIENCE, Pair, Version, attach, cases, clusters, connect, eventually,
     wait_same_keys_and_values,
 };
+use tokio::task::JoinSet;
 
 const VALUE_BYTES: usize = 100_000;
 const VALUES: usize = 1_000;

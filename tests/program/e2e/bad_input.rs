@@ -17,13 +17,14 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::Client;
-use etcd_syncer::ledger::checkpoint::Checkpoint;
-use etcd_syncer::pipeline::reserved;
+use etcd_syncer_harness::Version::V3_7;
+use etcd_syncer_harness::program::{assert_contains_all, last_error, run};
+use etcd_syncer_harness::{
+    Cluster, ClusterBuilder, Fatal, PATIENCE, STREAM, Syncer, bound, eventually,
+};
+use etcd_syncer_model::ledger::checkpoint::Checkpoint;
+use etcd_syncer_model::pipeline::reserved;
 use serde_json::Value;
-
-use crate::harness::Version::V3_7;
-use crate::harness::program::{assert_contains_all, last_error, run};
-use crate::harness::{Cluster, ClusterBuilder, Fatal, PATIENCE, STREAM, Syncer, bound, eventually};
 
 /// The standard library's error for an unknown host. The resolver's own text follows, and varies.
 const LOOKUP_FAILED: &str = "failed to lookup address information";

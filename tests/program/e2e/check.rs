@@ -5,12 +5,11 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use etcd_client::{Client, Permission, PutOptions, Txn, TxnOp};
-use serde_json::Value;
-
-use crate::harness::{
+use etcd_syncer_harness::{
     Cluster, PATIENCE, Pair, Version, Workload, cases, command, damage_standby, eventually,
     free_port,
 };
+use serde_json::Value;
 
 const KEYS: usize = 2_000;
 /// The number of comparisons under load.

@@ -5,10 +5,12 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use etcd_syncer_harness::{
+    Cluster, Counters, PATIENCE, Pair, Version, Workload, cases, eventually,
+};
 use serde_json::Value;
 
 use super::snapshot_install::stop_and_compare;
-use crate::harness::{Cluster, Counters, PATIENCE, Pair, Version, Workload, cases, eventually};
 
 /// The minimum number of operations per run, unless `ETCD_SYNCER_TEST_OPERATIONS` is set.
 const OPERATIONS: usize = 2_000;

@@ -2,8 +2,7 @@
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::{DeleteOptions, TxnOp};
-
-use crate::harness::{
+use etcd_syncer_harness::{
     PATIENCE, Pair, Version, command, damage_standby, error_id, report, run_quoted_commands,
     wait_phase, wait_same_keys_and_values,
 };

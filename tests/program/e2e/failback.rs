@@ -6,14 +6,13 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::{Client, LeaseGrantOptions, PutOptions};
-use serde_json::json;
-use tokio::task::JoinHandle;
-
-use crate::harness::{
+use etcd_syncer_harness::{
     Cluster, Keys, Login, META_PREFIX, PASSWORD, PATIENCE, Pair, Syncer, Version, as_strs, attach,
     cases, command, error_id, eventually, read_keys, report, run_killed_at_each_step, wait_phase,
     wait_same_keys_and_values,
 };
+use serde_json::json;
+use tokio::task::JoinHandle;
 
 /// A lease that the client keeps alive on whichever cluster it is connected to.
 const LEASE: i64 = 5;

@@ -4,18 +4,14 @@
 use std::process::Output;
 
 use anyhow::{Context as _, Result, ensure};
-use clap::{Args as _, FromArgMatches as _};
-use etcd_syncer::command::switchover::back::{Failback, RejoinOptions};
-use etcd_syncer::config::{ClusterConfig, StandbyArgs};
-use etcd_syncer::exit::Cause;
+use etcd_syncer_harness::{
+    Cluster, PATIENCE, Pair, Version, as_strs, command, error_id, eventually, primary_args, report,
+    run_until_step,
+};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use super::primary_in_doubt::hold_lock;
-use crate::harness::{
-    Cluster, PATIENCE, Pair, STREAM, Version, as_strs, command, error_id, eventually, primary_args,
-    read_keys, report, run_until_step,
-};
 
 /// A pair whose standby was promoted, and the directory of the failback.
 struct Moved {
@@ -314,38 +310,5 @@ async fn a_user_that_was_added_to_the_frozen_primary_is_listed() -> Result<()> {
     let done = moved.back(&["--yes"]).await?;
     ensure!(done["lost"]["users"] == json!(["user late"]), "{done}");
     ensure!(moved.files()? == 1);
-    Ok(())
-}
-
-fn config_of(cluster: &Cluster) -> Result<ClusterConfig> {
-    let words = ["switch", "--standby-endpoints", &cluster.endpoints()];
-    let matches = StandbyArgs::augment_args(clap::Command::new("")).try_get_matches_from(words)?;
-    Ok(StandbyArgs::from_arg_matches(&matches)?.check()?)
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_failback_that_was_overtaken_at_its_prompt_changes_nothing() -> Result<()> {
-    let pair = Pair::start(Version::V3_6, Version::V3_6).await?;
-    let moved = Moved::by(pair, "switch", &[]).await?;
-    let options = RejoinOptions::new(
-        config_of(&moved.pair.primary)?,
-        config_of(&moved.pair.standby)?,
-        STREAM.to_owned(),
-        moved.directory.path().to_owned(),
-    );
-    let waiting = Box::pin(Failback::check(options, false)).await?;
-    moved.back(&["--yes"]).await?;
-    let mut old = moved.pair.primary.client().await?;
-    let (before, _) = read_keys(&old).await?;
-
-    let error = Box::pin(waiting.execute(|_| {})).await.err();
-    ensure!(
-        error
-            .as_ref()
-            .is_some_and(|error| error.cause == Cause::ConcurrentMove),
-        "{error:?}"
-    );
-    ensure!(read_keys(&old).await?.0 == before);
-    old.put("not-frozen", "", None).await?;
     Ok(())
 }

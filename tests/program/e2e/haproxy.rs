@@ -4,12 +4,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use etcd_client::{DeleteOptions, WatchStream};
-use tokio::time::{sleep, timeout};
-
-use crate::harness::{
+use etcd_syncer_harness::{
     Cluster, Haproxy, META_PREFIX, PATIENCE, Sites, Version, as_strs, eventually, on,
     run_until_step,
 };
+use tokio::time::{sleep, timeout};
 
 /// Several polls of the routing script, during which a connection must stay open.
 const SEVERAL_POLLS: Duration = Duration::from_millis(1_500);

@@ -4,11 +4,10 @@ use std::collections::BTreeSet;
 
 use anyhow::{Result, ensure};
 use etcd_client::Client;
-use etcd_syncer::etcd::ids::Revision;
-use etcd_syncer::ledger::checkpoint::Checkpoint;
-use etcd_syncer::pipeline::reserved;
-
-use crate::harness::{PATIENCE, Syncer, Version, clusters, eventually};
+use etcd_syncer_base::etcd::ids::Revision;
+use etcd_syncer_harness::{PATIENCE, Syncer, Version, clusters, eventually};
+use etcd_syncer_model::ledger::checkpoint::Checkpoint;
+use etcd_syncer_model::pipeline::reserved;
 
 async fn assert_response(syncer: &Syncer, path: &str, code: u16, text: &str) -> Result<()> {
     let response = syncer.get(path).await?;

@@ -8,12 +8,11 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::{LeaseGrantOptions, PutOptions};
-use etcd_syncer::pipeline::reserved;
-
-use crate::harness::Direction::{Forward, Reverse};
-use crate::harness::{
+use etcd_syncer_harness::Direction::{Forward, Reverse};
+use etcd_syncer_harness::{
     Cluster, Direction, HOST, Installation, PATIENCE, Version, eventually, read_keys,
 };
+use etcd_syncer_model::pipeline::reserved;
 
 const LEASE: i64 = 7;
 const LOST_VALUE: &str = "a value that was never replicated";

@@ -5,19 +5,19 @@ use std::ops::Range;
 
 use anyhow::{Context as _, Result, ensure};
 use etcd_client::{CompactionOptions, GetOptions};
-use etcd_syncer::etcd::auth_session::AuthSession;
-use etcd_syncer::replica::{
-    ClientImpact, LedgerParts, RevisionScan, Signal, client_impact, read_recorded_state,
+use etcd_syncer_harness::{
+    Cluster, ClusterBuilder, PATIENCE, Pair, STREAM, Source, Syncer, Version, as_strs,
+    at_one_revision, attach_within, clusters, command, error_id, eventually, fill, primary_args,
+    run_until_step, seed, standby,
+};
+use etcd_syncer_net::client::auth_session::AuthSession;
+use etcd_syncer_replica::{
+    ClientImpact, LeaseSignal, LedgerParts, RevisionScan, client_impact, read_recorded_state,
     scan_revisions,
 };
 use serde_json::Value;
 
 use super::mvcc_history::wait_signal;
-use crate::harness::{
-    Cluster, ClusterBuilder, PATIENCE, Pair, STREAM, Source, Syncer, Version, as_strs,
-    at_one_revision, attach_within, clusters, command, error_id, eventually, fill, primary_args,
-    run_until_step, seed, standby,
-};
 
 const KEYS: u64 = 25_000;
 const SENT: &str = "etcd_network_client_grpc_sent_bytes_total";
@@ -395,14 +395,14 @@ async fn an_instance_signals_that_it_has_written_everything_of_a_lost_primary() 
     pair.wait_same().await?;
     let mut standby = pair.standby.client().await?;
     let mut is_drained = async || -> Result<bool> {
-        let lease = standby.lease_time_to_live(Signal::Drained.lease("test").0, None);
+        let lease = standby.lease_time_to_live(LeaseSignal::Drained.lease("test").0, None);
         Ok(lease.await?.ttl() >= 0)
     };
     pair.primary.pause(0)?;
-    wait_signal(&pair.standby, Signal::Drained).await?;
+    wait_signal(&pair.standby, LeaseSignal::Drained).await?;
     ensure!(is_drained().await?);
     pair.primary.resume(0)?;
-    wait_signal(&pair.standby, Signal::LeaderContact).await?;
+    wait_signal(&pair.standby, LeaseSignal::LeaderContact).await?;
     ensure!(!is_drained().await?);
     Ok(())
 }

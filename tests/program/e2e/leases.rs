@@ -9,12 +9,11 @@ use anyhow::{Context, Result, ensure};
 use etcd_client::{
     Client, CompactionOptions, GetOptions, LeaseGrantOptions, PutOptions, Txn, TxnOp,
 };
-use tokio_util::task::AbortOnDropHandle;
-
-use crate::harness::{
+use etcd_syncer_harness::{
     Cluster, Link, PATIENCE, Pair, Syncer, Version, assert_same_leases, attach, attach_within,
     bound, cases, clusters, eventually, run_until_step, wait_same,
 };
+use tokio_util::task::AbortOnDropHandle;
 
 const TTL: i64 = 600;
 /// How many times the churn test kills the instance, unless `ETCD_SYNCER_TEST_KILLS` is set.

@@ -2,14 +2,14 @@
 //! promotion is interrupted as well.
 
 use anyhow::{Context, Result, ensure};
+use etcd_syncer_harness::{
+    Cluster, Link, PATIENCE, Pair, Version, binary, cases, command, read_keys, report,
+    run_until_step, wait_in_sync, wait_phase,
+};
 use serde_json::Value;
 
 use super::mvcc_history::{
     PATIENT, advance_until, behind_paused_link, burst, events, seeded_with_stopped_instance,
-};
-use crate::harness::{
-    Cluster, Link, PATIENCE, Pair, Version, binary, cases, command, read_keys, report,
-    run_until_step, wait_in_sync, wait_phase,
 };
 
 /// Holds the instance early in the replay of a backlog of `count` requests, and kills the primary.

@@ -8,15 +8,14 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::{Client, GetOptions, PutOptions, Txn, TxnOp};
-use etcd_syncer::etcd::auth_session::AuthSession;
-use etcd_syncer::etcd::ids::LeaseId;
-use etcd_syncer::standby::{EtcdStandby, Leases as _};
-use serde_json::Value;
-use tokio::sync::watch;
-
-use crate::harness::{
+use etcd_syncer_base::etcd::ids::LeaseId;
+use etcd_syncer_harness::{
     Cluster, GrpcProxy, PATIENCE, Pair, Version, report_via, standby, step_ids, wait_phase,
 };
+use etcd_syncer_net::client::auth_session::AuthSession;
+use etcd_syncer_replica::standby::{EtcdStandby, Leases as _};
+use serde_json::Value;
+use tokio::sync::watch;
 
 /// The number of leases, unless `ETCD_SYNCER_TEST_LEASES` is set. `make soak` uses 50,000.
 const LEASES: i64 = 2_000;

@@ -4,14 +4,14 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use etcd_syncer::standby::lock_lease_id;
-use serde_json::Value;
-
-use super::ordered_writes::requests_started;
-use crate::harness::{
+use etcd_syncer_harness::{
     Cluster, GrpcProxy, Login, PATIENCE, Pair, STREAM, Source, Syncer, Version, attach,
     attach_pair, clusters, connect, eventually, wait_in_sync, wait_same_keys_and_values,
 };
+use etcd_syncer_replica::standby::lock_lease_id;
+use serde_json::Value;
+
+use super::ordered_writes::requests_started;
 
 /// A new member lists the learner as a voter until it has replayed the entry that added it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -5,15 +5,14 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::{Client, GetOptions, Txn, TxnOp, WatchOptions};
-use etcd_syncer::replica::Signal;
-use etcd_syncer::replica::install::Stage;
-use futures_util::future::try_join_all;
-use serde_json::Value;
-
-use crate::harness::{
+use etcd_syncer_harness::{
     Cluster, ClusterBuilder, Link, PATIENCE, Pair, STREAM, Source, Syncer, Version, assert_wording,
     at_one_revision, attach_within, cases, clusters, command, read_keys, report, seed,
 };
+use etcd_syncer_replica::LeaseSignal;
+use etcd_syncer_replica::install::Stage;
+use futures_util::future::try_join_all;
+use serde_json::Value;
 
 const CLIENTS: usize = 16;
 /// How far a held instance advances at a time: a few transactions.
@@ -143,7 +142,7 @@ pub(super) async fn advance_until(
 }
 
 /// Waits until `signal` is raised in the standby.
-pub(super) async fn wait_signal(standby: &Cluster, signal: Signal) -> Result<()> {
+pub(super) async fn wait_signal(standby: &Cluster, signal: LeaseSignal) -> Result<()> {
     let mut client = standby.client().await?;
     let raised = async {
         // Poll at a short, constant interval: `promote` waits only a second for a response.
@@ -165,7 +164,7 @@ pub(super) async fn wait_signal(standby: &Cluster, signal: Signal) -> Result<()>
 async fn promote_while_held(pair: &mut Pair, link: &Link) -> Result<Value> {
     pair.primary.kill(0)?;
     let resuming = async {
-        wait_signal(&pair.standby, Signal::Hurry).await?;
+        wait_signal(&pair.standby, LeaseSignal::Hurry).await?;
         link.resume();
         anyhow::Ok(())
     };

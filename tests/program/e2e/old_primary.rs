@@ -5,12 +5,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::{AlarmAction, AlarmOptions, AlarmType, Client, PutOptions};
-use serde_json::Value;
-
-use crate::harness::{
+use etcd_syncer_harness::{
     Cluster, PATIENCE, Pair, Source, Version, as_strs, binary, command, eventually, on,
     primary_args, report, run_until_step, secured_pair, wait_phase, wait_same_keys_and_values,
 };
+use serde_json::Value;
 
 pub(super) const STAY: &str = "--after-promotion=stay";
 

@@ -3,15 +3,15 @@
 use std::time::Instant;
 
 use anyhow::{Context, Result, bail, ensure};
+use etcd_syncer_harness::zookeeper::Relay;
+use etcd_syncer_harness::{
+    Cluster, Link, Login, PATIENCE, Pair, Source, Syncer, Version, as_strs, assert_aligned, attach,
+    attach_within, binary, cases, clusters, command, eventually, http_get, report, seed,
+};
 use futures_util::future::try_join_all;
 use serde_json::Value;
 
 use super::mvcc_history::{burst, events, seeded_with_stopped_instance};
-use crate::harness::zookeeper::Relay;
-use crate::harness::{
-    Cluster, Link, Login, PATIENCE, Pair, Source, Syncer, Version, as_strs, assert_aligned, attach,
-    attach_within, binary, cases, clusters, command, eventually, http_get, report, seed,
-};
 
 const BURST: usize = 600;
 /// A few slow writes, as during an election, can raise the estimated duration of a backlog above

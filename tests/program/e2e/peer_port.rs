@@ -5,13 +5,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::{Result, ensure};
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
-use tokio::net::{TcpListener, TcpStream};
-
-use crate::harness::{
+use etcd_syncer_harness::{
     Binaries, Cluster, PATIENCE, Pair, Syncer, Version, attach_within, eventually, http_get,
     wait_phase, wait_same_keys_and_values,
 };
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpStream};
 
 /// etcd raises the cluster version only when every member, including learners, reports the new
 /// version.

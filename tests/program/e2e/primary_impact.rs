@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use etcd_client::{DeleteOptions, GetOptions, ResponseHeader};
+use etcd_syncer_harness::{Cluster, PATIENCE, Pair, Version, command, eventually, wait_phase};
 use serde_json::Value;
 
 use super::backlog::received;
-use crate::harness::{Cluster, PATIENCE, Pair, Version, command, eventually, wait_phase};
 
 /// Puts `count` values of 1 KiB.
 async fn write(primary: &Cluster, count: usize) -> Result<()> {

@@ -5,16 +5,16 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use etcd_client::PutOptions;
+use etcd_syncer_harness::{
+    Cluster, Link, Login, PATIENCE, Pair, Version, as_strs, command, error_id, eventually, report,
+    run_until_step,
+};
 use serde_json::Value;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::failback::login_args;
 use super::old_primary::{STAY, wait_guard, wait_unverifiable};
 use super::split_brain::accept_writes;
-use crate::harness::{
-    Cluster, Link, Login, PATIENCE, Pair, Version, as_strs, command, error_id, eventually, report,
-    run_until_step,
-};
 
 /// Puts the key `lock` with a lease, and renews it until the handle is dropped or the lease ends.
 pub(super) async fn hold_lock(

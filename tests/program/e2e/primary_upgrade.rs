@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::{Client, Compare, CompareOp, ConnectOptions, Permission, PutOptions, Txn, TxnOp};
-use serde_json::Value;
-
-use crate::harness::{
+use etcd_syncer_harness::{
     Cluster, PATIENCE, Pair, Syncer, Version, assert_same_keys_and_values, bound, eventually,
 };
-use crate::real::e2e::replay::replay_report;
+use serde_json::Value;
+
+use crate::e2e::replay::replay_report;
 
 /// Increments a key with `<` comparisons, which etcd-syncer can evaluate only by reading the value
 /// from the standby.

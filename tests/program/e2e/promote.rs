@@ -5,8 +5,7 @@ use etcd_client::{
     Client, ConnectOptions, LeaseGrantOptions, LeaseTimeToLiveOptions, Permission, PutOptions,
     WatchOptions,
 };
-
-use crate::harness::{
+use etcd_syncer_harness::{
     Cluster, ClusterBuilder, Keys, Login, META_PREFIX, PASSWORD, PATIENCE, Pair, Version, command,
     read_keys, report, wait_same_keys_and_values,
 };

@@ -3,17 +3,17 @@
 
 use anyhow::{Result, ensure};
 use etcd_client::{AlarmAction, AlarmOptions, AlarmType, Permission, UserAddOptions};
-use etcd_syncer::etcd::ids::ClusterId;
-use etcd_syncer::pipeline::{freeze, reserved};
-use etcd_syncer::replica::Signal;
-use serde_json::Value;
-
-use super::mvcc_history::wait_signal;
-use crate::harness::{
+use etcd_syncer_base::etcd::ids::ClusterId;
+use etcd_syncer_harness::{
     Cluster, HOST, Login, PASSWORD, PATIENCE, Pair, STREAM, SYNCER, Source, Syncer, Version,
     as_strs, clusters, command, free_port, report, run_quoted_commands, run_until_step,
     secured_pair, wait_in_sync,
 };
+use etcd_syncer_model::pipeline::{freeze, reserved};
+use etcd_syncer_replica::LeaseSignal;
+use serde_json::Value;
+
+use super::mvcc_history::wait_signal;
 
 async fn open_key(cluster: &Cluster) -> Result<Option<String>> {
     let mut client = cluster.client().await?;
@@ -26,7 +26,7 @@ async fn open_key(cluster: &Cluster) -> Result<Option<String>> {
 async fn promote_is_refused_while_an_instance_has_contact_with_the_leader() -> Result<()> {
     let refuses = async |source| {
         let mut pair = secured_pair(Version::V3_6, source, &[]).await?;
-        wait_signal(&pair.standby, Signal::LeaderContact).await?;
+        wait_signal(&pair.standby, LeaseSignal::LeaderContact).await?;
         let outdated = format!("--primary-endpoints=http://127.0.0.1:{}", free_port()?);
         for args in [&["--dry-run"][..], &["--yes", &outdated]] {
             let refused = command("promote", &pair.standby, args).await?;

@@ -3,13 +3,12 @@
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::{AlarmAction, AlarmOptions, AlarmType, Client, PutOptions};
-use etcd_syncer::etcd::ids::ClusterId;
-use etcd_syncer::pipeline::freeze;
-
-use crate::harness::{
+use etcd_syncer_base::etcd::ids::ClusterId;
+use etcd_syncer_harness::{
     Cluster, PASSWORD, PATIENCE, Pair, STREAM, Version, command, eventually, on, read_keys, report,
     wait_same_keys_and_values,
 };
+use etcd_syncer_model::pipeline::freeze;
 
 const KEYS: usize = 200;
 

@@ -15,12 +15,11 @@ use std::path::Path;
 use std::process::Output;
 
 use anyhow::{Context, Result, ensure};
-use serde_json::Value;
-
-use crate::harness::{
+use etcd_syncer_harness::{
     Cluster, ClusterBuilder, META_PREFIX, Version, assert_fails, clusters, command, read_keys,
     report,
 };
+use serde_json::Value;
 
 /// Runs `replay --json` into `standby`, and returns its output.
 async fn replay(standby: &Cluster, args: &[&str]) -> Result<Output> {

@@ -4,12 +4,12 @@
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
-
-use super::voter::learner_id;
-use crate::harness::{
+use etcd_syncer_harness::{
     Cluster, Observer, PATIENCE, Pair, Syncer, Version, run_quoted_commands,
     wait_same_keys_and_values,
 };
+
+use super::voter::learner_id;
 
 /// The length of a history: each restart raises the raft term, and each put extends the log.
 #[derive(Clone, Copy)]

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::{Client, DeleteOptions, EventType, PutOptions, Txn, TxnOp, WatchOptions};
+use etcd_syncer_harness::{Cluster, Login, PATIENCE, Pair, Version, cases};
 
 use super::snapshot_install::{stop, stop_and_compare};
-use crate::harness::{Cluster, Login, PATIENCE, Pair, Version, cases};
 
 /// How many times the instance is killed, unless `ETCD_SYNCER_TEST_KILLS` is set.
 const KILLS: usize = 8;

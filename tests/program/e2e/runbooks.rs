@@ -8,14 +8,14 @@ use std::fmt::Write as _;
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::GetOptions;
+use etcd_syncer_harness::{
+    Archive, Cluster, Login, PATIENCE, STREAM, SYNCER, Version, attach_pair, clusters, free_port,
+    wait_same_keys_and_values,
+};
 
 use self::operator::Operator;
 use self::scene::{EXPORT, Scene, as_setting, read};
 use super::promote::{check_clients, write_client_data};
-use crate::harness::{
-    Archive, Cluster, Login, PATIENCE, STREAM, SYNCER, Version, attach_pair, clusters, free_port,
-    wait_same_keys_and_values,
-};
 
 fn assert_hook_moved(printed: &str, from: &str, to: &str) -> Result<()> {
     let selector = format!("{{\"spec\": {{\"selector\": {{\"site\": \"{to}\"}}}}}}");

@@ -8,14 +8,14 @@ use etcd_client::{
     Client, Compare, CompareOp, DeleteOptions, GetOptions, LeaseGrantOptions, PutOptions, Txn,
     TxnOp,
 };
-use serde_json::Value;
-
-use super::snapshot_install::stop;
-use crate::harness::state_dump::{Dump, assert_same_state};
-use crate::harness::{
+use etcd_syncer_harness::state_dump::{Dump, assert_same_state};
+use etcd_syncer_harness::{
     Cluster, Keys, META_PREFIX, PATIENCE, Pair, Stored, Syncer, Version, Workload, assert_wording,
     attach, binary, cases, clusters, eventually, read_keys, wait_phase,
 };
+use serde_json::Value;
+
+use super::snapshot_install::stop;
 
 const SCOPE: [&str; 4] = [
     "--include-prefix=work/,aside/",
@@ -515,7 +515,11 @@ async fn scope_that_matches_no_key_is_in_sync_with_a_warning() -> Result<()> {
         "{printed}"
     );
     ensure!(printed.contains("0 keys in scope"), "{printed}");
-    ensure!(!printed.contains("keep their watches"), "{printed}");
+    // An aligned standby's row has a promise about clients after a colon, unless its scope is empty.
+    let revision = &pair.syncer.status().await?["revision"];
+    ensure!(revision["is_aligned"] == true, "{revision}");
+    let row = printed.lines().find(|line| line.starts_with("revisions "));
+    ensure!(row.is_some_and(|row| !row.contains(':')), "{printed}");
     ensure!(pair.syncer.log()?.contains(" /registry/?"));
 
     client.put("/registry/*1", "", None).await?;

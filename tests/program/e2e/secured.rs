@@ -4,13 +4,12 @@
 use std::ffi::OsStr;
 
 use anyhow::{Context, Result, ensure};
-use serde_json::Value;
-
-use crate::harness::Login::{Both, Certificates, Passwords};
-use crate::harness::{
+use etcd_syncer_harness::Login::{Both, Certificates, Passwords};
+use etcd_syncer_harness::{
     Authority, CertificateSpec, Cluster, Files, Login, PATIENCE, Pair, Version, binary, cases,
     eventually, free_port, on, wait_same_keys_and_values,
 };
+use serde_json::Value;
 
 /// Replicates between two secured three-member clusters, which exercises every kind of connection.
 /// Only the first login method runs by default, and the tests below cover each one.

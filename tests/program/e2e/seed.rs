@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use etcd_client::{Client, GetOptions, PutOptions};
+use etcd_syncer_harness::{
+    Cluster, Keys, META_PREFIX, Stored, Version, Workload, assert_fails, assert_wording, attach,
+    binary, cases, clusters, read_leases,
+};
 use serde_json::Value;
 
 use super::users::{ALICE_PASSWORD, AuthPair, ROOT_PASSWORD, builder, client};
-use crate::harness::{
-    self, Cluster, Keys, META_PREFIX, Stored, Version, Workload, assert_fails, assert_wording,
-    attach, binary, cases, clusters, read_leases,
-};
 
 const ROOT: Option<(&str, &str)> = Some(("root", ROOT_PASSWORD));
 /// How many earlier revisions are compared as well.
@@ -230,7 +230,7 @@ async fn switchover_to_a_seeded_standby_keeps_lock_revisions() -> Result<()> {
     work.run(&primary).await?;
     let urls = primary.endpoints();
     let args = ["--yes", "--primary-endpoints", &urls];
-    let done = harness::report("switch", &standby, &args).await?;
+    let done = etcd_syncer_harness::report("switch", &standby, &args).await?;
     ensure!(done["clients"] == "same", "{done}");
     let found = standby.client().await?.get("lock", None).await?;
     let lock = found.kvs().first().context("the lock is gone")?;

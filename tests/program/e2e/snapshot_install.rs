@@ -3,16 +3,16 @@
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::GetOptions;
-use serde_json::Value;
-use tokio::task::JoinSet;
-
-use super::voter::learner_id;
-use crate::harness::state_dump::{Dump, assert_same_state};
-use crate::harness::{
+use etcd_syncer_harness::state_dump::{Dump, assert_same_state};
+use etcd_syncer_harness::{
     Cluster, PATIENCE, Pair, Syncer, Version, Workload, assert_same_keys_and_values,
     assert_same_leases, assert_wording, attach, cases, clusters, command, read_keys, wait_phase,
     wait_same_keys_and_values,
 };
+use serde_json::Value;
+use tokio::task::JoinSet;
+
+use super::voter::learner_id;
 
 /// Sends SIGTERM, and requires a clean exit.
 pub(super) async fn stop(syncer: &mut Syncer) -> Result<()> {

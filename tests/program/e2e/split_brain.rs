@@ -3,15 +3,15 @@
 
 use anyhow::{Result, ensure};
 use etcd_client::{AlarmAction, AlarmOptions, AlarmType, LeaseGrantOptions};
-use etcd_syncer::ledger::checkpoint::{Promotion, StreamRecord};
-use etcd_syncer::pipeline::reserved;
-use etcd_syncer::standby::thaw_lease_id;
-
-use super::old_primary::clear_alarms;
-use crate::harness::{
+use etcd_syncer_harness::{
     Cluster, PATIENCE, Pair, STREAM, Version, as_strs, command, eventually, run_until_step,
     wait_phase,
 };
+use etcd_syncer_model::ledger::checkpoint::{Promotion, StreamRecord};
+use etcd_syncer_model::pipeline::reserved;
+use etcd_syncer_replica::standby::thaw_lease_id;
+
+use super::old_primary::clear_alarms;
 
 async fn start() -> Result<Pair> {
     let pair = Pair::start(Version::V3_6, Version::V3_6).await?;

@@ -7,13 +7,12 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::{Client, PutOptions};
-use etcd_syncer::etcd::base64;
-use serde_json::Value;
-
-use crate::harness::{
+use etcd_syncer_base::etcd::base64;
+use etcd_syncer_harness::{
     Cluster, ClusterBuilder, Login, PATIENCE, Pair, PairBuilder, Source, Syncer, Version, as_strs,
     attach_within, eventually, read_keys, report, run_until_step, run_until_step_with,
 };
+use serde_json::Value;
 
 const COUNTER: &str = "etcd_syncer_stray_writes_total";
 const KEYS: [&str; 3] = ["app/changed", "app/deleted", "app/leased"];

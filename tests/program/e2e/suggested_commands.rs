@@ -2,12 +2,11 @@
 //! pasted.
 
 use anyhow::{Context, Result, ensure};
-use serde_json::Value;
-
-use crate::harness::{
+use etcd_syncer_harness::{
     Cluster, Login, PATIENCE, Pair, Syncer, Version, clusters, command, primary_args, put_last,
     run_quoted_commands, wait_in_sync,
 };
+use serde_json::Value;
 
 /// Waits until the status suggests a command that contains `words`, and returns it in backticks.
 async fn suggested(syncer: &mut Syncer, words: &str) -> Result<String> {

@@ -10,14 +10,13 @@ use anyhow::{Context, Result, ensure};
 use etcd_client::{
     AlarmAction, AlarmOptions, AlarmType, Client, LeaseGrantOptions, Permission, PutOptions,
 };
-use etcd_syncer::etcd::ids::{ClusterId, MemberId};
-use etcd_syncer::pipeline::freeze;
-
-use crate::harness::{
+use etcd_syncer_base::etcd::ids::{ClusterId, MemberId};
+use etcd_syncer_harness::{
     Cluster, ClusterBuilder, Login, META_PREFIX, PASSWORD, PATIENCE, Pair, STREAM, Version,
     as_strs, command, eventually, read_keys, run_quoted_commands, run_until_step,
     wait_same_keys_and_values,
 };
+use etcd_syncer_model::pipeline::freeze;
 
 const WRITERS: usize = 8;
 

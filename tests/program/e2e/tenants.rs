@@ -5,12 +5,11 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::{Client, GetOptions, Permission, WatchOptions};
-use serde_json::Value;
-
-use crate::harness::{
+use etcd_syncer_harness::{
     Cluster, Link, Login, PATIENCE, Source, Syncer, Version, as_strs, clusters, command,
     command_without_stream, eventually, primary_args, report, wait_in_sync,
 };
+use serde_json::Value;
 
 async fn secured() -> Result<(Cluster, Cluster)> {
     let cluster = || Cluster::builder(Version::V3_6).secured(Login::Passwords);

@@ -6,12 +6,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::Client;
-use tokio::net::TcpStream;
-
-use crate::harness::{
+use etcd_syncer_harness::{
     Cluster, ClusterBuilder, Login, PATIENCE, Syncer, Version, attach_pair, bound, clusters,
     command, eventually, read_keys, wait_phase, wait_same_keys_and_values,
 };
+use tokio::net::TcpStream;
 
 /// Outlasts [`PATIENCE`], so a takeover shows that the instance did not wait for the expiry.
 const LONG_LOCK: &str = "--lock-ttl=10m";

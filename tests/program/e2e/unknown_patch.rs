@@ -3,8 +3,7 @@
 
 use anyhow::{Result, ensure};
 use etcd_client::{AlarmAction, AlarmOptions, AlarmType};
-
-use crate::harness::{Cluster, PATIENCE, Version, attach, wait_same_keys_and_values};
+use etcd_syncer_harness::{Cluster, PATIENCE, Version, attach, wait_same_keys_and_values};
 
 /// After one of two alarms is cleared, etcd 3.5 accepts writes again, but later versions do not.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

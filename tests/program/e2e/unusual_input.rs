@@ -3,12 +3,11 @@
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::{PutOptions, Txn, TxnOp};
-use serde_json::Value;
-
-use crate::harness::{
+use etcd_syncer_harness::{
     CertificateSpec, Cluster, Login, PATIENCE, Pair, Syncer, Version, clusters, command, error_id,
     eventually, primary_args, run_quoted_commands, wait_in_sync, wait_same_keys_and_values,
 };
+use serde_json::Value;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn too_deeply_nested_transaction_halts_with_a_working_remedy() -> Result<()> {

@@ -2,13 +2,12 @@
 //! one cluster id.
 
 use anyhow::{Context, Result, ensure};
-use serde_json::Value;
-
-use crate::harness::Direction::{Forward, Reverse};
-use crate::harness::{
+use etcd_syncer_harness::Direction::{Forward, Reverse};
+use etcd_syncer_harness::{
     Cluster, Installation, Login, PATIENCE, Pair, Source, Syncer, Version, assert_fails,
     attach_within, clusters, command, command_without_stream, free_port, wait_in_sync,
 };
+use serde_json::Value;
 
 /// The names of the checks for which `attach --json` has reported a warning.
 fn warnings(report: &[u8]) -> Result<Vec<String>> {

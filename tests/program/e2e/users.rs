@@ -5,18 +5,18 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use etcd_client::{Client, ConnectOptions};
-use etcd_syncer::etcd::auth_session::AuthSession;
-use etcd_syncer::etcd::base64;
-use etcd_syncer::etcd::secret::{Credentials, Secret};
-use etcd_syncer::pipeline::plan::auth::Store;
-use etcd_syncer::standby::{EtcdStandby, read_store};
-use serde_json::Value;
-
-use super::snapshot_install::stop;
-use crate::harness::{
+use etcd_syncer_base::etcd::base64;
+use etcd_syncer_base::etcd::secret::{Credentials, Secret};
+use etcd_syncer_harness::{
     Cluster, ClusterBuilder, PATIENCE, Pair, Syncer, SyncerBuilder, Version, binary, cases,
     clusters, error_id, eventually, on, standby, wait_phase,
 };
+use etcd_syncer_model::pipeline::plan::auth::Store;
+use etcd_syncer_net::client::auth_session::AuthSession;
+use etcd_syncer_replica::standby::{EtcdStandby, read_store};
+use serde_json::Value;
+
+use super::snapshot_install::stop;
 
 /// etcd-syncer's own user on the standby.
 const SYNCER_USER: &str = "etcd-syncer";
@@ -36,7 +36,7 @@ pub(super) struct AuthPair {
 async fn wait_version(standby: &Cluster) -> Result<()> {
     let mut store = store(standby, None);
     eventually("the standby has a version", PATIENCE, async || {
-        use etcd_syncer::standby::Auth as _;
+        use etcd_syncer_replica::standby::Auth as _;
         let expected = standby.status(0).await?.version() >= "3.5";
         ensure!(
             store.supports_password_hashes().await? == expected,
@@ -538,7 +538,7 @@ async fn wait_login(endpoints: &[String]) -> Result<()> {
 
 /// Waits until the cluster version shows that all members were upgraded.
 async fn wait_accepts_hashes(standby: &Cluster) -> Result<()> {
-    use etcd_syncer::standby::Auth as _;
+    use etcd_syncer_replica::standby::Auth as _;
     let mut store = store(standby, Some((SYNCER_USER, SYNCER_PASSWORD)));
     eventually("the standby accepts hashes", PATIENCE, async || {
         ensure!(
@@ -762,7 +762,7 @@ async fn assert_no_secret_leaks(from: Version) -> Result<()> {
     let mut reader = client(&auth.pair.standby, Some((SYNCER_USER, SYNCER_PASSWORD))).await?;
     let prefix = etcd_client::GetOptions::new().with_prefix();
     let kept = reader
-        .get(etcd_syncer::pipeline::reserved::PREFIX, Some(prefix))
+        .get(etcd_syncer_model::pipeline::reserved::PREFIX, Some(prefix))
         .await?;
     ensure!(kept.kvs().len() > 1, "there is no ledger");
     let records = kept

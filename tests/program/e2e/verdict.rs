@@ -6,13 +6,12 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::{AlarmAction, AlarmOptions, AlarmType};
-use serde_json::Value;
-
-use crate::harness::{
+use etcd_syncer_harness::{
     CertificateSpec, Cluster, LEARNER, Login, PASSWORD, PATIENCE, SYNCER, Syncer, SyncerBuilder,
     Version, as_strs, assert_fails, attach_both, binary, bound, clusters, command, eventually,
     free_port, primary_args, report, run_quoted_commands, run_until_step, step_ids, wait_phase,
 };
+use serde_json::Value;
 
 struct Stream {
     primary: Cluster,

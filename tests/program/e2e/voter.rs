@@ -2,12 +2,11 @@
 //! writes, and must remove itself if it has permission.
 
 use anyhow::{Context, Result, ensure};
-use serde_json::Value;
-
-use crate::harness::{
+use etcd_syncer_harness::{
     Cluster, ClusterBuilder, PATIENCE, Pair, Syncer, Version, attach_pair, clusters, command,
     eventually, wait_phase,
 };
+use serde_json::Value;
 
 /// A primary that runs etcd's checks of membership changes, which a voter's removal must pass.
 ///

@@ -8,6 +8,7 @@ mod scenario;
 use std::process::Command;
 
 use anyhow::{Result, ensure};
+use etcd_syncer_harness::repository;
 
 use self::output::OMISSION;
 use self::page::Step;
@@ -22,7 +23,7 @@ macro_rules! scenarios {
             #[tokio::test]
             async fn $name() -> Result<()> {
                 $(install($installer)?;)*
-                Scenario::read("real", stringify!($name))?.follow().await
+                Scenario::read("program", stringify!($name))?.follow().await
             }
         )*
     };
@@ -44,7 +45,7 @@ scenarios! {
 fn install(installer: &str) -> Result<()> {
     let output = Command::new("bash")
         .args(["-c", installer])
-        .current_dir(env!("CARGO_MANIFEST_DIR"))
+        .current_dir(repository())
         .output()?;
     ensure!(output.status.success(), "{installer}: {output:?}");
     Ok(())
@@ -53,7 +54,7 @@ fn install(installer: &str) -> Result<()> {
 fn steps_run() -> Result<Vec<Step>> {
     let mut steps = Vec::new();
     for name in SCENARIOS {
-        steps.extend(Scenario::read("real", name)?.steps);
+        steps.extend(Scenario::read("program", name)?.steps);
     }
     Ok(steps)
 }

@@ -1,8 +1,7 @@
 //! Splits a page of the manual into steps: blocks of commands, with the output that they show.
 
-use std::path::Path;
-
 use anyhow::{Context, Result};
+use etcd_syncer_harness::repository;
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Step {
@@ -17,7 +16,7 @@ pub(super) struct Step {
 
 /// Reads a file of the repository at run time, so that editing it needs no compilation.
 pub(super) fn read(path: &str) -> Result<String> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let root = repository();
     std::fs::read_to_string(root.join(path)).with_context(|| format!("cannot read {path}"))
 }
 

@@ -2,7 +2,7 @@
 # Follows docs/start/production.md.
 
 # shellcheck source=/dev/null
-. "$REPOSITORY/tests/real/manual_steps/production_hosts.sh"
+. "$REPOSITORY/tests/program/manual_steps/production_hosts.sh"
 
 # After the page's round trip, paris is the primary again, and berlin has its revisions and users.
 after_page() {

@@ -7,10 +7,10 @@ use std::path::Path;
 use std::process::Stdio;
 
 use anyhow::{Context, Result, ensure};
+use etcd_syncer_harness::{PATIENCE, Version, binary, repository};
 
 use super::output::is_shown;
 use super::page::{self, Step};
-use crate::harness::{PATIENCE, Version, binary};
 
 pub(super) struct Scenario {
     /// The script, in which each `run_*` line has become calls of the shell function `step`.
@@ -21,7 +21,7 @@ pub(super) struct Scenario {
 impl Scenario {
     pub(super) fn read(suite: &str, name: &str) -> Result<Self> {
         let source = page::read(&format!("tests/{suite}/manual_steps/{name}.sh"))?;
-        let mut script = String::from(". \"$REPOSITORY/tests/real/manual_steps/shared.sh\"; ");
+        let mut script = String::from(". \"$REPOSITORY/tests/program/manual_steps/shared.sh\"; ");
         let mut steps = Vec::new();
         let mut on_page = Vec::new();
         for line in source.lines() {
@@ -115,7 +115,7 @@ async fn run_script(script: &str, directory: &Path) -> Result<()> {
         .args(["bash", "-c", script])
         .current_dir(directory)
         .env("PATH", std::env::join_paths(path)?)
-        .env("REPOSITORY", env!("CARGO_MANIFEST_DIR"))
+        .env("REPOSITORY", repository())
         .env("TMPDIR", directory)
         .stdin(Stdio::null())
         .stdout(Stdio::null())

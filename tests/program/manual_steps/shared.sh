@@ -186,7 +186,7 @@ start_zookeeper() {
 
 # change_nodes create|delete PATH...
 change_nodes() {
-  eventually run_java "$REPOSITORY/tests/real/manual_steps/ChangeNodes.java" "$@"
+  eventually run_java "$REPOSITORY/tests/program/manual_steps/ChangeNodes.java" "$@"
 }
 
 run_java() {

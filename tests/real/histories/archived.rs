@@ -5,7 +5,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use etcd_syncer::archive::Timestamp;
+use etcd_syncer_base::time::Timestamp;
+use etcd_syncer_harness::{
+    Archive, Cluster, PATIENCE, Syncer, Version, eventually, flush_archive, on,
+};
 use serde_json::Value;
 
 use super::client_history::Plan;
@@ -15,7 +18,6 @@ use super::member_contents::MemberContents;
 use super::requests::{give_role, user_add};
 use super::secret_leaks::{SYNCER_PASSWORD, SYNCER_USER};
 use super::seeds::Budget;
-use crate::harness::{Archive, Cluster, PATIENCE, Syncer, Version, eventually, flush_archive, on};
 
 const ROUNDS: usize = 3;
 const REQUESTS_PER_ROUND: usize = 100;

@@ -5,9 +5,9 @@
 //! The entries that no client can propose are in `crafted_entries`.
 
 use anyhow::{Context, Result, bail, ensure};
-use etcd_syncer::etcd::pb::etcdpb::InternalRaftRequest as Request;
+use etcd_syncer_base::etcd::pb::etcdpb::InternalRaftRequest as Request;
+use etcd_syncer_harness::{Cluster, Version, on};
 
-use crate::harness::{Cluster, Version, on};
 use crate::real::histories::catalogue_rows::{Part, Row, Who, parts};
 use crate::real::histories::client_history::jwt_flag;
 use crate::real::histories::compare;

@@ -1,9 +1,9 @@
 //! The rows of the catalogue: a request, its user, and the expected change of a member's index and
 //! revisions.
 
-use etcd_syncer::etcd::pb::etcdpb::InternalRaftRequest as Request;
+use etcd_syncer_base::etcd::pb::etcdpb::InternalRaftRequest as Request;
+use etcd_syncer_harness::Version;
 
-use crate::harness::Version;
 use crate::real::histories::requests::*;
 
 /// The token that a request is sent with.

@@ -7,10 +7,10 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
+use etcd_syncer_harness::{Cluster, PATIENCE, Version, eventually};
 use fastrand::Rng;
 use tokio::task::JoinSet;
 
-use crate::harness::{Cluster, PATIENCE, Version, eventually};
 use crate::real::histories::clients::{self, Shared};
 use crate::real::histories::generate::{Generator, Style};
 use crate::real::histories::inject::cluster_builder;

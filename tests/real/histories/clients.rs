@@ -6,10 +6,10 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use anyhow::{Result, ensure};
-use etcd_syncer::etcd::pb::etcdpb::{self, InternalRaftRequest as Request, request_op};
+use etcd_syncer_base::etcd::pb::etcdpb::{self, InternalRaftRequest as Request, request_op};
+use etcd_syncer_harness::{PATIENCE, eventually};
 use tokio::sync::RwLock;
 
-use crate::harness::{PATIENCE, eventually};
 use crate::real::histories::generate::{Generator, PASSWORDS, Seen, USERS};
 use crate::real::histories::requests::enable;
 use crate::real::histories::rpc::{self, Connection, Response};

@@ -5,26 +5,25 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
-use etcd_syncer::ledger::checkpoint::Checkpoint;
-use etcd_syncer::pipeline::reserved;
+use etcd_syncer_harness::{Cluster, PATIENCE, Syncer, SyncerBuilder, Version, connect};
+use etcd_syncer_model::ledger::checkpoint::Checkpoint;
+use etcd_syncer_model::pipeline::entry::Committed;
+use etcd_syncer_model::pipeline::reserved;
 use fastrand::Rng;
 use serde_json::Value;
 
-use crate::harness::{Cluster, PATIENCE, Syncer, SyncerBuilder, Version, connect};
 use crate::real::histories::client_history::{Plan, jwt_flag};
 use crate::real::histories::clients::Shared;
 use crate::real::histories::generate::PASSWORDS;
 use crate::real::histories::inject::{LEASE_TTL_MIN, cluster_builder};
-use crate::real::histories::injected_log;
 use crate::real::histories::log_resolver::{LogResolver, View};
-use crate::real::histories::logins;
 use crate::real::histories::member_check::{HistoryCheck, Report};
 use crate::real::histories::member_contents::MemberContents;
 use crate::real::histories::member_metrics::{wait_cluster_version, wait_idle};
 use crate::real::histories::requests::{enable, give_role, password, permit, role_add, user_add};
 use crate::real::histories::secret_leaks::{self, SYNCER_PASSWORD, SYNCER_USER};
 use crate::real::histories::standby_check::{self, AuthReport};
-use etcd_syncer::pipeline::entry::Committed;
+use crate::real::histories::{injected_log, logins};
 
 /// The setup of one run, derived entirely from a seed.
 #[derive(Clone, Debug)]

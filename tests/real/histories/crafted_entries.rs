@@ -2,12 +2,12 @@
 //! entries that crash members, and entries whose result in etcd 3.5 depends on timing.
 
 use anyhow::{Context, Result, bail, ensure};
-use etcd_syncer::etcd::pb::etcdpb::compare::TargetUnion;
-use etcd_syncer::etcd::pb::etcdpb::{self, InternalRaftRequest as Request, RequestHeader};
-use etcd_syncer::pipeline::resolve::EntryOutcome::Effect;
-use etcd_syncer::pipeline::resolve::{Cause, ResolveProblem};
+use etcd_syncer_base::etcd::pb::etcdpb::compare::TargetUnion;
+use etcd_syncer_base::etcd::pb::etcdpb::{self, InternalRaftRequest as Request, RequestHeader};
+use etcd_syncer_harness::{Version, on};
+use etcd_syncer_model::pipeline::resolve::EntryOutcome::Effect;
+use etcd_syncer_model::pipeline::resolve::{Cause, ResolveProblem};
 
-use crate::harness::{Version, on};
 use crate::real::histories::inject::{Injector, LEASE_TTL_MIN, Outcome};
 use crate::real::histories::injected_log;
 use crate::real::histories::log_resolver::{FeedResult, LogResolver, View};

@@ -24,8 +24,8 @@ use std::path::Path;
 
 use anyhow::{Context, Result, bail};
 use bytes::Bytes;
-use etcd_syncer::etcd::ids::{RaftIndex, Term};
-use etcd_syncer::pipeline::entry::Committed;
+use etcd_syncer_base::etcd::ids::{RaftIndex, Term};
+use etcd_syncer_model::pipeline::entry::Committed;
 
 use crate::real::histories::compare;
 use crate::real::histories::log_resolver::{LogResolver, View};

@@ -1,7 +1,7 @@
 //! Generates random requests of every kind, for both injected logs and client histories.
 
 use bytes::Bytes;
-use etcd_syncer::etcd::pb::etcdpb::{self, InternalRaftRequest as Request};
+use etcd_syncer_base::etcd::pb::etcdpb::{self, InternalRaftRequest as Request};
 use fastrand::Rng;
 
 /// Which kinds of requests are generated.

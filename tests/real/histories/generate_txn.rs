@@ -1,9 +1,9 @@
 //! Generates random transactions, as part of `Generator`.
 
 use bytes::Bytes;
-use etcd_syncer::etcd::pb::etcdpb::compare::TargetUnion;
-use etcd_syncer::etcd::pb::etcdpb::request_op::Request as Inner;
-use etcd_syncer::etcd::pb::etcdpb::{Compare, DeleteRangeRequest, RequestOp, TxnRequest};
+use etcd_syncer_base::etcd::pb::etcdpb::compare::TargetUnion;
+use etcd_syncer_base::etcd::pb::etcdpb::request_op::Request as Inner;
+use etcd_syncer_base::etcd::pb::etcdpb::{Compare, DeleteRangeRequest, RequestOp, TxnRequest};
 
 use crate::real::histories::generate::{Generator, KEYS};
 

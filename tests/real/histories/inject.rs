@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
-use etcd_syncer::etcd::pb::etcdpb::InternalRaftRequest as Request;
-use etcd_syncer::pipeline::entry::Committed;
+use etcd_syncer_base::etcd::pb::etcdpb::InternalRaftRequest as Request;
+use etcd_syncer_harness::{Cluster, ClusterBuilder, PATIENCE, Version, eventually};
+use etcd_syncer_model::pipeline::entry::Committed;
 use prost::Message as _;
 
-use crate::harness::{Cluster, ClusterBuilder, PATIENCE, Version, eventually};
 use crate::real::histories::bbolt::Database;
 use crate::real::histories::member_contents::MemberContents;
 use crate::real::histories::member_metrics::{Gauges, wait_cluster_version};

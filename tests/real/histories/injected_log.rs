@@ -2,10 +2,10 @@
 //! the resolver's.
 
 use anyhow::{Context, Result};
-use etcd_syncer::etcd::ids::{RaftIndex, Term};
-use etcd_syncer::etcd::pb::etcdpb::{InternalRaftRequest as Request, RequestHeader};
-use etcd_syncer::pipeline::entry::Committed;
-use etcd_syncer::pipeline::resolve::{Cause, ResolveProblem, Resolved};
+use etcd_syncer_base::etcd::ids::{RaftIndex, Term};
+use etcd_syncer_base::etcd::pb::etcdpb::{InternalRaftRequest as Request, RequestHeader};
+use etcd_syncer_model::pipeline::entry::Committed;
+use etcd_syncer_model::pipeline::resolve::{Cause, ResolveProblem, Resolved};
 use prost::Message as _;
 
 use crate::real::histories::compare;
@@ -115,7 +115,7 @@ pub(crate) fn with_id(request: &Request, id: u64) -> Request {
 
 /// The initial users and roles, without which most requests would have no effect.
 pub(crate) fn prelude() -> Vec<Request> {
-    use etcd_syncer::etcd::pb::etcdpb::*;
+    use etcd_syncer_base::etcd::pb::etcdpb::*;
     let mut all = Vec::new();
     let mut add = |set: &dyn Fn(&mut Request)| {
         let mut request = Request::default();

@@ -2,8 +2,7 @@
 
 use anyhow::{Result, ensure};
 use etcd_client::{Client, Compare, CompareOp, Txn, TxnOp};
-
-use crate::harness::{Cluster, PATIENCE, Pair, Version, eventually};
+use etcd_syncer_harness::{Cluster, PATIENCE, Pair, Version, eventually};
 
 const VALUE_BYTES: usize = 9 << 20;
 

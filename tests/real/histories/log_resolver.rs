@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
-use etcd_syncer::pipeline::entry::{self, Committed, Entry, Header};
-use etcd_syncer::pipeline::resolve::{
+use etcd_syncer_model::pipeline::entry::{self, Committed, Entry, Header};
+use etcd_syncer_model::pipeline::resolve::{
     Change, DigestKey, EntryOutcome, Position, PrimaryState, Resolution, ResolveProblem, Resolved,
     ResolverSettings, Rules, Value, Values, Version,
 };

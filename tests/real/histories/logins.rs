@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
-use etcd_syncer::etcd::pb::etcdpb::{self, InternalRaftRequest as Request};
+use etcd_syncer_base::etcd::pb::etcdpb::{self, InternalRaftRequest as Request};
+use etcd_syncer_harness::PATIENCE;
 
-use crate::harness::PATIENCE;
 use crate::real::histories::generate::{PASSWORDS, USERS};
 use crate::real::histories::rpc::{Connection, Response};
 

@@ -5,15 +5,14 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
-use etcd_syncer::pipeline::entry::Committed;
+use etcd_syncer_harness::Cluster;
+use etcd_syncer_model::pipeline::entry::Committed;
 
-use crate::harness::Cluster;
-use crate::real::histories::compare;
 use crate::real::histories::inject::LEASE_TTL_MIN;
 use crate::real::histories::log_resolver::{LogResolver, Tally, View};
 use crate::real::histories::member_contents::MemberContents;
-use crate::real::histories::reader_check;
 use crate::real::histories::wal::Log;
+use crate::real::histories::{compare, reader_check};
 
 /// The result of checking a history.
 pub(crate) struct Report {

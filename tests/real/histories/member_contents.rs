@@ -6,7 +6,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
-use etcd_syncer::pipeline::resolve::{Login, Password, PrimaryState};
+use etcd_syncer_model::pipeline::resolve::{Login, Password, PrimaryState};
 use prost::Message as _;
 
 use crate::real::histories::bbolt::Database;

@@ -1,8 +1,8 @@
 //! Reads a member's progress from `/metrics` and `/version`, which need no credentials.
 
 use anyhow::{Context, Result, ensure};
+use etcd_syncer_harness::{Cluster, PATIENCE, Version, eventually, http_get};
 
-use crate::harness::{Cluster, PATIENCE, Version, eventually, http_get};
 use crate::real::histories::requests::{IntoRequest as _, range};
 use crate::real::histories::rpc::{Connection, Response};
 

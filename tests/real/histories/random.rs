@@ -4,11 +4,11 @@
 use std::path::PathBuf;
 
 use anyhow::{Context, Result, bail};
-use etcd_syncer::etcd::pb::etcdpb::InternalRaftRequest as Request;
-use etcd_syncer::pipeline::entry::Committed;
+use etcd_syncer_base::etcd::pb::etcdpb::InternalRaftRequest as Request;
+use etcd_syncer_harness::{Version, on};
+use etcd_syncer_model::pipeline::entry::Committed;
 use prost::Message as _;
 
-use crate::harness::{Version, on};
 use crate::real::histories::client_history::Plan;
 use crate::real::histories::fixture::Fixture;
 use crate::real::histories::inject::{Injector, LEASE_TTL_MIN, Outcome};

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::{Context, Result, bail, ensure};
+use etcd_syncer_harness::{Version, on};
 
-use crate::harness::{Version, on};
 use crate::real::histories::cluster_pair::PairPlan;
 use crate::real::histories::fixture::Fixture;
 use crate::real::histories::inject::LEASE_TTL_MIN;

@@ -6,10 +6,10 @@ use std::path::Path;
 
 use anyhow::{Result, ensure};
 use bytes::Bytes;
-use etcd_syncer::etcd::wal;
-use etcd_syncer::pipeline::entry::Committed;
-use etcd_syncer::pipeline::resolve::{DigestKey, ResolverSettings};
-use etcd_syncer::snapshot::{self, DbFile};
+use etcd_syncer_base::etcd::wal;
+use etcd_syncer_model::pipeline::entry::Committed;
+use etcd_syncer_model::pipeline::resolve::{DigestKey, ResolverSettings};
+use etcd_syncer_model::snapshot::{self, DbFile};
 
 use crate::real::histories::compare;
 use crate::real::histories::log_resolver::{LogResolver, rules};
@@ -68,7 +68,7 @@ pub(crate) fn differences(
     );
     // The database only reveals re-puts above the compact revision.
     let compact = resolver.state().position().compact_revision;
-    let reputs = |of: &etcd_syncer::pipeline::resolve::PrimaryState| -> Vec<_> {
+    let reputs = |of: &etcd_syncer_model::pipeline::resolve::PrimaryState| -> Vec<_> {
         let reputs = of.reputs().filter(|(revision, _)| *revision > compact);
         reputs
             .map(|(revision, keys)| (revision, keys.map(<[u8]>::to_vec).collect::<Vec<_>>()))

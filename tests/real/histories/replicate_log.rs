@@ -4,11 +4,11 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use etcd_syncer::etcd::pb::etcdpb::InternalRaftRequest as Request;
-use etcd_syncer::pipeline::entry::Committed;
+use etcd_syncer_base::etcd::pb::etcdpb::InternalRaftRequest as Request;
+use etcd_syncer_harness::{PATIENCE, Syncer, Version};
+use etcd_syncer_model::pipeline::entry::Committed;
 use prost::Message as _;
 
-use crate::harness::{PATIENCE, Syncer, Version};
 use crate::real::histories::cluster_pair::wait_replicated;
 use crate::real::histories::fixture::Fixture;
 use crate::real::histories::inject::{Injector, LEASE_TTL_MIN, cluster_builder};

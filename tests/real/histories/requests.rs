@@ -1,9 +1,11 @@
 //! Short constructors for the requests that the tests send.
 
 use bytes::Bytes;
-use etcd_syncer::etcd::pb::etcdpb::compare::TargetUnion;
-use etcd_syncer::etcd::pb::etcdpb::request_op::Request as Inner;
-use etcd_syncer::etcd::pb::etcdpb::{self, Compare, InternalRaftRequest as Request, RequestOp};
+use etcd_syncer_base::etcd::pb::etcdpb::compare::TargetUnion;
+use etcd_syncer_base::etcd::pb::etcdpb::request_op::Request as Inner;
+use etcd_syncer_base::etcd::pb::etcdpb::{
+    self, Compare, InternalRaftRequest as Request, RequestOp,
+};
 
 /// The range end that means "all keys from the start key".
 pub(crate) const OPEN: &str = "\0";

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use bytes::{Buf as _, BufMut as _, Bytes};
-use etcd_syncer::etcd::pb::etcdpb::InternalRaftRequest as Request;
+use etcd_syncer_base::etcd::pb::etcdpb::InternalRaftRequest as Request;
 use prost::Message;
 use tonic::client::Grpc;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};

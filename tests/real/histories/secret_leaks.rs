@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use anyhow::Result;
-use etcd_syncer::etcd::base64;
-use etcd_syncer::pipeline::reserved;
+use etcd_syncer_base::etcd::base64;
+use etcd_syncer_model::pipeline::reserved;
 
 use crate::real::histories::bbolt::Database;
 

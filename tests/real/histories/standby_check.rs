@@ -6,13 +6,13 @@ use std::fmt::Debug;
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
-use etcd_syncer::ledger::checkpoint::{Checkpoint, Phase};
-use etcd_syncer::pipeline::entry::Committed;
-use etcd_syncer::pipeline::reserved;
-use etcd_syncer::pipeline::resolve::DEFAULT_LEASE_TTL_MIN;
+use etcd_syncer_harness::{is_leader_signal, ledger};
+use etcd_syncer_model::ledger::checkpoint::{Checkpoint, Phase};
+use etcd_syncer_model::pipeline::entry::Committed;
+use etcd_syncer_model::pipeline::reserved;
+use etcd_syncer_model::pipeline::resolve::DEFAULT_LEASE_TTL_MIN;
 use serde_json::Value;
 
-use crate::harness::{is_leader_signal, ledger};
 use crate::real::histories::log_resolver::LogResolver;
 use crate::real::histories::member_contents::{Kv, MemberContents, Permission, Secret, User};
 use crate::real::histories::secret_leaks::SYNCER_USER;

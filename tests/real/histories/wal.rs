@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
-use etcd_syncer::etcd::ids::{RaftIndex, Term};
-use etcd_syncer::pipeline::entry::Committed;
+use etcd_syncer_base::etcd::ids::{RaftIndex, Term};
+use etcd_syncer_model::pipeline::entry::Committed;
 use prost::Message as _;
 
 #[derive(Clone, PartialEq, prost::Message)]

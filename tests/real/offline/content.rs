@@ -5,15 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::Client;
-use etcd_syncer::pipeline::CommittedEntry;
-use etcd_syncer::pipeline::entry;
-use etcd_syncer::pipeline::resolve::{
+use etcd_syncer_harness::{Cluster, Keys, Stored, read_keys, read_leases};
+use etcd_syncer_model::pipeline::resolve::{
     DigestKey, Position, PrimaryState, ResolverSettings, Rules, Value, Version as EtcdVersion,
 };
-use etcd_syncer::source::files::offline::{ComparedKeys, OfflineResolver, Recovery};
+use etcd_syncer_model::pipeline::{CommittedEntry, entry};
+use etcd_syncer_source::files::offline::{ComparedKeys, OfflineResolver, Recovery};
 
 use super::empty_checkpoint;
-use crate::harness::{Cluster, Keys, Stored, read_keys, read_leases};
 
 /// The revision, the keys, and each lease with its granted TTL and attached keys.
 #[derive(Debug, PartialEq)]

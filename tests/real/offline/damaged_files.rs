@@ -5,12 +5,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
-use etcd_syncer::etcd::pb::raftpb;
-use etcd_syncer::etcd::wal::{MemorySegments, SegmentName, Wal, WalEnd};
-use etcd_syncer::source::files::offline::{SnapFile, SnapName};
+use etcd_syncer_base::etcd::pb::raftpb;
+use etcd_syncer_base::etcd::wal::{MemorySegments, SegmentName, Wal, WalEnd};
+use etcd_syncer_harness::{Cluster, Version, Workload, bound, on};
+use etcd_syncer_source::files::offline::{SnapFile, SnapName};
 use fastrand::Rng;
-
-use crate::harness::{Cluster, Version, Workload, bound, on};
 
 const FILES: usize = 1000;
 /// How much all mutations of one file may raise the peak memory of the test process.

@@ -5,12 +5,11 @@ use std::process::Output;
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::{Compare, CompareOp, PutOptions, Txn, TxnOp};
-use etcd_syncer::etcd::ids::{RaftIndex, Term};
-use etcd_syncer::etcd::version::Version as EtcdVersion;
-use etcd_syncer::etcd::wal::{self, HardState, SegmentName, Snapshot, Wal, WalWriter};
+use etcd_syncer_base::etcd::ids::{RaftIndex, Term};
+use etcd_syncer_base::etcd::version::Version as EtcdVersion;
+use etcd_syncer_base::etcd::wal::{self, HardState, SegmentName, Snapshot, Wal, WalWriter};
+use etcd_syncer_harness::{Cluster, Version, assert_fails, binary, on};
 use serde_json::Value;
-
-use crate::harness::{Cluster, Version, assert_fails, binary, on};
 
 pub(super) async fn dump(args: &[&str], path: &Path) -> Result<Output> {
     let mut command = tokio::process::Command::new(binary());

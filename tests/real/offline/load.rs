@@ -6,9 +6,8 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::Client;
+use etcd_syncer_harness::{Cluster, PATIENCE, eventually};
 use tokio::task::JoinSet;
-
-use crate::harness::{Cluster, PATIENCE, eventually};
 
 /// The acknowledged keys, each with the revision of its put.
 pub(super) type Acknowledged = Vec<(Vec<u8>, i64)>;

@@ -1,6 +1,6 @@
 //! Tests reading data directories that real members wrote, against the members' responses after a
 //! restart. The modules cover one member, three members, gaps, restores, damaged files and `dump
-//! wal`; `load`, `content` and `uncommitted` are helpers.
+//! wal`; `load` and `content` are helpers.
 
 mod content;
 mod damaged_files;
@@ -9,22 +9,18 @@ mod load;
 mod restored;
 mod single_member;
 mod three_members;
-mod uncommitted;
 mod wal_gap;
 
 use std::path::Path;
 
 use anyhow::Result;
-use etcd_syncer::etcd::ids::{ClusterId, MemberId};
-use etcd_syncer::etcd::pb::raftpb::Entry;
-use etcd_syncer::etcd::wal::{self, Wal};
-use etcd_syncer::ledger::checkpoint::Checkpoint;
-use etcd_syncer::pipeline::scope::Prefixes;
-use etcd_syncer::source::files::offline::{MemberDir, Recovery};
-
-use crate::harness::Cluster;
-
-pub(super) use uncommitted::kill_with_uncommitted_puts;
+use etcd_syncer_base::etcd::ids::{ClusterId, MemberId};
+use etcd_syncer_base::etcd::pb::raftpb::Entry;
+use etcd_syncer_base::etcd::wal::{self, Wal};
+use etcd_syncer_harness::Cluster;
+use etcd_syncer_model::ledger::checkpoint::Checkpoint;
+use etcd_syncer_model::pipeline::scope::Prefixes;
+use etcd_syncer_source::files::offline::{MemberDir, Recovery};
 
 /// Opens the data directories of `members` as one `Recovery`.
 fn recovery(cluster: &Cluster, members: &[usize]) -> Result<Recovery> {

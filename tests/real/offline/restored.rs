@@ -4,13 +4,13 @@
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
-use etcd_syncer::etcd::ids::RaftIndex;
-use etcd_syncer::source::files::offline::{MemberDir, Recovery, RecoveryError};
+use etcd_syncer_base::etcd::ids::RaftIndex;
+use etcd_syncer_harness::{Cluster, Version, Workload, assert_fails, on};
+use etcd_syncer_source::files::offline::{MemberDir, Recovery, RecoveryError};
 use serde_json::Value;
 
 use super::dump_wal::{dump, dump_json};
 use super::empty_checkpoint;
-use crate::harness::{Cluster, Version, Workload, assert_fails, on};
 
 /// Restores a saved snapshot as the only member of a new cluster.
 async fn restore(cluster: &Cluster, saved: &Path, into: &Path) -> Result<()> {

@@ -3,14 +3,14 @@
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::CompactionOptions;
-use etcd_syncer::etcd::wal::WalEnd;
-use etcd_syncer::snapshot::FileError;
-use etcd_syncer::source::files::offline::{CommitEvidence, RecoveryError};
+use etcd_syncer_base::etcd::wal::WalEnd;
+use etcd_syncer_harness::{Cluster, PATIENCE, Version, Workload, eventually, http_get, on};
+use etcd_syncer_model::snapshot::FileError;
+use etcd_syncer_source::files::offline::{CommitEvidence, RecoveryError};
 
 use super::content::Content;
 use super::load::kill_under_load;
 use super::recovery;
-use crate::harness::{Cluster, PATIENCE, Version, Workload, eventually, http_get, on};
 
 async fn busy(version: Version) -> Result<Cluster> {
     let cluster = Cluster::builder(version).start().await?;

@@ -2,13 +2,13 @@
 //! three-member cluster whose members were killed at once.
 
 use anyhow::{Context, Result, ensure};
-use etcd_syncer::etcd::wal::{self, Wal};
-use etcd_syncer::source::files::offline::{CommitEvidence, Recovery, RecoveryError};
+use etcd_syncer_base::etcd::wal::{self, Wal};
+use etcd_syncer_harness::{Cluster, Version, Workload, clusters, kill_with_uncommitted_puts, on};
+use etcd_syncer_source::files::offline::{CommitEvidence, Recovery, RecoveryError};
 
 use super::content::Content;
 use super::load::kill_under_load;
-use super::{kill_with_uncommitted_puts, recovery};
-use crate::harness::{Cluster, Version, Workload, clusters, on};
+use super::recovery;
 
 /// Kills all members under load. Any two data directories must contain every acknowledged write,
 /// and must agree with the cluster that restarts from only those two.
@@ -126,7 +126,7 @@ async fn mismatched_data_directories_are_refused() -> Result<()> {
     one.stop(0).await?;
     other.stop(0).await?;
     let open = |cluster: &Cluster| -> Result<_> {
-        Ok(etcd_syncer::source::files::offline::MemberDir::open(
+        Ok(etcd_syncer_source::files::offline::MemberDir::open(
             cluster.data_dir(0)?,
         )?)
     };
@@ -139,7 +139,7 @@ async fn mismatched_data_directories_are_refused() -> Result<()> {
         Err(RecoveryError::NoDirectory)
     ));
     let found = recovery(&one, &[0])?;
-    let foreign = super::empty_checkpoint(etcd_syncer::etcd::ids::ClusterId(1));
+    let foreign = super::empty_checkpoint(etcd_syncer_base::etcd::ids::ClusterId(1));
     ensure!(matches!(
         found.entries_after(&foreign),
         Err(RecoveryError::OtherCluster { .. })

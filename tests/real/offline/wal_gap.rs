@@ -1,11 +1,11 @@
 //! Tests recovery from a member whose WAL has a gap because it received a snapshot.
 
 use anyhow::{Context, Result, ensure};
-use etcd_syncer::etcd::ids::{MemberId, RaftIndex};
-use etcd_syncer::source::files::offline::RecoveryError;
+use etcd_syncer_base::etcd::ids::{MemberId, RaftIndex};
+use etcd_syncer_harness::{Cluster, Version, Workload, on};
+use etcd_syncer_source::files::offline::RecoveryError;
 
 use super::{empty_checkpoint, recovery};
-use crate::harness::{Cluster, Version, Workload, on};
 
 async fn lagging(version: Version) -> Result<()> {
     let mut builder = Cluster::builder(version).members(3).snapshot_count(100);

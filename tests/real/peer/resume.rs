@@ -2,10 +2,10 @@
 //! if the leader has restarted meanwhile.
 
 use anyhow::{Result, ensure};
-use etcd_syncer::peer::TransportConfig;
+use etcd_syncer_harness::{Cluster, Version, on};
+use etcd_syncer_net::peer::TransportConfig;
 
 use super::test_learner::{JoinedTransport, empty_log, put};
-use crate::harness::{Cluster, Version, on};
 
 async fn resumes_after_restarts(version: Version) -> Result<()> {
     let mut primary = Cluster::builder(version).start().await?;

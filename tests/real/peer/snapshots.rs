@@ -5,14 +5,14 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use etcd_syncer::peer::TransportConfig;
-use etcd_syncer::peer::snapshot::TransferPhase;
-use etcd_syncer::source::raft::learner::LearnerEnd;
+use etcd_syncer_harness::{Cluster, ClusterBuilder, PATIENCE, Version, eventually, on};
+use etcd_syncer_net::peer::TransportConfig;
+use etcd_syncer_net::peer::snapshot::TransferPhase;
+use etcd_syncer_source::raft::learner::LearnerEnd;
 
 use super::test_learner::{
     JoinedTransport, assert_bbolt, empty_log, put, snapshot_status, snapshots_begun,
 };
-use crate::harness::{Cluster, ClusterBuilder, PATIENCE, Version, eventually, on};
 
 /// A primary that retains as little log as its etcd version allows.
 fn short_log_primary(version: Version) -> ClusterBuilder {
@@ -241,7 +241,9 @@ async fn acknowledges_snapshot_late(version: Version) -> Result<()> {
     let mut learning = us.learn(empty_log(), inbox);
     let snapshot = learning.snapshot().await?;
     let standby_error = &learning.running.standby_error;
-    standby_error.send_replace(Some(etcd_syncer::text::Message::plain("no space").into()));
+    standby_error.send_replace(Some(
+        etcd_syncer_base::text::Message::plain("no space").into(),
+    ));
     let stats = us.transport.stats();
     eventually("the request is cancelled", PATIENCE, async || {
         ensure!(stats.snapshots_cancelled.value() == 1);

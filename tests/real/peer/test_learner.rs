@@ -4,10 +4,11 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail, ensure};
-use etcd_syncer::etcd::log_position::{LogPosition, MemberIds};
-use etcd_syncer::peer::member_lookup::{Enrollment, Lookup, find_self};
-use etcd_syncer::peer::{Inbound, Transport, TransportConfig};
-use etcd_syncer::source::raft::learner::{Delivery, LearnerEnd};
+use etcd_syncer_base::etcd::log_position::{LogPosition, MemberIds};
+use etcd_syncer_harness::{Cluster, PATIENCE, Version, eventually, free_port};
+use etcd_syncer_net::peer::member_lookup::{Enrollment, Lookup, find_self};
+use etcd_syncer_net::peer::{Inbound, Transport, TransportConfig};
+use etcd_syncer_source::raft::learner::{Delivery, LearnerEnd};
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
@@ -15,7 +16,6 @@ use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::fast::peer::learner_task::{Delivered, LearnerTask};
-use crate::harness::{Cluster, PATIENCE, Version, eventually, free_port};
 
 /// Puts `count` keys under the prefix `name` from concurrent clients, one entry per key. Failed
 /// puts are retried, so there may be more entries.

@@ -2,9 +2,9 @@
 //! and `--force-new-cluster`.
 
 use anyhow::Result;
+use etcd_syncer_harness::Version;
 
 use super::{EITHER, cluster, finish, run_load_for, start};
-use crate::harness::Version;
 
 /// `--force-new-cluster` removes all other members, including the learner.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -11,8 +11,7 @@ mod upgrades;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-
-use crate::harness::{Cluster, ClusterBuilder, Scene, SceneOutcome, Version};
+use etcd_syncer_harness::{Cluster, ClusterBuilder, Scene, SceneOutcome, Version};
 
 /// An argument for `finish` that accepts both outcomes: no halt, or a halt for any reason.
 const EITHER: Option<&str> = Some("");

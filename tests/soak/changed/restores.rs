@@ -1,9 +1,9 @@
 //! Tests a primary that is restored in place from a snapshot, with various terms and log lengths.
 
 use anyhow::{Context, Result};
+use etcd_syncer_harness::{ClusterBuilder, Scene, Version};
 
 use super::{cluster, finish, run_load_for};
-use crate::harness::{ClusterBuilder, Scene, Version};
 
 /// What happens between the backup and the restore (index 0), and after the restore (index 1).
 /// Restarts raise the term, and seconds of load lengthen the log.

@@ -2,9 +2,9 @@
 //! a standby that is restored from a backup.
 
 use anyhow::{Result, ensure};
+use etcd_syncer_harness::{ClusterBuilder, Version};
 
 use super::{cluster, finish, run_load_for, start};
-use crate::harness::{ClusterBuilder, Version};
 use crate::settings::{outage_duration, sized};
 
 const OUTAGE_SECONDS: u64 = 120;

@@ -2,9 +2,9 @@
 //! permit, so each entry must be evaluated under the rules of the version that applied it.
 
 use anyhow::Result;
+use etcd_syncer_harness::{Load, Scene, Version};
 
 use super::{cluster, finish, run_load_for, start};
-use crate::harness::{Load, Scene, Version};
 
 /// Upgrades the primary while the instance is stopped, so that the backlog contains
 /// version-dependent requests from before and after the upgrade.

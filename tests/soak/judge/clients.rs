@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::Result;
+use etcd_syncer_harness::{CertificateSpec, Cluster, Version};
 use serde::Deserialize;
 use serde_json::Value;
 
 use crate::go_client::GoClient;
-use crate::harness::{CertificateSpec, Cluster, Version};
 
 pub(super) const JUDGE: &str = "clients/judge";
 

@@ -11,12 +11,13 @@ use etcd_client::GetOptions;
 use serde_json::Value;
 
 pub(crate) use self::clients::Clients;
-use self::clients::{JUDGE, Verdict};
-use crate::go_client::go;
-use crate::harness::{
+use etcd_syncer_harness::{
     Cluster, Login, Pair, Syncer, Version, as_strs, attach_within, clusters, eventually,
     primary_args, report, seed,
 };
+
+use self::clients::{JUDGE, Verdict};
+use crate::go_client::go;
 use crate::settings::{outage_duration, setting, sized};
 
 /// The default of `ETCD_SYNCER_TEST_MOVES`.

@@ -16,8 +16,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use etcd_client::{Client, EventType, WatchOptions};
-use etcd_syncer::ledger::checkpoint::{Basis, Checkpoint, Phase};
-use etcd_syncer::pipeline::reserved;
+use etcd_syncer_model::ledger::checkpoint::{Basis, Checkpoint, Phase};
+use etcd_syncer_model::pipeline::reserved;
 
 use super::load::{LAST, PREFIX};
 
@@ -296,7 +296,7 @@ pub(super) fn compare(primary: &Revisions, standby: &Standby) -> Result<Statisti
 
 /// Checks that the comparison detects each kind of violation.
 mod tests {
-    use etcd_syncer::etcd::ids::{ClusterId, MemberId, RaftIndex, Revision, Term};
+    use etcd_syncer_base::etcd::ids::{ClusterId, MemberId, RaftIndex, Revision, Term};
 
     use super::*;
 
@@ -319,7 +319,7 @@ mod tests {
             ..Checkpoint::initial(
                 ClusterId(1),
                 [1; 32],
-                etcd_syncer::pipeline::scope::Prefixes::default(),
+                etcd_syncer_model::pipeline::scope::Prefixes::default(),
             )
         }
     }

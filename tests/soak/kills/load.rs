@@ -11,10 +11,10 @@ use etcd_client::{
     Client, Compare, CompareOp, DeleteOptions, LeaseGrantOptions, Permission, PutOptions, Txn,
     TxnOp,
 };
+use etcd_syncer_harness::{Cluster, eventually};
 use tokio::task::JoinSet;
 
 use super::{Counts, root};
-use crate::harness::{Cluster, eventually};
 
 /// The prefix of all keys.
 pub(super) const PREFIX: &str = "k/";

@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::{Client, GetOptions, WatchOptions};
-use etcd_syncer::ledger::checkpoint::{Checkpoint, Phase};
-use etcd_syncer::pipeline::reserved;
+use etcd_syncer_harness::Syncer;
+use etcd_syncer_model::ledger::checkpoint::{Checkpoint, Phase};
+use etcd_syncer_model::pipeline::reserved;
 use serde_json::Value;
 use tokio::sync::watch;
 
 use super::Counts;
 use super::load::Load;
-use crate::harness::Syncer;
 
 const STREAM: &str = "test";
 /// etcd-syncer's own user in the standby.

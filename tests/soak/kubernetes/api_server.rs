@@ -5,9 +5,9 @@ use std::process::Output;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use etcd_syncer_harness::{Authority, CertificateSpec, Fatal, Process, eventually, free_port};
 
 use crate::go_client::install;
-use crate::harness::{Authority, CertificateSpec, Fatal, Process, eventually, free_port};
 
 const READY_WITHIN: Duration = Duration::from_secs(120);
 const TOKEN: &str = "of-an-administrator";

@@ -8,11 +8,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use etcd_syncer_harness::{Version, binary, eventually};
 use serde_json::Value;
 
 use super::api_server::binaries;
 use super::machine::{Machine, pair};
-use crate::harness::{Version, binary, eventually};
 
 const SOON: Duration = Duration::from_secs(120);
 const ENDPOINT: &str = "api.example.com";

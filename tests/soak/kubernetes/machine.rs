@@ -5,8 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
-
-use crate::harness::Process;
+use etcd_syncer_harness::Process;
 
 pub(super) struct Machine {
     // Field order is drop order: the processes must exit before their namespace is deleted.

@@ -1,10 +1,10 @@
-//! The manual's procedures that are too slow for `tests/real/manual_steps`, run in the same way.
+//! The manual's procedures that are too slow for `tests/program/manual_steps`, run in the same way.
 
-#[path = "../../real/manual_steps/output.rs"]
+#[path = "../../program/manual_steps/output.rs"]
 mod output;
-#[path = "../../real/manual_steps/page.rs"]
+#[path = "../../program/manual_steps/page.rs"]
 mod page;
-#[path = "../../real/manual_steps/scenario.rs"]
+#[path = "../../program/manual_steps/scenario.rs"]
 mod scenario;
 
 use anyhow::Result;

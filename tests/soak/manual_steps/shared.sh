@@ -2,7 +2,7 @@
 # The hosts of the production guide, and the checks between the steps of their maintenance.
 
 # shellcheck source=/dev/null
-. "$REPOSITORY/tests/real/manual_steps/production_hosts.sh"
+. "$REPOSITORY/tests/program/manual_steps/production_hosts.sh"
 
 # Runs etcdctl as root on the member of the cluster $1 that has the address $2.
 as_root() {

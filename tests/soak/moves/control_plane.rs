@@ -7,12 +7,12 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use etcd_syncer_harness::{CertificateSpec, Process, Sites, Version, eventually};
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use super::{Move, SOON, TOUR, Writer, perform, tour_length};
 use crate::go_client::install;
-use crate::harness::{CertificateSpec, Process, Sites, Version, eventually};
 use crate::kubernetes::api_server::ApiServer;
 
 /// Longer than the 15 s lease of a leader election, so that a second leader would have time to

@@ -8,11 +8,13 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::{Client, WatchOptions};
+use etcd_syncer_harness::{
+    CertificateSpec, Process, Sites, Version, connect, eventually, free_port,
+};
 use tokio::task::JoinSet;
 use tokio::time::{interval, sleep, timeout};
 
 use super::{SOON, perform, tour_length};
-use crate::harness::{CertificateSpec, Process, Sites, Version, connect, eventually, free_port};
 
 const WATCHERS: usize = 100;
 const PERIOD: Duration = Duration::from_millis(500);

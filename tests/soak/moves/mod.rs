@@ -12,11 +12,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::{AlarmAction, AlarmType};
+use etcd_syncer_harness::{Sites, eventually};
 use tokio::process::Command;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use crate::harness::{Sites, eventually};
 use crate::settings::{setting, sized};
 
 const SOON: Duration = Duration::from_secs(120);

@@ -7,13 +7,15 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::Permission;
+use etcd_syncer_harness::{
+    CertificateSpec, PASSWORD, Process, Sites, Version, eventually, free_port,
+};
 use rustix::process::{Pid, Signal, geteuid, kill_process};
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use super::{SOON, Writer, perform, tour_length};
 use crate::go_client::install;
-use crate::harness::{CertificateSpec, PASSWORD, Process, Sites, Version, eventually, free_port};
 
 /// Patroni's defaults are a TTL of 30 s and a cycle of 10 s.
 const PAST_THE_TTL: Duration = Duration::from_secs(35);

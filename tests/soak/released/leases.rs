@@ -6,14 +6,14 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail, ensure};
 use etcd_client::{Client, GetOptions, LeaseGrantOptions, PutOptions, Txn, TxnOp};
+use etcd_syncer_harness::{
+    Cluster, assert_same_keys_and_values, assert_same_leases, attach_within, eventually,
+    lease_differences, put_last, read_leases, read_standby_leases, report,
+};
 use futures_util::future::try_join_all;
 use tokio::time::sleep;
 
 use super::{SOON, Writers, catch_up, old_syncer, start_clusters, stored_key};
-use crate::harness::{
-    Cluster, assert_same_keys_and_values, assert_same_leases, attach_within, eventually,
-    lease_differences, put_last, read_leases, read_standby_leases, report,
-};
 
 const KEYS: u32 = 300_000;
 const LEASES: u32 = 20_000;

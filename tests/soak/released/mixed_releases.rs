@@ -2,11 +2,11 @@
 //! rolling upgrade. Only one of them may write.
 
 use anyhow::{Result, ensure};
-
-use super::{SOON, Writers, catch_up, old_syncer, start_clusters};
-use crate::harness::{
+use etcd_syncer_harness::{
     Syncer, assert_same_keys_and_values, eventually, read_keys, report, wait_phase,
 };
+
+use super::{SOON, Writers, catch_up, old_syncer, start_clusters};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Role {

@@ -15,11 +15,10 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::{Client, Txn, TxnOp};
+use etcd_syncer_harness::{Cluster, Syncer, SyncerBuilder, Version, clusters, eventually};
 use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
-
-use crate::harness::{Cluster, Syncer, SyncerBuilder, Version, clusters, eventually};
 
 const SOON: Duration = Duration::from_secs(300);
 const WRITERS: u32 = 10;

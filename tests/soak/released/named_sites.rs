@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use etcd_syncer_harness::Direction::{self, Forward, Reverse};
+use etcd_syncer_harness::{Installation, Version, key_differences, read_keys};
 
 use super::{Writers, old_binary};
-use crate::harness::Direction::{self, Forward, Reverse};
-use crate::harness::{Installation, Version, key_differences, read_keys};
 
 const PAUSES: usize = 7;
 const LOAD_BEFORE_SWITCHOVER: Duration = Duration::from_secs(3);

@@ -1,11 +1,11 @@
 //! The deployment of a fault schedule (source, proxies, auth and member replacement), and the
 //! additional faults that it allows. Pure.
 
+use etcd_syncer_harness::{Login, Source};
 use fastrand::Rng;
 
 use super::plan::{Fault, Process, Side, pick};
 use crate::fault_proxy::Route;
-use crate::harness::{Login, Source};
 
 /// The proxy in front of a cluster's client URLs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

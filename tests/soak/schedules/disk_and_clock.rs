@@ -7,9 +7,8 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::{Context, Result, bail, ensure};
+use etcd_syncer_harness::{Syncer, SyncerBuilder};
 use tempfile::TempDir;
-
-use crate::harness::{Syncer, SyncerBuilder};
 
 /// etcd-syncer keeps 256 MiB of its disk free.
 const DISK_BYTES: u64 = 1 << 30;

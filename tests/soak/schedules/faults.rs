@@ -1,13 +1,13 @@
 //! Injects and heals the faults of a schedule on its running `Stage`.
 
 use anyhow::{Context, Result, ensure};
+use etcd_syncer_harness::{Cluster, Syncer, Version, eventually};
 
 use super::disk_and_clock;
 use super::member_replacement::remove_durably;
 use super::plan::{Fault, Process, Side};
 use super::stage::{PATIENCE, Stage, workload};
 use crate::fault_proxy::Condition;
-use crate::harness::{Cluster, Syncer, Version, eventually};
 
 const DEFAULT_QUOTA: u64 = 2 << 30;
 

@@ -4,13 +4,13 @@
 use std::sync::atomic::Ordering;
 
 use anyhow::{Context, Result, ensure};
+use etcd_syncer_harness::{Stored, as_strs, eventually, report_via};
 use serde_json::Value;
 
 use super::history::History;
 use super::plan::{Ending, Side};
 use super::stage::{PATIENCE, Stage};
 use super::sync_monitor::keys_at;
-use crate::harness::{Stored, as_strs, eventually, report_via};
 
 impl Stage {
     pub(super) async fn finish(&mut self, ending: Ending) -> Result<()> {

@@ -7,10 +7,10 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use etcd_client::{Client, KeyValue, WatchOptions};
+use etcd_syncer_harness::{Cluster, Keys, META_PREFIX, Stored, eventually};
 use tokio::time::timeout;
 
 use super::stage::PATIENCE;
-use crate::harness::{Cluster, Keys, META_PREFIX, Stored, eventually};
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 

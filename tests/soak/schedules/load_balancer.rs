@@ -4,10 +4,10 @@
 use std::process::Command;
 
 use anyhow::{Context, Result, bail};
+use etcd_syncer_harness::{Cluster, GrpcProxy, Process, free_port};
 use tempfile::TempDir;
 
 use super::deployment::Proxy;
-use crate::harness::{Cluster, GrpcProxy, Process, free_port};
 
 /// There are no health checks: each connection goes to the next member that accepts it.
 const HAPROXY_CONFIG: &str = "

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use etcd_client::{AlarmAction, AlarmType};
+use etcd_syncer_harness::{Cluster, Source, Syncer, eventually};
 use tokio::time::sleep;
 
 use super::faults::kill;
 use super::plan::Side;
 use super::stage::{PATIENCE, Stage};
-use crate::harness::{Cluster, Source, Syncer, eventually};
 
 /// How long a new member and the member that it replaces both run. The watch source reads the
 /// member list every 2 s.

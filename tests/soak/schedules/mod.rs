@@ -26,12 +26,12 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use etcd_syncer_harness::{Source, Version, on};
 use tokio::time::sleep;
 
 use self::deployment::Deployment;
 use self::plan::{Ending, Fault, Round, Schedule, Setup, Side};
 use self::stage::Stage;
-use crate::harness::{Source, Version, on};
 use crate::settings::{optional_setting, setting, sized};
 
 /// The default of `ETCD_SYNCER_TEST_MINUTES`.

@@ -3,11 +3,11 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use etcd_syncer_harness::{Login, Source};
 use fastrand::Rng;
 
 use super::deployment::Deployment;
 use crate::fault_proxy::{Condition, Direction, Route};
-use crate::harness::{Login, Source};
 
 /// Enough requests for a backlog whose revisions may be merged.
 const BURST: Range<usize> = 700..1_200;

@@ -7,6 +7,10 @@ use std::sync::atomic::AtomicI64;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
+use etcd_syncer_harness::{
+    Cluster, Counters, Fatal, Source, Syncer, Version, Workload, clusters, connect, eventually,
+    http_get, seed,
+};
 use tempfile::TempDir;
 use tokio::task::JoinSet;
 
@@ -18,10 +22,6 @@ use super::plan::{Schedule, Setup, Side};
 use super::sync_monitor::{Monitor, checkpoint};
 use super::users::Users;
 use crate::fault_proxy::{Proxies, Route};
-use crate::harness::{
-    Cluster, Counters, Fatal, Source, Syncer, Version, Workload, clusters, connect, eventually,
-    http_get, seed,
-};
 use crate::judge::Clients;
 
 /// The timeout for any recovery, long enough for a busy machine.

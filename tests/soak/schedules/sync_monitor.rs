@@ -7,13 +7,13 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::{Client, GetOptions};
-use etcd_syncer::ledger::checkpoint::{Checkpoint, Phase};
-use etcd_syncer::pipeline::reserved;
+use etcd_syncer_harness::{Keys, STREAM, http_get, key_differences};
+use etcd_syncer_model::ledger::checkpoint::{Checkpoint, Phase};
+use etcd_syncer_model::pipeline::reserved;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use super::Tally;
 use super::history::stored;
-use crate::harness::{Keys, STREAM, http_get, key_differences};
 
 const PERIOD: Duration = Duration::from_millis(200);
 const READ_WITHIN: Duration = Duration::from_secs(2);

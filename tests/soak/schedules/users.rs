@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::{Client, ConnectOptions, Error, Permission, RoleRevokePermissionOptions};
+use etcd_syncer_harness::{SYNCER, Source, Version, eventually};
 use fastrand::Rng;
 use tonic::Code;
 
 use super::stage::{PATIENCE, Stage};
-use crate::harness::{SYNCER, Source, Version, eventually};
 
 const CHANGES: usize = 24;
 /// The number of distinct users, roles and prefixes. It is small, so that most changes refer to an

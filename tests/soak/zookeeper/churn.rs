@@ -9,12 +9,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::{Client, Event, EventType, WatchOptions};
-use etcd_syncer::zookeeper::Disconnect;
-use etcd_syncer::zookeeper::codec::Request;
+use etcd_syncer_harness::eventually;
+use etcd_syncer_harness::zookeeper::{Kind, Nodes, PATIENCE, ZooKeeper, create, delete, provider};
+use etcd_syncer_net::zookeeper::Disconnect;
+use etcd_syncer_net::zookeeper::codec::Request;
 use tokio::time::sleep;
-
-use crate::harness::eventually;
-use crate::harness::zookeeper::{Kind, Nodes, PATIENCE, ZooKeeper, create, delete, provider};
 
 const PROVIDERS: usize = 10_000;
 const SERVICES: usize = 100;

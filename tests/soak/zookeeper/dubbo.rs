@@ -5,9 +5,8 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Result, ensure};
-
-use crate::harness::zookeeper::{PATIENCE, ZooKeeper, etcd, jars, java, stream, wait_in_sync};
-use crate::harness::{Process, Version, eventually, free_port};
+use etcd_syncer_harness::zookeeper::{PATIENCE, ZooKeeper, etcd, jars, java, stream, wait_in_sync};
+use etcd_syncer_harness::{Process, Version, eventually, free_port};
 
 const SOURCE: &str = concat!(
     env!("CARGO_MANIFEST_DIR"),

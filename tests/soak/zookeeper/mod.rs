@@ -7,12 +7,12 @@ mod dubbo;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use tokio::time::sleep;
-
-use crate::harness::zookeeper::{
+use etcd_syncer_harness::zookeeper::{
     Kind, Relay, ZooKeeper, create, provider, stream, three_writers, wait_in_sync, wait_keys,
 };
-use crate::harness::{Cluster, Version};
+use etcd_syncer_harness::{Cluster, Version};
+use tokio::time::sleep;
+
 use crate::settings::{load_duration, setting, sized};
 use churn::Churn;
 

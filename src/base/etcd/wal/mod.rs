@@ -45,6 +45,6 @@ pub use log_shape::Gap;
 pub use record::{HardState, Metadata, Snapshot};
 pub use scan::{Wal, WalEnd};
 pub use segment_name::SegmentName;
-pub(crate) use segment_name::number_pair;
+pub use segment_name::number_pair;
 pub use segments::{MemorySegments, Segment, Segments};
 pub use writer::WalWriter;

@@ -46,7 +46,7 @@ impl fmt::Display for SegmentName {
 }
 
 /// Parses the stem of a `.wal` or `.snap` file: two numbers of 16 hexadecimal digits.
-pub(crate) fn number_pair(stem: &str) -> Option<(u64, u64)> {
+pub fn number_pair(stem: &str) -> Option<(u64, u64)> {
     let (first, second) = stem.split_once('-')?;
     let number = |text: &str| parse_hex(text).filter(|_| text.len() == 16);
     number(first).zip(number(second))

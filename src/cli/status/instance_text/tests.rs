@@ -1,14 +1,14 @@
 //! Tests the text of an instance's status.
 
+use etcd_syncer_base::etcd::ids::{ClusterId, RaftIndex};
+use etcd_syncer_base::exit::{Cause, Halt};
+use etcd_syncer_harness::report_wording::Cases;
+use etcd_syncer_source::zookeeper::ZooKeeperView;
+use etcd_syncer_status::{Board, HeadroomPage, OldPrimaryState, Phase, SourceRow, SourceView};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::*;
-use crate::cli::wording::Cases;
-use crate::etcd::ids::{ClusterId, RaftIndex};
-use crate::exit::{Cause, Halt};
-use crate::source::zookeeper::ZooKeeperView;
-use crate::status::{Board, HeadroomPage, OldPrimaryState, Phase, SourceRow, SourceView};
 
 /// The page of a busy stream, `silent` seconds after the last contact with the primary.
 fn page(source: &'static str, phase: Phase, silent: u64) -> Page {
@@ -157,7 +157,7 @@ fn status_in_each_phase() {
             .send_modify(|promotion| promotion.old_primary = OldPrimaryState::Writable);
     });
     case("promoted; the old primary accepts writes", promoted);
-    let replaying = crate::replica::install::Stage::Replaying.name();
+    let replaying = etcd_syncer_replica::install::Stage::Replaying.name();
     for (heading, stage, keys, left) in [
         ("receiving a snapshot", "receiving", 0, None),
         (
@@ -282,7 +282,7 @@ fn the_headline_shows_a_direction_only_while_the_roles_are_clear() {
 #[test]
 fn an_instance_of_an_earlier_version_gets_a_headline() {
     for (silent, expected) in [(0, "In sync: "), (60, "Not in sync: ")] {
-        let fields = json!({"/verdict": crate::status::Verdict::default()});
+        let fields = json!({"/verdict": etcd_syncer_status::Verdict::default()});
         let text = text(page("raft", Phase::Streaming, silent), fields);
         assert!(text.starts_with(expected), "{text}");
     }

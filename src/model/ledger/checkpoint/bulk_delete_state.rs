@@ -4,10 +4,11 @@
 //! The keys are attached to a temporary lease in the standby. Revoking that lease deletes all of
 //! them in one revision.
 
+use etcd_syncer_base::etcd::fingerprint::Fingerprint;
+use etcd_syncer_base::etcd::ids::{LeaseId, RaftIndex, Revision, Term};
+use etcd_syncer_base::etcd::pb::checkpointpb;
+
 use super::CheckpointError;
-use crate::etcd::fingerprint::Fingerprint;
-use crate::etcd::ids::{LeaseId, RaftIndex, Revision, Term};
-use crate::etcd::pb::checkpointpb;
 
 /// A bulk deletion in progress, and the checkpoint's position once it has finished.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,6 +1,10 @@
 //! Encodes and decodes the value of a stream's checkpoint key, in the current format and in those
 //! of earlier etcd-syncer releases. Pure.
 
+use etcd_syncer_base::etcd::fingerprint::Fingerprint;
+use etcd_syncer_base::etcd::ids::{ClusterId, LeaseId, MemberId, RaftIndex, Revision, Term};
+use etcd_syncer_base::etcd::pb::checkpointpb;
+use etcd_syncer_base::etcd::version::Version;
 use prost::Message as _;
 
 use super::format::{CheckpointError, FORMAT, FORMAT_WITH_LEASES, FORMAT_WITHOUT_MERGED};
@@ -8,10 +12,6 @@ use super::source::decode_mode;
 use super::{
     Basis, Checkpoint, Deletion, LedgerExtent, Merged, Numbering, Phase, Promotion, RecordedSource,
 };
-use crate::etcd::fingerprint::Fingerprint;
-use crate::etcd::ids::{ClusterId, LeaseId, MemberId, RaftIndex, Revision, Term};
-use crate::etcd::pb::checkpointpb;
-use crate::etcd::version::Version;
 use crate::pipeline::VersionRange;
 use crate::pipeline::scope::{Prefixes, Rewrite};
 

@@ -1,7 +1,8 @@
 //! The checkpoint's pointer to the ledger records that make up the primary state. Pure.
 
+use etcd_syncer_base::etcd::pb::checkpointpb;
+
 use super::CheckpointError;
-use crate::etcd::pb::checkpointpb;
 
 /// A sanity limit on generation and journal numbers: at a thousand per second, reaching it takes a
 /// million years.

@@ -1,6 +1,6 @@
 //! The checkpoint's record of the learner that wrote it. Pure.
 
-use crate::etcd::ids::MemberId;
+use etcd_syncer_base::etcd::ids::MemberId;
 
 /// Stored in place of the member id for [`RecordedLearner::Diverged`].
 const DIVERGED_MEMBER_ID: MemberId = MemberId(u64::MAX);

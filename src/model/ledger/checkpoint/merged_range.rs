@@ -3,8 +3,8 @@
 //! A read or a watch at these revisions would mislead a client, so a promotion compacts the standby
 //! past them.
 
-use crate::etcd::ids::Revision;
-use crate::etcd::pb::checkpointpb;
+use etcd_syncer_base::etcd::ids::Revision;
+use etcd_syncer_base::etcd::pb::checkpointpb;
 
 /// The first and the last merged revision, inclusive. Revisions in between may be exact.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -7,7 +7,6 @@ mod bulk_delete_state;
 mod codec;
 mod extent;
 mod format;
-mod holder;
 mod learner;
 mod merged_range;
 mod promotion;
@@ -18,9 +17,9 @@ pub mod zookeeper;
 
 pub use bulk_delete_state::Deletion;
 pub use codec::StreamRecord;
+pub use etcd_syncer_base::etcd::pb::checkpointpb::Holder;
 pub use extent::LedgerExtent;
 pub use format::CheckpointError;
-pub use holder::Holder;
 pub use learner::RecordedLearner;
 pub use merged_range::Merged;
 pub use promotion::{Promotion, PromotionStep};

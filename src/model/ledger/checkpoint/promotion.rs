@@ -3,11 +3,11 @@
 //! The record fences the stream. A running instance's transactions fail, because they compare the
 //! checkpoint key's mod revision, and a new instance stops when it reads the record.
 
+use etcd_syncer_base::etcd::ids::ClusterId;
+use etcd_syncer_base::etcd::pb::checkpointpb;
 use prost::Message as _;
 
 use super::{Checkpoint, CheckpointError};
-use crate::etcd::ids::ClusterId;
-use crate::etcd::pb::checkpointpb;
 use crate::pipeline::scope::Prefixes;
 
 const SEPARATE_FORMAT: u32 = 1;
@@ -148,8 +148,9 @@ const CRC_BYTES: usize = 5;
 
 #[cfg(test)]
 mod tests {
+    use etcd_syncer_base::etcd::ids::ClusterId;
+
     use super::*;
-    use crate::etcd::ids::ClusterId;
     use crate::ledger::checkpoint::StreamRecord;
     use crate::pipeline::scope::Prefixes;
 

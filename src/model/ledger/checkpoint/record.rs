@@ -1,12 +1,13 @@
 //! The checkpoint's fields, and how each update advances them. The checkpoint records up to which
 //! entry the standby has replicated the primary. Pure.
 
+use etcd_syncer_base::etcd::fingerprint::Fingerprint;
+use etcd_syncer_base::etcd::ids::{ClusterId, LeaseId, MemberId, RaftIndex, Revision, Term};
+use etcd_syncer_base::etcd::log_position::{LogPosition, MemberIds};
+use etcd_syncer_base::exit::{Cause, Fatal};
 use raft::eraftpb::ConfState;
 
 use super::{Deletion, Holder, LedgerExtent, Merged, RecordedLearner, RecordedSource};
-use crate::etcd::fingerprint::Fingerprint;
-use crate::etcd::ids::{ClusterId, LeaseId, MemberId, RaftIndex, Revision, Term};
-use crate::exit::{Cause, Fatal};
 use crate::pipeline::VersionRange;
 use crate::pipeline::plan::{Update, UpdateOrigin};
 use crate::pipeline::scope::{Prefixes, Scope};
@@ -137,6 +138,19 @@ impl Numbering {
 }
 
 impl Checkpoint {
+    /// Only the checkpoint of a raft source is a position in the primary's log.
+    pub fn log_position(&self) -> LogPosition {
+        LogPosition {
+            index: self.index,
+            term: self.term,
+            fingerprint: self.fingerprint,
+            members: MemberIds {
+                voters: self.voters.clone(),
+                learners: self.learners.clone(),
+            },
+        }
+    }
+
     /// # Errors
     /// If the stored prefixes are not a valid scope for this release.
     pub fn checked_scope(&self) -> Result<Scope, Fatal> {

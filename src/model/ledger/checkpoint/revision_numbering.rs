@@ -1,8 +1,9 @@
 //! Tracks in the checkpoint whether the standby is aligned with the primary's revisions, and where
 //! its history differs. Pure.
 
+use etcd_syncer_base::etcd::ids::Revision;
+
 use super::{Checkpoint, Merged, Numbering};
-use crate::etcd::ids::Revision;
 
 impl Checkpoint {
     #[must_use]

@@ -1,9 +1,10 @@
 //! The checkpoint's record of which kind of source wrote it, and the table of what that implies.
 //! Code outside `source/` reads the table, so a new source needs only a new row. Pure.
 
+use etcd_syncer_base::etcd::ids::Term;
+use etcd_syncer_base::etcd::pb::checkpointpb::{self, checkpoint};
+
 use super::zookeeper::Mark;
-use crate::etcd::ids::Term;
-use crate::etcd::pb::checkpointpb::{self, checkpoint};
 use crate::pipeline::scope::{Mode, Scope};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -73,7 +74,7 @@ impl RecordedSource {
     }
 
     /// The recorded lower bound for the primary's raft index minus its revision.
-    pub(crate) fn index_lead(&self) -> Option<i64> {
+    pub fn index_lead(&self) -> Option<i64> {
         match self {
             Self::Watch(lead) => *lead,
             Self::Raft | Self::ZooKeeper(_) => None,
@@ -121,5 +122,12 @@ pub(super) fn decode_mode(scope: &checkpointpb::Scope) -> Mode {
         (true, _) => Mode::ZooKeeper,
         (false, true) => Mode::Shared,
         (false, false) => Mode::Exclusive,
+    }
+}
+
+impl RecordedSource {
+    #[must_use]
+    pub fn is_watch(&self) -> bool {
+        matches!(self, Self::Watch(_))
     }
 }

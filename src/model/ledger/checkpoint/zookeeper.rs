@@ -1,8 +1,5 @@
 //! The checkpoint fields of a stream from ZooKeeper, re-exported from the generated protobuf types.
 //! Pure.
 
-pub use crate::etcd::pb::checkpointpb::ZooKeeper as Mark;
-pub use crate::etcd::pb::checkpointpb::zoo_keeper::{Anchor, Census, Hold};
-
-// prost does not derive `Eq` for a message with a repeated message field.
-impl Eq for Mark {}
+pub use etcd_syncer_base::etcd::pb::checkpointpb::ZooKeeper as Mark;
+pub use etcd_syncer_base::etcd::pb::checkpointpb::zoo_keeper::{Anchor, Census, Hold};

@@ -1,14 +1,14 @@
 //! Decodes the bytes of one committed entry into its request, for the resolver. Pure.
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::pb::{etcdpb, raftpb};
+use etcd_syncer_base::etcd::schema::{self, Schema, SchemaError};
+use etcd_syncer_base::etcd::version::Version;
+use etcd_syncer_base::etcd::wire::{Wire, WireFields};
 use prost::Message as _;
 
 use super::error::{DecodeProblem, EntryError};
 use super::{Committed, Entry, Header, Op, StrippedParts};
-use crate::etcd::pb::{etcdpb, raftpb};
-use crate::etcd::schema::{self, Schema, SchemaError};
-use crate::etcd::version::Version;
-use crate::etcd::wire::{Wire, WireFields};
 
 /// Decodes one committed entry.
 ///

@@ -1,8 +1,8 @@
 //! The errors for entries that cannot be decoded.
 
-use crate::etcd::ids::RaftIndex;
-use crate::etcd::schema::DEPTH_MAX;
-use crate::text::{Command, Message, ToMessage, message};
+use etcd_syncer_base::etcd::ids::RaftIndex;
+use etcd_syncer_base::etcd::schema::DEPTH_MAX;
+use etcd_syncer_base::text::{Command, Message, ToMessage, message};
 
 /// An entry that cannot be decoded. Always halts the stream, as continuing would skip the entry's
 /// effect.

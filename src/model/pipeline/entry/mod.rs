@@ -11,15 +11,14 @@ mod op;
 #[cfg(test)]
 mod tests;
 
-pub use crate::etcd::schema::StrippedParts;
 pub use decode::decode;
 pub use error::{DecodeProblem, EntryError};
+pub use etcd_syncer_base::etcd::schema::StrippedParts;
 pub use op::{Entry, Header, Op};
 
 use bytes::Bytes;
-
-use crate::etcd::ids::{RaftIndex, Term};
-use crate::etcd::pb::raftpb;
+use etcd_syncer_base::etcd::ids::{RaftIndex, Term};
+use etcd_syncer_base::etcd::pb::raftpb;
 
 /// A committed raft entry as the learner delivers it, not yet decoded.
 #[derive(Clone, PartialEq, Eq)]

@@ -1,9 +1,9 @@
 //! A decoded entry, and the closed set of requests that it can contain.
 
-use crate::etcd::ids::{MemberId, RaftIndex, Term};
-use crate::etcd::pb::{etcdpb, raftpb};
-use crate::etcd::schema::StrippedParts;
-use crate::etcd::version::Version;
+use etcd_syncer_base::etcd::ids::{MemberId, RaftIndex, Term};
+use etcd_syncer_base::etcd::pb::{etcdpb, raftpb};
+use etcd_syncer_base::etcd::schema::StrippedParts;
+use etcd_syncer_base::etcd::version::Version;
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct Entry {

@@ -1,12 +1,12 @@
 //! Tests the decoder with bytes from real logs, entries that it must reject, and random bytes.
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::pb::{etcdpb, raftpb};
+use etcd_syncer_base::etcd::schema;
 use proptest::prelude::*;
 use prost::Message as _;
 
 use super::*;
-use crate::etcd::pb::{etcdpb, raftpb};
-use crate::etcd::schema;
 
 type Request = etcdpb::InternalRaftRequest;
 
@@ -421,7 +421,7 @@ fn v2_requests_are_recognized() {
             entry.op,
             Op::V2 {
                 name: path.ends_with("/attributes").then(|| "m1".to_owned()),
-                version: crate::etcd::version::Version::parse(value),
+                version: etcd_syncer_base::etcd::version::Version::parse(value),
                 method: method.into(),
                 path: path.into()
             }

@@ -4,10 +4,10 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::ids::{LeaseId, Revision};
+use etcd_syncer_base::etcd::range::KeyRange;
 
 use super::{Size, Update, UpdateOrigin, Write};
-use crate::etcd::ids::{LeaseId, Revision};
-use crate::etcd::range::KeyRange;
 use crate::pipeline::VersionRange;
 use crate::pipeline::resolve::{Change, Value};
 use crate::pipeline::scope::Scope;

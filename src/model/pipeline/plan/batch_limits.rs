@@ -1,10 +1,11 @@
 //! The rule for when a batch is full, and the other reasons for which a batch ends before the next
 //! update. `pipeline::deferred_batches` decides how long a batch that has not ended may wait. Pure.
 
+use etcd_syncer_base::etcd::ids::Revision;
+
 use super::batch::Batch;
 use super::update::Update;
 use super::write::Size;
-use crate::etcd::ids::Revision;
 
 /// The limits for one transaction on the standby.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -11,7 +11,7 @@
 
 use std::collections::VecDeque;
 
-use crate::etcd::ids::Revision;
+use etcd_syncer_base::etcd::ids::Revision;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "snake_case")]

@@ -29,9 +29,10 @@ pub use write::{Put, Size, Write};
 
 use std::sync::Arc;
 
-use crate::etcd::ids::{RaftIndex, Revision};
+use etcd_syncer_base::etcd::ids::{RaftIndex, Revision};
+use etcd_syncer_base::text::{Message, ToMessage, message};
+
 use crate::pipeline::scope::Scope;
-use crate::text::{Message, ToMessage, message};
 
 /// A revision that does not fit in any transaction on the standby.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

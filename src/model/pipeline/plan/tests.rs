@@ -3,15 +3,14 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::fingerprint::Fingerprint;
+use etcd_syncer_base::etcd::ids::{LeaseId, Revision, Term};
+use etcd_syncer_base::etcd::range::KeyRange;
 use proptest::prelude::*;
 
 use super::*;
-use crate::etcd::fingerprint::Fingerprint;
-use crate::etcd::ids::{LeaseId, Revision, Term};
-use crate::etcd::range::KeyRange;
-use crate::pipeline::reserved;
 use crate::pipeline::resolve::{Alarms, AuthChange, Change, Digest, KeyMeta, Position, Row, Value};
-use crate::pipeline::scope;
+use crate::pipeline::{reserved, scope};
 
 const LIMITS: BatchLimits = BatchLimits {
     batch_ops_max: 6,

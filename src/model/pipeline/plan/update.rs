@@ -1,10 +1,10 @@
 //! `Update`, the interface between a source and the replica: a change, and the position in the
 //! primary's history that it leads to. Pure.
 
+use etcd_syncer_base::etcd::fingerprint::Fingerprint;
+use etcd_syncer_base::etcd::ids::{MemberId, Term};
 use raft::eraftpb::ConfState;
 
-use crate::etcd::fingerprint::Fingerprint;
-use crate::etcd::ids::{MemberId, Term};
 use crate::pipeline::resolve::{Change, Position};
 
 #[derive(Clone, Debug)]

@@ -2,9 +2,9 @@
 //! scope filters and renames keys. Pure.
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::ids::LeaseId;
+use etcd_syncer_base::etcd::range::KeyRange;
 
-use crate::etcd::ids::LeaseId;
-use crate::etcd::range::KeyRange;
 use crate::pipeline::resolve::{Change, Row, Value};
 use crate::pipeline::scope::Scope;
 

@@ -8,11 +8,12 @@
 
 use std::collections::BTreeSet;
 
+use etcd_syncer_base::etcd::ids::MemberId;
+use etcd_syncer_base::etcd::pb::etcdpb::AlarmRequest;
+
 use super::error::NoEffect::{self, Because, Problem};
 use super::error::{READ_ONLY, ResolveProblem};
 use super::version_rules::Rules;
-use crate::etcd::ids::MemberId;
-use crate::etcd::pb::etcdpb::AlarmRequest;
 use crate::pipeline::freeze;
 
 /// The effect of an entry on one alarm. Alarms are not replicated, as they would block the standby.

@@ -7,11 +7,11 @@
 //! the revision, or would have created a different one.
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::ids::RaftIndex;
 
 use super::decide::decide_by_rules;
 use super::effect::{Decision, Effect};
 use super::{Change, PrimaryState, Resolution, ResolveError, Rules, Values};
-use crate::etcd::ids::RaftIndex;
 use crate::pipeline::entry::Entry;
 
 /// The result of looking up a write on the primary.

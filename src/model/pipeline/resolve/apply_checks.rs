@@ -5,6 +5,9 @@
 //! etcd `server/etcdserver/apply_auth.go`, `apply.go`, `corrupt.go`, `quota.go`, 3.4 to 3.7.
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::ids::LeaseId;
+use etcd_syncer_base::etcd::pb::etcdpb::request_op::Request;
+use etcd_syncer_base::etcd::pb::etcdpb::{DeleteRangeRequest, PutRequest, RequestOp, TxnRequest};
 
 use super::alarm::Layers;
 use super::auth::{KeyAccess, PermissionCheck};
@@ -13,9 +16,6 @@ use super::request_class::RequestClass;
 use super::state::PrimaryState;
 use super::txn::Applier;
 use super::version_rules::Rules;
-use crate::etcd::ids::LeaseId;
-use crate::etcd::pb::etcdpb::request_op::Request;
-use crate::etcd::pb::etcdpb::{DeleteRangeRequest, PutRequest, RequestOp, TxnRequest};
 use crate::pipeline::entry::Header;
 
 type Checked = Result<(), NoEffect>;

@@ -7,16 +7,16 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::ids::{LeaseId, Revision};
+use etcd_syncer_base::etcd::pb::storagepb::KeyValue;
+use etcd_syncer_base::etcd::range::KeyRange;
+use etcd_syncer_base::etcd::range_set::RangeSet;
 
 use super::alarm::Alarms;
 use super::auth::AuthChange;
 use super::digest::DigestKey;
 use super::split_tail::split_tail;
 use super::state::{KeyMeta, PrimaryState};
-use crate::etcd::ids::{LeaseId, Revision};
-use crate::etcd::pb::storagepb::KeyValue;
-use crate::etcd::range::KeyRange;
-use crate::etcd::range_set::RangeSet;
 
 /// Keys have their primary names, whether in scope or not. The fields are applied in order.
 #[derive(Clone, Debug, Default, PartialEq)]

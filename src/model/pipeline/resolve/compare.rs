@@ -4,13 +4,13 @@ use std::cmp::Ordering;
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::pb::etcdpb::Compare;
+use etcd_syncer_base::etcd::pb::etcdpb::compare::TargetUnion;
+use etcd_syncer_base::etcd::range::KeyRange;
 
 use super::digest::{Digest, Values};
 use super::error::{DisplayKey, ResolveProblem};
 use super::state::{KeyMeta, PrimaryState};
-use crate::etcd::pb::etcdpb::Compare;
-use crate::etcd::pb::etcdpb::compare::TargetUnion;
-use crate::etcd::range::KeyRange;
 
 /// The result of one compare or of a list of them.
 #[derive(Clone, Debug, PartialEq, Eq)]

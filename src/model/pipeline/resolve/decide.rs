@@ -6,6 +6,8 @@
 
 use std::collections::BTreeSet;
 
+use etcd_syncer_base::etcd::pb::etcdpb::request_op::Request;
+
 use super::apply_checks::ApplyChecks;
 use super::auth::{AdminRequest, User};
 use super::digest::Values;
@@ -17,7 +19,6 @@ use super::resolved::{Cause, Disagreement};
 use super::state::{CandidateVersions, PrimaryState};
 use super::txn::Applier;
 use super::version_rules::Rules;
-use crate::etcd::pb::etcdpb::request_op::Request;
 use crate::pipeline::entry::Entry;
 
 /// The decision of the majority of members, and whether other members may have decided differently.

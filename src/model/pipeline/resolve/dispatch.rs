@@ -1,17 +1,17 @@
 //! Dispatches a request that has passed the apply layers to the rules for its kind, like etcd's
 //! `applierV3backend`. Decides the effect without applying it. Also contains the compaction rules.
 
+use etcd_syncer_base::etcd::ids::{LeaseId, Revision};
+
 use super::digest::Values;
 use super::effect::Effect;
 use super::error::NoEffect::{self, Because, Problem};
-use super::error::READ_ONLY;
-use super::error::{DisplayKey, ResolveProblem};
+use super::error::{DisplayKey, READ_ONLY, ResolveProblem};
 use super::request_class::RequestClass;
 use super::state::PrimaryState;
 use super::txn::{self, Applier, Step};
 use super::version_rules::Rules;
 use super::{auth, lease};
-use crate::etcd::ids::{LeaseId, Revision};
 
 /// Decides the effect of a request on `state`, for a member with the given view.
 pub(super) fn decide(

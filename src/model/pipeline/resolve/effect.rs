@@ -4,6 +4,8 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::ids::{LeaseId, Revision};
+use etcd_syncer_base::etcd::range::KeyRange;
 
 use super::alarm::AlarmChange;
 use super::auth::AuthChange;
@@ -11,8 +13,6 @@ use super::change::Change;
 use super::request_class::CLUSTER_INFORMATION;
 use super::resolved::EntryOutcome;
 use super::state::PrimaryState;
-use crate::etcd::ids::{LeaseId, Revision};
-use crate::etcd::range::KeyRange;
 
 #[derive(Clone, Debug, PartialEq)]
 #[allow(

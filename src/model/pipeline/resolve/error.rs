@@ -5,10 +5,9 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use bytes::Bytes;
-
-use crate::etcd::ids::{RaftIndex, Revision};
-use crate::etcd::version::Version;
-use crate::text::{Command, Escape as _, Message, ToMessage, message};
+use etcd_syncer_base::etcd::ids::{RaftIndex, Revision};
+use etcd_syncer_base::etcd::version::Version;
+use etcd_syncer_base::text::{Command, Escape as _, Message, ToMessage, message};
 
 /// The reason why a read has no effect.
 pub(super) const READ_ONLY: &str = "read only";

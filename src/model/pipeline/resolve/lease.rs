@@ -3,12 +3,13 @@
 //! Keepalives are not in the raft log. When a lease expires, the leader proposes an ordinary
 //! LeaseRevoke, and repeats it for as long as the lease exists.
 
+use etcd_syncer_base::etcd::ids::LeaseId;
+use etcd_syncer_base::etcd::pb::etcdpb::LeaseGrantRequest;
+
 use super::effect::Effect;
 use super::error::NoEffect::{self, Because};
 use super::mvcc_writes::EntryWriter;
 use super::state::PrimaryState;
-use crate::etcd::ids::LeaseId;
-use crate::etcd::pb::etcdpb::LeaseGrantRequest;
 
 /// etcd rejects id 0, an existing id and a TTL above `TTL_MAX`. Negative ids are valid. A TTL below
 /// the minimum, including zero or less, is raised to it. A grant creates no revision.

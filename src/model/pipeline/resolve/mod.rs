@@ -57,7 +57,6 @@ mod version_rules;
 #[cfg(test)]
 mod tests;
 
-pub use crate::etcd::version::Version;
 pub use alarm::{Alarms, CLEAR as CLEAR_ALARM, Layers};
 pub use ambiguous::{Evidence, LookupVerdict};
 pub use auth::{
@@ -66,13 +65,14 @@ pub use auth::{
 pub use change::{Change, Row, Value};
 pub use digest::{Digest, DigestKey, Values};
 pub use error::{DisplayKey, ResolveError, ResolveProblem};
+pub use etcd_syncer_base::etcd::version::Version;
 pub use request_class::may_change_data;
 pub use resolved::{Cause, Disagreement, EntryOutcome, Resolved};
 pub use state::{
     DEFAULT_LEASE_TTL_MIN, KeyMeta, Lease, Position, PrimaryState, ResolverSettings, UNKNOWN_TTL,
 };
 pub use unknown_users::UnknownUsers;
-pub(in crate::pipeline) use version_rules::{LAST_KNOWN, known_versions};
+pub(in crate::pipeline) use version_rules::known_versions;
 pub use version_rules::{Rules, UnknownVersion};
 
 use bytes::Bytes;

@@ -7,14 +7,14 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::ids::{LeaseId, Revision};
+use etcd_syncer_base::etcd::pb::etcdpb::PutRequest;
+use etcd_syncer_base::etcd::range::KeyRange;
+use etcd_syncer_base::etcd::range_set::RangeSet;
 
 use super::change::{Change, Row, Value};
 use super::error::ResolveProblem;
 use super::state::{KeyMeta, PrimaryState};
-use crate::etcd::ids::{LeaseId, Revision};
-use crate::etcd::pb::etcdpb::PutRequest;
-use crate::etcd::range::KeyRange;
-use crate::etcd::range_set::RangeSet;
 
 /// Collects the writes of one entry as an overlay on the state before it.
 pub(super) struct EntryWriter<'a> {

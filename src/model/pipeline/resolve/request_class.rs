@@ -1,9 +1,10 @@
 //! Groups decoded operations into the request classes that the apply rules distinguish. This is the
 //! only place in the resolver that lists every kind of operation.
 
+use etcd_syncer_base::etcd::pb::etcdpb;
+
 use super::auth::AdminRequest;
 use super::error::READ_ONLY;
-use crate::etcd::pb::etcdpb;
 use crate::pipeline::entry::Op;
 
 /// A request, classified by the checks that it must pass and the state that it changes.

@@ -1,8 +1,9 @@
 //! The result of resolving one entry, from which `Resolver` builds an update.
 
+use etcd_syncer_base::etcd::ids::{RaftIndex, Revision};
+use etcd_syncer_base::etcd::range::KeyRange;
+
 use super::change::Change;
-use crate::etcd::ids::{RaftIndex, Revision};
-use crate::etcd::range::KeyRange;
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct Resolved {

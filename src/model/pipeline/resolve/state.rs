@@ -5,15 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::ids::{LeaseId, MemberId, RaftIndex, Revision};
+use etcd_syncer_base::etcd::range::KeyRange;
+use etcd_syncer_base::etcd::range_set::RangeSet;
+use etcd_syncer_base::etcd::version::Version;
 
 use super::alarm::Alarms;
 use super::auth::{AuthState, StaleUserTracker};
 use super::digest::{Digest, DigestKey};
 use super::version_rules::{Rules, UnknownVersion};
-use crate::etcd::ids::{LeaseId, MemberId, RaftIndex, Revision};
-use crate::etcd::range::KeyRange;
-use crate::etcd::range_set::RangeSet;
-use crate::etcd::version::Version;
 
 /// The minimum lease TTL, in seconds, of members that use etcd's default timeouts.
 pub const DEFAULT_LEASE_TTL_MIN: i64 = 2;

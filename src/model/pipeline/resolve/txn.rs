@@ -13,6 +13,12 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::ids::LeaseId;
+use etcd_syncer_base::etcd::pb::etcdpb::request_op::Request;
+use etcd_syncer_base::etcd::pb::etcdpb::{
+    DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest,
+};
+use etcd_syncer_base::etcd::range::KeyRange;
 
 use super::compare::{self, Verdict};
 use super::digest::Values;
@@ -22,10 +28,6 @@ use super::error::ResolveProblem;
 use super::mvcc_writes::EntryWriter;
 use super::state::PrimaryState;
 use super::version_rules::Rules;
-use crate::etcd::ids::LeaseId;
-use crate::etcd::pb::etcdpb::request_op::Request;
-use crate::etcd::pb::etcdpb::{DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest};
-use crate::etcd::range::KeyRange;
 
 /// Which member applies an entry. Up to 3.6, members that did not propose a Txn drop its top-level
 /// Ranges before any check.

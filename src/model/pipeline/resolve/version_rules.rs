@@ -1,35 +1,8 @@
 //! The differences between etcd versions in how a committed entry is applied. Many were introduced
 //! in patch versions. To support a new etcd version, update `LAST_KNOWN` and `Rules::table`.
 
-use crate::etcd::version::Version;
-use crate::text::{Message, ToMessage, message};
-
-impl Version {
-    /// The latest patch of this minor version whose rules are known; `None` for a pre-release.
-    #[must_use]
-    pub fn last_known(self) -> Option<Self> {
-        let mut known = LAST_KNOWN.into_iter();
-        let known = known.find(|known| known.major_minor() == self.major_minor());
-        known.filter(|_| !self.is_prerelease())
-    }
-
-    /// True for a patch version that is newer than the rules here. It is assumed to apply entries
-    /// like the latest known patch of its minor version.
-    #[must_use]
-    pub fn is_beyond_known(self) -> bool {
-        LAST_KNOWN
-            .iter()
-            .any(|known| known.minor == self.minor && *known < self)
-    }
-}
-
-/// The latest known patch of each minor version.
-pub(in crate::pipeline) const LAST_KNOWN: [Version; 4] = [
-    Version::new(3, 4, 45),
-    Version::new(3, 5, 37),
-    Version::new(3, 6, 18),
-    Version::new(3, 7, 5),
-];
+use etcd_syncer_base::etcd::version::{LAST_KNOWN, Version};
+use etcd_syncer_base::text::{Message, ToMessage, message};
 
 /// All versions whose rules are known, in ascending order.
 pub(in crate::pipeline) fn known_versions() -> impl Iterator<Item = Version> {

@@ -1,10 +1,10 @@
 //! The errors for invalid include, exclude and rewrite prefixes.
 
 use bytes::Bytes;
+use etcd_syncer_base::text::{Message, ToMessage, message};
 
 use super::prefix_syntax::show;
 use super::prefixes::Rewrite;
-use crate::text::{Message, ToMessage, message};
 
 /// A set of prefixes that does not form a valid scope.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

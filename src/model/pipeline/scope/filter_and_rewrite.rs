@@ -2,12 +2,12 @@
 //! results collide. Pure.
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::range::KeyRange;
+use etcd_syncer_base::etcd::range_set::RangeSet;
 
 use super::error::{ScopeError, ScopeProblem};
 use super::prefixes::{Prefixes, Rewrite, starting_with};
 use super::validate::everything;
-use crate::etcd::range::KeyRange;
-use crate::etcd::range_set::RangeSet;
 use crate::pipeline::reserved;
 
 /// A validated scope.

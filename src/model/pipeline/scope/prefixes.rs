@@ -3,10 +3,10 @@
 use std::fmt;
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::range::KeyRange;
+use etcd_syncer_base::text::shell_word;
 
 use super::prefix_syntax;
-use crate::etcd::range::KeyRange;
-use crate::text::shell_word;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Prefixes {

@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::range::KeyRange;
 use proptest::prelude::*;
 
 use super::*;
-use crate::etcd::range::KeyRange;
 use crate::pipeline::reserved;
 
 fn key(text: &str) -> Bytes {

@@ -1,11 +1,11 @@
 //! Validates the prefixes and computes the set of keys that they select, for `Scope::new`. Pure.
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::range::KeyRange;
+use etcd_syncer_base::etcd::range_set::RangeSet;
 
 use super::error::{ScopeError, ScopeProblem};
 use super::prefixes::{EXCLUDE, INCLUDE, Prefixes, Rewrite, starting_with};
-use crate::etcd::range::KeyRange;
-use crate::etcd::range_set::RangeSet;
 use crate::pipeline::reserved;
 
 /// The limit for the total length of all prefixes, which are written with every checkpoint.

@@ -1,9 +1,10 @@
 //! Warnings for prefixes that are valid but probably mistyped, shown by `attach` and `status`.
 //! Pure.
 
+use etcd_syncer_base::text::{Message, message};
+
 use super::prefix_syntax::show;
 use super::prefixes::{EXCLUDE, INCLUDE, Prefixes, REWRITE};
-use crate::text::{Message, message};
 
 impl Prefixes {
     /// One warning for each prefix that ends with `*` or a quote. Shells and other tools interpret

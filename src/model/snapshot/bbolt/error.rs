@@ -2,8 +2,9 @@
 
 use std::io;
 
+use etcd_syncer_base::text::{Message, ToMessage, message};
+
 use super::limits::{DEPTH_MAX, PAGE_BYTES_MAX};
-use crate::text::{Message, ToMessage, message};
 
 #[derive(Debug, thiserror::Error)]
 #[error("{}", self.to_message())]

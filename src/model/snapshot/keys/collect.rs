@@ -3,12 +3,12 @@
 use std::collections::hash_map::RandomState;
 use std::hash::BuildHasher;
 
+use etcd_syncer_base::etcd::ids::Revision;
 use hashbrown::HashTable;
 
 use super::rows::{KeyRow, Rows};
 use super::sort::sorted;
 use super::{LiveKeys, ValueAt};
-use crate::etcd::ids::Revision;
 use crate::snapshot::store::{KeyRecord, RecordDecodeError, RecordKey};
 
 #[derive(Debug, Default)]

@@ -16,7 +16,7 @@ mod collect;
 mod rows;
 mod sort;
 
-use crate::etcd::ids::{LeaseId, Revision};
+use etcd_syncer_base::etcd::ids::{LeaseId, Revision};
 
 pub(super) use collect::Collector;
 pub use collect::Reputs;

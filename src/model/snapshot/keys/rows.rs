@@ -1,7 +1,8 @@
 //! Stores the live keys and their metadata in two flat arrays, without an allocation per key.
 
+use etcd_syncer_base::etcd::ids::{LeaseId, Revision};
+
 use super::{LiveKey, ValueAt};
-use crate::etcd::ids::{LeaseId, Revision};
 
 /// One row per key, in the order in which the keys were first seen.
 #[derive(Clone, Debug, Default)]

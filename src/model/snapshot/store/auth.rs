@@ -1,16 +1,16 @@
 //! Decodes and encodes the records of buckets `authUsers` and `authRoles`.
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::pb::etcdpb;
+use etcd_syncer_base::etcd::secret::Secret;
+use etcd_syncer_base::etcd::wire::WireFields;
 
 use super::{RecordDecodeError, bytes, number, open_enum, text};
-use crate::etcd::pb::etcdpb;
-use crate::etcd::secret::Secret;
-use crate::etcd::wire::WireFields;
 use crate::pipeline::resolve::{Login, Password, Permission, Role, User};
 
 /// If a 3.4 entry set the password, each member hashed it separately, so the hash differs between
 /// members.
-pub(crate) fn user(key: &[u8], value: &[u8]) -> Result<(String, User), RecordDecodeError> {
+pub fn user(key: &[u8], value: &[u8]) -> Result<(String, User), RecordDecodeError> {
     let mut name: &[u8] = b"";
     let mut hash: &[u8] = b"";
     let mut login = Login::Unspecified;
@@ -57,7 +57,7 @@ fn options(options: &[u8]) -> Result<Login, RecordDecodeError> {
 }
 
 /// Keeps the permissions in etcd's order.
-pub(crate) fn role(key: &[u8], value: &[u8]) -> Result<(String, Role), RecordDecodeError> {
+pub fn role(key: &[u8], value: &[u8]) -> Result<(String, Role), RecordDecodeError> {
     let mut name: &[u8] = b"";
     let mut permissions = Vec::new();
     let mut fields = WireFields::of(value);
@@ -93,7 +93,7 @@ fn permission(permission: &[u8]) -> Result<Permission, RecordDecodeError> {
 }
 
 /// `None` if the hash of the user's password is unknown.
-pub(crate) fn stored_user(name: &str, user: &User) -> Option<etcdpb::StoredUser> {
+pub fn stored_user(name: &str, user: &User) -> Option<etcdpb::StoredUser> {
     let hash = match &user.password {
         Password::None => Vec::new(),
         Password::Hash(hash) => hash.expose().to_vec(),
@@ -110,7 +110,7 @@ pub(crate) fn stored_user(name: &str, user: &User) -> Option<etcdpb::StoredUser>
     })
 }
 
-pub(crate) fn stored_role(name: &str, role: &Role) -> etcdpb::StoredRole {
+pub fn stored_role(name: &str, role: &Role) -> etcdpb::StoredRole {
     let permissions = role
         .permissions()
         .iter()

@@ -1,12 +1,12 @@
 //! Decodes the records of buckets `members`, `members_removed` and `cluster`, and the conf state in
 //! `meta`.
 
+use etcd_syncer_base::etcd::ids::MemberId;
+use etcd_syncer_base::etcd::member::{Member, list};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::{RecordDecodeError, text};
-use crate::etcd::ids::MemberId;
-use crate::etcd::member::{Member, list};
 
 /// The record can be stale: etcd 3.5.1 to 3.5.19 never store an update of a member, and the records
 /// that `snapshot restore` leaves differ between versions.

@@ -2,12 +2,12 @@
 //! a key.
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::ids::{LeaseId, Revision};
+use etcd_syncer_base::etcd::pb::storagepb;
+use etcd_syncer_base::etcd::wire::WireFields;
 use prost::Message as _;
 
 use super::{RecordDecodeError, bytes, signed};
-use crate::etcd::ids::{LeaseId, Revision};
-use crate::etcd::pb::storagepb;
-use crate::etcd::wire::WireFields;
 
 /// A `KeyValue` record, with the location of the value in place of the value. A tombstone stores
 /// only the key.

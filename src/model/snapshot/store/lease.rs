@@ -1,8 +1,9 @@
 //! Decodes the records of buckets `lease` and `alarm`.
 
+use etcd_syncer_base::etcd::ids::{LeaseId, MemberId};
+use etcd_syncer_base::etcd::wire::WireFields;
+
 use super::{RecordDecodeError, number, open_enum, signed, u64_be};
-use crate::etcd::ids::{LeaseId, MemberId};
-use crate::etcd::wire::WireFields;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LeaseRecord {

@@ -14,7 +14,7 @@ mod key_value;
 mod lease;
 mod revision;
 
-pub(crate) use auth::{role, stored_role, stored_user, user};
+pub use auth::{role, stored_role, stored_user, user};
 pub use cluster::{ConfState, Downgrade};
 pub(super) use cluster::{json, member, member_id};
 pub(super) use key_value::{KeyRecord, put, without_lease};
@@ -22,7 +22,7 @@ pub use lease::LeaseRecord;
 pub(super) use lease::{alarm, lease};
 pub(super) use revision::RecordKey;
 
-use crate::etcd::wire;
+use etcd_syncer_base::etcd::wire;
 
 #[derive(Debug, thiserror::Error)]
 pub enum RecordDecodeError {

@@ -1,8 +1,9 @@
 //! Decodes and encodes the keys of bucket `key`. Each is a main and a sub revision, with an
 //! optional tombstone mark.
 
+use etcd_syncer_base::etcd::ids::Revision;
+
 use super::RecordDecodeError;
-use crate::etcd::ids::Revision;
 
 /// The position of a record in the MVCC history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

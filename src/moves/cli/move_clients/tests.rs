@@ -1,15 +1,13 @@
 //! Tests the result that `promote`, `switch` and `drill` print.
 
 use clap::{Args as _, FromArgMatches as _};
+use etcd_syncer_base::etcd::ids::ClusterId;
+use etcd_syncer_harness::report_wording::{Cases, changed, printed, strings};
+use etcd_syncer_replica::Attached;
 
 use super::{Common, print_result, report_text, several};
-use crate::cli::switchover::options;
-use crate::cli::wording::{Cases, changed, printed, strings};
-use crate::command::switchover::{
-    ClientImpact, ElevatedUser, HookReport, PromotionReport, Streams,
-};
-use crate::etcd::ids::ClusterId;
-use crate::replica::Attached;
+use crate::cli::options;
+use crate::{ClientImpact, ElevatedUser, HookReport, PromotionReport, Streams};
 
 /// Standby b was promoted with the data of primary a, which was neither checked nor fenced.
 fn failover() -> PromotionReport {

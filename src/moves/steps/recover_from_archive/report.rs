@@ -1,11 +1,12 @@
 //! Reports what was recovered from the archive, and what the standby still lacks.
 
+use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_base::text::message;
+use etcd_syncer_base::text::plural::pluralize;
+
 use super::{GAP, Recovery, shortfall};
-use crate::command::switchover::report::step_timings::StepLog;
-use crate::command::switchover::steps::open_archive::restore_hint;
-use crate::etcd::plural::pluralize;
-use crate::exit::Fatal;
-use crate::text::message;
+use crate::report::step_timings::StepLog;
+use crate::steps::open_archive::restore_hint;
 
 impl Recovery<'_> {
     pub(super) fn report(&self, steps: &mut StepLog<'_>) {

@@ -1,16 +1,18 @@
 //! Gives the standby the users of an installed state, and those that were polled beside the
 //! archive's watch.
 
+use etcd_syncer_archive::ArchivedUsers;
+use etcd_syncer_archive::read::Remainder;
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::time::Timestamp;
+use etcd_syncer_model::pipeline::plan::auth::UserSelection;
+use etcd_syncer_model::pipeline::resolve::{AuthState, Change};
+use etcd_syncer_replica::standby::EtcdStandby;
+use etcd_syncer_replica::{Replica, StoredOptions};
+use etcd_syncer_source::watch::{adopt_checkpoint, next_update, split_change, users_change};
+
 use super::Recovery;
-use crate::archive::read::Remainder;
-use crate::archive::{ArchivedUsers, Timestamp};
-use crate::command::switchover::context::clusters::Clusters;
-use crate::exit::{Cause, Fatal};
-use crate::pipeline::plan::auth::UserSelection;
-use crate::pipeline::resolve::{AuthState, Change};
-use crate::replica::{Replica, StoredOptions};
-use crate::source::watch::{adopt_checkpoint, next_update, split_change, users_change};
-use crate::standby::EtcdStandby;
+use crate::context::clusters::Clusters;
 
 impl Recovery<'_> {
     /// Returns how many users and roles were changed.

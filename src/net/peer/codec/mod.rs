@@ -13,11 +13,10 @@ mod stream;
 mod tests;
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::pb::raftpb::Message;
+use etcd_syncer_base::etcd::schema::{self, Schema, SchemaError};
+use etcd_syncer_base::etcd::wire::WireFields;
 use prost::Message as _;
-
-use crate::etcd::pb::raftpb::Message;
-use crate::etcd::schema::{self, Schema, SchemaError};
-use crate::etcd::wire::WireFields;
 
 pub use stream::StreamDecoder;
 

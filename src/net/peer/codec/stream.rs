@@ -18,15 +18,15 @@
 //! isLinkHeartbeatMessage.
 
 use bytes::{Buf as _, BytesMut};
+use etcd_syncer_base::etcd::ids::MemberId;
+use etcd_syncer_base::etcd::pb::raftpb::{Entry, Message};
+use etcd_syncer_base::etcd::schema;
 use prost::Message as _;
 
 use super::{
     CodecError, ENTRY_COST_BYTES, Frame, MESSAGE_BYTES_MAX, check_fields, check_length,
     decode_message,
 };
-use crate::etcd::ids::MemberId;
-use crate::etcd::pb::raftpb::{Entry, Message};
-use crate::etcd::schema;
 use crate::peer::message_kind::MessageKind;
 
 /// The minimum cost of an entry in frame 01: its length prefix and its overhead in memory.

@@ -1,7 +1,8 @@
-use super::*;
-use crate::etcd::ids::MemberId;
-use crate::etcd::pb::raftpb::{ConfState, Entry, Snapshot, SnapshotMetadata};
+use etcd_syncer_base::etcd::ids::MemberId;
+use etcd_syncer_base::etcd::pb::raftpb::{ConfState, Entry, Snapshot, SnapshotMetadata};
 use proptest::prelude::*;
+
+use super::*;
 
 const LEADER: MemberId = MemberId(0x2d27_3ed6_6ea4_6b0e);
 const US: MemberId = MemberId(0x0535_bc51_9408_92e3);

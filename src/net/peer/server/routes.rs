@@ -24,6 +24,7 @@ use std::time::SystemTime;
 
 use axum::body::Body;
 use bytes::Bytes;
+use etcd_syncer_base::etcd::ids::MemberId;
 use hyper::body::Incoming;
 use hyper::header::HeaderMap;
 use hyper::{Method, Request, Response};
@@ -33,7 +34,6 @@ use super::body::{BodyBuffer, BodyError};
 use super::response::{AbortConnection, PeerResponse, SafeStatus};
 use super::snapshot_request;
 use super::stream::ServedStream;
-use crate::etcd::ids::MemberId;
 use crate::peer::codec;
 use crate::peer::handshake::{self, Identity, texts};
 use crate::peer::member_link::StreamKind;

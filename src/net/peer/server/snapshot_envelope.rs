@@ -12,12 +12,12 @@
 //! etcd 3.7.1 `server/etcdserver/api/rafthttp/snapshot_sender.go` createSnapBody.
 
 use bytes::{Buf, Bytes, BytesMut};
+use etcd_syncer_base::etcd::ids::{MemberId, RaftIndex, Term};
+use etcd_syncer_base::etcd::pb::raftpb::Message;
 use hyper::body::Incoming;
 use tokio::time::timeout;
 
 use super::body::{BODY_TIMEOUT, BodyBuffer};
-use crate::etcd::ids::{MemberId, RaftIndex, Term};
-use crate::etcd::pb::raftpb::Message;
 use crate::peer::codec;
 use crate::peer::handshake::{Identity, texts};
 use crate::peer::message_kind::MessageKind;

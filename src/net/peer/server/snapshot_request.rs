@@ -33,6 +33,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use etcd_syncer_base::text::{Message, ToMessage, message};
 use hyper::body::Incoming;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -48,7 +49,6 @@ use crate::peer::snapshot::transfer::{OfferRefused, Transfer, start_backoff};
 use crate::peer::snapshot::{RateMeter, ReceivedSnapshot};
 use crate::peer::state::TransportState;
 use crate::peer::stats::Channel;
-use crate::text::{Message, ToMessage, message};
 
 /// The minimum number of bytes that must arrive in each period of `snapshot_idle_timeout`.
 const PROGRESS_BYTES_MIN: u64 = 64 << 10;

@@ -3,10 +3,9 @@
 
 use std::time::Duration;
 
+use etcd_syncer_base::etcd::ids::{MemberId, RaftIndex, Term};
+use etcd_syncer_base::text::Message;
 use tokio::time::Instant;
-
-use crate::etcd::ids::{MemberId, RaftIndex, Term};
-use crate::text::Message;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SnapshotOffer {

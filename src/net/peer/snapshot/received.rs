@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
+use etcd_syncer_base::etcd::pb::raftpb::Message;
 use tokio::time::Instant;
 
 use super::progress::{Cancelled, SnapshotOffer};
 use super::spool::SpoolFile;
 use super::transfer::Transfer;
-use crate::etcd::pb::raftpb::Message;
 
 /// The leader waits without a timeout, and does not compact its raft log meanwhile.
 ///

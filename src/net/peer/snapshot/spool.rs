@@ -16,13 +16,13 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use etcd_syncer_base::text::{Message, ToMessage, message};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::task::{JoinHandle, spawn_blocking};
 
 use super::progress::SnapshotOffer;
 use crate::service_files;
-use crate::text::{Message, ToMessage, message};
 
 pub(crate) const BLOCK_BYTES: usize = 1 << 20;
 
@@ -304,8 +304,9 @@ fn check_space(spool: &Spool, written_bytes: u64) -> Result<(), SpoolError> {
 mod tests {
     use std::os::unix::fs::PermissionsExt;
 
+    use etcd_syncer_base::etcd::ids::{MemberId, RaftIndex, Term};
+
     use super::*;
-    use crate::etcd::ids::{MemberId, RaftIndex, Term};
 
     const NAME: SpoolName = SpoolName {
         offer: SnapshotOffer {

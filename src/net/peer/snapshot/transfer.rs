@@ -7,16 +7,16 @@
 
 use std::sync::{Arc, Mutex};
 
+use etcd_syncer_base::etcd::ids::{MemberId, Term};
+use etcd_syncer_base::text::Message;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::progress::{Cancelled, SnapshotOffer, TransferPhase, TransferProgress};
 use super::spool::SpoolName;
-use crate::etcd::ids::{MemberId, Term};
 use crate::peer::config::TransportConfig;
 use crate::peer::member_link::{MemberLink, lock};
 use crate::peer::stats::Stats;
-use crate::text::Message;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum OfferRefused {

@@ -8,9 +8,9 @@ use std::fmt;
 use std::mem::discriminant;
 use std::net::IpAddr;
 
+use etcd_syncer_base::text::Escape as _;
 use hyper::Uri;
 
-use crate::text::Escape as _;
 use crate::tls::certificate::address;
 
 const IPV4_MAPPED: [u8; 12] = [0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0xff, 0xff];

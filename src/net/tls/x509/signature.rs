@@ -4,6 +4,7 @@
 //! # Source
 //! Go 1.26 `crypto/x509/x509.go` checkSignature; RFC 8446, 4.2.3.
 
+use etcd_syncer_base::text::{Message, ToMessage, message};
 use p521::ecdsa::signature::hazmat::PrehashVerifier;
 use ring::digest;
 use ring::signature::{self as algorithms, UnparsedPublicKey, VerificationAlgorithm};
@@ -18,8 +19,6 @@ use x509_parser::x509::{AlgorithmIdentifier, SubjectPublicKeyInfo};
 
 use Algorithm::{Ecdsa, Ed25519, RsaPkcs1, RsaPss};
 use Hash::{Sha256, Sha384, Sha512};
-
-use crate::text::{Message, ToMessage, message};
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{}", self.to_message())]

@@ -6,19 +6,19 @@
 //! texts.
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::base64;
+use etcd_syncer_base::etcd::pb::etcdpb;
+use etcd_syncer_base::text::{Command, Side, message};
+use etcd_syncer_model::pipeline::plan::auth::{AuthCall, FirstPassword, NewPassword, ROOT};
+use etcd_syncer_model::pipeline::resolve::Permission;
+use etcd_syncer_net::client::auth_session::{Connection, LoginOutcome};
 use futures_util::future::{BoxFuture, FutureExt as _, TryFutureExt as _};
 use futures_util::stream::{self, StreamExt as _};
 use prost::Message;
 
 use super::EtcdStandby;
 use super::auth_waves::send_in_waves;
-use crate::etcd::auth_session::{Connection, LoginOutcome};
-use crate::etcd::base64;
-use crate::etcd::pb::etcdpb;
-use crate::pipeline::plan::auth::{AuthCall, FirstPassword, NewPassword, ROOT};
-use crate::pipeline::resolve::Permission;
 use crate::standby::{Auth, Failure, Standby as _};
-use crate::text::{Command, Side, message};
 
 /// A response whose content is not needed.
 type Done = etcdpb::AuthDone;

@@ -5,11 +5,12 @@
 
 use std::time::Duration;
 
+use etcd_syncer_base::etcd::ids::RaftIndex;
+use etcd_syncer_base::etcd::version::Version;
+use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_net::peer::member_flags::Flags;
+
 use super::EtcdStandby;
-use crate::etcd::ids::RaftIndex;
-use crate::etcd::version::Version;
-use crate::exit::Fatal;
-use crate::peer::member_flags::Flags;
 
 /// Few enough that a replicated write hardly waits behind them.
 const ENTRIES_AT_ONCE: u64 = 256;

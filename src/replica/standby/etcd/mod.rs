@@ -13,6 +13,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use etcd_client::{Compare, CompareOp, Txn};
+use etcd_syncer_base::etcd::ids::{LeaseId, MemberId};
+use etcd_syncer_base::etcd::pager::{BoundedRange, Landmarks, PageRequest};
+use etcd_syncer_base::etcd::pb::etcdpb::TxnRequest;
+use etcd_syncer_base::text::message;
+use etcd_syncer_model::pipeline::plan::{enough_txn_ops, list_max, nest};
+use etcd_syncer_model::pipeline::scope::Scope;
+use etcd_syncer_net::client::Cluster;
 use futures_util::future::BoxFuture;
 
 use super::ordered::{GROUP_LEN_MAX, OrderedWriter, PeerPort};
@@ -21,13 +28,6 @@ use super::{
     ClusterHeader, Failure, GrantedLease, KeyRevisions, KeyValue, Leases, Standby, StoredValue,
     Transaction, TxnOutcome, request,
 };
-use crate::client::Cluster;
-use crate::etcd::ids::{LeaseId, MemberId};
-use crate::etcd::pager::{BoundedRange, Landmarks, PageRequest};
-use crate::etcd::pb::etcdpb::TxnRequest;
-use crate::pipeline::plan::{enough_txn_ops, list_max, nest};
-use crate::pipeline::scope::Scope;
-use crate::text::message;
 use read::{KeyReader, up_to};
 
 #[derive(Debug)]

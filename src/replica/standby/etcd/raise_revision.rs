@@ -6,16 +6,16 @@
 use std::time::Duration;
 
 use etcd_client::proto::PbTxnResponse;
+use etcd_syncer_base::etcd::ids::RaftIndex;
+use etcd_syncer_base::etcd::pb::etcdpb::TxnRequest;
+use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_net::client::{Cluster, RetryTimer};
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use tokio::time::Instant;
 
 use super::EtcdStandby;
 use super::request_window::RequestWindow;
-use crate::client::{Cluster, RetryTimer};
-use crate::etcd::ids::RaftIndex;
-use crate::etcd::pb::etcdpb::TxnRequest;
-use crate::exit::Fatal;
 use crate::standby::ordered::Sent;
 use crate::standby::{Failure, request};
 

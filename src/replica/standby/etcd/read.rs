@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use etcd_client::GetOptions;
+use etcd_syncer_base::etcd::ids::{LeaseId, Revision};
+use etcd_syncer_base::etcd::pager::BoundedRange;
+use etcd_syncer_net::client::{Cluster, Failure, over};
 
-use crate::client::{Cluster, Failure, over};
-use crate::etcd::ids::{LeaseId, Revision};
-use crate::etcd::pager::BoundedRange;
 use crate::standby::shared::Copies;
 use crate::standby::{KeyRevisions, KeyValue};
 

@@ -8,14 +8,14 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
+use etcd_syncer_base::etcd::ids::ClusterId;
+use etcd_syncer_base::text::{Message, ToMessage as _};
+use etcd_syncer_net::backoff::Backoff;
+use etcd_syncer_net::client::{Cluster, PeerUrls};
+use etcd_syncer_net::tls::Tls;
 use serde::{Deserialize, Serialize};
 
 use super::leader::{Leader, LeaderError, LeaderStatus, Member, read_login};
-use crate::client::{Cluster, PeerUrls};
-use crate::etcd::backoff::Backoff;
-use crate::etcd::ids::ClusterId;
-use crate::text::{Message, ToMessage as _};
-use crate::tls::Tls;
 
 const FIRST_RETRY: Duration = Duration::from_millis(100);
 const LONGEST_RETRY: Duration = Duration::from_secs(5);

@@ -12,6 +12,14 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::ids::{ClusterId, MemberId};
+use etcd_syncer_base::etcd::version::Version;
+use etcd_syncer_base::text::{Message, ToMessage, join_failures, message};
+use etcd_syncer_net::client::{Cluster, Failure};
+use etcd_syncer_net::error_chain::with_causes;
+use etcd_syncer_net::peer::handshake;
+use etcd_syncer_net::tls::Tls;
+use etcd_syncer_net::tls::http_client::{HttpCall, HttpConnection, HttpError, Reply};
 use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
@@ -20,15 +28,7 @@ use tokio::time::Instant;
 
 use super::proposal::Login;
 use super::validation::Limits;
-use crate::client::{Cluster, Failure};
-use crate::etcd::ids::{ClusterId, MemberId};
-use crate::etcd::version::Version;
-use crate::exit::with_causes;
-use crate::peer::handshake;
 use crate::standby::member_metric::member_metric;
-use crate::text::{Message, ToMessage, join_failures, message};
-use crate::tls::Tls;
-use crate::tls::http_client::{HttpCall, HttpConnection, HttpError, Reply};
 
 /// The longest that a write waits before it falls back to the client API.
 const TIMEOUT: Duration = Duration::from_secs(1);

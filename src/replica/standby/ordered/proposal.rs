@@ -5,12 +5,11 @@
 //! `isOpPermitted`; `pkg/idutil/id.go`.
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::ids::MemberId;
+use etcd_syncer_base::etcd::pb::etcdpb::{InternalRaftRequest, RequestHeader, TxnRequest};
+use etcd_syncer_base::etcd::pb::raftpb::{Entry, Message};
+use etcd_syncer_net::peer::message_kind::MessageKind;
 use prost::Message as _;
-
-use crate::etcd::ids::MemberId;
-use crate::etcd::pb::etcdpb::{InternalRaftRequest, RequestHeader, TxnRequest};
-use crate::etcd::pb::raftpb::{Entry, Message};
-use crate::peer::message_kind::MessageKind;
 
 /// The sender of the message. etcd only checks that it is not a removed member.
 const SENDER: u64 = 1;

@@ -2,13 +2,13 @@
 //! them through the client API. IO.
 
 use etcd_client::proto::PbTxnResponse;
+use etcd_syncer_base::etcd::pb::etcdpb::TxnRequest;
+use etcd_syncer_net::client::Cluster;
 use futures_util::future::BoxFuture;
 
 use super::fallback::PeerPort;
 use super::leader::{Leader, LeaderError};
 use super::proposal::{Proposal, REQUEST_IDS};
-use crate::client::Cluster;
-use crate::etcd::pb::etcdpb::TxnRequest;
 use crate::standby::Failure;
 use crate::standby::request::TXN;
 

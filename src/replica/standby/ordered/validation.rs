@@ -11,10 +11,9 @@
 //! etcd `server/etcdserver/api/v3rpc/key.go`: `checkTxnRequest`, `checkIntervals`.
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::pb::etcdpb::request_op::Request;
+use etcd_syncer_base::etcd::pb::etcdpb::{DeleteRangeRequest, TxnRequest};
 use prost::Message as _;
-
-use crate::etcd::pb::etcdpb::request_op::Request;
-use crate::etcd::pb::etcdpb::{DeleteRangeRequest, TxnRequest};
 
 /// Lower bounds on the standby's request limits.
 #[derive(Clone, Copy, Debug, Default)]

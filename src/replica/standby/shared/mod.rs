@@ -25,11 +25,12 @@ pub use other_writers::{KeySample, OtherWriters, Survey, SurveyCounts};
 pub use ownership::{Adoption, Copies, KeyAndCopy, KeyState, Owner, Ownership};
 pub use read::{Detail, OwnedKey, Pairs, first_key, more_stream_names, stream_names};
 
+use etcd_syncer_base::etcd::pager::Landmarks;
+use etcd_syncer_model::pipeline::plan::{Nested, Put, Write};
+use etcd_syncer_model::pipeline::resolve::Value;
+use etcd_syncer_net::client::{Cluster, Failure};
+
 use super::request::Conditional;
-use crate::client::{Cluster, Failure};
-use crate::etcd::pager::Landmarks;
-use crate::pipeline::plan::{Nested, Put, Write};
-use crate::pipeline::resolve::Value;
 use ownership::is_reserved;
 
 impl Copies {

@@ -9,16 +9,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use etcd_client::{WatchFilterType, WatchOptions, WatchStream};
+use etcd_syncer_base::etcd::pager::Landmarks;
+use etcd_syncer_base::etcd::range::KeyRange;
+use etcd_syncer_base::text::Escape as _;
+use etcd_syncer_base::text::plural::pluralize;
+use etcd_syncer_net::client::{Cluster, Failure};
 use futures_util::future::{BoxFuture, try_join_all};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Copies, Detail, Owner, Ownership};
-use crate::client::{Cluster, Failure};
-use crate::etcd::pager::Landmarks;
-use crate::etcd::plural::pluralize;
-use crate::etcd::range::KeyRange;
-use crate::text::Escape as _;
 
 const SURVEY_PAUSE_MIN: Duration = Duration::from_secs(5);
 const SURVEY_PAUSE_MAX: Duration = Duration::from_secs(120);

@@ -2,12 +2,12 @@
 //! stream wrote it last. Pure.
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::ids::LeaseId;
+use etcd_syncer_base::etcd::range::KeyRange;
+use etcd_syncer_model::pipeline::plan::{Put, Write};
+use etcd_syncer_model::pipeline::reserved;
+use etcd_syncer_model::pipeline::resolve::Value;
 
-use crate::etcd::ids::LeaseId;
-use crate::etcd::range::KeyRange;
-use crate::pipeline::plan::{Put, Write};
-use crate::pipeline::reserved;
-use crate::pipeline::resolve::Value;
 use crate::standby::request::Conditional;
 
 /// The key prefix of one stream's private copies.

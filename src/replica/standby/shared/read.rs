@@ -5,15 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use etcd_client::proto::PbTxnOpResponse;
 use etcd_client::{GetOptions, Txn, TxnOp};
+use etcd_syncer_base::etcd::ids::LeaseId;
+use etcd_syncer_base::etcd::pager::{BoundedRange, Landmarks, PageSize, PageSummary, Pager};
+use etcd_syncer_base::etcd::range::KeyRange;
+use etcd_syncer_base::etcd::range_set::RangeSet;
+use etcd_syncer_model::pipeline::reserved;
+use etcd_syncer_net::client::{Cluster, Failure, over};
 use futures_util::future::{BoxFuture, try_join_all};
 
 use super::ownership::{Copies, KeyAndCopy, KeyState, Owner, Ownership};
-use crate::client::{Cluster, Failure, over};
-use crate::etcd::ids::LeaseId;
-use crate::etcd::pager::{BoundedRange, Landmarks, PageSize, PageSummary, Pager};
-use crate::etcd::range::KeyRange;
-use crate::etcd::range_set::RangeSet;
-use crate::pipeline::reserved;
 use crate::standby::lock_lease_id;
 
 /// Two reads per key fit etcd's default `--max-txn-ops` of 128. Nesting is avoided, because etcd

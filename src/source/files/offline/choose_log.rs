@@ -13,7 +13,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::etcd::ids::{MemberId, RaftIndex, Term};
+use etcd_syncer_base::etcd::ids::{MemberId, RaftIndex, Term};
 
 /// The order is that of an election: the log with the greater last entry is more up to date.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

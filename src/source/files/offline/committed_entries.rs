@@ -3,6 +3,11 @@
 
 use std::collections::BTreeSet;
 
+use etcd_syncer_base::etcd::ids::{ClusterId, MemberId, RaftIndex};
+use etcd_syncer_base::etcd::version::Version;
+use etcd_syncer_model::ledger::checkpoint::{Checkpoint, Phase};
+use etcd_syncer_model::pipeline::CommittedEntry;
+use etcd_syncer_model::pipeline::entry::Committed;
 use itertools::Itertools as _;
 
 use super::choose_log::{Candidate, Election, VoterChange, decide};
@@ -10,12 +15,7 @@ use super::convert_entry::with_members;
 use super::error::RecoveryError;
 use super::member_dir::{MemberDir, restored_at};
 use super::snap_dir::MemberDatabase;
-use crate::etcd::ids::{ClusterId, MemberId, RaftIndex};
-use crate::etcd::version::Version;
-use crate::ledger::checkpoint::{Checkpoint, Phase};
-use crate::pipeline::CommittedEntry;
-use crate::pipeline::entry::Committed;
-use crate::source::raft::learner::Membership;
+use crate::raft::learner::Membership;
 
 /// The evidence that the entries up to the bound are committed.
 #[derive(Clone, Debug, PartialEq, Eq)]

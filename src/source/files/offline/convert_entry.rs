@@ -1,9 +1,10 @@
 //! Converts WAL entries to the form in which the learner delivers committed entries. Pure.
 
-use crate::etcd::membership::CONF_CHANGE;
-use crate::pipeline::CommittedEntry;
-use crate::pipeline::entry::Committed;
-use crate::source::raft::learner::{Membership, MembershipError, conf_change};
+use etcd_syncer_base::etcd::membership::CONF_CHANGE;
+use etcd_syncer_model::pipeline::CommittedEntry;
+use etcd_syncer_model::pipeline::entry::Committed;
+
+use crate::raft::learner::{Membership, MembershipError, conf_change};
 
 /// Applies a conf change to `membership`, and attaches the new members to the entry if they
 /// changed.

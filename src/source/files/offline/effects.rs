@@ -7,12 +7,12 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-
-use crate::etcd::pb::etcdpb::{Compare, RequestOp, TxnRequest, request_op::Request};
-use crate::etcd::range::KeyRange;
-use crate::etcd::range_set::RangeSet;
-use crate::pipeline::entry::{self, Committed, Entry, Op};
-use crate::pipeline::resolve::{
+use etcd_syncer_base::etcd::pb::etcdpb::request_op::Request;
+use etcd_syncer_base::etcd::pb::etcdpb::{Compare, RequestOp, TxnRequest};
+use etcd_syncer_base::etcd::range::KeyRange;
+use etcd_syncer_base::etcd::range_set::RangeSet;
+use etcd_syncer_model::pipeline::entry::{self, Committed, Entry, Op};
+use etcd_syncer_model::pipeline::resolve::{
     PrimaryState, Resolution, ResolveError, Resolved, Rules, Value, Values,
 };
 

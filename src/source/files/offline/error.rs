@@ -1,10 +1,11 @@
 //! The errors that make data directories or captured logs unusable for a replay.
 
-use crate::etcd::ids::{ClusterId, MemberId, RaftIndex, Term};
-use crate::etcd::wal;
-use crate::snapshot::{self, FileError};
-use crate::source::raft::learner::MembershipError;
-use crate::text::{Command, Message, ToMessage, message};
+use etcd_syncer_base::etcd::ids::{ClusterId, MemberId, RaftIndex, Term};
+use etcd_syncer_base::etcd::wal;
+use etcd_syncer_base::text::{Command, Message, ToMessage, message};
+use etcd_syncer_model::snapshot::{self, FileError};
+
+use crate::raft::learner::MembershipError;
 
 #[derive(Debug, thiserror::Error)]
 #[error("{}", self.to_message())]

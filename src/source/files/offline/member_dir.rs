@@ -3,16 +3,17 @@
 
 use std::path::{Path, PathBuf};
 
+use etcd_syncer_base::etcd::ids::{ClusterId, MemberId, RaftIndex};
+use etcd_syncer_base::etcd::membership::CONF_CHANGE;
+use etcd_syncer_base::etcd::pb::raftpb;
+use etcd_syncer_base::etcd::wal::{self, Directory, Segments, Wal, WalEnd};
+use etcd_syncer_model::pipeline::entry::Committed;
+
 use super::choose_log::EntryId;
 use super::error::RecoveryError;
 use super::snap_dir::{MemberDatabase, SnapDir};
 use super::snap_file::SnapName;
-use crate::etcd::ids::{ClusterId, MemberId, RaftIndex};
-use crate::etcd::membership::CONF_CHANGE;
-use crate::etcd::pb::raftpb;
-use crate::etcd::wal::{self, Directory, Segments, Wal, WalEnd};
-use crate::pipeline::entry::Committed;
-use crate::source::raft::learner::{Membership, MembershipError, conf_change, conf_state_to_raft};
+use crate::raft::learner::{Membership, MembershipError, conf_change, conf_state_to_raft};
 
 #[derive(Debug)]
 pub struct MemberDir {

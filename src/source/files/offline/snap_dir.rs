@@ -6,11 +6,11 @@ use std::io::{ErrorKind, Read};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::ids::RaftIndex;
+use etcd_syncer_model::snapshot::{self, DbFile, RaftPosition};
 
 use super::error::RecoveryError;
 use super::snap_file::{SnapFile, SnapName};
-use crate::etcd::ids::RaftIndex;
-use crate::snapshot::{self, DbFile, RaftPosition};
 
 /// The `snap` directory of a data directory.
 #[derive(Clone, Debug)]

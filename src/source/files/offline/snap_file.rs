@@ -5,14 +5,14 @@
 //! etcd `server/etcdserver/api/snap/snapshotter.go`, `Read`.
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::ids::{MemberId, RaftIndex, Term};
+use etcd_syncer_base::etcd::member::Member;
+use etcd_syncer_base::etcd::pb::{raftpb, storagepb};
+use etcd_syncer_base::etcd::wal::number_pair;
 use prost::Message as _;
 
 use super::v2_store;
-use crate::etcd::ids::{MemberId, RaftIndex, Term};
-use crate::etcd::member::Member;
-use crate::etcd::pb::{raftpb, storagepb};
-use crate::etcd::wal::number_pair;
-use crate::source::raft::learner::{Membership, conf_state_to_raft};
+use crate::raft::learner::{Membership, conf_state_to_raft};
 
 /// The file name `<term>-<index>.snap`: the term and index of the last entry, each as 16
 /// hexadecimal digits.

@@ -11,11 +11,10 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::marker::PhantomData;
 
+use etcd_syncer_base::etcd::ids::MemberId;
+use etcd_syncer_base::etcd::member::Member;
 use serde::Deserialize;
 use serde::de::{Deserializer, MapAccess, Visitor};
-
-use crate::etcd::ids::MemberId;
-use crate::etcd::member::Member;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct V2Members {

@@ -14,13 +14,13 @@ use std::sync::Arc;
 use std::sync::mpsc as blocking;
 use std::time::Duration;
 
+use etcd_syncer_base::etcd::pb::raftpb;
+use etcd_syncer_base::etcd::version::Version;
+use etcd_syncer_base::etcd::wal::{Metadata, Snapshot};
+use etcd_syncer_model::pipeline::CommittedEntry;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::timeout;
 
-use crate::etcd::pb::raftpb;
-use crate::etcd::version::Version;
-use crate::etcd::wal::{Metadata, Snapshot};
-use crate::pipeline::CommittedEntry;
 use segments::CaptureFiles;
 
 #[derive(Debug)]
@@ -231,11 +231,11 @@ fn advance(position: &mut Snapshot, entry: &CommittedEntry) {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
+    use etcd_syncer_base::etcd::ids::{ClusterId, MemberId, RaftIndex, Term};
+    use etcd_syncer_base::etcd::wal::{Directory, Wal};
+    use etcd_syncer_model::pipeline::entry::Committed;
 
     use super::*;
-    use crate::etcd::ids::{ClusterId, MemberId, RaftIndex, Term};
-    use crate::etcd::wal::{Directory, Wal};
-    use crate::pipeline::entry::Committed;
 
     fn entry(bytes: usize) -> CommittedEntry {
         CommittedEntry {

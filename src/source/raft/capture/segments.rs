@@ -11,17 +11,18 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
-use super::advance;
-use crate::etcd::ids::{RaftIndex, Term};
-use crate::etcd::pb::raftpb;
-use crate::etcd::version::Version;
-use crate::etcd::wal::{
+use etcd_syncer_base::etcd::ids::{RaftIndex, Term};
+use etcd_syncer_base::etcd::pb::raftpb;
+use etcd_syncer_base::etcd::version::Version;
+use etcd_syncer_base::etcd::wal::{
     self, Directory, HardState, Metadata, SegmentName, Segments as _, Snapshot, Wal, WalEnd,
     WalWriter,
 };
-use crate::pipeline::CommittedEntry;
-use crate::service_files;
-use crate::text::{Message, ToMessage, message};
+use etcd_syncer_base::text::{Message, ToMessage, message};
+use etcd_syncer_model::pipeline::CommittedEntry;
+use etcd_syncer_net::service_files;
+
+use super::advance;
 
 #[derive(Debug)]
 pub(super) struct CaptureFiles<'a> {
@@ -258,11 +259,11 @@ mod tests {
     use std::os::unix::fs::PermissionsExt as _;
 
     use bytes::Bytes;
+    use etcd_syncer_base::etcd::ids::{ClusterId, MemberId};
+    use etcd_syncer_model::pipeline::entry::Committed;
     use raft::eraftpb::ConfState;
 
     use super::*;
-    use crate::etcd::ids::{ClusterId, MemberId};
-    use crate::pipeline::entry::Committed;
 
     const US: Metadata = Metadata {
         member: MemberId(8),

@@ -13,7 +13,7 @@
 //! # Source
 //! raft v3.6.0 `tracker/progress.go` MaybeDecrTo.
 
-use crate::etcd::ids::{MemberId, RaftIndex, Term};
+use etcd_syncer_base::etcd::ids::{MemberId, RaftIndex, Term};
 
 /// An acknowledgement that is safe to send.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -12,11 +12,11 @@
 
 use std::time::Duration;
 
+use etcd_syncer_base::etcd::ids::{MemberId, Term};
+use etcd_syncer_base::etcd::pb::raftpb::Message;
 use tokio::time::Instant;
 
 use super::leader::Leader;
-use crate::etcd::ids::{MemberId, Term};
-use crate::etcd::pb::raftpb::Message;
 
 /// A heartbeat normally confirms an acknowledgement well within this time.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);

@@ -11,10 +11,9 @@
 //! | update node | 2 | none |
 //! | add learner | 3 | 2 |
 
+use etcd_syncer_base::etcd::pb::raftpb;
+use etcd_syncer_net::peer::message_kind::MessageKind;
 use raft::eraftpb;
-
-use crate::etcd::pb::raftpb;
-use crate::peer::message_kind::MessageKind;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConvertError {

@@ -2,11 +2,10 @@
 
 use std::sync::Arc;
 
+use etcd_syncer_base::etcd::log_position::LogPosition;
+use etcd_syncer_model::pipeline::CommittedEntry;
+use etcd_syncer_net::peer::snapshot::SpoolFile;
 use tokio::sync::oneshot;
-
-use crate::etcd::log_position::LogPosition;
-use crate::peer::snapshot::SpoolFile;
-use crate::pipeline::CommittedEntry;
 
 #[derive(Debug)]
 pub enum Delivery {

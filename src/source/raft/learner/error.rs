@@ -1,10 +1,11 @@
 //! Errors in the primary's raft messages that halt replication, with their remedies.
 
+use etcd_syncer_base::etcd::ids::{MemberId, RaftIndex};
+use etcd_syncer_base::etcd::membership;
+use etcd_syncer_base::text::{Command, Message, ToMessage, message};
+
 use super::convert;
 use super::restore_check::NewHistory;
-use crate::etcd::ids::{MemberId, RaftIndex};
-use crate::etcd::membership;
-use crate::text::{Command, Message, ToMessage, message};
 
 /// All of these are permanent; a retry does not help.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -4,9 +4,8 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use etcd_syncer_base::etcd::ids::RaftIndex;
 use tokio::time::Instant;
-
-use crate::etcd::ids::RaftIndex;
 
 /// Records when the commit index reached each value.
 #[derive(Debug, Default)]

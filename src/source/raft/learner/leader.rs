@@ -1,7 +1,7 @@
 //! Identifies a leader of the primary. Pure.
 
-use crate::etcd::ids::{MemberId, Term};
-use crate::etcd::pb::raftpb::Message;
+use etcd_syncer_base::etcd::ids::{MemberId, Term};
+use etcd_syncer_base::etcd::pb::raftpb::Message;
 
 /// A member that is elected again counts as a new leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

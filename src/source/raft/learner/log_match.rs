@@ -18,12 +18,13 @@
 //! # Source
 //! raft v3.7.0 `tracker/progress.go` MaybeDecrTo; likewise in etcd 3.4.23.
 
+use etcd_syncer_base::etcd::fingerprint::Fingerprint;
+use etcd_syncer_base::etcd::ids::{MemberId, RaftIndex, Term};
+use etcd_syncer_base::etcd::pb::raftpb::{Entry, Message};
+use etcd_syncer_net::peer::message_kind::MessageKind;
+
 use super::leader::Leader;
 use super::restore_check::NewHistory;
-use crate::etcd::fingerprint::Fingerprint;
-use crate::etcd::ids::{MemberId, RaftIndex, Term};
-use crate::etcd::pb::raftpb::{Entry, Message};
-use crate::peer::message_kind::MessageKind;
 
 #[derive(Debug)]
 pub(super) struct LogMatch {

@@ -4,11 +4,10 @@
 
 use std::collections::VecDeque;
 
+use etcd_syncer_base::etcd::ids::{RaftIndex, Term};
+use etcd_syncer_base::etcd::log_position::LogPosition;
 use raft::eraftpb::{Entry, HardState, Snapshot};
 use raft::{GetEntriesContext, RaftState, Storage, StorageError};
-
-use crate::etcd::ids::{RaftIndex, Term};
-use crate::etcd::log_position::LogPosition;
 
 /// Entries are dropped once delivered, as raft-rs never reads them again on a follower. Their terms
 /// are kept, so that a leader's history can be compared at any index.

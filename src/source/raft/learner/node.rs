@@ -7,6 +7,14 @@
 
 use std::collections::VecDeque;
 
+use etcd_syncer_base::etcd::ids::{MemberId, RaftIndex, Term};
+use etcd_syncer_base::etcd::log_position::{LogPosition, MemberIds};
+use etcd_syncer_base::etcd::member::Member;
+use etcd_syncer_base::etcd::membership::{self, MemberChange, Membership};
+use etcd_syncer_base::etcd::pb::raftpb;
+use etcd_syncer_model::pipeline::CommittedEntry;
+use etcd_syncer_model::pipeline::entry::Committed;
+use etcd_syncer_net::peer::message_kind::MessageKind;
 use raft::eraftpb::{self, ConfState};
 use raft::{Config, RawNode};
 
@@ -17,14 +25,6 @@ use super::leader::Leader;
 use super::log_match::LogMatch;
 use super::memory_log::MemoryLog;
 use super::restore_check::NewHistory;
-use crate::etcd::ids::{MemberId, RaftIndex, Term};
-use crate::etcd::log_position::{LogPosition, MemberIds};
-use crate::etcd::member::Member;
-use crate::etcd::membership::{self, MemberChange, Membership};
-use crate::etcd::pb::raftpb;
-use crate::peer::message_kind::MessageKind;
-use crate::pipeline::CommittedEntry;
-use crate::pipeline::entry::Committed;
 
 /// How a snapshot relates to the local log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -8,15 +8,15 @@
 
 use std::time::Duration;
 
+use etcd_syncer_base::etcd::ids::MemberId;
+use etcd_syncer_base::etcd::pb::raftpb::Message;
+use etcd_syncer_net::peer::ReceivedSnapshot;
+use etcd_syncer_net::peer::message_kind::MessageKind;
+use etcd_syncer_net::peer::stats::Channel;
 use tokio::time::Instant;
 
 use super::snapshot_deadline::{self, OpenSnapshotRequest};
 use super::task::{Learner, LearnerState};
-use crate::etcd::ids::MemberId;
-use crate::etcd::pb::raftpb::Message;
-use crate::peer::ReceivedSnapshot;
-use crate::peer::message_kind::MessageKind;
-use crate::peer::stats::Channel;
 
 /// How long to withhold responses from a leader whose msgapp stream is not connected. After a
 /// response the leader would POST its backlog, overflow its pipeline queue of 64 messages, and

@@ -15,16 +15,16 @@
 
 use std::collections::VecDeque;
 
+use etcd_syncer_base::etcd::ids::RaftIndex;
+use etcd_syncer_base::etcd::pb::raftpb::Message;
+use etcd_syncer_net::peer::message_kind::MessageKind;
+use etcd_syncer_status::DiscardCounts;
 use tokio::time::Instant;
 
 use super::error::LearnerError;
 use super::node::{RaftNode, SnapshotOutcome};
 use super::reorder::{Reorder, ReorderStep, cost_bytes, entry_cost_bytes};
 use super::restore_check::RestoreDetector;
-use crate::etcd::ids::RaftIndex;
-use crate::etcd::pb::raftpb::Message;
-use crate::peer::message_kind::MessageKind;
-use crate::status::DiscardCounts;
 
 /// A raft node with its reorder buffer and memory accounting.
 #[derive(Debug)]

@@ -30,9 +30,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use etcd_syncer_base::etcd::pb::raftpb::{Entry, Message};
 use tokio::time::Instant;
-
-use crate::etcd::pb::raftpb::{Entry, Message};
 
 /// A gap that does not shrink for this long is treated as a lost message.
 const GAP_TIMEOUT: Duration = Duration::from_millis(200);

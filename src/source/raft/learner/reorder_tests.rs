@@ -1,7 +1,8 @@
-use super::*;
-use crate::etcd::pb::raftpb::Entry;
 use bytes::Bytes;
+use etcd_syncer_base::etcd::pb::raftpb::Entry;
 use proptest::prelude::*;
+
+use super::*;
 
 const BIG: usize = 1 << 30;
 const MS: Duration = Duration::from_millis(1);

@@ -22,12 +22,11 @@
 
 use std::time::Duration;
 
+use etcd_syncer_base::etcd::ids::{MemberId, RaftIndex, Term};
+use etcd_syncer_base::etcd::pb::raftpb::Message;
+use etcd_syncer_net::peer::message_kind::MessageKind;
+use etcd_syncer_net::peer::removed_member::MemberHistory;
 use tokio::time::Instant;
-
-use crate::etcd::ids::{MemberId, RaftIndex, Term};
-use crate::etcd::pb::raftpb::Message;
-use crate::peer::message_kind::MessageKind;
-use crate::peer::removed_member::MemberHistory;
 
 /// Evidence that the primary has a different history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

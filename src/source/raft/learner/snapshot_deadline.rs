@@ -11,7 +11,7 @@
 
 use std::time::Duration;
 
-use crate::peer::snapshot::Cancelled;
+use etcd_syncer_net::peer::snapshot::Cancelled;
 
 /// Long enough for the standby to elect a leader or to reconnect.
 const STUCK_MAX: Duration = Duration::from_secs(3);

@@ -15,11 +15,10 @@
 
 use std::time::Duration;
 
+use etcd_syncer_base::etcd::ids::MemberId;
+use etcd_syncer_base::etcd::pb::raftpb::Message;
+use etcd_syncer_net::peer::message_kind::MessageKind;
 use tokio::time::Instant;
-
-use crate::etcd::ids::MemberId;
-use crate::etcd::pb::raftpb::Message;
-use crate::peer::message_kind::MessageKind;
 
 /// Interval between heartbeat responses while waiting for the leader to compact its log.
 const RESPONSE_PERIOD: Duration = Duration::from_secs(30);
@@ -101,8 +100,9 @@ impl SnapshotWait {
 
 #[cfg(test)]
 mod tests {
+    use etcd_syncer_base::etcd::pb::raftpb::Entry;
+
     use super::*;
-    use crate::etcd::pb::raftpb::Entry;
 
     const US: MemberId = MemberId(9);
 

@@ -3,6 +3,15 @@
 
 use std::collections::BTreeMap;
 
+use etcd_syncer_base::etcd::ids::{MemberId, RaftIndex};
+use etcd_syncer_base::etcd::log_position::LogPosition;
+use etcd_syncer_base::etcd::membership::MemberChange;
+use etcd_syncer_base::etcd::pb::raftpb::Message;
+use etcd_syncer_base::exit::{Cause, Halt};
+use etcd_syncer_base::text::{Command, ToMessage, message};
+use etcd_syncer_net::peer::{Inbound, ReceivedSnapshot, Transport};
+use etcd_syncer_replica::WriteFailure;
+use etcd_syncer_status::LearnerStatus;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -14,15 +23,6 @@ use super::lag::LagClock;
 use super::node::{Event, RaftNode, SnapshotOutcome, check_snapshot, log_start_of};
 use super::receive::ReceiveBuffer;
 use super::snapshot_wait::{Reaction, SnapshotWait};
-use crate::etcd::ids::{MemberId, RaftIndex};
-use crate::etcd::log_position::LogPosition;
-use crate::etcd::membership::MemberChange;
-use crate::etcd::pb::raftpb::Message;
-use crate::exit::{Cause, Halt};
-use crate::peer::{Inbound, ReceivedSnapshot, Transport};
-use crate::replica::WriteFailure;
-use crate::status::LearnerStatus;
-use crate::text::{Command, ToMessage, message};
 
 #[derive(Debug)]
 pub struct Learner {
@@ -101,7 +101,7 @@ pub enum LearnerEnd {
 }
 
 impl ToMessage for LearnerEnd {
-    fn to_message(&self) -> crate::text::Message {
+    fn to_message(&self) -> etcd_syncer_base::text::Message {
         match self {
             Self::Removed(why) => message![
                 "this member was removed from the primary ({why})",

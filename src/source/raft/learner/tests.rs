@@ -1,14 +1,14 @@
 //! Tests of `RaftNode` with scripted leader messages.
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::fingerprint::Fingerprint;
+use etcd_syncer_base::etcd::ids::{MemberId, RaftIndex, Term};
+use etcd_syncer_base::etcd::log_position::{LogPosition, MemberIds};
+use etcd_syncer_base::etcd::pb::raftpb;
+use etcd_syncer_net::peer::message_kind::MessageKind;
 use prost::Message as _;
 
 use super::*;
-use crate::etcd::fingerprint::Fingerprint;
-use crate::etcd::ids::{MemberId, RaftIndex, Term};
-use crate::etcd::log_position::{LogPosition, MemberIds};
-use crate::etcd::pb::raftpb;
-use crate::peer::message_kind::MessageKind;
 
 const US: MemberId = MemberId(9);
 const LEADER: u64 = 1;

@@ -3,13 +3,12 @@
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
-use serde_json::Value;
-use tempfile::TempDir;
-
-use crate::harness::{
+use etcd_syncer_harness::{
     Archive, Cluster, PATIENCE, Syncer, Version, assert_aligned, assert_wording, clusters,
     eventually, flush_archive, free_port, on, seed, wait_in_sync, wait_same_keys_and_values,
 };
+use serde_json::Value;
+use tempfile::TempDir;
 
 /// One instance, whose options change between its starts.
 struct Host {

@@ -4,16 +4,15 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::PutOptions;
-use etcd_syncer::ledger::checkpoint::{Checkpoint, StreamRecord};
-use etcd_syncer::pipeline::reserved;
-use serde_json::Value;
-
-use crate::harness::program::{self, assert_contains_all};
-use crate::harness::{
+use etcd_syncer_harness::program::{self, assert_contains_all};
+use etcd_syncer_harness::{
     Archive, Cluster, Keys, Link, META_PREFIX, PATIENCE, S3, STREAM, Source, Syncer, Terminal,
     Version, assert_fails, attach, bound, clusters, command, eventually, read_keys, report,
     run_quoted_commands, run_until_step, wait_in_sync,
 };
+use etcd_syncer_model::ledger::checkpoint::{Checkpoint, StreamRecord};
+use etcd_syncer_model::pipeline::reserved;
+use serde_json::Value;
 
 pub(super) struct Scene {
     pub(super) archive: Archive,

@@ -4,14 +4,14 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::{DeleteOptions, PutOptions};
-use serde_json::Value;
-
-use super::failover::{Scene, accept_loss, missing_writes, step, stopped_failover, values};
-use crate::harness::program::assert_contains_all;
-use crate::harness::{
+use etcd_syncer_harness::program::assert_contains_all;
+use etcd_syncer_harness::{
     Archive, Cluster, Link, META_PREFIX, PATIENCE, Quirks, S3, S3Front, STREAM, Source, Terminal,
     Version, bound, clusters, read_keys, report, seed, wait_in_sync,
 };
+use serde_json::Value;
+
+use super::failover::{Scene, accept_loss, missing_writes, step, stopped_failover, values};
 
 impl Scene {
     /// The standby and the instance are down, while the primary writes and compacts.

@@ -3,14 +3,13 @@
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::Client;
-use etcd_syncer::archive::Timestamp;
-use serde_json::Value;
-
-use crate::harness::{
+use etcd_syncer_base::time::Timestamp;
+use etcd_syncer_harness::{
     Archive, Cluster, Link, Login, PASSWORD, PATIENCE, S3, S3_SECRET, SYNCER, Terminal, Version,
     Workload, assert_fails, assert_identical, attach_both, clusters, eventually, flush_archive,
     read_keys, read_keys_at, wait_in_sync, wait_phase,
 };
+use serde_json::Value;
 
 fn time(listed: &Value) -> Result<Timestamp> {
     Timestamp::parse(listed.as_str().context("no time")?).map_err(anyhow::Error::msg)

@@ -2,14 +2,13 @@
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::{DeleteOptions, PutOptions};
-use serde_json::Value;
-
-use crate::harness::Site::{Berlin, Paris};
-use crate::harness::program::assert_contains_all;
-use crate::harness::{
+use etcd_syncer_harness::Site::{Berlin, Paris};
+use etcd_syncer_harness::program::assert_contains_all;
+use etcd_syncer_harness::{
     Archive, Cluster, Login, NamedSites, PATIENCE, SYNCER, Source, Version, Workload, clusters,
     eventually, on, read_keys, read_keys_at, read_leases,
 };
+use serde_json::Value;
 
 async fn work(primary: &Cluster, seed: u64) -> Result<i64> {
     Workload::new(seed).operations(60).run(primary).await?;

@@ -3,8 +3,7 @@
 use std::os::unix::fs::PermissionsExt as _;
 
 use anyhow::{Result, ensure};
-
-use crate::harness::{
+use etcd_syncer_harness::{
     Archive, Cluster, PATIENCE, Version, binary, eventually, flush_archive, free_port,
 };
 

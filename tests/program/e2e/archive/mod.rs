@@ -9,7 +9,6 @@ mod faults;
 mod feeds;
 mod hosts;
 mod restore;
-mod stores;
 mod timelines;
 mod undo;
 mod undo_safety;

@@ -4,9 +4,8 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use etcd_syncer::archive::Timestamp;
-
-use crate::harness::{
+use etcd_syncer_base::time::Timestamp;
+use etcd_syncer_harness::{
     Archive, Cluster, Load, Login, PATIENCE, Terminal, Version, Workload, assert_fails,
     assert_identical, clusters, eventually, flush_archive, read_keys, read_keys_at, read_leases,
 };

@@ -1,14 +1,13 @@
 //! Links the timelines of real clusters: after a loss of all data, a restore and a promotion.
 
 use anyhow::{Context, Result, ensure};
-use serde_json::Value;
-
-use crate::harness::Site::{Berlin, Paris};
-use crate::harness::program::assert_contains_all;
-use crate::harness::{
+use etcd_syncer_harness::Site::{Berlin, Paris};
+use etcd_syncer_harness::program::assert_contains_all;
+use etcd_syncer_harness::{
     Archive, Cluster, NamedSites, PATIENCE, STREAM, Source, Terminal, Version, Workload,
     assert_fails, clusters, eventually, flush_archive, read_keys, report, wait_in_sync,
 };
+use serde_json::Value;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_emptied_primary_is_not_the_latest_state_and_its_restore_is_linked() -> Result<()> {

@@ -2,17 +2,13 @@
 
 use anyhow::{Result, ensure};
 use etcd_client::{Client, DeleteOptions, PutOptions};
-use etcd_syncer::archive::read::{Reader, Selection};
-use etcd_syncer::archive::{Location, Store, Target, Timestamp};
-use etcd_syncer::command::archive::undo::{Extent, Overwrite, Undo, UndoState};
-use etcd_syncer::etcd::auth_session::AuthSession;
-use serde_json::json;
-
-use crate::harness::program::assert_contains_all;
-use crate::harness::{
-    Archive, Cluster, Login, STREAM, Terminal, Version, as_strs, assert_fails, clusters,
-    flush_archive, primary_args, read_keys, report, standby,
+use etcd_syncer_base::time::Timestamp;
+use etcd_syncer_harness::program::assert_contains_all;
+use etcd_syncer_harness::{
+    Archive, Cluster, Login, Terminal, Version, as_strs, assert_fails, clusters, flush_archive,
+    primary_args, read_keys, report,
 };
+use serde_json::json;
 
 async fn create_keys(client: &mut Client) -> Result<()> {
     client
@@ -91,76 +87,6 @@ async fn two_commands_bring_a_deleted_prefix_back() -> Result<()> {
     ensure!(!shown.contains("To undo the deletion"), "{shown}");
     let mistyped = [&["undo", &until, "--prefix=/ap/"], &as_strs(&login)[..]].concat();
     assert_fails(&archive.run(&mistyped).await?, 1, "nothing-selected")
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_key_or_lease_that_changes_after_the_preview_is_left_alone() -> Result<()> {
-    let primary = Cluster::builder(Version::V3_4)
-        .extra_args(["--max-txn-ops=4"])
-        .start()
-        .await?;
-    let archive = Archive::in_directory()?;
-    let mut client = primary.client().await?;
-    let early = client.lease_grant(600, None).await?.id();
-    let late = client.lease_grant(600, None).await?.id();
-    for (key, lease) in [
-        ("a", 0),
-        ("b", 0),
-        ("c", 0),
-        ("d", early),
-        ("e", late),
-        ("f", 0),
-    ] {
-        client
-            .put(key, "old", Some(PutOptions::new().with_lease(lease)))
-            .await?;
-    }
-    archive.attach(&primary, None, &[]).await?.kill()?;
-    client
-        .delete("a", Some(DeleteOptions::new().with_from_key()))
-        .await?;
-    client.put("c", "new", None).await?;
-    client.lease_revoke(early).await?;
-
-    let store = Store::open(&Location::parse(&archive.url).unwrap(), STREAM).unwrap();
-    let reader = Reader::open(store, None, None).await?;
-    let live = standby(primary.client_endpoints(), AuthSession::new(None));
-    let all = Selection::new(&[], &[]).unwrap();
-    let mut undo = Box::pin(Undo::plan(
-        &reader,
-        &all,
-        Extent::Until(Target::Latest),
-        None,
-    ))
-    .await?;
-    undo.preview(live.cluster(), Overwrite::Damaged, |_, _| ())
-        .await?;
-    let states = |undo: &Undo| undo.items.iter().map(|item| item.state).collect::<Vec<_>>();
-    use UndoState::{Conflict, Differs, LeaseExpired, Missing, Restored};
-    ensure!(states(&undo) == [Missing, Missing, Differs, LeaseExpired, Missing, Missing]);
-    for (key, value) in [("b", "newer"), ("c", "newer"), ("f", "old")] {
-        client.put(key, value, None).await?;
-    }
-    client.lease_revoke(late).await?;
-    undo.apply(live.cluster()).await?;
-    ensure!(
-        states(&undo)
-            == [
-                Restored,
-                Conflict,
-                Conflict,
-                LeaseExpired,
-                LeaseExpired,
-                Restored
-            ]
-    );
-    let values = read_keys(&client)
-        .await?
-        .1
-        .into_values()
-        .map(|stored| stored.value);
-    ensure!(values.eq(["old", "newer", "newer", "old"].map(str::as_bytes)));
-    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -5,14 +5,13 @@ use std::process::Output;
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::{Client, DeleteOptions, PutOptions, ResignOptions};
-use etcd_syncer::archive::Timestamp;
-use serde_json::{Value, json};
-
-use crate::harness::program::assert_contains_all;
-use crate::harness::{
+use etcd_syncer_base::time::Timestamp;
+use etcd_syncer_harness::program::assert_contains_all;
+use etcd_syncer_harness::{
     Archive, Cluster, PATIENCE, STREAM, Syncer, Terminal, Version, assert_fails, clusters,
     eventually, flush_archive, read_keys, report,
 };
+use serde_json::{Value, json};
 
 struct Scene {
     syncer: Syncer,

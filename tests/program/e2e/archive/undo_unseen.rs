@@ -3,14 +3,13 @@
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::{Client, DeleteOptions, PutOptions, Txn, TxnOp};
-use etcd_syncer::archive::Timestamp;
-use serde_json::{Value, json};
-
-use crate::harness::program::assert_contains_all;
-use crate::harness::{
+use etcd_syncer_base::time::Timestamp;
+use etcd_syncer_harness::program::assert_contains_all;
+use etcd_syncer_harness::{
     Archive, Cluster, PATIENCE, Process, STREAM, Terminal, Version, assert_fails, eventually,
     flush_archive, read_keys,
 };
+use serde_json::{Value, json};
 
 async fn put_leased(client: &mut Client, key: &str) -> Result<()> {
     let lease = client.lease_grant(600, None).await?.id();

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use anyhow::{Result, ensure};
 use etcd_client::{Client, DeleteOptions, LeaseGrantOptions, PutOptions};
-use etcd_syncer::snapshot::{self, DbFile};
-
-use super::failover::Scene;
-use crate::harness::{
+use etcd_syncer_harness::{
     Archive, Cluster, PATIENCE, Source, Version, eventually, on, read_keys, read_leases,
 };
+use etcd_syncer_model::snapshot::{self, DbFile};
+
+use super::failover::Scene;
 
 /// The IDs that these tests choose are lower.
 const IDS_END: i64 = 100;

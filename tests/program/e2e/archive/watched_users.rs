@@ -4,15 +4,14 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::{Client, ConnectOptions};
-use etcd_syncer::archive::Timestamp;
-use etcd_syncer::pipeline::resolve::AuthState;
-use etcd_syncer::snapshot::{self, DbFile};
-use serde_json::Value;
-
-use crate::harness::{
+use etcd_syncer_base::time::Timestamp;
+use etcd_syncer_harness::{
     Archive, Cluster, Login, PATIENCE, Source, Version, clusters, eventually, on, report,
     wait_in_sync,
 };
+use etcd_syncer_model::pipeline::resolve::AuthState;
+use etcd_syncer_model::snapshot::{self, DbFile};
+use serde_json::Value;
 
 async fn etcdctl(cluster: &Cluster, commands: &[&str]) -> Result<()> {
     for command in commands {

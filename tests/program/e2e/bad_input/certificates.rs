@@ -4,12 +4,12 @@
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, Result, ensure};
-
-use super::{V3_7, assert_waits, one_member, wait_streaming};
-use crate::harness::{
+use etcd_syncer_harness::{
     Authority, CertificateSpec, Cluster, Files, LEARNER, Login, REVOKED, Security, Syncer, Version,
     assert_wording, clusters, on,
 };
+
+use super::{V3_7, assert_waits, one_member, wait_streaming};
 
 const HOUR: Duration = Duration::from_secs(3600);
 

@@ -2,12 +2,12 @@
 //! member.
 
 use anyhow::{Context, Result, ensure};
+use etcd_syncer_harness::{Syncer, assert_wording, clusters, wait_phase};
 
 use super::{
     V3_7, assert_exits, assert_halts, assert_stops, assert_waits, one_member, wait_ready,
     wait_streaming,
 };
-use crate::harness::{Syncer, assert_wording, clusters, wait_phase};
 
 #[tokio::test]
 async fn exits_when_client_urls_are_passed_as_peer_urls() -> Result<()> {

@@ -3,13 +3,13 @@
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::MemberAddOptions;
-use etcd_syncer::etcd::ids::RaftIndex;
+use etcd_syncer_base::etcd::ids::RaftIndex;
+use etcd_syncer_harness::{Pair, assert_wording};
 
 use super::{
     V3_7, assert_exits_on_event, assert_waits, learner_id, store_checkpoint, stored_checkpoint,
     wait_streaming,
 };
-use crate::harness::{Pair, assert_wording};
 
 #[tokio::test]
 async fn exits_when_the_learner_is_removed() -> Result<()> {

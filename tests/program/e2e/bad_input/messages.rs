@@ -2,13 +2,13 @@
 //! pasted.
 
 use anyhow::{Context, Result, ensure};
+use etcd_syncer_harness::{
+    PASSWORD, Pair, Syncer, Version, assert_fails, assert_wording, clusters, run_quoted_commands,
+};
 
 use super::{
     LOOKUP_FAILED, V3_7, assert_contains_all, assert_exits, assert_exits_on_event, assert_stops,
     assert_waits, last_error, run, wait_streaming, without_detail,
-};
-use crate::harness::{
-    PASSWORD, Pair, Syncer, Version, assert_fails, assert_wording, clusters, run_quoted_commands,
 };
 
 /// The first hint of a reason in the status, without the alternatives that follow it.

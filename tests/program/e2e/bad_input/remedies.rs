@@ -2,14 +2,14 @@
 //! remedy must work.
 
 use anyhow::{Context, Result, ensure};
+use etcd_syncer_harness::{
+    Cluster, Login, PATIENCE, Pair, Syncer, Version, assert_wording, clusters, command, free_port,
+    run_quoted_commands, wait_phase, wait_same_keys_and_values,
+};
 use serde_json::Value;
 
 use super::{
     V3_7, assert_contains_all, assert_exit_code, last_error, one_member, run, wait_streaming,
-};
-use crate::harness::{
-    Cluster, Login, PATIENCE, Pair, Syncer, Version, assert_wording, clusters, command, free_port,
-    run_quoted_commands, wait_phase, wait_same_keys_and_values,
 };
 
 /// Runs `attach --dry-run` and returns its last check of the learner.

@@ -3,9 +3,11 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use etcd_syncer_harness::{
+    Cluster, PATIENCE, Syncer, clusters, http_get, wait_same_keys_and_values,
+};
 
 use super::{V3_7, one_member};
-use crate::harness::{Cluster, PATIENCE, Syncer, clusters, http_get, wait_same_keys_and_values};
 
 /// Sums the member's counters of successful, failed and in-flight snapshot transfers.
 async fn snapshots_sent(primary: &Cluster) -> Result<f64> {

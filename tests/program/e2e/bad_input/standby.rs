@@ -4,6 +4,10 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::{Client, Txn, TxnOp};
+use etcd_syncer_harness::{
+    Cluster, Keys, PATIENCE, Pair, PrefixCheck, Syncer, assert_wording, attach, attach_within,
+    clusters, compare_at_checkpoint, eventually, read_keys, wait_same_keys_and_values,
+};
 use serde_json::Value;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -12,10 +16,6 @@ use super::{
     V3_7, assert_contains_all, assert_halts, assert_not_ready, assert_stops, assert_waits,
     one_member, put_alone, reason_at, stored_checkpoint, wait_ready, wait_streaming,
     without_detail,
-};
-use crate::harness::{
-    Cluster, Keys, PATIENCE, Pair, PrefixCheck, Syncer, assert_wording, attach, attach_within,
-    clusters, compare_at_checkpoint, eventually, read_keys, wait_same_keys_and_values,
 };
 
 /// Writes `number` as the value of one of 20 keys.

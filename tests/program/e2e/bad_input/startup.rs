@@ -4,15 +4,15 @@
 use std::net::TcpListener;
 
 use anyhow::{Context, Result, ensure};
-use etcd_syncer::etcd::ids::{ClusterId, MemberId, RaftIndex, Term};
-use etcd_syncer::ledger::checkpoint::Checkpoint;
-use etcd_syncer::pipeline::scope::Prefixes;
+use etcd_syncer_base::etcd::ids::{ClusterId, MemberId, RaftIndex, Term};
+use etcd_syncer_harness::{PATIENCE, Syncer, assert_wording, clusters, read_keys, wait_phase};
+use etcd_syncer_model::ledger::checkpoint::Checkpoint;
+use etcd_syncer_model::pipeline::scope::Prefixes;
 
 use super::{
     LOOKUP_FAILED, V3_7, assert_exits, assert_stops, assert_waits, one_member, store_checkpoint,
     without_detail,
 };
-use crate::harness::{PATIENCE, Syncer, assert_wording, clusters, read_keys, wait_phase};
 
 #[tokio::test]
 async fn a_json_log_includes_the_reason_for_the_exit() -> Result<()> {

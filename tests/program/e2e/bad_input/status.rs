@@ -1,13 +1,13 @@
 //! Tests the output and exit codes of `etcd-syncer status`.
 
 use anyhow::{Result, ensure};
-use serde_json::Value;
-
-use super::{V3_7, assert_contains_all, assert_stops, learner_id, one_member, run};
-use crate::harness::{
+use etcd_syncer_harness::{
     PATIENCE, Pair, Terminal, assert_wording, attach_pair, binary, clusters, command, eventually,
     free_port, wait_same_keys_and_values,
 };
+use serde_json::Value;
+
+use super::{V3_7, assert_contains_all, assert_stops, learner_id, one_member, run};
 
 /// Runs `status` until it exits with `code` and prints all of `facts`. Returns its output.
 async fn wait_shown(args: &[&str], code: i32, facts: &[&str]) -> Result<String> {

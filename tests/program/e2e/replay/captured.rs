@@ -4,14 +4,14 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use serde_json::Value;
-
-use super::{assert_replay_refused, keys, path, replay_report, with_two_standbys};
-use crate::harness::state_dump::{Dump, assert_same_state};
-use crate::harness::{
+use etcd_syncer_harness::state_dump::{Dump, assert_same_state};
+use etcd_syncer_harness::{
     Cluster, PATIENCE, Syncer, Version, Workload, assert_same_keys_and_values, attach, on,
     wait_phase, wait_same, wait_same_keys_and_values,
 };
+use serde_json::Value;
+
+use super::{assert_replay_refused, keys, path, replay_report, with_two_standbys};
 
 /// Restarts the instance four times, with SIGKILL or SIGTERM, and kills the leader once. Each run
 /// replicates some writes first. Returns the killed member.

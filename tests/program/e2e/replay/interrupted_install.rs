@@ -2,16 +2,16 @@
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::{Txn, TxnOp};
-use etcd_syncer::ledger::checkpoint::{Checkpoint, Phase};
-use etcd_syncer::pipeline::reserved;
-
-use super::super::snapshot_install::fill_log;
-use super::{assert_replay_refused, keys, path, replay_report};
-use crate::harness::state_dump::{Dump, assert_same_state};
-use crate::harness::{
+use etcd_syncer_harness::state_dump::{Dump, assert_same_state};
+use etcd_syncer_harness::{
     Cluster, Link, PATIENCE, STREAM, Syncer, Version, Workload, assert_same_keys_and_values,
     clusters, command, on, wait_same_keys_and_values,
 };
+use etcd_syncer_model::ledger::checkpoint::{Checkpoint, Phase};
+use etcd_syncer_model::pipeline::reserved;
+
+use super::super::snapshot_install::fill_log;
+use super::{assert_replay_refused, keys, path, replay_report};
 
 const KEYS: usize = 2_000;
 const VALUE_BYTES: usize = 1_000;

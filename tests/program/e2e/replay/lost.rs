@@ -1,15 +1,14 @@
 //! Tests `replay` from the data directories of members that were killed.
 
 use anyhow::{Context, Result, bail, ensure};
+use etcd_syncer_harness::state_dump::{Dump, assert_same_state};
+use etcd_syncer_harness::{
+    Cluster, PATIENCE, Pair, Version, Workload, assert_same_keys_and_values, clusters, eventually,
+    kill_with_uncommitted_puts, on, read_keys, wait_same_keys_and_values,
+};
 use serde_json::Value;
 
 use super::{keys, path, replay, replay_report, with_two_standbys};
-use crate::harness::state_dump::{Dump, assert_same_state};
-use crate::harness::{
-    Cluster, PATIENCE, Pair, Version, Workload, assert_same_keys_and_values, clusters, eventually,
-    on, read_keys, wait_same_keys_and_values,
-};
-use crate::real::offline::kill_with_uncommitted_puts;
 
 /// Runs a workload, and kills the member in the middle of it.
 async fn killed_under_load(primary: &mut Cluster, seed: u64) -> Result<()> {

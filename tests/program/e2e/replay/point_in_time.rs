@@ -3,9 +3,9 @@
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::DeleteOptions;
+use etcd_syncer_harness::{Version, as_strs, assert_same_keys_and_values, on};
 
 use super::{assert_replay_refused, keys, path, replay_report, with_two_standbys};
-use crate::harness::{Version, as_strs, assert_same_keys_and_values, on};
 
 const KEYS: i64 = 20;
 

@@ -1,9 +1,9 @@
 //! Tests `replay` of a snapshot from `etcdctl snapshot save`, alone and with a later WAL.
 
 use anyhow::{Context, Result, ensure};
+use etcd_syncer_harness::{Version, Workload, assert_same_keys_and_values, on};
 
 use super::{assert_replay_refused, path, replay_report, with_two_standbys};
-use crate::harness::{Version, Workload, assert_same_keys_and_values, on};
 
 async fn saved(version: Version) -> Result<()> {
     let (mut primary, standby, other) =

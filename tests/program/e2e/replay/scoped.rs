@@ -1,12 +1,12 @@
 //! Tests `replay` with included, excluded and rewritten prefixes.
 
 use anyhow::{Result, ensure};
+use etcd_syncer_harness::Version;
 
 use super::{
     assert_mentions, assert_replay_refused, keys, path, replay_report, replay_without_effect,
     with_two_standbys,
 };
-use crate::harness::Version;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_keys_in_scope_are_replayed() -> Result<()> {

@@ -2,10 +2,10 @@
 
 use anyhow::{Result, ensure};
 use etcd_client::{Client, ConnectOptions};
+use etcd_syncer_harness::{STREAM, Version, binary, clusters};
 use tokio::process::Command;
 
 use super::path;
-use crate::harness::{STREAM, Version, binary, clusters};
 
 const SYNCER_PASSWORD: &str = "password-of-the-syncer";
 

@@ -1,13 +1,13 @@
 //! Tests input that `replay` cannot use. The command must report the reason and write nothing.
 
 use anyhow::{Result, bail, ensure};
+use etcd_syncer_harness::{Cluster, PATIENCE, Version, Workload, clusters, eventually};
 use serde_json::Value;
 
 use super::{
     assert_mentions, assert_replay_refused, path, replay, replay_report, replay_without_effect,
     with_two_standbys,
 };
-use crate::harness::{Cluster, PATIENCE, Version, Workload, clusters, eventually};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unusable_data_directories_are_refused() -> Result<()> {

@@ -1,10 +1,7 @@
 //! Runs a page's commands verbatim in a terminal, and notices any that were left out.
 
-use std::path::Path;
-
 use anyhow::{Context, Result, ensure};
-
-use crate::harness::{Cluster, PASSWORD, PATIENCE, STREAM, Terminal, eventually};
+use etcd_syncer_harness::{Cluster, PASSWORD, PATIENCE, STREAM, Terminal, eventually, repository};
 
 const CONFIG: &str = "etcd-syncer.yaml";
 
@@ -16,7 +13,7 @@ pub(super) struct Operator {
 
 /// Returns the `sh` code blocks of a page, without their indentation.
 pub(super) fn commands(page: &str) -> Result<Vec<String>> {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let path = repository();
     let text = std::fs::read_to_string(path.join(page))?;
     let mut commands = Vec::new();
     let mut lines = text.lines().map(str::trim);

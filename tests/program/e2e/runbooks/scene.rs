@@ -3,13 +3,13 @@
 use std::fmt::Write as _;
 
 use anyhow::{Context, Result, ensure};
-
-use super::operator::{Operator, commands};
-use crate::harness::{
+use etcd_syncer_harness::{
     Cluster, Login, PATIENCE, Process, STREAM, Version, clusters, free_port,
     wait_same_keys_and_values,
 };
-use crate::real::e2e::promote::write_client_data;
+
+use super::operator::{Operator, commands};
+use crate::e2e::promote::write_client_data;
 
 pub(super) const EXPORT: &str =
     "export ETCD_SYNCER_CONFIG=\"${ETCD_SYNCER_CONFIG:-/etc/etcd-syncer.yaml}\"";

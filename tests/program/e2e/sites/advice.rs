@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use etcd_client::PutOptions;
+use etcd_syncer_harness::Site::{Berlin, Paris};
+use etcd_syncer_harness::program::assert_contains_all;
+use etcd_syncer_harness::{NamedSites, Source, Version, assert_fails};
 
 use super::{configured, failing_status};
-use crate::harness::Site::{Berlin, Paris};
-use crate::harness::program::assert_contains_all;
-use crate::harness::{NamedSites, Source, Version, assert_fails};
 
 async fn both_sites_are_new(sites: &mut NamedSites) -> Result<()> {
     sites.restart_instance(0)?;

@@ -4,16 +4,16 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::AlarmType;
-use etcd_syncer::pipeline::reserved;
+use etcd_syncer_harness::Direction::{Forward, Reverse};
+use etcd_syncer_harness::program::assert_contains_all;
+use etcd_syncer_harness::{
+    Cluster, Installation, PATIENCE, Terminal, Version, assert_fails, eventually,
+};
+use etcd_syncer_model::pipeline::reserved;
 use serde_json::Value;
 
 use super::super::old_primary::clear_alarms;
 use super::drill;
-use crate::harness::Direction::{Forward, Reverse};
-use crate::harness::program::assert_contains_all;
-use crate::harness::{
-    Cluster, Installation, PATIENCE, Terminal, Version, assert_fails, eventually,
-};
 
 /// Several rounds of the guard, in which it must not freeze a cluster.
 const SEVERAL_ROUNDS: Duration = Duration::from_secs(4);

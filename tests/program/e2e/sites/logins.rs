@@ -1,10 +1,9 @@
 //! Keeps the users, and etcd-syncer's own logins, correct across moves.
 
 use anyhow::{Result, ensure};
+use etcd_syncer_harness::Site::{Berlin, Paris};
+use etcd_syncer_harness::{Cluster, HOST, Login, NamedSites, Source, Version, clusters};
 use serde_json::Value;
-
-use crate::harness::Site::{Berlin, Paris};
-use crate::harness::{Cluster, HOST, Login, NamedSites, Source, Version, clusters};
 
 /// Berlin has a password of its own.
 async fn secured(paris: Login) -> Result<NamedSites> {

@@ -3,17 +3,17 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use etcd_syncer::exit::Cause;
-use etcd_syncer::ledger::checkpoint::Checkpoint;
-use etcd_syncer::pipeline::reserved;
-use serde_json::{Value, json};
-
-use super::{configured, failing_status};
-use crate::harness::Site::{Berlin, Paris};
-use crate::harness::{
+use etcd_syncer_base::exit::Cause;
+use etcd_syncer_harness::Site::{Berlin, Paris};
+use etcd_syncer_harness::{
     Cluster, META_PREFIX, NamedSites, PATIENCE, STREAM, Source, Version, assert_aligned,
     assert_fails, clusters, eventually, read_keys,
 };
+use etcd_syncer_model::ledger::checkpoint::Checkpoint;
+use etcd_syncer_model::pipeline::reserved;
+use serde_json::{Value, json};
+
+use super::{configured, failing_status};
 
 async fn paris_returns_with_a_lost_write(sites: &mut NamedSites) -> Result<()> {
     sites.kill_instance(0);

@@ -11,9 +11,8 @@ mod second_accidents;
 mod setup_mistakes;
 
 use anyhow::{Context, Result, ensure};
+use etcd_syncer_harness::{Cluster, NamedSites, Source, Version, clusters};
 use serde_json::Value;
-
-use crate::harness::{Cluster, NamedSites, Source, Version, clusters};
 
 /// Two empty clusters without TLS, and their file.
 async fn configured(version: Version, source: Source) -> Result<NamedSites> {

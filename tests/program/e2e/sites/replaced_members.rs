@@ -1,10 +1,10 @@
 //! Replaces the primary's members, and leaves its endpoints in the file outdated.
 
 use anyhow::{Result, ensure};
+use etcd_syncer_harness::Site::{Berlin, Paris};
+use etcd_syncer_harness::{NamedSites, PATIENCE, Source, Version, eventually};
 
 use super::configured;
-use crate::harness::Site::{Berlin, Paris};
-use crate::harness::{NamedSites, PATIENCE, Source, Version, eventually};
 
 async fn replicate(sites: &NamedSites, key: &str) -> Result<()> {
     let replicated = eventually("a write is replicated", PATIENCE, async || {

@@ -4,16 +4,16 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::{AlarmType, DeleteOptions, GetOptions, PutOptions};
-use etcd_syncer::pipeline::reserved;
+use etcd_syncer_harness::Site::{self, Berlin, Paris};
+use etcd_syncer_harness::{
+    Archive, Cluster, Login, NamedSites, PATIENCE, Source, Version, assert_fails, clusters,
+    eventually,
+};
+use etcd_syncer_model::pipeline::reserved;
 use serde_json::Value;
 
 use super::super::old_primary::clear_alarms;
 use super::{configured, drill, failing_status};
-use crate::harness::Site::{self, Berlin, Paris};
-use crate::harness::{
-    Archive, Cluster, Login, NamedSites, PATIENCE, Source, Version, assert_fails, clusters,
-    eventually,
-};
 
 /// Switches over, and checks what the missing standby rules out.
 async fn switch(sites: &NamedSites, to: Site) -> Result<()> {
@@ -61,7 +61,7 @@ async fn restart_with_berlin_unfrozen(sites: &mut NamedSites) -> Result<()> {
 }
 
 async fn undo_a_deletion(sites: &NamedSites, primary: Site) -> Result<()> {
-    let now = etcd_syncer::archive::Timestamp::now().unix_seconds();
+    let now = etcd_syncer_base::time::Timestamp::now().unix_seconds();
     sites.put(primary, "/app/a").await?;
     let is_archived = |status: &Value| status["archive"]["restorable_until"].as_f64() > Some(now);
     sites.wait_status("archived", is_archived).await?;

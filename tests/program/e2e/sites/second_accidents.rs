@@ -4,13 +4,13 @@ use anyhow::{Result, ensure};
 use etcd_client::{
     AlarmAction, AlarmOptions, AlarmType, DeleteOptions, GetOptions, LeaseGrantOptions, PutOptions,
 };
-use etcd_syncer::archive::Timestamp;
-use etcd_syncer::pipeline::reserved;
+use etcd_syncer_base::time::Timestamp;
+use etcd_syncer_harness::Site::{Berlin, Paris};
+use etcd_syncer_harness::{Cluster, Login, NamedSites, STREAM, Source, Version, clusters};
+use etcd_syncer_model::pipeline::reserved;
 use serde_json::json;
 
 use super::configured;
-use crate::harness::Site::{Berlin, Paris};
-use crate::harness::{Cluster, Login, NamedSites, STREAM, Source, Version, clusters};
 
 async fn protected() -> Result<NamedSites> {
     let mut sites = configured(Version::V3_6, Source::Raft).await?;

@@ -1,12 +1,11 @@
 //! Mistakes in a setup must not look like a healthy standby.
 
 use anyhow::{Context, Result, ensure};
-use serde_json::Value;
-
-use crate::harness::Site::{Berlin, Paris};
-use crate::harness::{
+use etcd_syncer_harness::Site::{Berlin, Paris};
+use etcd_syncer_harness::{
     Cluster, HOST, Login, NamedSites, PATIENCE, Source, Version, assert_fails, clusters, eventually,
 };
+use serde_json::Value;
 
 async fn wait_risk(sites: &NamedSites, check: &str) -> Result<()> {
     let has_risk = |status: &Value| {

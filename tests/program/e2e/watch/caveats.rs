@@ -2,12 +2,12 @@
 
 use anyhow::{Result, ensure};
 use etcd_client::Permission;
-
-use super::{endpoints, run_subcommand, run_workload, watching};
-use crate::harness::{
+use etcd_syncer_harness::{
     Cluster, Login, SYNCER, Version, attach, clusters, on, put_last, report, run_until_step,
     wait_in_sync,
 };
+
+use super::{endpoints, run_subcommand, run_workload, watching};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn user_without_role_root_opens_the_standby_or_fails_the_dry_run() -> Result<()> {

@@ -3,13 +3,13 @@
 
 use anyhow::{Context as _, Result, ensure};
 use etcd_client::{GetOptions, LeaseGrantOptions};
-use etcd_syncer::standby::lock_lease_id;
-
-use super::{fill, head_and_replicated, watching_pair};
-use crate::harness::{
+use etcd_syncer_harness::{
     Cluster, Link, PATIENCE, Pair, STREAM, Source, Syncer, Version, clusters, eventually, put_last,
     read_keys, wait_phase,
 };
+use etcd_syncer_replica::standby::lock_lease_id;
+
+use super::{fill, head_and_replicated, watching_pair};
 
 /// The test acts as a second instance that has acquired the lock and has not written yet.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -5,15 +5,15 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::{GetOptions, PutOptions};
-use futures_util::future::try_join_all;
-use serde_json::Value;
-
-use super::endpoints;
-use crate::harness::{
+use etcd_syncer_harness::{
     Cluster, Fatal, Login, PATIENCE, Source, Syncer, Version, as_strs, binary, clusters, command,
     command_without_stream, eventually, primary_args, read_keys, wait_in_sync, wait_phase,
     wait_same_keys_and_values,
 };
+use futures_util::future::try_join_all;
+use serde_json::Value;
+
+use super::endpoints;
 
 /// The first stream starts on an empty standby, and is aligned until the others write.
 async fn streams(primary: &Cluster, standby: &Cluster, count: usize) -> Result<Vec<Syncer>> {
@@ -150,7 +150,7 @@ async fn status_reads_the_standbys_of_configuration_files() -> Result<()> {
     let _syncers = streams(&primary, &standby, 2).await?;
     let directory = tempfile::tempdir()?;
     let url = &standby.client_endpoints()[0];
-    let closed = format!("http://127.0.0.1:{}", crate::harness::free_port()?);
+    let closed = format!("http://127.0.0.1:{}", etcd_syncer_harness::free_port()?);
     for (stream, url) in [("s0", url), ("late", url), ("far", &closed)] {
         let text = format!("stream: {stream}\nsource: watch\nstandby-endpoints: {url}\n");
         std::fs::write(directory.path().join(format!("{stream}.yaml")), text)?;

@@ -12,13 +12,12 @@ mod subcommands;
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::{Txn, TxnOp};
-use serde_json::Value;
-
-use crate::harness::{
+use etcd_syncer_harness::{
     Cluster, PATIENCE, Pair, Source, Syncer, Version, Workload, assert_aligned, attach_both,
     clusters, command, on, put_last, read_keys, seed, wait_in_sync, wait_phase, wait_same,
     wait_same_keys_and_values,
 };
+use serde_json::Value;
 
 /// Starts a pair with the watch source, and waits until the standby is in sync.
 async fn watching_pair(primary: Version, args: &[&str]) -> Result<Pair> {

@@ -3,13 +3,13 @@
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::{Permission, UserAddOptions};
+use etcd_syncer_harness::{
+    Cluster, Login, PATIENCE, SYNCER, Version, as_strs, assert_aligned, clusters, eventually,
+    key_differences, on, primary_args, read_keys, seed, wait_in_sync, wait_same_keys_and_values,
+};
 
 use super::{
     attach_check, compact, comparisons, endpoints, run_subcommand, run_workload, watching,
-};
-use crate::harness::{
-    Cluster, Login, PATIENCE, SYNCER, Version, as_strs, assert_aligned, clusters, eventually,
-    key_differences, on, primary_args, read_keys, seed, wait_in_sync, wait_same_keys_and_values,
 };
 
 /// Starts clusters in which etcd-syncer's user on the primary has only `permission`.

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::{Client, ConnectOptions, GetOptions, Permission, WatchOptions};
-
-use super::{comparisons, head_and_replicated, run_subcommand, wait_halted};
-use crate::harness::{
+use etcd_syncer_harness::{
     Cluster, GrpcProxy, PATIENCE, Source, Syncer, Version, clusters, connect, eventually, put_last,
     wait_in_sync,
 };
+
+use super::{comparisons, head_and_replicated, run_subcommand, wait_halted};
 
 fn through(proxy: &GrpcProxy, both: (&Cluster, &Cluster), args: &[&str]) -> Result<Syncer> {
     Syncer::builder(both.0, both.1)?

@@ -1,14 +1,14 @@
 //! Tests snapshot transfers that are slow, fail, or exceed the size limit.
 
 use anyhow::{Result, ensure};
-use etcd_syncer::client::Stalled;
-
-use super::{endpoints, fill};
-use crate::harness::zookeeper::Relay;
-use crate::harness::{
+use etcd_syncer_harness::zookeeper::Relay;
+use etcd_syncer_harness::{
     Cluster, Link, PATIENCE, Source, Syncer, Version, assert_aligned, clusters, eventually,
     put_last, seed, wait_in_sync,
 };
+use etcd_syncer_net::client::Stalled;
+
+use super::{endpoints, fill};
 
 /// Waits until the watch source has downloaded part of a snapshot.
 async fn wait_downloading(syncer: &Syncer) -> Result<()> {

@@ -2,13 +2,13 @@
 //! that are older than the standby, or restored from a backup.
 
 use anyhow::{Result, ensure};
-use serde_json::Value;
-
-use super::{compact, endpoints, run_subcommand, watching, watching_pair};
-use crate::harness::{
+use etcd_syncer_harness::{
     PATIENCE, Pair, Version, clusters, eventually, put_last, report, step_ids, wait_in_sync,
     wait_phase,
 };
+use serde_json::Value;
+
+use super::{compact, endpoints, run_subcommand, watching, watching_pair};
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Restore {

@@ -2,14 +2,14 @@
 
 use anyhow::{Result, ensure};
 use etcd_client::{AlarmAction, AlarmOptions, AlarmType, Client, ConnectOptions};
-use etcd_syncer::etcd::ids::ClusterId;
-use etcd_syncer::pipeline::freeze;
-
-use super::{endpoints, run_subcommand, run_workload, watching};
-use crate::harness::{
+use etcd_syncer_base::etcd::ids::ClusterId;
+use etcd_syncer_harness::{
     Cluster, PATIENCE, Version, assert_aligned, clusters, on, read_keys, read_leases, report, seed,
     wait_same_keys_and_values,
 };
+use etcd_syncer_model::pipeline::freeze;
+
+use super::{endpoints, run_subcommand, run_workload, watching};
 
 /// The instance polls only once an hour, so the commands must trigger the replication of the late
 /// lease and password.

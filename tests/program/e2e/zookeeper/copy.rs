@@ -3,19 +3,19 @@
 
 use anyhow::{Result, ensure};
 use etcd_client::DeleteOptions;
-use etcd_syncer::etcd::secret::{Credentials, Secret};
-use etcd_syncer::standby::lock_lease_id;
-use etcd_syncer::zookeeper::codec::Request;
-
-use super::{findings, wait_figures, wait_not_in_sync};
-use crate::harness::zookeeper::{
+use etcd_syncer_base::etcd::secret::{Credentials, Secret};
+use etcd_syncer_harness::zookeeper::{
     Kind, Nodes, Relay, Tree, ZooKeeper, create, delete, etcd, keys, restrict, set, stream,
     wait_in_sync, wait_keys, wait_reason,
 };
-use crate::harness::{
+use etcd_syncer_harness::{
     Authority, CertificateSpec, Cluster, Login, PATIENCE, STREAM, Version, cases, eventually,
     free_port, report, wait_phase,
 };
+use etcd_syncer_net::zookeeper::codec::Request;
+use etcd_syncer_replica::standby::lock_lease_id;
+
+use super::{findings, wait_figures, wait_not_in_sync};
 
 async fn change(nodes: &mut Nodes, round: usize) -> Result<Tree> {
     let [new, old] = [round + 1, round].map(|round| format!("/dubbo/{round}"));

@@ -2,13 +2,13 @@
 //! providers.
 
 use anyhow::{Result, ensure};
+use etcd_syncer_harness::zookeeper::{
+    Kind, Nodes, Relay, ZooKeeper, create, etcd, keys, provider, stream, wait_in_sync, wait_keys,
+};
+use etcd_syncer_harness::{PATIENCE, Terminal, Version, eventually, run_quoted_commands};
 use rustix::process::Signal;
 
 use super::{outcome, wait_figures, wait_not_in_sync};
-use crate::harness::zookeeper::{
-    Kind, Nodes, Relay, ZooKeeper, create, etcd, keys, provider, stream, wait_in_sync, wait_keys,
-};
-use crate::harness::{PATIENCE, Terminal, Version, eventually, run_quoted_commands};
 
 async fn register(zookeeper: &ZooKeeper) -> Result<Nodes> {
     let mut session = zookeeper.client().await?;

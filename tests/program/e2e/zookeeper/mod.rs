@@ -9,9 +9,8 @@ mod shared;
 mod zk2etcd;
 
 use anyhow::{Context, Result};
+use etcd_syncer_harness::{Cluster, PATIENCE, Syncer, command};
 use serde_json::Value;
-
-use crate::harness::{Cluster, PATIENCE, Syncer, command};
 
 /// Runs a subcommand, and returns its exit code and its combined stdout and stderr.
 async fn outcome(subcommand: &str, etcd: &Cluster, args: &[&str]) -> Result<(Option<i32>, String)> {

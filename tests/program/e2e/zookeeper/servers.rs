@@ -4,14 +4,13 @@ use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
 use etcd_client::GetOptions;
-use etcd_syncer::ledger::checkpoint::{Checkpoint, RecordedSource};
-use etcd_syncer::pipeline::reserved::checkpoint_key;
-use etcd_syncer::zookeeper::codec::{BadResponse, NodePart, ReadOutcome};
-
-use crate::harness::zookeeper::{
+use etcd_syncer_harness::zookeeper::{
     Kind, ZooKeeper, create, delete, etcd, stream, wait_in_sync, wait_keys, wait_reason,
 };
-use crate::harness::{Cluster, PATIENCE, STREAM, Version, cases, eventually, free_port};
+use etcd_syncer_harness::{Cluster, PATIENCE, STREAM, Version, cases, eventually, free_port};
+use etcd_syncer_model::ledger::checkpoint::{Checkpoint, RecordedSource};
+use etcd_syncer_model::pipeline::reserved::checkpoint_key;
+use etcd_syncer_net::zookeeper::codec::{BadResponse, NodePart, ReadOutcome};
 
 #[tokio::test]
 async fn split_batch_is_marked_as_copied_only_with_its_last_part() -> Result<()> {

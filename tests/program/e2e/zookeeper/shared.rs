@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use etcd_client::{DeleteOptions, PutOptions, Txn, TxnOp, UserAddOptions};
-
-use super::{outcome, wait_not_in_sync};
-use crate::harness::zookeeper::{
+use etcd_syncer_harness::zookeeper::{
     Tree, ZooKeeper, delete, etcd, keys, provider, stream, three_writers, wait_in_sync, wait_keys,
 };
-use crate::harness::{PATIENCE, Version, attach, clusters, command, free_port, on, report};
+use etcd_syncer_harness::{PATIENCE, Version, attach, clusters, command, free_port, on, report};
+
+use super::{outcome, wait_not_in_sync};
 
 #[tokio::test]
 async fn two_streams_and_another_client_keep_their_own_keys() -> Result<()> {

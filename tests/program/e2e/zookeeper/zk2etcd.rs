@@ -3,13 +3,15 @@
 
 use anyhow::{Result, ensure};
 use etcd_client::PutOptions;
+use etcd_syncer_harness::zookeeper::{
+    ZooKeeper, delete, etcd, keys, stream, wait_in_sync, wait_keys,
+};
+use etcd_syncer_harness::{
+    PATIENCE, Syncer, Terminal, Version, eventually, free_port, read_keys, report,
+};
 use serde_json::json;
 
 use super::{findings, outcome, wait_not_in_sync};
-use crate::harness::zookeeper::{ZooKeeper, delete, etcd, keys, stream, wait_in_sync, wait_keys};
-use crate::harness::{
-    PATIENCE, Syncer, Terminal, Version, eventually, free_port, read_keys, report,
-};
 
 #[tokio::test]
 async fn zk2etcd_flags_are_accepted_and_its_keys_are_adopted() -> Result<()> {

@@ -5,13 +5,12 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::{Context, Result, anyhow};
-use etcd_syncer::tls::{KeyPairPaths, Link, Stream, Target, Tls, TlsSettings};
+use etcd_syncer_harness::{PATIENCE, Process, Version, eventually, free_port};
+use etcd_syncer_net::tls::{KeyPairPaths, Link, Stream, Target, Tls, TlsSettings};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 use tokio::time::timeout;
-
-use crate::harness::{PATIENCE, Process, Version, eventually, free_port};
 
 /// Success, or the error that etcd-syncer's end reported.
 type Verdict = Result<(), String>;

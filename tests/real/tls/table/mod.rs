@@ -9,8 +9,8 @@ mod handshakes;
 mod openssl;
 
 use anyhow::{Context, Result, ensure};
+use etcd_syncer_harness::{Version, assert_wording};
 
-use crate::harness::{Version, assert_wording};
 use handshakes::Ends;
 use openssl::{Generator, Row};
 

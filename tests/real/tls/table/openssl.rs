@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use etcd_syncer::tls::KeyPairPaths;
+use etcd_syncer_net::tls::KeyPairPaths;
 use tempfile::TempDir;
 
 pub(super) const P256: &str = "ecparam -genkey -name prime256v1";

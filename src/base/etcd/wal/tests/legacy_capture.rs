@@ -7,7 +7,7 @@ use crate::etcd::wal::{Directory, Wal, WalEnd, WalError, locate};
 
 const LOG: &[u8] = include_bytes!(concat!(
     env!("CARGO_MANIFEST_DIR"),
-    "/fixtures/released/61993ad/stored/captured.log"
+    "/../../fixtures/released/61993ad/stored/captured.log"
 ));
 
 struct File(tempfile::NamedTempFile);

@@ -36,8 +36,8 @@ pub use standby_store::{Permissions, Store};
 pub use tenant_rules::{Neighbour, Neighbours, Share, Tenant};
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::secret::Secret;
 
-use crate::etcd::secret::Secret;
 use crate::pipeline::resolve::Permission;
 
 /// One call that changes the standby's auth store.

@@ -3,11 +3,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use etcd_syncer_base::etcd::ids::ClusterId;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::selection::{Name, Names};
-use crate::etcd::ids::ClusterId;
 use crate::pipeline::resolve::AuthState;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

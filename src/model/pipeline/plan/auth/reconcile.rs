@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use etcd_syncer_base::text::{Message, ToMessage, message};
 
 use super::known_passwords::{StandbyPassword, may_log_in};
 use super::{
     AuthCall, FirstPassword, KnownPasswords, Name, Names, NewPassword, Permissions, ROOT, Store,
 };
 use crate::pipeline::resolve::{AuthState, DigestKey, Password, Permission, User};
-use crate::text::{Message, ToMessage, message};
 
 /// How etcd-syncer authenticates to the standby.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,15 +3,15 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
+use etcd_syncer_base::etcd::range::KeyRange;
+use etcd_syncer_base::etcd::range_set::RangeSet;
+use etcd_syncer_base::text::Escape as _;
 use itertools::Itertools as _;
 use serde::{Deserialize, Serialize};
 
 use super::ROOT;
-use crate::etcd::range::KeyRange;
-use crate::etcd::range_set::RangeSet;
 use crate::pipeline::resolve::{AuthState, Permission, Role};
 use crate::pipeline::scope::Scope;
-use crate::text::Escape as _;
 
 /// More names than this are counted instead of listed.
 const LISTED_MAX: usize = 20;

@@ -8,14 +8,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use etcd_syncer_base::etcd::ids::ClusterId;
+use etcd_syncer_base::text::{Message, message};
+
 use super::known_passwords::may_log_in;
 use super::owners::{Entry, Owner, Owners, Version};
 use super::selection::{Name, Names, Selection, UserSelection, list_of_names, names_of};
 use super::{KnownPasswords, ROOT, Store};
-use crate::etcd::ids::ClusterId;
 use crate::pipeline::resolve::{AuthState, User};
 use crate::pipeline::scope::Scope;
-use crate::text::{Message, message};
 
 /// Whether each user may log in with a password, if that is known.
 type Logins = BTreeMap<String, Option<bool>>;

@@ -9,13 +9,13 @@
 //! etcd `auth/store.go`, 3.4 to 3.7.
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::base64;
+use etcd_syncer_base::etcd::pb::etcdpb;
+use etcd_syncer_base::etcd::secret::Secret;
 
 use super::change::AuthChange;
 use super::state::{AuthState, Login, Password, Permission, Role, User};
 use super::{ROOT, permission_order};
-use crate::etcd::base64;
-use crate::etcd::pb::etcdpb;
-use crate::etcd::secret::Secret;
 use crate::pipeline::resolve::error::NoEffect::{self, Because, Problem};
 use crate::pipeline::resolve::error::ResolveProblem;
 use crate::pipeline::resolve::version_rules::Rules;

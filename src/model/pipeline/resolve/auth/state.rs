@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::secret::Secret;
 
 use super::ROOT;
-use crate::etcd::secret::Secret;
 use crate::pipeline::resolve::digest::DigestKey;
 
 /// Users, roles, whether auth is enabled, and the auth revision.

@@ -1,9 +1,10 @@
 //! One test for each of etcd's rules for alarms and their apply layers.
 
+use etcd_syncer_base::etcd::ids::MemberId;
+use etcd_syncer_base::etcd::pb::etcdpb::{AlarmRequest, AuthRoleAddRequest, AuthUserAddRequest};
+
 use super::fixture::*;
 use super::*;
-use crate::etcd::ids::MemberId;
-use crate::etcd::pb::etcdpb::{AlarmRequest, AuthRoleAddRequest, AuthUserAddRequest};
 
 const NONE: i32 = 0;
 const NO_SPACE: i32 = 1;

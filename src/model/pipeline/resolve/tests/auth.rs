@@ -1,8 +1,9 @@
 //! One test for each of etcd's rules for users, roles and permissions.
 
+use etcd_syncer_base::etcd::secret::Secret;
+
 use super::fixture::*;
 use super::*;
-use crate::etcd::secret::Secret;
 
 fn add_user(name: &str, password: &str) -> Op {
     Op::AuthUserAdd(etcdpb::AuthUserAddRequest {

@@ -1,8 +1,9 @@
 //! A small primary state for testing single entries, and helpers for the expected results.
 
+use etcd_syncer_base::etcd::ids::LeaseId;
+use etcd_syncer_base::etcd::range::KeyRange;
+
 use super::*;
-use crate::etcd::ids::LeaseId;
-use crate::etcd::range::KeyRange;
 use crate::pipeline::plan::Put;
 
 /// The puts and deletes of a change, without their revisions.

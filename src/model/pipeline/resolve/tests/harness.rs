@@ -3,9 +3,10 @@
 
 use std::collections::BTreeMap;
 
+use etcd_syncer_base::etcd::ids::{LeaseId, Revision};
+
 use super::model::{Crash, Model};
 use super::*;
-use crate::etcd::ids::{LeaseId, Revision};
 
 #[derive(Clone)]
 pub(super) struct Harness {

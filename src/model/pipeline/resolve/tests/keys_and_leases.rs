@@ -1,9 +1,10 @@
 //! One test for each of etcd's rules for keys, transactions, compares, compactions and leases.
 
+use etcd_syncer_base::etcd::ids::{LeaseId, Revision};
+use etcd_syncer_base::etcd::range::KeyRange;
+
 use super::fixture::*;
 use super::*;
-use crate::etcd::ids::{LeaseId, Revision};
-use crate::etcd::range::KeyRange;
 
 #[test]
 fn a_put_writes_one_key_in_one_revision() {
@@ -629,7 +630,7 @@ fn kinds_without_effect_are_counted() {
     let rows = [
         (Op::Empty, "a term opens"),
         (
-            Op::ConfChange(crate::etcd::pb::raftpb::ConfChange::default()),
+            Op::ConfChange(etcd_syncer_base::etcd::pb::raftpb::ConfChange::default()),
             "membership",
         ),
         (v2, "cluster information"),

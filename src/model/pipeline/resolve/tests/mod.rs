@@ -16,16 +16,16 @@ mod random;
 mod random_auth;
 
 use bytes::Bytes;
-
-use super::*;
-use crate::etcd::ids::{RaftIndex, Term};
-use crate::etcd::pb::etcdpb;
-use crate::etcd::pb::etcdpb::compare::TargetUnion;
-use crate::etcd::pb::etcdpb::request_op::Request;
-use crate::etcd::pb::etcdpb::{
+use etcd_syncer_base::etcd::ids::{RaftIndex, Term};
+use etcd_syncer_base::etcd::pb::etcdpb;
+use etcd_syncer_base::etcd::pb::etcdpb::compare::TargetUnion;
+use etcd_syncer_base::etcd::pb::etcdpb::request_op::Request;
+use etcd_syncer_base::etcd::pb::etcdpb::{
     CompactionRequest, Compare, DeleteRangeRequest, LeaseGrantRequest, LeaseRevokeRequest,
     PutRequest, RangeRequest, RequestOp, TxnRequest,
 };
+
+use super::*;
 use crate::pipeline::entry::{Header, Op, StrippedParts};
 
 /// The range end that means "all keys from the start key".
@@ -124,9 +124,9 @@ fn compare(result: i32, target: i32, key: &'static str, operand: TargetUnion) ->
     }
 }
 
-fn op(request: impl Into<Request>) -> RequestOp {
+fn op(request: impl IntoRequest) -> RequestOp {
     RequestOp {
-        request: Some(request.into()),
+        request: Some(request.into_request()),
     }
 }
 
@@ -138,26 +138,31 @@ fn txn(compare: Vec<Compare>, success: Vec<RequestOp>, failure: Vec<RequestOp>) 
     }
 }
 
-impl From<PutRequest> for Request {
-    fn from(put: PutRequest) -> Self {
-        Self::RequestPut(put)
+/// A request that can be an operation of a transaction.
+trait IntoRequest {
+    fn into_request(self) -> Request;
+}
+
+impl IntoRequest for PutRequest {
+    fn into_request(self) -> Request {
+        Request::RequestPut(self)
     }
 }
 
-impl From<DeleteRangeRequest> for Request {
-    fn from(delete: DeleteRangeRequest) -> Self {
-        Self::RequestDeleteRange(delete)
+impl IntoRequest for DeleteRangeRequest {
+    fn into_request(self) -> Request {
+        Request::RequestDeleteRange(self)
     }
 }
 
-impl From<RangeRequest> for Request {
-    fn from(range: RangeRequest) -> Self {
-        Self::RequestRange(range)
+impl IntoRequest for RangeRequest {
+    fn into_request(self) -> Request {
+        Request::RequestRange(self)
     }
 }
 
-impl From<TxnRequest> for Request {
-    fn from(txn: TxnRequest) -> Self {
-        Self::RequestTxn(txn)
+impl IntoRequest for TxnRequest {
+    fn into_request(self) -> Request {
+        Request::RequestTxn(self)
     }
 }

@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeSet, HashSet};
 
+use etcd_syncer_base::etcd::ids::{MemberId, RaftIndex, Term};
+
 use super::raft_model::{Cluster, ModelBounds, Set, majority};
-use crate::etcd::ids::{MemberId, RaftIndex, Term};
-use crate::source::files::offline::{Candidate, EntryId, VoterChange, decide};
+use crate::files::offline::{Candidate, EntryId, VoterChange, decide};
 
 fn ids(set: Set) -> BTreeSet<MemberId> {
     let bits = (0..8).filter(|bit| set & (1 << bit) != 0);

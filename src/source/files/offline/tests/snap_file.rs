@@ -1,11 +1,11 @@
 //! Tests the decoding of synthetic `.snap` files.
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::ids::{MemberId, RaftIndex, Term};
+use etcd_syncer_base::etcd::pb::{raftpb, storagepb};
 use prost::Message as _;
 
-use crate::etcd::ids::{MemberId, RaftIndex, Term};
-use crate::etcd::pb::{raftpb, storagepb};
-use crate::source::files::offline::{SnapError, SnapFile, SnapName};
+use crate::files::offline::{SnapError, SnapFile, SnapName};
 
 const NAME: SnapName = SnapName {
     term: Term(2),

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::ids::MemberId;
+use etcd_syncer_base::etcd::log_position::LogPosition;
+use etcd_syncer_base::etcd::pb::raftpb::Entry;
 
 use super::*;
-use crate::etcd::ids::MemberId;
-use crate::etcd::log_position::LogPosition;
-use crate::etcd::pb::raftpb::Entry;
-use crate::source::raft::learner::reorder::ENTRY_OVERHEAD_BYTES;
+use crate::raft::learner::reorder::ENTRY_OVERHEAD_BYTES;
 
 const US: MemberId = MemberId(9);
 const LEADER: u64 = 1;

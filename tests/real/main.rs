@@ -1,4 +1,4 @@
-//! The test binary for everything that runs against real etcd. `tests/README.md` explains which
+//! The test binary for the libraries against real etcd. `tests/README.md` explains which
 //! suite a new test belongs in.
 
 #![allow(
@@ -11,19 +11,19 @@
 )]
 
 #[allow(dead_code, reason = "the simulation of moves uses the rest")]
-#[path = "moves/fake_etcd/mod.rs"]
+#[path = "../moves/fake_etcd/mod.rs"]
 mod fake_etcd;
-mod harness;
+#[path = "mod.rs"]
 mod real;
 
 /// Fakes and helpers that are shared with the fast tests. These files contain no tests.
 #[allow(dead_code, reason = "the fast tests use the rest")]
+#[path = "../fast"]
 mod fast {
     pub(crate) mod auth_model;
     pub(crate) mod fake_auth;
     mod fake_leases;
     pub(crate) mod fake_standby;
-    pub(crate) mod sources;
 
     pub(crate) mod peer {
         mod fake_member;
