@@ -139,7 +139,7 @@ pub fn attach(
             .and_then(|change| change.replacement)
         {
             // The instances of two sites start over by themselves.
-            _ if options.config.standby_site().is_some() => "",
+            _ if options.config.topology().keeps_service_running => "",
             Some(Replacement::UpdateMakesVoter) => " RESTART THE OTHER INSTANCES.",
             Some(Replacement::RanWithoutStandby) => " An instance of the old learner now exits.",
             Some(Replacement::AheadOfStandby | Replacement::BlocksResync) | None => "",
@@ -155,7 +155,7 @@ pub fn attach(
 }
 
 async fn mark(config: &Config) -> Result<(), Fatal> {
-    if config.standby_site().is_none() {
+    if !config.topology().follows_roles {
         return Ok(());
     }
     log_if_slow("writing the first checkpoint", mark_standby(config)).await

@@ -80,7 +80,9 @@ async fn replacement_for_site(
     primary: &PrimaryMembers,
     learner: MemberId,
 ) -> Option<Replacement> {
-    config.standby_site()?;
+    if !config.topology().is_exclusive {
+        return None;
+    }
     let stream = StandbyStream::read(config, primary.cluster).await?;
     let checkpoint = stream.checkpoint.as_ref();
     let acknowledged = primary.acknowledged_by(learner);

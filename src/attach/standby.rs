@@ -317,7 +317,7 @@ async fn check_requests(
     let Some(smallest) = standby.iter().min_by_key(|member| member.request_bytes) else {
         return;
     };
-    let exchanges_roles = config.standby_site().is_some() || config.is_failback;
+    let exchanges_roles = config.topology().follows_roles || config.is_failback;
     let enough = check_rules::advised_request_bytes(primary_limit, exchanges_roles);
     let remedy = format!("start the standby's members with --max-request-bytes={enough}");
     let primary_size = size(primary_limit);

@@ -1,6 +1,7 @@
 //! Adds this deployment's connection options to the etcdctl and etcd-syncer commands that messages
 //! suggest, so that an operator can paste them. Pure.
 
+use crate::topology::Topology;
 use std::path::{Path, PathBuf};
 
 use crate::etcd::ids::{ClusterId, MemberId};
@@ -107,6 +108,11 @@ impl ConfigFile {
 }
 
 impl ConnectionFlags {
+    #[must_use]
+    pub fn topology(&self) -> Topology {
+        Topology::of(self.site.as_ref().map(|site| site.name.as_str()))
+    }
+
     /// The path that an option of etcdctl, such as `cacert`, is set to.
     #[must_use]
     pub fn file(&self, option: &str) -> Option<&Path> {

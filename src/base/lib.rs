@@ -6,3 +6,4 @@ pub mod etcd;
 pub mod exit;
 pub mod text;
 pub mod time;
+pub mod topology;

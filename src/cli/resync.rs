@@ -48,7 +48,9 @@ pub(super) fn main(
         .block_on(log_if_slow("marking the stream for a resync", request))
         .map_err(|error| Fatal::new(cause(&error), error))?;
     let learner_advice = match checkpoint.member {
-        RecordedLearner::None | RecordedLearner::Member(_) if standby.site().is_some() => {
+        RecordedLearner::None | RecordedLearner::Member(_)
+            if standby.topology().keeps_service_running =>
+        {
             connections.snapshot_remedy().to_string()
         }
         // After `switch --back`, no learner has been added yet.
@@ -70,7 +72,7 @@ pub(super) fn main(
     } else {
         String::new()
     };
-    let instance_advice = if standby.site().is_some() {
+    let instance_advice = if standby.topology().keeps_service_running {
         "A running instance of this stream resumes by itself."
     } else {
         "A running instance of this stream now exits with code 18: restart it."

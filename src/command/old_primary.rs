@@ -47,7 +47,7 @@ impl Replaced<'_> {
             return Ok(identity);
         }
         let has_old_id = status.cluster == self.last.primary;
-        let is_old_primary = if self.survey.has_names {
+        let is_old_primary = if self.survey.topology.identifies_by_name {
             // The name stands unless both the id and the keys are known to be others.
             has_old_id
                 || self.last.primary == ClusterId::default()

@@ -60,7 +60,7 @@ impl ReplicatedUsers {
             digest_key: recorded.state.digest_key().clone(),
             unreplicated_passwords: recorded.unreplicated_passwords().clone(),
             own_user: standby.user.clone(),
-            is_login_shared: standby.site().is_some(),
+            is_login_shared: standby.topology().has_login_per_site,
         })
     }
 

@@ -56,7 +56,7 @@ pub async fn stored_checkpoint(
 /// Extends an error that a wrong `--reverse` can cause. Named sites have no such option, because
 /// their records decide the direction.
 pub fn with_direction_hint(error: Fatal, standby: &ClusterConfig) -> Fatal {
-    if standby.site().is_some() {
+    if standby.topology().follows_roles {
         return error;
     }
     error.with_hint(

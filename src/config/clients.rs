@@ -2,6 +2,7 @@
 //! settings that all subcommands use. The TLS options have etcdctl's names, prefixed with the
 //! cluster.
 
+use etcd_syncer_base::topology::Topology;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -195,6 +196,11 @@ impl ClusterConfig {
     #[must_use]
     pub fn site(&self) -> Option<&str> {
         Some(&self.connection_flags.site.as_ref()?.name)
+    }
+
+    #[must_use]
+    pub fn topology(&self) -> Topology {
+        self.connection_flags.topology()
     }
 
     /// The connection options for suggested commands that involve only this primary.

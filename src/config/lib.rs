@@ -29,6 +29,7 @@ mod url;
 mod values;
 mod zookeeper;
 
+use etcd_syncer_base::topology::Topology;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -294,7 +295,15 @@ impl Config {
     pub fn standby_site(&self) -> Option<&ClusterConfig> {
         self.standby
             .as_ref()
-            .filter(|standby| standby.site().is_some())
+            .filter(|standby| standby.topology().follows_roles)
+    }
+
+    /// An archive without a standby is flat.
+    #[must_use]
+    pub fn topology(&self) -> Topology {
+        self.standby
+            .as_ref()
+            .map_or(Topology::FLAT, ClusterConfig::topology)
     }
 
     /// Rejects the options that an archive lacks, or that would silently have no effect.

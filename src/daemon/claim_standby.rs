@@ -53,7 +53,7 @@ impl ActiveInstance {
             self.wait_for_roles().await?;
             let claimable = self.read_stream(&primary).await?;
             // The site was emptied just now.
-            if claimable.is_first() && self.standby.site().is_some() {
+            if claimable.is_first() && self.standby.topology().follows_roles {
                 continue;
             }
             let Some(new) = session.validate(claimable.checkpoint()).await? else {
@@ -62,7 +62,7 @@ impl ActiveInstance {
             match self.context.config.on_new_history {
                 OnNewHistory::Halt => {
                     // The roles of named sites depend on this record.
-                    if self.standby.site().is_some() {
+                    if self.standby.topology().records_divergence {
                         self.mark_diverged().await;
                     }
                     return Err(Fatal::new(new.halt.cause, new.halt.reason).into());
@@ -87,7 +87,7 @@ impl ActiveInstance {
     /// A named site is written only while the records of both sites say that it is the standby.
     async fn wait_for_roles(&self) -> Result<(), Stop> {
         let config = &self.context.config;
-        if self.standby.site().is_none() {
+        if !self.standby.topology().follows_roles {
             return Ok(());
         }
         // The configured members may all have been replaced.

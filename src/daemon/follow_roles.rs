@@ -93,7 +93,7 @@ impl Instance {
         loop {
             let mut pause = READ_EVERY;
             let before = std::mem::discriminant(&phase());
-            if standby.site().is_some() || phase() == Phase::Promoted {
+            if standby.topology().follows_roles || phase() == Phase::Promoted {
                 let survey = Box::pin(read_restoring_claims(&surveyor, &mut keepers)).await;
                 if let Some(reverse) = reverse {
                     note_divergence(&survey, End::Target, config).await;
@@ -103,7 +103,7 @@ impl Instance {
                 let roles = survey.roles();
                 let summary = survey.summary();
                 let earlier = published.send_replace(Some(survey));
-                if standby.site().is_some()
+                if standby.topology().follows_roles
                     && earlier.is_none_or(|earlier| {
                         earlier.roles() != roles && earlier.summary() != summary
                     })
@@ -299,7 +299,9 @@ fn pause_after(survey: &Survey, phase: &Phase) -> Duration {
     let is_replicating = matches!(phase, Phase::Streaming | Phase::Waiting(_));
     if End::BOTH.into_iter().any(is_refused) {
         RETRY_AFTER_ERROR
-    } else if !survey.has_names || is_replicating && matches!(survey.roles(), Roles::Protected(_)) {
+    } else if !survey.topology.follows_roles
+        || is_replicating && matches!(survey.roles(), Roles::Protected(_))
+    {
         STEADY_READ_EVERY
     } else {
         READ_EVERY

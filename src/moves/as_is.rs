@@ -63,7 +63,7 @@ impl AsIs {
         if let Some(other) = clusters
             .primary
             .as_ref()
-            .filter(|_| (is_refused || may_hide_refusal) && survey.has_names)
+            .filter(|_| (is_refused || may_hide_refusal) && survey.topology.has_login_per_site)
         {
             let reading = async {
                 borrowed_login =
@@ -197,7 +197,7 @@ impl AsIs {
     /// Only a site that accepts writes can have the chosen one rejoin it.
     fn may_meet_rejoin(&self) -> bool {
         let other = self.survey.state(End::Source);
-        self.survey.has_names && other.is_some_and(SiteState::is_writable_candidate)
+        self.survey.topology.records_choices && other.is_some_and(SiteState::is_writable_candidate)
     }
 
     async fn lock(&self, steps: &mut StepLog<'_>) -> Result<Option<HeldLeaseSignals>, Fatal> {
@@ -232,7 +232,7 @@ impl AsIs {
         if let Some(time) = self.rival_claim() {
             let lowering = async {
                 let rival = clusters.connect_primary().await?;
-                let site = survey.has_names.then_some(other.as_str());
+                let site = survey.topology.records_choices.then_some(other.as_str());
                 Ok::<_, Fatal>(lower_guard(&rival, site, &clusters.stream, time).await?)
             };
             if let Err(error) = lowering.await {

@@ -81,7 +81,7 @@ pub async fn forget(
         "metadata-deleted",
         format!("deleted {keys} of replication metadata"),
     );
-    if base.standby.site().is_some() {
+    if base.standby.topology().has_login_per_site {
         return Ok(());
     }
     let others = stream_names(&cluster).await?;
@@ -133,7 +133,7 @@ fn not_promoted(clusters: &Clusters) -> Fatal {
 
 /// Fails if one of the streams must not be forgotten.
 pub async fn check_forget(base: &Clusters, is_all: bool) -> Result<(), Fatal> {
-    if base.standby.site().is_some() {
+    if base.standby.topology().follows_roles {
         let survey = base.surveyor().read().await;
         let is_primary = match survey.roles() {
             Roles::Protected(primary) | Roles::Replaced(primary) => primary == End::Target,
@@ -238,7 +238,7 @@ fn deletions(clusters: &Clusters) -> Vec<TxnOp> {
     let all = reserved::stream_prefix(stream);
     let mut start = all.clone().into_bytes();
     let mut deletions = Vec::new();
-    if clusters.standby.site().is_some() {
+    if clusters.standby.topology().records_choices {
         for kept in [reserved::open_key(stream), reserved::site_key(stream)] {
             deletions.push(TxnOp::delete(
                 start,

@@ -77,7 +77,7 @@ impl Survey {
                     .into(),
             ];
         }
-        if !self.has_names {
+        if !self.topology.follows_roles {
             return self.hints_for_fixed_direction();
         }
         if let Some(primary) = self.unprotected() {

@@ -34,7 +34,7 @@ impl Survey {
         let roles = self.roles();
         let is_allowed = match target.contents {
             _ if self.is_one_cluster() => false,
-            Contents::Checkpoint if is_switchover && self.has_names => {
+            Contents::Checkpoint if is_switchover && self.topology.follows_roles => {
                 !matches!(roles, Roles::Rejoining(_) | Roles::Undecided)
             }
             Contents::Checkpoint | Contents::Promoting => true,
@@ -57,14 +57,16 @@ impl Survey {
     /// failover, because an operator may have chosen the old primary in the meantime.
     #[must_use]
     pub fn repeats_blindly(&self) -> bool {
-        self.has_names && self.state(Source).is_none() && self.unprotected() == Some(Target)
+        self.topology.records_choices
+            && self.state(Source).is_none()
+            && self.unprotected() == Some(Target)
     }
 
     /// True if the target is a standby with alarms from an earlier move, which a failover clears.
     /// With a flat file, the alarms may instead belong to a switchover to a third cluster.
     #[must_use]
     pub fn has_leftover_freeze(&self) -> bool {
-        self.has_names
+        self.topology.is_exclusive
             && self.state(Target).is_some_and(|state| {
                 matches!(state.contents, Contents::Checkpoint | Contents::Promoting)
                     && state.alarm_by.is_some()

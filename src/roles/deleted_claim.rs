@@ -39,7 +39,7 @@ impl Survey {
             self.contents(end.other()),
             Some(Contents::Checkpoint | Contents::Promoting)
         );
-        self.has_names && lacks_records && !has_standby && !self.is_one_cluster()
+        self.topology.records_choices && lacks_records && !has_standby && !self.is_one_cluster()
     }
 
     /// The writable site that counts as replaced, but may have lost the record of a later choice.

@@ -1,5 +1,6 @@
 //! The records of two sites, and the table that derives their roles. Pure.
 
+use etcd_syncer_base::topology::Topology;
 use std::ops::Index;
 
 use etcd_syncer_base::etcd::ids::{ClusterId, MemberId};
@@ -94,8 +95,7 @@ pub struct Survey {
     pub stream: String,
     pub source: Site,
     pub target: Site,
-    /// False if the configuration fixes the direction.
-    pub has_names: bool,
+    pub topology: Topology,
 }
 
 /// The roles of both sites. The `End` in a variant identifies the site that is the primary.

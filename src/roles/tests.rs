@@ -1,6 +1,7 @@
 //! Enumerates the records of two sites.
 
 use etcd_syncer_base::etcd::ids::ClusterId;
+use etcd_syncer_base::topology::Topology;
 use etcd_syncer_model::pipeline::freeze::{self, GuardPolicy};
 use itertools::iproduct;
 
@@ -45,7 +46,7 @@ fn surveys() -> impl Iterator<Item = Survey> {
     iproduct!(sites("paris", 1), sites("berlin", 2)).map(|(source, target)| Survey {
         source,
         target,
-        has_names: true,
+        topology: Topology::SITES,
         stream: "default".to_owned(),
     })
 }
@@ -54,7 +55,7 @@ fn reversed(survey: &Survey) -> Survey {
     Survey {
         source: survey.target.clone(),
         target: survey.source.clone(),
-        has_names: true,
+        topology: Topology::SITES,
         stream: "default".to_owned(),
     }
 }

@@ -146,7 +146,10 @@ impl Page {
         let now = readings.now;
         let others = &readings.checks.others;
         let write_error = readings.write_error.as_ref().map(|error| &error.message);
-        let named_sites = readings.sites.as_ref().filter(|survey| survey.has_names);
+        let named_sites = readings
+            .sites
+            .as_ref()
+            .filter(|survey| survey.topology.follows_roles);
         let peer_transport = joined.as_ref().map(|joined| &joined.transport);
         Self {
             version: env!("CARGO_PKG_VERSION").to_owned(),

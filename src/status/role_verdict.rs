@@ -23,12 +23,13 @@ fn state_by_roles(survey: &Survey, own: State, has_promotion: bool) -> Option<St
     let roles = survey.roles();
     // The guard knows sooner, and knows that a rejoin unfreezes the old primary first.
     let is_guarded = has_promotion
-        && (roles == Roles::Replaced(End::Target) || survey.has_names && roles != Roles::Undecided);
-    if own == State::Voter || !survey.has_names && own != State::Promoted {
+        && (roles == Roles::Replaced(End::Target)
+            || survey.topology.follows_roles && roles != Roles::Undecided);
+    if own == State::Voter || !survey.topology.follows_roles && own != State::Promoted {
         None
     } else if own == State::SplitBrain || survey.has_split_brain() && !is_guarded {
         Some(State::SplitBrain)
-    } else if !survey.has_names {
+    } else if !survey.topology.follows_roles {
         matches!(
             roles,
             Roles::Protected(End::Target) | Roles::Replaced(End::Source)

@@ -49,7 +49,7 @@ impl Choice<'_> {
             TxnOp::put(reserved::open_key(stream), &*time, None),
             TxnOp::put(reserved::guard_key(stream), self.policy.encode(), None),
         ];
-        if self.survey.has_names {
+        if self.survey.topology.records_choices {
             writes.push(TxnOp::put(
                 reserved::site_key(stream),
                 &*self.survey[self.chosen].name,

@@ -2,6 +2,7 @@
 
 use etcd_syncer_base::etcd::ids::ClusterId;
 use etcd_syncer_base::text::Escape as _;
+use etcd_syncer_base::topology::Topology;
 use etcd_syncer_config::ClusterConfig;
 use etcd_syncer_net::client::{Cluster, Role};
 use etcd_syncer_roles::{Contents, End, Roles, Site, SiteState, Survey, Unreadable};
@@ -57,7 +58,7 @@ impl Surveyor {
             return;
         };
         let lacks_records = source.contents == Contents::Data && target.contents == Contents::Data;
-        if !survey.has_names || !lacks_records || survey.roles() != Roles::Undecided {
+        if !survey.topology.follows_roles || !lacks_records || survey.roles() != Roles::Undecided {
             return;
         }
         let search = future::try_join(
@@ -104,8 +105,10 @@ impl Surveyor {
                 [&source, &target].map(|site| Some(site.as_ref().ok()?.state.cluster));
             let mut source = source.and_then(|reading| reading.checked(target_id));
             let target = target.and_then(|reading| reading.checked(source_id));
-            let has_names = self.target.site.is_some();
-            if !has_names && let (Ok(found), Ok(target)) = (&source, &target) {
+            let topology = Topology::of(self.target.site.as_deref());
+            if !topology.identifies_by_name
+                && let (Ok(found), Ok(target)) = (&source, &target)
+            {
                 source = of_this_pair(*found, target.cluster);
             }
             let name = self
@@ -121,7 +124,7 @@ impl Surveyor {
                     name: self.target.name.clone(),
                     reading: target,
                 },
-                has_names,
+                topology,
                 stream: self.target.stream.clone(),
             };
             self.check_deleted_choice(&mut survey).boxed().await;

@@ -153,7 +153,9 @@ impl Instance {
     ) -> Next {
         let mut new = NewPrimary {
             // With a flat file, only the promotion decides.
-            default_policy: if self.context.config.fences_primary && standby.site().is_some() {
+            default_policy: if self.context.config.fences_primary
+                && standby.topology().keeps_service_running
+            {
                 GuardPolicy::Freeze
             } else {
                 GuardPolicy::Alert

@@ -71,7 +71,7 @@ pub async fn check_is_primary(
     } else {
         return Ok(is_known);
     };
-    let remedy = if config.connection_flags.site.is_some() {
+    let remedy = if config.topology().follows_roles {
         "run the command again once the move has finished; it then finds the new primary"
     } else {
         "set --primary-endpoints to the current primary, or with --config add or remove --reverse"

@@ -279,9 +279,10 @@ fn forget(args: &Common, options: &Clusters) -> Result<Exit, Fatal> {
         crate::check_forget(options, args.all_streams),
     ))?;
     let host = options.standby.connection_flags.host().unwrap_or_default();
-    let what = match options.standby.site() {
-        Some(_) => "etcd-syncer's records of the last move",
-        None => "etcd-syncer's user and its keys under -etcd-syncer-meta-/",
+    let what = if options.standby.topology().records_choices {
+        "etcd-syncer's records of the last move"
+    } else {
+        "etcd-syncer's user and its keys under -etcd-syncer-meta-/"
     };
     if args.dialogue.dry_run {
         writeln!(io::stderr(), "Dry run: {what} would be removed.").map_err(output_error)?;

@@ -82,7 +82,7 @@ pub(super) fn print_outcome(
         writeln!(out, "- {MOVE_CLIENTS}")?;
     }
     let lines: &[&str] = match (report.is_planned, report.is_primary_fenced) {
-        (_, true) if cluster.site.is_some() => &[KEEP_RUNNING],
+        (_, true) if cluster.topology().keeps_service_running => &[KEEP_RUNNING],
         (true, true) if is_verbose => &[CLIENTS_LEFT, STOP_FROZEN],
         (true, true) => &[STOP_FROZEN],
         (true, false) => &[NOT_GUARDED],
@@ -94,7 +94,7 @@ pub(super) fn print_outcome(
         .iter()
         .try_for_each(|line| writeln!(out, "- {line}"))?;
     match failback.filter(|_| report.can_fail_back) {
-        Some(rejoin) if cluster.site.is_some() => writeln!(out, "- {REJOIN} `{rejoin}`"),
+        Some(rejoin) if cluster.topology().follows_roles => writeln!(out, "- {REJOIN} `{rejoin}`"),
         Some(back) => writeln!(
             out,
             "- {NO_STANDBY}, or reuse the old primary with `{back}`"

@@ -39,7 +39,7 @@ pub(crate) async fn assess(clusters: &Clusters, kind: MoveKind) -> Result<Promot
         ..
     } = clusters.connect_standby().await?;
     let stored = clusters.stored_record(&mut standby).await?;
-    if stored.is_none() && clusters.standby.site().is_none() {
+    if stored.is_none() && !clusters.standby.topology().follows_roles {
         return Err(clusters.no_stream_error(cluster));
     }
     let mut primary = PrimaryStatus::query(clusters.primary.as_ref()).await;
@@ -178,7 +178,7 @@ async fn identify_old_primary(
             .frozen_by
             .iter()
             .any(|by| clusters.owns_freeze(*by, new_primary));
-        return Ok(if is_own || survey.has_names {
+        return Ok(if is_own || survey.topology.identifies_by_name {
             found
         } else {
             last.primary
@@ -198,7 +198,7 @@ async fn identify_old_primary(
         Identity::Unknown => QueryError::Rejected(UNKNOWN_CLUSTER.into()),
     };
     primary.disregard(
-        if survey.has_names {
+        if survey.topology.identifies_by_name {
             found
         } else {
             last.primary

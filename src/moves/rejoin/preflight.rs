@@ -130,7 +130,7 @@ impl Rejoin {
         .await;
         options.borrowed_login =
             BorrowedLogin::find(&options.standby, &options.primary, &options.stream).await;
-        if options.standby.site().is_some() {
+        if options.standby.topology().follows_roles {
             options.survey().await.permit_rejoin()?;
         }
         let mut both = options.connect_both().await?;

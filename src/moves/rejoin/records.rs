@@ -111,13 +111,14 @@ impl RejoinOptions {
         survey: Survey,
         both: &mut ClusterPair,
     ) -> Result<Records, Fatal> {
-        let promoted_at = if survey.has_names {
+        let promoted_at = if survey.topology.identifies_by_name {
             self.last_common_state(&survey, both).await?
         } else {
             self.promotion(&survey, both).await?.checkpoint
         };
         let states = survey.state(End::Target).zip(survey.state(End::Source));
-        let is_own = !survey.has_names || states.is_some_and(|(old, new)| old.follows(new));
+        let is_own = !survey.topology.identifies_by_name
+            || states.is_some_and(|(old, new)| old.follows(new));
         let existing = self.existing_checkpoint(both).await?.filter(|_| is_own);
         let scope = match existing {
             Some(_) => scope(&promoted_at)?,
@@ -315,7 +316,7 @@ impl RejoinOptions {
             return Ok(None);
         };
         let is_usable = checkpoint.primary == both.new_id && !checkpoint.is_marked_diverged();
-        if self.standby.site().is_some() {
+        if self.standby.topology().identifies_by_name {
             return Ok(is_usable.then_some(checkpoint));
         }
         if checkpoint.primary != both.new_id {

@@ -128,7 +128,7 @@ impl Run<'_> {
         let primary = &options.primary;
         let is_in_use = primary.user == name || promoted_user(&primary.user) == name;
         // With a flat file or other tenants, an unknown configuration may log in as that user.
-        let is_own = records.survey.has_names
+        let is_own = records.survey.topology.is_exclusive
             && records.scope.is_whole()
             && options.standby.session.credentials().is_some();
         if is_in_use || !is_own || !self.plan.both.new_keys.users().await?.contains(&name) {
@@ -187,7 +187,7 @@ impl Run<'_> {
     /// Stops writes to an old primary that is overwritten as a whole. One that has other tenants
     /// keeps serving them.
     async fn freeze(&mut self) -> Result<(), Fatal> {
-        if self.stream().records.survey.has_names {
+        if self.stream().records.survey.topology.records_choices {
             let locked = lock_choice(&self.plan.both.new, &self.plan.options.stream).await;
             // A primary that was replaced in the meantime is frozen, and grants no lock.
             if locked.is_err() {
@@ -212,7 +212,7 @@ impl Run<'_> {
             options, records, ..
         } = self.stream();
         let survey = &records.survey;
-        if !survey.has_names
+        if !survey.topology.records_choices
             || survey.roles() == Roles::Protected(End::Source) && !self.plan.has_work()
         {
             return Ok(());
@@ -301,7 +301,7 @@ impl Run<'_> {
             // A guard may have frozen the old primary again after an interrupted command. A
             // complete standby may also be frozen for a standby of its own.
             let mut freezes = plan.both.old.half_frozen_by().await?;
-            if records.stage() == Stage::Standby && !records.survey.has_names {
+            if records.stage() == Stage::Standby && !records.survey.topology.is_exclusive {
                 freezes.retain(|by| freeze::is_for(*by, plan.both.new_id, &options.stream));
             }
             plan.both.old.thaw(&freezes).await?;
@@ -338,7 +338,7 @@ impl Run<'_> {
         let both = &mut self.plan.both;
         // A complete standby with another id says nothing about the old primary.
         let is_old_primary = both.old_id == replaced || records.stage() != Stage::Standby;
-        if self.current == 0 && is_old_primary && !records.survey.has_names {
+        if self.current == 0 && is_old_primary && !records.survey.topology.records_choices {
             guard::delete_policies(both, replaced)
                 .await
                 .map_err(|failure| both.new.fatal("end the guard in", &failure))?;
@@ -403,7 +403,7 @@ impl Run<'_> {
         let error = Fatal::new(error.cause, message![state, error]);
         let survey = &self.stream().records.survey;
         // The site to overwrite has become the primary.
-        if survey.has_names && survey.roles().primary() == Some(End::Target) {
+        if survey.topology.follows_roles && survey.roles().primary() == Some(End::Target) {
             return error;
         }
         error.with_hint("to continue, run this command again")

@@ -123,7 +123,7 @@ pub(crate) async fn secure_primary(
     steps: &mut StepLog<'_>,
 ) -> Result<(), Fatal> {
     promoting.confirm_frozen(assessment.checkpoint.frozen);
-    if clusters.standby.site().is_some() && assessment.primary.accepts_writes() {
+    if clusters.standby.topology().records_divergence && assessment.primary.accepts_writes() {
         let survey = clusters.surveyor().read().await;
         mark_if_diverged(clusters, &survey, steps).await;
     }
@@ -177,7 +177,10 @@ pub(crate) async fn mark_if_diverged(
     survey: &Survey,
     steps: &mut StepLog<'_>,
 ) {
-    if let Some(replaced) = clusters.primary.as_ref().filter(|_| survey.has_names)
+    if let Some(replaced) = clusters
+        .primary
+        .as_ref()
+        .filter(|_| survey.topology.records_divergence)
         && let Err(error) = record_divergence(survey, End::Source, replaced).await
     {
         let text = message!["cannot write to ", survey.source.name, ": ", error];

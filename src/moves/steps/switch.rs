@@ -88,7 +88,7 @@ impl Switchover {
         }
         if !earlier.has_any {
             // A full primary accepts no record, and is a reason for a switchover.
-            if clusters.standby.site().is_some()
+            if clusters.standby.topology().records_choices
                 && let Err(failure) =
                     note_other_choice(&primary, &clusters.stream, assessment.chosen_at).await
             {

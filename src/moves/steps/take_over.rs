@@ -116,7 +116,7 @@ pub(crate) async fn replace_user(
         steps.detail("user-replaced", what);
     }
     // With a flat file, the new primary is reached with the old primary's password.
-    if new.is_none() && clusters.standby.site().is_some() {
+    if new.is_none() && clusters.standby.topology().has_login_per_site {
         promoting.set_own_password(user).await?;
     }
     Ok(())
