@@ -138,7 +138,6 @@ pub fn attach(
             .as_ref()
             .and_then(|change| change.replacement)
         {
-            // The instances of two sites start over by themselves.
             _ if options.config.topology().keeps_service_running => "",
             Some(Replacement::UpdateMakesVoter) => " RESTART THE OTHER INSTANCES.",
             Some(Replacement::RanWithoutStandby) => " An instance of the old learner now exits.",
@@ -163,7 +162,7 @@ async fn mark(config: &Config) -> Result<(), Fatal> {
 
 /// Adds the learner for an old primary that has become the standby, also with `other_urls`. Prints
 /// only the problems, to standard error.
-pub async fn for_failback(
+pub async fn for_rejoin(
     mut config: Config,
     other_urls: &[String],
     dry_run: bool,
@@ -195,13 +194,8 @@ pub async fn for_failback(
             let _gone = row(check, Screen::default(), &mut io::stderr());
         }
     };
-    let attached = async {
-        let preflight = options.preflight(&mut show).await;
-        change(&options, &preflight, &flags).await
-    };
-    log_if_slow("checking the primary for the learner", attached)
-        .await
-        .map(drop)
+    let preflight = options.preflight(&mut show).await;
+    change(&options, &preflight, &flags).await.map(drop)
 }
 
 fn check_printer(flags: &ChangeFlags) -> impl FnMut(&Check) {

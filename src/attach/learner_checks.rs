@@ -5,6 +5,7 @@ use etcd_syncer_base::etcd::ids::{MemberId, RaftIndex};
 use etcd_syncer_base::etcd::member::Member;
 use etcd_syncer_base::etcd::url::canonical;
 use etcd_syncer_base::text::{Command, Escape as _, Message, message, shell_word};
+use etcd_syncer_base::topology::Topology;
 use etcd_syncer_config::Config;
 use itertools::Itertools as _;
 
@@ -17,7 +18,7 @@ pub(super) fn check(
     primary: &PrimaryMembers,
     learner: Option<&Member>,
     extension: Option<&Extension>,
-    has_sites: bool,
+    topology: Topology,
     report: &mut Checklist<'_>,
 ) {
     let Some(Member { id, peer_urls, .. }) = learner else {
@@ -50,8 +51,7 @@ pub(super) fn check(
              its log"
         ),
     };
-    // The instances of two sites start over by themselves.
-    if has_sites {
+    if topology.keeps_service_running {
         let found = format!("{reason}, so the learner is removed and added again");
         return report.warning("learner", found, None);
     }

@@ -34,6 +34,8 @@ mod standby;
 mod watch_source;
 
 pub use add_learner::Added;
+use etcd_syncer_base::topology::Topology;
+
 use checklist::Checklist;
 pub use checklist::{Check, CheckOutcome};
 pub use detach::{DetachOptions, FoundLearner};
@@ -82,12 +84,12 @@ impl AttachOptions {
             if let Some(learner) = learner {
                 extension = Extension::plan(config, primary, learner, urls).await;
             }
-            let has_sites = config
+            // A rejoin first checks the primary alone.
+            let topology = config
                 .primary
                 .as_ref()
-                .and_then(ClusterConfig::site)
-                .is_some();
-            learner_checks::check(primary, learner, extension.as_ref(), has_sites, &mut report);
+                .map_or(Topology::FLAT, ClusterConfig::topology);
+            learner_checks::check(primary, learner, extension.as_ref(), topology, &mut report);
             let connected = PrimaryConnection::connect(config, primary, &mut report).await;
             connection = report.passed(connected);
             if let Some(connection) = &connection {
@@ -97,7 +99,8 @@ impl AttachOptions {
             // Reachability is tested only if the learner has not been added yet.
             if primary.learner_id.is_none() {
                 let checked =
-                    reachability::check(&self.peers, has_sites, primary, &mut report).await;
+                    reachability::check(&self.peers, topology.follows_roles, primary, &mut report)
+                        .await;
                 listener = report.passed(checked).flatten();
             }
         }

@@ -2,7 +2,6 @@
 //! settings that all subcommands use. The TLS options have etcdctl's names, prefixed with the
 //! cluster.
 
-use etcd_syncer_base::topology::Topology;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -10,6 +9,7 @@ use etcd_syncer_base::command_hints::{ConnectionFlags, Connections, NamedSite};
 use etcd_syncer_base::etcd::secret::Credentials;
 use etcd_syncer_base::exit::{Cause, Fatal};
 use etcd_syncer_base::text::ToMessage;
+use etcd_syncer_base::topology::Topology;
 use etcd_syncer_model::pipeline::plan::auth::StandbyLogin;
 use etcd_syncer_net::client::auth_session::AuthSession;
 use etcd_syncer_net::client::{Cluster, ClusterOptions, MemberClients, Role};

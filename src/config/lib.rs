@@ -29,10 +29,11 @@ mod url;
 mod values;
 mod zookeeper;
 
-use etcd_syncer_base::topology::Topology;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
+
+use etcd_syncer_base::topology::Topology;
 
 pub use archive::ArchiveUrl;
 pub use clients::{ClusterConfig, PrimaryArgs, StandbyArgs, TlsArgs};

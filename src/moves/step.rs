@@ -145,6 +145,9 @@ pub(crate) enum RejoinStep {
     EndGuard,
     Install,
     Inspect,
+    AddLearner,
+    ReleaseInstances,
+    WaitForInstance,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -174,6 +177,12 @@ impl RejoinStep {
         Self::Install,
         Self::Inspect,
     ];
+    /// These run once, when the old primary is a complete standby.
+    pub(crate) const AFTER_THE_DATA: [Self; 3] = [
+        Self::AddLearner,
+        Self::ReleaseInstances,
+        Self::WaitForInstance,
+    ];
 
     #[rustfmt::skip]
     pub(crate) fn rule(self) -> RejoinRule {
@@ -181,16 +190,19 @@ impl RejoinStep {
             RejoinRule { deadline: Duration::from_secs(seconds), needs_writes, doing }
         };
         match self {
-            Self::DeleteOldLogin => row(90,     false, "deleting an earlier promotion's user"),
-            Self::Fetch =>          row(14_400, false, "fetching the new primary's database"),
-            Self::Freeze =>         row(60,     false, "freezing the old primary"),
-            Self::SaveLostWrites => row(14_400, false, "saving the old primary's database"),
-            Self::CreateLogin =>    row(90,     false, "creating etcd-syncer's user"),
-            Self::SuspendGuard =>   row(60,     false, "suspending the guard of the old primary"),
-            Self::Unfreeze =>       row(600,    true,  "making the old primary a standby"),
-            Self::EndGuard =>       row(60,     false, "ending the guard of the old primary"),
-            Self::Install =>        row(14_400, true,  "updating the old primary"),
-            Self::Inspect =>        row(60,     false, "looking for other writers"),
+            Self::DeleteOldLogin =>   row(90,     false, "deleting an earlier promotion's user"),
+            Self::Fetch =>            row(14_400, false, "fetching the new primary's database"),
+            Self::Freeze =>           row(60,     false, "freezing the old primary"),
+            Self::SaveLostWrites =>   row(14_400, false, "saving the old primary's database"),
+            Self::CreateLogin =>      row(90,     false, "creating etcd-syncer's user"),
+            Self::SuspendGuard =>     row(60,     false, "suspending the guard of the old primary"),
+            Self::Unfreeze =>         row(600,    true,  "making the old primary a standby"),
+            Self::EndGuard =>         row(60,     false, "ending the guard of the old primary"),
+            Self::Install =>          row(14_400, true,  "updating the old primary"),
+            Self::Inspect =>          row(60,     false, "looking for other writers"),
+            Self::AddLearner =>       row(600,    false, "adding the learner to the primary"),
+            Self::ReleaseInstances => row(90,     false, "ending the guard"),
+            Self::WaitForInstance =>  row(90,     false, "waiting for an instance to replicate"),
         }
     }
 }

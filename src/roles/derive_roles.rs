@@ -1,10 +1,10 @@
 //! The records of two sites, and the table that derives their roles. Pure.
 
-use etcd_syncer_base::topology::Topology;
 use std::ops::Index;
 
 use etcd_syncer_base::etcd::ids::{ClusterId, MemberId};
 use etcd_syncer_base::text::Message;
+use etcd_syncer_base::topology::Topology;
 use etcd_syncer_model::pipeline::freeze::{self, GuardPolicy};
 
 /// The smallest jump of the revision that counts as a restore with `--bump-revision`. It is large,

@@ -11,9 +11,9 @@ use etcd_client::AlarmAction::{Activate, Deactivate, Get};
 use etcd_client::AlarmType::{self, Corrupt, Nospace};
 use etcd_client::{
     AlarmAction, AlarmOptions, Channel, Client, Compare, CompareOp, GetOptions, LeaseGrantOptions,
-    LeaseTimeToLiveOptions, PutOptions, Txn, TxnOp, WatchOptions,
+    LeaseTimeToLiveOptions, MemberAddOptions, PutOptions, Txn, TxnOp, WatchOptions,
 };
-use etcd_syncer_harness::{Cluster, PATIENCE, Version, eventually};
+use etcd_syncer_harness::{Cluster, PATIENCE, Version, eventually, free_port};
 use etcd_syncer_model::snapshot;
 use etcd_syncer_net::client::parse_alarm;
 
@@ -286,7 +286,48 @@ async fn leases(it: &mut Subject) -> Result<()> {
     Ok(())
 }
 
-async fn observe(server: Server) -> Result<Vec<String>> {
+async fn note_learners(it: &mut Subject) -> Result<Vec<u64>> {
+    let mut members = it.client.member_list().await?.0.members;
+    members.retain(|member| member.is_learner);
+    let urls = Vec::from_iter(members.iter().map(|member| &member.peer_ur_ls));
+    it.note("learners", Ok(urls));
+    Ok(members.iter().map(|member| member.id).collect())
+}
+
+async fn add_learner(it: &mut Subject, urls: &[&str]) {
+    let options = MemberAddOptions::new().with_is_learner();
+    let added = it
+        .client
+        .member_add(
+            urls.iter().map(|&url| url.to_owned()).collect::<Vec<_>>(),
+            Some(options),
+        )
+        .await;
+    it.note("add a learner", added.map(drop));
+}
+
+/// Leaves a learner in the cluster. Nothing listens at its URLs.
+async fn learners(it: &mut Subject, ports: [u16; 3]) -> Result<()> {
+    let urls = ports.map(|port| format!("http://127.0.0.1:{port}"));
+    let [first, second, third] = urls.each_ref().map(String::as_str);
+    add_learner(it, &[second, first]).await;
+    add_learner(it, &[first]).await;
+    add_learner(it, &[third]).await;
+    let id = note_learners(it).await?[0];
+    it.alarm(Activate, 7, Nospace).await;
+    it.alarm(Activate, 7, Corrupt).await;
+    for member in [id, 99] {
+        let removed = it.client.member_remove(member).await;
+        it.note("remove a learner", removed.map(drop));
+    }
+    note_learners(it).await?;
+    add_learner(it, &[first]).await;
+    it.alarm(Deactivate, 7, Corrupt).await;
+    it.alarm(Deactivate, 7, Nospace).await;
+    note_learners(it).await.map(drop)
+}
+
+async fn observe(server: Server, learner_ports: [u16; 3]) -> Result<Vec<String>> {
     let mut it = Subject {
         client: server.client().await?,
         server,
@@ -295,6 +336,7 @@ async fn observe(server: Server) -> Result<Vec<String>> {
     Box::pin(keys(&mut it)).await?;
     Box::pin(alarms(&mut it)).await?;
     Box::pin(leases(&mut it)).await?;
+    Box::pin(learners(&mut it, learner_ports)).await?;
     let id = async |it: &mut Subject| {
         let status = it.client.status().await?;
         anyhow::Ok(status.header().map(|header| header.cluster_id()))
@@ -313,6 +355,7 @@ async fn observe(server: Server) -> Result<Vec<String>> {
     }
     it.client = it.server.client().await?;
     ensure!(id(&mut it).await? == before, "a restore keeps the id");
+    note_learners(&mut it).await?;
     it.get(GetOptions::new()).await;
     it.restart(true).await?;
     ensure!(id(&mut it).await? == before, "emptying keeps the id");
@@ -323,7 +366,11 @@ async fn observe(server: Server) -> Result<Vec<String>> {
 async fn compare(version: Version, name: &'static str) -> Result<()> {
     let real = Server::Real(Box::new(Cluster::builder(version).start().await?));
     let fake = Server::Fake(FakeEtcd::start(0xa, name));
-    let (real, fake) = tokio::try_join!(Box::pin(observe(real)), Box::pin(observe(fake)))?;
+    let ports = [free_port()?, free_port()?, free_port()?];
+    let (real, fake) = tokio::try_join!(
+        Box::pin(observe(real, ports)),
+        Box::pin(observe(fake, ports))
+    )?;
     for (number, (real, fake)) in real.iter().zip(&fake).enumerate() {
         assert_eq!(real, fake, "response {number}");
     }

@@ -2,6 +2,7 @@
 //! switchover or `switch --back`, and format the summary, the progress and the result.
 
 mod as_is;
+mod learner;
 mod move_clients;
 mod progress;
 pub mod rejoin;

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 
 use super::progress::printer;
 use super::summary::row;
-use super::{Common, Dialogue, Switch, several};
+use super::{Common, Dialogue, Switch, learner, several};
 use crate::rejoin::{Findings, LostWrites, Rejoin, RejoinOptions, RejoinReport, Stage};
 
 /// The number of keys shown for each kind of change, except in a dry run. `--json` lists all.
@@ -48,15 +48,18 @@ pub(super) fn main(
             .standby
             .connections(Some(&options.primary), &options.stream)
     };
-    rejoin(options, args, sources, connections)
+    let is_reversed = sources
+        .config_file
+        .as_ref()
+        .is_some_and(|file| file.is_reversed);
+    if is_reversed && !args.all_streams {
+        let of_run: RunArgs = sources.shared_options()?;
+        options.learner = learner::configured(of_run.check()?);
+    }
+    rejoin(options, args, connections)
 }
 
-fn rejoin(
-    options: RejoinOptions,
-    args: &Common,
-    sources: &Sources,
-    connections: &Connections,
-) -> Result<Exit, Fatal> {
+fn rejoin(options: RejoinOptions, args: &Common, connections: &Connections) -> Result<Exit, Fatal> {
     let runtime = etcd_syncer_command::runtime()?;
     let plan = runtime.block_on(Rejoin::check(options, args.all_streams))?;
     if !confirm_plan(&plan, &args.dialogue, args.all_streams, connections)? {
@@ -76,7 +79,7 @@ fn rejoin(
         args.dialogue.json,
         |_, out| out.write_all(text.as_bytes()),
     )?;
-    finish(args, sources, connections)
+    print_next_steps(args, connections)
 }
 
 /// Prints the findings, and prompts. Returns false after a dry run.
@@ -114,21 +117,11 @@ pub(super) fn confirm_plan(
     Ok(true)
 }
 
-/// Adds the learner if the configuration file was reversed, and prints the next steps.
-fn finish(args: &Common, sources: &Sources, connections: &Connections) -> Result<Exit, Fatal> {
+fn print_next_steps(args: &Common, connections: &Connections) -> Result<Exit, Fatal> {
     let file = connections.config.as_ref().filter(|_| !args.all_streams);
     let command = |words| connections.connect(Command::syncer(words)).to_message();
     let start = match file {
-        Some(file) if file.is_reversed => {
-            let options: RunArgs = sources.shared_options()?;
-            let attachment = etcd_syncer_attach::cli::for_failback(options.check()?, &[], false);
-            etcd_syncer_command::runtime()?
-                .block_on(attachment)
-                .map_err(|error| {
-                    error.with_hint("the old primary is a standby; run this command again")
-                })?;
-            message!["start ", command("run")]
-        }
+        Some(file) if file.is_reversed => message!["start ", command("run")],
         Some(_) => message![
             "unless the instance is running, run ",
             command("attach"),

@@ -1,4 +1,4 @@
-//! The last step of `rejoin`, after the learner was added: lets the instances replicate.
+//! The last steps of `rejoin`, after the learner was added: let the instances replicate.
 
 use std::time::Duration;
 
@@ -10,15 +10,15 @@ use etcd_syncer_roles::{End, Roles};
 use tokio::time::{Instant, sleep};
 
 use super::options::RejoinOptions;
-use super::report::RejoinReport;
 
 /// An instance reads the roles, takes the lock, and joins the primary within this time.
 const STARTS_WITHIN: Duration = Duration::from_secs(20);
 const POLL_EVERY: Duration = Duration::from_millis(200);
 
 impl RejoinOptions {
-    pub async fn finish(&self, report: &RejoinReport) -> Result<(), Fatal> {
-        if let Some(time) = report.claimed_at {
+    /// Ends the primary's claim of `claimed_at`, which has kept the instances from replicating.
+    pub(super) async fn release_instances(&self, claimed_at: Option<u64>) -> Result<(), Fatal> {
+        if let Some(time) = claimed_at {
             let survey = self.survey().await;
             let has_standby = matches!(
                 survey.roles(),
@@ -37,20 +37,9 @@ impl RejoinOptions {
         )
     }
 
-    /// The peer URLs of the instances, as of the primary's promotion.
-    pub async fn recorded_instances(&self) -> Result<Vec<String>, Fatal> {
-        let primary = self.as_standby(&self.primary);
-        let mut keys = primary.standby().await?;
-        let record = primary.record(&mut keys).await?;
-        let holder = record.and_then(|record| record.checkpoint().holder.clone());
-        Ok(holder.map_or_else(Vec::new, |holder| {
-            [vec![holder.url], holder.others].concat()
-        }))
-    }
-
     /// False if no instance has begun to replicate in time. One that waits for the snapshot of a
     /// resync has contact with the leader too, but writes nothing.
-    pub async fn wait_for_instance(&self) -> Result<bool, Fatal> {
+    pub(super) async fn wait_for_instance(&self) -> Result<bool, Fatal> {
         let site = self.as_standby(&self.standby);
         let mut standby = site.standby().await?;
         let deadline = Instant::now() + STARTS_WITHIN;

@@ -2,9 +2,10 @@
 //! replaced it.
 //!
 //! ```text
-//! Rejoin::check     records --> unreplicated writes --> limits --> remaining clients
-//!                     the operator confirms
+//! Rejoin::check     records --> unreplicated writes --> limits --> remaining clients --> learner
+//!                   the operator confirms
 //! Rejoin::execute   fetch --> freeze --> save --> unfreeze as a standby --> install
+//!                   --> add the learner --> let the instances replicate
 //! ```
 //!
 //! If no client has changed the old primary since the switchover, it stays aligned: the new
@@ -15,6 +16,7 @@ mod database;
 mod finish;
 mod guard;
 mod large_values;
+mod learner;
 mod lost_writes;
 mod options;
 mod overwrite;
@@ -24,6 +26,7 @@ mod report;
 mod run_rejoin;
 mod space;
 
+pub use learner::Learner;
 pub use lost_writes::LostWrites;
 pub use options::RejoinOptions;
 pub use preflight::{Findings, Rejoin};

@@ -1,6 +1,7 @@
-//! The options of `switch --back`, as the command line passes them in.
+//! The options of `rejoin` and `switch --back`, as the command line passes them in.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use etcd_syncer_base::exit::{Cause, Fatal};
 use etcd_syncer_base::text::message;
@@ -11,6 +12,7 @@ use etcd_syncer_model::pipeline::scope::Prefixes;
 use etcd_syncer_roles::Survey;
 use etcd_syncer_status::{StoredState, stored_streams};
 
+use super::learner::Learner;
 use crate::Clusters;
 use crate::steps::borrowed_login::BorrowedLogin;
 
@@ -29,6 +31,11 @@ pub struct RejoinOptions {
     /// The keys to replicate, if the new primary has no record of them.
     pub scope: Prefixes,
     pub clock: Clock,
+    /// `None` if the source needs no learner, or the operator attaches it afterwards.
+    pub learner: Option<Arc<dyn Learner>>,
+    /// Remove the old primary's learner, and have the running instances replicate. Otherwise the
+    /// operator starts an instance for the new direction.
+    pub starts_replication: bool,
     /// The login for the old primary, while that lacks the user of `standby`.
     pub(super) borrowed_login: Option<Box<BorrowedLogin>>,
 }
@@ -49,6 +56,8 @@ impl RejoinOptions {
             force: false,
             scope: Prefixes::default(),
             clock: Clock::system(),
+            learner: None,
+            starts_replication: false,
             borrowed_login: None,
         }
     }

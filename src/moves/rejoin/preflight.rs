@@ -1,5 +1,5 @@
-//! `Rejoin`, the entry point of `switch --back`, and its preflight checks. They change nothing in
-//! either cluster, and leave no file.
+//! `Rejoin`, the entry point of `rejoin` and `switch --back`, and its preflight checks. They change
+//! nothing in either cluster, and leave no file.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -31,7 +31,7 @@ pub(super) const NO_HISTORY: &str = "the new primary's history does not fit into
 /// Any value of a smaller database fits into a request to any usable cluster.
 const TINY_DATABASE_BYTES: u64 = 64 << 10;
 
-/// A failback that has passed its preflight checks, and has changed nothing yet.
+/// A rejoin that has passed its preflight checks, and has changed nothing yet.
 pub struct Rejoin {
     pub(super) options: RejoinOptions,
     pub(super) both: ClusterPair,
@@ -97,6 +97,9 @@ impl Rejoin {
             plan.check_clients(),
         )
         .await?;
+        if let Some(learner) = plan.options.learner.as_ref().filter(|_| plan.has_work()) {
+            log_if_slow("checking the primary for the learner", learner.check()).await?;
+        }
         Ok(plan)
     }
 

@@ -1,4 +1,4 @@
-//! The result of `switch --back` for one stream. Pure.
+//! The result of a rejoin for one stream. Pure.
 
 use std::path::PathBuf;
 
@@ -32,10 +32,13 @@ pub struct RejoinReport {
     pub users_without_password: Vec<String>,
     /// True if another client still writes to the standby.
     pub has_other_writers: bool,
-    /// The time of the primary's claim that this rejoin has renewed, and must end.
-    #[serde(skip)]
-    pub claimed_at: Option<u64>,
     pub steps: Vec<FinishedStep>,
+    /// Whether an instance has begun to replicate. `None` if the command does not wait for one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub is_replicating: Option<bool>,
+    /// True if neither cluster lists the instances, so that the new learner may lack some URLs.
+    #[serde(skip)]
+    pub may_lack_instances: bool,
 }
 
 impl RejoinReport {

@@ -1,4 +1,4 @@
-//! Runs a confirmed failback, with one method for each `RejoinStep`.
+//! Runs a confirmed rejoin, with one method for each `RejoinStep`.
 
 use std::path::{Path, PathBuf};
 
@@ -57,7 +57,7 @@ impl Rejoin {
     /// that only the old primary has is saved to a file, and then overwritten.
     ///
     /// # Errors
-    /// [`Fatal`]; running the same command again resumes the failback.
+    /// [`Fatal`]; running the same command again resumes the rejoin.
     pub async fn execute(
         self,
         mut show: impl FnMut(&FinishedStep),
@@ -86,6 +86,12 @@ impl Rejoin {
             run.report.steps = [shared_steps.clone(), run.steps.take_done()].concat();
             reports.push(std::mem::take(&mut run.report));
         }
+        // Only a command for one stream has a learner, or starts the replication.
+        run.report = from_earlier_step(reports.pop())?;
+        for step in RejoinStep::AFTER_THE_DATA {
+            run.run_step(step).await?;
+        }
+        reports.push(run.report);
         Ok(reports)
     }
 }
@@ -114,6 +120,9 @@ impl Run<'_> {
             RejoinStep::EndGuard => self.end_guard().boxed_local(),
             RejoinStep::Install => self.install().boxed_local(),
             RejoinStep::Inspect => self.inspect().boxed_local(),
+            RejoinStep::AddLearner => self.add_learner().boxed_local(),
+            RejoinStep::ReleaseInstances => self.release_instances().boxed_local(),
+            RejoinStep::WaitForInstance => self.wait_for_instance().boxed_local(),
         }
     }
 
@@ -206,7 +215,7 @@ impl Run<'_> {
     }
 
     /// Keeps the roles decided if the command is interrupted, and keeps instances from replicating
-    /// until `RejoinOptions::finish`.
+    /// until the step `ReleaseInstances`.
     async fn claim_for_primary(&mut self) -> Result<(), Fatal> {
         let StreamPlan {
             options, records, ..
@@ -382,6 +391,34 @@ impl Run<'_> {
         Ok(())
     }
 
+    async fn add_learner(&mut self) -> Result<(), Fatal> {
+        let options = &self.plan.options;
+        match &options.learner {
+            Some(learner) if options.starts_replication => {
+                self.report.may_lack_instances = !options.move_learner(&**learner).await?;
+                Ok(())
+            }
+            Some(learner) => learner.attach(&[]).await,
+            None => Ok(()),
+        }
+    }
+
+    async fn release_instances(&self) -> Result<(), Fatal> {
+        let options = &self.plan.options;
+        if options.starts_replication {
+            options.release_instances(self.claimed_at).await?;
+        }
+        Ok(())
+    }
+
+    async fn wait_for_instance(&mut self) -> Result<(), Fatal> {
+        let options = &self.plan.options;
+        if options.starts_replication {
+            self.report.is_replicating = Some(options.wait_for_instance().await?);
+        }
+        Ok(())
+    }
+
     /// Freezes an old primary again that was unfrozen and has no checkpoint, and resumes the guard.
     async fn clean_up(&mut self, step: RejoinStep, error: Fatal) -> Fatal {
         let mut state = Message::default();
@@ -450,7 +487,6 @@ impl Run<'_> {
         self.current = current;
         let lost = self.stream().lost_writes();
         self.report = RejoinReport {
-            claimed_at: self.claimed_at,
             stream: self.stream().options.stream.clone(),
             standby: self.plan.both.old_id,
             primary: self.plan.both.new_id,

@@ -138,7 +138,7 @@ impl Call {
         match self.method.as_str() {
             "Txn" => !store::is_read_only(&self.decode()),
             "Alarm" => self.decode::<etcdpb::AlarmRequest>().action != AlarmAction::Get as i32,
-            "Put" | "DeleteRange" | "Compact" => true,
+            "Put" | "DeleteRange" | "Compact" | "MemberAdd" | "MemberRemove" => true,
             method => ["LeaseGrant", "LeaseKeepAlive", "LeaseRevoke"].contains(&method),
         }
     }
@@ -268,12 +268,23 @@ impl Call {
                 let text = "etcdserver: authentication is not enabled";
                 return Err(Status::failed_precondition(text));
             }
-            "MemberList" => {
-                let members = vec![pb::PbMember {
-                    id: MEMBER,
-                    ..pb::PbMember::default()
-                }];
-                encode(&pb::PbMemberListResponse { header, members })
+            "MemberList" => encode(&pb::PbMemberListResponse {
+                header,
+                members: member.members(),
+            }),
+            "MemberAdd" => {
+                member.add_learner(self.decode())?;
+                let members = member.members();
+                let member = members.last().cloned();
+                encode(&pb::PbMemberAddResponse {
+                    header,
+                    member,
+                    members,
+                })
+            }
+            "MemberRemove" => {
+                member.remove_learner(&self.decode())?;
+                encode(&HeaderOnly { header })
             }
             "Snapshot" => encode(&pb::PbSnapshotResponse {
                 blob: snapshot::save(member),

@@ -1,8 +1,9 @@
 //! An etcd cluster of one member in memory, without auth: keys, leases, alarms, a raft log,
-//! snapshots, restarts. It serves gRPC, so etcd-syncer's own client talks to it.
+//! snapshots, restarts, a learner. It serves gRPC, so etcd-syncer's own client talks to it.
 //! `tests/real/fake_etcd_suite.rs` holds it to real etcd.
 
 pub(crate) mod grpc;
+mod membership;
 mod snapshot;
 pub(crate) mod store;
 mod watch;
@@ -26,6 +27,7 @@ use tonic::Status;
 use self::store::Store;
 
 pub(crate) const MEMBER: u64 = 1;
+pub(crate) const LEARNER: u64 = 2;
 /// Follows from etcd's default election timeout.
 const TTL_MIN: i64 = 2;
 /// A new leader adds its election timeout to every lease.
@@ -55,6 +57,8 @@ pub(crate) struct Member {
     pub(crate) alarms: BTreeSet<(u64, AlarmType)>,
     /// The types of alarm that reject requests. Up to etcd 3.5, these can differ from `alarms`.
     effective: BTreeSet<AlarmType>,
+    /// The peer URLs of the one learner that etcd admits. Its id is `LEARNER`.
+    pub(crate) learner: Option<Vec<String>>,
     /// Notified of each entry, stop and start.
     pub(crate) changed: tokio::sync::watch::Sender<()>,
 }
@@ -115,6 +119,7 @@ impl Member {
             leases: BTreeMap::new(),
             alarms: BTreeSet::new(),
             effective: BTreeSet::new(),
+            learner: None,
             changed: tokio::sync::watch::Sender::default(),
         }
     }

@@ -22,6 +22,8 @@ struct Seen {
     revision: i64,
     is_frozen: bool,
     open: Option<Vec<u8>>,
+    has_guard: bool,
+    learner: Option<Vec<String>>,
 }
 
 fn see(world: &World, site: Site) -> Seen {
@@ -30,6 +32,8 @@ fn see(world: &World, site: Site) -> Seen {
         revision: cluster.store.revision,
         is_frozen: cluster.is_frozen(),
         open: cluster.value(&reserved::open_key(STREAM)),
+        has_guard: cluster.value(&reserved::guard_key(STREAM)).is_some(),
+        learner: cluster.learner.clone(),
     }
 }
 
@@ -83,6 +87,22 @@ pub(super) fn apply(process: &Process, site: Site, call: &Call) -> Reply {
                 to: site,
             };
     require!(world, !is_overwritten, "a rejoin wrote to the chosen site");
+    let ends_guard = before.has_guard && !after.has_guard && order.verb == Verb::Rejoin;
+    require!(
+        world,
+        !(ends_guard && is_chosen) || after.learner.is_some(),
+        "a rejoin let the instances replicate from a primary without a learner"
+    );
+    let is_removed = before.learner.is_some() && after.learner.is_none() && order.to == site;
+    let has_moved = || {
+        see(world, site.other()).learner.map(|urls| urls.len())
+            >= before.learner.as_ref().map(Vec::len)
+    };
+    require!(
+        world,
+        !is_removed || has_moved(),
+        "a rejoin removed the only list of the instances"
+    );
     reply
 }
 

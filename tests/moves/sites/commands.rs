@@ -8,7 +8,7 @@ use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_base::text::Command;
 use etcd_syncer_command::sites::Surveyor;
 use etcd_syncer_config::Hook;
-use etcd_syncer_moves::rejoin::{Rejoin, RejoinOptions};
+use etcd_syncer_moves::rejoin::{Learner as _, Rejoin, RejoinOptions};
 use etcd_syncer_moves::step_timings::FinishedStep;
 use etcd_syncer_moves::{AsIs, Clusters, Margins, Move, MoveKind};
 use tokio::time::{Instant, sleep};
@@ -16,6 +16,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::Instrument as _;
 
 use super::checks;
+use super::learner::{ListedLearner, URLS};
 use super::network::Process;
 use super::world::{BOTH, STREAM, World, name};
 use crate::clock::time_of_day;
@@ -119,7 +120,11 @@ impl Order {
     async fn execute(self, process: &Process, hesitation: Duration) -> Result<(), Fatal> {
         let clusters = self.clusters(process);
         match self.verb {
-            Verb::Attach => mark_standby(&process.config(self.to)).await,
+            Verb::Attach => {
+                let learner = ListedLearner::of(clusters.primary.unwrap());
+                learner.attach(&URLS.map(str::to_owned)).await?;
+                mark_standby(&process.config(self.to)).await
+            }
             Verb::Abort => Box::pin(Move::abort(clusters, MoveKind::Switchover, false, show)).await,
             Verb::AsIs => {
                 let plan = AsIs::check(clusters).await?;
@@ -135,10 +140,11 @@ impl Order {
                     directory,
                 );
                 options.clock = clusters.clock;
-                let plan = Box::pin(Rejoin::check(options.clone(), false)).await?;
+                options.learner = Some(Arc::new(ListedLearner::of(options.primary.clone())));
+                options.starts_replication = true;
+                let plan = Box::pin(Rejoin::check(options, false)).await?;
                 sleep(hesitation).await;
-                let reports = Box::pin(plan.execute(show)).await?;
-                options.finish(&reports[0]).await
+                Box::pin(plan.execute(show)).await.map(drop)
             }
             Verb::Switch | Verb::Promote | Verb::Force | Verb::AcceptLoss => {
                 let kind = if self.verb == Verb::Switch {

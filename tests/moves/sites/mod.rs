@@ -8,6 +8,7 @@ mod cases;
 mod checks;
 mod commands;
 mod deleted_keys;
+mod learner;
 mod network;
 mod play;
 mod service;
