@@ -47,7 +47,7 @@ defaults:
 
   image:
     repository: etcd-syncer
-    tag: 0.4.0
+    tag: 0.5.0
     pullPolicy: IfNotPresent
   imagePullSecrets: []
 
