@@ -1,6 +1,6 @@
-//! The commands that move clients to the standby: `promote` (failover), `switch` (planned
-//! switchover), `switch --back` and `drill`. This directory contains their preflight checks, steps
-//! and reports; the command line calls them.
+//! The commands that move clients between the clusters: `promote` (failover), `switch` (planned
+//! switchover), `rejoin` and `drill`. [`cli`] has their arguments and output, and the other modules
+//! their preflight checks, steps and reports.
 //!
 //! All writes to the standby's data go through [`etcd_syncer_replica`]. This module recovers entries
 //! from a lost primary, freezes a running one, decides whether it is safe to continue, and reports

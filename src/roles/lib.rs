@@ -2,7 +2,7 @@
 //! status all use this one rule. Pure.
 //!
 //! `derive_roles` derives the roles, `advice` describes them, and `allowed_commands` says which
-//! command may run. `command::sites::Surveyor` reads the records.
+//! command may run. `Surveyor`, in the crate `command`, reads the records.
 
 mod advice;
 mod allowed_commands;

@@ -1,4 +1,4 @@
-//! Text for operators, used by all other modules: messages, the commands that they suggest, and the
+//! Text for operators, used by all other crates: messages, the commands that they suggest, and the
 //! escaping of untrusted names. Pure.
 //!
 //! A [`Command`] is a list of arguments, and a [`Message`] stores its commands separately from its
