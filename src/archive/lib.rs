@@ -13,20 +13,20 @@
 
 mod base_schedule;
 mod catalog;
+mod find_time;
 mod leases;
 mod lineage;
-mod moment;
 mod note;
 mod object;
 mod range;
 pub mod read;
 mod read_error;
+mod restore_point;
 mod retention;
 mod scratch;
 mod segment;
 mod segment_timing;
 mod store;
-mod target;
 mod users;
 pub mod write;
 
@@ -36,9 +36,9 @@ pub use lineage::Gap;
 pub use note::{Course, Link, Origin, Relation};
 pub use object::{Base, Feed, Object, Segment, Timeline};
 pub use range::{Head, Range};
+pub use restore_point::Target;
 pub use scratch::check_space;
 pub use store::{Location, Store};
-pub use target::Target;
 pub use users::ArchivedUsers;
 
 #[cfg(test)]

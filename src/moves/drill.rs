@@ -30,7 +30,7 @@ use super::preflight::assess::assess;
 use super::report::promotion::PromotionReport;
 use super::report::step_timings::{FinishedStep, StepKind, StepLog};
 use super::run_move::run_move;
-use super::step::MoveKind;
+use super::step_order_and_deadlines::MoveKind;
 use super::steps::prepare_switch::CatchUpMode;
 
 /// The directories in which the drill finds etcd and stores the copy.

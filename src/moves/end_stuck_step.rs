@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::context::assessment::out_of_space;
 use super::context::clusters::Clusters;
-use super::step::{Rollback, Step};
+use super::step_order_and_deadlines::{Rollback, Step};
 
 /// This limit is long enough for a leader election.
 const SILENCE_MAX: Duration = Duration::from_secs(20);

@@ -28,11 +28,11 @@ use super::report::step_timings::{FinishedStep, StepLog};
 use super::rollback::abort::abort_promotion;
 use super::rollback::after_failure::roll_back;
 use super::run_move::run_move;
-use super::step::MoveKind;
+use super::step_order_and_deadlines::MoveKind;
 use super::steps::open_archive::ArchiveFindings;
 use super::steps::prepare_switch::{CatchUpMode, ready_to_switch, switchover_impact};
-use super::steps::revision_margins::failover_impact;
 use super::steps::take_over::preload_ledger;
+use super::steps::target_revision::failover_impact;
 
 /// The subject of the caveat about keys that no stream replicates.
 const LEFT_BEHIND: &str = "scope";

@@ -19,15 +19,15 @@ use super::end_stuck_step::{from_earlier_step, run_step};
 use super::preflight::direction::check_direction;
 use super::report::promotion::{ArchiveEnd, PromotionReport};
 use super::report::step_timings::StepLog;
-use super::step::{MoveKind, Step};
+use super::step_order_and_deadlines::{MoveKind, Step};
 use super::steps::detect_primary_return::{
     LostPrimary, returned_warning, returned_while_opening, unless_returned,
 };
 use super::steps::hold_leases::{hand_over_leases, renew_in_background};
 use super::steps::open_standby::{self, Opening, OutgoingPrimary};
 use super::steps::prepare_switch::CatchUpMode;
-use super::steps::revision_margins::{outgoing_primary, raise_index_beyond};
 use super::steps::switch::Switchover;
+use super::steps::target_revision::{outgoing_primary, raise_index_beyond};
 use super::steps::thaw_lock::wait_for_thaw;
 use super::steps::{build_report, hook, promote, refuse_stray_writes, take_over};
 

@@ -24,6 +24,7 @@
 //! `Replica` owns the checkpoint and the ledger, and makes every commit. Its parts (`Aligner`,
 //! `Compactor`, `Auditor`, `StrayRepair`, `TtlChecks`, `LegacyLeases` and `AuthReconciler`) keep
 //! their own state and schedule, and never commit a batch.
+#![cfg_attr(test, allow(clippy::cast_possible_truncation, clippy::cast_sign_loss))]
 
 mod align;
 mod apply_update;

@@ -190,6 +190,14 @@ mod tests {
     }
 
     #[test]
+    fn events_of_the_other_crates_are_shown() {
+        let of_net = event_of(|| tracing::info!(target: "etcd_syncer_net::peer", "connected"));
+        assert_eq!(&*of_net.text, "connected");
+        let of_root = event_of(|| tracing::info!(target: "etcd_syncer::cli", "started"));
+        assert_eq!(&*of_root.text, "started");
+    }
+
+    #[test]
     fn log_records_become_events_newest_first() {
         let events = Events::default();
         capture(&events, || {

@@ -18,6 +18,7 @@ mod first_contact;
 mod harness_checks;
 mod identifiers;
 mod import_graph;
+mod library_paths;
 pub(crate) mod peer;
 mod real_entries;
 pub(crate) mod requests;

@@ -21,7 +21,7 @@ use crate::catalog::Catalog;
 use crate::note::Relation;
 use crate::object::{Base, Object, Timeline};
 use crate::range::Range;
-use crate::target::Target;
+use crate::restore_point::Target;
 
 /// An accident may have begun this long before the time that is asked for.
 const LOOK_BACK: Duration = Duration::from_secs(600);

@@ -18,9 +18,9 @@ use crate::note::Relation;
 use crate::object::{Base, Object, ObjectId, Timeline};
 use crate::range::Range;
 use crate::read_error::{Obstacle, ReadError};
+use crate::restore_point::{Choice, Choices, Target};
 use crate::segment_timing::{SEGMENT_STEP_MAX, UPLOAD_DELAY_MAX};
 use crate::store::Store;
-use crate::target::{Choice, Choices, Target};
 
 pub struct Reader {
     pub store: Store,

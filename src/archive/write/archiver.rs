@@ -25,11 +25,10 @@ use super::status::{ArchiveStatus, Task};
 use crate::range::Range;
 use crate::read::Loader;
 use crate::scratch::Scratch;
+use crate::segment_timing::UPLOAD_EVERY;
 use crate::store::Store;
 
 pub const SPOOL_DIRECTORY: &str = "archive-spool";
-/// Leaves a second for the upload, so that a write is stored within five.
-pub(super) const UPLOAD_EVERY: Duration = Duration::from_secs(4);
 const SLOW_AFTER: Duration = Duration::from_secs(10);
 const LISTED_WITHIN: Duration = Duration::from_secs(3);
 const LAST_UPLOAD_WITHIN: Duration = Duration::from_secs(5);

@@ -6,12 +6,13 @@ use etcd_syncer_base::exit::{Cause, Fatal};
 use tokio::runtime::Builder;
 use tokio::time::sleep;
 
-use super::archiver::{Archiver, UPLOAD_EVERY};
+use super::archiver::Archiver;
 use super::scrub;
 use super::status::Task;
 use super::supervisor::Supervisor;
 use super::upload_base::upload_kept_bases;
 use super::verifier::Verifier;
+use crate::segment_timing::UPLOAD_EVERY;
 
 /// Runs the tasks, which compress and hash, on a thread that replication does not use.
 pub fn start(archiver: &Arc<Archiver>) -> Result<(), Fatal> {

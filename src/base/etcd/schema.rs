@@ -174,7 +174,7 @@ impl<'a> Walk<'a> {
             path: self.path.join("."),
             flaw,
         };
-        let Some((number, wire)) = fields.next().map_err(malformed)? else {
+        let Some((number, wire)) = fields.next_field().map_err(malformed)? else {
             return Ok(None);
         };
         let Some(field) = schema.0.iter().find(|(known, ..)| *known == number) else {

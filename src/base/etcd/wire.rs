@@ -38,7 +38,7 @@ impl<'a> WireFields<'a> {
     }
 
     /// The next field's number and value; None at the end.
-    pub fn next(&mut self) -> Result<Option<(u64, Wire<'a>)>, WireError> {
+    pub fn next_field(&mut self) -> Result<Option<(u64, Wire<'a>)>, WireError> {
         if self.rest.is_empty() {
             return Ok(None);
         }
@@ -108,7 +108,7 @@ mod tests {
     fn fields(bytes: &[u8]) -> Result<Vec<(u64, Wire<'_>)>, WireError> {
         let mut all = Vec::new();
         let mut fields = WireFields::of(bytes);
-        while let Some(field) = fields.next()? {
+        while let Some(field) = fields.next_field()? {
             all.push(field);
         }
         Ok(all)

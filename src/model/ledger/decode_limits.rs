@@ -61,7 +61,7 @@ impl Counts {
     fn add(&mut self, message: &[u8], kinds: &[(u64, Kind)]) -> Result<(), RecordError> {
         let mut fields = WireFields::of(message);
         while let Some((number, wire)) = fields
-            .next()
+            .next_field()
             .map_err(|_| RecordError::Malformed("not a protobuf message"))?
         {
             let content = match wire {

@@ -67,7 +67,7 @@ pub(super) fn merged(body: &[u8], count: u32) -> Result<Change, RecordError> {
     let mut fields = WireFields::of(body);
     let mut merged = Change::default();
     for _ in 0..count {
-        let Ok(Some((1, Wire::Delimited(encoded)))) = fields.next() else {
+        let Ok(Some((1, Wire::Delimited(encoded)))) = fields.next_field() else {
             return Err(RecordError::Malformed("too few changes"));
         };
         merged.merge(&change_codec::decode(encoded)?.change);

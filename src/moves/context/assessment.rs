@@ -11,7 +11,7 @@ use etcd_syncer_replica::StoredRecord;
 use etcd_syncer_replica::standby::Leases;
 
 use super::clusters::{Clusters, replay_unfinished};
-use crate::step::Start;
+use crate::step_order_and_deadlines::Start;
 
 /// The facts gathered before anything is changed.
 #[derive(Debug)]

@@ -29,7 +29,8 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use super::group::Group;
-use super::options::{Handover, Margins, RecoveryOptions, Sharing};
+use super::options::{Handover, RecoveryOptions, Sharing};
+use super::revision_margins::Margins;
 
 #[derive(Clone, Debug)]
 pub struct Clusters {

@@ -14,7 +14,7 @@ use etcd_syncer_command::temporary_database::TemporaryDatabase;
 use etcd_syncer_replica::{LedgerCache, RevisionScan};
 use tokio::sync::{MutexGuard, OnceCell, watch};
 
-use crate::step::Step;
+use crate::step_order_and_deadlines::Step;
 
 #[derive(Debug, Default)]
 struct State {

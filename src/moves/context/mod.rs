@@ -7,5 +7,6 @@ pub(super) mod freezes;
 pub(super) mod group;
 pub(super) mod options;
 pub(super) mod promotion_signal;
+pub(super) mod revision_margins;
 mod shared_cluster_id;
 pub(super) mod streams;

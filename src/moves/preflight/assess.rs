@@ -19,7 +19,7 @@ use futures_util::future::{FutureExt as _, try_join};
 use super::direction::check_direction;
 use crate::context::assessment::{Assessment, not_promotable, require_free_space};
 use crate::context::clusters::Clusters;
-use crate::step::MoveKind;
+use crate::step_order_and_deadlines::MoveKind;
 use crate::steps::open_archive::{ArchiveFindings, archive_can_complete, check_archive};
 use crate::steps::recover_entries::{can_complete, check_data_dirs_are_usable, check_survivor};
 use crate::steps::refuse_live_primary::check_primary_is_lost;

@@ -8,7 +8,7 @@ use etcd_syncer_net::client::{Failure, RetryTimer};
 use etcd_syncer_roles::Survey;
 
 use crate::context::clusters::Clusters;
-use crate::step::MoveKind;
+use crate::step_order_and_deadlines::MoveKind;
 
 /// This limit is long enough for a leader election.
 const RETRY_FOR: Duration = Duration::from_secs(10);

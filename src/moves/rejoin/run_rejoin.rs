@@ -27,7 +27,7 @@ use super::records::Stage;
 use super::report::RejoinReport;
 use super::{database, guard};
 use crate::end_stuck_step::{from_earlier_step, limit};
-use crate::step::RejoinStep;
+use crate::step_order_and_deadlines::RejoinStep;
 use crate::step_timings::{FinishedStep, StepLog};
 
 struct Run<'a> {

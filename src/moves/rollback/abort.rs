@@ -18,7 +18,7 @@ use crate::context::clusters::Clusters;
 use crate::context::freezes::disarm_hint;
 use crate::end_stuck_step::limit;
 use crate::report::step_timings::{FinishedStep, StepLog};
-use crate::step::MoveKind;
+use crate::step_order_and_deadlines::MoveKind;
 use crate::steps::take_over;
 use crate::steps::thaw_lock::acquire_thaw_lock;
 

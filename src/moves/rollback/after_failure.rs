@@ -20,7 +20,7 @@ use super::abort::{restore_checkpoint, unfrozen_state};
 use crate::context::assessment::Assessment;
 use crate::context::clusters::Clusters;
 use crate::report::step_timings::StepLog;
-use crate::step::{MoveKind, Rollback};
+use crate::step_order_and_deadlines::{MoveKind, Rollback};
 use crate::steps::thaw_lock::acquire_thaw_lock;
 
 /// How long a standby that may be lost can keep the primary frozen.

@@ -20,7 +20,7 @@ use etcd_syncer_replica::{LeaseKeeper, Watermark, client_impact, scan_revisions}
 use tokio::time::Instant;
 
 use super::pacer::Pacer;
-use super::revision_margins::{SWITCHOVER_ENTRIES_MAX, raise_index};
+use super::target_revision::{SWITCHOVER_ENTRIES_MAX, raise_index};
 use super::{refuse_stray_writes, wait_for_instance};
 use crate::context::assessment::Assessment;
 use crate::context::clusters::Clusters;

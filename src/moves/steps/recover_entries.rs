@@ -29,7 +29,7 @@ use tokio_util::sync::CancellationToken;
 use crate::context::assessment::Assessment;
 use crate::context::clusters::Clusters;
 use crate::report::step_timings::StepLog;
-use crate::step::Start;
+use crate::step_order_and_deadlines::Start;
 
 /// The remedy for entries that cannot be fetched.
 const REMEDY: &str = "stop that member and pass its data directory with --data-dir, or pass \

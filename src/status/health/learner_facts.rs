@@ -7,7 +7,8 @@ use etcd_syncer_base::text::plural::pluralize;
 use etcd_syncer_base::text::{Command, Message, Side, message};
 use etcd_syncer_replica::RevisionVerifier;
 
-use super::source_facts::{LAG_MAX, SourceFacts, Wording};
+use super::in_sync_limits::LAG_MAX;
+use super::source_facts::{SourceFacts, Wording};
 use crate::readings::Readings;
 use crate::snapshot::SnapshotPage;
 use crate::state::State;

@@ -6,8 +6,9 @@
 //! 3. `verdict` weighs that reason against the checks of both clusters, and adds the next step.
 //! 4. `role_verdict` overrides the result if the records of both sites contradict it.
 
+mod in_sync_limits;
+mod in_sync_rule;
 mod learner_facts;
-mod rule;
 mod source_facts;
 #[cfg(test)]
 mod tests;
@@ -17,7 +18,7 @@ use tokio::time::Instant;
 pub use self::learner_facts::COMMIT_INDEX_KNOWN_AFTER;
 use etcd_syncer_base::text::{Message, message};
 
-use self::rule::Replication;
+use self::in_sync_rule::Replication;
 use self::source_facts::SourceFacts;
 use super::board::Board;
 use super::checks::{Checks, Reach};

@@ -2,12 +2,10 @@
 
 use std::time::Duration;
 
+use super::in_sync_limits::LAG_MAX;
 use crate::readings::Readings;
 use crate::state::State;
 use crate::verdict::Finding;
-
-/// A standby that lags by more is not in sync: those writes exist only in the primary.
-pub(super) const LAG_MAX: Duration = Duration::from_secs(2);
 
 pub(super) struct SourceFacts {
     pub(super) wording: Wording,

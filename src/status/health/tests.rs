@@ -9,7 +9,8 @@ use etcd_syncer_replica::install::{InstallCounts, Progress, Stage};
 use etcd_syncer_replica::{RevisionHistory, RevisionVerifier, StrayStatus};
 use tokio::time::Instant;
 
-use super::rule::{CONTACT_LOST_AFTER, lag_message};
+use super::in_sync_limits::CONTACT_LOST_AFTER;
+use super::in_sync_rule::lag_message;
 use super::*;
 use crate::{ArchiveSetup, Page, Phase, SourceView};
 

@@ -15,7 +15,6 @@ use tokio::task::JoinSet;
 use super::cluster::Cluster;
 
 pub use generate::OpStream;
-pub use op::Op;
 
 /// Concurrent clients that put, delete, read, compare-and-swap, run nested transactions and use
 /// leases, on a fixed set of keys.

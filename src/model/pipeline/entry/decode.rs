@@ -107,8 +107,8 @@ fn decode_conf_change(committed: &Committed) -> Result<Op, DecodeProblem> {
 /// request cannot have a string in that position.
 fn is_v2(data: &[u8]) -> bool {
     let mut fields = WireFields::of(data);
-    let id = fields.next();
-    let method = fields.next();
+    let id = fields.next_field();
+    let method = fields.next_field();
     match (id, method) {
         (Ok(Some((1, Wire::Varint(_)))), Ok(Some((2, Wire::Delimited(method))))) => {
             V2_METHODS.iter().any(|known| known.as_bytes() == method)

@@ -7,7 +7,7 @@ use etcd_syncer_base::etcd::range_set::RangeSet;
 
 use super::error::{ScopeError, ScopeProblem};
 use super::prefixes::{Prefixes, Rewrite, starting_with};
-use super::validate::everything;
+use super::validate_prefixes::everything;
 use crate::pipeline::reserved;
 
 /// A validated scope.

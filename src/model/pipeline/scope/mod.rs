@@ -28,7 +28,7 @@ mod prefix_syntax;
 mod prefixes;
 #[cfg(test)]
 mod tests;
-mod validate;
+mod validate_prefixes;
 mod warnings;
 
 pub use error::{ScopeError, ScopeProblem};

@@ -16,7 +16,7 @@ pub fn user(key: &[u8], value: &[u8]) -> Result<(String, User), RecordDecodeErro
     let mut login = Login::Unspecified;
     let mut roles = Vec::new();
     let mut fields = WireFields::of(value);
-    while let Some((field, wire)) = fields.next()? {
+    while let Some((field, wire)) = fields.next_field()? {
         match field {
             1 => name = bytes(field, wire)?,
             2 => hash = bytes(field, wire)?,
@@ -45,7 +45,7 @@ pub fn user(key: &[u8], value: &[u8]) -> Result<(String, User), RecordDecodeErro
 fn options(options: &[u8]) -> Result<Login, RecordDecodeError> {
     let mut login = Login::Password;
     let mut fields = WireFields::of(options);
-    while let Some((field, wire)) = fields.next()? {
+    while let Some((field, wire)) = fields.next_field()? {
         if field == 1 {
             login = match number(field, wire)? {
                 0 => Login::Password,
@@ -61,7 +61,7 @@ pub fn role(key: &[u8], value: &[u8]) -> Result<(String, Role), RecordDecodeErro
     let mut name: &[u8] = b"";
     let mut permissions = Vec::new();
     let mut fields = WireFields::of(value);
-    while let Some((field, wire)) = fields.next()? {
+    while let Some((field, wire)) = fields.next_field()? {
         match field {
             1 => name = bytes(field, wire)?,
             2 => permissions.push(permission(bytes(field, wire)?)?),
@@ -81,7 +81,7 @@ fn permission(permission: &[u8]) -> Result<Permission, RecordDecodeError> {
         range_end: Bytes::new(),
     };
     let mut fields = WireFields::of(permission);
-    while let Some((field, wire)) = fields.next()? {
+    while let Some((field, wire)) = fields.next_field()? {
         match field {
             1 => found.kind = open_enum(field, wire)?,
             2 => found.key = Bytes::copy_from_slice(bytes(field, wire)?),

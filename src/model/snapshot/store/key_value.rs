@@ -29,7 +29,7 @@ impl<'a> KeyRecord<'a> {
     pub(in crate::snapshot) fn decode(record: &'a [u8]) -> Result<Self, RecordDecodeError> {
         let mut found = Self::default();
         let mut fields = WireFields::of(record);
-        while let Some((field, wire)) = fields.next()? {
+        while let Some((field, wire)) = fields.next_field()? {
             match field {
                 1 => found.key = bytes(field, wire)?,
                 2 => found.created = Revision(signed(field, wire)?),
@@ -70,7 +70,7 @@ pub(in crate::snapshot) fn without_lease(record: &[u8]) -> Result<Vec<u8>, Recor
     let mut kept = Vec::with_capacity(record.len());
     let mut fields = WireFields::of(record);
     let mut start = 0;
-    while let Some((field, _)) = fields.next()? {
+    while let Some((field, _)) = fields.next_field()? {
         let end = record.len() - fields.rest_bytes();
         if field != LEASE {
             kept.extend_from_slice(record.get(start..end).unwrap_or_default());

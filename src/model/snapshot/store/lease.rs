@@ -21,7 +21,7 @@ pub(in crate::snapshot) fn lease(
     let id = u64_be("the key of a lease", key)?.cast_signed();
     let mut found = LeaseRecord::default();
     let mut fields = WireFields::of(value);
-    while let Some((field, wire)) = fields.next()? {
+    while let Some((field, wire)) = fields.next_field()? {
         match field {
             1 => found.id = LeaseId(signed(field, wire)?),
             2 => found.ttl = signed(field, wire)?,
@@ -47,7 +47,7 @@ pub(in crate::snapshot) fn alarm(
     let mut member = MemberId(0);
     let mut kind = 0;
     let mut fields = WireFields::of(key);
-    while let Some((field, wire)) = fields.next()? {
+    while let Some((field, wire)) = fields.next_field()? {
         match field {
             1 => member = MemberId(number(field, wire)?),
             2 => kind = open_enum(field, wire)?,

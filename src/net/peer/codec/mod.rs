@@ -92,7 +92,7 @@ fn check_fields(schema: &Schema, name: &str, bytes: &[u8]) -> Result<(), CodecEr
 fn entry_count(message: &[u8]) -> usize {
     const ENTRIES: u64 = 7;
     let mut fields = WireFields::of(message);
-    let numbers = std::iter::from_fn(|| fields.next().ok().flatten());
+    let numbers = std::iter::from_fn(|| fields.next_field().ok().flatten());
     numbers.filter(|(number, _)| *number == ENTRIES).count()
 }
 

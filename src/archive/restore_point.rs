@@ -7,8 +7,8 @@ use etcd_syncer_base::time::Timestamp;
 use itertools::Itertools as _;
 
 use super::catalog::Catalog;
+use super::find_time::Moment;
 use super::lineage::latest_of;
-use super::moment::Moment;
 use super::note::Course;
 use super::object::{Base, Object, Timeline};
 use super::range::Range;

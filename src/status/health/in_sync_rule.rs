@@ -7,6 +7,7 @@ use etcd_syncer_base::text::plural::pluralize;
 use etcd_syncer_base::text::{Command, Message, message};
 use etcd_syncer_replica::{AuditResult, StrayStatus};
 
+use super::in_sync_limits::CONTACT_LOST_AFTER;
 use super::source_facts::{SourceFacts, Wording};
 use crate::json_schema::LagPage;
 use crate::other_writers::why_shadowed;
@@ -15,10 +16,6 @@ use crate::promotion::{OldPrimaryState, PromotionPage};
 use crate::readings::Readings;
 use crate::state::State;
 use crate::verdict::Finding;
-
-/// The primary counts as lost after this long without contact. By default a leader sends a
-/// heartbeat every 100 ms, and a watch hears from the primary once a second.
-pub(super) const CONTACT_LOST_AFTER: Duration = Duration::from_secs(5);
 
 pub(super) struct Replication {
     pub(super) not_in_sync: Option<Finding>,
