@@ -1,4 +1,5 @@
-//! The build script of the binary. Determines the git commit, including under `cargo install --git`.
+//! The build script of the binary. Determines the git commit, including under `cargo install
+//! --git`.
 
 use std::path::Path;
 use std::process::Command;

@@ -1,5 +1,5 @@
-//! The command line: parses the arguments, and calls the subcommand. The large subcommands have their
-//! own crates, each with a module `cli`; the small ones and the help are submodules here.
+//! The command line: parses the arguments, and calls the subcommand. The large subcommands have
+//! their own crates, each with a module `cli`; the small ones and the help are submodules here.
 
 mod allow_deletions;
 mod config;

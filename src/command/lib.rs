@@ -1,5 +1,5 @@
-//! What several subcommands share, including `run`: their options' sources, prompts, output, logging
-//! and signals, and the operations on a cluster that more than one of them needs.
+//! What several subcommands share, including `run`: their options' sources, prompts, output,
+//! logging and signals, and the operations on a cluster that more than one of them needs.
 
 pub mod compaction_permission;
 pub mod confirm;

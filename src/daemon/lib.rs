@@ -8,11 +8,12 @@
 //!        +---- promotion aborted, or `switch --back` <---- guard <-------+ promoted
 //! ```
 //!
-//! `lifecycle` runs these steps, while `lock_supervisor` holds the lock. After a promotion,
+//! `lifecycle` runs these steps, while `acquire_and_yield_lock` holds the lock. After a promotion,
 //! `old_primary_guard` keeps the old primary from misleading clients. An instance that only
 //! archives has no lock, claim or guard. For two named sites, `follow_roles` runs this life cycle
 //! in the direction that their records show.
 
+mod acquire_and_yield_lock;
 mod archived_primary;
 mod busy_signal;
 mod check_clusters;
@@ -30,7 +31,6 @@ mod instance_signals;
 mod known_members;
 mod leader_contact_signal;
 mod lifecycle;
-mod lock_supervisor;
 mod old_primary_guard;
 mod return_memory;
 mod sigterm;

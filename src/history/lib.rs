@@ -1,5 +1,6 @@
-//! The commands that use an archive: `archive` lists it, `restore` writes a past state to a snapshot file, `undo`
-//! writes a part of it to a running cluster, and `history` finds the deletions to undo.
+//! The commands that use an archive: `archive` lists it, `restore` writes a past state to a
+//! snapshot file, `undo` writes a part of it to a running cluster, and `history` finds the
+//! deletions to undo.
 
 pub mod cli;
 pub mod history;

@@ -2,9 +2,9 @@
 //! switchover), `rejoin` and `drill`. [`cli`] has their arguments and output, and the other modules
 //! their preflight checks, steps and reports.
 //!
-//! All writes to the standby's data go through [`etcd_syncer_replica`]. This module recovers entries
-//! from a lost primary, freezes a running one, decides whether it is safe to continue, and reports
-//! the impact on clients.
+//! All writes to the standby's data go through [`etcd_syncer_replica`]. This module recovers
+//! entries from a lost primary, freezes a running one, decides whether it is safe to continue, and
+//! reports the impact on clients.
 
 mod as_is;
 pub mod cli;

@@ -108,8 +108,12 @@ fn the_kind_of_source_is_named_in_few_places() {
     ] {
         patterns.extend(["Raft", "Watch", "ZooKeeper"].map(|kind| format!("{of}::{kind}")));
     }
-    // The option `status --watch`, and the name of a TLS connection.
-    let unrelated = ["cli/help/summaries", "net/tls/settings"];
+    // The option `status --watch`, a module's name, and the name of a TLS connection.
+    let unrelated = [
+        "cli/help/summaries",
+        "command/log_filter",
+        "net/tls/settings",
+    ];
     let mut sources = sources("src");
     sources.retain(|source| {
         !source.name.starts_with("source/") && !unrelated.contains(&&*source.name)

@@ -9,6 +9,7 @@
 
 mod archiver;
 mod bases;
+mod choose_snapshot_member;
 mod close_gap;
 mod current_primary;
 mod feed_policy;
@@ -17,7 +18,6 @@ mod inventory;
 mod join_timelines;
 mod kept_base;
 mod link_timelines;
-mod live_primary;
 mod other_instances;
 mod poll_while_idle;
 mod recorder;
@@ -37,11 +37,11 @@ mod watch_position;
 mod watch_recorder;
 
 pub use archiver::{Archiver, SPOOL_DIRECTORY, Settings, Setup, last_spooled};
+pub use choose_snapshot_member::{Identity, LivePrimary, choose_member};
 pub use current_primary::{
     CurrentPrimary, Delivery, EventStream, OpenWatch, PolledUsers, UserPolls, WatchEnd,
 };
 pub use fetch_base::{Applied, SnapshotMember, Snapshots};
-pub use live_primary::{Identity, LivePrimary, choose_member};
 pub use recorder::{LogSource, Recorder};
 pub use spool_file::{Counted, SpooledWrites};
 pub use status::{ArchiveStatus, Restorable};

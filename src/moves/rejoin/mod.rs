@@ -18,6 +18,7 @@ mod guard;
 mod large_values;
 mod learner;
 mod lost_writes;
+mod move_learner;
 mod options;
 mod overwrite;
 mod preflight;

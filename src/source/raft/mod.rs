@@ -1,9 +1,9 @@
 //! The raft source: etcd-syncer as a learner of the primary.
 //!
 //! `source` and `session` implement the daemon's traits. `join` finds this member in the primary,
-//! [`learner`] turns the messages of [`etcd_syncer_net::peer`] into committed entries and snapshots, and
-//! `replicate` and `install` write those to the standby. The `voter_*` files handle a learner that
-//! was promoted by mistake, and the `archive_*` files feed the archive.
+//! [`learner`] turns the messages of [`etcd_syncer_net::peer`] into committed entries and
+//! snapshots, and `replicate` and `install` write those to the standby. The `voter_*` files handle
+//! a learner that was promoted by mistake, and the `archive_*` files feed the archive.
 
 mod archive_only;
 mod archive_position;

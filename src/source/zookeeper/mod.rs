@@ -9,9 +9,9 @@
 //!  follow    one step at a time into `Replica::apply`          IO
 //! ```
 //!
-//! The keys are always shared with other writers ([`etcd_syncer_replica::standby::shared`]). [`check`]
-//! compares both sides from a separate process, and [`operator_requests`] passes an operator's
-//! request to the running instance.
+//! The keys are always shared with other writers ([`etcd_syncer_replica::standby::shared`]).
+//! [`check`] compares both sides from a separate process, and [`operator_requests`] passes an
+//! operator's request to the running instance.
 
 pub mod check;
 mod deletion_guard;

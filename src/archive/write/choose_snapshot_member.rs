@@ -1,4 +1,4 @@
-//! Takes snapshots through the primary's client API. IO.
+//! Chooses the member for a base, and takes its snapshot through the client API. IO.
 
 use std::fs::File;
 
