@@ -30,7 +30,8 @@ mkdir -p "$cache"
 # Cargo builds the binary before the tests of its own package, but does not tell the other packages
 # where it is.
 target=$("${CARGO:-cargo}" metadata --no-deps --format-version 1 | sed -E 's/.*"target_directory":"([^"]*)".*/\1/')
-export ETCD_SYNCER_TEST_BINARY=${ETCD_SYNCER_TEST_BINARY:-$target/debug/etcd-syncer}
+ETCD_SYNCER_TEST_BINARY=$(realpath --no-symlinks --canonicalize-missing "${ETCD_SYNCER_TEST_BINARY:-$target/debug/etcd-syncer}")
+export ETCD_SYNCER_TEST_BINARY
 
 report="target/nextest/${NEXTEST_PROFILE:-default}/junit.xml"
 rm -f "$report"

@@ -64,7 +64,7 @@ pub struct Board {
     /// The interval between checks of all keys in the standby, if enabled.
     pub check_every: Option<Duration>,
     pub started: Instant,
-    /// [`etcd_syncer_source::Control`] has the sender.
+    /// The sources' `Control` has the sender.
     pub phase: watch::Receiver<Phase>,
     /// Why this passive instance could not take over from the active one, if the primary reports a
     /// reason.

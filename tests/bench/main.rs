@@ -44,6 +44,11 @@ use setup::Setup;
 
 fn main() -> ExitCode {
     let args = Args::parse();
+    // Cargo starts this program in its package, but the user's paths are relative to the Makefile.
+    if let Err(error) = std::env::set_current_dir(etcd_syncer_harness::repository()) {
+        eprintln!("cannot enter the repository: {error}");
+        return ExitCode::FAILURE;
+    }
     let runtime = match tokio::runtime::Runtime::new() {
         Ok(runtime) => runtime,
         Err(error) => {
@@ -51,7 +56,7 @@ fn main() -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
-    let done = runtime.block_on(harness::unless_interrupted(run(&args)));
+    let done = runtime.block_on(etcd_syncer_harness::unless_interrupted(run(&args)));
     runtime.shutdown_background();
     match done {
         Ok(Some(())) => ExitCode::SUCCESS,

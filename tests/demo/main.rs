@@ -44,7 +44,7 @@ fn main() -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
-    let done = runtime.block_on(harness::unless_interrupted(steps::run(&args)));
+    let done = runtime.block_on(etcd_syncer_harness::unless_interrupted(steps::run(&args)));
     runtime.shutdown_background();
     match done {
         Ok(Some(())) => ExitCode::SUCCESS,
