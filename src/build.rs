@@ -37,10 +37,10 @@ fn checked_out() -> Option<String> {
 
 /// Reads the commit id from `.git` directly, as cargo can clone without git being installed.
 fn cloned() -> Option<String> {
-    let folder = Path::new(".git");
-    let head = std::fs::read_to_string(folder.join("HEAD")).ok()?;
+    let directory = Path::new(".git");
+    let head = std::fs::read_to_string(directory.join("HEAD")).ok()?;
     let commit = match head.trim().strip_prefix("ref: ") {
-        Some(branch) => std::fs::read_to_string(folder.join(branch)).ok()?,
+        Some(branch) => std::fs::read_to_string(directory.join(branch)).ok()?,
         None => head,
     };
     commit.get(..SHORT).map(str::to_owned)
