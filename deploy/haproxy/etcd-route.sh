@@ -162,14 +162,7 @@ choose_first() {
 
 follow() {
   local passive=${other[$active]}
-  local before=${role[$passive]}
   read_role "$passive"
-  if ((before == STANDBY && role[$passive] > 0)); then
-    # Do not wait for the old primary, which may be gone.
-    activate "$passive"
-    route "$active" "it is open for clients"
-    return
-  fi
   # The usual case costs the active cluster nothing.
   [[ $enabled == "$active" ]] && ((role[$passive] != UNKNOWN && role[$passive] <= latest)) && return
 

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 use etcd_client::{DeleteOptions, WatchStream};
 use etcd_syncer_harness::{
-    Cluster, Haproxy, META_PREFIX, PATIENCE, Sites, Version, as_strs, eventually, on,
+    Cluster, Haproxy, META_PREFIX, PATIENCE, STREAM, Sites, Version, as_strs, eventually, on,
     run_until_step,
 };
 use tokio::time::{sleep, timeout};
@@ -233,4 +233,23 @@ async fn clients_follow_a_failover_and_never_fall_back() -> Result<()> {
         Box::pin(override_route(&mut sites)).await
     })
     .await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn clients_do_not_follow_a_standby_that_has_a_copy_of_the_opening() -> Result<()> {
+    let mut sites = Box::pin(Sites::start(Version::V3_6, &[])).await?;
+    switch(&sites).await?;
+    Box::pin(sites.reverse_direction()).await?;
+    let mut session = Session::open(&sites.haproxy).await?;
+    ensure!(!session.closes_within(SEVERAL_POLLS).await);
+
+    // A backup of the primary brings this key, if it is restored between two polls.
+    sites.syncer.kill()?;
+    let key = [META_PREFIX, STREAM.as_bytes(), b"/open"].concat();
+    let found = sites.primary.client().await?.get(&*key, None).await?;
+    let time = found.kvs().first().context("not open")?.value();
+    sites.standby.client().await?.put(key, time, None).await?;
+    let is_closed = session.closes_within(3 * SEVERAL_POLLS).await;
+    ensure!(!is_closed, "{}", sites.haproxy.log());
+    Ok(())
 }
