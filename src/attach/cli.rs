@@ -1,5 +1,6 @@
 //! The arguments, prompts and output of `etcd-syncer attach` and `etcd-syncer detach`.
 
+use crate::detach::NO_SUCH_MEMBER;
 use std::io::{self, Write};
 
 use etcd_syncer_base::command_hints::{ConfigFile, Connections};
@@ -321,23 +322,62 @@ fn label(check: &Check) -> &'static str {
     }
 }
 
-pub fn detach(args: Detach, connections: &mut Connections) -> Result<Exit, Fatal> {
-    let missing = "--primary-endpoints is missing";
-    let options = DetachOptions {
-        primary: args.primary.required(args.tls.min_version, missing)?,
-        member: args.member,
-        url: args.advertise_peer_url,
-    };
-    let flags = args.flags;
+impl Detach {
+    fn options(&self) -> Result<DetachOptions, Fatal> {
+        let missing = "--primary-endpoints is missing";
+        let primary = self.primary.clone();
+        Ok(DetachOptions {
+            primary: primary.required(self.tls.min_version, missing)?,
+            member: self.member,
+            url: self.advertise_peer_url.clone(),
+        })
+    }
+}
+
+/// `other_site` has the same arguments for the site that is not the primary. After a move, the
+/// learner stays there until the rejoin.
+pub fn detach(
+    args: &Detach,
+    other_site: Option<&Detach>,
+    connections: &mut Connections,
+) -> Result<Exit, Fatal> {
+    let mut options = args.options()?;
+    let flags = &args.flags;
     let runtime = etcd_syncer_command::runtime()?;
     *connections = options.primary.primary_connections();
-    let found = runtime.block_on(log_if_slow("querying the primary", options.find()))?;
+    let mut search = runtime.block_on(log_if_slow("querying the primary", options.find()));
+    let is_absent = match &search {
+        Ok(found) => found.is_none(),
+        Err(error) => error.message.id() == Some(NO_SUCH_MEMBER),
+    };
+    if let Some(other_site) = other_site.filter(|_| is_absent) {
+        let other = other_site.options()?;
+        let site = other.primary.site().unwrap_or_default().to_owned();
+        match runtime.block_on(log_if_slow("querying the other site", other.find())) {
+            Ok(Some(found)) => {
+                if !flags.json {
+                    print_wrapped(&format!("The learner is in {site}, the old primary."))?;
+                }
+                *connections = other.primary.primary_connections();
+                options = other;
+                search = Ok(Some(found));
+            }
+            Ok(None) => {}
+            Err(error) if error.message.id() == Some(NO_SUCH_MEMBER) => {}
+            Err(error) => {
+                let why = error.message.cause();
+                // The terminal may be closed; the exit code still reports the outcome.
+                let _gone = writeln!(io::stderr(), "WARNING: {site} was not checked: {why}");
+            }
+        }
+    }
+    let found = search?;
     if let Some(found) = &found {
         if !flags.json {
             print_wrapped(&describe_learner(found))?;
         }
         if !flags.dry_run {
-            confirm_removal(found, &flags)?;
+            confirm_removal(found, flags)?;
             runtime.block_on(options.remove(found))?;
         }
     }

@@ -15,6 +15,8 @@ use tokio::time::timeout;
 
 const CONNECTS_WITHIN: Duration = Duration::from_secs(2);
 
+pub(crate) const NO_SUCH_MEMBER: &str = "no-such-member";
+
 #[derive(Clone, Debug)]
 pub struct DetachOptions {
     pub primary: ClusterConfig,
@@ -86,7 +88,8 @@ fn choose<'a>(
     let named = match id {
         Some(id) => {
             let named = members.iter().find(|member| member.id == id);
-            Some(named.ok_or_else(|| message!["the primary has no member {id}"])?)
+            let absent = || message!["the primary has no member {id}"].with_id(NO_SUCH_MEMBER);
+            Some(named.ok_or_else(absent)?)
         }
         None => members.iter().find(has_url),
     };

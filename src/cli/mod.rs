@@ -36,6 +36,8 @@ use etcd_syncer_history::cli as archive;
 use etcd_syncer_moves::cli as moves;
 use etcd_syncer_roles::End;
 
+use parse::Parsed;
+
 /// Replicates an etcd cluster (the primary) asynchronously into an independent cluster (the
 /// standby), for disaster recovery. Failover, switchover and failback are manual.
 #[derive(Debug, Parser)]
@@ -148,7 +150,6 @@ pub fn main() -> Result<Exit, Fatal> {
     if let Some(data_dir) = &given.sources.data_dir {
         use_for_temporary_files(data_dir);
     }
-    let reverse = reverse.map(|reverse| reverse.sources);
     execute(given.options.command, &given.sources, reverse.as_ref())
 }
 
@@ -193,14 +194,25 @@ fn use_for_temporary_files(data_dir: &Path) {
 ///
 /// A subcommand sets `connections` once it has validated the options of its clusters. They complete
 /// the commands that its error suggests.
-fn execute(command: Command, sources: &Sources, reverse: Option<&Sources>) -> Result<Exit, Fatal> {
+fn execute(
+    command: Command,
+    sources: &Sources,
+    reverse: Option<&Parsed<Cli>>,
+) -> Result<Exit, Fatal> {
+    let reverse_sources = reverse.map(|reverse| &reverse.sources);
     let file = sources.config_file.clone();
     let connections = &mut Connections::default();
     let result = match command {
-        Command::Config(_) => return config::main(sources, reverse),
+        Command::Config(_) => return config::main(sources, reverse_sources),
         Command::Attach(args) => attach::attach(*args, file.as_ref(), connections),
-        Command::Detach(args) => attach::detach(args, connections),
-        Command::Run(_) => return run::main(sources, reverse, version::commit()),
+        Command::Detach(args) => {
+            let other_site = match reverse.map(|reverse| &reverse.options.command) {
+                Some(Command::Detach(other_site)) => Some(other_site),
+                Some(_) | None => None,
+            };
+            attach::detach(&args, other_site, connections)
+        }
+        Command::Run(_) => return run::main(sources, reverse_sources, version::commit()),
         Command::Status(args) => status::main(&args, sources),
         Command::Replay(args) => replay::main(*args, connections),
         Command::Seed(args) => seed::main(*args, sources, connections),
