@@ -1,6 +1,7 @@
 //! Fetches the status page of a running instance over HTTP, for `etcd-syncer status`.
 
 use std::time::Duration;
+use tokio::time::{Instant, sleep};
 
 use bytes::Bytes;
 use etcd_syncer_base::exit::{Cause, Fatal};
@@ -8,11 +9,13 @@ use etcd_syncer_base::text::{Message, message};
 use etcd_syncer_net::error_chain::with_causes;
 use etcd_syncer_net::tls::http_client::{HttpCall, HttpError};
 use etcd_syncer_net::tls::{KeyPairPaths, Link, Tls, TlsSettings};
-use etcd_syncer_status::Page;
+use etcd_syncer_status::{Page, State};
 
 use super::Args;
 
 const RESPONSE_BYTES_MAX: usize = 4 << 20;
+const MOVE_NOTICED_WITHIN: Duration = Duration::from_secs(2);
+const POLL_EVERY: Duration = Duration::from_millis(200);
 
 pub(super) struct StatusClient {
     tls: Option<Tls>,
@@ -40,6 +43,23 @@ impl StatusClient {
             .transpose()
             .map_err(|error| Fatal::new(Cause::CannotTell, error))?;
         Ok(Self { tls })
+    }
+
+    /// Like `fetch`, but gives an instance that reports a move the time to notice its end. A status
+    /// directly after `switch` would otherwise advise aborting it.
+    pub(super) async fn fetch_after_move(
+        &self,
+        address: &str,
+        within: Duration,
+    ) -> Result<Response, Fatal> {
+        let deadline = Instant::now() + MOVE_NOTICED_WITHIN;
+        loop {
+            let response = self.fetch(address, within).await?;
+            if !shows_unfinished_move(&response.page) || Instant::now() > deadline {
+                return Ok(response);
+            }
+            sleep(POLL_EVERY).await;
+        }
     }
 
     pub(super) async fn fetch(&self, address: &str, within: Duration) -> Result<Response, Fatal> {
@@ -79,4 +99,13 @@ impl StatusClient {
             Err(error) => Err(with_causes(&error)),
         }
     }
+}
+
+/// True during a move, and until the instance has read all records of a finished one.
+fn shows_unfinished_move(page: &Page) -> bool {
+    let is_being_promoted = page.sites.iter().any(|site| site.state == "being_promoted");
+    let has_standby = page.sites.iter().any(|site| site.role == "standby");
+    matches!(page.verdict.state, State::Frozen | State::Promoting)
+        || is_being_promoted
+        || page.promotion.is_some() && has_standby
 }

@@ -259,7 +259,8 @@ async fn render(args: &Args, view: &View, client: &StatusClient) -> Result<Rende
             let has_tls = args.cacert.is_some();
             let host = system.nodename().to_string_lossy();
             let address = args.address.of_instance(has_tls, &host);
-            let Response { body, page } = client.fetch(address, INSTANCE_TIMEOUT).await?;
+            let Response { body, page } =
+                client.fetch_after_move(address, INSTANCE_TIMEOUT).await?;
             if let Some(mismatch) = expected.mismatch(&page.stream, &page.endpoints) {
                 let message = message![
                     "the instance at {address} ",
