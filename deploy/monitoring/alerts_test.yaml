@@ -32,6 +32,8 @@ tests:
         values: 1x60
       - series: etcd_syncer_leases_left_behind{job="orders"}
         values: 3x5 0x54
+      - series: etcd_syncer_old_primary_rejected_writes{job="billing"}
+        values: 3x5 0x54
       - series: etcd_syncer_old_primary_freezes_total{job="orders"}
         values: 0x10 1x49
       - series: etcd_syncer_split_brain{job="orders"}
@@ -66,7 +68,11 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: orders}
             exp_annotations:
-              summary: Clients still renew 3 leases on the old primary of stream orders.
+              summary: Clients still use the old primary of stream orders.
+              runbook: clients-left-behind.md
+          - exp_labels: {severity: warning, job: billing}
+            exp_annotations:
+              summary: Clients still use the old primary of stream billing.
               runbook: clients-left-behind.md
       - alertname: EtcdSyncerClientsLeftBehind
         eval_time: 8m

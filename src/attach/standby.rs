@@ -11,6 +11,7 @@ use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_base::text::{Command, Escape as _, message};
 use etcd_syncer_command::freeze_alarms::Freezing as _;
 use etcd_syncer_command::standby_members::find_divergence;
+use etcd_syncer_command::standby_version::find_unsupported_version;
 use etcd_syncer_config::{ClusterConfig, Config};
 use etcd_syncer_net::client::Role;
 use etcd_syncer_net::client::auth_session::AuthSession;
@@ -74,6 +75,9 @@ pub(super) async fn check(
         check_acknowledged(config, primary, learner, index, report);
     }
     check_seed(config, &contact, report);
+    if let Some(found) = find_unsupported_version(&client.members()).await {
+        report.warning("standby", found, None);
+    }
     let checking = users_and_history::check(
         config,
         client,

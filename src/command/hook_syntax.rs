@@ -3,6 +3,7 @@
 use std::process::Stdio;
 
 use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::Escape as _;
 use etcd_syncer_config::Hook;
 use tokio::process::Command;
 
@@ -18,4 +19,63 @@ pub async fn check_hook(hook: &Hook) -> Result<(), Fatal> {
         Err(error) => format!("cannot run {SHELL}: {error}"),
     };
     Err(Fatal::new(Cause::Usage, format!("--on-open: {why}")).about_option("on-open"))
+}
+
+/// Fails if this user cannot run the program with which the command starts.
+pub async fn check_program(hook: &Hook) -> Result<(), Fatal> {
+    let Some(program) = first_program(&hook.command) else {
+        return Ok(());
+    };
+    let script = r#"case $1 in */*) test -f "$1" && test -x "$1" ;; *) command -v -- "$1" ;; esac"#;
+    let mut shell = Command::new(SHELL);
+    shell.args(["-c", script, SHELL, program]);
+    let why = match shell.stdin(Stdio::null()).output().await {
+        Ok(checked) if checked.status.success() => return Ok(()),
+        Ok(_) => format!(
+            "{} does not exist on this host, or is not executable",
+            program.in_quotes()
+        ),
+        Err(error) => format!("cannot run {SHELL}: {error}"),
+    };
+    Err(Fatal::new(Cause::Usage, format!("--on-open: {why}")).about_option("on-open"))
+}
+
+/// `None` unless the first word is a plain name or path, which the shell would not interpret.
+fn first_program(command: &str) -> Option<&str> {
+    let command = command.trim_start();
+    let is_plain = |character: char| character.is_alphanumeric() || "/._+-".contains(character);
+    let rest = command.trim_start_matches(is_plain);
+    let program = command.strip_suffix(rest)?;
+    let is_whole_word = rest.is_empty() || rest.starts_with([' ', '\t', '\n', ';', '|', '&']);
+    let is_function = rest.trim_start().starts_with('(');
+    (!program.is_empty() && is_whole_word && !is_function).then_some(program)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn only_a_program_that_certainly_cannot_run_is_an_error() {
+        let without_mode = tempfile::NamedTempFile::new().unwrap();
+        for (command, can_run) in [
+            ("/bin/sh script.sh", true),
+            ("sh -c missing", true),
+            ("if true; then cd /; fi", true),
+            ("NAME=value missing", true),
+            ("$HOME/missing", true),
+            ("/missing/$ON_OPEN_SITE.sh", true),
+            ("missing () { true; }; missing", true),
+            ("/missing/on-open.sh", false),
+            (" missing-program --flag; true", false),
+            ("/bin", false),
+            (without_mode.path().to_str().unwrap(), false),
+        ] {
+            let hook = Hook {
+                command: command.to_owned(),
+                timeout: std::time::Duration::ZERO,
+            };
+            assert_eq!(check_program(&hook).await.is_ok(), can_run, "{command}");
+        }
+    }
 }

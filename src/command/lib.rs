@@ -1,6 +1,7 @@
 //! What several subcommands share, including `run`: their options' sources, prompts, output,
 //! logging and signals, and the operations on a cluster that more than one of them needs.
 
+pub mod client_activity;
 pub mod compaction_permission;
 pub mod confirm;
 pub mod diverged_history;
@@ -21,6 +22,7 @@ pub mod signals;
 pub mod sites;
 pub mod standby_login;
 pub mod standby_members;
+pub mod standby_version;
 pub mod stray_users;
 pub mod temporary_database;
 pub mod terminal;

@@ -1,6 +1,7 @@
 //! Checks continuously, on every instance, whether both clusters respond, and whether the logins
 //! that a failover needs would work. Publishes the results for the verdict. IO.
 
+use etcd_syncer_command::standby_version::find_unsupported_version;
 use std::convert::Infallible;
 use std::time::Duration;
 
@@ -51,7 +52,7 @@ pub(super) async fn run(config: &Config, control: &Control) -> Infallible {
     tokio::select! {
         never = of_primary => never,
         never = standby_reach(standby, board) => never,
-        never = standby_members(standby, board) => never,
+        never = standby_members(standby, config, board) => never,
         never = standby_access(standby, config, board) => never,
         never = passive_scope(standby, config, control) => never,
     }
@@ -162,14 +163,17 @@ async fn standby_reach(standby: &ClusterConfig, board: &Board) -> Infallible {
     }
 }
 
-async fn standby_members(standby: &ClusterConfig, board: &Board) -> Infallible {
+async fn standby_members(standby: &ClusterConfig, config: &Config, board: &Board) -> Infallible {
+    let has_learner = config.source.learner().is_some();
     let members = standby.members();
     pause(board, REACH_EVERY).await;
     loop {
         let found = find_divergence(&members).await;
-        board
-            .checks
-            .send_modify(|checks| checks.standby.divergence = found);
+        let unsupported = find_unsupported_version(&members).await;
+        board.checks.send_modify(|checks| {
+            checks.standby.divergence = found;
+            checks.standby.unsupported_version = unsupported.filter(|_| has_learner);
+        });
         pause(board, MEMBERS_EVERY).await;
     }
 }

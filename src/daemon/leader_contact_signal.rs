@@ -5,8 +5,8 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use etcd_syncer_replica::LeaseSignal;
 use etcd_syncer_replica::standby::Standby as _;
+use etcd_syncer_replica::{LeaseSignal, unix_now};
 
 use super::instance::ActiveInstance;
 
@@ -23,18 +23,15 @@ impl ActiveInstance {
         let mut renewed = tokio::time::Instant::now();
         loop {
             tokio::time::sleep(CHECK_EVERY).await;
-            let wanted = self.leader_signals(silence_max);
+            let wanted = self.leader_signals(silence_max, &raised);
             if wanted == raised && renewed.elapsed() < RENEW_EVERY {
                 continue;
             }
-            let mut result = Ok(());
-            for outdated in raised.iter().filter(|signal| !wanted.contains(signal)) {
-                result = result.and(outdated.lower(&mut standby, stream).await);
-            }
-            let kept = async {
+            // A command that sees a signal disappear also finds the signals that replace it.
+            let mut result = async {
                 for signal in &wanted {
                     // A promotion revokes `Drained`, which must not reappear among clients' leases.
-                    if *signal == LeaseSignal::Drained && raised == wanted {
+                    if raised == wanted && wanted.contains(&LeaseSignal::Drained) {
                         signal.renew(&mut standby, stream).await?;
                     } else {
                         signal.keep(&mut standby, stream).await?;
@@ -43,10 +40,13 @@ impl ActiveInstance {
                 Ok(())
             }
             .await;
+            for outdated in raised.iter().filter(|signal| !wanted.contains(signal)) {
+                result = result.and(outdated.lower(&mut standby, stream).await);
+            }
             // After a failure a signal expires by itself, and the contact is granted again.
             raised = wanted;
             renewed = tokio::time::Instant::now();
-            if let Err(failure) = result.and(kept) {
+            if let Err(failure) = result {
                 // The replica reports a failing standby.
                 tracing::debug!(
                     %failure,
@@ -57,13 +57,21 @@ impl ActiveInstance {
         }
     }
 
-    fn leader_signals(&self, silence_max: Duration) -> Vec<LeaseSignal> {
+    fn leader_signals(&self, silence_max: Duration, raised: &[LeaseSignal]) -> Vec<LeaseSignal> {
         let board = self.context.board();
         let Some(heard) = board.last_heard() else {
             return Vec::new();
         };
         if heard.elapsed() > silence_max {
-            return Vec::from_iter(board.is_drained().then_some(LeaseSignal::Drained));
+            return if !board.is_drained() {
+                Vec::new()
+            } else if raised.contains(&LeaseSignal::Drained) {
+                raised.to_vec()
+            } else {
+                let time = unix_now().saturating_sub(heard.elapsed().as_secs());
+                let time = u32::try_from(time).unwrap_or_default();
+                vec![LeaseSignal::LastContact(time), LeaseSignal::Drained]
+            };
         }
         if board.replica.follow.borrow().is_frozen || board.source.borrow().is_frozen {
             return Vec::new();

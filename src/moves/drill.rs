@@ -25,6 +25,7 @@ use tempfile::TempDir;
 use tokio::time::Instant;
 
 use super::context::clusters::Clusters;
+use super::context::lost_contact::LostContact;
 use super::context::options::Sharing;
 use super::preflight::assess::assess;
 use super::report::promotion::PromotionReport;
@@ -97,13 +98,15 @@ pub async fn drill(
         },
         ..Clusters::of_standby(standby, clusters.stream.clone())
     };
-    let assessment = loop {
+    let mut assessment = loop {
         match assess(&rehearsal, MoveKind::Failover).await {
             Ok(promotable) => break promotable.assessment,
             Err(error) if started.elapsed() > START_MAX => return Err(copy.explain(&error)),
             Err(_) => tokio::time::sleep(POLL_EVERY).await,
         }
     };
+    // The drill rehearses a loss of the primary at this moment.
+    assessment.lost_contact = LostContact::default();
     show(&FinishedStep {
         id: "standby-copied",
         what: message!["copied the standby ({bytes} bytes)"],

@@ -16,8 +16,8 @@ use etcd_syncer_net::client::{Cluster, Role};
 use etcd_syncer_replica::standby::shared::stream_names;
 use etcd_syncer_replica::standby::{Auth as _, EtcdStandby, Guard};
 use etcd_syncer_replica::{
-    LedgerParts, Promoting, StoredRecord, is_replaceable, promoted_user, read_guard_policy,
-    state_at, update_owners,
+    LeaseSignal, LedgerParts, Promoting, StoredRecord, is_replaceable, promoted_user,
+    read_guard_policy, state_at, update_owners,
 };
 use etcd_syncer_roles::{End, Roles};
 use itertools::Itertools as _;
@@ -74,6 +74,10 @@ pub async fn forget(
             );
         }
         let guard = stored.map(|stored| stored.guard);
+        // A running instance would otherwise take the deletion for an accident.
+        LeaseSignal::Forgetting
+            .raise(&mut standby, &clusters.stream)
+            .await?;
         count += delete_records(&clusters, &cluster, guard).await?;
     }
     let keys = pluralize(count, "key");

@@ -1,15 +1,15 @@
 //! `Move`, the entry point of `promote` and `switch`: selects the streams, runs their preflight
 //! checks, and promotes them. The command line adds only the output and the prompt.
 
+use bytes::Bytes;
 use std::collections::BTreeSet;
 
 use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_base::text::{Command, message};
-use etcd_syncer_command::hook_syntax;
 use etcd_syncer_command::primary_status::sort_endpoints;
 use etcd_syncer_net::client::log_if_slow;
 use etcd_syncer_replica::standby::Space;
-use futures_util::future::{OptionFuture, try_join_all};
+use futures_util::future::try_join_all;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::context::assessment::Assessment;
@@ -19,10 +19,12 @@ use super::context::streams::{Streams, Wanted, with_stream_name};
 use super::preflight::assess::{Promotable, assess};
 use super::preflight::differences::caveats;
 use super::preflight::elevated_user::elevated_user;
-use super::preflight::pause_and_space::{LeasedSize, SAMPLE_KEYS};
+use super::preflight::pause_and_space::{RewrittenSize, SAMPLE_KEYS};
+use super::preflight::stranded_clients::{check_hook, check_version};
 use super::preflight::{other_tenants, unreplicated_keys};
+use super::report::advice::with_advice_of_move;
 use super::report::caveat::Caveat;
-use super::report::client_impact::lost_locks;
+use super::report::client_impact::{ClientImpact, lost_locks};
 use super::report::promotion::{Forecast, PromotionReport};
 use super::report::step_timings::{FinishedStep, StepLog};
 use super::rollback::abort::abort_promotion;
@@ -57,7 +59,7 @@ pub struct Preflight {
     /// The users whose password was not replicated.
     pub locked_out: BTreeSet<String>,
     /// The keys from merged revisions that a switchover rewrites while clients wait.
-    rewritten_keys: usize,
+    rewritten_keys: Vec<Bytes>,
 }
 
 impl Preflight {
@@ -78,7 +80,9 @@ impl Move {
             .iter()
             .filter(|_| kind == MoveKind::Failover);
         let _preloading = lost.map(preload_ledger).collect();
-        let checks = preflight(&streams, kind).await?;
+        let checks = preflight(&streams, kind)
+            .await
+            .map_err(|error| with_advice_of_move(error, kind))?;
         for (clusters, check) in streams.selected.iter_mut().zip(&checks) {
             if let Some(primary) = &mut clusters.primary {
                 primary.endpoints = check.assessment.primary.sorted_endpoints();
@@ -120,6 +124,7 @@ impl Move {
                 steps,
             )
             .await
+            .map_err(|error| with_advice_of_move(error, self.kind))
             .map_err(|error| with_stream_name(clusters, error))
         });
         // The first error cancels the other streams, which is no different from a crash for them.
@@ -273,6 +278,10 @@ async fn check_together(
     let clusters = &streams.selected[representative];
     let is_new = checks[representative].is_new();
     let mut caveats = Vec::from_iter(check_hook(clusters, is_new, kind).await?);
+    if is_new {
+        let checking = check_version(clusters, &checks[representative].assessment, kind);
+        caveats.extend(checking.await?);
+    }
     let mut pairs = streams.selected.iter().zip(checks.iter());
     if let Some((clusters, check)) = pairs.find(|(_, check)| check.is_new()) {
         let found = log_if_slow(
@@ -303,34 +312,6 @@ async fn check_together(
     Ok(())
 }
 
-/// A hook that cannot run stops only a new switchover, whose clients are still being served.
-async fn check_hook(
-    clusters: &Clusters,
-    is_new: bool,
-    kind: MoveKind,
-) -> Result<Option<Caveat>, Fatal> {
-    let checking = OptionFuture::from(
-        clusters
-            .handover
-            .on_open
-            .as_ref()
-            .map(hook_syntax::check_hook),
-    );
-    match checking.await {
-        None | Some(Ok(())) => Ok(None),
-        Some(Err(error)) if is_new && kind == MoveKind::Switchover => {
-            Err(error.with_hint("correct the command, or disable it with --on-open="))
-        }
-        Some(Err(error)) => {
-            let text = message![
-                error,
-                hint = "move the clients manually after the promotion"
-            ];
-            Ok(Some(Caveat::new("hook", text)))
-        }
-    }
-}
-
 /// Adds the way back to a refusal, if an earlier switchover has left the primary frozen.
 fn offer_abort(clusters: &Clusters, assessment: &Assessment, error: Fatal) -> Fatal {
     let mut freezes = assessment
@@ -357,12 +338,12 @@ async fn check_leased_keys(
         .iter()
         .zip(&*checks)
         .filter(|(_, check)| check.is_new())
-        .map(|(clusters, _)| clusters)
         .collect();
-    let Some(first) = new.first() else {
+    let Some((first, _)) = new.first() else {
         return Ok(());
     };
-    let mut size = LeasedSize::default();
+    let mut size = RewrittenSize::default();
+    let mut puts = Vec::new();
     let checking = async {
         let standby = first.standby().await?;
         let status = standby.cluster().status().await?;
@@ -374,8 +355,8 @@ async fn check_leased_keys(
             (MoveKind::Switchover, true) => usize::MAX,
             (MoveKind::Failover, true) | (MoveKind::Switchover, false) => SAMPLE_KEYS,
         };
-        for clusters in &new {
-            size.add(clusters, reads_max).await?;
+        for (clusters, check) in &new {
+            puts.push(size.add(clusters, &check.rewritten_keys, reads_max).await?);
         }
         Ok::<_, Fatal>(space.map_or(Ok(()), |space| size.require_fit(space)))
     };
@@ -384,11 +365,22 @@ async fn check_leased_keys(
         (MoveKind::Failover, Ok(fit)) => fit.err().map(|why| why.message),
         (MoveKind::Failover, Err(why)) => Some(message!["could not check for free space: ", why]),
     };
-    let pause = size.pause(checks.iter().map(|check| check.rewritten_keys as u64).sum());
+    let mut puts = puts.into_iter();
     for Preflight { forecast, .. } in checks.iter_mut().filter(|check| check.is_new()) {
         let caveat = warning.clone().map(|text| Caveat::new("space", text));
         forecast.caveats.extend(caveat);
-        forecast.pause_seconds = (kind == MoveKind::Switchover).then_some(pause.as_secs_f64());
+        if kind == MoveKind::Switchover {
+            forecast.pause_seconds = Some(size.pause().as_secs_f64());
+            forecast.repeated_puts = puts.next();
+        }
+        if forecast
+            .clients
+            .is_some_and(ClientImpact::lets_watches_resume)
+        {
+            let text = size.warning_for_watches();
+            let caveat = text.map(|text| Caveat::new("watches", text));
+            forecast.caveats.extend(caveat);
+        }
     }
     Ok(())
 }
@@ -420,7 +412,7 @@ async fn forecast(
             findings = impact.findings;
             Some(impact.clients)
         }
-        None => Some(failover_impact(clusters, assessment).await?),
+        None => Some(failover_impact(clusters, assessment, archive.end).await?),
     };
     let locks = findings.misaligned_leased_keys.as_deref();
     caveats.extend(
@@ -435,6 +427,7 @@ async fn forecast(
         missing_about: assessment.backlog().filter(|_| mode.is_none()),
         caveats,
         is_primary_checked: assessment.primary.writability().is_known(),
+        repeated_puts: None,
         pause_seconds: None,
         archive: archive.end,
     };

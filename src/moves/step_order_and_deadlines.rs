@@ -139,6 +139,7 @@ pub(crate) enum RejoinStep {
     Fetch,
     Freeze,
     SaveLostWrites,
+    CheckWriters,
     CreateLogin,
     SuspendGuard,
     Unfreeze,
@@ -146,6 +147,7 @@ pub(crate) enum RejoinStep {
     Install,
     Inspect,
     AddLearner,
+    MoveLearner,
     ReleaseInstances,
     WaitForInstance,
 }
@@ -161,11 +163,12 @@ pub(crate) struct RejoinRule {
 
 impl RejoinStep {
     /// These run once, and overwrite nothing.
-    pub(crate) const FOR_ALL_STREAMS: [Self; 5] = [
+    pub(crate) const FOR_ALL_STREAMS: [Self; 6] = [
         Self::DeleteOldLogin,
         Self::Fetch,
         Self::Freeze,
         Self::SaveLostWrites,
+        Self::CheckWriters,
         Self::CreateLogin,
     ];
     /// These follow for one stream after another. Only `Unfreeze` is rolled back: once the old
@@ -177,12 +180,19 @@ impl RejoinStep {
         Self::Install,
         Self::Inspect,
     ];
-    /// These run once, when the old primary is a complete standby.
-    pub(crate) const AFTER_THE_DATA: [Self; 3] = [
-        Self::AddLearner,
-        Self::ReleaseInstances,
-        Self::WaitForInstance,
-    ];
+
+    /// The steps that run once, when the old primary is a complete standby.
+    pub(crate) fn after_the_data(starts_replication: bool) -> &'static [Self] {
+        if starts_replication {
+            &[
+                Self::MoveLearner,
+                Self::ReleaseInstances,
+                Self::WaitForInstance,
+            ]
+        } else {
+            &[Self::AddLearner]
+        }
+    }
 
     #[rustfmt::skip]
     pub(crate) fn rule(self) -> RejoinRule {
@@ -194,6 +204,7 @@ impl RejoinStep {
             Self::Fetch =>            row(14_400, false, "fetching the new primary's database"),
             Self::Freeze =>           row(60,     false, "freezing the old primary"),
             Self::SaveLostWrites =>   row(14_400, false, "saving the old primary's database"),
+            Self::CheckWriters =>     row(60,     false, "looking for clients of the old primary"),
             Self::CreateLogin =>      row(90,     false, "creating etcd-syncer's user"),
             Self::SuspendGuard =>     row(60,     false, "suspending the guard of the old primary"),
             Self::Unfreeze =>         row(600,    true,  "making the old primary a standby"),
@@ -201,6 +212,7 @@ impl RejoinStep {
             Self::Install =>          row(14_400, true,  "updating the old primary"),
             Self::Inspect =>          row(60,     false, "looking for other writers"),
             Self::AddLearner =>       row(600,    false, "adding the learner to the primary"),
+            Self::MoveLearner =>      row(600,    false, "moving the learner to the primary"),
             Self::ReleaseInstances => row(90,     false, "ending the guard"),
             Self::WaitForInstance =>  row(90,     false, "waiting for an instance to replicate"),
         }

@@ -34,6 +34,9 @@ pub enum LeaseSignal {
     Learner(MemberId),
     /// From an instance that has lost the leader, and has written every committed entry.
     Drained,
+    /// Accompanies `Drained`, with the Unix time of the last contact. The checkpoint of an idle
+    /// primary is much older.
+    LastContact(u32),
     /// From `promote` or `switch` while the command is running. `run` must not exit meanwhile.
     Promoting,
     /// From the single process that may freeze or unfreeze the old primary.
@@ -45,6 +48,8 @@ pub enum LeaseSignal {
     Guard,
     /// From the single `rejoin` or `promote --as-is` that decides what becomes of the other site.
     Choosing,
+    /// From `promote --forget`, which deletes the stream's records on purpose.
+    Forgetting,
 }
 
 impl LeaseSignal {
@@ -57,18 +62,24 @@ impl LeaseSignal {
             Self::Poll => format!("{stream}\0poll"),
             Self::Busy => format!("{stream}\0busy"),
             Self::LeaderContact => format!("{stream}\0leader-contact"),
-            Self::Learner(member) => {
-                // The upper half identifies the signal in a list of leases, whatever the member.
-                let base = lock_lease_id(&format!("{stream}\0learner"));
-                return LeaseId(base.0 ^ (member.0 & u64::from(u32::MAX)).cast_signed());
-            }
+            Self::Learner(member) => return with_value(stream, "learner", member.0),
+            Self::LastContact(time) => return with_value(stream, "last-contact", time.into()),
             Self::Drained => format!("{stream}\0drained"),
             Self::Promoting => format!("{stream}\0promoting"),
             Self::Freezing => format!("{stream}\0freezing"),
             Self::Rejoining => format!("{stream}\0rejoining"),
             Self::Choosing => format!("{stream}\0choosing"),
             Self::Guard => format!("{stream}\0guard"),
+            Self::Forgetting => format!("{stream}\0forgetting"),
         })
+    }
+
+    /// The time in the latest `LastContact` among the standby's `leases`.
+    #[must_use]
+    pub fn last_contact(leases: &[LeaseId], stream: &str) -> Option<u32> {
+        let base = Self::LastContact(0).lease(stream);
+        let times = leases.iter().map(|lease| u32::try_from(lease.0 ^ base.0));
+        times.flatten().max()
     }
 
     /// Renews the signal. False if it is not raised.
@@ -88,7 +99,9 @@ impl LeaseSignal {
     /// Raises the signal unless it is already raised. True if this call raised it.
     pub async fn claim(self, standby: &mut impl Leases, stream: &str) -> Result<bool, Failure> {
         let ttl = match self {
-            Self::LeaderContact | Self::Learner(_) | Self::Drained => CONTACT_TTL,
+            Self::LeaderContact | Self::Learner(_) | Self::Drained | Self::LastContact(_) => {
+                CONTACT_TTL
+            }
             Self::Hurry
             | Self::Busy
             | Self::Watching
@@ -97,6 +110,7 @@ impl LeaseSignal {
             | Self::Freezing
             | Self::Rejoining
             | Self::Choosing
+            | Self::Forgetting
             | Self::Guard => TTL,
         };
         match standby.grant(&[(self.lease(stream), ttl)]).await.pop() {
@@ -120,5 +134,29 @@ impl LeaseSignal {
 
     pub async fn lower(self, standby: &mut impl Leases, stream: &str) -> Result<(), Failure> {
         standby.revoke(&[self.lease(stream)]).await
+    }
+}
+
+/// The upper half of the id identifies the signal in a list of leases. The lower half carries as
+/// much of `value` as fits.
+fn with_value(stream: &str, name: &str, value: u64) -> LeaseId {
+    let base = lock_lease_id(&format!("{stream}\0{name}"));
+    LeaseId(base.0 ^ (value & u64::from(u32::MAX)).cast_signed())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_last_contact_is_found_among_other_leases() {
+        let mut leases = vec![
+            LeaseId(7),
+            LeaseSignal::Drained.lease("s"),
+            LeaseSignal::LastContact(1_900_000_000).lease("another stream"),
+        ];
+        assert_eq!(LeaseSignal::last_contact(&leases, "s"), None);
+        leases.push(LeaseSignal::LastContact(1_800_000_000).lease("s"));
+        assert_eq!(LeaseSignal::last_contact(&leases, "s"), Some(1_800_000_000));
     }
 }

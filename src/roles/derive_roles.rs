@@ -14,7 +14,9 @@ const BUMP_MIN: u64 = 100_000;
 /// One end of the direction in which a command or an instance would replicate or move clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
+    /// The cluster at `--primary-endpoints`, whatever its role is by now.
     Source,
+    /// The cluster at `--standby-endpoints`, or the site that a command names.
     Target,
 }
 

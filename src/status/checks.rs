@@ -41,6 +41,8 @@ pub struct ClusterChecks {
     pub role_error: Option<Message>,
     /// Which members have different data. Checked only in the standby.
     pub divergence: Option<Message>,
+    /// Why the cluster could not be replicated from after a move. Checked only in the standby.
+    pub unsupported_version: Option<Message>,
     /// The warning that a renewed certificate is for another user. Checked only in the standby.
     pub renamed_user: Option<Message>,
 }

@@ -22,7 +22,7 @@ const ALONE_MAX: Duration = Duration::from_secs(60);
 pub(super) const PEER_PORT: &str = "peer_port";
 
 /// The names in JSON and in metrics.
-pub(super) const CHECKS: [&str; 11] = [
+pub(super) const CHECKS: [&str; 12] = [
     PEER_PORT,
     "takeover",
     "primary_endpoints",
@@ -31,6 +31,7 @@ pub(super) const CHECKS: [&str; 11] = [
     "standby_access",
     "standby_role",
     "standby_members",
+    "standby_version",
     "certificate",
     "space",
     "hook",
@@ -73,6 +74,7 @@ impl Page {
             with_standby(checks.standby.access_risk()),
             checks.standby.role_error.clone(),
             checks.standby.divergence.clone(),
+            checks.standby.unsupported_version.clone(),
             faulty
                 .and_then(|connection| connection.alarm.clone())
                 .or_else(|| checks.standby.renamed_user.clone()),

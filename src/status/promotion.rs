@@ -26,6 +26,12 @@ pub struct PromotionPage {
     pub awaits_renewals: bool,
     /// Up to a hundred of those leases.
     pub leases: Vec<LeaseLeftBehind>,
+    /// How many writes the frozen old primary has rejected in the last seconds. `None` if unknown.
+    #[serde(default)]
+    pub rejected_writes: Option<u64>,
+    /// How many watches are open on the frozen old primary. `None` if unknown.
+    #[serde(default)]
+    pub open_watches: Option<u64>,
     /// Why the leases cannot be observed or renewed.
     pub lease_error: Option<Message>,
     /// Why the guard's login could not freeze the old primary.
@@ -33,6 +39,9 @@ pub struct PromotionPage {
     pub login_error: Option<Message>,
     /// Why the promotion's records cannot be read.
     pub error: Option<Message>,
+    /// Set if the promotion's records were deleted, and not by `promote --forget`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub records_error: Option<Message>,
     /// A readable sentence on the old primary. `warnings` has a sentence for each problem.
     pub summary: Message,
     pub warnings: Vec<Message>,
@@ -89,9 +98,14 @@ impl PromotionPage {
     }
 
     fn errors(&self) -> impl Iterator<Item = &Message> {
-        [&self.error, &self.lease_error, &self.login_error]
-            .into_iter()
-            .flatten()
+        [
+            &self.error,
+            &self.records_error,
+            &self.lease_error,
+            &self.login_error,
+        ]
+        .into_iter()
+        .flatten()
     }
 
     pub(super) fn summarize(&self) -> Message {
@@ -107,6 +121,9 @@ impl PromotionPage {
             } else {
                 "; no lease renewals were seen there"
             });
+        }
+        if let Some(count) = self.open_watches.filter(|count| *count > 0) {
+            summary.push(&format!("; open watches: {count}"));
         }
         summary
     }
@@ -133,6 +150,13 @@ impl PromotionPage {
             warnings.push(message![
                 "this instance found the old primary writable, and froze it ({times})",
                 hint = "the dry run of a failback lists any writes"
+            ]);
+        }
+        if let Some(count) = self.rejected_writes.filter(|count| *count > 0) {
+            let writes = pluralize(count, "write");
+            warnings.push(message![
+                "clients still try to write to the old primary, which has just rejected {writes}",
+                hint = "move those clients, or stop the old primary's members"
             ]);
         }
         if self.leases_left_behind > 0 {

@@ -18,7 +18,8 @@ pub(crate) struct Args {
     #[arg(
         long,
         value_delimiter = ',',
-        default_value = "copy,follow,recover,large,restore,restore-day,archive-costs,undo,feed-change"
+        default_value = "copy,follow,recover,large,restore,restore-day,archive-costs,undo,feed-change,\
+                         lease-turnover"
     )]
     pub(crate) parts: Vec<Part>,
     #[arg(long, value_delimiter = ',', default_value = "full,paced")]
@@ -75,4 +76,5 @@ pub(crate) enum Part {
     ArchiveCosts,
     Undo,
     FeedChange,
+    LeaseTurnover,
 }

@@ -12,6 +12,7 @@
 //! 6. **Archive** (`archive`). A day's log from a distant store, and the cost of archiving.
 //! 7. **Undo** (`undo`). `history` and `undo` of a deleted prefix, beside `restore`.
 //! 8. **Feed change** (`feed_change`). The slowest put while the archive changes to a watch.
+//! 9. **Lease turnover** (`lease_turnover`). The pause of a switchover while leases end and begin.
 //!
 //! The primary, the standby, the tool and the writers share one machine's CPUs.
 
@@ -23,6 +24,7 @@ mod copy;
 mod feed_change;
 mod follow;
 mod large;
+mod lease_turnover;
 mod load;
 mod markers;
 mod recover;
@@ -116,7 +118,12 @@ async fn run(args: &Args) -> Result<()> {
     if args.parts.contains(&Part::FeedChange) {
         feed_change = Some(Box::pin(feed_change::run(&setup)).await?);
     }
+    let mut lease_turnover = Vec::new();
+    if args.parts.contains(&Part::LeaseTurnover) {
+        lease_turnover = Box::pin(lease_turnover::run(&setup)).await?;
+    }
     let figures = Figures {
+        lease_turnover,
         feed_change,
         undo,
         restore_day,

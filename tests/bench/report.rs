@@ -67,6 +67,16 @@ pub(crate) fn tables(figures: &Figures) -> String {
         let head = "keys | slowest put, ms: without etcd-syncer | during a change of feed";
         parts.push(table(head, [row].into_iter()));
     }
+    if !figures.lease_turnover.is_empty() {
+        let rows = figures.lease_turnover.iter().map(|pause| {
+            format!(
+                "{} | {} | {:.2} | {:.2}",
+                pause.leases, pause.turnover_per_second, pause.forecast_seconds, pause.seconds
+            )
+        });
+        let head = "leases | ending and beginning per second | pause forecast, s | pause, s";
+        parts.push(table(head, rows));
+    }
     parts.join("\n\n")
 }
 

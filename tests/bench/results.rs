@@ -15,6 +15,7 @@ pub(crate) struct Figures {
     pub(crate) recover: Option<Recover>,
     pub(crate) large: Vec<Large>,
     pub(crate) feed_change: Option<crate::feed_change::FeedChange>,
+    pub(crate) lease_turnover: Vec<crate::lease_turnover::Pause>,
     pub(crate) undo: Vec<crate::restore::Restore>,
     pub(crate) restore_day: Vec<crate::restore::Restore>,
     pub(crate) archive_costs: Vec<crate::archive::InstanceCost>,

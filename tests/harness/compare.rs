@@ -120,6 +120,7 @@ pub fn is_leader_signal(lease: i64) -> bool {
         .map(id)
         .contains(&lease)
         || lease >> 32 == id(LeaseSignal::Learner(MemberId(0))) >> 32
+        || lease >> 32 == id(LeaseSignal::LastContact(0)) >> 32
 }
 
 /// Like [`read_leases`], but omits the leases that etcd-syncer uses for stream `test`: the lock,

@@ -30,6 +30,7 @@ mod cluster;
 mod cluster_builder;
 mod compare;
 mod fill;
+pub mod go_client;
 mod grpc_proxy;
 mod haproxy;
 mod http;

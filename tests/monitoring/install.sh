@@ -1,15 +1,16 @@
 #!/usr/bin/env bash
-# Prints the path of promtool, which checks the alerts. It is the one on PATH, or that of Debian's package
-# `prometheus`, which is unpacked into a cache directory and not installed.
+# Prints the path of promtool, which checks the alerts, or with the argument `prometheus` that of the server. It is
+# the one on PATH, or that of Debian's package `prometheus`, which is unpacked into a cache directory and not installed.
 set -euo pipefail
 
-if command -v promtool; then
+program=${1:-promtool}
+if command -v "$program"; then
   exit
 fi
 cache="${ETCD_SYNCER_TEST_CACHE:-${XDG_CACHE_HOME:-${HOME:?HOME is not set}/.cache}/etcd-syncer}/prometheus"
-if [ ! -x "$cache/promtool" ]; then
+if [ ! -x "$cache/$program" ]; then
   if ! command -v apt-get dpkg > /dev/null; then
-    echo "promtool is missing: install Prometheus, which has it" >&2
+    echo "$program is missing: install Prometheus" >&2
     exit 1
   fi
   mkdir -p "$cache"
@@ -20,6 +21,6 @@ if [ ! -x "$cache/promtool" ]; then
   { apt-get download prometheus || { apt-get update && apt-get download prometheus; }; } >&2
   dpkg -x ./*.deb .
   # In one step, as others may be doing the same.
-  mv usr/bin/promtool "$cache/promtool"
+  mv usr/bin/promtool usr/bin/prometheus "$cache"
 fi
-echo "$cache/promtool"
+echo "$cache/$program"

@@ -5,7 +5,7 @@ use anyhow::{Context, Result, ensure};
 use etcd_syncer_harness::{Cluster, Login, PASSWORD, Pair, Version, as_strs, cases, report};
 use serde_json::{Value, json};
 
-use crate::go_client::{GoClient, RESPONSE_TIMEOUT};
+use etcd_syncer_harness::go_client::{GoClient, RESPONSE_TIMEOUT};
 
 /// Small enough for the standby to catch up without merging revisions.
 const BURST: &str = "burst 3000";

@@ -16,7 +16,7 @@ use serde_json::{Map, Value, json};
 
 use self::api_server::ApiServer;
 use self::forwarder::Forwarder;
-use crate::go_client::{GoClient, RESPONSE_TIMEOUT};
+use etcd_syncer_harness::go_client::{GoClient, RESPONSE_TIMEOUT};
 
 const BURST: &str = "burst 3000";
 /// Written while the standby is paused, so that these revisions arrive as a backlog.

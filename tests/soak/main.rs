@@ -23,7 +23,6 @@ mod changed;
 mod clients;
 mod exact_history;
 mod fault_proxy;
-mod go_client;
 mod judge;
 mod kills;
 mod kubernetes;

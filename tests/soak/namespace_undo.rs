@@ -14,8 +14,8 @@ use etcd_syncer_harness::{
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use crate::go_client::install;
 use crate::kubernetes::api_server::ApiServer;
+use etcd_syncer_harness::go_client::install;
 
 const OBSERVED: Duration = Duration::from_secs(60);
 const FILES: &str = "tests/soak/undo";

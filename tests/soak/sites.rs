@@ -11,7 +11,7 @@ use etcd_syncer_harness::{
 };
 use serde_json::json;
 
-use crate::go_client::GoClient;
+use etcd_syncer_harness::go_client::GoClient;
 
 const SWITCHOVERS: [Site; 4] = [Berlin, Paris, Berlin, Paris];
 const FAILOVERS: [Site; 2] = [Berlin, Paris];

@@ -263,14 +263,32 @@ impl PrimaryStatus {
     /// The endpoint and status of the member with the highest commit index.
     #[must_use]
     pub fn furthest(&self) -> Option<ReportedStatus<'_>> {
-        let members = self
-            .members
-            .iter()
-            .filter_map(|QueriedMember { endpoint, response }| {
-                let status = response.as_ref().ok()?.status.as_ref()?;
-                Some(ReportedStatus { endpoint, status })
-            });
-        members.max_by_key(|member| member.status.index)
+        self.reported().max_by_key(|member| member.status.index)
+    }
+
+    /// Like `furthest`, among the members whose data may be copied.
+    #[must_use]
+    pub fn furthest_intact(&self) -> Option<ReportedStatus<'_>> {
+        let intact = self.reported().filter(|member| !self.is_corrupt(member));
+        intact.max_by_key(|member| member.status.index)
+    }
+
+    /// The members that a CORRUPT alarm names.
+    pub fn corrupt_members(&self) -> impl Iterator<Item = ReportedStatus<'_>> {
+        self.reported().filter(|member| self.is_corrupt(member))
+    }
+
+    fn is_corrupt(&self, member: &ReportedStatus<'_>) -> bool {
+        let mut statuses = self.statuses();
+        statuses.any(|status| status.frozen_by.contains(&member.status.member))
+    }
+
+    fn reported(&self) -> impl Iterator<Item = ReportedStatus<'_>> {
+        let members = self.members.iter();
+        members.filter_map(|QueriedMember { endpoint, response }| {
+            let status = response.as_ref().ok()?.status.as_ref()?;
+            Some(ReportedStatus { endpoint, status })
+        })
     }
 
     /// The highest revision that any member reports.

@@ -106,20 +106,23 @@ fn login_hint(config: &ClusterConfig) -> Option<Message> {
     let site = config.site().filter(|_| config.session.has_user())?;
     let user = config.user.as_str();
     let connect = |command: Command| config.connection_flags.connect(command.as_root());
-    let (add, password) = match config.session.credentials() {
-        Some(_) => (
-            Command::etcdctl(Side::Standby, "user add"),
-            " with the site's password",
-        ),
-        None => (
-            Command::etcdctl(Side::Standby, "user add --no-password"),
-            "",
-        ),
+    let creation = if config.session.credentials().is_some() {
+        // etcd rejects a wrong password and an unknown user with the same error.
+        message![
+            "check that this host has the current password for {site}. If {site} lacks \
+             etcd-syncer's user, run ",
+            connect(Command::etcdctl(Side::Standby, "user add").names([user])),
+            " with the site's password"
+        ]
+    } else {
+        message![
+            "if {site} lacks etcd-syncer's user, run ",
+            connect(Command::etcdctl(Side::Standby, "user add --no-password").names([user]))
+        ]
     };
     Some(message![
-        "if {site} lacks etcd-syncer's user, run ",
-        connect(add.names([user])),
-        "{password}, and then ",
+        creation,
+        ", and then ",
         connect(Command::etcdctl(Side::Standby, "user grant-role").names([user, "root"]))
     ])
 }

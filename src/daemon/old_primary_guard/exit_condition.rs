@@ -39,6 +39,8 @@ pub(super) struct GuardDuties {
     pub(super) has_leases: bool,
     /// `promote` or `switch` is running.
     pub(super) has_command: bool,
+    /// A client has deleted the promotion's records, so an operator must decide about the guard.
+    pub(super) are_records_lost: bool,
 }
 
 impl GuardDuties {
@@ -51,6 +53,7 @@ impl GuardDuties {
             has_endpoints,
             has_leases: true,
             has_command: true,
+            are_records_lost: false,
         }
     }
 
@@ -83,6 +86,7 @@ impl GuardDuties {
         match self.finding {
             OldPrimaryFinding::Pending | OldPrimaryFinding::Unverifiable => false,
             OldPrimaryFinding::Reused => true,
+            _ if self.are_records_lost => false,
             OldPrimaryFinding::Unreachable { since } if self.was_frozen => {
                 !self.has_leases && now.saturating_duration_since(since) >= STOPPED_AFTER
             }

@@ -16,6 +16,7 @@ mod examine;
 mod exit_condition;
 mod leases_while_unreachable;
 mod refreeze;
+mod rejected_writes;
 mod renew_leases;
 mod start_and_end;
 

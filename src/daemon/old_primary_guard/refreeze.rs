@@ -85,8 +85,9 @@ pub(super) async fn guard(context: &GuardContext<'_>, members: &OldPrimaryMember
 /// If the new primary cannot be read, a writable old primary counts as a split brain.
 async fn is_rejoining(context: &GuardContext<'_>, new: &mut EtcdStandby) -> bool {
     let name = context.last.primary.to_string();
+    let are_records_lost = context.duties.borrow().are_records_lost;
     LeaseSignal::Rejoining.is_raised(new, &name).await == Ok(true)
-        || read_guard_policy(new, context.stream).await == Ok(None)
+        || !are_records_lost && read_guard_policy(new, context.stream).await == Ok(None)
 }
 
 fn report(context: &GuardContext<'_>, examination: &Examination) {

@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use etcd_syncer_base::exit::{Cause, Exit, Fatal};
-use etcd_syncer_base::text::{ToMessage, message};
+use etcd_syncer_base::text::{Command, Message, ToMessage, message};
 use etcd_syncer_command::sites::Surveyor;
 use etcd_syncer_command::standby_login::{StandbyConnection, StandbyLogins};
 use etcd_syncer_config::{AfterPromotion, ClusterConfig};
@@ -21,7 +21,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use super::exit_condition::GuardDuties;
-use super::{GuardContext, check_login, examine, refreeze, renew_leases};
+use super::{GuardContext, check_login, examine, refreeze, rejected_writes, renew_leases};
 use crate::instance::Instance;
 use crate::known_members;
 
@@ -58,6 +58,8 @@ struct Records {
     has_command: bool,
     is_locked: bool,
     policy: Option<GuardPolicy>,
+    /// The records are gone, and `promote --forget` has just run.
+    is_forgotten: bool,
 }
 
 /// A version of the checkpoint, and when it was first read.
@@ -100,12 +102,15 @@ impl NewPrimary {
             policy = policy.map(|stored| stored.in_effect(is_named, self.default_policy));
         }
         let is_locked = etcd.is_granted(lock_lease_id(stream)).await?;
+        let is_forgotten =
+            stored.is_none() && LeaseSignal::Forgetting.is_raised(etcd, stream).await?;
         self.session = Some(session);
         Ok(Records {
             stored,
             has_command,
             is_locked,
             policy,
+            is_forgotten,
         })
     }
 }
@@ -312,6 +317,7 @@ impl Instance {
                 never = refreeze::guard(context, &members) => match never {},
                 never = renew_leases::guard(context, &members) => match never {},
                 never = check_login::run(context, &members, &primary) => match never {},
+                never = rejected_writes::publish(context, &primary) => match never {},
                 () = released => tracing::info!("the old primary is no longer guarded"),
             }
         }
@@ -329,14 +335,30 @@ impl Instance {
         loop {
             command_seen = records.has_command.then(Instant::now).or(command_seen);
             let has_command = command_seen.is_some_and(|at| at.elapsed() < COMMAND_ENDED_AFTER);
-            let policy = records.policy;
+            // Named sites get deleted records back.
+            let are_records_lost = context.duties.borrow().policy.is_some()
+                && records.stored.is_none()
+                && !records.is_forgotten
+                && !new.config.topology().records_choices;
+            // Only the records permit a freeze.
+            let policy = records
+                .policy
+                .or(are_records_lost.then_some(GuardPolicy::Alert));
             context.duties.send_modify(|duties| {
                 duties.policy = policy;
+                duties.are_records_lost = are_records_lost;
                 duties.has_command = has_command;
             });
             let freezes =
                 policy == Some(GuardPolicy::Freeze) && self.context.config.primary.is_some();
-            context.page.send_modify(|page| page.keeps_frozen = freezes);
+            context.page.send_modify(|page| {
+                page.keeps_frozen = freezes;
+                let error = are_records_lost.then(lost_records);
+                if let Some(error) = error.as_ref().filter(|_| page.records_error.is_none()) {
+                    tracing::error!("{error}");
+                }
+                page.records_error = error;
+            });
             let is_over = !has_command && context.duties.borrow().are_done(Instant::now());
             if is_over && self.context.config.after_promotion == AfterPromotion::Exit {
                 return if context.duties.borrow().is_released() {
@@ -373,6 +395,17 @@ impl Instance {
             }
         }
     }
+}
+
+fn lost_records() -> Message {
+    message![
+        "the promotion's records were deleted in the new primary, so the old primary is only \
+         monitored, and can no longer be frozen",
+        hint = "check the new primary's data, then restore the guard with ",
+        Command::syncer("promote --as-is"),
+        hint = "or end the guard with ",
+        Command::syncer("promote --forget")
+    ]
 }
 
 /// Returns `None` if the standby rejects the reads, or has rejected this instance and then does not

@@ -109,9 +109,9 @@ pub struct Switch {
     /// the old primary are listed and saved first. With --reverse, also runs `attach`.
     #[arg(long, conflicts_with_all = ["abort", "hold"])]
     back: bool,
-    /// With --back, continue although clients still renew leases on the old primary. They lose
-    /// their locks.
-    #[arg(long, requires = "back")]
+    /// Continue although etcd-syncer could not replicate from the standby's etcd version. With
+    /// --back: although clients still use the old primary. They lose their locks and writes.
+    #[arg(long)]
     force: bool,
     /// Directory for the snapshots of --back: a temporary one of the new primary, and one of the
     /// old primary if it has unreplicated writes.
@@ -245,10 +245,11 @@ pub fn switch(
     if args.back {
         return switch_back::main(&args, sources, connections);
     }
-    let options = Clusters {
+    let mut options = Clusters {
         force: true,
         ..options(&args.common)?
     };
+    options.handover.accepts_any_version = args.force;
     *connections = args
         .common
         .connections(&options, sources.config_file.clone());
@@ -268,6 +269,7 @@ fn options(args: &Common) -> Result<Clusters, Fatal> {
         handover: Handover {
             on_open: args.hook.hook(),
             fences_primary: false,
+            accepts_any_version: false,
         },
         ..Clusters::of_standby(standby, args.stream.name.clone())
     })

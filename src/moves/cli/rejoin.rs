@@ -23,7 +23,7 @@ pub struct Args {
     /// The site to overwrite. Writes that only this site has are listed and saved first.
     #[arg(value_name = "SITE")]
     pub site: String,
-    /// Continue although clients still renew leases on the site. They lose their locks.
+    /// Continue although clients still use the site. They lose their locks and writes.
     #[arg(long)]
     force: bool,
     /// Directory for a temporary snapshot of the primary, and for the site's unreplicated writes.

@@ -6,19 +6,18 @@ use etcd_syncer_base::command_hints::ConnectionFlags;
 use etcd_syncer_base::text::plural::pluralize;
 use etcd_syncer_base::text::{Command, Escape as _, Message, Side, ToMessage, message, printable};
 
-use crate::{ClientImpact, DataLoss, HookReport, PromotionReport, list_of_streams};
+use crate::{DataLoss, HookReport, PromotionReport, list_of_streams};
 
 const MOVE_CLIENTS: &str = "point clients at this cluster";
-const RESTART_CLIENTS: &str = "RESTART EVERY CLIENT, and only then point it at this cluster";
+const RESTART_CLIENTS: &str = "RESTART ALL CLIENTS, and only then point them at this cluster";
 const STOP_FROZEN: &str = "stop the old primary's members, which still serve stale reads; until \
                            then, keep etcd-syncer running, and let no job clear their alarms";
 const KEEP_FENCED: &str = "keep the old primary stopped: if it returns, only a running etcd-syncer \
                            whose status shows the promotion freezes it";
 const NO_STANDBY: &str = "this cluster now has no standby, nor an archive once etcd-syncer exits, \
                           unless it had its own: set one up";
-const CLIENTS_LEFT: &str = "check that all clients have moved: `etcd-syncer status` lists no \
-                            lease, and the metric etcd_debugging_mvcc_watch_stream_total is 0 on \
-                            each member of the old primary";
+const CLIENTS_LEFT: &str = "check with `etcd-syncer status` that no client renews a lease, writes \
+                            or watches on the old primary";
 const NOT_FENCED: &str = "keep the old primary stopped: it accepts writes whenever it runs (split \
                           brain), unless you run this command again with --fence-primary";
 const STILL_WRITABLE: &str = "keep clients from writing the moved keys in the old primary, which \
@@ -244,30 +243,30 @@ fn print_clients(
     out: &mut impl Write,
 ) -> io::Result<()> {
     writeln!(out, "Clients: {}.", report.clients.summary())?;
-    let advice = report.clients.advice(report.has_leases, report.has_auth);
+    for line in report.clients.exceptions() {
+        writeln!(out, "- {line}")?;
+    }
+    match report
+        .told_up_to
+        .filter(|_| !report.clients.needs_restart())
+    {
+        Some(revision) if !report.is_planned => writeln!(
+            out,
+            "- this assumes that the primary did not get beyond revision {revision}"
+        )?,
+        Some(revision)
+            if report.clients.lets_watches_resume() && !report.clients.keeps_watches() =>
+        {
+            writeln!(out, "- the history is compacted past revision {revision}")?;
+        }
+        Some(_) | None => {}
+    }
+    if let Some(puts) = report.repeated_puts.describe() {
+        writeln!(out, "- {puts}")?;
+    }
+    let advice = report.clients.advice(report.has_auth);
     for line in advice.into_iter().filter(|_| is_verbose) {
         writeln!(out, "- {line}")?;
     }
-    let is_merged = matches!(
-        report.clients,
-        ClientImpact::Merged | ClientImpact::MergedButLocks
-    );
-    match report.told_up_to {
-        Some(revision) if !report.is_planned => writeln!(
-            out,
-            "- watches are cancelled only up to revision {revision}: if the standby was not in \
-             sync when the primary was lost, restart every client, as it may have seen later \
-             revisions"
-        ),
-        Some(revision) if is_merged && revision >= report.revision => {
-            writeln!(out, "- every watch is cancelled")
-        }
-        Some(revision) if !report.clients.keeps_watches() && revision < report.revision => {
-            writeln!(
-                out,
-                "- watches that have seen a revision after {revision} resume"
-            )
-        }
-        Some(_) | None => Ok(()),
-    }
+    Ok(())
 }

@@ -14,7 +14,8 @@ use etcd_syncer_replica::unix_now;
 use etcd_syncer_status::{Doubt, Proof, Writability};
 
 use crate::{
-    Assessment, Forecast, Handover, RecoveryOptions, replay_unfinished, unguarded_warning,
+    Assessment, Forecast, Handover, RecoveryOptions, RepeatedPuts, replay_unfinished,
+    unguarded_warning,
 };
 
 pub(super) struct Summary<'a> {
@@ -178,6 +179,8 @@ impl Summary<'_> {
             };
         }
         let denies_access = |member: &MemberResponse| member.status.is_none();
+        let intact = primary.furthest_intact();
+        let recoverable = intact.and_then(|member| member.status.ahead_of(checkpoint));
         match self.assessment.missing() {
             Some(0) if primary.accepts_writes() => "every later write to the primary".to_owned(),
             Some(0) if !checkpoint.source.traits().has_raft_index => {
@@ -188,13 +191,15 @@ impl Summary<'_> {
                 "at least {} that a surviving member has WILL BE LOST",
                 pluralize(missing, "entry")
             ),
+            Some(missing) if recoverable < Some(missing) => format!(
+                "{} that only a corrupt member has WILL BE LOST",
+                pluralize(missing - recoverable.unwrap_or_default(), "entry")
+            ),
             Some(missing) => format!(
                 "none that a surviving member knows of: at least {} will be recovered first, from \
                  its database of {} bytes (to skip this, pass --accept-loss)",
                 pluralize(missing, "entry"),
-                primary
-                    .furthest()
-                    .map_or(0, |member| member.status.database_bytes)
+                intact.map_or(0, |member| member.status.database_bytes)
             ),
             None if primary.responses().any(denies_access) => {
                 "unknown: a member denies access to its status, and none accepts a password \
@@ -252,13 +257,21 @@ impl Summary<'_> {
         let Some(clients) = self.forecast.clients else {
             return Ok(());
         };
-        // The effect of a failover depends on entries that are yet to be recovered.
-        let bound = if self.is_switchover { "" } else { "at worst, " };
-        row(out, "Clients", format!("{bound}{}", clients.summary()))?;
+        row(out, "Clients", clients.summary())?;
+        let mut lines = Vec::from_iter(clients.exceptions().iter().map(ToString::to_string));
+        let lost = self.assessment.lost_contact;
+        if lost.seconds > 0 {
+            lines.push(format!(
+                "the primary may have accepted writes for {} since its last known contact",
+                lost.duration()
+            ));
+        }
+        lines.extend(self.forecast.repeated_puts.and_then(RepeatedPuts::describe));
         if self.is_detailed {
-            for line in clients.advice(true, true) {
-                row(out, "", format!("- {line}"))?;
-            }
+            lines.extend(clients.advice(true).into_iter().map(str::to_owned));
+        }
+        for line in lines {
+            row(out, "", format!("- {line}"))?;
         }
         Ok(())
     }

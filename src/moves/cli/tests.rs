@@ -22,7 +22,7 @@ use super::progress::Progress;
 use super::several;
 use super::summary::Summary;
 use crate::step_timings::{FinishedStep, StepKind};
-use crate::{Assessment, Caveat, ClientImpact, Forecast, Handover, RecoveryOptions};
+use crate::{Assessment, Caveat, ClientImpact, Forecast, Handover, LostContact, RecoveryOptions};
 
 const PRIMARY: ClusterId = ClusterId(0xa);
 const FREEZE: MemberId = MemberId(0xf);
@@ -84,6 +84,7 @@ fn failover(members: &[Response]) -> Input {
         });
     let assessment = Assessment {
         chosen_at: 0,
+        lost_contact: LostContact::default(),
         repeats_blindly: false,
         has_leftover_freeze: false,
         is_unguarded: false,
@@ -158,6 +159,7 @@ impl Input {
         let summary = Summary {
             assessment: &self.assessment,
             forecast: &Forecast {
+                repeated_puts: None,
                 clients: self.clients,
                 missing_at_least: self.assessment.missing(),
                 missing_about: self.assessment.backlog(),

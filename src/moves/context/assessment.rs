@@ -11,6 +11,7 @@ use etcd_syncer_replica::StoredRecord;
 use etcd_syncer_replica::standby::Leases;
 
 use super::clusters::{Clusters, replay_unfinished};
+use super::lost_contact::LostContact;
 use crate::step_order_and_deadlines::Start;
 
 /// The facts gathered before anything is changed.
@@ -34,6 +35,8 @@ pub struct Assessment {
     pub repeats_blindly: bool,
     /// See [`etcd_syncer_roles::Survey::has_leftover_freeze`].
     pub has_leftover_freeze: bool,
+    /// Zero unless this is a failover, and no member vouches for the primary's last revision.
+    pub lost_contact: LostContact,
 }
 
 impl Assessment {
@@ -54,6 +57,14 @@ impl Assessment {
     pub(crate) fn has_other_history(&self) -> bool {
         let mut statuses = self.primary.statuses();
         statuses.any(|status| status.is_of_other_history(&self.checkpoint))
+    }
+
+    /// True if the members that respond rule out that others have accepted many more writes.
+    pub(crate) fn knows_last_revision(&self) -> bool {
+        let is_representative = self.primary.has_quorum() || self.primary.writability().is_known();
+        let is_same_history = !self.has_other_history()
+            && self.primary.revision() >= Some(self.checkpoint.revision.0);
+        self.checkpoint.frozen.is_some() || is_representative && is_same_history
     }
 
     /// The number of entries that a surviving member has and the standby is missing.

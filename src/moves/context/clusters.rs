@@ -18,7 +18,7 @@ use etcd_syncer_command::wait_for_stream;
 use etcd_syncer_config::ClusterConfig;
 use etcd_syncer_model::ledger::checkpoint::{Checkpoint, Promotion, StreamRecord};
 use etcd_syncer_model::pipeline::resolve::Rules;
-use etcd_syncer_net::client::{Cluster, Role};
+use etcd_syncer_net::client::{Cluster, MemberClients, Role};
 use etcd_syncer_replica::standby::{EtcdStandby, Failure};
 use etcd_syncer_replica::{
     Claimable, ClaimedPrimary, LedgerCache, ReplicaStatus, RevisionScan, StoredRecord,
@@ -90,6 +90,13 @@ impl Clusters {
             Some(primary) => future::join(standby, sort_endpoints(primary)).await.0,
             None => standby.await,
         };
+    }
+
+    /// One client for each endpoint of the standby that served a read when the command began.
+    pub(crate) fn serving_standby_members(&self) -> MemberClients {
+        let mut serving = self.standby.endpoints.clone();
+        serving.retain(|endpoint| !self.failing_standby_endpoints.contains(endpoint));
+        MemberClients::new(serving, &self.standby.session)
     }
 
     /// Like `connect_standby`, for a caller that needs only the client.

@@ -5,6 +5,7 @@ pub(super) mod assessment;
 pub(super) mod clusters;
 pub(super) mod freezes;
 pub(super) mod group;
+pub(super) mod lost_contact;
 pub(super) mod options;
 pub(super) mod promotion_signal;
 pub(super) mod revision_margins;

@@ -20,6 +20,8 @@ pub struct Handover {
     pub on_open: Option<Hook>,
     /// Freeze the primary if it accepts writes, now or later.
     pub fences_primary: bool,
+    /// Switch over even if the standby's etcd version rules out a rejoin.
+    pub accepts_any_version: bool,
 }
 
 impl Handover {

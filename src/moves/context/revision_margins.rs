@@ -1,23 +1,27 @@
 //! The margins by which a promotion raises the standby's revision and raft index.
 
+/// A smaller margin for tests. A release build ignores the variable.
+pub(crate) fn test_margin() -> Option<u32> {
+    let variable = std::env::var("ETCD_SYNCER_TEST_MARGIN").ok();
+    variable.filter(|_| cfg!(debug_assertions))?.parse().ok()
+}
+
 /// How far a promotion raises the standby beyond the primary's last known position. Each unit costs
 /// one transaction, so tests use smaller margins.
 #[derive(Clone, Copy, Debug)]
 pub struct Margins {
     /// Entries that the primary may have beyond the last known index, or may add before the freeze.
     pub entries: u32,
-    /// Revisions that clients of a lost primary may have seen beyond the last known revision.
+    /// Revisions that clients of a lost primary may have seen beyond the last known revision. More
+    /// are added for the time without contact.
     pub unseen_revisions: u32,
     /// Revisions that clients may write between the preparation of a switchover and its freeze.
     pub later_revisions: u32,
 }
 
 impl Default for Margins {
-    /// A release build ignores the variable.
     fn default() -> Self {
-        let variable = std::env::var("ETCD_SYNCER_TEST_MARGIN").ok();
-        let replacement = variable.filter(|_| cfg!(debug_assertions));
-        let margin = replacement.and_then(|text| text.parse().ok());
+        let margin = test_margin();
         Self {
             entries: margin.unwrap_or(5_000),
             unseen_revisions: margin.unwrap_or(5_000),

@@ -17,8 +17,10 @@ use etcd_syncer_roles::Survey;
 use futures_util::future::{FutureExt as _, try_join};
 
 use super::direction::check_direction;
+use super::last_contact::find_lost_contact;
 use crate::context::assessment::{Assessment, not_promotable, require_free_space};
 use crate::context::clusters::Clusters;
+use crate::context::lost_contact::LostContact;
 use crate::step_order_and_deadlines::MoveKind;
 use crate::steps::open_archive::{ArchiveFindings, archive_can_complete, check_archive};
 use crate::steps::recover_entries::{can_complete, check_data_dirs_are_usable, check_survivor};
@@ -70,7 +72,8 @@ pub(crate) async fn assess(clusters: &Clusters, kind: MoveKind) -> Result<Promot
         // Until a rejoin has ended, the instances wait without the lock.
         && !checkpoint.is_rejoining()
         && standby.is_granted(lock_lease_id(&clusters.stream)).await == Ok(false);
-    let assessment = Assessment {
+    let mut assessment = Assessment {
+        lost_contact: LostContact::default(),
         chosen_at: survey.next_choice(clusters.clock.unix_seconds()),
         repeats_blindly: survey.repeats_blindly(),
         has_leftover_freeze: kind == MoveKind::Failover && survey.has_leftover_freeze(),
@@ -87,6 +90,11 @@ pub(crate) async fn assess(clusters: &Clusters, kind: MoveKind) -> Result<Promot
         preview_archive(clusters, &assessment, kind).map(Ok),
     )
     .await?;
+    // An instance signals its last contact only once that contact has ended.
+    if kind == MoveKind::Failover {
+        assessment.lost_contact =
+            find_lost_contact(standby.cluster(), &clusters.stream, &assessment).await?;
+    }
     if needs_password(clusters, &assessment, kind) {
         standby.cluster().check_password().await?;
     }

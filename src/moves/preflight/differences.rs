@@ -5,7 +5,7 @@ use etcd_syncer_base::exit::{Cause, Fatal};
 use etcd_syncer_base::text::{Escape as _, Message, message};
 use etcd_syncer_command::standby_members::find_divergence;
 use etcd_syncer_model::pipeline::scope::Scope;
-use etcd_syncer_net::client::{Failure, MemberClients};
+use etcd_syncer_net::client::Failure;
 use etcd_syncer_replica::promoted_user;
 use etcd_syncer_replica::standby::shared::{Copies, KeySample};
 use etcd_syncer_replica::standby::{Auth as _, EtcdStandby};
@@ -36,10 +36,7 @@ pub(crate) async fn caveats(
     if assessment.promotion.is_some() {
         return Ok(caveats);
     }
-    let mut serving = clusters.standby.endpoints.clone();
-    serving.retain(|endpoint| !clusters.failing_standby_endpoints.contains(endpoint));
-    let members = MemberClients::new(serving, &clusters.standby.session);
-    if let Some(found) = find_divergence(&members).await {
+    if let Some(found) = find_divergence(&clusters.serving_standby_members()).await {
         if is_planned && assessment.primary.accepts_writes() {
             return Err(Fatal::new(Cause::Failed, found));
         }
@@ -48,6 +45,11 @@ pub(crate) async fn caveats(
     let is_restored = assessment.has_other_history();
     if is_restored {
         caveats.push(Caveat::new("primary", RESTORED));
+    }
+    for member in assessment.primary.corrupt_members() {
+        let endpoint = member.endpoint;
+        let text = message!["a CORRUPT alarm names {endpoint}: nothing is recovered from it"];
+        caveats.push(Caveat::new("primary", text));
     }
     // A switchover has already waited for the repair of stray writes, unless the primary was
     // frozen.

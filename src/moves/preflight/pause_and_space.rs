@@ -1,19 +1,20 @@
-//! Estimates what attaching the leased keys costs. etcd stores a key's value again when the key
-//! gets a lease, which takes space in the standby, and time while clients wait.
+//! Estimates what a promotion's puts of leased and merged keys cost. etcd stores each value again,
+//! which takes space in the standby, time while clients wait, and room in a watch's response.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use etcd_client::KeyValue;
 use etcd_syncer_base::exit::{Cause, Fatal};
-use etcd_syncer_base::text::message;
 use etcd_syncer_base::text::plural::pluralize;
+use etcd_syncer_base::text::{Message, message};
 use etcd_syncer_model::pipeline::resolve::PrimaryState;
 use etcd_syncer_model::pipeline::scope::Scope;
 use etcd_syncer_replica::standby::Space;
 use indicatif::HumanBytes;
 
 use crate::context::clusters::Clusters;
+use crate::report::client_impact::RepeatedPuts;
 
 /// The ledger has no sizes, so values are read. This many are enough for a rough estimate.
 pub(crate) const SAMPLE_KEYS: usize = 256;
@@ -26,37 +27,74 @@ const PAUSE_MIN: Duration = Duration::from_millis(100);
 const MICROS_PER_KEY: u64 = 45;
 const MICROS_PER_KIB: u64 = 12;
 
-/// The leased keys of one or more streams.
+/// The largest message that a gRPC client accepts by default.
+const MESSAGE_BYTES_MAX: u64 = 4 << 20;
+
+/// The keys of one or more streams that get another put.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct LeasedSize {
+pub(crate) struct RewrittenSize {
     keys: u64,
     /// The estimated size of the keys and their values.
     bytes: u64,
 }
 
-impl LeasedSize {
-    /// Adds the leased keys of a stream that still replicates, and reads `reads_max` at most.
-    pub(crate) async fn add(&mut self, clusters: &Clusters, reads_max: usize) -> Result<(), Fatal> {
+impl RewrittenSize {
+    /// Adds the leased and the `merged` keys of a stream that still replicates, and reads
+    /// `reads_max` of each kind at most.
+    pub(crate) async fn add(
+        &mut self,
+        clusters: &Clusters,
+        merged: &[Bytes],
+        reads_max: usize,
+    ) -> Result<RepeatedPuts, Fatal> {
         let mut standby = clusters.standby().await?;
-        let LeasedKeys { count, sample } = {
+        let leased = {
             let ledger = clusters.ledger();
             let recorded = ledger.read(&mut standby, &clusters.stream).await?;
             let scope = recorded.checkpoint.checked_scope()?;
-            sample(&recorded.state, &scope, reads_max)
+            sample_leased(&recorded.state, &scope, reads_max)
         };
-        let mut bytes = 0;
-        let sampled = sample.len().max(1) as u64;
-        let add = |kv: KeyValue| bytes += (kv.key().len() + kv.value().len()) as u64 + RECORD_BYTES;
-        standby.cluster().read_each(sample, add).await?;
-        self.keys += count;
-        self.bytes += bytes.saturating_mul(count) / sampled;
-        Ok(())
+        let merged = SampledKeys {
+            count: merged.len() as u64,
+            sample: evenly(merged, reads_max).cloned().collect(),
+        };
+        let puts = RepeatedPuts {
+            leased_keys: leased.count,
+            merged_keys: merged.count,
+        };
+        for SampledKeys { count, sample } in [leased, merged] {
+            let mut bytes = 0;
+            let sampled = sample.len().max(1) as u64;
+            let add =
+                |kv: KeyValue| bytes += (kv.key().len() + kv.value().len()) as u64 + RECORD_BYTES;
+            standby.cluster().read_each(sample, add).await?;
+            self.keys += count;
+            self.bytes += bytes.saturating_mul(count) / sampled;
+        }
+        Ok(puts)
     }
 
-    /// For how long a switchover will probably pause writes, if it also rewrites `more_keys`.
-    pub(crate) fn pause(self, more_keys: u64) -> Duration {
-        let micros = (self.keys + more_keys) * MICROS_PER_KEY + (self.bytes >> 10) * MICROS_PER_KIB;
+    /// For how long a switchover will probably pause writes.
+    pub(crate) fn pause(self) -> Duration {
+        let micros = self.keys * MICROS_PER_KEY + (self.bytes >> 10) * MICROS_PER_KIB;
         PAUSE_MIN + Duration::from_micros(micros)
+    }
+
+    /// etcd limits the response to a resumed watch in revisions, but not in bytes.
+    pub(crate) fn warning_for_watches(self) -> Option<Message> {
+        (self.bytes > MESSAGE_BYTES_MAX).then(|| {
+            message![
+                format!(
+                    "a resumed watch receives the repeated puts of its keys in one message of up \
+                     to {}, which a client with gRPC's default limit of 4 MiB rejects at every \
+                     retry",
+                    HumanBytes(self.bytes)
+                ),
+                hint = "restart such clients after the move, or first raise their limit. etcd's Go \
+                        client and Kubernetes have no such limit"
+            ]
+            .with_id("watch-message-too-large")
+        })
     }
 
     /// Fails if attaching may exceed the standby's quota.
@@ -71,7 +109,7 @@ impl LeasedSize {
         let advised = (space.used + 2 * needed).next_multiple_of(1 << 20);
         let message = message![
             format!(
-                "the standby may exceed its quota: attaching {} to leases may take {}, but only {} \
+                "the standby may exceed its quota: one more put for {} may take {}, but only {} \
                  of {} is free",
                 pluralize(self.keys, "key"),
                 HumanBytes(needed),
@@ -84,22 +122,25 @@ impl LeasedSize {
     }
 }
 
-/// The leased keys in a stream's scope.
-struct LeasedKeys {
+struct SampledKeys {
     count: u64,
     /// An even sample of the keys, under their names in the standby.
     sample: Vec<Bytes>,
 }
 
-fn sample(state: &PrimaryState, scope: &Scope, size: usize) -> LeasedKeys {
+fn evenly<T>(items: &[T], size: usize) -> impl Iterator<Item = &T> {
+    items.iter().step_by(items.len().div_ceil(size).max(1))
+}
+
+fn sample_leased(state: &PrimaryState, scope: &Scope, size: usize) -> SampledKeys {
     let keys: Vec<_> = state
         .leases()
         .flat_map(|(_, lease)| lease.keys())
         .filter(|key| scope.contains(key))
         .collect();
-    let chosen = keys.iter().step_by(keys.len().div_ceil(size).max(1));
+    let chosen = evenly(&keys, size);
     let names = chosen.filter_map(|key| scope.to_standby(&Bytes::copy_from_slice(key)));
-    LeasedKeys {
+    SampledKeys {
         count: keys.len() as u64,
         sample: names.collect(),
     }
@@ -120,7 +161,7 @@ mod tests {
         ];
         for (keys, bytes_per_key, measured) in pauses {
             let bytes = keys * bytes_per_key;
-            let ratio = LeasedSize { keys, bytes }.pause(0).as_secs_f64() / measured;
+            let ratio = RewrittenSize { keys, bytes }.pause().as_secs_f64() / measured;
             assert!((0.66..1.5).contains(&ratio), "{keys} keys: {ratio}");
         }
     }
@@ -130,12 +171,12 @@ mod tests {
         let keys = 20_000;
         let bytes = 31_000_000;
         let used = 42_000_000;
-        let size = LeasedSize { keys, bytes };
+        let size = RewrittenSize { keys, bytes };
         let quota = |quota| Space { used, quota };
         let error = size.require_fit(quota(66_000_000)).unwrap_err().to_string();
         let advised = error.rsplit('=').next().unwrap().parse().unwrap();
         assert!(size.require_fit(quota(advised)).is_ok());
         assert!(size.require_fit(quota(used + 2 * bytes - 1)).is_err());
-        assert!(LeasedSize::default().require_fit(quota(1)).is_ok());
+        assert!(RewrittenSize::default().require_fit(quota(1)).is_ok());
     }
 }

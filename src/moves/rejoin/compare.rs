@@ -96,7 +96,13 @@ impl RejoinOptions {
     ) -> Result<LostWrites, Fatal> {
         let own_users = [self.standby.user.clone(), promoted_user(&self.standby.user)];
         if records.promoted_at.index > RaftIndex(0) {
-            return Ok(LostWrites::of(old, recorded, &records.scope, &own_users));
+            let mut lost = LostWrites::of(old, recorded, &records.scope, &own_users);
+            // A site that was rebuilt or restored lacks keys that it has never deleted.
+            if old.position().revision < records.promoted_at.revision {
+                lost.deleted.clear();
+                lost.expired = 0;
+            }
+            return Ok(lost);
         }
         // Without a common state, only the current keys show what the new primary lacks.
         let file = database::download(&both.new, &self.dir).await?;

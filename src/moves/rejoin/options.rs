@@ -26,7 +26,7 @@ pub struct RejoinOptions {
     pub stream: String,
     /// The directory for the database snapshots of both clusters.
     pub dir: PathBuf,
-    /// Continue although clients renew leases on the old primary.
+    /// Continue although clients still use the old primary.
     pub force: bool,
     /// The keys to replicate, if the new primary has no record of them.
     pub scope: Prefixes,

@@ -12,7 +12,7 @@ use etcd_syncer_command::primary_status::sort_endpoints;
 use etcd_syncer_command::temporary_database::TemporaryDatabase;
 use etcd_syncer_net::client::log_if_slow;
 use etcd_syncer_replica::standby::Space;
-use futures_util::future;
+use futures_util::future::{self, OptionFuture};
 
 use super::compare::{Comparison, OldCluster};
 use super::database;
@@ -22,6 +22,7 @@ use super::options::RejoinOptions;
 use super::records::{ClusterPair, Records, Stage};
 use super::space::{Copying, Growth, require_quota};
 use crate::preflight::remaining_clients::find_renewals;
+use crate::preflight::remaining_writers::RemainingWriters;
 use crate::steps::borrowed_login::BorrowedLogin;
 
 pub(super) const NO_HISTORY: &str = "the new primary's history does not fit into the old primary's \
@@ -39,6 +40,8 @@ pub struct Rejoin {
     pub(super) new_revision: i64,
     pub(super) streams: Vec<StreamPlan>,
     pub(super) copying: Copying,
+    /// `None` while the old primary is not frozen.
+    pub(super) writers: Option<RemainingWriters>,
     pub warnings: Vec<String>,
 }
 
@@ -93,7 +96,7 @@ impl Rejoin {
         log_if_slow("checking the old primary's request limit", checking).await?;
         plan.warn_of_own_revisions();
         log_if_slow(
-            "watching for lease renewals on the old primary",
+            "looking for clients of the old primary",
             plan.check_clients(),
         )
         .await?;
@@ -158,6 +161,7 @@ impl Rejoin {
             both,
             streams,
             copying: Copying::History,
+            writers: None,
             warnings: Vec::new(),
         })
     }
@@ -279,23 +283,48 @@ impl Rejoin {
     }
 
     async fn check_clients(&mut self) -> Result<(), Fatal> {
+        let warnings = self.observe_writers(self.old.is_frozen()).await;
+        self.warnings.extend(warnings);
         let comparisons = self.streams.iter().flat_map(|stream| &stream.comparison);
         let leases: BTreeMap<_, _> = comparisons
             .flat_map(|comparison| comparison.leases.clone())
             .collect();
-        let Some(renewals) = find_renewals(&self.both.old, &leases).await? else {
-            return Ok(());
-        };
-        if self.options.force {
-            self.warnings
-                .push(format!("{renewals}. THOSE CLIENTS LOSE THEIR LOCKS"));
+        let (renewals, writes) = future::join(
+            find_renewals(&self.both.old, &leases),
+            OptionFuture::from(self.writers.as_ref().map(RemainingWriters::find)),
+        )
+        .await;
+        let found = Vec::from_iter(renewals?.into_iter().chain(writes.flatten()));
+        if found.is_empty() {
             return Ok(());
         }
-        let message = message![
-            "{renewals}",
-            hint = "move those clients to the new primary or stop them, and run this command again",
-            hint = "or pass --force, and they lose their locks"
-        ];
-        Err(Fatal::new(Cause::Failed, message).with_id("clients-left-behind"))
+        let found = found.join("; ");
+        if !self.options.force {
+            return Err(clients_left_behind(&found));
+        }
+        self.warnings.push(format!(
+            "{found}. THOSE CLIENTS LOSE THEIR LOCKS AND WRITES"
+        ));
+        Ok(())
     }
+
+    /// Begins to count the writes that the old primary rejects, and returns the warnings. In a
+    /// cluster with a checkpoint, the writers would be etcd-syncer's instances.
+    pub(super) async fn observe_writers(&mut self, is_frozen: bool) -> Vec<String> {
+        let is_replaced = |stream: &StreamPlan| stream.records.stage() == Stage::Replaced;
+        if !is_frozen || self.writers.is_some() || !self.streams.iter().all(is_replaced) {
+            return Vec::new();
+        }
+        let writers = RemainingWriters::begin(&self.options.standby).await;
+        self.writers.insert(writers).warnings()
+    }
+}
+
+pub(super) fn clients_left_behind(found: &str) -> Fatal {
+    let message = message![
+        "{found}",
+        hint = "move those clients to the new primary or stop them, and run this command again",
+        hint = "or pass --force, and they lose their locks and writes"
+    ];
+    Fatal::new(Cause::Failed, message).with_id("clients-left-behind")
 }

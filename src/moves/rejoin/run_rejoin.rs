@@ -22,7 +22,7 @@ use futures_util::future::{FutureExt as _, LocalBoxFuture};
 
 use super::compare::OldCluster;
 use super::overwrite::first_checkpoint;
-use super::preflight::{NO_HISTORY, Rejoin, StreamPlan};
+use super::preflight::{NO_HISTORY, Rejoin, StreamPlan, clients_left_behind};
 use super::records::Stage;
 use super::report::RejoinReport;
 use super::{database, guard};
@@ -88,8 +88,8 @@ impl Rejoin {
         }
         // Only a command for one stream has a learner, or starts the replication.
         run.report = from_earlier_step(reports.pop())?;
-        for step in RejoinStep::AFTER_THE_DATA {
-            run.run_step(step).await?;
+        for step in RejoinStep::after_the_data(run.plan.options.starts_replication) {
+            run.run_step(*step).await?;
         }
         reports.push(run.report);
         Ok(reports)
@@ -114,6 +114,7 @@ impl Run<'_> {
             RejoinStep::Fetch => self.fetch().boxed_local(),
             RejoinStep::Freeze => self.freeze().boxed_local(),
             RejoinStep::SaveLostWrites => self.save_lost_writes().boxed_local(),
+            RejoinStep::CheckWriters => self.check_writers().boxed_local(),
             RejoinStep::CreateLogin => self.create_login().boxed_local(),
             RejoinStep::SuspendGuard => self.suspend_guard().boxed_local(),
             RejoinStep::Unfreeze => self.unfreeze().boxed_local(),
@@ -121,6 +122,7 @@ impl Run<'_> {
             RejoinStep::Install => self.install().boxed_local(),
             RejoinStep::Inspect => self.inspect().boxed_local(),
             RejoinStep::AddLearner => self.add_learner().boxed_local(),
+            RejoinStep::MoveLearner => self.move_learner().boxed_local(),
             RejoinStep::ReleaseInstances => self.release_instances().boxed_local(),
             RejoinStep::WaitForInstance => self.wait_for_instance().boxed_local(),
         }
@@ -267,6 +269,21 @@ impl Run<'_> {
         Ok(())
     }
 
+    /// Covers the time at the prompt, and an old primary that only this command has frozen.
+    async fn check_writers(&mut self) -> Result<(), Fatal> {
+        if self.plan.options.force {
+            return Ok(());
+        }
+        for warning in self.plan.observe_writers(self.plan.old.is_frozen()).await {
+            self.steps.warning("clients-may-remain", warning);
+        }
+        let Some(writers) = &self.plan.writers else {
+            return Ok(());
+        };
+        let found = writers.find().await;
+        found.map_or(Ok(()), |found| Err(clients_left_behind(&found)))
+    }
+
     async fn create_login(&mut self) -> Result<(), Fatal> {
         if let Some(login) = &self.plan.options.borrowed_login {
             login.create_user(&mut self.steps).await?;
@@ -391,31 +408,27 @@ impl Run<'_> {
         Ok(())
     }
 
-    async fn add_learner(&mut self) -> Result<(), Fatal> {
-        let options = &self.plan.options;
-        match &options.learner {
-            Some(learner) if options.starts_replication => {
-                self.report.may_lack_instances = !options.move_learner(&**learner).await?;
-                Ok(())
-            }
+    async fn add_learner(&self) -> Result<(), Fatal> {
+        match &self.plan.options.learner {
             Some(learner) => learner.attach(&[]).await,
             None => Ok(()),
         }
     }
 
-    async fn release_instances(&self) -> Result<(), Fatal> {
+    async fn move_learner(&mut self) -> Result<(), Fatal> {
         let options = &self.plan.options;
-        if options.starts_replication {
-            options.release_instances(self.claimed_at).await?;
+        if let Some(learner) = &options.learner {
+            self.report.may_lack_instances = !options.move_learner(&**learner).await?;
         }
         Ok(())
     }
 
+    async fn release_instances(&self) -> Result<(), Fatal> {
+        self.plan.options.release_instances(self.claimed_at).await
+    }
+
     async fn wait_for_instance(&mut self) -> Result<(), Fatal> {
-        let options = &self.plan.options;
-        if options.starts_replication {
-            self.report.is_replicating = Some(options.wait_for_instance().await?);
-        }
+        self.report.is_replicating = Some(self.plan.options.wait_for_instance().await?);
         Ok(())
     }
 
@@ -439,8 +452,9 @@ impl Run<'_> {
         self.unlock().await;
         let error = Fatal::new(error.cause, message![state, error]);
         let survey = &self.stream().records.survey;
-        // The site to overwrite has become the primary.
-        if survey.topology.follows_roles && survey.roles().primary() == Some(End::Target) {
+        let has_become_primary =
+            survey.topology.follows_roles && survey.roles().primary() == Some(End::Target);
+        if has_become_primary || step == RejoinStep::CheckWriters {
             return error;
         }
         error.with_hint("to continue, run this command again")
@@ -511,7 +525,10 @@ fn saved_message(file: &Path, cluster: ClusterId) -> Message {
     let restore = Command::syncer("replay --snapshot")
         .arg(&file)
         .option("primary-cluster-id", cluster)
-        .option("standby-endpoints", "URL");
+        .option("standby-endpoints", "URL")
+        // The selected file describes the two sites, and neither may be overwritten.
+        .option("config", "/dev/null")
+        .connected(Vec::new());
     message![
         "saved the old primary's database, which has unreplicated writes, in {file}",
         hint = "inspect it with ",

@@ -1,7 +1,8 @@
-//! Describes how a promotion affects each kind of client, for the forecast and the final report of
-//! `promote` and `switch`. Pure.
+//! Describes how a promotion affects clients, for the forecast and the final report of `promote`
+//! and `switch`: one of three outcomes, and its exceptions. Pure.
 
 use bytes::Bytes;
+use etcd_syncer_base::text::plural::pluralize;
 use etcd_syncer_base::text::{Message, message};
 use etcd_syncer_replica::standby::shared::KeySample;
 
@@ -33,30 +34,39 @@ pub enum ClientImpact {
     Uncompacted,
 }
 
+/// What the operator must expect of the clients.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ClientOutcome {
+    Continue,
+    /// A watch that cannot resume gets an error.
+    CancelWatches,
+    /// A watch that cannot resume gets no error.
+    Restart,
+}
+
+/// The keys that a promotion writes once more, with the same value.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize)]
+pub struct RepeatedPuts {
+    /// Only a put attaches a key to its lease.
+    pub leased_keys: u64,
+    /// An upper bound for the keys whose last write was in a merged revision.
+    pub merged_keys: u64,
+}
+
 const KUBERNETES: &str = "Kubernetes controllers and kubelets recover by themselves once the API \
                           servers use the new cluster";
-const WATCHES: &str = "watches are cancelled with \"required revision has been compacted\": \
-                       applications must re-list and restart them";
-const MERGED: &str = "some revisions were merged and are compacted: a watch or read from an older \
-                      revision, possibly every watch, fails with \"required revision has been \
-                      compacted\", and the application must re-list";
-const REWRITTEN: &str = "keys that were written in a merged revision can have another mod \
-                         revision, create revision or version: a comparison with the old values \
-                         fails once";
-const SOME_LOCKS: &str = "some locks and elections of etcd's concurrency package may be lost: \
-                          restart the clients that hold them";
-const TWO_OWNERS: &str = "leases, locks and elections are kept, but a lock that changed owner \
-                          during the lost writes may have two owners: make both acquire it again";
-const ALL_LOCKS: &str = "leases are kept, but locks and elections of etcd's concurrency package \
-                         are lost: clients must acquire them again";
-const RESTART: &str = "RESTART EVERY CLIENT before moving it: the new cluster's revision is below \
-                       what clients have seen, so watches and informers would hang without an \
-                       error";
-const NOT_CANCELLED: &str = "RESTART EVERY CLIENT before moving it: --compaction=none keeps the \
-                             standby's history, so watches and informers would miss changes \
-                             without an error";
-const LEASED: &str = "keys with a lease get a new mod revision and version: a comparison with the \
-                      old values fails once";
+const COMPACTED: &str = "the error is \"required revision has been compacted\"";
+const RECONNECTION: &str = "as after any reconnection, a watch or a waiter gets an error if the \
+                            primary has compacted the last revision that it saw";
+const ONLY_COMPACTED: &str = "revisions were merged and compacted: only a watch that has seen a \
+                              later revision continues";
+const SOME_LOCKS: &str = "some locks and elections are lost: restart the clients that hold them";
+const TWO_OWNERS: &str = "a lock that changed owner during the lost writes may have two owners: \
+                          make both acquire it again";
+const ALL_LOCKS: &str = "locks and elections may be lost: their holders must acquire them again";
+const TOO_LOW: &str = "the new cluster's revision cannot be raised above those that clients may \
+                       have seen";
+const NOT_CANCELLED: &str = "--compaction=none keeps the history, so no watch is cancelled";
 const WITH_PASSWORD: &str = "write-only clients that log in with a password may hang: restart \
                              them if they do";
 
@@ -77,7 +87,7 @@ pub(crate) fn lost_locks(keys: &[Bytes]) -> Option<Message> {
 impl ClientImpact {
     #[must_use]
     pub fn needs_restart(self) -> bool {
-        matches!(self, Self::Below | Self::Uncompacted)
+        self.outcome() == ClientOutcome::Restart
     }
 
     /// The impact for an aligned standby that has every write that clients have seen. `strayed`
@@ -102,50 +112,80 @@ impl ClientImpact {
 
     #[must_use]
     pub fn keeps_watches(self) -> bool {
-        matches!(self, Self::Same | Self::SameButLocks)
+        self.outcome() == ClientOutcome::Continue
     }
 
-    /// The effect in one line, for the summary before the confirmation.
     #[must_use]
-    pub fn summary(self) -> &'static str {
+    pub fn outcome(self) -> ClientOutcome {
         match self {
-            Self::Same => "watches, leases, locks and elections are kept",
-            Self::SameButLocks => {
-                "watches and leases are kept; some locks and elections may be lost"
+            Self::Same | Self::SameButLocks => ClientOutcome::Continue,
+            Self::Merged | Self::MergedButLocks | Self::Beyond | Self::Ahead => {
+                ClientOutcome::CancelWatches
             }
-            Self::Merged => "watches may be cancelled; leases, locks and elections are kept",
-            Self::MergedButLocks => {
-                "watches may be cancelled, and some locks and elections lost; leases are kept"
-            }
-            Self::Beyond => {
-                "watches are cancelled; leases and locks are kept, but a lock may have two owners"
-            }
-            Self::Ahead => {
-                "watches are cancelled, and locks and elections are lost; leases are kept"
-            }
-            Self::Below => "EVERY CLIENT MUST BE RESTARTED, or its watches hang",
-            Self::Uncompacted => "EVERY CLIENT MUST BE RESTARTED, or its watches miss changes",
+            Self::Below | Self::Uncompacted => ClientOutcome::Restart,
         }
     }
 
-    /// The effects that clients have to handle, each with its remedy. Effects on leased keys and on
-    /// logins are included only if the cluster has leases or auth.
+    /// False if no watch survives the move.
+    pub(crate) fn lets_watches_resume(self) -> bool {
+        self.keeps_watches() || matches!(self, Self::Merged | Self::MergedButLocks)
+    }
+
+    /// The outcome in one line.
     #[must_use]
-    pub fn advice(self, has_leases: bool, has_auth: bool) -> Vec<&'static str> {
-        let lines: &[&str] = match self {
-            Self::Same => &[LEASED],
-            Self::SameButLocks => &[SOME_LOCKS, LEASED],
-            Self::Merged => &[MERGED, REWRITTEN, LEASED],
-            Self::MergedButLocks => &[SOME_LOCKS, MERGED, REWRITTEN, LEASED],
-            Self::Beyond => &[WATCHES, TWO_OWNERS, KUBERNETES],
-            Self::Ahead => &[WATCHES, ALL_LOCKS, KUBERNETES],
-            Self::Below => return vec![RESTART],
-            Self::Uncompacted => return vec![NOT_CANCELLED],
+    pub fn summary(self) -> &'static str {
+        match self.outcome() {
+            ClientOutcome::Continue => "everything continues",
+            ClientOutcome::CancelWatches => {
+                "watches are cancelled, so clients list again and waiters retry"
+            }
+            ClientOutcome::Restart => "RESTART ALL CLIENTS, or their watches miss changes",
+        }
+    }
+
+    /// What must be said with the summary for it to be true.
+    #[must_use]
+    pub fn exceptions(self) -> &'static [&'static str] {
+        match self {
+            Self::Same => &[],
+            Self::SameButLocks => &[SOME_LOCKS],
+            Self::Merged => &[ONLY_COMPACTED],
+            Self::MergedButLocks => &[ONLY_COMPACTED, SOME_LOCKS],
+            Self::Beyond => &[TWO_OWNERS],
+            Self::Ahead => &[ALL_LOCKS],
+            Self::Below => &[TOO_LOW],
+            Self::Uncompacted => &[NOT_CANCELLED],
+        }
+    }
+
+    /// Further explanations, for a dry run and `--verbose`.
+    #[must_use]
+    pub fn advice(self, has_auth: bool) -> Vec<&'static str> {
+        let mut lines = match self.outcome() {
+            ClientOutcome::Continue => vec![RECONNECTION],
+            ClientOutcome::CancelWatches => vec![COMPACTED, KUBERNETES],
+            ClientOutcome::Restart => return Vec::new(),
         };
-        let lines = lines
-            .iter()
-            .copied()
-            .filter(|line| has_leases || *line != LEASED);
-        lines.chain(has_auth.then_some(WITH_PASSWORD)).collect()
+        lines.extend(has_auth.then_some(WITH_PASSWORD));
+        lines
+    }
+}
+
+impl RepeatedPuts {
+    /// `None` if there are none.
+    #[must_use]
+    pub fn describe(self) -> Option<String> {
+        let leased = pluralize(self.leased_keys, "leased key");
+        let merged = format!("up to {}", pluralize(self.merged_keys, "merged key"));
+        let keys = match (self.leased_keys, self.merged_keys) {
+            (0, 0) => return None,
+            (_, 0) => leased,
+            (0, _) => merged,
+            _ => format!("{leased} and {merged}"),
+        };
+        Some(format!(
+            "one more put for {keys}: the version and mod revision change, and watches receive the \
+             value again"
+        ))
     }
 }

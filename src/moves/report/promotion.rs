@@ -7,7 +7,7 @@ use etcd_syncer_base::text::Message;
 use etcd_syncer_replica::Attached;
 
 use super::caveat::Caveat;
-use super::client_impact::ClientImpact;
+use super::client_impact::{ClientImpact, RepeatedPuts};
 use super::elevated_user::ElevatedUser;
 use super::step_timings::FinishedStep;
 
@@ -46,11 +46,9 @@ pub struct PromotionReport {
     pub user: Option<String>,
     /// True if auth was enabled on the primary and is disabled in this cluster.
     pub is_open_to_anybody: bool,
-    /// These two select the advice for clients in the text report.
+    /// Selects the advice for clients in the text report.
     #[serde(skip)]
     pub has_auth: bool,
-    #[serde(skip)]
-    pub has_leases: bool,
     /// True if only a part of the keys has moved, and the primary still serves the rest.
     #[serde(skip)]
     pub is_primary_needed: bool,
@@ -66,6 +64,7 @@ pub struct PromotionReport {
     pub on_open: Option<HookReport>,
     pub standby_revision: i64,
     pub clients: ClientImpact,
+    pub repeated_puts: RepeatedPuts,
     /// A watch that has seen no revision after this one is cancelled with a "compacted" error.
     pub told_up_to: Option<i64>,
     /// True if the primary was frozen, so that its last revision is known.
@@ -118,8 +117,10 @@ impl PromotionReport {
 /// The result of `--dry-run`.
 #[derive(Debug, serde::Serialize)]
 pub struct Forecast {
-    /// For a failover, the worst case. None if the promotion has already started.
+    /// None if the promotion has already started.
     pub clients: Option<ClientImpact>,
+    /// None unless a switchover will freeze the primary.
+    pub repeated_puts: Option<RepeatedPuts>,
     pub missing_at_least: Option<u64>,
     pub missing_about: Option<u64>,
     pub caveats: Vec<Caveat>,

@@ -10,7 +10,7 @@ use etcd_syncer_replica::{Promoting, locked_out_users};
 use super::open_standby::Opened;
 use crate::context::assessment::{Assessment, backlog};
 use crate::context::clusters::Clusters;
-use crate::report::client_impact::lost_locks;
+use crate::report::client_impact::{RepeatedPuts, lost_locks};
 use crate::report::elevated_user::ElevatedUser;
 use crate::report::promotion::PromotionReport;
 use crate::report::step_timings::StepLog;
@@ -56,7 +56,6 @@ pub(crate) async fn report(
         user: clusters.group.user.get().cloned().flatten(),
         is_open_to_anybody: false,
         has_auth: has_auth || wants_auth,
-        has_leases: promoting.state().leases().len() > 0,
         is_primary_needed: assessment.primary.accepts_writes()
             && !checkpoint.checked_scope()?.is_whole(),
         can_fail_back: has_users && checkpoint.scope.rewrite.is_empty(),
@@ -66,6 +65,10 @@ pub(crate) async fn report(
         on_open: None,
         standby_revision: about.revision,
         clients: opened.clients,
+        repeated_puts: RepeatedPuts {
+            leased_keys: promoting.attached().keys as u64,
+            merged_keys: record.rewritten_keys,
+        },
         told_up_to: record
             .watches_cancelled_up_to()
             .filter(|_| !promoting.keeps_history()),

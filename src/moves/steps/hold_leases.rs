@@ -1,11 +1,12 @@
 //! Renews leases in the standby for clients that have not moved yet: during a promotion, until an
 //! instance guards them, and for `switch --hold`.
 
+use etcd_syncer_command::freeze_alarms::frozen_by;
 use std::time::Duration;
 
 use etcd_syncer_base::exit::{Cause, Fatal};
 use etcd_syncer_base::text::message;
-use etcd_syncer_net::client::Failure;
+use etcd_syncer_net::client::{Cluster, Failure, parse_alarm};
 use etcd_syncer_replica::standby::EtcdStandby;
 use etcd_syncer_replica::standby::shared::KeySample;
 use etcd_syncer_replica::{LeaseKeeper, LeaseSignal, LedgerParts, Promoting, state_at};
@@ -22,6 +23,7 @@ const RETRY_EVERY: Duration = Duration::from_millis(100);
 /// An instance notices a promotion within half a second, and may then have to log in.
 const GUARDED_WITHIN: Duration = Duration::from_secs(3);
 const POLL_EVERY: Duration = Duration::from_millis(25);
+const FREEZE_POLL_EVERY: Duration = Duration::from_secs(1);
 
 /// Renews leases in the background until the handle is dropped.
 pub(crate) fn renew_in_background(
@@ -85,6 +87,8 @@ pub(crate) async fn hand_over_leases(
 
 /// Renews the primary's leases in the promoted cluster for `time`, which also delays the expiry of
 /// leases whose clients are gone. Returns the number of leases that still exist.
+///
+/// Ends early when a later move freezes the cluster, where the renewals would pass for a client's.
 pub async fn hold_leases(clusters: &Clusters, time: Duration) -> Result<usize, Fatal> {
     let until = Instant::now() + time;
     let mut standby = clusters.standby().await?;
@@ -100,8 +104,32 @@ pub async fn hold_leases(clusters: &Clusters, time: Duration) -> Result<usize, F
     let keeper = LeaseKeeper::default();
     keeper.adopt(state.leases().map(|(id, lease)| (id, lease.ttl())));
     let _renewing = renew_in_background(clusters, &keeper);
-    while keeper.count() > 0 && Instant::now() < until {
-        tokio::time::sleep(RETRY_EVERY).await;
+    let holding = async {
+        while keeper.count() > 0 && Instant::now() < until {
+            tokio::time::sleep(RETRY_EVERY).await;
+        }
+    };
+    tokio::select! {
+        () = holding => {}
+        () = until_frozen(standby.cluster()) => {}
     }
     Ok(keeper.count())
+}
+
+async fn until_frozen(cluster: &Cluster) {
+    loop {
+        tokio::time::sleep(FREEZE_POLL_EVERY).await;
+        match cluster.try_status().await {
+            Ok(status) => {
+                let alarms = status.errors().iter().filter_map(|text| parse_alarm(text));
+                if !frozen_by(&Vec::from_iter(alarms)).is_empty() {
+                    return;
+                }
+            }
+            Err(failure) => {
+                tracing::debug!(%failure, "cannot read the cluster's alarms, retrying");
+                cluster.switch_endpoint();
+            }
+        }
+    }
 }

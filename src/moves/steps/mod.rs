@@ -18,6 +18,7 @@ mod recover_state;
 mod recovery_room;
 pub(super) mod refuse_live_primary;
 pub(super) mod refuse_stray_writes;
+mod revoke_ended_leases;
 pub(super) mod switch;
 pub(super) mod take_over;
 pub(super) mod target_revision;

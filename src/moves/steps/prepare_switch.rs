@@ -20,6 +20,7 @@ use etcd_syncer_replica::{LeaseKeeper, Watermark, client_impact, scan_revisions}
 use tokio::time::Instant;
 
 use super::pacer::Pacer;
+use super::revoke_ended_leases::revoke_ended_leases;
 use super::target_revision::{SWITCHOVER_ENTRIES_MAX, raise_index};
 use super::{refuse_stray_writes, wait_for_instance};
 use crate::context::assessment::Assessment;
@@ -84,7 +85,8 @@ pub(crate) async fn ready_to_switch(
             let message = message![
                 "this stream was promoted earlier and no longer replicates, so the standby would \
                  open without the primary's later writes",
-                hint = "make it replicate again with `etcd-syncer switch --back`"
+                hint = "make it replicate again with ",
+                Command::syncer("switch --back")
             ];
             return Err(Fatal::new(Cause::Failed, message));
         }
@@ -306,12 +308,12 @@ pub(crate) async fn prepare(
     catch_up(clusters, primary, &mut mode).await?;
     let mut verified = None;
     for _ in 0..PREPARED_MAX {
-        let pacer = match mode {
+        let mut pacer = match mode {
             CatchUpMode::Exact => Pacer::beside_replication(clusters, primary).await?,
             CatchUpMode::Merging => Pacer::unlimited(),
         };
         let began_at = primary.index().await?;
-        prepare_at(clusters, began_at, primary, keeper, pacer, steps).await?;
+        prepare_at(clusters, began_at, primary, keeper, &mut pacer, steps).await?;
         // A merging instance does not repair stray writes; this command does so after the fence.
         if mode == CatchUpMode::Exact {
             verified = log_if_slow(
@@ -321,6 +323,12 @@ pub(crate) async fn prepare(
             .await?;
         }
         log_if_slow("reading the latest changes", refresh(clusters)).await?;
+        let revoking = revoke_ended_leases(clusters, keeper, &mut pacer);
+        let revoked = log_if_slow("revoking ended leases", revoking).await?;
+        if revoked > 0 {
+            let what = format!("revoked {}", pluralize(revoked, "ended lease"));
+            steps.detail("ended-leases-revoked", what);
+        }
         catch_up(clusters, primary, &mut mode).await?;
         let now = primary.index().await?;
         if now.0.saturating_sub(began_at.0) <= FRESH_ENTRIES {
@@ -344,7 +352,7 @@ async fn prepare_at(
     index: RaftIndex,
     primary: &Cluster,
     keeper: &LeaseKeeper,
-    mut pacer: Pacer<'_>,
+    pacer: &mut Pacer<'_>,
     steps: &mut StepLog<'_>,
 ) -> Result<(), Fatal> {
     let _turn = log_if_slow("waiting for the other streams", clusters.group.turn()).await;
@@ -360,7 +368,7 @@ async fn prepare_at(
     };
     log_if_slow(
         "granting leases",
-        grant_leases(&mut standby, keeper, &leases, &mut pacer),
+        grant_leases(&mut standby, keeper, &leases, pacer),
     )
     .await?;
     steps.detail(
@@ -371,7 +379,7 @@ async fn prepare_at(
         "raising-started",
         "started raising the revision and raft index; clients can still write",
     );
-    let raising = raise_index(clusters, index, SWITCHOVER_ENTRIES_MAX, &mut pacer);
+    let raising = raise_index(clusters, index, SWITCHOVER_ENTRIES_MAX, pacer);
     let revision = raise_revision(clusters, primary, &mut standby);
     let (raised, revision) = log_if_slow(
         "raising the revision and raft index",

@@ -118,7 +118,7 @@ fn survivor<'a>(
     assessment: &'a Assessment,
     checkpoint: &Checkpoint,
 ) -> Option<ReportedStatus<'a>> {
-    let ReportedStatus { endpoint, status } = assessment.primary.furthest()?;
+    let ReportedStatus { endpoint, status } = assessment.primary.furthest_intact()?;
     // Users and leases change without a revision, and a watch has them only as of its last poll.
     let may_lack_polls =
         checkpoint.source.traits().polls_users_and_leases && status.ahead_of(checkpoint) == Some(0);

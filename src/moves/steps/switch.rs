@@ -94,7 +94,8 @@ impl Switchover {
             {
                 let text = message![
                     "cannot record the switchover's time in the primary: ",
-                    failure
+                    // The failure's own hints are about a standby.
+                    failure.detail()
                 ];
                 steps.warning("choice-not-noted", text);
             }

@@ -13,6 +13,7 @@ use super::pacer::Pacer;
 use crate::context::assessment::Assessment;
 use crate::context::clusters::Clusters;
 use crate::report::client_impact::ClientImpact;
+use crate::report::promotion::ArchiveEnd;
 use crate::report::step_timings::Outcome;
 
 /// The most entries that are written to raise the raft index in a failover: about five seconds.
@@ -79,22 +80,26 @@ pub(crate) async fn raise_index(
     }
 }
 
-/// The worst-case impact of a failover on clients. The actual impact is not known yet, because a
-/// backlog may still be merged.
+/// The impact of a failover on clients. Whether locks are lost is not known yet if entries remain
+/// to be written, because they may be merged.
 pub(crate) async fn failover_impact(
     clusters: &Clusters,
     assessment: &Assessment,
+    archive: Option<ArchiveEnd>,
 ) -> Result<ClientImpact, Fatal> {
     let checkpoint = &assessment.checkpoint;
     let from = if checkpoint.is_aligned() {
         checkpoint.revision.0
     } else {
-        clusters.standby().await?.about().await?.revision
+        // Recovered writes hardly raise the revision of such a standby.
+        let recovered = archive.map_or(0, |end| (end.revision.0 - checkpoint.revision.0).max(0));
+        clusters.standby().await?.about().await?.revision - recovered
     };
     let is_exact = checkpoint.is_aligned()
         && checkpoint.merged().is_none()
         && assessment.backlog().is_none()
         && assessment.missing().unwrap_or(0) == 0
+        && archive.is_none()
         && clusters.recovery.data_dirs.is_empty();
     Ok(
         match outgoing_primary(clusters, assessment, checkpoint).seen_revision - from {
@@ -124,7 +129,7 @@ pub(crate) fn outgoing_primary(
         seen_revision: if is_frozen {
             revision
         } else {
-            last_known + i64::from(clusters.margins.unseen_revisions)
+            last_known + i64::from(assessment.lost_contact.unseen_revisions(clusters.margins))
         },
         can_resume: is_frozen && assessment.primary.has_quorum() && !clusters.recovery.accepts_loss,
     }

@@ -113,6 +113,12 @@ impl AuthSession {
         Self { network, ..self }
     }
 
+    /// False if `with_network` has replaced the sockets. Such a network carries only gRPC.
+    #[must_use]
+    pub fn uses_sockets(&self) -> bool {
+        self.network.is_none()
+    }
+
     /// Sets a fallback password, which is tried if the cluster rejects the first one.
     #[must_use]
     pub fn with_fallback_password(self, second_password: Option<Secret>) -> Self {

@@ -11,7 +11,7 @@ use etcd_syncer_net::client::RetryTimer;
 
 use super::{Attached, Promoting, RETRY_FOR};
 use crate::lease_attach::LeaseAttacher;
-use crate::promotion::lease_keeper::LeaseKeeper;
+use crate::promotion::lease_keeper::{LeaseKeeper, revoke_without_keys};
 use crate::standby::{Failure, KeyValue, Leases, Standby, lock_lease_id, thaw_lease_id};
 use crate::{LeaseSignal, WriteError, key_diff};
 
@@ -152,8 +152,7 @@ impl<S: Standby + Leases> Promoting<S> {
     }
 
     /// Revokes leases that have no keys and do not exist on the primary: they ended there after
-    /// they were granted in the standby. A lease with keys belongs to another client, and revoking
-    /// it would delete them.
+    /// they were granted in the standby.
     async fn revoke_obsolete_leases(
         &mut self,
         others: impl IntoIterator<Item = LeaseId>,
@@ -171,14 +170,7 @@ impl<S: Standby + Leases> Promoting<S> {
             .into_iter()
             .filter(|lease| !own_leases.contains(lease))
             .collect();
-        let found = self.standby().query_leases(&others).await?;
-        let idle: Vec<LeaseId> = others
-            .into_iter()
-            .zip(found)
-            .filter(|(_, found)| found.is_some_and(|found| !found.has_keys))
-            .map(|(lease, _)| lease)
-            .collect();
-        self.standby().revoke(&idle).await
+        revoke_without_keys(self.standby(), others).await
     }
 
     /// Attaches keys to their leases, keeping their values. An expired lease is granted again.

@@ -146,6 +146,26 @@ impl LeaseKeeper {
             .collect()
     }
 
+    /// The kept leases for which `exists` is false: they have ended on the primary.
+    #[must_use]
+    pub fn ended(&self, exists: impl Fn(LeaseId) -> bool) -> Vec<LeaseId> {
+        let schedule = self.schedule();
+        let kept = schedule.kept.keys().copied();
+        kept.filter(|lease| !exists(*lease)).collect()
+    }
+
+    /// Stops keeping the leases, and revokes those without keys. Each revoke is sent once.
+    pub async fn revoke_part<S: Leases>(
+        &self,
+        standby: &mut S,
+        part: &[LeaseId],
+    ) -> Result<(), Failure> {
+        for lease in part {
+            self.schedule().kept.remove(lease);
+        }
+        revoke_without_keys(standby, part.to_vec()).await
+    }
+
     /// Grants leases, and keeps them alive. Returns false if one already existed, which is left to
     /// [`Self::grant`].
     pub async fn grant_part<S: Leases>(
@@ -269,6 +289,21 @@ impl LeaseKeeper {
             tokio::time::sleep(RENEW_CHECK_INTERVAL).await;
         }
     }
+}
+
+/// A lease with keys belongs to another client, and revoking it would delete them.
+pub(super) async fn revoke_without_keys<S: Leases>(
+    standby: &mut S,
+    leases: Vec<LeaseId>,
+) -> Result<(), Failure> {
+    let found = standby.query_leases(&leases).await?;
+    let idle: Vec<LeaseId> = leases
+        .into_iter()
+        .zip(found)
+        .filter(|(_, found)| found.is_some_and(|found| !found.has_keys))
+        .map(|(lease, _)| lease)
+        .collect();
+    standby.revoke(&idle).await
 }
 
 #[cfg(test)]

@@ -26,8 +26,8 @@ pub struct ClientImpact {
     pub misaligned_leased_keys: Option<Vec<Bytes>>,
     /// True if clients can notice that revisions were merged.
     pub is_merged: bool,
-    /// The number of keys that the promotion would rewrite, because their revisions were merged.
-    pub rewritten_keys: usize,
+    /// The keys that the promotion would rewrite, because their revisions were merged.
+    pub rewritten_keys: Vec<Bytes>,
     /// Users whose passwords could not be replicated.
     pub locked_out: BTreeSet<String>,
 }
@@ -46,7 +46,7 @@ pub async fn client_impact(
         return Ok(ClientImpact {
             misaligned_leased_keys: None,
             is_merged: false,
-            rewritten_keys: 0,
+            rewritten_keys: Vec::new(),
             locked_out,
         });
     }
@@ -56,7 +56,7 @@ pub async fn client_impact(
         is_merged: recorded.checkpoint.has_uncompacted_merges()
             || !diff.keys.is_empty()
             || diff.with_other_history > 0,
-        rewritten_keys: diff.keys.len(),
+        rewritten_keys: diff.keys,
         locked_out,
     })
 }

@@ -1,25 +1,35 @@
-//! Reads a number from a member's metrics, for facts that its API does not report.
+//! Reads a member's metrics, for facts that its API does not report.
 
 use std::time::Duration;
 
+use etcd_syncer_base::text::{Message, ToMessage as _, message};
 use etcd_syncer_net::client::Cluster;
 use etcd_syncer_net::tls::http_client::HttpCall;
 
 const TIMEOUT: Duration = Duration::from_secs(3);
 const BYTES_MAX: usize = 16 << 20;
 
-/// A metric of the current member of `cluster`. `None` unless it is a positive whole number.
-pub(super) async fn member_metric(cluster: &Cluster, name: &str) -> Option<u64> {
-    let call = HttpCall::get("/metrics");
+/// The metrics of the current member of `cluster`, in Prometheus' text format.
+pub async fn member_metrics(cluster: &Cluster) -> Result<String, Message> {
+    if !cluster.session().uses_sockets() {
+        return Err(message!["the network carries no HTTP"]);
+    }
     let tls = cluster.session().tls();
-
-    let log = |error: &_| tracing::debug!(%error, "cannot read the member's metrics");
-    let reply = call
+    let reply = HttpCall::get("/metrics")
         .send(tls, cluster.endpoint(), TIMEOUT, BYTES_MAX)
         .await
-        .inspect_err(log)
-        .ok()?;
-    parse(&String::from_utf8_lossy(&reply.body), name)
+        .map_err(|error| error.to_message())?;
+    if !reply.status.is_success() {
+        return Err(message![format!("HTTP status {}", reply.status)]);
+    }
+    Ok(String::from_utf8_lossy(&reply.body).into_owned())
+}
+
+/// A metric of the current member of `cluster`. `None` unless it is a positive whole number.
+pub(super) async fn member_metric(cluster: &Cluster, name: &str) -> Option<u64> {
+    let log = |error: &_| tracing::debug!(%error, "cannot read the member's metrics");
+    let metrics = member_metrics(cluster).await.inspect_err(log).ok()?;
+    parse(&metrics, name)
 }
 
 fn parse(metrics: &str, name: &str) -> Option<u64> {

@@ -27,6 +27,7 @@ pub use etcd::EtcdStandby;
 use futures_util::future::BoxFuture;
 pub use lease_ids::{lock_lease_id, thaw_lease_id};
 pub use leases::Leases;
+pub use member_metric::member_metrics;
 pub use ordered::{GROUP_BYTES_MAX, OrderedStatus, PeerPort};
 pub use pages::{Pages, read_all_revisions};
 pub use space::Space;

@@ -34,6 +34,11 @@ pub(super) const FAMILIES: &[Family] = &[
         Path("/promotion/leases_left_behind"),
     ),
     metric(
+        "old_primary_rejected_writes",
+        "Writes of clients that the frozen old primary has rejected in the last 15 s.",
+        Path("/promotion/rejected_writes"),
+    ),
+    metric(
         "site_info",
         "1 for each named site, with its role and its state.",
         Series(&["site", "role", "state"], |page| {

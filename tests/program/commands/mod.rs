@@ -6,6 +6,7 @@ pub(super) mod collect;
 mod etcdctl;
 mod shape;
 mod syncer;
+mod with_sites;
 
 use std::collections::BTreeSet;
 

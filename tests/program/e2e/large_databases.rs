@@ -195,7 +195,7 @@ async fn after_a_merge_only_the_first_scan_reads_all_keys() -> Result<()> {
     Box::pin(merge(&mut pair, 0..20)).await?;
     let scan = RevisionScan::default();
     let (first, all) = scan_again(&pair, &scan).await?;
-    ensure!(first.rewritten_keys > 10, "{first:?}");
+    ensure!(first.rewritten_keys.len() > 10, "{first:?}");
     let assert_current = async |pair: &Pair, sent_max: f64| -> Result<usize> {
         let (updated, sent) = scan_again(pair, &scan).await?;
         let (fresh, _) = scan_again(pair, &RevisionScan::default()).await?;
@@ -203,12 +203,12 @@ async fn after_a_merge_only_the_first_scan_reads_all_keys() -> Result<()> {
             updated == fresh && sent < sent_max,
             "{updated:?}, {fresh:?}, {sent}"
         );
-        Ok(fresh.rewritten_keys)
+        Ok(fresh.rewritten_keys.len())
     };
 
     Box::pin(merge(&mut pair, 10..40)).await?;
     let merged = assert_current(&pair, all / 10.0).await?;
-    ensure!(merged > first.rewritten_keys);
+    ensure!(merged > first.rewritten_keys.len());
     let mut client = pair.primary.client().await?;
     client.put("merged/5", "exact", None).await?;
     client.delete("merged/6", None).await?;

@@ -10,7 +10,8 @@ use anyhow::{Context, Result, ensure};
 use etcd_client::{Client, GetOptions, PutOptions, Txn, TxnOp};
 use etcd_syncer_base::etcd::ids::LeaseId;
 use etcd_syncer_harness::{
-    Cluster, GrpcProxy, PATIENCE, Pair, Version, report_via, standby, step_ids, wait_phase,
+    Cluster, GrpcProxy, PATIENCE, Pair, Version, as_strs, report_via, run_until_step, standby,
+    step_ids, wait_phase, wait_same_keys_and_values,
 };
 use etcd_syncer_net::client::auth_session::AuthSession;
 use etcd_syncer_replica::standby::{EtcdStandby, Leases as _};
@@ -220,6 +221,42 @@ async fn assert_renewable(cluster: &Cluster, count: i64) -> Result<()> {
         .await?;
     let expected = (1..=count).map(|id| Some(ttl(id)));
     ensure!(ttls.iter().copied().eq(expected), "{ttls:?}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn leases_that_end_during_the_preparation_are_revoked_before_the_freeze() -> Result<()> {
+    let pair = Pair::builder(Version::V3_6, Version::V3_6).key("a", "1");
+    let mut pair = Box::pin(pair.seeded().start()).await?;
+    grant_with_keys(&pair.primary, 500).await?;
+    pair.wait_in_sync().await?;
+    let merges = || Ok::<_, anyhow::Error>(pair.syncer.log()?.matches("merging-revisions").count());
+    let merges_before = merges()?;
+    let args = pair.move_args(&[])?;
+    let args = as_strs(&args);
+    let mut switch = run_until_step("switch", &pair.standby, &args, "leases-granted-early").await?;
+    // A lease with a TTL of 30 s must not expire instead.
+    let ended = Vec::from_iter((1..=300).filter(|id| id % 10 != 0).map(LeaseId));
+    let mut primary = standby(pair.primary.client_endpoints(), AuthSession::new(None));
+    primary.revoke(&ended).await?;
+    wait_same_keys_and_values(&pair.primary, &pair.standby, PATIENCE).await?;
+
+    while switch.next_step().await?.context("no freeze")? != "primary-frozen" {}
+    let mut new = standby(pair.standby.client_endpoints(), AuthSession::new(None));
+    let left = new
+        .query_leases(&ended)
+        .await?
+        .into_iter()
+        .flatten()
+        .count();
+    ensure!(left == 0, "{left} revokes were left to the pause");
+    ensure!(
+        merges()? == merges_before,
+        "the revokes have caused a merge"
+    );
+    let (is_done, printed) = switch.finish().await?;
+    ensure!(is_done, "{printed}");
+    ensure!(leased(&pair.standby).await? == leased(&pair.primary).await?);
     Ok(())
 }
 

@@ -247,3 +247,24 @@ async fn run_outlives_the_promotion_and_resumes_after_an_abort() -> Result<()> {
     ensure!(pair.syncer.wait_exit(PATIENCE).await? == Some(18));
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_deletion_of_all_keys_does_not_end_the_guard() -> Result<()> {
+    let pair = Pair::builder(Version::V3_6, Version::V3_6).key("a", "1");
+    let mut pair = Box::pin(pair.with_primary_endpoints().start()).await?;
+    pair.wait_in_sync().await?;
+    pair.primary.kill(0)?;
+    pair.run_move("promote", &["--fence-primary"]).await?;
+    wait_guard(&mut pair, "unreachable", 0).await?;
+    pair.standby.etcdctl(&["del", "", "--from-key"]).await?;
+    let is_reported = |status: &Value| status["promotion"]["records_error"].is_string();
+    let waiting = pair.syncer.wait_status("the loss", PATIENCE, is_reported);
+    waiting.await?;
+    ensure!(pair.syncer.metric("etcd_syncer_guard_interrupted").await? == 1.0);
+    pair.primary.restart(0).await?;
+    wait_guard(&mut pair, "writable", 0).await?;
+
+    let forgotten = pair.try_move("promote", &["--forget"]).await?;
+    ensure!(forgotten.status.success(), "{forgotten:?}");
+    pair.syncer.wait_exit(PATIENCE).await.map(drop)
+}

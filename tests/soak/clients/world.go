@@ -27,6 +27,7 @@ type world struct {
 	held, orphaned *lock
 	vote           *vote
 	happened       []event // The primary's history.
+	first          int64   // The first revision that the watches must receive.
 	last           int64   // The primary's last revision.
 }
 
@@ -60,6 +61,11 @@ func begin(ctx context.Context, access access, primary string) (*world, error) {
 	if err != nil {
 		return nil, err
 	}
+	now, err := watching.Get(ctx, changes)
+	if err != nil {
+		return nil, err
+	}
+	w.first = now.Header.Revision + 1
 	w.changes = startWatch(ctx, watching, changes, 0)
 	w.quiet = startWatch(ctx, watching, quiet, 0)
 	writing, err := connect()
@@ -99,7 +105,7 @@ func (w *world) cut() {
 }
 
 func (w *world) move(standby string) error {
-	w.happened = w.history(w.direct, 1)
+	w.happened = w.history(w.direct, w.first)
 	w.orphaned.die()
 	w.address.Move(standby)
 	w.watches.Move(standby)

@@ -9,7 +9,7 @@ use etcd_syncer_harness::{CertificateSpec, Cluster, Version};
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::go_client::GoClient;
+use etcd_syncer_harness::go_client::GoClient;
 
 pub(super) const JUDGE: &str = "clients/judge";
 
@@ -84,11 +84,7 @@ impl Clients {
         })
     }
 
-    pub(crate) async fn begin(&mut self) -> Result<()> {
-        self.program.send_command("begin").await.map(drop)
-    }
-
-    /// Like `begin`, with a custom pause after each request.
+    /// Starts the clients, with this pause after each request.
     pub(crate) async fn begin_paced(&mut self, pause: Duration) -> Result<()> {
         let command = format!("begin {}ms", pause.as_millis());
         self.program.send_command(&command).await.map(drop)

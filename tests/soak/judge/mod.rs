@@ -17,14 +17,17 @@ use etcd_syncer_harness::{
 };
 
 use self::clients::{JUDGE, Verdict};
-use crate::go_client::go;
 use crate::settings::{outage_duration, setting, sized};
+use etcd_syncer_harness::go_client::go;
 
 /// The default of `ETCD_SYNCER_TEST_MOVES`.
 const MOVES: usize = 20;
 /// The default of `ETCD_SYNCER_TEST_AWAY_SECONDS`.
 const PAUSE_SECONDS: u64 = 30;
 const SOON: Duration = Duration::from_secs(180);
+/// The pause of each of the 16 clients after a request, for 80 and for 200 requests per second.
+const CALM: Duration = Duration::from_millis(200);
+const BRISK: Duration = Duration::from_millis(75);
 
 #[derive(Clone, Copy, Debug)]
 enum Move {
@@ -53,6 +56,7 @@ struct Recording {
     reverse: Option<Syncer>,
     pair: Pair,
     writes: Writes,
+    pause: Duration,
 }
 
 /// How the instances and the commands write to the standby.
@@ -80,7 +84,12 @@ async fn attach(primary: &Cluster, standby: &Cluster, writes: Writes) -> Result<
 
 impl Recording {
     /// Replaces none of the defaults of etcd and etcd-syncer. A seeded pair also uses TLS and auth.
-    async fn start(version: Version, is_seeded: bool, writes: Writes) -> Result<Self> {
+    async fn start(
+        version: Version,
+        is_seeded: bool,
+        writes: Writes,
+        pause: Duration,
+    ) -> Result<Self> {
         let cluster = || {
             let real = Cluster::builder(version).with_fsync().with_reconfig_check();
             match is_seeded {
@@ -97,11 +106,12 @@ impl Recording {
             seed(&primary, &mut standby, &[]).await?;
         }
         let syncer = Box::pin(attach(&primary, &standby, writes)).await?;
-        clients.begin().await?;
+        clients.begin_paced(pause).await?;
         Ok(Self {
             clients,
             reverse: None,
             writes,
+            pause,
             pair: Pair {
                 syncer,
                 primary,
@@ -119,11 +129,16 @@ impl Recording {
         report(subcommand, standby, &args).await
     }
 
-    /// Makes the old primary the standby, under load.
-    async fn reverse_direction(&mut self) -> Result<()> {
+    /// Makes the old primary the standby, under load. With `compacts`, the new primary
+    /// first loses the history that the old one lacks.
+    async fn reverse_direction(&mut self, compacts: bool) -> Result<()> {
         self.pair.syncer.kill()?;
         std::mem::swap(&mut self.pair.primary, &mut self.pair.standby);
-        self.clients.begin().await?;
+        self.clients.begin_paced(self.pause).await?;
+        if compacts {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            compact(&mut self.clients, &self.pair.primary).await?;
+        }
         let directory = tempfile::tempdir()?;
         let dir = format!("--dir={}", directory.path().display());
         self.run("switch", &["--back", &dir]).await?;
@@ -196,12 +211,17 @@ async fn judge_moves(writes: Writes) -> Result<()> {
     for (tour, first) in (1..=moves).step_by(TOUR.len()).enumerate() {
         // First a seeded pair for each etcd version, then unseeded pairs.
         let version = Version::ALL[(tour + 2) % Version::ALL.len()];
-        let mut recording =
-            Box::pin(Recording::start(version, tour < Version::ALL.len(), writes)).await?;
+        let mut recording = Box::pin(Recording::start(
+            version,
+            tour < Version::ALL.len(),
+            writes,
+            CALM,
+        ))
+        .await?;
         let disturbances = DISTURBANCES.into_iter().cycle().skip(tour);
         for ((number, kind), disturbance) in (first..=moves).zip(TOUR).zip(disturbances) {
             if number > first {
-                Box::pin(recording.reverse_direction()).await?;
+                Box::pin(recording.reverse_direction(false)).await?;
             }
             recording.disturb(disturbance).await?;
             let started = Instant::now();
@@ -219,6 +239,44 @@ async fn judge_moves(writes: Writes) -> Result<()> {
         }
     }
     ensure!(failed.is_empty(), "violations in moves {failed:?}");
+    Ok(())
+}
+
+/// Switches back and forth at 200 requests per second. Every second switchover follows a
+/// compaction, and every fourth a failback after a compaction, which merges revisions.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn clients_see_a_consistent_history_across_compactions() -> Result<()> {
+    let version = Version::V3_6;
+    let mut recording = Box::pin(Recording::start(version, true, Writes::ClientApi, BRISK)).await?;
+    let mut failed = Vec::new();
+    for number in 1..=setting("MOVES", sized(2 * MOVES, 4))? {
+        if number > 1 {
+            Box::pin(recording.reverse_direction(number % 4 == 0)).await?;
+        }
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        if number % 2 == 0 {
+            compact(&mut recording.clients, &recording.pair.primary).await?;
+        }
+        let (report, attempts) = recording.perform(Move::Switch).await?;
+        let verdict = recording.judge(Move::Switch, &report).await?;
+        println!(
+            "move {number} (attempt {attempts}), clients {}: {verdict:?}",
+            report["clients"]
+        );
+        if !verdict.violations.is_empty() {
+            failed.push(number);
+        }
+    }
+    ensure!(failed.is_empty(), "violations in moves {failed:?}");
+    Ok(())
+}
+
+/// Compacts the primary as far as the checker has read its history.
+async fn compact(clients: &mut Clients, primary: &Cluster) -> Result<()> {
+    let status = primary.status(0).await?;
+    let revision = status.header().context("no header")?.revision();
+    clients.archive().await?;
+    primary.client().await?.compact(revision, None).await?;
     Ok(())
 }
 
@@ -243,7 +301,7 @@ async fn drop_last_write(primary: &Cluster, standby: &Cluster) -> Result<()> {
 async fn a_dropped_write_is_found() -> Result<()> {
     for dropped in [0, 1] {
         let mut recording =
-            Box::pin(Recording::start(Version::V3_6, true, Writes::Ordered)).await?;
+            Box::pin(Recording::start(Version::V3_6, true, Writes::Ordered, CALM)).await?;
         tokio::time::sleep(Duration::from_secs(3)).await;
         let (report, _) = recording.perform(Move::Switch).await?;
         if dropped == 1 {

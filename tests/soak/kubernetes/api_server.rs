@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use etcd_syncer_harness::{Authority, CertificateSpec, Fatal, Process, eventually, free_port};
 
-use crate::go_client::install;
+use etcd_syncer_harness::go_client::install;
 
 const READY_WITHIN: Duration = Duration::from_secs(120);
 const TOKEN: &str = "of-an-administrator";

@@ -12,8 +12,8 @@ use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use super::{Move, SOON, TOUR, Writer, perform, tour_length};
-use crate::go_client::install;
 use crate::kubernetes::api_server::ApiServer;
+use etcd_syncer_harness::go_client::install;
 
 /// Longer than the 15 s lease of a leader election, so that a second leader would have time to
 /// appear.

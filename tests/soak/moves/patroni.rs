@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use super::{SOON, Writer, perform, tour_length};
-use crate::go_client::install;
+use etcd_syncer_harness::go_client::install;
 
 /// Patroni's defaults are a TTL of 30 s and a cycle of 10 s.
 const PAST_THE_TTL: Duration = Duration::from_secs(35);

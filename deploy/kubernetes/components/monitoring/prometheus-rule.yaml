@@ -133,13 +133,15 @@ spec:
             runbook: split-brain.md
 
         - alert: EtcdSyncerClientsLeftBehind
-          expr: max by (namespace, job, stream) (etcd_syncer_leases_left_behind) > 0
+          expr: >-
+            max by (namespace, job, stream) (etcd_syncer_leases_left_behind) > 0
+            or max by (namespace, job, stream) (etcd_syncer_old_primary_rejected_writes) > 0
           for: 2m
           labels:
             severity: warning
           annotations:
             summary: >-
-              Clients still renew {{ $value }} leases on the old primary of stream
+              Clients still use the old primary of stream
               {{ or $labels.stream $labels.job }}.
             runbook: clients-left-behind.md
 

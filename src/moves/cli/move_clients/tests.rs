@@ -7,7 +7,7 @@ use etcd_syncer_replica::Attached;
 
 use super::{Common, print_result, report_text, several};
 use crate::cli::options;
-use crate::{ClientImpact, ElevatedUser, HookReport, PromotionReport, Streams};
+use crate::{ClientImpact, ElevatedUser, HookReport, PromotionReport, RepeatedPuts, Streams};
 
 /// Standby b was promoted with the data of primary a, which was neither checked nor fenced.
 fn failover() -> PromotionReport {
@@ -31,7 +31,6 @@ fn failover() -> PromotionReport {
         user: None,
         is_open_to_anybody: false,
         has_auth: false,
-        has_leases: false,
         is_primary_needed: false,
         can_fail_back: true,
         elevated_user: None,
@@ -40,6 +39,7 @@ fn failover() -> PromotionReport {
         on_open: None,
         standby_revision: 40,
         clients: ClientImpact::Below,
+        repeated_puts: RepeatedPuts::default(),
         told_up_to: None,
         is_planned: false,
         seconds_without_writes: None,
@@ -157,8 +157,13 @@ fn result_of_a_switchover() {
     let mut case = variants_of(switchover(), &mut cases);
     case("impact Same, without leases and auth", &|_| ());
     case("impact Same, with leases and auth", &|report| {
-        report.has_leases = true;
+        report.repeated_puts.leased_keys = 3;
         report.has_auth = true;
+    });
+    case("impact Merged, with leased and merged keys", &|report| {
+        report.clients = Merged;
+        report.repeated_puts.leased_keys = 1;
+        report.repeated_puts.merged_keys = 51;
     });
     for (clients, cancelled) in [
         (SameButLocks, None),
@@ -208,7 +213,7 @@ fn result_of_a_switchover() {
     let second = changed(switchover(), |report| {
         report.stream = "second".to_owned();
         report.seconds_without_writes = Some(0.7);
-        report.has_leases = true;
+        report.repeated_puts.leased_keys = 2;
         report.leases.missing = 1;
     });
     cases.add(

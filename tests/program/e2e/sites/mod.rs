@@ -2,9 +2,12 @@
 //! against a file that fixes the direction.
 
 mod advice;
+mod client_outcomes;
 mod flat_files;
+mod forgotten_clients;
 mod logins;
 mod lost_sites;
+mod move_preflight;
 mod replaced_members;
 mod round_trips;
 mod second_accidents;

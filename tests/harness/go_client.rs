@@ -1,7 +1,7 @@
 //! Builds and drives the Go test clients, which use the same libraries as real applications. A
 //! client reads one command per line, and responds to each with a line of JSON.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::Duration;
 
@@ -10,11 +10,13 @@ use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 
-pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(240);
+use super::repository::repository;
+
+pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(240);
 
 /// Runs an installation script of this repository, and returns the directory that it prints.
-pub(crate) async fn install(script: &str) -> Result<PathBuf> {
-    let mut install = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join(script));
+pub async fn install(script: &str) -> Result<PathBuf> {
+    let mut install = Command::new(repository().join(script));
     let child = install.stdout(Stdio::piped()).spawn()?;
     let output = child.wait_with_output().await?;
     ensure!(output.status.success(), "{script}: {}", output.status);
@@ -22,8 +24,8 @@ pub(crate) async fn install(script: &str) -> Result<PathBuf> {
 }
 
 /// Runs `go` in a directory below `tests/soak`.
-pub(crate) async fn go(directory: &str, args: &[&str]) -> Result<()> {
-    let soak = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/soak");
+pub async fn go(directory: &str, args: &[&str]) -> Result<()> {
+    let soak = repository().join("tests/soak");
     let mut go = Command::new("go");
     go.args(args).env("CGO_ENABLED", "0");
     go.current_dir(soak.join(directory));
@@ -33,7 +35,7 @@ pub(crate) async fn go(directory: &str, args: &[&str]) -> Result<()> {
 }
 
 #[derive(Debug)]
-pub(crate) struct GoClient {
+pub struct GoClient {
     _child: Child,
     stdin: ChildStdin,
     stdout: Lines<BufReader<ChildStdout>>,
@@ -42,9 +44,12 @@ pub(crate) struct GoClient {
 impl GoClient {
     /// Builds the Go module in this directory below `tests/soak`, starts it, and waits until it is
     /// ready.
-    pub(crate) async fn start(module: &str, args: &[String]) -> Result<Self> {
+    pub async fn start(module: &str, args: &[String]) -> Result<Self> {
         // Go skips the build if the binary is up to date.
-        let program = Path::new(env!("CARGO_TARGET_TMPDIR")).join(module.replace('/', "-"));
+        let program = repository()
+            .join("target/go")
+            .join(module.replace('/', "-"));
+        std::fs::create_dir_all(program.parent().context("no directory")?)?;
         let output = program.to_str().context("a path in UTF-8")?;
         // A binary cannot be started while another test's build writes it.
         let build_lock = std::fs::File::create(program.with_extension("lock"))?;
@@ -75,7 +80,7 @@ impl GoClient {
         )?)
     }
 
-    pub(crate) async fn send_command(&mut self, command: &str) -> Result<Value> {
+    pub async fn send_command(&mut self, command: &str) -> Result<Value> {
         self.stdin
             .write_all(format!("{command}\n").as_bytes())
             .await?;

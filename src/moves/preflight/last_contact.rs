@@ -1,0 +1,93 @@
+//! Reads from the standby since when it has had no contact with the primary, and how fast the
+//! primary wrote until then. Earlier versions of the checkpoint record both.
+
+use etcd_syncer_model::ledger::checkpoint::{Checkpoint, StreamRecord};
+use etcd_syncer_model::pipeline::reserved;
+use etcd_syncer_net::client::{Cluster, Failure};
+use etcd_syncer_replica::{LeaseSignal, unix_now};
+use futures_util::future::try_join_all;
+
+use crate::context::assessment::Assessment;
+use crate::context::lost_contact::LostContact;
+
+/// An interrupted or aborted command has rewritten the checkpoint a few times, with a new time.
+const REWRITES_MAX: usize = 16;
+/// How many revisions before the last write the rate is sampled.
+const DISTANCES: [i64; 5] = [1 << 10, 1 << 12, 1 << 14, 1 << 16, 1 << 18];
+/// A shorter burst does not count as the primary's rate.
+const SPAN_SECONDS_MIN: u64 = 10;
+
+/// One version of the stream's checkpoint.
+struct Version {
+    checkpoint: Checkpoint,
+    written_at: i64,
+}
+
+pub(super) async fn find_lost_contact(
+    standby: &Cluster,
+    stream: &str,
+    assessment: &Assessment,
+) -> Result<LostContact, Failure> {
+    if assessment.is_open() || assessment.knows_last_revision() {
+        return Ok(LostContact::default());
+    }
+    let Some(last) = last_replicated(standby, stream, assessment).await? else {
+        return Ok(LostContact::default());
+    };
+    let signalled = LeaseSignal::last_contact(&standby.leases().await?, stream);
+    let contact = last.checkpoint.time.max(signalled.map_or(0, u64::from));
+    let revisions = DISTANCES.map(|distance| last.written_at - distance);
+    let reads = revisions.iter().filter(|revision| **revision > 0);
+    let earlier =
+        try_join_all(reads.map(|revision| version_at(standby, stream, *revision))).await?;
+    let rates = earlier.iter().flatten().map(|earlier| {
+        let seconds = contact.saturating_sub(earlier.checkpoint.time);
+        earlier.checkpoint.distance_to(last.checkpoint.revision) / seconds.max(SPAN_SECONDS_MIN)
+    });
+    Ok(LostContact {
+        seconds: unix_now().saturating_sub(contact),
+        revisions_per_second: rates.max().unwrap_or_default(),
+    })
+}
+
+/// The version that first had the standby's present position, as far as the history reaches.
+async fn last_replicated(
+    standby: &Cluster,
+    stream: &str,
+    assessment: &Assessment,
+) -> Result<Option<Version>, Failure> {
+    // Revision 0 is the latest.
+    let mut last = version_at(standby, stream, 0).await?;
+    for _ in 0..REWRITES_MAX {
+        let Some(Version { written_at, .. }) = last else {
+            break;
+        };
+        match version_at(standby, stream, written_at - 1).await? {
+            Some(earlier) if earlier.checkpoint.index >= assessment.checkpoint.index => {
+                last = Some(earlier);
+            }
+            Some(_) | None => break,
+        }
+    }
+    Ok(last)
+}
+
+/// `None` if the revision is compacted, or has no checkpoint that this version can read.
+async fn version_at(
+    standby: &Cluster,
+    stream: &str,
+    revision: i64,
+) -> Result<Option<Version>, Failure> {
+    let key = reserved::checkpoint_key(stream);
+    let stored = match standby.read_at(&key, revision).await {
+        Err(Failure::AlreadyDone(_)) => None,
+        read => read?,
+    };
+    Ok(stored.and_then(|stored| {
+        let record = StreamRecord::decode(&stored.value).ok()?;
+        Some(Version {
+            checkpoint: record.checkpoint().clone(),
+            written_at: stored.mod_revision,
+        })
+    }))
+}
