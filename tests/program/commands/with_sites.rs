@@ -32,10 +32,7 @@ const VALUES: &[(&str, &str)] = &[
     ("dump wal ", "dump wal missing "),
     ("rejoin --", "rejoin berlin --"),
     ("restore --", "restore archived.db --"),
-    (
-        "undo --prefix=VALUE",
-        "undo --deletions=1-2 --prefix=VALUE",
-    ),
+    ("undo --prefix=VALUE", "undo --deletions=2-3 --prefix=VALUE"),
     // Only a command without a primary gets this placeholder.
     (" --primary-endpoints=VALUE", ""),
 ];

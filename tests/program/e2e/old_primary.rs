@@ -250,7 +250,8 @@ async fn run_outlives_the_promotion_and_resumes_after_an_abort() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_deletion_of_all_keys_does_not_end_the_guard() -> Result<()> {
-    let pair = Pair::builder(Version::V3_6, Version::V3_6).key("a", "1");
+    // On this version, an instance does not exit while the old primary is frozen.
+    let pair = Pair::builder(Version::V3_5, Version::V3_5).key("a", "1");
     let mut pair = Box::pin(pair.with_primary_endpoints().start()).await?;
     pair.wait_in_sync().await?;
     pair.primary.kill(0)?;
@@ -264,6 +265,25 @@ async fn a_deletion_of_all_keys_does_not_end_the_guard() -> Result<()> {
     pair.primary.restart(0).await?;
     wait_guard(&mut pair, "writable", 0).await?;
 
+    // Both hints work.
+    pair.run_move("promote", &["--as-is", "--fence-primary"])
+        .await?;
+    ensure!(
+        pair.primary
+            .client()
+            .await?
+            .put("late", "", None)
+            .await
+            .is_err()
+    );
+    let is_guarded = |status: &Value| status["promotion"]["keeps_frozen"] == true;
+    pair.syncer
+        .wait_status("the guard", PATIENCE, is_guarded)
+        .await?;
+    pair.standby.etcdctl(&["del", "", "--from-key"]).await?;
+    pair.syncer
+        .wait_status("the loss", PATIENCE, is_reported)
+        .await?;
     let forgotten = pair.try_move("promote", &["--forget"]).await?;
     ensure!(forgotten.status.success(), "{forgotten:?}");
     pair.syncer.wait_exit(PATIENCE).await.map(drop)
