@@ -12,7 +12,6 @@ use etcd_syncer_command::freeze_alarms::Freezing as _;
 use etcd_syncer_command::temporary_database::TemporaryDatabase;
 use etcd_syncer_model::pipeline::resolve::{Change, PrimaryState};
 use etcd_syncer_net::client::Cluster;
-use etcd_syncer_replica::standby::Leases as _;
 use etcd_syncer_replica::{LedgerParts, promoted_user, state_at};
 
 use super::database;
@@ -61,32 +60,6 @@ impl OldCluster {
 }
 
 impl RejoinOptions {
-    /// The moved leases that the old primary still has, without keys. They remain if a failback is
-    /// interrupted before it revokes them, and an instance then completes the standby.
-    pub(super) async fn leftover_leases(
-        &self,
-        records: &Records,
-        both: &mut ClusterPair,
-    ) -> Result<Vec<LeaseId>, Fatal> {
-        let wanted = LedgerParts::Everything;
-        let recorded = state_at(
-            &mut both.new_keys,
-            &self.stream,
-            &records.promoted_at,
-            wanted,
-        )
-        .await?;
-        let moved = leases_in_scope(&recorded, &records.scope);
-        let mut leases = both.old.leases().await?;
-        leases.retain(|lease| moved.contains_key(lease));
-        let found = both.old_keys.query_leases(&leases).await?;
-        let leftovers = leases
-            .into_iter()
-            .zip(found)
-            .filter_map(|(lease, found)| (!found?.has_keys).then_some(lease));
-        Ok(leftovers.collect())
-    }
-
     async fn lost_writes(
         &self,
         old: &PrimaryState,

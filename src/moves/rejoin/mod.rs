@@ -17,6 +17,7 @@ mod finish;
 mod guard;
 mod large_values;
 mod learner;
+mod leftovers;
 mod lost_writes;
 mod move_learner;
 mod options;

@@ -7,7 +7,7 @@ use etcd_syncer_base::exit::{Cause, Fatal};
 use etcd_syncer_base::text::{Command, Escape as _, Message, message};
 use etcd_syncer_command::freeze_alarms::Freezing as _;
 use etcd_syncer_command::held_lease_signals::HeldLeaseSignals;
-use etcd_syncer_command::sites::{Choice, lock_choice, note_other_choice};
+use etcd_syncer_command::sites::{Choice, lock_choice};
 use etcd_syncer_command::temporary_database::TemporaryDatabase;
 use etcd_syncer_model::pipeline::freeze::GuardPolicy;
 use etcd_syncer_model::pipeline::plan::auth::AuthCall;
@@ -324,25 +324,9 @@ impl Run<'_> {
             comparison,
         } = &mut plan.streams[self.current];
         let Some(comparison) = comparison.take().filter(|_| records.needs_ledger()) else {
-            // A guard may have frozen the old primary again after an interrupted command. A
-            // complete standby may also be frozen for a standby of its own.
-            let mut freezes = plan.both.old.half_frozen_by().await?;
-            if records.stage() == Stage::Standby && !records.survey.topology.is_exclusive {
-                freezes.retain(|by| freeze::is_for(*by, plan.both.new_id, &options.stream));
-            }
-            plan.both.old.thaw(&freezes).await?;
-            if plan.both.old.frozen_by().await?.is_empty() {
-                let leases = options.leftover_leases(records, &mut plan.both).await?;
-                plan.both.old.revoke(&leases).await?;
-                // The site keeps its checkpoint, with which this time is otherwise written.
-                if let Some(time) = self.claimed_at {
-                    let old = &plan.both.old;
-                    note_other_choice(old, &options.stream, time)
-                        .await
-                        .map_err(|failure| old.fatal("record the roles in", &failure))?;
-                }
-            }
-            return Ok(());
+            return options
+                .clear_leftovers(records, &mut plan.both, self.claimed_at)
+                .await;
         };
         let is_aligned = records.can_align(plan.old.revision, plan.new_revision);
         let aligned_at = is_aligned.then_some(Revision(plan.old.revision));
