@@ -80,9 +80,14 @@ impl Move {
             .iter()
             .filter(|_| kind == MoveKind::Failover);
         let _preloading = lost.map(preload_ledger).collect();
-        let checks = preflight(&streams, kind)
-            .await
-            .map_err(|error| with_advice_of_move(error, kind))?;
+        let checks = match preflight(&streams, kind).await {
+            // A concurrent promotion has replaced the user. A new connection finds the other one.
+            Err(error) if error.message.id() == Some("login-rejected") => {
+                preflight(&streams, kind).await
+            }
+            checks => checks,
+        };
+        let checks = checks.map_err(|error| with_advice_of_move(error, kind))?;
         for (clusters, check) in streams.selected.iter_mut().zip(&checks) {
             if let Some(primary) = &mut clusters.primary {
                 primary.endpoints = check.assessment.primary.sorted_endpoints();
