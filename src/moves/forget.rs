@@ -12,7 +12,7 @@ use etcd_syncer_model::ledger::checkpoint::Promotion;
 use etcd_syncer_model::pipeline::plan::auth::{AuthCall, Owners, ROOT};
 use etcd_syncer_model::pipeline::reserved;
 use etcd_syncer_model::pipeline::resolve::User;
-use etcd_syncer_net::client::{Cluster, Role};
+use etcd_syncer_net::client::{Cluster, Failure, Role};
 use etcd_syncer_replica::standby::shared::stream_names;
 use etcd_syncer_replica::standby::{Auth as _, EtcdStandby, Guard};
 use etcd_syncer_replica::{
@@ -75,9 +75,12 @@ pub async fn forget(
         }
         let guard = stored.map(|stored| stored.guard);
         // A running instance would otherwise take the deletion for an accident.
-        LeaseSignal::Forgetting
-            .raise(&mut standby, &clusters.stream)
-            .await?;
+        let signal = LeaseSignal::Forgetting.raise(&mut standby, &clusters.stream);
+        match signal.await {
+            // A full cluster grants no lease, but still deletes keys.
+            Ok(()) | Err(Failure::NoSpace(_)) => {}
+            Err(failure) => return Err(failure.into()),
+        }
         count += delete_records(&clusters, &cluster, guard).await?;
     }
     let keys = pluralize(count, "key");

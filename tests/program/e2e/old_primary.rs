@@ -288,3 +288,18 @@ async fn a_deletion_of_all_keys_does_not_end_the_guard() -> Result<()> {
     ensure!(forgotten.status.success(), "{forgotten:?}");
     pair.syncer.wait_exit(PATIENCE).await.map(drop)
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_records_of_a_full_cluster_can_be_forgotten() -> Result<()> {
+    let mut pair = Pair::start(Version::V3_6, Version::V3_6).await?;
+    pair.wait_in_sync().await?;
+    pair.primary.kill(0)?;
+    pair.run_move("promote", &[]).await?;
+    let mut new = pair.standby.client().await?;
+    new.alarm(AlarmAction::Activate, AlarmType::Nospace, None)
+        .await?;
+    let forgotten = pair.try_move("promote", &["--forget"]).await?;
+    ensure!(forgotten.status.success(), "{forgotten:?}");
+    ensure!(!has_key(&mut new, "-etcd-syncer-meta-/test/checkpoint").await?);
+    Ok(())
+}
