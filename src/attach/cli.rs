@@ -1,6 +1,5 @@
 //! The arguments, prompts and output of `etcd-syncer attach` and `etcd-syncer detach`.
 
-use crate::detach::NO_SUCH_MEMBER;
 use std::io::{self, Write};
 
 use etcd_syncer_base::command_hints::{ConfigFile, Connections};
@@ -16,6 +15,7 @@ use etcd_syncer_net::client::log_if_slow;
 use etcd_syncer_roles::{Contents, End};
 use itertools::Itertools as _;
 
+use crate::detach::NO_SUCH_MEMBER;
 use crate::{
     Added, AttachOptions, Check, CheckOutcome, DetachOptions, FoundLearner, Preflight, Replacement,
     check_logins, check_roles, mark_standby, watch_preflight,

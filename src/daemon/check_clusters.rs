@@ -1,7 +1,6 @@
 //! Checks continuously, on every instance, whether both clusters respond, and whether the logins
 //! that a failover needs would work. Publishes the results for the verdict. IO.
 
-use etcd_syncer_command::standby_version::find_unsupported_version;
 use std::convert::Infallible;
 use std::time::Duration;
 
@@ -10,6 +9,7 @@ use etcd_syncer_base::text::{Escape as _, Message, Side, ToMessage as _, join_by
 use etcd_syncer_command::compaction_permission::check_may_compact;
 use etcd_syncer_command::freeze_alarms::is_out_of_space;
 use etcd_syncer_command::standby_members::find_divergence;
+use etcd_syncer_command::standby_version::find_unsupported_version;
 use etcd_syncer_config::{ClusterConfig, Config};
 use etcd_syncer_model::pipeline::plan::CompactionPolicy;
 use etcd_syncer_model::pipeline::plan::auth::StandbyLogin;

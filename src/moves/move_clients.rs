@@ -1,9 +1,9 @@
 //! `Move`, the entry point of `promote` and `switch`: selects the streams, runs their preflight
 //! checks, and promotes them. The command line adds only the output and the prompt.
 
-use bytes::Bytes;
 use std::collections::BTreeSet;
 
+use bytes::Bytes;
 use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_base::text::{Command, message};
 use etcd_syncer_command::primary_status::sort_endpoints;

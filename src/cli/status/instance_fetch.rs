@@ -1,7 +1,6 @@
 //! Fetches the status page of a running instance over HTTP, for `etcd-syncer status`.
 
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
 
 use bytes::Bytes;
 use etcd_syncer_base::exit::{Cause, Fatal};
@@ -10,6 +9,7 @@ use etcd_syncer_net::error_chain::with_causes;
 use etcd_syncer_net::tls::http_client::{HttpCall, HttpError};
 use etcd_syncer_net::tls::{KeyPairPaths, Link, Tls, TlsSettings};
 use etcd_syncer_status::{Page, State};
+use tokio::time::{Instant, sleep};
 
 use super::Args;
 
