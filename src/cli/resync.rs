@@ -8,7 +8,6 @@ use etcd_syncer_base::exit::{Cause, Exit, Fatal};
 use etcd_syncer_command::confirm::confirm;
 use etcd_syncer_command::output::print_wrapped;
 use etcd_syncer_config::{StandbyArgs, StreamName};
-use etcd_syncer_model::ledger::checkpoint::RecordedLearner;
 use etcd_syncer_net::client::log_if_slow;
 use etcd_syncer_replica::resync::{self, ResyncError};
 use etcd_syncer_replica::standby::Failure;
@@ -38,7 +37,7 @@ pub(super) fn main(
         let stream = &args.stream.name;
         let host = standby.connection_flags.host();
         let question = format!(
-            "Stop stream {stream:?} of the standby at {} until the primary sends a snapshot?",
+            "Overwrite stream {stream:?} of the standby at {} with a snapshot of the primary?",
             host.unwrap_or_default()
         );
         confirm(&question, "resync cancelled: nothing was changed")?;
@@ -47,35 +46,18 @@ pub(super) fn main(
     let checkpoint = etcd_syncer_command::runtime()?
         .block_on(log_if_slow("marking the stream for a resync", request))
         .map_err(|error| Fatal::new(cause(&error), error))?;
-    let learner_advice = match checkpoint.member {
-        RecordedLearner::None | RecordedLearner::Member(_)
-            if standby.topology().keeps_service_running =>
-        {
-            connections.snapshot_remedy().to_string()
-        }
-        // After `switch --back`, no learner has been added yet.
-        RecordedLearner::None => "add the learner to the primary".to_owned(),
-        // The checkpoint no longer records the member id.
-        RecordedLearner::Diverged => {
-            "remove the learner from the primary and add it again".to_owned()
-        }
-        RecordedLearner::Member(member) => {
-            format!("remove learner {member} from the primary and add it again")
-        }
-    };
     let snapshot_advice = if checkpoint.source.traits().waits_for_snapshots {
-        format!(
-            "\nThe leader sends a snapshot once it has compacted its raft log past the \
-             checkpoint. To get a snapshot now, transfer the leadership (`etcdctl \
-             move-leader`), or {learner_advice}."
-        )
+        "\nThe instance fetches the snapshot if it has the primary's endpoints and a login with \
+         role root. Otherwise it waits for the leader to send one, and its status says how to \
+         hasten that."
     } else {
-        String::new()
+        ""
     };
     let instance_advice = if standby.topology().keeps_service_running {
         "A running instance of this stream resumes by itself."
     } else {
-        "A running instance of this stream now exits with code 18: restart it."
+        "A halted instance of this stream resumes by itself. An instance that is replicating now \
+         exits with code 18: restart it."
     };
     let text = format!(
         "Stream {:?} was at index {}, revision {}. It will restart from a snapshot of the \

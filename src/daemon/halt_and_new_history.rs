@@ -16,8 +16,8 @@ use etcd_syncer_status::Unwritten;
 use tokio::time::timeout;
 
 use super::detect_promotion::check_as_promoted_user;
-use super::halt;
 use super::instance::ActiveInstance;
+use super::{detect_resync, halt};
 
 /// How long a halt waits for the standby to report who writes the stream.
 const FENCE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -84,15 +84,25 @@ impl ActiveInstance {
                 self.mark_diverged().await;
             }
         }
-        let backlog_recorder = async {
-            match replica {
-                Some(replica) => replica.record_backlog_while_halted().await,
-                None => std::future::pending().await,
-            }
+        Ok(Some(self.stay_halted(halt, replica).await))
+    }
+
+    /// Keeps the halt until the process is stopped, or an operator requests a resync.
+    async fn stay_halted(&self, halt: Halt, replica: Option<&mut Replica<EtcdStandby>>) -> Outcome {
+        let halted = halt::halt(&self.context, &self.quit, halt);
+        let Some(replica) = replica else {
+            return Outcome::Ended(halted.await);
         };
+        let stream = &self.context.config.replica.stream;
+        let was_resyncing = replica.checkpoint().is_by_content();
         tokio::select! {
-            cause = halt::halt(&self.context, &self.quit, halt) => Ok(Some(Outcome::Ended(cause))),
-            never = backlog_recorder => match never {},
+            biased;
+            cause = halted => Outcome::Ended(cause),
+            never = replica.record_backlog_while_halted() => match never {},
+            () = detect_resync::wait(&self.standby, stream, was_resyncing) => {
+                tracing::info!(event = "resync-requested", "a resync was requested, resuming");
+                Outcome::Yielded
+            }
         }
     }
 

@@ -21,6 +21,7 @@ mod claim_standby;
 pub mod cli;
 mod data_dir;
 mod detect_promotion;
+mod detect_resync;
 mod exact_replay_deadline;
 mod flush_standby_log;
 mod follow_roles;
@@ -50,6 +51,7 @@ use etcd_syncer_base::etcd::url::first_shared;
 use etcd_syncer_base::exit::{Cause, Exit, Fatal};
 use etcd_syncer_base::text::message;
 use etcd_syncer_config::Config;
+use etcd_syncer_replica::dump_state;
 use etcd_syncer_source::{Configured, Context, zookeeper};
 
 /// Replicates until `shutdown` is cancelled or the process must exit, and returns the exit code.
@@ -74,6 +76,9 @@ pub async fn run(
             hint = "specify a separate cluster as the standby"
         ];
         return Err(Fatal::new(Cause::SameCluster, message).with_id("same-endpoint"));
+    }
+    if let Some(path) = &config.dump_state {
+        dump_state::check(path)?;
     }
     let status = std::net::TcpListener::bind(config.listen_status)
         .map_err(|error| Fatal::cannot_listen("--listen-status", config.listen_status, &error))?;

@@ -15,8 +15,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use etcd_syncer_base::etcd::ids::RaftIndex;
 use etcd_syncer_model::pipeline::plan::Batch;
-use etcd_syncer_model::pipeline::resolve::{Change, UnknownVersion};
-use etcd_syncer_model::pipeline::{self, Alignment, ApplyRules, CommittedEntry, Feed, Polled};
+use etcd_syncer_model::pipeline::resolve::UnknownVersion;
+use etcd_syncer_model::pipeline::{
+    self, Alignment, ApplyRules, CommittedEntry, Feed, Polled, Query,
+};
 use etcd_syncer_net::client::MemberClients;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::{Instant, sleep, sleep_until};
@@ -25,7 +27,7 @@ use tokio_util::sync::CancellationToken;
 use super::align::merge_policy::Decision;
 use super::align::record_backlog::UNAPPLIED_CHECK_EVERY;
 use super::follow_write::shutdown_timeout;
-use super::query_primary::ambiguous_write::look_up_write;
+use super::query_primary::entry_lookup::look_up;
 use super::revision_verifier::RevisionHistory;
 use super::{FollowEnd, Replica};
 use crate::standby::{Auth, Leases, Standby};
@@ -78,8 +80,8 @@ enum Event<T> {
     BatchReady(ReadyBatch),
     /// The next entry depends on the standby's values of these keys.
     ValuesNeeded(Vec<Bytes>),
-    /// The next entry depends on whether the primary contains this write.
-    EvidenceNeeded(Box<Change>),
+    /// The next entry depends on the primary's response to this query.
+    LookupNeeded(Query),
     PaddingOwed,
     LegacyLeaseLeft,
     EntriesReceived(Vec<T>),
@@ -153,9 +155,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
             match event {
                 Event::BatchReady(ready) => self.handle_batch(ready, input, &mut due, stop).await?,
                 Event::ValuesNeeded(keys) => self.provide_values(keys, stop).await?,
-                Event::EvidenceNeeded(write) => {
-                    self.provide_evidence(primary, *write, stop).await?
-                }
+                Event::LookupNeeded(query) => self.provide_response(primary, query, stop).await?,
                 Event::PaddingOwed => self.pad_or_stop(stop).await?,
                 Event::LegacyLeaseLeft => self.revoke_legacy_lease_or_stop(stop).await?,
                 Event::EntriesReceived(entries) => self.pipeline.push(entries),
@@ -193,7 +193,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
                 is_input_open,
             }),
             Polled::Read(keys) => Event::ValuesNeeded(keys),
-            Polled::LookUp(write) => Event::EvidenceNeeded(write),
+            Polled::LookUp(query) => Event::LookupNeeded(query),
             // Padding stops once the input is closed: the source may be waiting with a snapshot.
             Polled::Idle | Polled::Hold(_) if is_input_open && needs_padding => Event::PaddingOwed,
             Polled::Idle if is_input_open && !self.legacy_leases.is_empty() => {
@@ -359,22 +359,22 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         Ok(())
     }
 
-    /// Looks up on the primary whether it contains a write, and passes the result to the resolver.
-    async fn provide_evidence(
+    /// Queries the primary, and passes the result to the resolver.
+    async fn provide_response(
         &mut self,
         primary: Option<&MemberClients>,
-        write: Change,
+        query: Query,
         stop: &CancellationToken,
     ) -> Result<(), FollowEnd> {
-        let lookup = look_up_write(
+        let lookup = look_up(
             primary,
             self.checkpoint.primary,
             self.pipeline.state(),
-            write,
+            query,
         );
-        let evidence = stop.run_until_cancelled(lookup).await;
+        let response = stop.run_until_cancelled(Box::pin(lookup)).await;
         self.pipeline
-            .provide_evidence(evidence.ok_or(FollowEnd::Stopped)?);
+            .provide_response(response.ok_or(FollowEnd::Stopped)?);
         Ok(())
     }
 

@@ -62,6 +62,17 @@ impl FollowEnd {
         Some(Halt::new(cause, self))
     }
 
+    /// True if a snapshot from after the halting entry gets past the halt. A value that is too
+    /// large for the standby is in the snapshot too.
+    #[must_use]
+    pub fn needs_later_snapshot(&self) -> bool {
+        use pipeline::PipelineError::{Ambiguous, Decode, OutOfScope, Plan, Resolve};
+        matches!(
+            self,
+            Self::Pipeline(Decode(_) | Resolve(_) | Plan(_) | OutOfScope { .. } | Ambiguous(..))
+        )
+    }
+
     /// True if replication halted at an entry that the standby is missing.
     pub(super) fn is_unapplied_entry(&self) -> bool {
         use pipeline::PipelineError::{BeyondLastRevision, Gap};

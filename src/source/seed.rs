@@ -10,7 +10,7 @@ use etcd_syncer_model::ledger::checkpoint::RecordedSource;
 use etcd_syncer_model::pipeline::scope::Scope;
 use etcd_syncer_model::snapshot::Contents;
 
-use super::raft::fetch_snapshot::{self, DatabaseOrigin};
+use super::raft::fetch_snapshot::{self, DatabaseOrigin, Freshness};
 use super::watch::{self, WatchedPrimary};
 
 /// Writes the running primary's database to `file`.
@@ -22,7 +22,7 @@ pub async fn fetch(
 ) -> Result<DatabaseOrigin, Fatal> {
     match kind {
         SourceKind::Raft => {
-            let fetched = fetch_snapshot::fetch(primary, file, None, u64::MAX).await;
+            let fetched = fetch_snapshot::fetch(primary, file, Freshness::Applied, u64::MAX).await;
             fetch_snapshot::with_root_hint(primary, fetched).await
         }
         SourceKind::Watch => copy(primary, file, temp_dir).await,
@@ -63,10 +63,14 @@ pub fn starting_point(
     contents: &mut Contents,
 ) -> Result<StartingPoint, Fatal> {
     Ok(match kind {
-        SourceKind::Raft => StartingPoint {
-            source: RecordedSource::Raft,
-            term: origin.term_of(&contents.raft)?,
-        },
+        SourceKind::Raft => {
+            let last = origin.last_entry(&contents.raft)?;
+            contents.raft.index = last.index;
+            StartingPoint {
+                source: RecordedSource::Raft,
+                term: last.term,
+            }
+        }
         SourceKind::Watch => {
             contents.raft.index = contents.raft.index.max(watch::FIRST_INDEX);
             let lead = contents.raft.index.0.cast_signed() - contents.revision.0;

@@ -124,7 +124,7 @@ impl LearnerSession<'_> {
             .control
             .report(Event::WaitsForSnapshot("waiting for a snapshot".into()));
         let target = loop {
-            match fetch_target(primary, file.as_file(), file.path(), None, u64::MAX).await {
+            match fetch_target(primary, file.as_file(), file.path(), u64::MAX).await {
                 Ok(target) => break target,
                 Err(_) => sleep(HEARTBEAT_EVERY).await,
             }

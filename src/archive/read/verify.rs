@@ -2,6 +2,7 @@
 
 use etcd_syncer_base::exit::{Cause, Fatal};
 use etcd_syncer_base::text::{Escape as _, Message, message};
+use etcd_syncer_model::pipeline::plan::auth::Permissions;
 use etcd_syncer_model::pipeline::resolve::AuthState;
 use itertools::Itertools as _;
 
@@ -131,15 +132,10 @@ pub(crate) fn differs(base: &Object<Base>, what: Option<&str>) -> Fatal {
     Fatal::new(Cause::Failed, text).with_id("archive-base-differs")
 }
 
-/// Omits what may differ between members: the salts of passwords, and the order of permissions.
+/// Omits what may differ between members: the salts of passwords, and how permissions are stored.
 fn comparable(auth: &AuthState) -> impl PartialEq {
     let users = auth.users().iter().map(|(name, user)| (name, &user.roles));
-    let roles = auth.roles().iter().map(|(name, role)| {
-        let permissions = role
-            .permissions()
-            .iter()
-            .map(|permission| (&permission.key, &permission.range_end, permission.kind));
-        (name, permissions.sorted().collect_vec())
-    });
+    let roles = auth.roles().iter();
+    let roles = roles.map(|(name, role)| (name, Permissions::of(role.permissions())));
     (auth.is_enabled(), users.collect_vec(), roles.collect_vec())
 }

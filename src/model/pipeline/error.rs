@@ -18,6 +18,8 @@ pub enum PipelineError {
         index: RaftIndex,
         kind: &'static str,
         key: DisplayKey,
+        /// Why the primary did not provide the value.
+        why: Box<Message>,
     },
     BeyondLastRevision {
         index: RaftIndex,
@@ -40,24 +42,31 @@ impl ToMessage for PipelineError {
                 message!["cannot build a batch: ", error].with_id("revision-too-large")
             }
             Self::Version(error) => error.to_message(),
-            Self::OutOfScope { index, kind, key } => message![
+            Self::OutOfScope {
+                index,
+                kind,
+                key,
+                why,
+            } => message![
                 "cannot evaluate entry {index} ({kind}): it has a less-than or greater-than \
-                 comparison on the value of {key}, which is outside the stream's scope and \
-                 therefore unknown",
-                hint = "install a snapshot taken after the entry, or start a new --stream whose \
-                        scope includes the key"
+                 comparison on the value of {key}, which is outside the stream's scope, and the \
+                 primary did not provide that value: ",
+                why.to_message()
             ]
             .with_id("value-out-of-scope"),
             Self::BeyondLastRevision { index, revision } => message![
                 "entry {index} creates revision {revision}, which is past the last requested \
                  revision"
             ],
-            Self::Ambiguous(error, why) => message![
-                "querying the primary did not determine the outcome (",
-                why.to_message().cause(),
-                "): ",
-                error
-            ],
+            Self::Ambiguous(error, why) => {
+                let message = message![
+                    "querying the primary did not determine the outcome (",
+                    why.cause(),
+                    "): ",
+                    error
+                ];
+                why.hints().fold(message, Message::with_hint)
+            }
             Self::Gap { revision, key } => message![
                 "revision {revision} changes {key} in a way that is inconsistent with the key's \
                  last known state"

@@ -32,7 +32,7 @@ use etcd_syncer_base::etcd::ids::{MemberId, RaftIndex, Revision};
 use etcd_syncer_base::text::Message;
 
 use plan::{Batch, BatchLimits, HistoryMode, Planner, Update};
-use resolve::{Change, Disagreement, Evidence, PrimaryState};
+use resolve::{Disagreement, PrimaryState};
 use resolver::Resolver;
 use scope::Scope;
 use version_tracking::VersionTracker;
@@ -40,6 +40,7 @@ use version_tracking::VersionTracker;
 pub use deferred_batches::Alignment;
 pub use error::PipelineError;
 pub use input::{CommittedEntry, Feed};
+pub use primary_lookup::{Query, Response, RoleReading};
 pub use resolver::Tally;
 pub use version_range::VersionRange;
 pub use version_tracking::{ApplyRules, MemberVersions, PendingVersion, VersionResponse};
@@ -66,9 +67,8 @@ pub enum Polled {
     /// Read these keys from the standby and call [`Pipeline::provide_values`]. The keys have their
     /// standby names, and the standby contains every write before the entry that needs them.
     Read(Vec<Bytes>),
-    /// Check whether the primary contains this write at the state's next revision, and call
-    /// [`Pipeline::provide_evidence`].
-    LookUp(Box<Change>),
+    /// Query the primary, and call [`Pipeline::provide_response`].
+    LookUp(Query),
     Idle,
 }
 
@@ -217,8 +217,8 @@ impl Pipeline {
     }
 
     /// Provides the result of [`Polled::LookUp`]. After an error, the entry halts the stream.
-    pub fn provide_evidence(&mut self, evidence: Result<Evidence, Message>) {
-        self.resolver.lookup.provide_evidence(evidence);
+    pub fn provide_response(&mut self, response: Result<Response, Message>) {
+        self.resolver.provide_response(response);
     }
 
     /// The versions that may have applied the next entry; `None` if the rules are fixed.
@@ -262,17 +262,17 @@ impl Pipeline {
             Err(_) if !self.open_updates().is_empty() => self.flush_requested = true,
             Err(error) => return Err(error),
         }
-        if let Some(write) = self.resolver.lookup.pending_write.clone()
+        if let Some(query) = self.resolver.lookup.pending.clone()
             && !self.has_unbatched_writes()
         {
-            return Ok(Polled::LookUp(write));
+            return Ok(Polled::LookUp(query));
         }
         let wanted = &self.resolver.needed_keys;
         if !wanted.is_empty() && !self.has_unbatched_writes() {
             return Ok(Polled::Read(wanted.clone()));
         }
         if wanted.is_empty()
-            && self.resolver.lookup.pending_write.is_none()
+            && self.resolver.lookup.pending.is_none()
             && let Some(time) = self.batch_delay()
         {
             return Ok(Polled::Hold(time));

@@ -7,12 +7,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use etcd_syncer_base::etcd::fingerprint::Fingerprint;
 use etcd_syncer_base::etcd::ids::{MemberId, RaftIndex};
+use etcd_syncer_base::text::Message;
 
 use super::entry::{self, Entry, Op};
 use super::plan::{Update, UpdateOrigin};
-use super::primary_lookup::PrimaryLookup;
+use super::primary_lookup::{PrimaryLookup, Response};
 use super::resolve::{
-    self, Disagreement, DisplayKey, EntryOutcome, PrimaryState, Resolution, Resolved, Values,
+    self, Disagreement, EntryOutcome, PrimaryState, Resolution, ResolveProblem, Resolved, Values,
 };
 use super::scope::Scope;
 use super::version_tracking::{LookAhead, VersionTracker};
@@ -72,6 +73,10 @@ impl Resolver {
         }
     }
 
+    pub(super) fn provide_response(&mut self, response: Result<Response, Message>) {
+        self.lookup.provide(response, &mut self.values);
+    }
+
     /// Applies the next entry to `state`. Returns `None` if the queue is empty or the entry must
     /// wait. `frozen` is the freeze that the standby's checkpoint records.
     pub(super) fn next(
@@ -97,9 +102,7 @@ impl Resolver {
                     .extend(liveness_probe::probe_in(&entry.op));
                 return Ok(self.finish(state, resolved, frozen));
             }
-            Some(Resolution::NeedsValues(wanted)) => {
-                self.needed_keys = self.keys_to_read(&entry, &wanted)?
-            }
+            Some(Resolution::NeedsValues(wanted)) => self.request_values(&entry, &wanted)?,
             None => {}
         }
         Ok(None)
@@ -118,6 +121,14 @@ impl Resolver {
             }
             let error = match state.resolve_with(entry, &self.values) {
                 Err(error) if error.is_version_ambiguity() => error,
+                Err(error) if error.problem == ResolveProblem::PermissionOrder => {
+                    self.values.permissions =
+                        self.lookup.permissions_after(entry, &self.queue, error)?;
+                    match self.values.permissions {
+                        Some(_) => continue,
+                        None => return Ok(None),
+                    }
+                }
                 resolution => {
                     if let Some(versions) = &mut self.versions {
                         versions.note_entry(entry);
@@ -149,8 +160,7 @@ impl Resolver {
     ) -> Option<Update> {
         let CommittedEntry { entry, members } = self.queue.pop_front()?;
         self.values = Values::default();
-        self.lookup.evidence.clear();
-        self.lookup.pending_write = None;
+        self.lookup = PrimaryLookup::default();
         self.open_bytes += entry.data.len();
         let tally = self.tallies.entry(resolved.kind).or_default();
         match resolved.outcome {
@@ -174,25 +184,20 @@ impl Resolver {
         })
     }
 
-    /// The standby names of some of the keys whose values are still unknown. A subset may be
-    /// enough, because one failed compare decides the whole list.
-    fn keys_to_read(&self, entry: &Entry, wanted: &[Bytes]) -> Result<Vec<Bytes>, PipelineError> {
+    /// Requests some of the values that are still unknown: from the standby, and only then from the
+    /// primary. A subset may be enough, because one failed compare decides the whole list.
+    fn request_values(&mut self, entry: &Entry, wanted: &[Bytes]) -> Result<(), PipelineError> {
         let (known, unknown): (Vec<_>, Vec<_>) =
             wanted.iter().partition(|key| self.values.knows(key));
-        let mut names: Vec<Bytes> = unknown
-            .iter()
-            .filter_map(|key| self.scope.to_standby(key))
-            .collect();
-        if !names.is_empty() {
-            // Double the known values with each read, as the entry is evaluated again every time.
-            names.truncate(known.len().max(VALUES_AT_ONCE));
-            return Ok(names);
+        // Double the known values with each read, as the entry is evaluated again every time.
+        let count = known.len().max(VALUES_AT_ONCE);
+        let names = unknown.iter().filter_map(|key| self.scope.to_standby(key));
+        self.needed_keys = names.take(count).collect();
+        if !self.needed_keys.is_empty() {
+            return Ok(());
         }
-        Err(PipelineError::OutOfScope {
-            index: entry.index,
-            kind: entry.op.kind(),
-            key: DisplayKey(unknown.into_iter().next().cloned().unwrap_or_default()),
-        })
+        let keys = unknown.into_iter().take(count).cloned().collect();
+        self.lookup.request_values(entry, keys)
     }
 
     /// True if a queued entry clears an alarm of `member`.

@@ -412,7 +412,7 @@ fn value_is_read_under_its_standby_key() {
 }
 
 #[test]
-fn ordering_compare_out_of_scope_halts_and_reports_the_key() {
+fn ordering_compare_out_of_scope_halts_if_the_primary_cannot_be_queried() {
     let mut pipeline = scoped(part(), HistoryPolicy::Auto);
     pipeline.push([
         committed(1, put("b", "m")),
@@ -422,14 +422,24 @@ fn ordering_compare_out_of_scope_halts_and_reports_the_key() {
     ]);
     let before = (vec![1, 2], vec![written("copy/1", "1")]);
     assert_eq!(batch(&mut pipeline), before);
+    assert_queries_value_of_b(&mut pipeline);
+    pipeline.provide_response(Err("the reason".into()));
     for _ in 0..2 {
         let error = pipeline.poll().unwrap_err();
         assert!(matches!(error, PipelineError::OutOfScope { .. }), "{error}");
         let message = error.to_string();
-        for words in ["entry 3 (txn)", "\"b\"", "a new --stream"] {
+        for words in ["entry 3 (txn)", "\"b\"", "the reason"] {
             assert!(message.contains(words), "{message}");
         }
     }
+}
+
+fn assert_queries_value_of_b(pipeline: &mut Pipeline) {
+    let asked = pipeline.poll().unwrap();
+    assert!(
+        matches!(asked, Polled::LookUp(Query::Values(ref keys)) if *keys == ["b"]),
+        "{asked:?}"
+    );
 }
 
 /// One failed compare decides the Txn, so the value outside the scope is not needed.
@@ -452,10 +462,10 @@ fn failed_compare_in_scope_decides_the_txn() {
         if decides {
             assert_eq!(batch(&mut pipeline), (vec![3], vec![]));
         } else {
-            for _ in 0..2 {
-                let error = pipeline.poll().unwrap_err();
-                assert!(matches!(error, PipelineError::OutOfScope { .. }), "{error}");
-            }
+            assert_queries_value_of_b(&mut pipeline);
+            pipeline.provide_response(Ok(Response::Values([("b".into(), "m".into())].into())));
+            let (indexes, writes) = batch(&mut pipeline);
+            assert_eq!((indexes, writes.len()), (vec![3], 1));
         }
     }
 }
@@ -801,7 +811,7 @@ fn entry_is_resolved_by_the_version_that_applied_it() {
     assert_eq!(next(&mut between), Some((1, None)));
     let halted = between.poll().unwrap_err().to_string();
     let words = "etcd 3.4.23 and 3.5.33 apply it differently, and the version that the \
-                 primary's members ran at this entry is unknown; hint: run `etcd-syncer resync`";
+                 primary's members ran at this entry is unknown";
     assert!(halted.contains(words), "{halted}");
 }
 

@@ -4,6 +4,20 @@ use super::contents::Contents;
 use super::keys::LiveKey;
 use crate::pipeline::resolve::{Digest, KeyMeta, PrimaryState, ResolverSettings};
 
+impl LiveKey<'_> {
+    /// The key's record in the primary state. `digest` is that of its value.
+    #[must_use]
+    pub fn meta(&self, digest: Digest) -> KeyMeta {
+        KeyMeta {
+            created: self.created,
+            modified: self.modified,
+            version: self.version,
+            lease: self.lease,
+            digest,
+        }
+    }
+}
+
 impl Contents {
     /// `digest` returns the digest of a key's value under the digest key in `settings`, for example
     /// from [`super::digests`].
@@ -18,14 +32,7 @@ impl Contents {
             state.restore_lease(lease.id, lease.ttl, lease.remaining);
         }
         for (place, key) in self.keys.iter().enumerate() {
-            let meta = KeyMeta {
-                created: key.created,
-                modified: key.modified,
-                version: key.version,
-                lease: key.lease,
-                digest: digest(place, &key),
-            };
-            state.restore_key(key.key, meta);
+            state.restore_key(key.key, key.meta(digest(place, &key)));
         }
         for (revision, key) in &self.reputs {
             state.restore_reput(*revision, key);

@@ -9,9 +9,9 @@ use etcd_syncer_command::freeze_alarms::Freezing as _;
 use etcd_syncer_command::held_lease_signals::HeldLeaseSignals;
 use etcd_syncer_command::sites::{Choice, lock_choice};
 use etcd_syncer_command::temporary_database::TemporaryDatabase;
+use etcd_syncer_model::pipeline::freeze;
 use etcd_syncer_model::pipeline::freeze::GuardPolicy;
 use etcd_syncer_model::pipeline::plan::auth::AuthCall;
-use etcd_syncer_model::pipeline::{freeze, reserved};
 use etcd_syncer_net::client::log_if_slow;
 use etcd_syncer_replica::install::SnapshotFile;
 use etcd_syncer_replica::promoted_user;
@@ -167,15 +167,7 @@ impl Run<'_> {
             .await?
             .config;
         let file = database::create(&options.dir)?;
-        let padding = reserved::padding_key(&options.stream);
-        let target = fetch_target(
-            &primary,
-            file.as_file(),
-            file.path(),
-            Some(&padding),
-            u64::MAX,
-        )
-        .await?;
+        let target = fetch_target(&primary, file.as_file(), file.path(), u64::MAX).await?;
         let what = format!(
             "fetched the new primary's database, up to index {}",
             target.index

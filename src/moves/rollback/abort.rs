@@ -208,8 +208,8 @@ pub(crate) async fn restore_checkpoint(
         steps.warning(
             "keys-expired",
             message![
-                "some keys expired with their leases, so replication waits for a snapshot",
-                hint = "once the primary accepts writes, ",
+                "some keys expired with their leases, so replication continues from a snapshot",
+                hint = "if the status keeps waiting for one once the primary accepts writes, ",
                 clusters.connections().snapshot_remedy()
             ],
         );

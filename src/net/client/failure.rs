@@ -136,6 +136,12 @@ impl Failure {
         self.reason().contains("permission denied")
     }
 
+    /// True if a read has failed because its revision is compacted.
+    #[must_use]
+    pub fn is_compacted(&self) -> bool {
+        self.reason().contains("has been compacted")
+    }
+
     /// True if the cluster responded, but does not serve this caller. etcd 3.6.11 rejects a status
     /// request with "user name not found" if the client certificate names no user.
     #[must_use]

@@ -184,7 +184,7 @@ impl MemberClients {
     }
 
     /// Tries the endpoints in order and returns the first response, or the last failure.
-    async fn first_response<'a, T, F: Future<Output = Result<T, Failure>>>(
+    pub async fn first_response<'a, T, F: Future<Output = Result<T, Failure>>>(
         &'a self,
         ask: impl Fn(&'a Cluster) -> F,
     ) -> Result<T, Failure> {

@@ -1,19 +1,15 @@
 //! Looks up a write in the primary's MVCC history when the apply rules cannot determine an entry's
-//! outcome. The replication loop passes the result to the resolver.
-
-use std::time::Duration;
+//! outcome.
 
 use etcd_client::GetOptions;
 use etcd_syncer_base::etcd::ids::{ClusterId, LeaseId, RaftIndex, Revision};
 use etcd_syncer_base::etcd::pager::{BoundedRange, Landmarks};
-use etcd_syncer_base::text::{Message, message};
+use etcd_syncer_base::text::Message;
+use etcd_syncer_model::pipeline::Response;
 use etcd_syncer_model::pipeline::resolve::{Change, Evidence, KeyMeta, PrimaryState};
-use etcd_syncer_net::client::{Cluster, Failure, MemberClients, RetryTimer, over};
+use etcd_syncer_net::client::{Cluster, Failure, MemberClients, over};
 use futures_util::future::join_all;
 use itertools::Itertools as _;
-
-/// Long enough for a leader election.
-const RETRY_FOR: Duration = Duration::from_secs(10);
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct MemberResponse {
@@ -22,51 +18,40 @@ struct MemberResponse {
     committed: RaftIndex,
 }
 
-/// Queries every member. Fails if none responds, or if two disagree.
-pub(crate) async fn look_up_write(
-    members: Option<&MemberClients>,
+/// Queries every member. The outer error means that none responds, and the inner one that two
+/// disagree.
+pub(super) async fn look_up_write(
+    members: &MemberClients,
     primary: ClusterId,
     state: &PrimaryState,
-    write: Change,
-) -> Result<Evidence, Message> {
-    let members = members.ok_or("--primary-endpoints is not set")?;
-    let index = state.position().index.next();
-    let mut wait = RetryTimer::new(RETRY_FOR);
-    loop {
-        let queries = members
-            .each()
-            .map(|member| query_member(member, primary, state, &write));
-        let (responses, failures): (Vec<_>, Vec<_>) =
-            join_all(queries).await.into_iter().partition_result();
-        if !responses
-            .iter()
-            .map(|response| response.is_there)
-            .all_equal()
-        {
-            let why = "ITS MEMBERS HAVE DIVERGED at this entry, so replace the incorrect \
-                       members before a resync";
-            return Err(why.into());
-        }
-        if let Some(MemberResponse {
-            is_there,
-            committed,
-        }) = responses.into_iter().min()
-        {
-            tracing::info!(%index, is_there, "queried the primary for the outcome of an entry");
-            return Ok(Evidence {
-                write,
-                is_there,
-                committed,
-            });
-        }
-        let failure = failures.first().ok_or("no endpoint is configured")?;
-        if matches!(failure, Failure::Refused(_))
-            || !wait.wait_for_retry("the primary", failure).await
-        {
-            return Err(message!["cannot read the keys at that revision: ", failure]);
-        }
-        members.each().for_each(Cluster::switch_endpoint);
+    write: &Change,
+) -> Result<Result<Response, Message>, Failure> {
+    let queries = members
+        .each()
+        .map(|member| query_member(member, primary, state, write));
+    let (responses, failures): (Vec<_>, Vec<_>) =
+        join_all(queries).await.into_iter().partition_result();
+    let mut results = responses.iter().map(|response| response.is_there);
+    if !results.all_equal() {
+        let why = "ITS MEMBERS HAVE DIVERGED at this entry, so replace the incorrect members \
+                   before a resync";
+        return Ok(Err(why.into()));
     }
+    let Some(MemberResponse {
+        is_there,
+        committed,
+    }) = responses.into_iter().min()
+    else {
+        let no_endpoint = || Failure::Refused("no endpoint is configured".into());
+        return Err(failures.into_iter().next().unwrap_or_else(no_endpoint));
+    };
+    let index = state.position().index.next();
+    tracing::info!(%index, is_there, "queried the primary for the outcome of an entry");
+    Ok(Ok(Response::Write(Box::new(Evidence {
+        write: write.clone(),
+        is_there,
+        committed,
+    }))))
 }
 
 async fn query_member(

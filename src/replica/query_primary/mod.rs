@@ -1,5 +1,6 @@
 //! Queries to the primary for facts that the raft log does not show.
 
-pub(super) mod ambiguous_write;
+mod ambiguous_write;
+pub(super) mod entry_lookup;
 mod lease_ttl;
 pub(super) mod ttl_checks;

@@ -4,8 +4,8 @@
 //! From etcd 3.5 on, a database records the index and the term of its last entry. A database of 3.4
 //! has no term, so the term is derived from the member's status before and after the snapshot.
 //! Terms only increase, so an entry applied between two entries of the same term has that term.
-//! This requires that a key is written after the first status, or that the last applied entry wrote
-//! a key.
+//! The database contains every entry that was applied at the first status, even if its own index is
+//! lower.
 //!
 //! # Source
 //! etcd 3.4 `etcdserver/server.go`, `apply`: a member reports the term of its last applied entry,
@@ -17,8 +17,6 @@ use std::io::{self, Seek as _};
 use std::path::Path;
 use std::time::Duration;
 
-use bytes::Bytes;
-use etcd_client::{ResponseHeader, StatusResponse, Txn, TxnOp};
 use etcd_syncer_base::etcd::ids::{ClusterId, MemberId, RaftIndex, Term};
 use etcd_syncer_base::etcd::log_position::MemberIds;
 use etcd_syncer_base::etcd::member::Member;
@@ -29,7 +27,6 @@ use etcd_syncer_model::snapshot::{self, Contents, DbFile, RaftPosition};
 use etcd_syncer_net::client::{Cluster, Role};
 use etcd_syncer_replica::install::SnapshotFile;
 use futures_util::future::join_all;
-use tokio::time::Instant;
 
 /// The metadata that a database file does not contain, as far as it is known.
 #[derive(Clone, Debug)]
@@ -54,6 +51,12 @@ struct KnownTerm {
     term: Term,
 }
 
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct LastEntry {
+    pub(crate) index: RaftIndex,
+    pub(crate) term: Term,
+}
+
 struct MemberStatus {
     cluster: ClusterId,
     member: MemberId,
@@ -64,16 +67,20 @@ struct MemberStatus {
     applied: RaftIndex,
 }
 
-/// How long to wait for a client to write a key to a primary that runs etcd 3.4.
-const WRITTEN_WITHIN: Duration = Duration::from_secs(10);
-const POLL_EVERY: Duration = Duration::from_millis(50);
+/// Which entries a snapshot must contain.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Freshness {
+    /// Those that its member has applied. This needs no quorum.
+    Applied,
+    /// All that were committed before the fetch.
+    Committed,
+}
 
-/// Fetches a snapshot from the first member that serves one. `own_key` is a key that etcd-syncer
-/// may write in the primary, which on etcd 3.4 avoids waiting for a client's write.
+/// Fetches a snapshot from the first member that serves one.
 pub(crate) async fn fetch(
     primary: &ClusterConfig,
     file: &File,
-    own_key: Option<&Bytes>,
+    freshness: Freshness,
     bytes_max: u64,
 ) -> Result<DatabaseOrigin, Fatal> {
     let mut causes = Vec::new();
@@ -82,7 +89,7 @@ pub(crate) async fn fetch(
             endpoints: vec![endpoint.clone()],
             ..primary.clone()
         };
-        match fetch_from(&member, file, own_key, bytes_max).await {
+        match fetch_from(&member, file, freshness, bytes_max).await {
             Ok(origin) => return Ok(origin),
             Err(fatal) => causes.push(fatal.message),
         }
@@ -113,15 +120,14 @@ pub(crate) async fn with_root_hint<T>(
         .with_hint("with --source watch, `seed` and `run` need only permission to read all keys"))
 }
 
-/// Fetches a snapshot and determines its position in the raft log, ready for installation.
+/// Fetches a current snapshot and determines its position in the raft log, ready for installation.
 pub async fn fetch_target(
     primary: &ClusterConfig,
     file: &File,
     path: &Path,
-    own_key: Option<&Bytes>,
     bytes_max: u64,
 ) -> Result<SnapshotFile, Fatal> {
-    let origin = fetch(primary, file, own_key, bytes_max).await?;
+    let origin = fetch(primary, file, Freshness::Committed, bytes_max).await?;
     let unreadable = |error: &dyn ToMessage| {
         let message = message!["cannot read the primary's database: ", error];
         Fatal::new(Cause::Failed, message)
@@ -134,12 +140,15 @@ pub async fn fetch_target(
 async fn fetch_from(
     member: &ClusterConfig,
     file: &File,
-    own_key: Option<&Bytes>,
+    freshness: Freshness,
     bytes_max: u64,
 ) -> Result<DatabaseOrigin, Fatal> {
     let cluster = member.connect(Role::PRIMARY).await?;
+    if freshness == Freshness::Committed {
+        // A linearizable read makes a lagging member catch up.
+        cluster.revision().await?;
+    }
     let before = MemberStatus::of(&cluster).await?;
-    wait_for_write(&cluster, own_key).await?;
     let copy = truncated(file).map_err(|error| {
         let message = format!("cannot write the primary's snapshot to a file: {error}");
         Fatal::new(Cause::Failed, message)
@@ -182,29 +191,6 @@ fn truncated(file: &File) -> io::Result<File> {
     Ok(copy)
 }
 
-/// On etcd 3.4, writes the key `own_key`, or else waits a limited time for a client to write a key.
-async fn wait_for_write(cluster: &Cluster, own_key: Option<&Bytes>) -> Result<(), Fatal> {
-    let status = cluster.status().await?;
-    if !status.version().starts_with("3.4.") {
-        return Ok(());
-    }
-    if let Some(key) = own_key {
-        let put = Txn::new().and_then([TxnOp::put(key.as_ref(), "", None)]);
-        let written = cluster.txn(&put).await.map(drop);
-        return written.map_err(|failure| cluster.fatal("write to", &failure));
-    }
-    let revision = |status: &StatusResponse| status.header().map(ResponseHeader::revision);
-    let first = revision(&status);
-    let began = Instant::now();
-    while began.elapsed() < WRITTEN_WITHIN {
-        if revision(&cluster.status().await?) != first {
-            break;
-        }
-        tokio::time::sleep(POLL_EVERY).await;
-    }
-    Ok(())
-}
-
 impl MemberStatus {
     async fn of(cluster: &Cluster) -> Result<Self, Fatal> {
         let first = cluster.status().await?;
@@ -236,24 +222,22 @@ impl DatabaseOrigin {
         }
     }
 
-    /// The term of the database's last entry.
-    pub(crate) fn term_of(&self, raft: &RaftPosition) -> Result<Term, Fatal> {
-        if let Some(term) = raft.term {
-            return Ok(term);
-        }
+    /// The last entry that the database is known to contain.
+    pub(crate) fn last_entry(&self, raft: &RaftPosition) -> Result<LastEntry, Fatal> {
         let index = raft.index;
-        let known = self.metadata.as_ref().map(|metadata| metadata.term);
-        if let Some(Some(KnownTerm { first, term })) = known
-            && index >= first
-        {
-            return Ok(term);
+        if let Some(term) = raft.term {
+            return Ok(LastEntry { term, index });
         }
-        let remedy = match known {
+        let remedy = match self.metadata.as_ref().map(|metadata| metadata.term) {
+            Some(Some(KnownTerm { first, term })) => {
+                let index = index.max(first);
+                return Ok(LastEntry { term, index });
+            }
+            Some(None) => "the primary has elected a leader meanwhile, so run the command again",
             None => {
                 "pass --primary-endpoints instead of --from, so that etcd-syncer fetches the \
                  snapshot itself"
             }
-            Some(_) => "run the command again, and write any key to the primary while it runs",
         };
         let message = message![
             "an etcd 3.4 database does not record the term of its last entry (index {index})",
@@ -275,10 +259,11 @@ impl DatabaseOrigin {
     /// Describes the database at `path` for installation.
     fn target(&self, path: &Path, raft: &RaftPosition) -> Result<SnapshotFile, Fatal> {
         let MemberIds { voters, learners } = self.reported_member_ids().unwrap_or_default();
+        let LastEntry { term, index } = self.last_entry(raft)?;
         Ok(SnapshotFile {
             path: path.to_owned(),
-            index: raft.index,
-            term: self.term_of(raft)?,
+            index,
+            term,
             voters,
             learners,
         })

@@ -1,5 +1,6 @@
-//! Brings the standby to a state from which the raft source can apply entries, by installing a
-//! snapshot or by emptying the standby. Also aborts a snapshot transfer that stalls the leader.
+//! Brings the standby to a state from which the raft source can apply entries, by installing the
+//! leader's snapshot or by emptying the standby. Also aborts a snapshot transfer that stalls the
+//! leader.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -8,9 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_syncer_base::etcd::log_position::LogPosition;
-use etcd_syncer_base::exit::{Cause, Fatal, Halt};
+use etcd_syncer_base::exit::{Cause, Halt};
 use etcd_syncer_base::text::{Message, message};
-use etcd_syncer_model::pipeline::resolve::Rules;
 use etcd_syncer_net::client::Cluster;
 use etcd_syncer_net::peer::snapshot::{SpoolFile, TransferPhase};
 use etcd_syncer_replica::Replica;
@@ -18,12 +18,10 @@ use etcd_syncer_replica::install::SnapshotFile;
 use etcd_syncer_replica::standby::EtcdStandby;
 use futures_util::future::join_all;
 
-use super::fetch_snapshot::{fetch_target, with_root_hint};
 use super::shared_state::{ActiveLearner, LearnerChannels, ReplicationState};
 use super::unfinished_snapshot;
 use crate::raft::learner::Delivery;
-use crate::watch::WatchedPrimary;
-use crate::{Event, NewHistory, Stop, snapshot_file};
+use crate::{Event, NewHistory, Stop};
 
 const PROBE_EVERY: Duration = Duration::from_millis(500);
 
@@ -69,47 +67,8 @@ impl ActiveLearner<'_> {
         }
     }
 
-    /// Converts a standby from the watch source to the raft source. A revision does not determine a
-    /// raft index, so a snapshot is fetched; only the revisions after the checkpoint are written.
-    pub(super) async fn convert_from_watch(
-        &self,
-        replica: &mut Replica<EtcdStandby>,
-        rules: Rules,
-    ) -> Result<(), Fatal> {
-        let config = &self.context.config;
-        let Some(primary) = &config.primary else {
-            let message = message![
-                "the standby was written by --source watch, so its checkpoint has no raft log \
-                 position",
-                hint = "continue with --source watch, or set --primary-endpoints so that \
-                        etcd-syncer can get the position from a snapshot"
-            ];
-            return Err(Fatal::new(Cause::CannotResume, message));
-        };
-        let step = "fetching a snapshot to resume from a checkpoint of --source watch (on etcd \
-                    3.4, this waits for the next write to the primary)";
-        tracing::info!("{step}");
-        self.context.contacting(step);
-        let watched = WatchedPrimary::discover(primary, &config.replica.scope).await?;
-        watched.expect_history_of(replica.checkpoint());
-        watched.check_history().await?;
-        let file = snapshot_file::create(&config.data_dir).map_err(|error| {
-            Fatal::new(
-                Cause::DataDir,
-                format!("cannot write to --data-dir: {error}"),
-            )
-        })?;
-        let bytes_max = config.snapshot_bytes_max;
-        let fetched = fetch_target(primary, file.as_file(), file.path(), None, bytes_max).await;
-        let target = with_root_hint(primary, fetched).await?;
-        self.context.control.report(Event::InstallsSnapshot);
-        replica
-            .install(target, rules)
-            .await
-            .map_err(|error| Fatal::new(error.halt().cause, error))
-    }
-
-    /// Waits for a snapshot, because an installation was interrupted or `resync` has requested one.
+    /// Waits for a snapshot, because an installation was interrupted, or because a resync could not
+    /// fetch one.
     pub(super) async fn await_snapshot(&self, channels: &mut LearnerChannels) -> Option<Delivery> {
         let remedy = self.context.board().connections.snapshot_remedy();
         let message = message![

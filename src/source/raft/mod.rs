@@ -13,6 +13,7 @@ mod capture_tap;
 mod discover_urls;
 pub mod fetch_snapshot;
 mod install;
+mod install_fetched;
 mod join;
 mod join_advice;
 pub mod learner;

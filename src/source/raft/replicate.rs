@@ -8,6 +8,7 @@ use std::time::Duration;
 use etcd_syncer_base::etcd::ids::{MemberId, RaftIndex};
 use etcd_syncer_base::etcd::log_position::LogPosition;
 use etcd_syncer_base::exit::{Cause, Fatal, Halt};
+use etcd_syncer_base::text::message;
 use etcd_syncer_model::ledger::checkpoint;
 use etcd_syncer_model::pipeline::CommittedEntry;
 use etcd_syncer_net::peer::Inbound;
@@ -200,7 +201,11 @@ impl ActiveLearner<'_> {
         if let (etcd_syncer_replica::FollowEnd::Closed, Some(delivery)) = (&end, delivery) {
             return Ok(Continue(delivery));
         }
-        Ok(Break(end.halt().or(diverged).into()))
+        let mut halt = end.halt();
+        if let Some(halt) = halt.as_mut().filter(|_| end.needs_later_snapshot()) {
+            halt.reason.push(&message![hint = self.resync_hint()]);
+        }
+        Ok(Break(halt.or(diverged).into()))
     }
 
     /// Has deferred entries written without waiting for the next revision, while a leader waits for

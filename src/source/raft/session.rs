@@ -107,6 +107,12 @@ impl<'a> RaftSession<'a> {
             let converted = self.learner.context.unless_stopped(conversion).await;
             converted.ok_or(Stop::Cancelled)??;
         }
+        if replica.checkpoint().is_by_content() {
+            let learner = self.joined.identity.us;
+            let resync = Box::pin(self.learner.resync(replica, learner, self.version.rules));
+            let resynced = self.learner.context.unless_stopped(resync).await;
+            resynced.ok_or(Stop::Cancelled)??;
+        }
         // The member may have been promoted while the standby was being claimed.
         self.learner.stay_if_voter(&self.joined).await?;
         let mut state = self.start_tasks();

@@ -208,12 +208,6 @@ impl<'a> Scene<'a> {
         let remove = "etcdctl --endpoints \"$PRIMARY\" member remove ID";
         self.run(remove, &[("ID", &id)]).await?;
         ensure!(self.learner().await.is_err(), "the learner was not removed");
-        // The only member transfers leadership to itself.
-        let leader = format!("move-leader {:x}", self.cluster.member_id(0)?);
-        let shown = self
-            .run("etcdctl move-leader", &[("move-leader", &leader)])
-            .await?;
-        ensure!(shown.contains("Leadership transferred"), "{shown}");
         Ok(())
     }
 

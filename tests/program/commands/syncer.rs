@@ -58,6 +58,11 @@ const ELSEWHERE: &[(&str, &str, &[&str])] = &[
         &["archive", "archive --verify"],
     ),
     (
+        "e2e/check.rs",
+        "check_members_reports_the_member_that_diverged",
+        &["check --members"],
+    ),
+    (
         "e2e/sites/lost_sites.rs",
         "an_unfinished_rejoin_is_promoted_after_the_primary_was_emptied",
         &["promote --force --accept-loss"],

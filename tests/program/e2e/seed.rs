@@ -8,8 +8,8 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use etcd_client::{Client, GetOptions, PutOptions};
 use etcd_syncer_harness::{
-    Cluster, Keys, META_PREFIX, Stored, Version, Workload, assert_fails, assert_wording, attach,
-    binary, cases, clusters, read_leases,
+    Cluster, Keys, META_PREFIX, PATIENCE, Stored, Version, Workload, assert_fails, assert_wording,
+    attach, binary, cases, clusters, read_leases, wait_same,
 };
 use serde_json::Value;
 
@@ -240,11 +240,10 @@ async fn switchover_to_a_seeded_standby_keeps_lock_revisions() -> Result<()> {
     Ok(())
 }
 
-/// The last entry is `seed`'s own login, and a 3.4 database does not record the raft term of the
-/// entry before it.
+/// The last entry is `seed`'s own login, whose index and term a 3.4 database does not record.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn seed_of_an_idle_3_4_primary_fails_and_suggests_a_write() -> Result<()> {
-    let primary = Cluster::builder(Version::V3_4).start().await?;
+async fn seed_of_an_idle_3_4_primary_needs_no_write() -> Result<()> {
+    let (primary, mut standby) = clusters(Version::V3_4, Version::V3_6).await?;
     primary.client().await?.put("a", "b", None).await?;
     let root = format!("user add root:{ROOT_PASSWORD}");
     for line in [&root, "user grant-role root root", "auth enable"] {
@@ -254,9 +253,12 @@ async fn seed_of_an_idle_3_4_primary_fails_and_suggests_a_write() -> Result<()> 
     let directory = tempfile::tempdir()?;
     let file = directory.path().join("seed.db");
     let output = seed(&primary, &file, &["--primary-user=root"]).await?;
-    assert_term_unknown(&output, "seed-old-etcd-idle")?;
-    ensure!(std::fs::read_dir(directory.path())?.next().is_none());
-    Ok(())
+    report(&output)?;
+    standby.restore(&file).await?;
+    let login = format!("--user=root:{ROOT_PASSWORD}");
+    primary.etcdctl(&[&login, "auth", "disable"]).await?;
+    let _syncer = attach(&primary, &standby, &[]).await?;
+    wait_same(&primary, &standby, PATIENCE).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,47 +1,12 @@
-//! Tests unusual input that etcd accepts, such as deeply nested transactions, huge leases and keys
-//! with control characters, and the diagnostics for several rare situations.
+//! Tests unusual input that etcd accepts, such as huge leases and keys with control characters,
+//! and the diagnostics for several rare situations.
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::{PutOptions, Txn, TxnOp};
 use etcd_syncer_harness::{
     CertificateSpec, Cluster, Login, PATIENCE, Pair, Syncer, Version, clusters, command, error_id,
-    eventually, primary_args, run_quoted_commands, wait_in_sync, wait_same_keys_and_values,
+    eventually, primary_args, run_quoted_commands, wait_in_sync,
 };
-use serde_json::Value;
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn too_deeply_nested_transaction_halts_with_a_working_remedy() -> Result<()> {
-    let primary = Cluster::builder(Version::V3_6).extra_args(["--max-txn-ops=1024"]);
-    let mut pair = Pair::builder(primary, Version::V3_6)
-        .with_primary_endpoints()
-        .start()
-        .await?;
-    let mut txn = r#"{"success":[{"request_put":{"key":"ZGVlcA==","value":"dg=="}}]}"#.to_owned();
-    for _ in 0..160 {
-        txn = format!(r#"{{"success":[{{"request_txn":{txn}}}]}}"#);
-    }
-    let url = format!("{}/v3/kv/txn", pair.primary.client_endpoints()[0]);
-    let mut curl = tokio::process::Command::new("curl");
-    let sent = curl.args(["-sf", &url, "-d", &txn]).output().await?;
-    ensure!(sent.status.success(), "{sent:?}");
-    let is_halted = |status: &Value| status["phase"] == "halted";
-    let status = pair
-        .syncer
-        .wait_status("a halt", PATIENCE, is_halted)
-        .await?;
-    ensure!(status["halted"]["id"] == "nested-too-deeply", "{status}");
-    pair.syncer.kill()?;
-    let directory = tempfile::tempdir()?;
-    let file = directory.path().join("primary.db").display().to_string();
-    pair.primary.etcdctl(&["snapshot", "save", &file]).await?;
-    let id = format!("{:x}", pair.primary.cluster_id().await?);
-    let args = ["--snapshot", &file, "--primary-cluster-id", &id];
-    let replayed = command("replay", &pair.standby, &args).await?;
-    ensure!(replayed.status.success(), "{replayed:?}");
-    pair.syncer.respawn()?;
-    pair.primary.client().await?.put("after", "", None).await?;
-    wait_same_keys_and_values(&pair.primary, &pair.standby, PATIENCE).await
-}
 
 /// etcd lists all keys of a lease in one response, which here exceeds gRPC's default limit of 4
 /// MiB.

@@ -114,7 +114,10 @@ fn each<K: Ord + Debug, V: Debug>(
     }
 }
 
-/// Compares permissions in their stored order, except for keys whose order is unknown.
+const READ_WRITE: i32 = 2;
+
+/// Compares permissions in their stored order, except for keys whose order is unknown. For those,
+/// the duplicates of a range are unknown too, so only their combined access is compared.
 fn roles(found: &mut Vec<String>, ours: &MemberContents, theirs: &MemberContents) {
     let all: BTreeSet<&String> = ours.roles.keys().chain(theirs.roles.keys()).collect();
     for name in all {
@@ -125,6 +128,15 @@ fn roles(found: &mut Vec<String>, ours: &MemberContents, theirs: &MemberContents
                 (key.clone(), is_unordered.then(|| (end.clone(), *kind)))
             };
             role.sort_by_key(rank);
+            role.dedup_by(|(kind, key, end), (kept_kind, kept_key, kept_end)| {
+                let is_duplicate = key == kept_key
+                    && end == kept_end
+                    && ours.unordered.contains(&(name.clone(), key.clone()));
+                if is_duplicate && kind != kept_kind {
+                    *kept_kind = READ_WRITE;
+                }
+                is_duplicate
+            });
             Some(role)
         };
         let a = ours.roles.get(name);

@@ -2,7 +2,7 @@
 
 use etcd_syncer_base::etcd::ids::RaftIndex;
 use etcd_syncer_base::etcd::schema::DEPTH_MAX;
-use etcd_syncer_base::text::{Command, Message, ToMessage, message};
+use etcd_syncer_base::text::{Message, ToMessage, message};
 
 /// An entry that cannot be decoded. Always halts the stream, as continuing would skip the entry's
 /// effect.
@@ -22,16 +22,7 @@ impl ToMessage for EntryError {
         if *problem != DecodeProblem::TooDeep {
             return cause;
         }
-        message![
-            cause,
-            ", which etcd-syncer cannot evaluate",
-            hint = "stop etcd-syncer, save a snapshot of the primary, install it with ",
-            Command::syncer("replay --snapshot FILE --primary-cluster-id ID"),
-            ", and restart",
-            hint = "for etcd 3.4, use resync instead, once the leader has compacted its raft log \
-                    past the entry"
-        ]
-        .with_id("nested-too-deeply")
+        message![cause, ", which etcd-syncer cannot evaluate"].with_id("nested-too-deeply")
     }
 }
 

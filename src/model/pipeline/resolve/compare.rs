@@ -8,9 +8,10 @@ use etcd_syncer_base::etcd::pb::etcdpb::Compare;
 use etcd_syncer_base::etcd::pb::etcdpb::compare::TargetUnion;
 use etcd_syncer_base::etcd::range::KeyRange;
 
-use super::digest::{Digest, Values};
+use super::digest::Digest;
 use super::error::{DisplayKey, ResolveProblem};
 use super::state::{KeyMeta, PrimaryState};
+use super::values::Values;
 
 /// The result of one compare or of a list of them.
 #[derive(Clone, Debug, PartialEq, Eq)]

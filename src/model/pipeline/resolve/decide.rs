@@ -10,7 +10,6 @@ use etcd_syncer_base::etcd::pb::etcdpb::request_op::Request;
 
 use super::apply_checks::ApplyChecks;
 use super::auth::{AdminRequest, User};
-use super::digest::Values;
 use super::dispatch;
 use super::effect::Decision;
 use super::error::{NoEffect, ResolveProblem};
@@ -18,6 +17,7 @@ use super::request_class::RequestClass;
 use super::resolved::{Cause, Disagreement};
 use super::state::{CandidateVersions, PrimaryState};
 use super::txn::Applier;
+use super::values::Values;
 use super::version_rules::Rules;
 use crate::pipeline::entry::Entry;
 

@@ -1,10 +1,7 @@
-//! Keyed digests, which replace values in the primary state: equal digests mean equal values. Also
-//! contains `Values`, the real values that are fetched for an ordering compare. Pure.
+//! Keyed digests, which replace values in the primary state: equal digests mean equal values. Pure.
 
-use std::collections::BTreeMap;
 use std::fmt;
 
-use bytes::Bytes;
 use xxhash_rust::xxh3::{xxh3_128_with_secret, xxh3_128_with_seed};
 
 /// A 128-bit digest of a value under one [`DigestKey`].
@@ -71,41 +68,6 @@ impl fmt::Debug for DigestKey {
 }
 
 const SECRET_BYTES: usize = 192;
-
-/// Values fetched from the standby for an entry that compares values by order.
-#[derive(Clone, Default)]
-pub struct Values {
-    values: BTreeMap<Bytes, Option<Bytes>>,
-}
-
-impl Values {
-    /// Records the standby's value of `key`, or `None` if the key does not exist there.
-    pub fn insert(&mut self, key: Bytes, value: Option<Bytes>) {
-        self.values.insert(key, value);
-    }
-
-    /// True if the value or the absence of `key` has been recorded.
-    #[must_use]
-    pub fn knows(&self, key: &[u8]) -> bool {
-        self.values.contains_key(key)
-    }
-
-    /// The recorded keys, in ascending order.
-    pub(super) fn keys(&self) -> impl Iterator<Item = &Bytes> {
-        self.values.keys()
-    }
-
-    /// The outer `None` means that `key` has not been fetched.
-    pub(super) fn of(&self, key: &[u8]) -> Option<Option<&Bytes>> {
-        self.values.get(key).map(Option::as_ref)
-    }
-}
-
-impl fmt::Debug for Values {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_set().entries(self.values.keys()).finish()
-    }
-}
 
 #[cfg(test)]
 mod tests {

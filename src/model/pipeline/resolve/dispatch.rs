@@ -3,13 +3,13 @@
 
 use etcd_syncer_base::etcd::ids::{LeaseId, Revision};
 
-use super::digest::Values;
 use super::effect::Effect;
 use super::error::NoEffect::{self, Because, Problem};
 use super::error::{DisplayKey, READ_ONLY, ResolveProblem};
 use super::request_class::RequestClass;
 use super::state::PrimaryState;
 use super::txn::{self, Applier, Step};
+use super::values::Values;
 use super::version_rules::Rules;
 use super::{auth, lease};
 
@@ -38,7 +38,10 @@ pub(super) fn decide(
             Ok(Effect::Remaining(left.collect()))
         }
         RequestClass::Alarm(alarm) => state.alarms.decide(rules, alarm).map(Effect::Alarm),
-        RequestClass::Admin(admin) => auth::decide(&state.auth, rules, admin).map(Effect::Auth),
+        RequestClass::Admin(admin) => {
+            let reported = values.permissions.as_deref();
+            auth::decide(&state.auth, rules, admin, reported).map(Effect::Auth)
+        }
         RequestClass::MemberStarted => Ok(Effect::MemberStarted),
         RequestClass::Range => Err(Because(READ_ONLY)),
         RequestClass::Nothing(reason) => Err(Because(reason)),

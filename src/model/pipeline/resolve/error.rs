@@ -13,7 +13,8 @@ use etcd_syncer_base::text::{Command, Escape as _, Message, ToMessage, message};
 pub(super) const READ_ONLY: &str = "read only";
 
 /// An entry whose effect is uncertain. Always halts the stream; the state is left as it was before
-/// the entry.
+/// the entry. The hints name only what must be done first: the caller adds how to get past the
+/// entry, which depends on where the entry came from.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{}", self.to_message())]
 pub struct ResolveError {
@@ -46,16 +47,7 @@ impl ToMessage for ResolveError {
         } else {
             "etcd-version-ambiguous"
         };
-        message![
-            cause,
-            hint = "run ",
-            Command::syncer("resync"),
-            " to start again from a snapshot of the primary",
-            hint = "if the leader still has the entry in its log and sends it again, install a \
-                    snapshot with ",
-            Command::syncer("replay --snapshot FILE --primary-cluster-id ID")
-        ]
-        .with_id(id)
+        cause.with_id(id)
     }
 }
 
@@ -77,9 +69,12 @@ pub enum ResolveProblem {
     /// The effect depends on something that is not in the log.
     Undecided {
         reason: &'static str,
-        /// A remedy for this reason, in addition to installing a snapshot.
+        /// How to keep the next such entry from halting the stream too.
         hint: Option<&'static str>,
     },
+    /// A grant may or may not have removed access, depending on the order in which the primary
+    /// stores the role's permissions.
+    PermissionOrder,
     /// The compaction destroys live keys on the primary's disks.
     CompactionLosesKeys {
         revision: Revision,
@@ -102,21 +97,23 @@ impl ToMessage for ResolveProblem {
             ],
             Self::Poison(reason) => message![
                 "{reason}: the primary's members crash on this entry",
-                hint = "repair the primary first, then install a snapshot of it"
+                hint = "repair the primary first"
             ],
             Self::MembersDisagree(reason) => message![
                 "{reason}, so members of the primary apply this entry differently, and the \
                  majority's result is unknown",
-                hint = "compare the members, then install a snapshot of a correct member"
+                hint = "first compare them with ",
+                Command::syncer("check --members")
             ],
             Self::VersionsDiffer { first, other } => versions_differ(*first, *other),
-            Self::Undecided { reason, hint } => {
-                let cause = match hint {
-                    Some(remedy) => message![reason, hint = remedy],
-                    None => message![reason],
-                };
-                cause.with_hint("install a snapshot taken after the entry")
-            }
+            Self::Undecided { reason, hint } => match hint {
+                Some(remedy) => message![reason, hint = remedy],
+                None => message![reason],
+            },
+            Self::PermissionOrder => message![
+                "the role has several permissions for this key in an unknown order, which decides \
+                 whether the grant removes access"
+            ],
             Self::CompactionLosesKeys {
                 revision,
                 keys,
@@ -125,18 +122,14 @@ impl ToMessage for ResolveProblem {
                 "the compaction at revision {revision} loses live keys in the primary, because \
                  that revision deleted and recreated them ({keys} keys, the first is {first}; etcd \
                  issue 22376)",
-                hint = "restart the primary's members one at a time, check these keys, then \
-                        install a snapshot"
+                hint = "first restart the primary's members one at a time, and check these keys"
             ],
             Self::StandbyDiffers { key } => message![
                 "the standby's value of {key} differs from the primary's: another client writes to \
                  the standby",
-                hint = "stop that client, run a check, then install a snapshot"
+                hint = "first stop that client"
             ],
-            Self::Overflow(counter) => message![
-                "{counter} would overflow",
-                hint = "install a snapshot of the primary"
-            ],
+            Self::Overflow(counter) => message!["{counter} would overflow"],
         }
     }
 }

@@ -52,6 +52,7 @@ mod split_tail;
 mod state;
 mod txn;
 mod unknown_users;
+mod values;
 mod version_rules;
 
 #[cfg(test)]
@@ -63,7 +64,7 @@ pub use auth::{
     AuthChange, AuthState, Login, Password, Permission, ROOT, Role, StaleUser, StaleUsers, User,
 };
 pub use change::{Change, Row, Value};
-pub use digest::{Digest, DigestKey, Values};
+pub use digest::{Digest, DigestKey};
 pub use error::{DisplayKey, ResolveError, ResolveProblem};
 pub use etcd_syncer_base::etcd::version::Version;
 pub use request_class::may_change_data;
@@ -72,6 +73,7 @@ pub use state::{
     DEFAULT_LEASE_TTL_MIN, KeyMeta, Lease, Position, PrimaryState, ResolverSettings, UNKNOWN_TTL,
 };
 pub use unknown_users::UnknownUsers;
+pub use values::Values;
 pub(in crate::pipeline) use version_rules::known_versions;
 pub use version_rules::{Rules, UnknownVersion};
 

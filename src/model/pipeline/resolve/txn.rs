@@ -21,12 +21,12 @@ use etcd_syncer_base::etcd::pb::etcdpb::{
 use etcd_syncer_base::etcd::range::KeyRange;
 
 use super::compare::{self, Verdict};
-use super::digest::Values;
 use super::effect::Effect;
 use super::error::NoEffect::{self, Because, Needs, Problem};
 use super::error::ResolveProblem;
 use super::mvcc_writes::EntryWriter;
 use super::state::PrimaryState;
+use super::values::Values;
 use super::version_rules::Rules;
 
 /// Which member applies an entry. Up to 3.6, members that did not propose a Txn drop its top-level

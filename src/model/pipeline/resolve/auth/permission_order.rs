@@ -5,6 +5,9 @@
 //! within one key depends on the Go version that etcd was built with. Up to twelve permissions
 //! there are two possible orders; longer lists are not predicted. A key with an uncertain order is
 //! marked.
+//!
+//! A repeated grant for a marked key may have replaced a permission or added a duplicate. The role
+//! then gets a duplicate, which keeps the key marked, and shows that the length is uncertain.
 
 use std::collections::BTreeSet;
 
@@ -19,25 +22,73 @@ use crate::pipeline::resolve::error::ResolveProblem;
 ///
 /// # Source
 /// etcd `server/auth/store.go`, `RoleGrantPermission`.
-pub(super) fn grant(role: &mut Role, new: Permission) -> Result<(), ResolveProblem> {
-    let same_range = |old: &Permission| old.range_end == new.range_end;
-    let first = role.permissions.partition_point(|old| old.key < new.key);
-    let after = role.permissions.partition_point(|old| old.key <= new.key);
-    let of_key = role.permissions.get(first..after).unwrap_or_default();
-    if role.unordered.contains(&new.key) && of_key.iter().any(same_range) {
-        return Err(ResolveProblem::Undecided {
-            reason: "the role has several permissions for this key in an unknown order",
-            hint: None,
-        });
+pub(super) fn grant(
+    role: &mut Role,
+    new: Permission,
+    reported: Option<&[Permission]>,
+) -> Result<(), ResolveProblem> {
+    let same_range = |old: &Permission| has_same_range(old, &new);
+    if role.unordered.contains(&new.key) && role.permissions.iter().any(same_range) {
+        return grant_again(role, &new, reported);
     }
-    if of_key.first().is_some_and(same_range) {
+    let first = role.permissions.partition_point(|old| old.key < new.key);
+    if role.permissions.get(first).is_some_and(same_range) {
         role.permissions[first].kind = new.kind;
         return Ok(());
     }
+    let has_uncertain_length = has_uncertain_length(role);
     role.permissions.push(new);
     let marked = sort(&mut role.permissions);
     role.unordered.extend(marked);
+    if has_uncertain_length {
+        role.unordered.extend(tied_keys(&role.permissions));
+    }
     Ok(())
+}
+
+/// Grants a range that the role already has, at a key whose order is unknown. Access is the union
+/// of the permissions, so the order matters only if `new` lacks some of the earlier access. Only
+/// the permissions that the primary has `reported` can decide that case.
+fn grant_again(
+    role: &mut Role,
+    new: &Permission,
+    reported: Option<&[Permission]>,
+) -> Result<(), ResolveProblem> {
+    let same_range = |old: &&Permission| has_same_range(old, new);
+    let is_included = |old: &Permission| [old.kind, Permission::BOTH].contains(&new.kind);
+    let granted = match reported {
+        Some(reported) => reported.iter().filter(same_range).cloned().collect(),
+        None if role.permissions.iter().filter(same_range).all(is_included) => {
+            vec![new.clone(), new.clone()]
+        }
+        None => return Err(ResolveProblem::PermissionOrder),
+    };
+    role.permissions.retain(|old| !has_same_range(old, new));
+    role.permissions.extend(granted);
+    role.permissions.sort_by(|a, b| a.key.cmp(&b.key));
+    // If the primary has added a duplicate, it has sorted the list again.
+    role.unordered.extend(tied_keys(&role.permissions));
+    Ok(())
+}
+
+fn has_same_range(first: &Permission, second: &Permission) -> bool {
+    first.key == second.key && first.range_end == second.range_end
+}
+
+/// True if a duplicate in the role may stand for any number of permissions on the primary.
+fn has_uncertain_length(role: &Role) -> bool {
+    let permissions = role.permissions.iter();
+    !permissions
+        .filter(|permission| role.unordered.contains(&permission.key))
+        .map(|permission| (&permission.key, &permission.range_end))
+        .all_unique()
+}
+
+/// The keys that have different permissions. `permissions` must be sorted by key.
+fn tied_keys(permissions: &[Permission]) -> BTreeSet<Bytes> {
+    let pairs = permissions.iter().tuple_windows();
+    let tied = pairs.filter(|(a, b)| a.key == b.key && a != b);
+    tied.map(|(a, _)| a.key.clone()).collect()
 }
 
 /// Removes all permissions for exactly this range, including duplicates. Returns false if there are
@@ -58,9 +109,7 @@ fn sort(permissions: &mut [Permission]) -> BTreeSet<Bytes> {
     let appended = permissions.to_vec();
     permissions.sort_by(|a, b| a.key.cmp(&b.key));
     if permissions.len() > PREDICTED_MAX {
-        let pairs = permissions.iter().tuple_windows();
-        let tied = pairs.filter(|(a, b)| a.key == b.key && a != b);
-        return tied.map(|(a, _)| a.key.clone()).collect();
+        return tied_keys(permissions);
     }
     let mut shelled = appended;
     shell_pass(&mut shelled);

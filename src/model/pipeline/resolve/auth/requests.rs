@@ -38,10 +38,12 @@ pub(in crate::pipeline::resolve) enum AdminRequest<'a> {
 
 type Decided = Result<AuthChange, NoEffect>;
 
+/// `reported` is the result of a lookup, for a grant that needs one.
 pub(in crate::pipeline::resolve) fn decide(
     auth: &AuthState,
     rules: &Rules,
     request: AdminRequest<'_>,
+    reported: Option<&[Permission]>,
 ) -> Decided {
     if auth.revision == u64::MAX {
         return Err(Problem(ResolveProblem::Overflow("the auth revision")));
@@ -56,7 +58,7 @@ pub(in crate::pipeline::resolve) fn decide(
         AdminRequest::RevokeRole(r) => revoke_role(auth, &r.name, &r.role),
         AdminRequest::AddRole(r) => add_role(auth, &r.name),
         AdminRequest::DeleteRole(r) => delete_role(auth, &r.role),
-        AdminRequest::GrantPermission(r) => grant_permission(auth, rules, r),
+        AdminRequest::GrantPermission(r) => grant_permission(auth, rules, r, reported),
         AdminRequest::RevokePermission(r) => revoke_permission(auth, r),
     }
 }
@@ -256,6 +258,7 @@ fn grant_permission(
     auth: &AuthState,
     rules: &Rules,
     request: &etcdpb::AuthRoleGrantPermissionRequest,
+    reported: Option<&[Permission]>,
 ) -> Decided {
     let role = auth.roles.get(&request.name);
     let Some(perm) = &request.perm else {
@@ -276,7 +279,7 @@ fn grant_permission(
         return Err(INVALID);
     }
     let mut role = role.ok_or(NO_ROLE)?.clone();
-    permission_order::grant(&mut role, permission)?;
+    permission_order::grant(&mut role, permission, reported)?;
     Ok(set_role(auth, &request.name, Some(role)))
 }
 

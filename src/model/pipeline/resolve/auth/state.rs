@@ -184,7 +184,7 @@ impl Role {
     }
 
     /// Keys that have several permissions whose relative order depends on the Go version of the
-    /// primary's build. A later grant for such a key may be undecidable.
+    /// primary's build. A later grant for such a key may need a lookup.
     #[must_use]
     pub fn unordered(&self) -> &BTreeSet<Bytes> {
         &self.unordered

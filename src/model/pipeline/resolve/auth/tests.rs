@@ -1,5 +1,7 @@
 //! Tests the permission tree against results from etcd's own, and the stored order of permissions.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use proptest::prelude::*;
 
@@ -121,7 +123,7 @@ fn permission(kind: i32, key: &'static str, range_end: &'static str) -> Permissi
 fn granted(permissions: &[Permission]) -> Role {
     let mut role = Role::default();
     for permission in permissions {
-        grant(&mut role, permission.clone()).expect("is decided");
+        grant(&mut role, permission.clone(), None).expect("is decided");
     }
     role
 }
@@ -182,18 +184,15 @@ fn order_of_seven_permissions_depends_on_the_go_version() {
     let mut all = six();
     all.push(permission(0, "a", ""));
     let mut role = granted(&all);
-    let problem = grant(&mut role, permission(1, "k", "z"));
-    assert!(
-        matches!(problem, Err(ResolveProblem::Undecided { .. })),
-        "{problem:?}"
-    );
+    let problem = grant(&mut role, permission(1, "k", "z"), None);
+    assert_eq!(problem, Err(ResolveProblem::PermissionOrder));
     // This range matches neither of the two, so their order is irrelevant.
-    assert_eq!(grant(&mut role, permission(1, "k", "y")), Ok(()));
+    assert_eq!(grant(&mut role, permission(1, "k", "y"), None), Ok(()));
     assert_eq!(role.permissions().len(), 8);
     assert!(revoke(&mut role, &"k".into(), &"y".into()));
     assert!(revoke(&mut role, &"k".into(), &"".into()));
     assert!(role.unordered().is_empty(), "only one is left");
-    assert_eq!(grant(&mut role, permission(1, "k", "z")), Ok(()));
+    assert_eq!(grant(&mut role, permission(1, "k", "z"), None), Ok(()));
 }
 
 #[test]
@@ -206,4 +205,66 @@ fn order_of_more_than_twelve_permissions_is_not_predicted() {
     let role = granted(&all);
     assert_eq!(role.permissions().len(), 13);
     assert_eq!(role.unordered, [Bytes::from("x")].into());
+}
+
+/// The access to each range, as bits for reading and writing.
+fn access(permissions: &[Permission]) -> BTreeMap<(Bytes, Bytes), i32> {
+    let mut access = BTreeMap::new();
+    for permission in permissions {
+        let range = (permission.key.clone(), permission.range_end.clone());
+        *access.entry(range).or_default() |= permission.kind + 1;
+    }
+    access
+}
+
+/// etcd's grant, with a sort that leaves the permissions of one key in any order once the list is
+/// too long to be predicted.
+fn grant_in_etcd(stored: &mut Vec<Permission>, new: &Permission, random: &mut fastrand::Rng) {
+    let first = stored.iter_mut().find(|old| old.key == new.key);
+    if let Some(first) = first.filter(|old| old.range_end == new.range_end) {
+        first.kind = new.kind;
+        return;
+    }
+    stored.push(new.clone());
+    if stored.len() > 12 {
+        random.shuffle(stored);
+    }
+    stored.sort_by(|a, b| a.key.cmp(&b.key));
+}
+
+#[test]
+fn access_equals_the_primarys_in_every_order_of_permissions() {
+    let mut lookups = 0;
+    for seed in 0..500 {
+        let mut random = fastrand::Rng::with_seed(seed);
+        let mut role = Role::default();
+        let mut stored = Vec::new();
+        for _ in 0..100 {
+            let key = ["a", "b", "c", "d"][random.usize(..4)];
+            let new = permission(random.i32(0..3), key, ["", "y", "z"][random.usize(..3)]);
+            if random.u8(..5) == 0 {
+                let count = stored.len();
+                stored.retain(|old: &Permission| old.key != key || old.range_end != new.range_end);
+                assert_eq!(
+                    revoke(&mut role, &new.key, &new.range_end),
+                    stored.len() < count
+                );
+            } else {
+                let before = access(&stored);
+                grant_in_etcd(&mut stored, &new, &mut random);
+                if grant(&mut role, new.clone(), None).is_err() {
+                    let earlier = before[&(new.key.clone(), new.range_end.clone())];
+                    assert_ne!(
+                        earlier & !(new.kind + 1),
+                        0,
+                        "seed {seed}: no access is removed"
+                    );
+                    grant(&mut role, new, Some(&stored)).unwrap();
+                    lookups += 1;
+                }
+            }
+            assert_eq!(access(role.permissions()), access(&stored), "seed {seed}");
+        }
+    }
+    assert!(lookups > 100, "{lookups}");
 }
