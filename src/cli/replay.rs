@@ -2,19 +2,24 @@
 
 use std::io::{self, Write};
 use std::path::PathBuf;
+use std::time::Duration;
 
 use etcd_syncer_base::command_hints::Connections;
 use etcd_syncer_base::etcd::ids::{ClusterId, RaftIndex, Revision};
 use etcd_syncer_base::etcd::version::Version;
 use etcd_syncer_base::exit::{Exit, Fatal};
+use etcd_syncer_base::text::Message;
 use etcd_syncer_base::text::plural::pluralize;
 use etcd_syncer_command::output;
 use etcd_syncer_command::value_parsers::{cluster, version};
-use etcd_syncer_config::{LogFormat, StandbyArgs, StreamArgs};
+use etcd_syncer_config::{ClusterConfig, LogFormat, StandbyArgs, StreamArgs};
 use etcd_syncer_replica::{FILES_REPLAY_LIMIT, ReplayLimit};
 use etcd_syncer_source::files::{self, ReplayFrom, ReplayReport, Tail};
 use etcd_syncer_status::Events;
 use serde_json::json;
+
+/// How long a replay may take to finish its write after a signal. It is safe to end at any moment.
+const STOPS_WITHIN: Duration = Duration::from_secs(3);
 
 /// Options of `replay`.
 #[derive(Debug, clap::Args)]
@@ -46,7 +51,8 @@ pub(super) struct Args {
     /// version of the minor version recorded in the files.
     #[arg(long, value_name = "VERSION", value_parser = version)]
     primary_version: Option<Version>,
-    /// The primary's cluster ID in hexadecimal, for a snapshot without a log.
+    /// The primary's cluster ID in hexadecimal. Needed only if a snapshot without a log is
+    /// replayed into a standby that follows the primary, or is going to.
     #[arg(long, value_name = "ID", value_parser = cluster)]
     primary_cluster_id: Option<ClusterId>,
     /// Also apply entries that are not known to have been committed.
@@ -97,19 +103,45 @@ pub(super) fn main(args: Args, connections: &mut Connections) -> Result<Exit, Fa
         Events::default(),
         super::version::commit(),
     );
-    let report = etcd_syncer_command::runtime()?.block_on(async {
-        let stop = etcd_syncer_command::signals::stop_on_signals(std::future::ready(()))?;
-        files::run(standby.open(), options, stop).await
-    })?;
+    let runtime = etcd_syncer_command::runtime()?;
+    let report = runtime.block_on(replay_until_stopped(standby, options));
+    // A thread may still be reading a file.
+    runtime.shutdown_timeout(Duration::ZERO);
+    let report = report?;
     // Converting to a `Value` prints the fields in alphabetical order.
     output::print(&json!(report), args.json, |_, out| print(&report, out))?;
     Ok(Exit::Ok)
 }
 
+/// A read of a file cannot be cancelled, so the replay runs in a task that can be left behind.
+async fn replay_until_stopped(
+    standby: ClusterConfig,
+    options: files::ReplayOptions,
+) -> Result<ReplayReport, Fatal> {
+    let stop = etcd_syncer_command::signals::stop_on_signals(std::future::ready(()))?;
+    let replay = tokio::spawn({
+        let stop = stop.clone();
+        async move {
+            let mut warn = |warning: Message| tracing::warn!(event = warning.id(), "{warning}");
+            files::run(standby.open(), options, stop, &mut warn).await
+        }
+    });
+    let overdue = async {
+        stop.cancelled().await;
+        tokio::time::sleep(STOPS_WITHIN).await;
+    };
+    tokio::select! {
+        report = replay => report.map_err(|_| Fatal::panicked())?,
+        () = overdue => Err(files::stopped()),
+    }
+}
+
 fn print(report: &ReplayReport, out: &mut impl Write) -> io::Result<()> {
     let mut line = |name: &str, text: String| writeln!(out, "{name:<13} {text}");
     line("stream", report.stream.clone())?;
-    line("primary", report.primary.to_string())?;
+    if report.primary != ClusterId::UNKNOWN {
+        line("primary", report.primary.to_string())?;
+    }
     line("from", format!("index {}", report.from))?;
     if let Some(index) = report.installed {
         line("installed", format!("the database at index {index}"))?;

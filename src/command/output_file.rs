@@ -24,6 +24,22 @@ pub fn check(output: &Path, overwrite: bool) -> Result<(), Fatal> {
     Ok(())
 }
 
+/// Fails if `output` is an existing file that is `input` or lies below it, by whichever path.
+pub fn check_is_not_input(output: &Path, input: &Path) -> Result<(), Fatal> {
+    // A path that cannot be resolved names no file that could be lost.
+    let (Ok(resolved), Ok(input)) = (output.canonicalize(), input.canonicalize()) else {
+        return Ok(());
+    };
+    if !resolved.starts_with(input) {
+        return Ok(());
+    }
+    let message = message![
+        format!("{} is an input of this command", output.display()),
+        hint = "specify another file for the output"
+    ];
+    Err(Fatal::new(Cause::Usage, message).with_id("output-is-input"))
+}
+
 /// Creates an anonymous temporary file in the directory of `output`.
 pub fn unnamed(output: &Path) -> Result<File, Fatal> {
     tempfile::tempfile_in(directory(output)).map_err(|error| failed(output, &error))

@@ -43,6 +43,9 @@ pub async fn restore(
     output: &Path,
     overwrite: bool,
 ) -> Result<Restored, Fatal> {
+    for directory in reader.store.directories() {
+        output_file::check_is_not_input(output, &directory)?;
+    }
     output_file::check(output, overwrite)?;
     // Reports an unusable directory before the download.
     output_file::unnamed(output)?;

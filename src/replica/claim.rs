@@ -14,7 +14,7 @@ use etcd_syncer_model::ledger::checkpoint::{Checkpoint, Holder, Numbering};
 use etcd_syncer_model::pipeline::plan::auth::{KnownPasswords, ROOT};
 use etcd_syncer_model::pipeline::plan::{Nested, Write};
 use etcd_syncer_model::pipeline::reserved;
-use etcd_syncer_model::pipeline::resolve::Rules;
+use etcd_syncer_model::pipeline::resolve::{PrimaryState, Rules};
 use tokio_util::sync::CancellationToken;
 
 use super::align::aligner::Aligner;
@@ -129,6 +129,12 @@ impl<S: Standby> Claimable<S> {
     #[must_use]
     pub fn checkpoint(&self) -> &Checkpoint {
         &self.checkpoint
+    }
+
+    /// The primary state at the checkpoint; empty if the ledger is not valid.
+    #[must_use]
+    pub fn state(&self) -> &PrimaryState {
+        &self.stored.state
     }
 
     /// True if the standby has no checkpoint of this stream yet.

@@ -9,34 +9,71 @@
 //!
 //! Keys come first, in ascending order, followed by leases.
 
-use std::fs::File;
-use std::io::{BufWriter, Write};
+use std::fs::{File, Permissions};
+use std::io::{self, BufWriter, Read as _, Write};
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
 use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::message;
 use etcd_syncer_model::pipeline::resolve::PrimaryState;
 use itertools::Itertools as _;
 use serde_json::json;
 
-/// Writes the file under a temporary name, and renames it when it is complete.
-pub fn write(path: &Path, state: &PrimaryState) -> Result<(), Fatal> {
-    let partial = path.with_extension("partial");
-    let written = File::create(&partial)
-        .and_then(|file| {
-            let mut out = BufWriter::new(file);
-            lines(&mut out, state)?;
-            out.flush()
-        })
-        .and_then(|()| std::fs::rename(&partial, path));
-    written.map_err(|error| {
-        Fatal::new(
-            Cause::Failed,
-            format!("--dump-state {}: {error}", path.display()),
-        )
-    })
+/// Every dump starts with these bytes.
+const START: &[u8] = br#"{"compact_revision":"#;
+
+/// Fails if a dump at `path` would replace anything but an earlier dump or an empty file. This
+/// protects every input of a command, under any of its names.
+pub fn check(path: &Path) -> Result<(), Fatal> {
+    let is_replaceable = match path.metadata() {
+        Ok(metadata) => {
+            metadata.is_file() && is_dump(path).map_err(|error| failed(path, &error))?
+        }
+        // Nothing can be overwritten there, and `write` reports an unusable path.
+        Err(_) => true,
+    };
+    if is_replaceable {
+        return Ok(());
+    }
+    let path = path.display();
+    let message = message![
+        "--dump-state would overwrite {path}, which is not an earlier dump",
+        hint = "--dump-state is an output, so specify a new file"
+    ];
+    Err(Fatal::new(Cause::Usage, message).with_id("dump-state-overwrites"))
 }
 
-fn lines(out: &mut impl Write, state: &PrimaryState) -> std::io::Result<()> {
+fn is_dump(path: &Path) -> io::Result<bool> {
+    let mut start = Vec::new();
+    let file = File::open(path)?;
+    file.take(START.len() as u64).read_to_end(&mut start)?;
+    Ok(START.starts_with(&start))
+}
+
+/// Writes the file under a temporary name, and renames it when it is complete.
+pub fn write(path: &Path, state: &PrimaryState) -> Result<(), Fatal> {
+    check(path)?;
+    let written = || {
+        let partial = tempfile::Builder::new()
+            .permissions(Permissions::from_mode(0o666))
+            .tempfile_in(path.parent().unwrap_or(path))?;
+        let mut out = BufWriter::new(partial.as_file());
+        lines(&mut out, state)?;
+        out.flush()?;
+        drop(out);
+        partial.persist(path).map_err(|error| error.error)?;
+        Ok(())
+    };
+    written().map_err(|error| failed(path, &error))
+}
+
+fn failed(path: &Path, error: &io::Error) -> Fatal {
+    let message = format!("--dump-state {}: {error}", path.display());
+    Fatal::new(Cause::Failed, message)
+}
+
+fn lines(out: &mut impl Write, state: &PrimaryState) -> io::Result<()> {
     let position = state.position();
     let first = json!({
         "index": position.index,

@@ -74,6 +74,9 @@ impl MemberId {
 }
 
 impl ClusterId {
+    /// The primary of a stream that was replayed from a saved snapshot, which records no id.
+    pub const UNKNOWN: Self = Self(0);
+
     #[must_use]
     pub fn parse_hex(text: &str) -> Option<Self> {
         parse_hex(text).map(Self)

@@ -5,6 +5,7 @@ use std::io::Write;
 use std::path::PathBuf;
 
 use etcd_syncer_base::text::{ToMessage as _, printable};
+use etcd_syncer_model::pipeline::reserved;
 use etcd_syncer_model::pipeline::resolve::{Digest, DigestKey};
 use etcd_syncer_model::snapshot::{self, LiveKey};
 use serde_json::json;
@@ -21,6 +22,10 @@ pub(in crate::cli) struct Args {
     /// The database to compare it with, in any of the same forms.
     #[arg(value_name = "SECOND")]
     second: PathBuf,
+    /// Compare only the keys and their values, without etcd-syncer's own keys. Revisions, leases
+    /// and members always differ between a cluster and its replay.
+    #[arg(long)]
+    values_only: bool,
     /// Print one JSON object per line.
     #[arg(long)]
     json: bool,
@@ -40,8 +45,10 @@ pub(super) fn dump(args: &Args, out: &mut impl Write) -> Result<(), Stop> {
         as_json: args.json,
         totals: BTreeMap::new(),
     };
-    compare_items(&first, &second, args.show, &mut lines)?;
-    compare_keys(&first, &second, args.show, &mut lines)?;
+    if !args.values_only {
+        compare_items(&first, &second, args.show, &mut lines)?;
+    }
+    compare_keys(&first, &second, args, &mut lines)?;
     lines.finish()
 }
 
@@ -74,9 +81,13 @@ fn compare_items(
 fn compare_keys(
     first: &Database,
     second: &Database,
-    show: Show,
+    args: &Args,
     lines: &mut Lines<'_, impl Write>,
 ) -> Result<(), Stop> {
+    let Args {
+        show, values_only, ..
+    } = *args;
+    let own_keys = reserved::range();
     let key = DigestKey::new(&std::array::from_fn(|_| fastrand::u8(..)));
     let left = Side::of(first, &key)?;
     let right = Side::of(second, &key)?;
@@ -89,11 +100,15 @@ fn compare_keys(
         let values_differ = left_digest != right_digest;
         if let (Some(a), Some(b)) = (&a, &b)
             && !values_differ
-            && is_same(a, b)
+            && (values_only || is_same(a, b))
         {
             continue;
         }
-        let name = items::text(a.or(b).map_or(b"", |key| key.key));
+        let name = a.or(b).map_or(&b""[..], |key| key.key);
+        if values_only && own_keys.contains(name) {
+            continue;
+        }
+        let name = items::text(name);
         let mut sides = [left.shown(a, show)?, right.shown(b, show)?];
         keep_differing(&mut sides, |field| field == "value" && values_differ);
         lines.print("key", &name, sides)?;

@@ -9,9 +9,8 @@ use etcd_syncer_base::etcd::wal::{self, Directory, Wal, WalEnd};
 use etcd_syncer_base::text::{Message, ToMessage as _, message};
 use etcd_syncer_model::pipeline::entry::Committed;
 use etcd_syncer_model::pipeline::resolve::{
-    DEFAULT_LEASE_TTL_MIN, DigestKey, Position, PrimaryState, ResolverSettings, Rules,
+    DEFAULT_LEASE_TTL_MIN, DigestKey, ResolverSettings, Rules,
 };
-use etcd_syncer_model::snapshot;
 use etcd_syncer_source::files::offline::{self, ComparedKeys, OfflineResolver};
 use etcd_syncer_source::raft::learner::{Membership, conf_state_to_raft};
 use serde_json::{Value, json};
@@ -132,8 +131,7 @@ fn effects(
     };
     let Some(path) = &args.state else {
         if first == RaftIndex(1) {
-            let state = PrimaryState::new(settings, Position::START);
-            return Ok(Some(OfflineResolver::new(state, compared)));
+            return Ok(Some(OfflineResolver::empty(settings, compared)));
         }
         if args.etcd_version.is_none() {
             return Ok(None);
@@ -159,35 +157,12 @@ fn effects(
 
 fn from_database(
     path: &Path,
-    mut settings: ResolverSettings,
+    settings: ResolverSettings,
     compared: ComparedKeys,
 ) -> Result<OfflineResolver, Message> {
     let Database { file, contents, .. } = Database::read(path, false)?;
-    let failed =
-        |error: snapshot::bbolt::BboltError| message![format!("{}: ", path.display()), error];
-    settings.voters = match &contents.raft.conf_state {
-        Some(state) => state.voters.len(),
-        None => {
-            let members = contents.cluster.members.iter();
-            members.filter(|member| !member.is_learner).count().max(1)
-        }
-    };
-    let digests = snapshot::digests(&file, &contents.keys, &settings.digest_key).map_err(failed)?;
-    let missing = settings.digest_key.digest(&[]);
-    let state = contents.primary_state(settings, |place, _| {
-        digests.get(place).copied().unwrap_or(missing)
-    });
-    let kept: Vec<_> = contents
-        .keys
-        .iter()
-        .filter(|key| compared.contains(key.key))
-        .collect();
-    let mut effects = OfflineResolver::new(state, compared);
-    for key in kept {
-        let value = snapshot::value(&file, key.value).map_err(failed)?;
-        effects.set_value(key.key, value);
-    }
-    Ok(effects)
+    OfflineResolver::of_database(&file, &contents, settings, compared)
+        .map_err(|error| message![format!("{}: ", path.display()), error])
 }
 
 /// The fields that describe the whole log, in order.

@@ -80,6 +80,9 @@ impl SeedOptions {
     /// # Errors
     /// [`Fatal`]; no file is created then, and an existing file is left unchanged.
     pub async fn seed(&self) -> Result<SeedReport, Fatal> {
+        if let SeedSource::Saved { file, .. } = &self.from {
+            output_file::check_is_not_input(&self.output, file)?;
+        }
         output_file::check(&self.output, self.overwrite)?;
         let (source, origin) = match &self.from {
             SeedSource::Primary(primary) => {

@@ -46,7 +46,7 @@ pub(crate) async fn recover_entries(
     let mut recovered = 0;
     if !clusters.recovery.data_dirs.is_empty() {
         let from = files::ReplayFrom::DataDirs(clusters.recovery.data_dirs.clone());
-        let report = replay(clusters, from, &checkpoint).await?;
+        let report = replay(clusters, from, &checkpoint, steps).await?;
         steps.progress(
             "recovered-from-data-dirs",
             describe("the data directories", &checkpoint, &report),
@@ -104,7 +104,7 @@ pub(crate) async fn recover_entries(
         file: fetched.path().to_owned(),
         wal: None,
     };
-    let report = replay(clusters, from, &checkpoint).await?;
+    let report = replay(clusters, from, &checkpoint, steps).await?;
     steps.progress(
         "recovered-from-member",
         describe(endpoint, &checkpoint, &report),
@@ -190,6 +190,7 @@ async fn replay(
     clusters: &Clusters,
     from: files::ReplayFrom,
     checkpoint: &Checkpoint,
+    steps: &mut StepLog<'_>,
 ) -> Result<files::ReplayReport, Fatal> {
     let versions = checkpoint
         .etcd_versions
@@ -210,7 +211,9 @@ async fn replay(
         },
         dump_state: None,
     };
-    files::run(clusters.standby.open(), options, CancellationToken::new()).await
+    let mut warn = |warning| steps.warning("history-unproven", warning);
+    let standby = clusters.standby.open();
+    files::run(standby, options, CancellationToken::new(), &mut warn).await
 }
 
 /// Saves a snapshot from a member that may have no quorum, once for all streams.

@@ -122,6 +122,16 @@ impl ToMessage for ContactError {
             .with_id("taken-over-by-command"),
             Self::OtherPrimary {
                 stream,
+                found: ClusterId::UNKNOWN,
+                ..
+            } => message![
+                "stream {stream:?} was replayed from a snapshot without a cluster ID, so no \
+                 primary's log can continue it",
+                hint = "use an empty standby"
+            ]
+            .with_id("checkpoint-of-another-primary"),
+            Self::OtherPrimary {
+                stream,
                 found,
                 expected,
             } => message![

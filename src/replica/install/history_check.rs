@@ -9,49 +9,40 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use etcd_syncer_base::etcd::ids::Revision;
-use etcd_syncer_model::pipeline::resolve::{Digest, KeyMeta, PrimaryState};
+use etcd_syncer_model::pipeline::resolve::{KeyMeta, PrimaryState};
 use etcd_syncer_model::pipeline::scope::Scope;
 use etcd_syncer_model::snapshot::bbolt::PageSource;
-use etcd_syncer_model::snapshot::{self, Contents, DatabaseError, LiveKey, LiveKeys};
+use etcd_syncer_model::snapshot::{self, Contents, DatabaseError};
 use itertools::{EitherOrBoth, merge_join_by};
 
-/// A write on which the snapshot and the standby disagree.
-pub(super) struct DivergentWrite {
-    pub(super) key: Bytes,
-    pub(super) revision: Revision,
+/// A write on which two states disagree.
+#[derive(Debug)]
+pub struct DivergentWrite {
+    pub key: Bytes,
+    pub revision: Revision,
 }
 
-/// The first key of the snapshot that existed at revision `replicated`, but is missing or different
+/// The first of the `later` keys that existed at revision `replicated`, but is missing or different
 /// in `before`, the state at that revision. Only keys in `known` are checked.
-pub(super) fn contradiction(
-    snapshot: &LiveKeys,
-    digests: &[Digest],
+pub fn contradiction<'a>(
+    later: impl Iterator<Item = (&'a [u8], KeyMeta)>,
     before: &PrimaryState,
     replicated: Revision,
     known: &Scope,
 ) -> Option<DivergentWrite> {
-    let mut old = snapshot
-        .iter()
-        .zip(digests)
-        .filter(|(live, _)| live.created <= replicated && known.contains(live.key));
-    let found = old.find(|(live, digest)| {
-        let same = before.key(live.key);
-        if live.modified <= replicated {
-            !same.is_some_and(|meta| is_same(meta, live) && meta.digest == **digest)
+    let mut old = later.filter(|(key, meta)| meta.created <= replicated && known.contains(key));
+    old.find_map(|(key, meta)| {
+        let earlier = before.key(key);
+        let revision = if meta.modified <= replicated {
+            let is_same = earlier.is_some_and(|earlier| is_same_write(earlier, &meta));
+            (!is_same).then_some(meta.modified)
         } else {
-            same.is_none()
-        }
-    });
-    found.map(|(live, _)| {
-        let revision = if live.modified <= replicated {
-            live.modified
-        } else {
-            live.created
+            earlier.is_none().then_some(meta.created)
         };
-        DivergentWrite {
-            key: Bytes::copy_from_slice(live.key),
-            revision,
-        }
+        Some(DivergentWrite {
+            revision: revision?,
+            key: Bytes::copy_from_slice(key),
+        })
     })
 }
 
@@ -87,6 +78,8 @@ pub(super) fn never_written(
         .map(|(key, revision)| DivergentWrite { key, revision }))
 }
 
-fn is_same(meta: &KeyMeta, live: &LiveKey<'_>) -> bool {
-    meta.created == live.created && meta.modified == live.modified && meta.version == live.version
+/// Ignores the leases: a database may name a lease that no longer exists.
+fn is_same_write(first: &KeyMeta, second: &KeyMeta) -> bool {
+    let lease = second.lease;
+    KeyMeta { lease, ..*first } == *second
 }

@@ -29,6 +29,7 @@ mod standby_keys;
 
 pub use diff::InstallCounts;
 pub use error::InstallError;
+pub use history_check::{DivergentWrite, contradiction};
 pub use progress::{Progress, Stage};
 pub use reader::SnapshotFile;
 pub(super) use standby_keys::state_from_keys;

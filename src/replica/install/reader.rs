@@ -241,7 +241,9 @@ fn check(
     let digests = snapshot::digests(source, &contents.keys, baseline.before.digest_key())?;
     let before = &baseline.before;
     let scope = &baseline.ledger_scope;
-    let mut found = contradiction(&contents.keys, &digests, before, replicated, scope);
+    let keys = contents.keys.iter().zip(digests);
+    let keys = keys.map(|(live, digest)| (live.key, live.meta(digest)));
+    let mut found = contradiction(keys, before, replicated, scope);
     if found.is_none() {
         found = never_written(source, contents, before, scope)?;
     }

@@ -30,6 +30,7 @@ pub(super) struct ReplayFiles {
 #[derive(Debug)]
 pub(super) struct SavedSnapshot {
     pub(super) path: PathBuf,
+    pub(super) file: DbFile,
     pub(super) contents: Contents,
 }
 
@@ -59,12 +60,11 @@ impl ReplayFiles {
                 source.applied_tail = Some(recovery.source_member());
             }
             source.recovery = Some(recovery);
-            source.check_origin()?;
         }
         Ok(source)
     }
 
-    /// The primary's cluster id; `given` is from the command line.
+    /// The primary's cluster id; `given` is from the command line. A saved snapshot records none.
     pub(super) fn cluster(&self, given: Option<ClusterId>) -> Result<ClusterId, Fatal> {
         match (self.recovery.as_ref().map(Recovery::cluster), given) {
             (Some(found), Some(given)) if found != given => Err(Fatal::new(
@@ -72,16 +72,7 @@ impl ReplayFiles {
                 format!("the files belong to cluster {found}, but --primary-cluster-id is {given}"),
             )),
             (Some(cluster), _) | (None, Some(cluster)) => Ok(cluster),
-            (None, None) => Err(Fatal::new(
-                Cause::Usage,
-                message![
-                    "a saved snapshot does not record its cluster id",
-                    hint = "pass a member's WAL with --wal, or set --primary-cluster-id to the \
-                            cluster_id in the header of `etcdctl endpoint status -w json`, in \
-                            hexadecimal"
-                ],
-            )
-            .with_id("cluster-id-unknown")),
+            (None, None) => Ok(ClusterId::UNKNOWN),
         }
     }
 
@@ -141,31 +132,6 @@ impl ReplayFiles {
         Ok(cluster.version)
     }
 
-    /// Checks that a saved snapshot knows the member that wrote the log. Needed only up to etcd
-    /// 3.4: later databases record a term, which is checked instead.
-    fn check_origin(&self) -> Result<(), Fatal> {
-        let (Some(saved), Some(recovery)) = (&self.saved, &self.recovery) else {
-            return Ok(());
-        };
-        let contents = &saved.contents;
-        if contents.raft.term.is_some() {
-            return Ok(());
-        }
-        let listed = contents.cluster.members.iter().map(|member| member.id);
-        let mut known = listed.chain(contents.cluster.removed.iter().copied());
-        let member = recovery.source_member();
-        if known.any(|id| id == member) {
-            return Ok(());
-        }
-        let path = saved.path.display();
-        let message = message![
-            "{path}: the snapshot does not list member {member}, which wrote the --wal files: they \
-             belong to different clusters, or the member was added later",
-            hint = "use the WAL of another member"
-        ];
-        Err(Fatal::new(Cause::ClusterMismatch, message))
-    }
-
     /// The undetermined entries beyond the standby's checkpoint.
     pub(super) fn undetermined(
         &self,
@@ -214,7 +180,11 @@ impl SavedSnapshot {
             return Err(Fatal::new(Cause::Failed, message));
         }
         let path = path.to_owned();
-        Ok(Self { path, contents })
+        Ok(Self {
+            path,
+            file,
+            contents,
+        })
     }
 }
 
@@ -250,11 +220,9 @@ impl From<RecoveryError> for Fatal {
         let cause = match &error {
             E::NoDirectory => Cause::Usage,
             E::OtherCluster { .. } => Cause::ClusterMismatch,
-            E::HistoryConflict { .. }
-            | E::Installing
-            | E::Restored { .. }
-            | E::NothingNew { .. }
-            | E::NotHeld { .. } => Cause::CannotResume,
+            E::Installing | E::Restored { .. } | E::NothingNew { .. } | E::NotHeld { .. } => {
+                Cause::CannotResume
+            }
             E::DatabaseFile(error) => return Self::new(Cause::DataDir, error),
             E::Io { .. }
             | E::Wal { .. }

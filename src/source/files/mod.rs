@@ -1,6 +1,7 @@
 //! Replays a primary's data directories, a saved snapshot or a captured log into the standby,
 //! through the same path as entries from a running primary. This directory opens the files, plans
-//! the replay, feeds the entries to the replica and builds the report. IO.
+//! the replay, checks that its inputs have one history, feeds the entries to the replica and builds
+//! the report. IO.
 //!
 //! ```text
 //! data directories --+
@@ -11,10 +12,13 @@
 //! All possible checks run before the first write. That write fences any instance that is
 //! replicating the same stream, as a write by any other instance would.
 
+mod check_history;
 mod etcd_version;
 mod feed;
 mod input;
+mod observations;
 pub mod offline;
+mod one_history;
 mod plan;
 mod report;
 
@@ -23,10 +27,10 @@ use std::path::PathBuf;
 use etcd_syncer_base::etcd::ids::{ClusterId, RaftIndex, Revision};
 use etcd_syncer_base::etcd::version::Version;
 use etcd_syncer_base::exit::{Cause, Fatal};
-use etcd_syncer_base::text::{ToMessage, message};
+use etcd_syncer_base::text::{Message, ToMessage, message};
 use etcd_syncer_model::pipeline;
 use etcd_syncer_model::pipeline::ApplyRules;
-use etcd_syncer_model::pipeline::resolve::Rules;
+use etcd_syncer_model::pipeline::resolve::{ResolverSettings, Rules};
 use etcd_syncer_replica::standby::EtcdStandby;
 use etcd_syncer_replica::{Claimable, ClaimedPrimary, Replica, ReplicaStatus, dump_state};
 use tokio::sync::{mpsc, watch};
@@ -34,6 +38,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::blocking::block_in_place;
+use check_history::HistoryCheck;
 use feed::FileFeed;
 use input::ReplayFiles;
 use plan::ReplayPlan;
@@ -72,29 +77,53 @@ const NAMESPACE_HINT: &str = "if the watch went through grpc-proxy --namespace, 
                               these files contain the keys of all tenants, so continue without \
                               them";
 
+const NO_CLUSTER_ID: &str = "a saved snapshot does not record its cluster ID";
+const CLUSTER_ID_HINT: &str = "pass a member's WAL with --wal, or set --primary-cluster-id to the \
+                               cluster_id in the header of `etcdctl endpoint status -w json`, in \
+                               hexadecimal";
+
 /// Runs a replay. After an error the standby is at its checkpoint, and the same command resumes
-/// from there.
+/// from there. `warn` is called only before the first write.
 pub async fn run(
     standby: EtcdStandby,
     options: ReplayOptions,
     stop: CancellationToken,
+    warn: &mut impl FnMut(Message),
 ) -> Result<ReplayReport, Fatal> {
     let started = Instant::now();
+    if let Some(path) = &options.dump_state {
+        dump_state::check(path)?;
+    }
     let source = block_in_place(|| ReplayFiles::open(&options))?;
     let primary = source.cluster(options.primary_cluster)?;
     let rules = etcd_version::rules(&source)?;
-    let replica = options.replica.clone();
     let claimed = ClaimedPrimary {
         cluster: primary,
         rules,
     };
-    let found = Claimable::inspect(standby, replica, claimed, &stop, |_| {})
-        .await?
-        .ok_or_else(stopped)?;
+    let found = inspect(standby, &options, claimed, &stop).await?;
     let plan =
         block_in_place(|| ReplayPlan::of(&source, found.checkpoint(), found.is_first(), &options))?;
+    let check = HistoryCheck {
+        files: &source,
+        checkpoint: found.checkpoint(),
+        state: found.state(),
+        settings: ResolverSettings {
+            rules,
+            ..found.state().settings().clone()
+        },
+        installed: plan.install.as_ref().map(|target| target.path.as_path()),
+    };
+    for warning in block_in_place(|| check.run())? {
+        warn(warning);
+    }
+    if primary == ClusterId::UNKNOWN {
+        warn(message![
+            "{NO_CLUSTER_ID}, so neither `run` nor a log can continue from the result",
+            hint = "for a standby that must continue, {CLUSTER_ID_HINT}"
+        ]);
+    }
     let tails = block_in_place(|| source.undetermined(&plan.checkpoint))?;
-    let primary = found.checkpoint().primary;
     let from = found.checkpoint().index;
     let status = ReplicaStatus::default();
     let mut replica = found
@@ -143,7 +172,31 @@ pub async fn run(
     })
 }
 
-fn stopped() -> Fatal {
+/// Without a cluster id, nothing shows that a snapshot comes from an existing stream's primary.
+async fn inspect(
+    standby: EtcdStandby,
+    options: &ReplayOptions,
+    primary: ClaimedPrimary,
+    stop: &CancellationToken,
+) -> Result<Claimable<EtcdStandby>, Fatal> {
+    match Claimable::inspect(standby, options.replica.clone(), primary, stop, |_| {}).await {
+        Err(fatal)
+            if primary.cluster == ClusterId::UNKNOWN
+                && fatal.message.id() == Some("checkpoint-of-another-primary") =>
+        {
+            let message = message![
+                "{NO_CLUSTER_ID}, and the standby already follows a primary",
+                hint = CLUSTER_ID_HINT
+            ];
+            Err(Fatal::new(Cause::Usage, message).with_id("cluster-id-unknown"))
+        }
+        found => found?.ok_or_else(stopped),
+    }
+}
+
+/// The error of a replay that a signal has stopped.
+#[must_use]
+pub fn stopped() -> Fatal {
     let message = message![
         "replay was interrupted",
         hint = "run the same command again to resume"
@@ -205,7 +258,12 @@ async fn apply_entries(
             let halt = end
                 .halt()
                 .ok_or_else(|| failed(Cause::Failed, &stopped()))?;
-            Err(failed(halt.cause, &halt.reason))
+            let error = failed(halt.cause, &halt.reason);
+            Err(if end.needs_later_snapshot() {
+                error.with_hint("to get past the entry, replay a database that was saved after it")
+            } else {
+                error
+            })
         }
     }
 }

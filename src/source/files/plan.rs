@@ -3,7 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
-use etcd_syncer_base::etcd::ids::RaftIndex;
+use etcd_syncer_base::etcd::ids::{ClusterId, RaftIndex, Term};
 use etcd_syncer_base::etcd::log_position::MemberIds;
 use etcd_syncer_base::exit::{Cause, Fatal};
 use etcd_syncer_base::text::{Command, message};
@@ -81,7 +81,7 @@ impl ReplayPlan {
         database: &Installable<'_>,
         stored: &Checkpoint,
     ) -> Result<Self, Fatal> {
-        let target = source.target(database)?;
+        let target = source.target(database, stored.primary)?;
         let installed = Checkpoint {
             index: target.index,
             term: target.term,
@@ -255,7 +255,11 @@ impl ReplayFiles {
         }
     }
 
-    fn target(&self, database: &Installable<'_>) -> Result<SnapshotFile, Fatal> {
+    fn target(
+        &self,
+        database: &Installable<'_>,
+        primary: ClusterId,
+    ) -> Result<SnapshotFile, Fatal> {
         let Installable {
             path,
             contents,
@@ -269,7 +273,9 @@ impl ReplayFiles {
         let term = contents
             .raft
             .term
-            .or_else(|| dirs.find_map(|dir| dir.wal().term_of(index)));
+            .or_else(|| dirs.find_map(|dir| dir.wal().term_of(index)))
+            // Only a log needs the term, and no log continues a stream without a cluster id.
+            .or((primary == ClusterId::UNKNOWN).then_some(Term(0)));
         let term = term.ok_or_else(|| {
             let message = message![
                 format!(

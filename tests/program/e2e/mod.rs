@@ -12,6 +12,7 @@ mod differential;
 mod emptied_standby;
 mod failback;
 mod failback_safety;
+mod halts;
 mod haproxy;
 mod in_sync;
 mod interrupted_moves;

@@ -3,6 +3,8 @@
 //! submodule covers one kind of input or option.
 
 mod captured;
+mod files;
+mod histories;
 mod interrupted_install;
 mod lost;
 mod point_in_time;

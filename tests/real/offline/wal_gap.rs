@@ -70,12 +70,6 @@ async fn lagging(version: Version) -> Result<()> {
             .is_some_and(|members| members.voters.len() == 3)
     );
 
-    let mut wrong = checkpoint.clone();
-    wrong.term.0 += 1;
-    ensure!(matches!(
-        alone.entries_after(&wrong),
-        Err(RecoveryError::HistoryConflict { .. })
-    ));
     let mut ahead = checkpoint;
     ahead.index = RaftIndex(alone.bound().0 + 1);
     ahead.voters = vec![MemberId(1)];

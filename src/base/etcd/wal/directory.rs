@@ -79,7 +79,7 @@ impl Segments for Directory {
 
     fn open(&self, name: SegmentName) -> io::Result<Segment<Self::Reader>> {
         let open = |path: &Path| {
-            let file = File::open(path)?;
+            let file = open_regular(path)?;
             let length = file.metadata()?.len();
             Ok::<_, io::Error>((BufReader::with_capacity(BUFFER_BYTES, file), length))
         };
@@ -103,8 +103,16 @@ impl Segments for Directory {
     }
 }
 
+/// Opening a named pipe would wait for a writer, and a device may never end.
+fn open_regular(path: &Path) -> io::Result<File> {
+    if !path.metadata()?.is_file() {
+        return Err(io::Error::other("not a regular file"));
+    }
+    File::open(path)
+}
+
 fn is_legacy_capture(path: &Path) -> bool {
     let mut magic = [0; MAGIC.len()];
-    let read = File::open(path).and_then(|mut file| file.read_exact(&mut magic));
+    let read = open_regular(path).and_then(|mut file| file.read_exact(&mut magic));
     read.is_ok() && magic == MAGIC
 }

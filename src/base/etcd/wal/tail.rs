@@ -14,7 +14,7 @@ use super::segments::read_up_to;
 pub(super) enum TailContent {
     /// Only zeros, or the end of the file.
     Nothing,
-    /// Non-zero data without a recognizable record.
+    /// Non-zero data without a recognizable record, or more padding than etcd leaves.
     Bytes,
     /// At least one frame that looks like a record.
     Records,
@@ -48,6 +48,8 @@ pub(super) fn after_length<R: Read>(decoder: &mut Decoder<R>) -> io::Result<Tail
 }
 
 const CHUNK_BYTES: u64 = 1 << 16;
+/// etcd preallocates 64 MB for a file, so a much longer rest is not its unused space.
+const REST_BYTES_MAX: u64 = 1 << 30;
 /// The bytes needed to recognize a frame: its length, record type, checksum and data length.
 const FRAME_PREFIX_BYTES: usize = 8 + 2 + 6 + 6;
 
@@ -55,7 +57,7 @@ const FRAME_PREFIX_BYTES: usize = 8 + 2 + 6 + 6;
 pub(super) fn scan_rest<R: Read>(decoder: &mut Decoder<R>) -> io::Result<TailContent> {
     let mut found = TailContent::Nothing;
     let mut window: Vec<u8> = Vec::new();
-    loop {
+    for _ in 0..REST_BYTES_MAX / CHUNK_BYTES {
         let chunk = read_up_to(&mut decoder.segment.reader, CHUNK_BYTES)?;
         let is_last = chunk.is_empty();
         if !is_zero(&chunk) {
@@ -78,6 +80,7 @@ pub(super) fn scan_rest<R: Read>(decoder: &mut Decoder<R>) -> io::Result<TailCon
         }
         window.drain(..at.min(window.len()));
     }
+    Ok(TailContent::Bytes)
 }
 
 /// Compares in blocks, because a preallocated file has up to 64 MB of zeros.

@@ -241,15 +241,14 @@ impl Recovery {
         log.wal().etcd_version_at(index)
     }
 
-    /// Returns the committed entries after a checkpoint, in order and without gaps. The iterator
-    /// ends after the first error.
+    /// Returns the committed entries after a checkpoint, in order and without gaps. Does not check
+    /// that the checkpoint belongs to the history of these logs.
     pub fn entries_after(
         &self,
         checkpoint: &Checkpoint,
     ) -> Result<impl Iterator<Item = ReadEntry> + use<'_>, RecoveryError> {
         let dir = self.source();
         let index = checkpoint.index;
-        let ours = checkpoint.term;
         if checkpoint.primary != self.cluster() {
             return Err(RecoveryError::OtherCluster {
                 dir: dir.name(),
@@ -261,6 +260,46 @@ impl Recovery {
             Phase::Streaming => {}
             Phase::Installing { .. } => return Err(RecoveryError::Installing),
         }
+        self.check_not_restored_after(index)?;
+        if index > self.bound {
+            return Err(RecoveryError::NothingNew {
+                checkpoint: index,
+                bound: self.bound,
+            });
+        }
+        let spans = self.spans(index.next())?;
+        // The files also have the members' URLs.
+        let membership = self.membership_at(index)?;
+        let membership =
+            membership.unwrap_or_else(|| Membership::new([], &checkpoint.conf_state()));
+        Ok(read(spans, membership))
+    }
+
+    /// Returns the committed entries after `from` and up to `to`, or none if the logs do not
+    /// continue from `from`.
+    pub(in crate::files) fn entries_between(
+        &self,
+        from: RaftIndex,
+        to: RaftIndex,
+    ) -> Result<impl Iterator<Item = ReadEntry> + use<'_>, RecoveryError> {
+        let continued = self.check_not_restored_after(from);
+        let mut spans = match continued.and_then(|()| self.spans(from.next())) {
+            Err(RecoveryError::Restored { .. } | RecoveryError::NotHeld { .. }) => Vec::new(),
+            spans => spans?,
+        };
+        for span in &mut spans {
+            span.last = span.last.min(to);
+        }
+        Ok(read(spans, self.membership_at(from)?.unwrap_or_default()))
+    }
+
+    /// True if the logs contain every write since the cluster was created.
+    pub(in crate::files) fn starts_empty(&self) -> Result<bool, RecoveryError> {
+        let mut first = self.entries_between(RaftIndex(0), RaftIndex(1))?;
+        Ok(first.next().is_some())
+    }
+
+    fn check_not_restored_after(&self, index: RaftIndex) -> Result<(), RecoveryError> {
         for dir in &self.dirs {
             let restored = restored_at(dir.wal()).map_err(|error| dir.wal_error(error))?;
             if let Some(restored) = restored.filter(|restored| index < *restored) {
@@ -268,32 +307,13 @@ impl Recovery {
                 return Err(RecoveryError::Restored { dir, restored });
             }
         }
-        if index > self.bound {
-            return Err(RecoveryError::NothingNew {
-                checkpoint: index,
-                bound: self.bound,
-            });
-        }
-        for (at, dir) in self.dirs.iter().enumerate() {
-            let is_decided = index <= dir.commit() || at == self.source;
-            if let Some(theirs) = dir.wal().term_of(index).filter(|_| is_decided)
-                && theirs != ours
-            {
-                return Err(RecoveryError::HistoryConflict {
-                    dir: dir.name(),
-                    index,
-                    theirs,
-                    ours,
-                });
-            }
-        }
-        let spans = self.spans(index.next())?.into_iter();
-        let mut membership = self.membership_at_checkpoint(checkpoint)?;
-        Ok(spans
-            .map(|span| span.dir.entries(span.first, span.last))
-            .flatten_ok()
-            .map(move |entry| Ok(with_members(&mut membership, entry??)?))
-            .take_while_inclusive(Result::is_ok))
+        Ok(())
+    }
+
+    /// True if the entry that `dir` has at `index` counts as committed. Beyond its commit index,
+    /// only the chosen log is free of overwritten entries.
+    pub(in crate::files) fn is_committed_in(&self, dir: &MemberDir, index: RaftIndex) -> bool {
+        index <= dir.commit() || (std::ptr::eq(dir, self.source()) && index <= self.bound)
     }
 
     /// Assigns index ranges to directories. Entries before the start of the chosen log come from
@@ -334,22 +354,30 @@ impl Recovery {
         Ok(spans)
     }
 
-    /// The membership at a checkpoint: with URLs from a directory if possible, otherwise only the
-    /// ids from the checkpoint.
-    fn membership_at_checkpoint(
+    /// The membership at a committed entry, if a directory reaches back that far.
+    pub(in crate::files) fn membership_at(
         &self,
-        checkpoint: &Checkpoint,
-    ) -> Result<Membership, RecoveryError> {
-        for (at, dir) in self.dirs.iter().enumerate() {
-            // Beyond its commit index, only the chosen log is free of overwritten entries.
-            if (dir.commit() >= checkpoint.index || at == self.source)
-                && let Some(membership) = dir.membership_at(checkpoint.index)?
+        index: RaftIndex,
+    ) -> Result<Option<Membership>, RecoveryError> {
+        for dir in &self.dirs {
+            if self.is_committed_in(dir, index)
+                && let Some(membership) = dir.membership_at(index)?
             {
-                return Ok(membership);
+                return Ok(Some(membership));
             }
         }
-        Ok(Membership::new([], &checkpoint.conf_state()))
+        Ok(None)
     }
+}
+
+/// Reads the spans in order. The iterator ends after the first error.
+fn read(spans: Vec<LogSpan<'_>>, mut membership: Membership) -> impl Iterator<Item = ReadEntry> {
+    spans
+        .into_iter()
+        .map(|span| span.dir.entries(span.first, span.last))
+        .flatten_ok()
+        .map(move |entry| Ok(with_members(&mut membership, entry??)?))
+        .take_while_inclusive(Result::is_ok)
 }
 
 fn check_identities(dirs: &[MemberDir]) -> Result<(), RecoveryError> {

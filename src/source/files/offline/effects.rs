@@ -13,8 +13,11 @@ use etcd_syncer_base::etcd::range::KeyRange;
 use etcd_syncer_base::etcd::range_set::RangeSet;
 use etcd_syncer_model::pipeline::entry::{self, Committed, Entry, Op};
 use etcd_syncer_model::pipeline::resolve::{
-    PrimaryState, Resolution, ResolveError, Resolved, Rules, Value, Values,
+    Position, PrimaryState, Resolution, ResolveError, Resolved, ResolverSettings, Rules, Value,
+    Values,
 };
+use etcd_syncer_model::snapshot::bbolt::{BboltError, PageSource};
+use etcd_syncer_model::snapshot::{self, Contents};
 
 /// The keys whose values some entry compares with less-than or greater-than.
 #[derive(Clone, Debug, Default)]
@@ -80,16 +83,49 @@ impl OfflineResolver {
         }
     }
 
+    /// Starts before the first entry of a new cluster.
+    #[must_use]
+    pub fn empty(settings: ResolverSettings, compared: ComparedKeys) -> Self {
+        let settings = ResolverSettings {
+            voters: 1,
+            ..settings
+        };
+        Self::new(PrimaryState::new(settings, Position::START), compared)
+    }
+
+    /// Starts from the state of a database.
+    pub fn of_database(
+        file: &impl PageSource,
+        contents: &Contents,
+        settings: ResolverSettings,
+        compared: ComparedKeys,
+    ) -> Result<Self, BboltError> {
+        let voters = contents.member_ids().voters.len().max(1);
+        let digests = snapshot::digests(file, &contents.keys, &settings.digest_key)?;
+        let state = contents.primary_state(ResolverSettings { voters, ..settings }, |place, _| {
+            digests[place]
+        });
+        let mut values = BTreeMap::new();
+        for key in contents
+            .keys
+            .iter()
+            .filter(|key| compared.contains(key.key))
+        {
+            values.insert(
+                Bytes::copy_from_slice(key.key),
+                snapshot::value(file, key.value)?,
+            );
+        }
+        Ok(Self {
+            state,
+            compared,
+            values,
+        })
+    }
+
     #[must_use]
     pub fn state(&self) -> &PrimaryState {
         &self.state
-    }
-
-    /// Supplies the value of a key that existed before the first entry.
-    pub fn set_value(&mut self, key: &[u8], value: Bytes) {
-        if self.compared.contains(key) {
-            self.values.insert(Bytes::copy_from_slice(key), value);
-        }
     }
 
     pub fn set_rules(&mut self, rules: Rules) {

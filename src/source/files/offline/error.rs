@@ -1,8 +1,8 @@
 //! The errors that make data directories or captured logs unusable for a replay.
 
-use etcd_syncer_base::etcd::ids::{ClusterId, MemberId, RaftIndex, Term};
+use etcd_syncer_base::etcd::ids::{ClusterId, MemberId, RaftIndex};
 use etcd_syncer_base::etcd::wal;
-use etcd_syncer_base::text::{Command, Message, ToMessage, message};
+use etcd_syncer_base::text::{Message, ToMessage, message};
 use etcd_syncer_model::snapshot::{self, FileError};
 
 use crate::raft::learner::MembershipError;
@@ -61,12 +61,6 @@ pub enum RecoveryError {
         first: String,
         second: String,
         index: RaftIndex,
-    },
-    HistoryConflict {
-        dir: String,
-        index: RaftIndex,
-        theirs: Term,
-        ours: Term,
     },
     Installing,
     Restored {
@@ -143,15 +137,6 @@ impl RecoveryError {
                 "{first} and {second} disagree about committed entry {index}: one of them is \
                  damaged, or comes from another history of the cluster"
             ],
-            Self::HistoryConflict {
-                dir,
-                index,
-                theirs,
-                ours,
-            } => message![
-                "{dir} has term {theirs} at index {index}, but this stream applied term {ours}: \
-                 the primary was restored or rebuilt, or the directory comes from another history"
-            ],
             Self::Installing => message![
                 "the standby is inconsistent because a snapshot installation did not finish, so \
                  entries cannot be applied to it"
@@ -203,11 +188,6 @@ impl ToMessage for RecoveryError {
             Self::Contradiction { .. } => {
                 cause.with_hint("omit the directory that you do not trust")
             }
-            Self::HistoryConflict { .. } => cause.with_hint(message![
-                "to overwrite the standby with that history, run ",
-                Command::syncer("resync"),
-                ", then replay the directory with its database"
-            ]),
             Self::Installing => cause
                 .with_hint("replay a --data-dir that includes its database, or a --snapshot")
                 .with_id("installation-unfinished"),

@@ -207,7 +207,7 @@ impl MemberDir {
         Ok(())
     }
 
-    pub(super) fn entries(
+    pub(in crate::files) fn entries(
         &self,
         first: RaftIndex,
         last: RaftIndex,

@@ -1,7 +1,7 @@
 //! Tests `replay` of a snapshot from `etcdctl snapshot save`, alone and with a later WAL.
 
 use anyhow::{Context, Result, ensure};
-use etcd_syncer_harness::{Version, Workload, assert_same_keys_and_values, on};
+use etcd_syncer_harness::{Cluster, Version, Workload, assert_same_keys_and_values, on};
 
 use super::{assert_replay_refused, path, replay_report, with_two_standbys};
 
@@ -17,8 +17,12 @@ async fn saved(version: Version) -> Result<()> {
     let cluster = format!("{:x}", primary.cluster_id().await?);
 
     let alone = ["--snapshot", file, "--primary-version", &full_version];
-    let error = (64, "cluster-id-unknown");
-    assert_replay_refused(&standby, &alone, error, &["--primary-cluster-id", "--wal"]).await?;
+    // A scratch cluster needs no cluster id, but no log can continue it.
+    let scratch = Cluster::builder(Version::V3_6).start().await?;
+    for _ in 0..2 {
+        replay_report(&scratch, &alone).await?;
+        assert_same_keys_and_values(&primary, &scratch).await?;
+    }
     if version != Version::V3_4 {
         // No WAL is passed, so the replay stops at the snapshot's index.
         let with_id = [&alone[..], &["--primary-cluster-id", &cluster]].concat();
@@ -37,6 +41,10 @@ async fn saved(version: Version) -> Result<()> {
         let index = report["to_index"].as_u64().context("no index")?;
         ensure!(report["installed_index"].as_u64() < Some(index), "{report}");
     }
+    let error = (15, "checkpoint-of-another-primary");
+    assert_replay_refused(&scratch, &with_wal, error, &["without a cluster ID"]).await?;
+    let error = (64, "cluster-id-unknown");
+    assert_replay_refused(&standby, &alone, error, &["--primary-cluster-id", "--wal"]).await?;
     primary.restart(0).await?;
     assert_same_keys_and_values(&primary, &standby).await?;
     assert_same_keys_and_values(&primary, &other).await
