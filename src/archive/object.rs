@@ -135,6 +135,8 @@ pub(super) fn are_known(versions: VersionRange) -> bool {
 pub trait Content: Copy {
     const DIRECTORY: &str;
     const EXTENSION: &str;
+    /// A larger object is damaged, and is not read.
+    const BYTES_MAX: u64;
     fn fields(&self) -> String;
     fn parse(fields: &[&str]) -> Option<Self>;
 }
@@ -142,6 +144,7 @@ pub trait Content: Copy {
 impl Content for Base {
     const DIRECTORY: &str = "base";
     const EXTENSION: &str = ".db.lz4";
+    const BYTES_MAX: u64 = u64::MAX;
 
     fn fields(&self) -> String {
         let kind = if self.is_first { "first" } else { "next" };
@@ -167,6 +170,8 @@ impl Content for Base {
 impl Content for Segment {
     const DIRECTORY: &str = "log";
     const EXTENSION: &str = ".log.lz4";
+    /// A segment ends after the record that takes it past 4 MiB.
+    const BYTES_MAX: u64 = 2 << 30;
 
     fn fields(&self) -> String {
         let after = self.after.0;

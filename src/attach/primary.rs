@@ -36,6 +36,11 @@ const CLOCK_SKEW_MAX: Duration = Duration::from_secs(1);
 /// The minimum time over which the write rate is measured.
 const RATE_WINDOW_MIN: Duration = Duration::from_secs(2);
 
+const ONE_VOTER: &str = "the primary has one member. A second member cannot start unless its \
+                         --initial-cluster lists the learner, and until it starts, the primary \
+                         has no quorum";
+const ONE_VOTER_REMEDY: &str = "before you add a member to the primary, detach the learner";
+
 /// The primary, as its members report it at their peer URLs.
 #[derive(Debug)]
 pub(super) struct PrimaryMembers {
@@ -82,15 +87,22 @@ impl PrimaryMembers {
                 voters: Vec::new(),
             },
         };
-        let queries = primary
-            .members
-            .iter()
-            .filter(|member| !member.is_learner)
-            .map(|member| query_voter(config, peers, member));
+        let listed = primary.members.iter().filter(|member| !member.is_learner);
+        // A configured URL does not tell which member responds at it, unless there is only one.
+        let has_one_voter = listed.clone().count() == 1;
+        let configured = if has_one_voter {
+            peers.urls.known()
+        } else {
+            Vec::new()
+        };
+        let queries = listed.map(|member| query_voter(config, peers, member, &configured));
         let (voters, unreachable): (_, Vec<_>) =
             join_all(queries).await.into_iter().partition_result();
         primary.voters = voters;
         primary.check_members(&unreachable, report);
+        if has_one_voter {
+            report.warning("quorum", ONE_VOTER, Some(ONE_VOTER_REMEDY.into()));
+        }
         primary.check_versions(report);
         primary.check_clocks(report);
         Ok(primary)
@@ -112,11 +124,13 @@ impl PrimaryMembers {
             );
         }
         let found = message![
-            "some members of cluster {cluster} do not respond: ",
+            "some members of cluster {cluster} do not respond at the peer URLs that they \
+             advertise: ",
             joined(unreachable)
         ];
-        let remedy =
-            "restore these members first: changing the membership of a degraded cluster is unsafe";
+        let remedy = "restore these members first: changing the membership of a degraded cluster \
+                      is unsafe. If they are running, make their advertised peer URLs reachable \
+                      from this host";
         let needs_all = self
             .lowest_version()
             .is_none_or(check_rules::needs_all_voters);
@@ -198,14 +212,16 @@ impl PrimaryMembers {
     }
 }
 
+/// Tries the peer URLs that the member advertises, and then the `configured` ones.
 async fn query_voter(
     config: &Config,
     peers: &RaftSettings,
     member: &Member,
+    configured: &[String],
 ) -> Result<Voter, Message> {
     let tls = peers.tls.as_ref();
     let mut why = Message::plain("no peer URL");
-    for url in &member.peer_urls {
+    for url in member.peer_urls.iter().chain(configured).unique() {
         let began = Instant::now();
         let clock = member_queries::fetch_clock(tls, url, RESPONSE_TIMEOUT).await;
         // The member read its clock at about the midpoint of the request.

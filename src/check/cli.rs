@@ -266,7 +266,7 @@ fn print(report: &CheckReport, connections: &Connections, out: &mut impl Write) 
         let what = if report.is_complete() {
             "equal"
         } else {
-            "all keys are equal"
+            "INCOMPLETE: all keys are equal, but not everything was compared"
         };
         return writeln!(out, "{what}");
     }

@@ -258,6 +258,8 @@ struct Comparison<'a> {
     /// The encoded checkpoint at which the ledger was read. Cleared once a newer checkpoint is
     /// seen.
     latest: Option<Bytes>,
+    /// An instance has found that the primary has another history.
+    is_diverged: bool,
 }
 
 impl<'a> Comparison<'a> {
@@ -292,6 +294,7 @@ impl<'a> Comparison<'a> {
             scope,
             ledger: None,
             latest: None,
+            is_diverged: checkpoint.is_marked_diverged(),
         };
         match comparison.load().await {
             Ok(()) => {}
@@ -301,6 +304,14 @@ impl<'a> Comparison<'a> {
             Err(error) => return Err(error),
         }
         Ok(comparison)
+    }
+
+    /// A restore may mark the primary as compacted, and no instance would then catch up.
+    fn explain(&self, error: PageError) -> Fatal {
+        if self.is_diverged && matches!(error, PageError::Compacted) {
+            return Fatal::new(Cause::CannotTell, diverged_history_message());
+        }
+        error.into()
     }
 
     /// Reads the current ledger.
@@ -352,12 +363,14 @@ impl<'a> Comparison<'a> {
                 .await;
             let rows = match rows {
                 Ok(rows) => rows,
-                Err(PageError::Revision(_)) if attempts < ATTEMPTS_MAX => {
+                Err(PageError::Compacted | PageError::FutureRevision)
+                    if attempts < ATTEMPTS_MAX =>
+                {
                     tokio::time::sleep(RETRY_DELAY).await;
                     pager.seek(page.range.start());
                     continue;
                 }
-                Err(error) => return Err(error.into()),
+                Err(error) => return Err(self.explain(error)),
             };
             report.keys += rows.len() as u64;
             report.bytes += bytes_of(&page.keys) as u64;
@@ -416,10 +429,19 @@ fn require_streaming(checkpoint: &Checkpoint) -> Result<(), Fatal> {
 impl From<PageError> for Fatal {
     fn from(error: PageError) -> Self {
         match error {
-            PageError::Revision(why) => {
+            PageError::Compacted => {
                 let message = message![
-                    "cannot read the primary at the standby's revision ({why}). Either the \
-                     stream or this member is behind, or ",
+                    "the revision to compare has been compacted, because replication is stopped \
+                     or behind",
+                    hint = "start etcd-syncer if it is not running, and run the check again once \
+                            the standby is in sync"
+                ];
+                Self::new(Cause::CannotTell, message).with_id("revision-compacted")
+            }
+            PageError::FutureRevision => {
+                let message = message![
+                    "the primary has not reached the standby's revision. Either this member is \
+                     behind, or ",
                     diverged_history_message()
                 ];
                 Self::new(Cause::CannotTell, message)

@@ -5,7 +5,7 @@
 //! compacted, the ledger is reloaded and the remaining keys are compared with the new ledger.
 
 use etcd_syncer_base::etcd::pager::Pager;
-use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_base::exit::{Cause, Fatal};
 use etcd_syncer_model::pipeline::reserved;
 use etcd_syncer_replica::key_diff;
 
@@ -25,12 +25,14 @@ impl Comparison<'_> {
             attempts += 1;
             match self.try_compare_quick(pager, report).await {
                 Ok(()) => return Ok(()),
-                Err(PageError::Revision(_)) if attempts < ATTEMPTS_MAX => {
+                Err(PageError::Compacted | PageError::FutureRevision)
+                    if attempts < ATTEMPTS_MAX =>
+                {
                     tokio::time::sleep(RETRY_DELAY).await;
                     self.load().await?;
                     pager.clone_from(&before);
                 }
-                Err(error) => return Err(error.into()),
+                Err(error) => return Err(self.explain(error)),
             }
         }
     }
@@ -42,7 +44,10 @@ impl Comparison<'_> {
     ) -> Result<(), PageError> {
         let mut page = self.current_page(pager).await?;
         let Some(known) = &self.ledger else {
-            return Err(PageError::Revision("the ledger was not read".to_owned()));
+            return Err(PageError::Failed(Fatal::new(
+                Cause::CannotTell,
+                "the ledger was not read",
+            )));
         };
         if page.is_none() {
             page = self.standby.page_at(pager, known.written_at).await?;

@@ -37,8 +37,10 @@ pub(super) struct Reader {
 }
 
 pub(super) enum PageError {
-    /// The revision is compacted or still in the future. A read at another revision may succeed.
-    Revision(String),
+    /// The revision is compacted. A read at a later revision may succeed.
+    Compacted,
+    /// The member has not reached the revision. A later read may succeed.
+    FutureRevision,
     Failed(Fatal),
 }
 
@@ -108,9 +110,11 @@ impl Reader {
                 Ok(response) => return Ok(Some(Exchange { request, response })),
                 Err(failure) => failure,
             };
-            let texts = ["has been compacted", "is a future revision"];
-            if texts.iter().any(|text| failure.reason().contains(text)) {
-                return Err(PageError::Revision(failure.reason().to_owned()));
+            if failure.is_compacted() {
+                return Err(PageError::Compacted);
+            }
+            if failure.reason().contains("is a future revision") {
+                return Err(PageError::FutureRevision);
             }
             // Shrink after any failure: the response may have been too large for the network.
             let is_too_large = pager.shrink() && matches!(failure, Failure::TooLarge(_));

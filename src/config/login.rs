@@ -2,6 +2,8 @@
 //! comes from a file or the environment, never from an argument, which every user of the host could
 //! see.
 
+use std::fs::File;
+use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
 use etcd_syncer_base::etcd::secret::Secret;
@@ -13,6 +15,8 @@ use super::{ConfigError, encoding};
 
 /// The longest password that bcrypt accepts.
 const PASSWORD_BYTES_MAX: usize = 72;
+/// Leaves room for UTF-16 and for empty lines after the password.
+const FILE_BYTES_MAX: usize = 4096;
 
 /// The environment variable and the file option from which a password can come.
 #[derive(Clone, Copy, Debug)]
@@ -37,6 +41,7 @@ pub(super) const ZOOKEEPER_PASSWORD: PasswordSource = PasswordSource {
 pub(super) const PASSWORDS: [PasswordSource; 3] =
     [STANDBY_PASSWORD, PRIMARY_PASSWORD, ZOOKEEPER_PASSWORD];
 
+const TOO_LONG: &str = "it is longer than etcd's limit of 72 bytes";
 const BOM: &str = "\u{feff}";
 
 pub(super) struct Password {
@@ -122,13 +127,19 @@ fn from_environment(variable: &'static str) -> Result<Option<Password>, ConfigEr
 /// Reads a file that contains the password as its only line.
 fn from_file(path: &Path, name: &str) -> Result<Password, ConfigError> {
     let place = path.display().to_string();
-    let bytes = std::fs::read(path).map_err(|source| {
+    let mut bytes = Vec::new();
+    let limit = FILE_BYTES_MAX as u64 + 1;
+    let read = File::open(path).and_then(|file| file.take(limit).read_to_end(&mut bytes));
+    read.map_err(|source| {
         if path.exists() {
             return unusable(&place, source);
         }
         let option = format!("{name}-file");
         ConfigError::NoPasswordFile { option, source }
     })?;
+    if bytes.len() > FILE_BYTES_MAX {
+        return Err(unusable(&place, TOO_LONG));
+    }
     let text = encoding::decode(&bytes).map_err(|error| unusable(&place, error))?;
     let has_bom = bytes.starts_with(BOM.as_bytes());
     checked(text.trim_end_matches(['\r', '\n']), has_bom, &place)
@@ -139,7 +150,7 @@ fn checked(text: &str, has_bom: bool, place: &str) -> Result<Password, ConfigErr
     let why = if text.is_empty() {
         "it is empty"
     } else if text.len() > PASSWORD_BYTES_MAX {
-        "it is longer than etcd's limit of 72 bytes"
+        TOO_LONG
     } else if text.contains(|c: char| c.is_ascii_control()) {
         "it contains more than one line, or a control character"
     } else {

@@ -314,6 +314,8 @@ fn invalid_password_is_rejected_and_not_shown() {
         let names_both = message.contains(expected) && message.contains(&place);
         assert!(names_both && !message.contains("two"), "{message}");
     }
+    let endless = with(&["--standby-password-file=/dev/zero"]).unwrap_err();
+    assert!(endless.contains("72 bytes"), "{endless}");
     let message = with(&["--standby-password-file=/nowhere/password"]).unwrap_err();
     let expected = "--standby-password-file: No such file";
     assert!(message.contains(expected), "{message}");

@@ -156,7 +156,12 @@ impl Survey {
                 && state.is_writable_candidate()
                 && state.alarm_by.is_none() =>
             {
-                self.rejoin(end.other())
+                // `rejoin` is for a pair whose clients have moved at least once.
+                if state.contents == Contents::Data && state.chosen_at.is_none() {
+                    self.command_to("attach", end.other())
+                } else {
+                    self.rejoin(end.other())
+                }
             }
             Contents::Data | Contents::Promoted => self.command_to("promote --as-is", end),
         };

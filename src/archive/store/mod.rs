@@ -248,6 +248,13 @@ impl Store {
             },
             error: self.failed(&format!("read {object}"), &error),
         };
+        if object.bytes > C::BYTES_MAX {
+            let why = format!(
+                "its {} bytes are more than etcd-syncer writes",
+                object.bytes
+            );
+            return Err(ReadError::damaged(&object, &why));
+        }
         let path = &object_path(&object);
         let response = self.request(Operation::Other, |objects| async move {
             self.silence.wait(objects.get(path)).await

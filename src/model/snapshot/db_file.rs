@@ -21,10 +21,20 @@ pub struct DbFile {
 #[derive(Debug, thiserror::Error)]
 #[error("{}", self.to_message())]
 pub enum FileError {
-    Open { path: PathBuf, why: io::Error },
+    Open {
+        path: PathBuf,
+        why: io::Error,
+    },
     NoFile(PathBuf),
+    Compressed {
+        path: PathBuf,
+        program: &'static str,
+    },
     InUse(PathBuf),
-    Lock { path: PathBuf, why: io::Error },
+    Lock {
+        path: PathBuf,
+        why: io::Error,
+    },
 }
 
 impl ToMessage for FileError {
@@ -32,6 +42,11 @@ impl ToMessage for FileError {
         match self {
             Self::Open { path, why } => message![format!("cannot open {}: {why}", path.display())],
             Self::NoFile(path) => message![format!("{} is not a regular file", path.display())],
+            Self::Compressed { path, program } => message![
+                format!("{} is compressed with {program}", path.display()),
+                hint = "decompress it with {program}, and pass the result"
+            ]
+            .with_id("database-compressed"),
             Self::InUse(path) => message![
                 format!("{} is in use by a running etcd", path.display()),
                 hint = "use `etcdctl snapshot save`, or stop that member"
@@ -53,10 +68,15 @@ impl DbFile {
             path: path.to_owned(),
             why,
         };
-        let file = File::open(path).map_err(failed)?;
-        let metadata = file.metadata().map_err(failed)?;
+        // Opening a named pipe would wait for a writer.
+        let metadata = path.metadata().map_err(failed)?;
         if !metadata.is_file() {
             return Err(FileError::NoFile(path.to_owned()));
+        }
+        let file = File::open(path).map_err(failed)?;
+        if let Some(program) = compressor(&file).map_err(failed)? {
+            let path = path.to_owned();
+            return Err(FileError::Compressed { path, program });
         }
         if !matches!(FileForm::of(metadata.len()), Ok(FileForm::Saved)) {
             match file.try_lock_shared() {
@@ -79,6 +99,23 @@ impl DbFile {
         let size = file.metadata()?.len();
         Ok(Self { file, size })
     }
+}
+
+/// The program that has compressed the file, by its first bytes. A database starts with zeros.
+fn compressor(file: &File) -> io::Result<Option<&'static str>> {
+    const SIGNATURES: [(&str, &[u8]); 6] = [
+        ("gzip", b"\x1f\x8b"),
+        ("zstd", b"\x28\xb5\x2f\xfd"),
+        ("lz4", b"\x04\x22\x4d\x18"),
+        ("xz", b"\xfd7zXZ"),
+        ("bzip2", b"BZh"),
+        ("zip", b"PK\x03\x04"),
+    ];
+    let mut start = [0; 8];
+    file.read_at(&mut start, 0)?;
+    let mut signatures = SIGNATURES.into_iter();
+    let found = signatures.find(|(_, signature)| start.starts_with(signature));
+    Ok(found.map(|(program, _)| program))
 }
 
 impl PageSource for DbFile {

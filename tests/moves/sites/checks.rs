@@ -79,6 +79,15 @@ pub(super) fn apply(process: &Process, site: Site, call: &Call) -> Reply {
         state.chosen = site;
         state.chosen_at = Instant::now();
     }
+    // To attach the emptied site as the standby is to choose the other one.
+    let is_given_up =
+        world.state().damaged == Some(site) && order.verb == Verb::Attach && is_chosen;
+    if is_given_up && is_written {
+        tracing::info!("CHOSEN: {:?}", site.other());
+        let mut state = world.state();
+        state.chosen = site.other();
+        state.chosen_at = Instant::now();
+    }
     let is_overwritten = is_chosen
         && is_written
         && order

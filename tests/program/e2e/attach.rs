@@ -650,3 +650,17 @@ async fn ordered_writes_are_suggested_and_tested() -> Result<()> {
     ensure!(revision(&standby).await? == before);
     Ok(())
 }
+
+/// As in a container whose member advertises the default `localhost`.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_single_member_may_advertise_a_peer_url_that_only_it_can_use() -> Result<()> {
+    let (primary, standby) = clusters(Version::V3_6, Version::V3_6).await?;
+    let directory = tempfile::tempdir()?;
+    let options = valid_options(&primary, &standby, &directory)?;
+    let unused = vec![local(free_port()?)];
+    let mut client = primary.client().await?;
+    client.member_update(primary.member_id(0)?, unused).await?;
+    let (checks, has_passed) = checks(&options).await?;
+    ensure!(has_passed, "{checks:?}");
+    Ok(())
+}

@@ -6,8 +6,8 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use etcd_client::{Client, Permission, PutOptions, Txn, TxnOp};
 use etcd_syncer_harness::{
-    Cluster, PATIENCE, Pair, Version, Workload, cases, command, damage_standby, eventually,
-    free_port,
+    Cluster, PATIENCE, Pair, Version, Workload, assert_fails, cases, command, damage_standby,
+    eventually, free_port,
 };
 use serde_json::Value;
 
@@ -266,5 +266,30 @@ async fn check_members_reports_the_member_that_diverged() -> Result<()> {
         let expected = serde_json::json!({"off": [format!("{id:x}")]});
         ensure!(report["verdict"] == expected, "{report}");
     }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn compaction_during_an_outage_is_not_reported_as_another_history() -> Result<()> {
+    let mut pair = Pair::start(Version::V3_6, Version::V3_6).await?;
+    pair.wait_same().await?;
+    pair.syncer.kill()?;
+    let mut client = pair.primary.client().await?;
+    let written = client.put("late", "", None).await?;
+    let revision = written.header().context("no header")?.revision();
+    client.compact(revision, None).await?;
+    let endpoints = format!("--primary-endpoints={}", pair.primary.endpoints());
+    for args in [&[&*endpoints][..], &[&endpoints, "--quick"]] {
+        let output = command("check", &pair.standby, args).await?;
+        assert_fails(&output, 2, "revision-compacted")?;
+        let printed = String::from_utf8(output.stderr)?;
+        ensure!(
+            !printed.contains("promote") && !printed.contains("resync"),
+            "{printed}"
+        );
+    }
+    pair.syncer.respawn()?;
+    pair.wait_same().await?;
+    ensure!(check(&pair, &[]).await?.0 == Some(0));
     Ok(())
 }

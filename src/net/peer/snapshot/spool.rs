@@ -65,7 +65,11 @@ impl ToMessage for SpoolError {
                      were written, and {free_bytes_min} must remain free",
                     directory.display()
                 ),
-                hint = "free enough space there for the primary's whole database"
+                hint = format!(
+                    "free enough space there for the primary's whole database, plus a reserve of \
+                     {} MiB",
+                    free_bytes_min >> 20
+                )
             ],
             Self::Io { what, path, source } => {
                 message![format!("cannot {what} {}: {source}", path.display())]

@@ -254,3 +254,31 @@ async fn a_restore_allows_for_the_spool_an_unstarted_member_and_an_earlier_resto
     );
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn restore_neither_overwrites_an_object_nor_reads_a_padded_segment() -> Result<()> {
+    let primary = Cluster::builder(Version::V3_6).start().await?;
+    let archive = Archive::in_directory()?;
+    let mut syncer = archive.attach(&primary, None, &[]).await?;
+    primary.client().await?.put("a", "", None).await?;
+    flush_archive(&mut syncer, &primary).await?;
+    syncer.kill()?;
+
+    let base = archive.files("base")?.pop().context("no base")?;
+    let stored = std::fs::read(&base)?;
+    let args = ["restore", "--force", &base.display().to_string()];
+    assert_fails(&archive.run(&args).await?, 64, "output-is-input")?;
+    ensure!(std::fs::read(&base)? == stored);
+
+    for segment in archive.files("log")? {
+        let file = std::fs::File::options().write(true).open(segment)?;
+        file.set_len(8 << 40)?;
+    }
+    let output = archive.run(&["restore", "restored.db"]).await?;
+    let printed = String::from_utf8(output.stderr)?;
+    ensure!(
+        !output.status.success() && printed.contains("more than etcd-syncer writes"),
+        "{printed}"
+    );
+    Ok(())
+}

@@ -51,7 +51,7 @@ async fn the_standby_is_emptied(sites: &mut NamedSites) -> Result<()> {
         .refusal("rejoin --yes paris", "roles-undecided")
         .await?;
     let status = failing_status(sites, "roles_undecided").await?;
-    sites.paste(&status, &["rejoin", "berlin"]).await?;
+    sites.paste(&status, &["attach", "--to=berlin"]).await?;
     sites.wait_protected(Paris).await
 }
 
@@ -132,14 +132,15 @@ async fn suggested_commands_give_the_primary_a_standby() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn rejoin_completes_a_resync_and_keeps_every_instance() -> Result<()> {
+async fn a_resync_needs_no_further_command_and_keeps_every_instance() -> Result<()> {
     let mut sites = configured(Version::V3_6, Source::Raft).await?;
     sites.configure_instance(Source::Raft, "")?;
     sites.protect_paris().await?;
-    let printed = sites.run("resync --yes").await?;
-    let printed = sites.paste(&printed, &["rejoin", "berlin"]).await?;
-    assert_contains_all(&printed, &["It has its own revisions"])?;
+    sites.run("resync --yes").await?;
+    let is_installed = |status: &serde_json::Value| status["snapshot"]["stage"] == "done";
+    sites.wait_status("the resync", is_installed).await?;
     sites.wait_protected(Paris).await?;
+    sites.run("check").await?;
     ensure!(sites.learners(Paris).await? == [2]);
     Ok(())
 }
