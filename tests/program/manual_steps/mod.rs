@@ -33,6 +33,7 @@ scenarios! {
     tutorial,
     production,
     backup,
+    add_learner,
     operations,
     streams,
     sources needs "tests/zookeeper/install.sh 3.9",

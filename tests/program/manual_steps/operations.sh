@@ -1,5 +1,6 @@
 # shellcheck shell=bash disable=SC2154 # shared.sh sets the variables.
-# The guides for operating a standby: monitoring, HAProxy, a second instance, and replay.
+# The guides for operating a standby: monitoring, HAProxy, a second instance, replay and its
+# harness.
 
 # Starts HAProxy and its script from the shipped files, without TLS and with one member per site.
 start_haproxy() {
@@ -62,6 +63,7 @@ unset "${!ETCD_SYNCER_@}"
 # paris is lost with two unreplicated revisions, of which the second deletes everything.
 page docs/guides/replay.md
 at_site paris put /app/color red
+at_site paris snapshot save today.db
 at_site paris del --prefix /app/
 kill "${site_pids[paris]}"
 wait "${site_pids[paris]}" || true
@@ -77,3 +79,8 @@ kill_site rome
 rm -r rome.etcd
 start_site rome
 run_page
+
+page docs/guides/replay-harness.md
+run_page
+if etcd-syncer dump diff --values-only backup.db scratch.etcd > differences; then exit 1; fi
+prints "^! key +.?/app/color" cat differences

@@ -1,0 +1,24 @@
+# shellcheck shell=bash disable=SC2154 # shared.sh sets the variables.
+# A learner that etcdctl adds for an empty standby, and a second voter that joins afterwards.
+
+start_site paris
+start_site berlin
+at_site paris put /app/color blue
+
+page docs/guides/add-learner.md
+run_block "member add"
+prints "^warning +quorum" etcd-syncer attach --to berlin --dry-run
+prints "attach --to=berlin" etcd-syncer status
+members=$(at_site paris member list)
+run_block "etcd-syncer attach"
+test "$(at_site paris member list)" = "$members"
+prints blue at_site berlin get /app/color
+
+at_site paris member add paris2 --peer-urls http://10.0.0.2:2380
+prints "member count is unequal" etcd --name paris2 --initial-cluster-state existing \
+  --initial-cluster paris1=http://10.0.0.1:2380,paris2=http://10.0.0.2:2380 \
+  --listen-peer-urls http://10.0.0.2:2380 --initial-advertise-peer-urls http://10.0.0.2:2380
+prints "deadline exceeded" at_site paris put /app/size large --command-timeout 2s
+run_page
+eventually at_site paris put /app/color red
+eventually prints red at_site berlin get /app/color
