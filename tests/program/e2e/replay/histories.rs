@@ -192,8 +192,15 @@ async fn all_pairings(version: Version) -> Result<()> {
             &["--snapshot", path(&first.backup)?, "--wal", disk],
         )
         .await?;
-        let found = recorder.judge(&standby, &Values::new(), &output).await?;
-        assert_outcome(found, first.backup_revision, &first.at_backup)?;
+        if String::from_utf8_lossy(&output.stderr).contains("does not record the term") {
+            // Only a log that reaches the index of an etcd 3.4 backup has that backup's term.
+            let is_reached = is_one_history && first.backup_revision <= second.disk_revision;
+            ensure!(version == Version::V3_4 && !is_reached, "{output:?}");
+            ensure!(!output.status.success() && values(&standby).await?.1.is_empty());
+        } else {
+            let found = recorder.judge(&standby, &Values::new(), &output).await?;
+            assert_outcome(found, first.backup_revision, &first.at_backup)?;
+        }
 
         for (revision, before) in [
             (first.backup_revision, &first.at_backup),
@@ -212,13 +219,13 @@ async fn all_pairings(version: Version) -> Result<()> {
             assert_outcome(found, revision, before)?;
         }
     }
-    println!("etcd {version}: {refusals} of the 72 pairings of two histories were refused");
+    println!("etcd {version}: {refusals} of the 72 pairings of two histories had a conflict");
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_pairing_is_refused_or_gives_a_state_that_a_cluster_had() -> Result<()> {
-    on(&[Version::V3_6], all_pairings).await
+    on(&[Version::V3_4, Version::V3_6], all_pairings).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
