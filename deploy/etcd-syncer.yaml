@@ -58,6 +58,7 @@ fence-primary: true
 # A continuous backup, for restore and undo. It contains all values and password hashes.
 #archive: s3://backups/etcd?region=eu-central-1&credentials-file=/etc/etcd-syncer/s3-credentials
 #archive-retention: 7d
+#archive-keep: daily=30,monthly=12
 
 # Name of this stream. It is part of the checkpoint's key in the standby.
 stream: default

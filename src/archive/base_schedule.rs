@@ -8,7 +8,7 @@ use super::catalog::Catalog;
 use super::object::{Base, Object, Timeline};
 use crate::segment_timing::RECORDED_STEP_MAX;
 
-const BASE_EVERY: Duration = Duration::from_secs(24 * 3600);
+pub(super) const BASE_EVERY: Duration = Duration::from_secs(24 * 3600);
 /// A longer log makes a restore noticeably slower.
 const ENTRIES_MAX: u64 = 2_000_000;
 const LOG_BYTES_MAX: u64 = 1 << 30;
@@ -23,6 +23,8 @@ pub(super) enum BaseReason {
     Handover,
     Age,
     LogSize,
+    /// A base differs from the log, and a further member must show which is right.
+    Dispute,
 }
 
 impl BaseReason {
@@ -33,6 +35,7 @@ impl BaseReason {
             Self::Handover => "the raft log takes over from a watch",
             Self::Age => "the previous base is old",
             Self::LogSize => "the log since the previous base is long",
+            Self::Dispute => "another member's base differs from the log",
         }
     }
 }
@@ -53,7 +56,12 @@ impl Catalog {
         let Some(range) = range.filter(|range| self.reaches_end_of_log(range)) else {
             return Some(BaseReason::Gap);
         };
-        let base = range.last_base();
+        // A doubted base counts here, or a damaged member would be asked for one after another.
+        let bases = self.bases_of(timeline).filter(|base| {
+            range.bases.contains(base) || self.is_doubted(base.id()) && *base > range.first
+        });
+        let bases = Vec::from_iter(bases);
+        let base = *bases.last()?;
         let log = || {
             range
                 .segments
@@ -67,7 +75,7 @@ impl Catalog {
             .versions
             .is_some_and(|range| range.lowest == range.highest);
         // A base with a date in the future was taken with a wrong clock, and has an unknown age.
-        let has_recent_base = range.bases.iter().any(|other| {
+        let has_recent_base = bases.iter().any(|other| {
             other.content.index == base.content.index
                 && now.since(other.content.time) <= BASE_EVERY.min(retention / 2)
                 && other.content.time.since(now) <= RECORDED_STEP_MAX

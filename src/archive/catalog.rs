@@ -14,7 +14,11 @@ use super::object::{Base, Object, ObjectId, Segment, Tag, Timeline, are_known};
 pub struct Catalog {
     pub bases: BTreeSet<Object<Base>>,
     pub segments: BTreeSet<Object<Segment>>,
+    /// The copies of bases that outlast the retention. They belong to no range.
+    pub long_term: BTreeSet<Object<Base>>,
     pub notes: BTreeSet<Note>,
+    /// The objects that an instance has found in a storage class that does not permit reading.
+    pub cold: BTreeSet<ObjectId>,
     pub tags: BTreeMap<ObjectId, Tag>,
     /// Names that this version does not write. They are never read or deleted.
     pub unknown: Vec<String>,
@@ -26,8 +30,12 @@ impl Catalog {
         if let Some(segment) = Object::parse(name, bytes) {
             self.segments.insert(segment);
             self.tags.insert(segment.id(), tag);
-        } else if let Some(base) = Object::parse(name, bytes) {
-            self.bases.insert(base);
+        } else if let Some(base) = Object::<Base>::parse(name, bytes) {
+            if base.is_long_term {
+                self.long_term.insert(base);
+            } else {
+                self.bases.insert(base);
+            }
             self.tags.insert(base.id(), tag);
         } else if bytes > 0 {
             self.unknown.push(name.to_owned());
@@ -35,8 +43,9 @@ impl Catalog {
     }
 
     pub(super) fn remove(&mut self, gone: &Self) {
-        for base in &gone.bases {
+        for base in gone.bases.iter().chain(&gone.long_term) {
             self.bases.remove(base);
+            self.long_term.remove(base);
             self.tags.remove(&base.id());
         }
         for segment in &gone.segments {
@@ -44,11 +53,17 @@ impl Catalog {
             self.tags.remove(&segment.id());
         }
         self.notes.retain(|note| !gone.notes.contains(note));
+        self.cold.retain(|object| self.tags.contains_key(object));
+    }
+
+    pub(super) fn has_objects(&self) -> bool {
+        !(self.bases.is_empty() && self.segments.is_empty() && self.long_term.is_empty())
     }
 
     pub(super) fn extend(&mut self, more: Self) {
         self.bases.extend(more.bases);
         self.segments.extend(more.segments);
+        self.long_term.extend(more.long_term);
         self.notes.extend(more.notes);
         self.tags.extend(more.tags);
     }
@@ -58,6 +73,7 @@ impl Catalog {
         Self {
             bases: &self.bases - &other.bases,
             segments: &self.segments - &other.segments,
+            long_term: &self.long_term - &other.long_term,
             notes: &self.notes - &other.notes,
             ..Self::default()
         }
@@ -101,8 +117,22 @@ impl Catalog {
         }
     }
 
-    /// The objects at which an instance's verification has failed, or would fail.
+    /// True if the base differs from the log, and no other member has confirmed it.
+    pub(super) fn is_doubted(&self, base: ObjectId) -> bool {
+        self.has_verdict(base, Verdict::Differs) && !self.has_verdict(base, Verdict::Confirmed)
+    }
+
+    pub(super) fn is_readable(&self, object: ObjectId) -> bool {
+        !self.notes.contains(&self.damage_of(object)) && !self.cold.contains(&object)
+    }
+
+    /// The objects from which no state can be restored now.
     pub(super) fn unusable(&self) -> BTreeSet<ObjectId> {
+        &self.defective() | &self.cold
+    }
+
+    /// The objects at which an instance's verification has failed, or would fail.
+    pub(super) fn defective(&self) -> BTreeSet<ObjectId> {
         let objects = self.notes.iter().filter_map(|note| {
             let Note::Verdict { object, verdict } = note else {
                 return None;
@@ -110,7 +140,8 @@ impl Catalog {
             let is_unusable = match verdict {
                 Verdict::Damaged(tag) => self.tags.get(object) == Some(tag),
                 Verdict::Undecidable => true,
-                Verdict::Matches | Verdict::Differs => false,
+                Verdict::Differs => self.is_doubted(*object),
+                Verdict::Matches | Verdict::Confirmed | Verdict::TakenFrom(_) => false,
             };
             is_unusable.then_some(*object)
         });
@@ -134,7 +165,7 @@ impl Catalog {
         };
         self.notes.range(start..).map_while(|note| match note {
             Note::Join { timeline, lesser } => Some((*timeline, *lesser)),
-            Note::Link { .. } | Note::Verdict { .. } => None,
+            Note::Link { .. } | Note::Verdict { .. } | Note::Retention { .. } => None,
         })
     }
 
@@ -197,7 +228,10 @@ impl Catalog {
         };
         self.notes.range(first..).map_while(move |note| match note {
             Note::Link { timeline, origin } if *timeline == of => Some(*origin),
-            Note::Link { .. } | Note::Join { .. } | Note::Verdict { .. } => None,
+            Note::Link { .. }
+            | Note::Join { .. }
+            | Note::Verdict { .. }
+            | Note::Retention { .. } => None,
         })
     }
 

@@ -13,11 +13,16 @@
 
 mod base_schedule;
 mod catalog;
+mod coverage;
+mod dispute;
 mod find_time;
 mod leases;
 mod lineage;
+mod long_term;
+mod needed_objects;
 mod note;
 mod object;
+mod policy;
 mod range;
 pub mod read;
 mod read_error;
@@ -33,12 +38,14 @@ pub mod write;
 pub use catalog::Catalog;
 pub use leases::{RecordedLeases, only_deletes};
 pub use lineage::Gap;
+pub use long_term::Keep;
 pub use note::{Course, Link, Origin, Relation};
 pub use object::{Base, Feed, Object, Segment, Timeline};
+pub use policy::Policy;
 pub use range::{Head, Range};
 pub use restore_point::Target;
 pub use scratch::check_space;
-pub use store::{Location, Store};
+pub use store::{Access, CredentialsSource, Location, Store};
 pub use users::ArchivedUsers;
 
 #[cfg(test)]

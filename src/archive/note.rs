@@ -6,14 +6,19 @@
 //! TIMELINE/link/unrelated
 //! TIMELINE/link/(restored|same|promoted)_PREDECESSOR_TIME_(continues|diverges|forks)
 //! TIMELINE/joins/OTHER
-//! TIMELINE/verdict/CHECKSUM_(damaged_TAG|undecidable|matches|differs)
+//! TIMELINE/verdict/CHECKSUM_(damaged_TAG|undecidable|matches|differs|confirmed|from_MEMBER)
+//! TIMELINE/retention/SECONDS_DAILY_WEEKLY_MONTHLY
 //! ```
 
 use std::fmt;
+use std::time::Duration;
 
+use etcd_syncer_base::etcd::ids::MemberId;
 use etcd_syncer_base::time::Timestamp;
 
+use super::long_term::Keep;
 use super::object::{ObjectId, Tag, Timeline, hexadecimal};
+use super::policy::Policy;
 
 /// Displayed as its name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -31,6 +36,11 @@ pub enum Note {
     Verdict {
         object: ObjectId,
         verdict: Verdict,
+    },
+    /// An instance has applied this policy to the timeline and its predecessors.
+    Retention {
+        timeline: Timeline,
+        policy: Policy,
     },
 }
 
@@ -80,9 +90,13 @@ pub enum Verdict {
     Damaged(Tag),
     /// The segment has an entry whose effect is unknown.
     Undecidable,
-    /// The base equals the previous base with its log.
+    /// The base equals the previous agreed base with its log.
     Matches,
     Differs,
+    /// The base differs, but agrees with the base of another member.
+    Confirmed,
+    /// The member that has sent the base.
+    TakenFrom(MemberId),
 }
 
 impl Note {
@@ -107,6 +121,17 @@ impl Note {
                     checksum: hexadecimal(checksum)?,
                 },
                 verdict: Verdict::parse(verdict)?,
+            },
+            ["retention", seconds, daily, weekly, monthly] => Self::Retention {
+                timeline,
+                policy: Policy {
+                    period: Duration::from_secs(seconds.parse().ok()?),
+                    keep: Keep {
+                        daily: daily.parse().ok()?,
+                        weekly: weekly.parse().ok()?,
+                        monthly: monthly.parse().ok()?,
+                    },
+                },
             },
             _ => return None,
         };
@@ -165,6 +190,8 @@ impl Verdict {
             ["undecidable"] => Some(Self::Undecidable),
             ["matches"] => Some(Self::Matches),
             ["differs"] => Some(Self::Differs),
+            ["confirmed"] => Some(Self::Confirmed),
+            ["from", member] => Some(Self::TakenFrom(MemberId(hexadecimal(member)?))),
             _ => None,
         }
     }
@@ -178,6 +205,18 @@ impl fmt::Display for Note {
             Self::Verdict { object, verdict } => {
                 let ObjectId { timeline, checksum } = object;
                 write!(f, "{timeline}/verdict/{checksum:016x}_{verdict}")
+            }
+            Self::Retention { timeline, policy } => {
+                let seconds = policy.period.as_secs();
+                let Keep {
+                    daily,
+                    weekly,
+                    monthly,
+                } = policy.keep;
+                write!(
+                    f,
+                    "{timeline}/retention/{seconds}_{daily}_{weekly}_{monthly}"
+                )
             }
         }
     }
@@ -208,6 +247,8 @@ impl fmt::Display for Verdict {
             Self::Undecidable => f.write_str("undecidable"),
             Self::Matches => f.write_str("matches"),
             Self::Differs => f.write_str("differs"),
+            Self::Confirmed => f.write_str("confirmed"),
+            Self::TakenFrom(member) => write!(f, "from_{:016x}", member.0),
         }
     }
 }

@@ -4,6 +4,7 @@
 //! TIMELINE/base/INDEX-REVISION-TIME-(first|next)-CHECKSUM.db.lz4
 //! TIMELINE/log/AFTER-LAST-TIME-LOWEST_VERSION-HIGHEST_VERSION-CHECKSUM.log.lz4
 //! TIMELINE/log/AFTER-LAST-TIME-CHECKSUM.log.lz4        (of a watch)
+//! TIMELINE/long-term/INDEX-REVISION-TIME-(first|next)-CHECKSUM.db.lz4
 //! ```
 //!
 //! The checksum covers the content and the rest of the name. One comparison therefore finds an
@@ -205,7 +206,11 @@ pub struct Object<C> {
     pub content: C,
     checksum: u64,
     pub bytes: u64,
+    /// True for the copy of a base that outlasts the retention.
+    pub is_long_term: bool,
 }
+
+const LONG_TERM: &str = "long-term";
 
 /// Identifies a base or a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -235,14 +240,34 @@ impl<C: Content> Object<C> {
 
     /// `hash` is the XXH3 of the stored bytes.
     pub(super) fn new(timeline: Timeline, content: C, hash: u64, bytes: u64) -> Self {
-        let name = format!("{timeline}/{}", content.fields());
-        let checksum = xxh3_64_with_seed(name.as_bytes(), hash);
-        Self {
+        let object = Self {
             timeline,
             content,
-            checksum,
+            checksum: 0,
             bytes,
-        }
+            is_long_term: false,
+        };
+        object.with_hash(hash)
+    }
+
+    pub(super) fn long_term_copy(self, hash: u64) -> Self {
+        let copy = Self {
+            is_long_term: true,
+            ..self
+        };
+        copy.with_hash(hash)
+    }
+
+    fn with_hash(self, hash: u64) -> Self {
+        let timeline = self.timeline;
+        let fields = self.content.fields();
+        let name = if self.is_long_term {
+            format!("{timeline}/{LONG_TERM}/{fields}")
+        } else {
+            format!("{timeline}/{fields}")
+        };
+        let checksum = xxh3_64_with_seed(name.as_bytes(), hash);
+        Self { checksum, ..self }
     }
 
     pub(super) fn of(timeline: Timeline, content: C, stored: &[u8]) -> Self {
@@ -250,18 +275,20 @@ impl<C: Content> Object<C> {
     }
 
     pub(super) fn has_hash(&self, hash: u64) -> bool {
-        Self::new(self.timeline, self.content, hash, self.bytes).checksum == self.checksum
+        self.with_hash(hash).checksum == self.checksum
     }
 
     pub(super) fn parse(name: &str, bytes: u64) -> Option<Self> {
         let (timeline, rest) = name.strip_suffix(C::EXTENSION)?.split_once('/')?;
-        let fields: Vec<&str> = rest.split_once('/')?.1.split('-').collect();
+        let (directory, fields) = rest.split_once('/')?;
+        let fields: Vec<&str> = fields.split('-').collect();
         let (checksum, fields) = fields.split_last()?;
         let object = Self {
             timeline: Timeline::parse(timeline).ok()?,
             content: C::parse(fields)?,
             checksum: hexadecimal(checksum)?,
             bytes,
+            is_long_term: directory == LONG_TERM,
         };
         (object.to_string() == name).then_some(object)
     }
@@ -272,7 +299,11 @@ impl<C: Content> fmt::Display for Object<C> {
         let timeline = self.timeline;
         let fields = self.content.fields();
         let checksum = self.checksum;
-        let directory = C::DIRECTORY;
+        let directory = if self.is_long_term {
+            LONG_TERM
+        } else {
+            C::DIRECTORY
+        };
         let extension = C::EXTENSION;
         write!(
             f,

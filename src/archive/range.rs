@@ -54,6 +54,17 @@ impl<'a> Range<'a> {
         times.min().unwrap_or(self.until)
     }
 
+    /// The single state of a base without a log.
+    pub(super) fn of_base(base: &'a Object<Base>) -> Self {
+        Self {
+            first: base,
+            bases: vec![base],
+            segments: Vec::new(),
+            last: base.content.index,
+            until: base.content.time,
+        }
+    }
+
     #[must_use]
     pub fn last_base(&self) -> &'a Object<Base> {
         self.bases.last().unwrap_or(&self.first)
@@ -112,20 +123,27 @@ struct Candidate<'a> {
 
 impl Catalog {
     /// The ranges that a command attempts to read, oldest first. They include the objects that an
-    /// instance could not read, because another option or version may succeed.
+    /// instance could not read, because another option or version may succeed. A doubted base is
+    /// included only if no other base leads to its state.
     #[must_use]
     pub fn ranges(&self) -> Vec<Range<'_>> {
-        self.in_order(join(
-            self.bases.iter(),
-            self.segments.iter(),
-            &self.unusable(),
-        ))
+        let mut ranges = join(self.bases.iter(), self.segments.iter(), &self.unusable());
+        for range in &mut ranges {
+            let first = range.first;
+            range
+                .bases
+                .retain(|base| *base == first || !self.is_doubted(base.id()));
+        }
+        self.in_order(ranges)
     }
 
     /// The ranges that are reported as restorable, oldest first.
     #[must_use]
     pub fn usable_ranges(&self) -> Vec<Range<'_>> {
-        let unusable = self.unusable();
+        self.ranges_without(&self.unusable())
+    }
+
+    pub(super) fn ranges_without(&self, unusable: &BTreeSet<ObjectId>) -> Vec<Range<'_>> {
         let bases = self
             .bases
             .iter()
@@ -134,7 +152,7 @@ impl Catalog {
             .segments
             .iter()
             .filter(|segment| !unusable.contains(&segment.id()));
-        self.in_order(join(bases, segments, &unusable))
+        self.in_order(join(bases, segments, unusable))
     }
 
     pub(super) fn last_usable_range(&self, timeline: Timeline) -> Option<Range<'_>> {
@@ -184,13 +202,7 @@ fn join<'a>(
             range.bases.push(base);
             continue;
         }
-        let mut range = Range {
-            first: base,
-            bases: vec![base],
-            segments: Vec::new(),
-            last: base.content.index,
-            until: base.content.time,
-        };
+        let mut range = Range::of_base(base);
         let mut candidates = BTreeSet::new();
         loop {
             let adjacent = segments.peeking_take_while(|segment| {

@@ -16,6 +16,8 @@ pub(super) enum Obstacle {
     Damaged(ObjectId),
     /// The segment has an entry whose effect is unknown.
     Undecidable(ObjectId),
+    /// The object's storage class does not permit reading.
+    Cold(ObjectId),
     /// The object has disappeared since the listing.
     Missing,
     /// The store has failed. A roll forward can continue where it stopped.

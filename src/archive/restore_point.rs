@@ -68,9 +68,11 @@ impl Catalog {
         Err(refusal("timeline-ambiguous", text))
     }
 
-    /// Drops the objects of all timelines that are not joined with this one.
+    /// Drops the objects of all timelines that are not joined with this one. The long-term bases of
+    /// its predecessors stay.
     pub fn keep_only(&mut self, timeline: Timeline) -> Result<(), Fatal> {
-        let known = self.timelines();
+        let mut known = self.timelines();
+        known.extend(self.long_term.iter().map(|base| base.timeline));
         if !known.contains(&timeline) {
             let known = known.iter().join(", ");
             let text = message![
@@ -79,6 +81,9 @@ impl Catalog {
             ];
             return Err(refusal("timeline-unknown", text));
         }
+        let ancestry = self.ancestry(timeline);
+        self.long_term
+            .retain(|base| ancestry.contains(&base.timeline));
         let kept = self.members_of(timeline);
         self.bases.retain(|base| kept.contains(&base.timeline));
         self.segments
@@ -103,17 +108,55 @@ impl Catalog {
     }
 
     pub(super) fn choices(&self, target: Target) -> Result<Choices<'_>, Fatal> {
-        let ranges = self.required_ranges()?;
-        let found = match target {
+        let ranges = if self.long_term.is_empty() {
+            self.required_ranges()?
+        } else {
+            self.ranges()
+        };
+        let mut found = match target {
             Target::Latest => self.choose_latest(&ranges)?,
             Target::Time(time) => self.choose_time(&ranges, time)?,
             Target::Revision(revision) => self.choose_revision(&ranges, revision)?,
         };
+        if found.is_empty() {
+            found = self.choose_long_term(target)?;
+        }
         let mut found = found.into_iter();
         Ok(Choices {
             preferred: found.next().ok_or_else(|| self.not_restorable(target))?,
             others: found.collect(),
         })
+    }
+
+    /// Only the exact time or revision of a long-term base selects that base.
+    fn choose_long_term(&self, target: Target) -> Result<Vec<Choice<'_>>, Fatal> {
+        let matching = self.long_term.iter().filter(|base| {
+            target == Target::Time(base.content.time)
+                || target == Target::Revision(base.content.revision)
+        });
+        let ranges = matching.rev().map(Range::of_base).collect_vec();
+        self.require_one_group(&ranges.iter().collect_vec())?;
+        Ok(ranges
+            .iter()
+            .map(|range| self.last_base_of(range, |_| true))
+            .collect())
+    }
+
+    /// The long-term bases whose states no range contains, the oldest first.
+    #[must_use]
+    pub fn long_term_points(&self) -> Vec<&Object<Base>> {
+        let ranges = self.usable_ranges();
+        let is_in_range = |base: &Object<Base>| {
+            ranges.iter().any(|range| {
+                range.timeline() == base.timeline
+                    && (range.from()..=range.until).contains(&base.content.time)
+            })
+        };
+        let points = self
+            .long_term
+            .iter()
+            .filter(|base| self.is_readable(base.id()) && !is_in_range(base));
+        points.sorted_by_key(|base| base.content.time).collect()
     }
 
     fn choose_latest<'a>(&self, ranges: &[Range<'a>]) -> Result<Vec<Choice<'a>>, Fatal> {
@@ -248,8 +291,16 @@ impl Catalog {
             Target::Time(time) => range.from() <= time,
             Target::Revision(revision) => range.first.content.revision <= revision,
         };
-        let (earlier, later): (Vec<_>, Vec<_>) =
-            self.usable_ranges().into_iter().partition(starts_earlier);
+        let mut ranges = self.usable_ranges();
+        let log_begins = ranges.iter().map(Range::from).min();
+        let points = self.long_term_points();
+        for point in &points {
+            let place = ranges
+                .iter()
+                .position(|range| range.from() > point.content.time);
+            ranges.insert(place.unwrap_or(ranges.len()), Range::of_base(point));
+        }
+        let (earlier, later): (Vec<_>, Vec<_>) = ranges.into_iter().partition(starts_earlier);
         // Of two joined timelines, the one that starts later may end earlier.
         let before = earlier.last().map(|last| {
             let overlapping = earlier.iter().filter(|other| {
@@ -277,6 +328,15 @@ impl Catalog {
         {
             let revision = next.first.content.revision;
             text = text.with_hint(format!("the next revision that it contains is {revision}"));
+        }
+        if let Some(begins) = log_begins
+            && earlier
+                .last()
+                .is_some_and(|range| range.first.is_long_term && range.until < begins)
+        {
+            text = text.with_hint(format!(
+                "before {begins}, it has only the states of its long-term bases"
+            ));
         }
         text = text.with_hint(format!("the nearest --until-time that works is {nearest}"));
         refusal("not-restorable", text)

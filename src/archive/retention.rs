@@ -3,15 +3,17 @@
 //! An instance deletes only from its own history. Age counts only the time in which segments were
 //! written, so neither downtime nor a step of the clock expires anything.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use etcd_syncer_base::time::Timestamp;
 use itertools::Itertools as _;
 
+use super::base_schedule::BASE_EVERY;
 use super::catalog::Catalog;
 use super::note::{Link, Note, Origin, Relation};
 use super::object::{Base, Object, Timeline};
+use super::policy::Policy;
 use super::range::Range;
 use crate::segment_timing::RECORDED_STEP_MAX;
 
@@ -21,7 +23,7 @@ const KEEP_ORIGINAL_AFTER_RESTORE: Duration = Duration::from_secs(24 * 3600);
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Retention {
-    pub(super) period: Duration,
+    pub(super) policy: Policy,
     pub(super) now: Timestamp,
     /// How long the instance has been unable to upload, by its monotonic clock. This time counts,
     /// so that a full store gains space.
@@ -72,7 +74,7 @@ impl Retention {
             if step <= RECORDED_STEP_MAX {
                 age += step;
             }
-            if age >= self.period {
+            if age >= self.policy.period {
                 return Some(Horizon { point, needed });
             }
             later = point.time();
@@ -99,25 +101,136 @@ fn points_of<'r, 'a>(group: &'r [Range<'a>]) -> impl Iterator<Item = Point<'r, '
 }
 
 impl Catalog {
-    /// The objects of `own` and its predecessors that no state within the retention needs. The
-    /// newest state is always kept, and so are all links.
-    pub(super) fn expired(&self, own: Timeline, retention: Retention) -> Self {
-        // Follow the history backwards, until another cluster may still need the objects.
+    /// Follows the history backwards, until another cluster may still need the objects.
+    fn owned_groups(&self, own: Timeline, now: Timestamp) -> Vec<Timeline> {
         let links = self
             .links_before(own)
-            .take_while(|link| self.may_expire_predecessor(link, retention.now));
-        let owned_groups: Vec<Timeline> = [self.group_of(own)]
+            .take_while(|link| self.may_expire_predecessor(link, now));
+        let predecessors = links.map(|link| link.predecessor);
+        [self.group_of(own)]
             .into_iter()
-            .chain(links.map(|link| link.predecessor))
+            .chain(predecessors)
+            .collect()
+    }
+
+    fn owned_timelines(&self, own: Timeline, now: Timestamp) -> Vec<Timeline> {
+        let groups = self.owned_groups(own, now).into_iter();
+        groups.flat_map(|group| self.members_of(group)).collect()
+    }
+
+    /// The policies that were applied to the objects that `own` may delete, with their notes.
+    pub(super) fn noted_policies(&self, own: Timeline, now: Timestamp) -> BTreeMap<Note, Policy> {
+        let owned = self.owned_timelines(own, now);
+        let policies = self.notes.iter().filter_map(|note| match note {
+            Note::Retention { timeline, policy } => {
+                owned.contains(timeline).then_some((*note, *policy))
+            }
+            Note::Link { .. } | Note::Join { .. } | Note::Verdict { .. } => None,
+        });
+        policies.collect()
+    }
+
+    /// Versions before 0.5.0 noted no policy, so the dates of their bases must show the period.
+    pub(super) fn earlier_policy(&self, own: Timeline, now: Timestamp) -> Option<Policy> {
+        let noted = self.noted_policies(own, now).into_values();
+        noted.reduce(Policy::union).or_else(|| {
+            let owned = self.owned_timelines(own, now);
+            let bases = self
+                .bases
+                .iter()
+                .filter(|base| owned.contains(&base.timeline));
+            let (oldest, newest) = bases.map(|base| base.content.time).minmax().into_option()?;
+            let span = newest.since(oldest).saturating_sub(BASE_EVERY);
+            Some(Policy::of_period(Duration::from_secs(span.as_secs())))
+        })
+    }
+
+    /// The bases that need a long-term copy, the oldest first. All bases must have been compared.
+    pub(super) fn bases_to_copy(&self, own: Timeline, retention: Retention) -> Vec<Object<Base>> {
+        let owned = self.owned_timelines(own, retention.now);
+        let has_copy = |base: &Object<Base>| {
+            let mut copies = self.long_term.iter();
+            copies.any(|copy| copy.timeline == base.timeline && copy.content == base.content)
+        };
+        let originals = self.bases.iter().filter(|base| !has_copy(base));
+        let candidates = originals.chain(&self.long_term).filter(|base| {
+            owned.contains(&base.timeline)
+                && self.is_readable(base.id())
+                && !self.is_doubted(base.id())
+        });
+        let selected = retention.policy.keep.select(candidates, retention.now);
+        let missing = selected.into_iter().filter(|base| !base.is_long_term);
+        missing.sorted_by_key(|base| base.content.time).collect()
+    }
+
+    /// The objects of `own` and its predecessors that the policy does not need. The newest state is
+    /// always kept, and so are all links.
+    pub(super) fn expired(&self, own: Timeline, retention: Retention) -> Self {
+        let mut expired = self.expired_ranges(own, retention);
+        let owned = self.owned_timelines(own, retention.now);
+        let copies = self
+            .long_term
+            .iter()
+            .filter(|base| owned.contains(&base.timeline));
+        // A damaged copy neither takes the place of an intact one, nor expires early.
+        let intact = copies.clone().filter(|base| self.is_readable(base.id()));
+        let keep = retention.policy.keep;
+        let kept =
+            &keep.select(copies.clone(), retention.now) | &keep.select(intact, retention.now);
+        expired.long_term = copies
+            .filter(|base| !kept.contains(base))
+            .copied()
             .collect();
-        let mut ranges = self.usable_ranges();
+        self.with_verdicts(expired)
+    }
+
+    /// Adds the verdicts about the objects.
+    fn with_verdicts(&self, mut objects: Self) -> Self {
+        let bases = objects
+            .bases
+            .iter()
+            .chain(&objects.long_term)
+            .map(Object::id);
+        let ids: BTreeSet<_> = bases
+            .chain(objects.segments.iter().map(Object::id))
+            .collect();
+        let is_about =
+            |note: &&Note| matches!(note, Note::Verdict { object, .. } if ids.contains(object));
+        objects.notes.extend(self.notes.iter().filter(is_about));
+        objects
+    }
+
+    /// Of these expired objects, the oldest base with its log. Long-term bases come last.
+    pub(super) fn oldest_part(&self) -> Self {
+        let mut part = Self::default();
+        if let Some(oldest) = self.bases.iter().min_by_key(|base| base.content.time) {
+            let mut bases = self.bases_of(oldest.timeline);
+            part.bases.extend(bases.next());
+            let next = bases.next();
+            let log = self.segments_of(oldest.timeline).filter(|segment| {
+                next.is_none_or(|next| segment.content.last < next.content.index)
+            });
+            part.segments.extend(log);
+        } else if self.segments.is_empty() {
+            let oldest = self.long_term.iter().min_by_key(|base| base.content.time);
+            part.long_term.extend(oldest);
+        } else {
+            part.segments.clone_from(&self.segments);
+        }
+        self.with_verdicts(part)
+    }
+
+    fn expired_ranges(&self, own: Timeline, retention: Retention) -> Self {
+        let owned_groups = self.owned_groups(own, retention.now);
+        // A cold object ages like any other, because the operator can make it readable again.
+        let mut ranges = self.ranges_without(&self.defective());
         ranges.retain(|range| owned_groups.contains(&self.group_of(range.timeline())));
         let groups = ranges.chunk_by(|one, next| self.are_joined(one.timeline(), next.timeline()));
         let Some(mut horizon) = retention.horizon(groups.rev().flat_map(points_of)) else {
             return Self::default();
         };
         horizon.needed.insert(own);
-        let since = retention.now.minus(retention.period);
+        let since = retention.now.minus(retention.policy.period);
         let oldest = horizon.point.range;
         // The group that contains the horizon loses only the objects before the horizon.
         let mut expired = self.before(horizon.point, since);
@@ -150,16 +263,6 @@ impl Catalog {
                     .extend(log.filter(|segment| segment.content.time < abandoned_before));
             }
         }
-        let of_segments = expired.segments.iter().map(Object::id);
-        let objects: BTreeSet<_> = expired
-            .bases
-            .iter()
-            .map(Object::id)
-            .chain(of_segments)
-            .collect();
-        let is_obsolete =
-            |note: &&Note| matches!(note, Note::Verdict { object, .. } if objects.contains(object));
-        expired.notes.extend(self.notes.iter().filter(is_obsolete));
         expired
     }
 

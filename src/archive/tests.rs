@@ -113,7 +113,7 @@ fn a_time_is_restorable_or_in_a_gap_and_retention_keeps_its_window() {
         let since = random.u64(..200);
         catalog.notes.insert(link(1, Relation::SameCluster, 0));
         let retention = Retention {
-            period: Duration::from_millis(200 - since),
+            policy: Policy::of_period(Duration::from_millis(200 - since)),
             now: Timestamp(200),
             stalled_for: Duration::ZERO,
         };
@@ -345,6 +345,8 @@ fn a_note_is_read_from_its_name_and_a_folder_marker_is_ignored() {
         Verdict::Undecidable,
         Verdict::Matches,
         Verdict::Differs,
+        Verdict::Confirmed,
+        Verdict::TakenFrom(etcd_syncer_base::etcd::ids::MemberId(7)),
     ];
     let verdicts = verdicts.map(|verdict| Note::Verdict { object, verdict });
     for note in verdicts.into_iter().chain([link(1, Relation::Promoted, 0)]) {
@@ -383,5 +385,85 @@ fn times_are_accepted_as_people_and_tools_write_them() {
         "2026-03-01 14:05",
     ] {
         assert!(Timestamp::parse(text).is_err(), "{text}");
+    }
+}
+
+#[tokio::test]
+async fn a_command_lists_the_same_segments_however_long_the_history_is() {
+    use object_store::ObjectStoreExt as _;
+    let mut listed = Vec::new();
+    for days in [7, 70] {
+        let objects = std::sync::Arc::new(object_store::memory::InMemory::new());
+        let bases = (0..days).map(|day| base(0, day * 100 + 1).to_string());
+        let segments = (0..days * 50).map(|step| log(0, step * 2, step * 2 + 2, 0).to_string());
+        for name in bases.chain(segments) {
+            objects
+                .put(&format!("v1/{name}").into(), "x".into())
+                .await
+                .unwrap();
+        }
+        let store = Store::of_objects(objects, &Location::parse("/memory").unwrap(), "default");
+        let whole = store.list().await.unwrap();
+        for target in [
+            Target::Latest,
+            Target::Time(Timestamp(350)),
+            Target::Revision(Revision(401)),
+        ] {
+            let part = store.list_for(target).await.unwrap().catalog;
+            let [whole, part] = [&whole, &part].map(|catalog| catalog.choose(target).unwrap());
+            assert_eq!((whole.base, whole.range.last), (part.base, part.range.last));
+        }
+        listed.push(
+            store
+                .list_for(Target::Latest)
+                .await
+                .unwrap()
+                .catalog
+                .segments
+                .len(),
+        );
+    }
+    assert_eq!(listed, [149, 149]);
+}
+
+/// Each letter is a base: Agreed, Matches, Differs, Confirmed or a First one, with its member.
+#[test]
+fn only_a_further_member_settles_a_dispute() {
+    for (bases, is_open, is_first_doubted) in [
+        ("A1 M1", false, false),
+        ("A1 D1", true, true),
+        ("A1 D1 D1", true, true),
+        ("A1 D1 M1", false, false),
+        ("A1 D1 M2", false, false),
+        ("A1 D2 M1", true, true),
+        ("A1 D2 M1 M3", false, false),
+        ("A1 C2 C3", false, true),
+        ("A1 D1 F1", false, false),
+    ] {
+        let mut catalog = Catalog::default();
+        catalog.segments.insert(log(0, 0, 9, 0));
+        for (index, word) in (1..).zip(bases.split(' ')) {
+            let mut base = base(0, index);
+            base.content.is_first = word.starts_with(['A', 'F']);
+            let member = etcd_syncer_base::etcd::ids::MemberId(word[1..].parse().unwrap());
+            let verdicts = match &word[..1] {
+                "M" => &[Verdict::Matches][..],
+                "D" => &[Verdict::Differs],
+                "C" => &[Verdict::Differs, Verdict::Confirmed],
+                _ => &[],
+            };
+            let verdicts = verdicts.iter().copied().chain([Verdict::TakenFrom(member)]);
+            let object = base.id();
+            catalog
+                .notes
+                .extend(verdicts.map(|verdict| Note::Verdict { object, verdict }));
+            catalog.bases.insert(base);
+        }
+        assert_eq!(catalog.dispute(timeline(0)).is_some(), is_open, "{bases}");
+        let choice = catalog.choose(Target::Latest).unwrap();
+        assert!(!catalog.is_doubted(choice.base.id()), "{bases}");
+        let doubt = |base| catalog.doubt_about(&choice.range, base).is_some();
+        assert_eq!(doubt(choice.base), is_open, "{bases}");
+        assert_eq!(doubt(choice.range.first), is_first_doubted, "{bases}");
     }
 }

@@ -3,7 +3,7 @@
 use std::io;
 use std::path::Path;
 
-use etcd_syncer_archive::{Catalog, Head, Store};
+use etcd_syncer_archive::{Access, Catalog, CredentialsSource, Head, Policy, Store};
 use etcd_syncer_base::text::plural::pluralize;
 use etcd_syncer_config::Config;
 use etcd_syncer_net::client::Cluster;
@@ -15,8 +15,11 @@ pub(super) async fn check(config: &Config, primary: Option<&Cluster>, report: &m
     let Some(archive) = &config.archive else {
         return;
     };
-    let catalog = match archive.store.check_access().await {
-        Ok(catalog) => catalog,
+    let Access {
+        catalog,
+        refused_deletion,
+    } = match archive.store.check_access().await {
+        Ok(access) => access,
         Err(error) => return report.error("archive", error, None),
     };
     let url = &archive.store.location;
@@ -25,14 +28,24 @@ pub(super) async fn check(config: &Config, primary: Option<&Cluster>, report: &m
         Ok(None) => report.ok("archive", format!("{url} is writable, and has {bases}")),
         // Not an error, because the service may run as root too, or have access through an ACL.
         Ok(Some(denial)) => {
-            let remedy = "create the archive's directory, and give it to the user that runs \
-                          etcd-syncer";
+            let remedy = if archive.store.credentials_source().is_some() {
+                "put the credentials into a file that the service's user can read, and append \
+                 credentials-file=FILE to the URL"
+            } else {
+                "create the archive's directory, and give it to the user that runs etcd-syncer"
+            };
             report.warning("archive", denial, Some(remedy.into()));
         }
         Err(error) => {
             let found = format!("cannot check the service's access to {url}: {error}");
             report.warning("archive", found, None);
         }
+    }
+    if let Some(refusal) = refused_deletion.filter(|_| archive.policy.period != Policy::OFF) {
+        let found = format!("old objects may never expire: {}", refusal.message.cause());
+        let remedy = "ignore this if the bucket's lock is shorter than --archive-retention. If the \
+                      bucket deletes old objects itself, set --archive-retention=off";
+        report.warning("archive", found, Some(remedy.into()));
     }
     if let Some(primary) = primary {
         check_history(&catalog, primary, report).await;
@@ -54,7 +67,25 @@ fn denial_for_service(store: &Store, data_dir: &Path) -> io::Result<Option<Strin
             )));
         }
     }
-    Ok(None)
+    let uid = user.uid;
+    Ok(match store.credentials_source() {
+        Some(CredentialsSource::FileInUrl(file)) => user.reading_denied_by(&file)?.map(|path| {
+            format!(
+                "the permissions of {} keep user {uid}, who owns --data-dir, from reading the \
+                 credentials",
+                path.display()
+            )
+        }),
+        Some(CredentialsSource::OwnFile(file)) => Some(format!(
+            "this command has the credentials from {}, which the service of user {uid} may not use",
+            file.display()
+        )),
+        Some(CredentialsSource::Variables) => Some(format!(
+            "this command has the credentials from its own variables, which the service of user \
+             {uid} may not have"
+        )),
+        Some(CredentialsSource::Role) | None => None,
+    })
 }
 
 /// Warns of a timeline that the primary may not continue. This check uses only the archive's

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use etcd_syncer_archive::write::Settings;
-use etcd_syncer_archive::{Location, Store};
+use etcd_syncer_archive::{Keep, Location, Policy, Store};
 use etcd_syncer_base::text::{Message, ToMessage as _};
 use etcd_syncer_base::time::Clock;
 
@@ -26,7 +26,8 @@ pub struct ArchiveUrl {
 pub(super) struct ArchiveArgs {
     #[command(flatten)]
     url: ArchiveUrl,
-    /// How far back the archive stays restorable. The newest state is never deleted.
+    /// How far back the archive stays restorable, or off to delete nothing. The newest state is
+    /// never deleted.
     #[arg(
         long,
         env = "ETCD_SYNCER_ARCHIVE_RETENTION",
@@ -35,6 +36,16 @@ pub(super) struct ArchiveArgs {
         value_name = "TIME"
     )]
     archive_retention: Duration,
+    /// Also keep the first base of this many days, weeks and months, without its log, such as
+    /// daily=30,weekly=12,monthly=24.
+    #[arg(
+        long,
+        env = "ETCD_SYNCER_ARCHIVE_KEEP",
+        default_value = "none",
+        value_parser = Keep::parse,
+        value_name = "COUNTS"
+    )]
+    archive_keep: Keep,
     /// Space in --data-dir for entries that wait for their upload. Further entries leave a gap.
     #[arg(
         long,
@@ -48,8 +59,13 @@ pub(super) struct ArchiveArgs {
 
 /// Rejects 0s, which other tools read as "forever".
 fn retention(text: &str) -> Result<Duration, Message> {
-    let retention = Some(period(text)?).filter(|period| period.as_secs() >= 10);
-    retention.ok_or_else(|| "must be at least 10s".into())
+    if text.trim() == "off" {
+        return Ok(Policy::OFF);
+    }
+    match period(text)?.as_secs() {
+        0..10 => Err("must be at least 10s, or off".into()),
+        seconds => Ok(Duration::from_secs(seconds)),
+    }
 }
 
 impl ArchiveUrl {
@@ -76,7 +92,10 @@ impl ArchiveArgs {
         let store = self.is_given().then(|| self.url.open(stream)).transpose()?;
         Ok(store.map(|store| Settings {
             store,
-            retention: self.archive_retention,
+            policy: Policy {
+                period: self.archive_retention,
+                keep: self.archive_keep,
+            },
             spool_bytes_max: self.archive_spool_bytes_max,
             clock: Clock::system(),
         }))

@@ -1,8 +1,9 @@
 //! The archive's section of the status page. Pure.
 
 use etcd_syncer_archive::Feed;
-use etcd_syncer_archive::write::{ArchiveStatus, Restorable};
+use etcd_syncer_archive::write::{ArchiveStatus, Concern, Restorable};
 use etcd_syncer_base::text::{Message, message};
+use etcd_syncer_base::time::Timestamp;
 use indicatif::HumanBytes;
 use itertools::Itertools as _;
 use serde::{Deserialize, Serialize};
@@ -34,6 +35,18 @@ pub struct ArchivePage {
     /// Why a plain `restore` would not choose this instance's timeline.
     #[serde(default)]
     pub warning: Option<Message>,
+    /// The oldest time to which the log can restore, in seconds since the Unix epoch.
+    #[serde(default)]
+    pub oldest_restorable: Option<f64>,
+    /// The retention that is in force. `None` if it is off, or if this instance does not archive.
+    #[serde(default)]
+    pub retention_seconds: Option<u64>,
+    /// Which states within the retention can no longer be restored.
+    #[serde(default)]
+    pub lost_history: Option<Message>,
+    /// What else needs an operator, although the latest writes are archived.
+    #[serde(default)]
+    pub notices: Vec<Message>,
 }
 
 /// The configured archive of an instance.
@@ -44,6 +57,14 @@ pub struct ArchiveSetup {
 }
 
 impl ArchivePage {
+    /// Everything that needs an operator, other than `problem`.
+    pub fn warnings(&self) -> impl Iterator<Item = &Message> {
+        self.warning
+            .iter()
+            .chain(&self.lost_history)
+            .chain(&self.notices)
+    }
+
     pub(super) fn of(
         setup: &ArchiveSetup,
         status: &ArchiveStatus,
@@ -84,7 +105,18 @@ impl ArchivePage {
             let why = message!["the latest writes are not verified to be restorable yet"];
             why.with_id("archive-starting")
         });
+        let mut concerns = status.warnings.clone();
         Self {
+            oldest_restorable: status
+                .oldest
+                .filter(|_| !is_passive)
+                .map(Timestamp::unix_seconds),
+            retention_seconds: status
+                .retention
+                .filter(|_| !is_passive)
+                .map(|period| period.as_secs()),
+            lost_history: concerns.remove(&Concern::LostHistory),
+            notices: concerns.into_values().collect(),
             url: setup.url.clone(),
             has_standby: setup.has_standby,
             restorable_until: restorable.map(|range| range.until.unix_seconds()),

@@ -155,7 +155,7 @@ impl Verdict {
         if state == State::InSync {
             if let Some(archive) = archive.filter(|archive| !archive.has_standby) {
                 headline = "Archiving";
-                if has_warnings || archive.warning.is_some() {
+                if has_warnings || archive.warnings().next().is_some() {
                     severity = Severity::Busy;
                 }
             } else if has_warnings {

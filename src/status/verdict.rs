@@ -181,6 +181,11 @@ impl Facts {
         let promote = Command::syncer("promote --fence-primary");
         if state.is_without_primary() && self.can_fail_over {
             message![why, hint = "{condition}, fail over with ", promote]
+        } else if state.is_without_primary() && self.has_archive {
+            message![
+                why,
+                hint = "{condition}, restore the cluster from the archive (runbook restore.md)"
+            ]
         } else {
             why
         }

@@ -102,6 +102,13 @@ async fn peak_with_second_base(
     primary: &Cluster,
 ) -> Result<u64> {
     let first = archive.files("base")?.remove(0);
+    syncer.kill()?;
+    // Without the note of the earlier retention, the shorter one applies at once.
+    for timeline in
+        std::fs::read_dir(archive.path(&format!("store/{}/v2", etcd_syncer_harness::STREAM)))?
+    {
+        std::fs::remove_dir_all(timeline?.path().join("retention"))?;
+    }
     syncer.add_arg("--archive-retention=10s");
     syncer.respawn()?;
     // A base expires only after the next one was compared with its log.

@@ -221,7 +221,7 @@ pub(crate) async fn extend_log(
     let shown = Arc::clone(&time);
     let settings = Settings {
         store,
-        retention: Duration::MAX,
+        policy: etcd_syncer_archive::Policy::of_period(etcd_syncer_archive::Policy::OFF),
         spool_bytes_max: u64::MAX,
         clock: Clock(Arc::new(move || Timestamp(shown.load(Ordering::Relaxed)))),
     };

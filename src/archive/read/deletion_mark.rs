@@ -13,8 +13,8 @@ use bytes::Bytes;
 use prost::Message as _;
 use serde::Deserialize;
 
-const PROTOBUF: &[u8] = b"k8s\0";
-const ENCRYPTED: &[u8] = b"k8s:enc:";
+use super::kubernetes_formats::{ENCRYPTED, PROTOBUF, as_json};
+
 const DEFINITIONS: &[u8] = b"/apiextensions.k8s.io/customresourcedefinitions/";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,27 +71,39 @@ impl DeletionMark {
     }
 }
 
-/// The key of the namespace that contains the object, if `key` is of that form.
-pub(super) fn namespace_of(key: &[u8]) -> Option<Vec<u8>> {
-    let mut parts = key.strip_prefix(b"/")?.split(|byte| *byte == b'/');
-    let root = parts.next()?;
-    let namespace = parts.nth_back(1)?;
-    let _resource = parts.next()?;
-    Some([b"/", root, b"/namespaces/", namespace].concat())
+/// A key as the API server's prefix, and the path below that prefix.
+struct Reading<'a> {
+    prefix: Vec<u8>,
+    path: Vec<&'a [u8]>,
 }
 
-/// The key of the CustomResourceDefinition, if `key` is of the form of a custom resource.
-fn definition_of(key: &[u8]) -> Option<Vec<u8>> {
-    let mut parts = key.strip_prefix(b"/")?.split(|byte| *byte == b'/');
-    let root = parts.next()?;
-    let group = parts.next()?;
-    let resource = parts.next()?;
-    Some([b"/", root, DEFINITIONS, resource, b".", group].concat())
+/// The prefix is unknown, but the path of a namespaced or custom object has three or four parts.
+fn readings(key: &[u8]) -> impl Iterator<Item = Reading<'_>> {
+    [3, 4].into_iter().filter_map(move |length| {
+        let mut parts: Vec<&[u8]> = key.split(|byte| *byte == b'/').collect();
+        let start = parts.len().checked_sub(length).filter(|start| *start > 0)?;
+        let path = parts.split_off(start);
+        let prefix = parts.join(&b'/');
+        Some(Reading { prefix, path })
+    })
+}
+
+/// The keys at which the namespace of the object would be. They need not exist.
+pub(super) fn namespaces_of(key: &[u8]) -> impl Iterator<Item = Vec<u8>> {
+    readings(key).map(|Reading { prefix, path }| {
+        [&prefix[..], b"/namespaces/", path[path.len() - 2]].concat()
+    })
+}
+
+/// The keys at which the CustomResourceDefinition of the object would be. They need not exist.
+pub fn definitions_of(key: &[u8]) -> impl Iterator<Item = Vec<u8>> {
+    readings(key)
+        .map(|Reading { prefix, path }| [&prefix[..], DEFINITIONS, path[1], b".", path[0]].concat())
 }
 
 /// The keys whose deletion would make Kubernetes delete this object too. They need not exist.
 pub fn containers_of(key: &[u8]) -> impl Iterator<Item = Vec<u8>> {
-    namespace_of(key).into_iter().chain(definition_of(key))
+    namespaces_of(key).chain(definitions_of(key))
 }
 
 fn is_marked(value: &[u8]) -> Option<bool> {
@@ -100,11 +112,12 @@ fn is_marked(value: &[u8]) -> Option<bool> {
         return Some(metadata.deletion_timestamp.is_some() || is_uninstalled(&metadata.labels));
     }
     // Searching is much faster than parsing.
-    let text = str::from_utf8(value.strip_prefix(b"{")?).ok()?;
+    let json = as_json(value)?;
+    let text = str::from_utf8(&json).ok()?;
     if !text.contains("deletionTimestamp") && !text.contains("uninstall") {
         return None;
     }
-    let metadata = serde_json::from_slice::<JsonObject>(value).ok()?.metadata;
+    let metadata = serde_json::from_str::<JsonObject>(text).ok()?.metadata;
     Some(metadata.deletion_timestamp.is_some() || is_uninstalled(&metadata.labels?))
 }
 
@@ -119,8 +132,31 @@ mod tests {
     use super::DeletionMark::{self, Absent, Hidden, Present};
 
     #[test]
+    fn containers_are_found_under_any_prefix() {
+        for prefix in ["/registry", "/clusters/a/kubernetes.io", "k8s", ""] {
+            let key = format!("{prefix}/example.com/widgets/shop/w");
+            let found = Vec::from_iter(super::containers_of(key.as_bytes()));
+            let definition = "apiextensions.k8s.io/customresourcedefinitions/widgets.example.com";
+            for path in ["namespaces/shop", definition] {
+                assert!(
+                    found.contains(&format!("{prefix}/{path}").into_bytes()),
+                    "{key}"
+                );
+            }
+        }
+    }
+
+    #[test]
     fn only_the_objects_own_metadata_counts() {
-        let cases: [(&[u8], DeletionMark); 9] = [
+        let cases: [(&[u8], DeletionMark); 11] = [
+            (
+                b"\xd9\xd9\xf7\xa2\x41n\x07\x48metadata\xa1\x51deletionTimestamp\x41t",
+                Present,
+            ),
+            (
+                b"\xd9\xd9\xf7\xa1\x44spec\xa1\x51deletionTimestamp\x41t",
+                Absent,
+            ),
             (b"k8s\0\x12\x09\x0a\x07\x0a\x01a\x4a\x02\x08\x01", Present),
             (b"k8s\0\x12\x09\x0a\x07\x0a\x01a\x42\x02\x08\x01", Absent),
             (b"k8s\0\x12\x09\x0a", Absent),

@@ -24,7 +24,7 @@ use crate::range::Range;
 use crate::restore_point::Target;
 
 /// An accident may have begun this long before the time that is asked for.
-const LOOK_BACK: Duration = Duration::from_secs(600);
+pub const LOOK_BACK: Duration = Duration::from_secs(600);
 
 /// Receives the changes, oldest first.
 pub trait Observer {

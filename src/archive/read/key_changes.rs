@@ -21,6 +21,8 @@ pub struct KeyVersion {
     pub lease: LeaseId,
     pub digest: Digest,
     pub mark: DeletionMark,
+    /// The value looks like a Kubernetes object.
+    pub is_kubernetes: bool,
     /// In the temporary file of the state from which this version was read.
     pub value: ValueAt,
 }
@@ -33,7 +35,14 @@ impl KeyVersion {
 
     #[must_use]
     pub fn may_be_lock(self, key: &[u8]) -> bool {
-        self.lease.0 != 0 && !key.starts_with(KUBERNETES_EVENTS)
+        // Kubernetes' events have leases, and are deleted under a condition, but are no locks.
+        self.lease.0 != 0 && !self.is_kubernetes_resource(key, "events")
+    }
+
+    /// True for an object of this namespaced resource, under any prefix.
+    #[must_use]
+    pub fn is_kubernetes_resource(self, key: &[u8], resource: &str) -> bool {
+        self.is_kubernetes && key.rsplit(|byte| *byte == b'/').nth(2) == Some(resource.as_bytes())
     }
 
     /// The key of etcd's mutex has no value, unlike a registration.
@@ -113,9 +122,6 @@ pub struct KeyChanges {
     /// The deletions precede the puts.
     pub keys: Vec<KeyChange>,
 }
-
-/// These keys have leases, and are deleted under a condition, but are no locks.
-const KUBERNETES_EVENTS: &[u8] = b"/registry/events/";
 
 impl KeyChanges {
     /// True if the revision is more likely the release of a lock than an accident.

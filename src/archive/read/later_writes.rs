@@ -114,7 +114,7 @@ impl LaterWrites {
         let own = timeline_of(checkpoint);
         let announces_primary = |note: &Note| match note {
             Note::Link { timeline, .. } => timeline.cluster == own.cluster,
-            Note::Join { .. } | Note::Verdict { .. } => false,
+            Note::Join { .. } | Note::Verdict { .. } | Note::Retention { .. } => false,
         };
         // Notes are empty objects, which a copy of the archive may have omitted.
         if !notes.notes.iter().any(announces_primary) {
@@ -344,15 +344,17 @@ impl LaterWrites {
     fn announced(&self) -> impl Iterator<Item = Timeline> {
         let timelines = self.notes.notes.iter().filter_map(|note| match note {
             Note::Link { timeline, .. } => Some(*timeline),
-            Note::Join { .. } | Note::Verdict { .. } => None,
+            Note::Join { .. } | Note::Verdict { .. } | Note::Retention { .. } => None,
         });
         timelines.dedup()
     }
 
-    /// `None` if the timeline has no base.
+    /// `None` if the timeline has no base, other than those that differ from the log.
     pub async fn last_state(&self, remainder: &Remainder) -> Result<Option<LastState>, Fatal> {
         let listed = self.store.list_bases(remainder.timeline).await?;
-        Ok(listed.bases.last().map(|&base| {
+        let mut bases = listed.bases.iter();
+        let agreed = bases.rfind(|base| !self.notes.is_doubted(base.id()));
+        Ok(agreed.map(|&base| {
             let entries = base.content.index.distance_to(remainder.last);
             let revision_bound = Revision(base.content.revision.0.saturating_add_unsigned(entries));
             LastState {

@@ -5,6 +5,7 @@ mod deletion_mark;
 mod events;
 mod history;
 mod key_changes;
+mod kubernetes_formats;
 mod later_writes;
 mod loader;
 mod log;
@@ -19,13 +20,14 @@ mod value_file;
 mod verify;
 mod watched_times;
 
-pub use deletion_mark::{DeletionMark, containers_of};
+pub use deletion_mark::{DeletionMark, containers_of, definitions_of};
 pub use events::by_revision;
 pub(super) use events::events_of;
-pub use history::{Aftermath, Observer, aftermath, history};
+pub use history::{Aftermath, LOOK_BACK, Observer, aftermath, history};
 pub use key_changes::{
     KeyChange, KeyChanges, KeyVersion, KeyVersions, RequestKind, Resumption, Vanished,
 };
+pub use kubernetes_formats::{as_json, encryption_key_of, may_be_object};
 pub use later_writes::IntactState;
 pub use later_writes::{LastState, LaterWrites, Remainder, ResponseLimits, Successor, timeline_of};
 pub(super) use loader::Loader;

@@ -19,6 +19,7 @@ use prost::Message as _;
 
 use super::deletion_mark::DeletionMark;
 use super::key_changes::{KeyVersion, KeyVersions};
+use super::kubernetes_formats::may_be_object;
 use super::selection::Selection;
 use super::value_file::ValueFile;
 use crate::read_error::{Obstacle, ReadError};
@@ -142,12 +143,14 @@ impl PastState {
 
     pub(super) fn version(&self, key: &KeyMeta) -> Result<KeyVersion, Fatal> {
         let place = self.value_file().and_then(|file| file.place(key.digest));
+        let value = self.value(key)?;
         Ok(KeyVersion {
             created: key.created,
             modified: key.modified,
             lease: key.lease,
             digest: key.digest,
-            mark: DeletionMark::of(&self.value(key)?),
+            mark: DeletionMark::of(&value),
+            is_kubernetes: may_be_object(&value),
             value: place.map_err(|error| self.scratch.failed(&error))?,
         })
     }

@@ -20,13 +20,15 @@ use crate::range::Range;
 use crate::read_error::{Obstacle, ReadError};
 use crate::restore_point::{Choice, Choices, Target};
 use crate::segment_timing::{SEGMENT_STEP_MAX, UPLOAD_DELAY_MAX};
-use crate::store::Store;
+use crate::store::{Listing, Store};
 
 pub struct Reader {
     pub store: Store,
     pub catalog: Catalog,
     /// Set if `catalog` has only the group of the chosen timeline.
     unfiltered: Option<Catalog>,
+    /// The time of the oldest base that has a log.
+    pub log_begins: Option<Timestamp>,
     /// No restorable revision of any timeline is higher.
     pub revision_bound: Revision,
     /// The end of the range that has the highest revision.
@@ -48,13 +50,37 @@ impl Reader {
         version: Option<Version>,
     ) -> Result<Self, Fatal> {
         let store = store.patient();
-        let mut catalog = store.list().await?;
-        if catalog.timelines().is_empty() {
-            return Err(store.not_found());
+        let listing = Listing::of(store.list().await?);
+        Self::of(store, listing, timeline, version).await
+    }
+
+    /// Like `open`, but may omit the states before `target`.
+    pub async fn open_for(
+        target: Target,
+        store: Store,
+        timeline: Option<Timeline>,
+        version: Option<Version>,
+    ) -> Result<Self, Fatal> {
+        let store = store.patient();
+        let listing = store.list_for(target).await?;
+        Self::of(store, listing, timeline, version).await
+    }
+
+    async fn of(
+        store: Store,
+        Listing {
+            mut catalog,
+            log_begins,
+        }: Listing,
+        timeline: Option<Timeline>,
+        version: Option<Version>,
+    ) -> Result<Self, Fatal> {
+        if !catalog.has_objects() {
+            return Err(store.not_found().await);
         }
-        let highest = catalog
-            .ranges()
-            .into_iter()
+        let points = catalog.long_term.iter().map(Range::of_base);
+        let highest = points
+            .chain(catalog.ranges())
             .max_by_key(Range::revision_bound);
         let revision_bound = highest.as_ref().map(Range::revision_bound);
         let revision_bound_at = highest.map(|range| range.until);
@@ -67,6 +93,7 @@ impl Reader {
             store,
             catalog,
             unfiltered,
+            log_begins,
             revision_bound: revision_bound.unwrap_or_default(),
             revision_bound_at: revision_bound_at.unwrap_or_default(),
         })
@@ -124,7 +151,14 @@ impl Reader {
 
     /// Does without a damaged object if others lead to the same state.
     pub(super) async fn replay_to(&self, target: Target) -> Result<Replayed, Fatal> {
-        let chosen = self.catalog.choose(target)?.range;
+        let Choice {
+            range: chosen,
+            base,
+            ..
+        } = self.catalog.choose(target)?;
+        if let Some(doubt) = self.catalog.doubt_about(&chosen, base) {
+            tracing::warn!("WARNING: this state may be wrong: {doubt}");
+        }
         self.warn_of_other_clusters(chosen.timeline());
         if target == Target::Latest {
             self.warn_of_later_branch(&chosen);

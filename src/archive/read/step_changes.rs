@@ -5,7 +5,7 @@ use etcd_syncer_base::etcd::pb::etcdpb::request_op::Request;
 use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_model::pipeline::entry::Op;
 
-use super::deletion_mark::{DeletionMark, namespace_of};
+use super::deletion_mark::{DeletionMark, namespaces_of};
 use super::key_changes::{KeyChange, KeyChanges, KeyVersions, RequestKind};
 use super::past_state::PastState;
 use super::replay::Step;
@@ -78,7 +78,7 @@ fn may_be_release(step: &Step<'_>) -> bool {
 
 /// An update there is a part of the deletion: it marks an encrypted object, or fails a Job.
 fn is_in_marked_namespace(key: &[u8], past: &PastState) -> Result<bool, Fatal> {
-    let namespace = namespace_of(key).and_then(|namespace| past.state.key(&namespace));
+    let namespace = namespaces_of(key).find_map(|namespace| past.state.key(&namespace));
     namespace.map_or(Ok(false), |namespace| {
         Ok(past.version(namespace)?.is_marked())
     })

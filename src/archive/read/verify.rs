@@ -21,6 +21,7 @@ pub async fn verify(reader: &Reader) -> Vec<Message> {
     for range in &ranges {
         problems.extend(find_lost_segments(&ranges, range));
         warn_of_lost_base(reader, range.first);
+        problems.extend(explain_doubted_bases(reader, range).await);
         let mut rolled: Option<PastState> = None;
         for (place, base) in range.bases.iter().enumerate() {
             let previous = rolled.take();
@@ -41,6 +42,9 @@ pub async fn verify(reader: &Reader) -> Vec<Message> {
             }
         }
     }
+    for base in &reader.catalog.long_term {
+        problems.extend(reader.state_of_base(*base).await.err());
+    }
     for end in reader.catalog.ends(&ranges) {
         problems.extend(reader.catalog.check_is_end(end).err());
     }
@@ -57,6 +61,35 @@ pub async fn verify(reader: &Reader) -> Vec<Message> {
         .dedup()
         .chain(unknown)
         .collect()
+}
+
+/// Names what differs in each base that the range does not use. That is a problem only while no
+/// further member has shown that the log is right.
+async fn explain_doubted_bases(reader: &Reader, range: &Range<'_>) -> Vec<Fatal> {
+    let catalog = &reader.catalog;
+    let unsettled = catalog
+        .dispute(range.timeline())
+        .map(|dispute| dispute.differing);
+    let doubted = catalog
+        .bases_of(range.timeline())
+        .filter(|base| catalog.is_doubted(base.id()) && base.content.index <= range.last);
+    let mut problems = Vec::new();
+    for base in doubted {
+        let Some(previous) = range.bases.iter().rfind(|agreed| **agreed < base) else {
+            continue;
+        };
+        let problem =
+            match compare_with_log(&reader.loader, **previous, &range.segments, *base).await {
+                Ok(what) => differs(base, what.as_deref()),
+                Err(failure) => failure.error,
+            };
+        if unsettled.iter().flatten().contains(base) {
+            problems.push(problem);
+        } else {
+            tracing::warn!("WARNING: a base is not used: {}", problem.message.cause());
+        }
+    }
+    problems
 }
 
 /// Only a warning, because an interrupted expiry leaves the same objects.
@@ -125,8 +158,7 @@ fn difference(rolled: &PastState, stored: &PastState, base: &Object<Base>) -> Op
 pub(crate) fn differs(base: &Object<Base>, what: Option<&str>) -> Fatal {
     let what = what.map(|what| format!(" in {what}")).unwrap_or_default();
     let text = message![
-        "{base} differs{what} from the previous base with its log, so the states between them may \
-         be wrong",
+        "{base} differs{what} from the previous base with its log",
         hint = "check whether the primary's members differ from each other"
     ];
     Fatal::new(Cause::Failed, text).with_id("archive-base-differs")

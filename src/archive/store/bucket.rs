@@ -16,14 +16,14 @@ use object_store::path::Path;
 use object_store::prefix::PrefixStore;
 use reqwest::Url;
 
-use super::credentials::{self, CredentialsFile, Variables};
+use super::credentials::{self, CredentialsFile, CredentialsSource, Variables};
 use super::http::{self, Connector, Patience};
 use super::location::Bucket;
 use super::response::is_rejection;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Operation {
-    /// Finds the addressing. With the wrong addressing, a write could succeed under a wrong name.
+    /// Finds the addressing.
     List,
     /// Finds out whether a checksum is needed.
     Write,
@@ -93,6 +93,7 @@ impl Clients {
         let endpoint = endpoint.map(|text| endpoint_url(text)).transpose()?;
         if let Some(endpoint) = &endpoint {
             builder = with_endpoint(builder, endpoint);
+            credentials::check_token_destination(endpoint, &settings)?;
         }
         let region = builder.get_config_value(&Key::Region).unwrap_or_default();
         let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
@@ -156,6 +157,14 @@ impl Clients {
             .map_err(|_| error)?;
         self.state().accepted = Some(other);
         Ok(response)
+    }
+
+    pub(super) fn is_addressing_known(&self) -> bool {
+        self.virtual_host.is_none() || self.state().accepted.is_some()
+    }
+
+    pub(super) fn credentials_source(&self) -> CredentialsSource {
+        CredentialsSource::of(self.file.as_ref(), &self.variables)
     }
 
     /// The values that no message may contain.

@@ -1,11 +1,13 @@
 //! Finds the credentials for a bucket: in AWS's usual variables, or in its credentials file. IO.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use etcd_syncer_base::text::{Message, message};
 use object_store::CredentialProvider;
 use object_store::aws::AwsCredential;
+use reqwest::Url;
 
 use super::location::Bucket;
 
@@ -14,6 +16,7 @@ pub(super) type Variables = BTreeMap<String, String>;
 const KEY_ID: &str = "AWS_ACCESS_KEY_ID";
 const SECRET_KEY: &str = "AWS_SECRET_ACCESS_KEY";
 const TOKEN: &str = "AWS_SESSION_TOKEN";
+const WEB_IDENTITY: &str = "AWS_WEB_IDENTITY_TOKEN_FILE";
 
 fn no_credentials() -> Message {
     message![
@@ -49,10 +52,51 @@ pub(super) fn check_is_printable(name: &str, value: &str) -> Result<(), String> 
     }
 }
 
+/// Without an endpoint of its own, the token service is that of AWS, whatever the store is.
+pub(super) fn check_token_destination(
+    endpoint: &Url,
+    variables: &Variables,
+) -> Result<(), Message> {
+    let has = |name: &str| variables.contains_key(name);
+    let domain = endpoint.domain().unwrap_or_default();
+    let is_aws = domain.trim_end_matches(".cn").ends_with(".amazonaws.com");
+    if is_aws || has(KEY_ID) || !has(WEB_IDENTITY) || has("AWS_ENDPOINT_URL_STS") {
+        return Ok(());
+    }
+    Err(message![
+        "the store is not at AWS, but the web identity token would be sent there",
+        hint = "set AWS_ENDPOINT_URL_STS to the service that accepts the token"
+    ])
+}
+
+/// Where a process finds the credentials for its bucket.
+#[derive(Clone, Debug)]
+pub enum CredentialsSource {
+    /// The URL names this file, so every process with that URL uses it.
+    FileInUrl(PathBuf),
+    /// A file that the process's variables or its home directory lead to.
+    OwnFile(PathBuf),
+    Variables,
+    /// The role of the pod, the task or the host.
+    Role,
+}
+
+impl CredentialsSource {
+    pub(super) fn of(file: Option<&CredentialsFile>, variables: &Variables) -> Self {
+        match file {
+            Some(file) if file.is_in_url => Self::FileInUrl(file.path.clone().into()),
+            Some(file) => Self::OwnFile(file.path.clone().into()),
+            None if variables.contains_key(KEY_ID) => Self::Variables,
+            None => Self::Role,
+        }
+    }
+}
+
 /// Read for each request, because agents renew temporary keys in place.
 #[derive(Clone, Debug)]
 pub(super) struct CredentialsFile {
     path: String,
+    is_in_url: bool,
     profile: String,
 }
 
@@ -62,13 +106,10 @@ impl CredentialsFile {
     pub(super) fn find(bucket: &Bucket, variables: &Variables) -> Result<Option<Self>, Message> {
         let has = |name: &str| variables.contains_key(name);
         let has_credentials = has(KEY_ID)
-            || has("AWS_WEB_IDENTITY_TOKEN_FILE") && has("AWS_ROLE_ARN")
+            || has(WEB_IDENTITY) && has("AWS_ROLE_ARN")
             || has("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI")
             || has("AWS_CONTAINER_CREDENTIALS_FULL_URI")
-                && has("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE")
-            || variables
-                .get("AWS_EC2_METADATA_DISABLED")
-                .is_some_and(|value| value == "false");
+                && has("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE");
         if has_credentials && bucket.credentials_file.is_none() {
             return Ok(None);
         }
@@ -83,8 +124,14 @@ impl CredentialsFile {
         let profile = variables
             .get("AWS_PROFILE")
             .map_or("default", String::as_str);
+        let path = path.cloned().or(default);
+        let metadata = variables.get("AWS_EC2_METADATA_DISABLED");
+        if path.is_none() && metadata.is_some_and(|is_disabled| is_disabled == "false") {
+            return Ok(None);
+        }
         Ok(Some(Self {
-            path: path.cloned().or(default).ok_or_else(no_credentials)?,
+            path: path.ok_or_else(no_credentials)?,
+            is_in_url: bucket.credentials_file.is_some(),
             profile: profile.to_owned(),
         }))
     }
@@ -93,6 +140,7 @@ impl CredentialsFile {
         let Self {
             path,
             profile: name,
+            ..
         } = self;
         let text = std::fs::read_to_string(path);
         let text = text.map_err(|error| format!("cannot read {path}: {error}"))?;

@@ -56,6 +56,15 @@ impl Location {
         };
         Ok(Self { url, kind })
     }
+
+    /// The URL and the name of the stream whose directory is at `path` below this location.
+    pub(super) fn of_stream_at(&self, path: &str) -> Option<(Url, String)> {
+        let directory = format!("{}/{path}", self.url.path().trim_end_matches('/'));
+        let (parent, stream) = directory.trim_end_matches('/').rsplit_once('/')?;
+        let mut url = self.url.clone();
+        url.set_path(parent);
+        Some((url, stream.to_owned()))
+    }
 }
 
 impl Bucket {

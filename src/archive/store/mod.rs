@@ -1,9 +1,11 @@
 //! Lists, reads, writes and deletes the objects of one stream's archive. IO.
 
+mod access;
 mod bucket;
 mod credentials;
 mod directory;
 mod http;
+mod listing;
 mod location;
 mod response;
 mod silence;
@@ -21,7 +23,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use etcd_syncer_base::etcd::ids::RaftIndex;
 use etcd_syncer_base::exit::{Cause, Fatal};
-use etcd_syncer_base::text::{Escape as _, Message, message};
+use etcd_syncer_base::text::{Message, message};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
@@ -33,8 +35,11 @@ use super::catalog::Catalog;
 use super::note::Note;
 use super::object::{Base, Content, Object, Segment, Tag, Timeline};
 use super::read_error::{Obstacle, ReadError};
+pub use access::Access;
 use bucket::{Clients, Operation};
+pub use credentials::CredentialsSource;
 use http::Patience;
+pub(crate) use listing::{Listing, Part};
 use location::Kind;
 pub use location::Location;
 use silence::SilenceLimit;
@@ -46,6 +51,8 @@ const OBJECTS: &str = "v1";
 const NOTES: &str = "v2";
 /// The bases and segments of watches, which that version could not read.
 const WATCHED: &str = "v3";
+/// The long-term bases. No version before 0.5.0 lists this directory, so none deletes them.
+const LONG_TERM: &str = "v4";
 
 #[derive(Clone)]
 pub struct Store {
@@ -64,7 +71,7 @@ enum Backend {
     Bucket(Arc<Clients>),
 }
 
-/// A part of the archive: all notes, a timeline's bases, and its segments from an index on.
+/// A timeline's segments from an index on.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Tail {
     pub(super) timeline: Timeline,
@@ -155,99 +162,13 @@ impl Store {
         }
     }
 
-    pub async fn list(&self) -> Result<Catalog, Fatal> {
-        let mut catalog = self.list_directory(OBJECTS, None).await?;
-        catalog.extend(self.list_watches().await?);
-        // A timeline's first note is stored before its base, so this order cannot miss the note.
-        catalog.extend(self.list_directory(NOTES, None).await?);
-        Ok(catalog)
-    }
-
-    pub(super) async fn list_tail(&self, tail: Tail) -> Result<Catalog, Fatal> {
-        let mut catalog = self.list_segments(tail).await?;
-        catalog.extend(self.list_bases(tail.timeline).await?);
-        catalog.extend(self.list_notes().await?);
-        Ok(catalog)
-    }
-
-    pub(super) async fn list_bases(&self, timeline: Timeline) -> Result<Catalog, Fatal> {
-        let bases = format!("{}/{}", directory_of(timeline), Base::DIRECTORY);
-        self.list_directory(&bases, None).await
-    }
-
-    /// Like `list_tail`, without the bases and the notes.
-    pub(super) async fn list_segments(&self, tail: Tail) -> Result<Catalog, Fatal> {
-        let log = format!("{}/{}", directory_of(tail.timeline), Segment::DIRECTORY);
-        let offset = Path::from(format!("{log}/{:016}", tail.after.0));
-        self.list_directory(&log, Some(&offset)).await
-    }
-
-    /// The segments of the same timeline whose names sort after this one's.
-    pub(super) async fn list_after(&self, segment: &Object<Segment>) -> Result<Catalog, Fatal> {
-        let log = format!("{}/{}", directory_of(segment.timeline), Segment::DIRECTORY);
-        self.list_directory(&log, Some(&object_path(segment))).await
-    }
-
-    pub(super) async fn list_watches(&self) -> Result<Catalog, Fatal> {
-        self.list_directory(WATCHED, None).await
-    }
-
-    pub(super) async fn list_notes(&self) -> Result<Catalog, Fatal> {
-        self.list_directory(NOTES, None).await
-    }
-
-    async fn list_directory(&self, name: &str, offset: Option<&Path>) -> Result<Catalog, Fatal> {
-        let prefix = &Path::from(name);
-        let listing = self.request(Operation::List, |objects| async move {
-            let mut listing = match offset {
-                Some(offset) => objects.list_with_offset(Some(prefix), offset),
-                None => objects.list(Some(prefix)),
-            };
-            let mut catalog = Catalog::default();
-            while let Some(found) = self.silence.wait(listing.try_next()).await? {
-                let tag = Tag::of(found.e_tag.as_deref(), found.size);
-                match found.location.as_ref().split_once('/') {
-                    Some((OBJECTS | WATCHED, name)) => catalog.add(name, found.size, tag),
-                    // A later version may write other notes.
-                    Some((NOTES, name)) => catalog.notes.extend(Note::parse(name)),
-                    Some(_) | None => {}
-                }
-            }
-            Ok(catalog)
-        });
-        listing
-            .await
-            .map_err(|error| self.failed("list the archive", &error))
-    }
-
-    /// The error for a listing without any base or segment.
-    pub(super) fn not_found(&self) -> Fatal {
-        let text = message![
-            format!(
-                "{} contains no archive of stream {}",
-                self.location,
-                self.stream.in_quotes()
-            ),
-            hint = "check --archive and --stream, and the status of the instance that writes the \
-                    archive"
-        ];
-        Fatal::new(Cause::Failed, text).with_id("archive-not-found")
-    }
-
     /// Passes an object to `receive` in parts. They may be used only after this has succeeded.
     pub(super) async fn get<C: Content>(
         &self,
         object: Object<C>,
         receive: &mut (dyn FnMut(&[u8]) -> Result<(), Fatal> + Send),
     ) -> Result<(), ReadError> {
-        let failed = |error: io::Error| ReadError {
-            obstacle: if error.kind() == io::ErrorKind::NotFound {
-                Obstacle::Missing
-            } else {
-                Obstacle::Unavailable
-            },
-            error: self.failed(&format!("read {object}"), &error),
-        };
+        let failed = |error: io::Error| self.read_failed(&object, &error);
         if object.bytes > C::BYTES_MAX {
             let why = format!(
                 "its {} bytes are more than etcd-syncer writes",
@@ -275,6 +196,38 @@ impl Store {
         }
     }
 
+    /// Reads one byte. Only that shows whether the object's storage class permits reading.
+    pub(super) async fn probe(&self, base: Object<Base>) -> Result<(), ReadError> {
+        let path = &object_path(&base);
+        let reading = self.request(Operation::Other, |objects| async move {
+            Ok(objects.get_range(path, 0..1).await.map(drop)?)
+        });
+        reading
+            .await
+            .map_err(|error| self.read_failed(&base, &error))
+    }
+
+    fn read_failed<C: Content>(&self, object: &Object<C>, error: &io::Error) -> ReadError {
+        if response::is_cold(error) {
+            let text = message![
+                "the archive's object {object} is in a cold storage class, and cannot be read",
+                hint = "have the store's provider restore the object, and retry"
+            ];
+            return ReadError {
+                obstacle: Obstacle::Cold(object.id()),
+                error: Fatal::new(Cause::Failed, text).with_id("archive-object-cold"),
+            };
+        }
+        ReadError {
+            obstacle: if error.kind() == io::ErrorKind::NotFound {
+                Obstacle::Missing
+            } else {
+                Obstacle::Unavailable
+            },
+            error: self.failed(&format!("read {object}"), error),
+        }
+    }
+
     pub(super) async fn put_segment(
         &self,
         segment: &Object<Segment>,
@@ -288,7 +241,7 @@ impl Store {
     }
 
     async fn put(&self, path: &Path, content: &Bytes) -> Result<Tag, Fatal> {
-        self.write(path, |objects| async move {
+        self.write(path, content.len() as u64, |objects| async move {
             let stored = objects.put(path, content.clone().into()).await?;
             Ok(Tag::of(stored.e_tag.as_deref(), content.len() as u64))
         })
@@ -297,7 +250,7 @@ impl Store {
 
     pub(super) async fn put_base(&self, base: &Object<Base>, file: &File) -> Result<Tag, Fatal> {
         let path = &object_path(base);
-        self.write(path, |objects| async move {
+        self.write(path, base.bytes, |objects| async move {
             let mut upload = objects.put_multipart(path).await?;
             let written = put_parts(&mut *upload, file, base.bytes).await;
             if written.is_err()
@@ -313,17 +266,37 @@ impl Store {
     async fn write<F: Future<Output = io::Result<Tag>>>(
         &self,
         path: &Path,
+        bytes: u64,
         send: impl Fn(Arc<dyn ObjectStore>) -> F,
     ) -> Result<Tag, Fatal> {
+        // With the wrong addressing, a write could succeed under a wrong name.
+        if matches!(&self.backend, Backend::Bucket(clients) if !clients.is_addressing_known()) {
+            self.list_notes().await?;
+        }
         let writing = async {
             self.in_directory(path.as_ref(), directory::prepare).await?;
-            let tag = self.request(Operation::Write, send).await?;
+            let tag = match self.request(Operation::Write, send).await {
+                Err(error) if response::is_rejection(&error) => {
+                    self.tag_if_stored(path, bytes).await.ok_or(error)?
+                }
+                sent => sent?,
+            };
             self.in_directory(path.as_ref(), directory::protect).await?;
             io::Result::Ok(tag)
         };
         writing
             .await
             .map_err(|error| self.failed("write to the archive", &error))
+    }
+
+    /// A locked bucket refuses to repeat an upload whose response was lost. The name has a checksum
+    /// of the content, so an object of that name is the same object.
+    async fn tag_if_stored(&self, path: &Path, bytes: u64) -> Option<Tag> {
+        let stored = self.request(Operation::Other, |objects| async move {
+            Ok(objects.head(path).await?)
+        });
+        let stored = stored.await.ok().filter(|stored| stored.size == bytes)?;
+        Some(Tag::of(stored.e_tag.as_deref(), bytes))
     }
 
     /// Does nothing for a bucket.
@@ -341,38 +314,21 @@ impl Store {
     /// The local directories in which an instance creates objects. A bucket has none.
     pub fn directories(&self) -> impl Iterator<Item = PathBuf> {
         let roots = self.directory.iter();
-        roots.flat_map(|root| [OBJECTS, NOTES, WATCHED].map(|name| root.join(name)))
-    }
-
-    /// Lists the archive, and tests that objects can be written, read and deleted.
-    pub async fn check_access(&self) -> Result<Catalog, Fatal> {
-        let catalog = self.list().await?;
-        for name in [OBJECTS, NOTES, WATCHED] {
-            let checked = self.in_directory(name, directory::check_is_writable).await;
-            checked.map_err(|error| self.failed("write to the archive", &error))?;
-            if self.directory.is_none() {
-                let path = &Path::from(format!("{name}/access-check"));
-                self.put(path, &Bytes::new()).await?;
-                let reading = self.request(Operation::Other, |objects| async move {
-                    Ok(objects.get(path).await.map(drop)?)
-                });
-                let read = reading.await;
-                self.delete_paths(vec![path.clone()]).await?;
-                read.map_err(|error| self.failed("read from the archive", &error))?;
-            }
-        }
-        Ok(catalog)
+        roots.flat_map(|root| [OBJECTS, NOTES, WATCHED, LONG_TERM].map(|name| root.join(name)))
     }
 
     /// Deletes the bases first, so that an interruption leaves no range with a part of its log.
     pub(super) async fn delete(&self, expired: &Catalog) -> Result<(), Fatal> {
-        self.delete_paths(expired.bases.iter().map(object_path).collect())
-            .await?;
+        let bases = expired.bases.iter().chain(&expired.long_term);
+        self.delete_paths(bases.map(object_path).collect()).await?;
         self.delete_paths(expired.segments.iter().map(object_path).collect())
             .await?;
         self.delete_paths(expired.notes.iter().map(note_path).collect())
-            .await?;
-        for name in [OBJECTS, WATCHED] {
+            .await
+    }
+
+    pub(super) async fn remove_partial_files(&self) -> Result<(), Fatal> {
+        for name in [OBJECTS, WATCHED, LONG_TERM] {
             let removed = self
                 .in_directory(name, directory::remove_partial_files)
                 .await;
@@ -429,7 +385,12 @@ fn directory_of(timeline: Timeline) -> String {
 }
 
 fn object_path<C: Content>(object: &Object<C>) -> Path {
-    format!("{}/{object}", format_of(object.timeline)).into()
+    let format = if object.is_long_term {
+        LONG_TERM
+    } else {
+        format_of(object.timeline)
+    };
+    format!("{format}/{object}").into()
 }
 
 fn note_path(note: &Note) -> Path {

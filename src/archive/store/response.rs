@@ -22,6 +22,11 @@ pub(super) fn is_rejection(error: &(dyn Error + 'static)) -> bool {
     root_cause(error).contains("status code: 4")
 }
 
+/// True if the object must first be restored from a storage class such as Glacier.
+pub(super) fn is_cold(error: &(dyn Error + 'static)) -> bool {
+    root_cause(error).contains("<Code>InvalidObjectState</Code>")
+}
+
 /// Keeps only the code and the message of a response. Its other elements can repeat the request,
 /// with the access key and the session token.
 pub(super) fn explain(cause: &str, secrets: &[String]) -> String {

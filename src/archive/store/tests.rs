@@ -48,6 +48,36 @@ fn instance_metadata_is_used_only_on_request() {
 }
 
 #[test]
+fn a_file_takes_precedence_over_the_instance_metadata() {
+    let given = variables(&[
+        ("AWS_EC2_METADATA_DISABLED", "false"),
+        ("AWS_SHARED_CREDENTIALS_FILE", "/dev/null"),
+    ]);
+    assert!(
+        CredentialsFile::find(&Bucket::default(), &given)
+            .unwrap()
+            .is_some()
+    );
+}
+
+#[test]
+fn a_web_identity_token_for_a_private_store_is_not_sent_to_aws() {
+    let mut given = vec![
+        ("AWS_WEB_IDENTITY_TOKEN_FILE", "/dev/null"),
+        ("AWS_ROLE_ARN", "role"),
+        ("AWS_ENDPOINT_URL", "http://127.0.0.1:1"),
+    ];
+    assert!(
+        clients(&given)
+            .err()
+            .unwrap()
+            .contains("AWS_ENDPOINT_URL_STS")
+    );
+    given.push(("AWS_ENDPOINT_URL_STS", "https://127.0.0.1:1"));
+    assert!(clients(&given).is_ok());
+}
+
+#[test]
 fn a_profile_is_read_from_a_file_as_windows_saves_it() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let text = "\u{feff}[own]\r\n# note\r\naws_access_key_id = id\r\naws_secret_access_key=a=b\r\n\

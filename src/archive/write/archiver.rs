@@ -3,7 +3,7 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use etcd_syncer_base::command_hints::Connections;
@@ -22,8 +22,11 @@ use super::snapshot_rate_limit::Pace;
 use super::spool::{Closing, Spool};
 use super::spool_file::{Counted, SpoolFile, SpooledWrites, StoredSegment};
 use super::status::{ArchiveStatus, Task};
+use crate::object::Timeline;
+use crate::policy::Policy;
 use crate::range::Range;
 use crate::read::Loader;
+use crate::retention::Retention;
 use crate::scratch::Scratch;
 use crate::segment_timing::UPLOAD_EVERY;
 use crate::store::Store;
@@ -36,7 +39,7 @@ const LAST_UPLOAD_WITHIN: Duration = Duration::from_secs(5);
 #[derive(Clone, Debug)]
 pub struct Settings {
     pub store: Store,
-    pub retention: Duration,
+    pub policy: Policy,
     pub spool_bytes_max: u64,
     pub clock: Clock,
 }
@@ -68,6 +71,8 @@ pub struct Archiver {
     pub(super) inventory: Arc<Inventory>,
     pub(super) loader: Loader,
     pub(super) upload_now: Notify,
+    /// When this process first found its policy much shorter than the earlier one.
+    shortened_at: OnceLock<Instant>,
     uploading: Mutex<()>,
     uploads: watch::Sender<Uploads>,
 }
@@ -110,6 +115,7 @@ impl Archiver {
             connections: watch::Sender::default(),
             pace: Mutex::new(Pace::new(Instant::now())),
             upload_now: Notify::new(),
+            shortened_at: OnceLock::new(),
             uploading: Mutex::default(),
             uploads: watch::Sender::new(Uploads::None),
         }))
@@ -152,7 +158,28 @@ impl Archiver {
         matches!(*self.uploads.borrow(), Uploads::SucceededAt(at) if at >= since)
     }
 
-    pub(super) fn stalled_for(&self) -> Duration {
+    /// The retention that is in force. A much shorter policy waits, because it may be a typo.
+    pub(super) fn retention(&self, own: Timeline) -> Retention {
+        let configured = self.settings.policy;
+        let now = self.settings.clock.now();
+        let earlier = self.inventory.catalog.borrow().earlier_policy(own, now);
+        let earlier = earlier.filter(|earlier| {
+            configured.is_much_shorter_than(*earlier) && !self.shortening_waits_for().is_zero()
+        });
+        Retention {
+            policy: earlier.map_or(configured, |earlier| earlier.union(configured)),
+            now,
+            stalled_for: self.stalled_for(),
+        }
+    }
+
+    /// Starts the delay. It uses the monotonic clock, so that no step of the clock ends it.
+    pub(super) fn shortening_waits_for(&self) -> Duration {
+        let since = self.shortened_at.get_or_init(Instant::now);
+        Policy::SHORTENING_DELAY.saturating_sub(since.elapsed())
+    }
+
+    fn stalled_for(&self) -> Duration {
         match *self.uploads.borrow() {
             Uploads::FailingSince(since) => since.elapsed(),
             Uploads::None | Uploads::SucceededAt(_) => Duration::ZERO,
@@ -305,7 +332,6 @@ mod tests {
     use prost::Message as _;
 
     use super::*;
-    use crate::object::Timeline;
 
     #[test]
     fn a_spooled_login_never_counts_and_a_membership_change_only_on_request() {

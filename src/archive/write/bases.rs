@@ -11,17 +11,24 @@ use tokio_util::task::AbortOnDropHandle;
 use super::archiver::Archiver;
 use super::close_gap;
 use super::current_primary::PolledUsers;
-use super::fetch_base::{Description, Snapshot};
+use super::fetch_base::{Description, Snapshot, SnapshotMember};
 use super::kept_base::KeptBase;
+use super::listing_budget::Extent;
 use super::recording::Recording;
 use super::snapshot_rate_limit::Pace;
 use super::status::Task;
 use super::upkeep::Upkeep;
 use super::upload_base::{RETRY_AFTER, upload_base};
 use crate::base_schedule::BaseReason;
+use crate::dispute::Dispute;
+use crate::note::{Note, Verdict};
+use crate::retention::Retention;
 
 /// A store that has not accepted the first segment of a watch by then is unavailable.
 const FIRST_UPLOAD_WITHIN: Duration = Duration::from_secs(5);
+/// etcd recommends no larger cluster.
+const MEMBERS_MAX: usize = 7;
+const SEARCH_MEMBERS_EVERY: Duration = Duration::from_secs(60);
 
 pub(super) struct BaseKeeper {
     pub(super) archiver: Arc<Archiver>,
@@ -58,7 +65,8 @@ impl BaseKeeper {
         let mut failures = 0;
         loop {
             changes.mark_unchanged();
-            if self.archiver.has_uploaded_since(self.recording.started) && self.why_due().is_some()
+            if self.archiver.has_uploaded_since(self.recording.started)
+                && self.why_due(&pace).is_some()
             {
                 sleep_until(pace.next).await;
                 let stored = self.store_base(&mut pace, failures).await;
@@ -143,11 +151,15 @@ impl BaseKeeper {
     }
 
     async fn take_snapshot(&self, pace: &mut Pace, failures: u32) -> Result<Snapshot, Fatal> {
-        let member = self
-            .recording
-            .snapshots
-            .choose_member(failures as usize)
-            .await?;
+        let member = match self.unheard_member(failures).await? {
+            Some(member) => member,
+            None => {
+                self.recording
+                    .snapshots
+                    .choose_member(failures as usize)
+                    .await?
+            }
+        };
         let started = Instant::now();
         let clock = &self.archiver.settings.clock;
         let taken = Snapshot::take(&*member, &self.archiver.loader.scratch, clock).await;
@@ -161,28 +173,64 @@ impl BaseKeeper {
         Ok(snapshot)
     }
 
-    fn why_due(&self) -> Option<BaseReason> {
-        let settings = &self.archiver.settings;
+    fn dispute(&self) -> Option<Dispute> {
+        self.archiver
+            .inventory
+            .catalog
+            .borrow()
+            .dispute(self.recording.timeline)
+    }
+
+    /// A member whose base could settle the open dispute, if there is a dispute and such a member.
+    async fn unheard_member(
+        &self,
+        failures: u32,
+    ) -> Result<Option<Box<dyn SnapshotMember>>, Fatal> {
+        let Some(dispute) = self.dispute() else {
+            return Ok(None);
+        };
+        for attempt in (failures as usize..).take(MEMBERS_MAX) {
+            let member = self.recording.snapshots.choose_member(attempt).await?;
+            if !dispute.heard.contains(&member.applied().await?.member) {
+                return Ok(Some(member));
+            }
+        }
+        Ok(None)
+    }
+
+    fn why_due(&self, pace: &Pace) -> Option<BaseReason> {
+        let timeline = self.recording.timeline;
+        let Retention { policy, now, .. } = self.archiver.retention(timeline);
+        let needs_member = pace.next_member_search <= Instant::now()
+            && self.dispute().is_some_and(|dispute| !dispute.is_pending);
         let catalog = self.archiver.inventory.catalog.borrow();
-        catalog.why_base_is_due(
-            self.recording.timeline,
-            settings.retention,
-            settings.clock.now(),
-        )
+        let reason = catalog.why_base_is_due(timeline, policy.period, now);
+        reason.or(needs_member.then_some(BaseReason::Dispute))
     }
 
     async fn store_base(&self, pace: &mut Pace, failures: u32) -> Result<(), Fatal> {
         let Archiver {
             inventory, loader, ..
         } = &*self.archiver;
-        // The previously active instance may have closed the gap.
-        if failures == 0 {
-            inventory.refresh().await?;
+        let timeline = self.recording.timeline;
+        let reason = self.why_due(pace);
+        if reason == Some(BaseReason::Dispute) && self.unheard_member(failures).await?.is_none() {
+            pace.next_member_search = Instant::now() + SEARCH_MEMBERS_EVERY;
+            return Ok(());
         }
-        let Some(reason) = self.why_due() else {
+        // The previously active instance may have closed the gap, or taken the base.
+        if failures == 0 {
+            let is_new_range = matches!(reason, Some(BaseReason::Gap | BaseReason::Handover));
+            let extent = if is_new_range {
+                Extent::All
+            } else {
+                Extent::Newest
+            };
+            inventory.refresh_extent(timeline, extent).await?;
+        }
+        let Some(reason) = self.why_due(pace) else {
             return Ok(());
         };
-        let timeline = self.recording.timeline;
         inventory.announce(timeline).await?;
         let description = Description {
             timeline,
@@ -191,11 +239,18 @@ impl BaseKeeper {
         };
         let disk = loader.disk.lock().await;
         let snapshot = self.take_snapshot(pace, failures).await?;
+        let member = snapshot.applied.map(|applied| applied.member);
         let fetched = snapshot.into_base(description, &loader.scratch).await?;
         drop(disk);
         // Verify that the snapshot belongs to this timeline: if the primary was restored before the
         // snapshot, the feed cannot catch up.
         self.recording.catch_up().await;
+        if let Some(member) = member {
+            inventory.add_verdict(Note::Verdict {
+                object: fetched.base.id(),
+                verdict: Verdict::TakenFrom(member),
+            });
+        }
         upload_base(&self.archiver, fetched, reason).await;
         if matches!(reason, BaseReason::Gap | BaseReason::Handover) {
             pace.note_gap_closed(Instant::now());

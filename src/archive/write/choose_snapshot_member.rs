@@ -91,7 +91,9 @@ impl SnapshotMember for LiveMember {
         // The read is linearizable, so the member has applied everything that the archive has.
         self.client.revision().await?;
         let status = self.client.status().await?;
+        let member = status.header().map(|header| header.member_id());
         Ok(Applied {
+            member: MemberId(member.unwrap_or_default()),
             index: RaftIndex(status.raft_applied_index()),
             revision: Revision(self.client.revision().await?),
             database_bytes: status.db_size().unsigned_abs(),

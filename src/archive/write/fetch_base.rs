@@ -3,7 +3,7 @@
 use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, BufWriter, Seek as _};
 
-use etcd_syncer_base::etcd::ids::{RaftIndex, Revision};
+use etcd_syncer_base::etcd::ids::{MemberId, RaftIndex, Revision};
 use etcd_syncer_base::exit::{Cause, Fatal};
 use etcd_syncer_base::text::{ToMessage, message};
 use etcd_syncer_base::time::{Clock, Timestamp};
@@ -34,6 +34,7 @@ pub trait SnapshotMember: Send + Sync {
 /// A member's state shortly before a snapshot.
 #[derive(Clone, Copy, Debug)]
 pub struct Applied {
+    pub member: MemberId,
     pub index: RaftIndex,
     /// The revision is read after `index`, so it may belong to a later entry.
     pub revision: Revision,

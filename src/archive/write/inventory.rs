@@ -5,24 +5,23 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use etcd_syncer_base::etcd::ids::RaftIndex;
 use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_base::text::message;
-use etcd_syncer_base::time::Timestamp;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout};
 
-use super::status::{ArchiveStatus, Task};
+use super::listing_budget::{Extent, ListingBudget};
+use super::status::ArchiveStatus;
 use crate::catalog::Catalog;
+use crate::coverage::Coverage;
 use crate::note::{Note, Origin, Verdict};
-use crate::object::{Content, Object, Segment, Tag, Timeline};
+use crate::object::{Base, Content, Object, Segment, Tag, Timeline};
 use crate::read_error::{Obstacle, ReadError};
-use crate::store::{Store, Tail};
+use crate::store::{Part, Store, Tail};
 
-/// A longer listing takes more requests, and is repeated less often.
-const LIST_TAIL_AFTER_MIN: Duration = Duration::from_secs(10);
-const LIST_TAIL_AFTER_MAX: Duration = Duration::from_secs(45);
-const LIST_DELAY_PER_OBJECT: Duration = Duration::from_millis(5);
-const LIST_ALL_EVERY: Duration = Duration::from_secs(900);
+/// How many segments `Extent::Newest` has.
+const NEWEST_SEGMENTS: usize = 50;
 /// One undecidable entry costs a base. If another follows within this time, a watch is cheaper.
 const UNDECIDABLE_AGAIN_WITHIN: Duration = Duration::from_secs(900);
 const UNDECIDABLE_FOR: Duration = Duration::from_secs(60);
@@ -38,6 +37,9 @@ pub(super) struct Inventory {
     pub(super) sightings: watch::Sender<BTreeMap<Timeline, Instant>>,
     /// A listing may show this segment before its upload has returned.
     pub(super) uploading: watch::Sender<Option<Object<Segment>>>,
+    pub(super) budget: watch::Sender<ListingBudget>,
+    /// The states that were restorable, and that this instance has not deleted.
+    pub(super) lost: watch::Sender<Coverage>,
     is_listed: AtomicBool,
     /// When entries were found to be undecidable, the latest time first.
     undecided_at: watch::Sender<[Option<Instant>; 2]>,
@@ -56,6 +58,8 @@ impl Inventory {
             timeline: watch::Sender::default(),
             sightings: watch::Sender::default(),
             uploading: watch::Sender::default(),
+            budget: watch::Sender::default(),
+            lost: watch::Sender::default(),
             is_listed: AtomicBool::new(false),
             undecided_at: watch::Sender::default(),
             recovered: Notify::new(),
@@ -110,7 +114,7 @@ impl Inventory {
                 timeline: known.timeline,
                 after: known.content.after,
             };
-            self.refresh_part(Some(tail)).await?;
+            self.refresh_part(Part::Tail(tail)).await?;
         }
         Ok(())
     }
@@ -139,47 +143,6 @@ impl Inventory {
         let _has_recovered = timeout(duration, self.recovered.notified()).await;
     }
 
-    /// Notices within a minute that an object of the latest state was deleted or overwritten, as
-    /// by an operator or a bucket's lifecycle rule.
-    pub(super) async fn keep_listing(&self) {
-        let mut listed_all = Instant::now();
-        let mut pause = LIST_TAIL_AFTER_MIN;
-        let mut known_start = None;
-        loop {
-            // Another instance's watch ends just after a new range begins, outside of the tail.
-            let start = self.start_of_own_range();
-            let is_new_range = start.is_some() && start != known_start;
-            self.pause(pause).await;
-            let Some(timeline) = *self.timeline.borrow() else {
-                continue;
-            };
-            let listing = async {
-                let notes = self.catalog.borrow().notes.clone();
-                let objects = self.refresh_part(Some(self.tail_of(timeline))).await?;
-                let delay = LIST_DELAY_PER_OBJECT * u32::try_from(objects).unwrap_or(u32::MAX);
-                pause = LIST_TAIL_AFTER_MAX.min(LIST_TAIL_AFTER_MIN + delay);
-                // Another instance's note announces objects outside of the tail.
-                let has_other_notes = self.catalog.borrow().notes != notes;
-                if has_other_notes || is_new_range || listed_all.elapsed() >= LIST_ALL_EVERY {
-                    self.refresh().await?;
-                    known_start = start;
-                    listed_all = Instant::now();
-                }
-                self.save_verdicts().await
-            };
-            Task::Listing.report(&self.status, listing.await);
-        }
-    }
-
-    /// `None` in an archive that has only one timeline.
-    fn start_of_own_range(&self) -> Option<Timestamp> {
-        let timeline = (*self.timeline.borrow())?;
-        let catalog = self.catalog.borrow();
-        let has_others = catalog.bases.iter().any(|base| base.timeline != timeline);
-        let range = catalog.last_usable_range(timeline).filter(|_| has_others)?;
-        Some(range.first.content.time)
-    }
-
     fn tail_of(&self, timeline: Timeline) -> Tail {
         let catalog = self.catalog.borrow();
         let range = catalog.last_usable_range(timeline);
@@ -195,32 +158,75 @@ impl Inventory {
         }
     }
 
+    fn newest_of(&self, timeline: Timeline) -> Part {
+        let catalog = self.catalog.borrow();
+        match catalog.segments_of(timeline).nth_back(NEWEST_SEGMENTS) {
+            Some(segment) => Part::After(*segment),
+            None => Part::Tail(Tail {
+                timeline,
+                after: RaftIndex(0),
+            }),
+        }
+    }
+
     pub(super) async fn refresh(&self) -> Result<(), Fatal> {
-        self.refresh_part(None).await.map(drop)
+        self.refresh_and_count(Part::All, Extent::All).await
+    }
+
+    pub(super) async fn refresh_extent(
+        &self,
+        timeline: Timeline,
+        extent: Extent,
+    ) -> Result<(), Fatal> {
+        let part = match extent {
+            Extent::Newest => self.newest_of(timeline),
+            Extent::SinceBase => Part::Tail(self.tail_of(timeline)),
+            Extent::All => Part::All,
+        };
+        self.refresh_and_count(part, extent).await
+    }
+
+    async fn refresh_and_count(&self, part: Part, extent: Extent) -> Result<(), Fatal> {
+        let objects = self.refresh_part(part).await?;
+        self.budget
+            .send_modify(|budget| budget.note(extent, objects, Instant::now()));
+        Ok(())
+    }
+
+    /// Changes the catalog, and notes the states that this makes unrestorable.
+    fn shrink(&self, change: impl FnOnce(&mut Catalog)) {
+        let own = *self.timeline.borrow();
+        self.catalog.send_modify(|catalog| {
+            let Some(own) = own else {
+                return change(catalog);
+            };
+            let before = catalog.coverage(own);
+            change(catalog);
+            let lost = before.without(&catalog.coverage(own));
+            self.lost.send_modify(|all| all.extend(lost));
+        });
     }
 
     /// Returns the number of listed objects.
-    async fn refresh_part(&self, tail: Option<Tail>) -> Result<usize, Fatal> {
-        let before = self.known_part(tail);
-        let listed = match tail {
-            Some(tail) => self.store.list_tail(tail).await?,
-            None => self.store.list().await?,
-        };
+    async fn refresh_part(&self, part: Part) -> Result<usize, Fatal> {
+        let before = self.known_part(part);
+        let listed = self.store.list_part(part).await?;
         // The comparison with `before` keeps the uploads and deletions that the listing has missed.
         let gone = before.without(&listed);
         let mut added = listed.without(&before);
         let mut damage = Vec::new();
-        for base in &listed.bases {
+        for base in listed.bases.iter().chain(&listed.long_term) {
             damage.extend(self.read_if_overwritten(*base, &listed).await?);
         }
         for segment in &listed.segments {
             damage.extend(self.read_if_overwritten(*segment, &listed).await?);
         }
-        let count = listed.tags.len();
+        let count = listed.tags.len() + listed.notes.len();
         self.note_sightings(&added);
         self.is_listed.store(true, Ordering::Relaxed);
         added.tags = listed.tags;
-        self.catalog.send_modify(|known| {
+        let has_lost_objects = gone.has_objects();
+        let update = |known: &mut Catalog| {
             let own = *self.timeline.borrow();
             for base in gone
                 .bases
@@ -231,27 +237,33 @@ impl Inventory {
             }
             known.remove(&gone);
             known.extend(added);
-        });
+        };
+        if has_lost_objects {
+            self.shrink(update);
+        } else {
+            self.catalog.send_modify(update);
+        }
         damage
             .iter()
             .for_each(|failure| self.mark_unusable(failure));
         Ok(count)
     }
 
-    fn known_part(&self, tail: Option<Tail>) -> Catalog {
+    fn known_part(&self, part: Part) -> Catalog {
         let known = self.catalog.borrow();
-        let bases = known
-            .bases
+        let bases = known.bases.iter().filter(|base| part.includes_base(base));
+        let long_term = known
+            .long_term
             .iter()
-            .filter(|base| tail.is_none_or(|tail| base.timeline == tail.timeline));
-        let segments = known.segments.iter().filter(|segment| {
-            tail.is_none_or(|tail| {
-                segment.timeline == tail.timeline && segment.content.after >= tail.after
-            })
-        });
+            .filter(|base| part.includes_base(base));
+        let segments = known
+            .segments
+            .iter()
+            .filter(|segment| part.includes_segment(segment));
         Catalog {
             bases: bases.copied().collect(),
             segments: segments.copied().collect(),
+            long_term: long_term.copied().collect(),
             notes: &known.notes - &self.unsaved.borrow(),
             ..Catalog::default()
         }
@@ -269,7 +281,11 @@ impl Inventory {
         }
         match self.store.get(object, &mut |_| Ok(())).await {
             Ok(()) => Ok(None),
-            Err(failure) if matches!(failure.obstacle, Obstacle::Damaged(_)) => Ok(Some(failure)),
+            Err(failure)
+                if matches!(failure.obstacle, Obstacle::Damaged(_) | Obstacle::Cold(_)) =>
+            {
+                Ok(Some(failure))
+            }
             Err(failure) => Err(failure.error),
         }
     }
@@ -277,7 +293,7 @@ impl Inventory {
     /// Returns `Ok` if the failure was explained, so that another attempt can avoid it.
     pub(super) async fn learn_from(&self, failure: ReadError) -> Result<(), Fatal> {
         match failure.obstacle {
-            Obstacle::Damaged(_) | Obstacle::Undecidable(_) => {
+            Obstacle::Damaged(_) | Obstacle::Undecidable(_) | Obstacle::Cold(_) => {
                 self.mark_unusable(&failure);
                 self.save_verdicts().await
             }
@@ -289,20 +305,24 @@ impl Inventory {
 
     /// The object then counts as a gap, after which the instance takes a base.
     pub(super) fn mark_unusable(&self, failure: &ReadError) {
-        let note = match failure.obstacle {
-            Obstacle::Damaged(object) => self.catalog.borrow().damage_of(object),
+        match failure.obstacle {
+            Obstacle::Damaged(object) => {
+                let note = self.catalog.borrow().damage_of(object);
+                self.unsaved.send_modify(|unsaved| unsaved.extend([note]));
+                self.shrink(|catalog| catalog.notes.extend([note]));
+            }
+            Obstacle::Cold(object) if self.catalog.borrow().cold.contains(&object) => return,
+            Obstacle::Cold(object) => self.shrink(|catalog| catalog.cold.extend([object])),
             Obstacle::Undecidable(object) => {
                 self.undecided_at
                     .send_modify(|times| *times = [Some(Instant::now()), times[0]]);
-                Note::Verdict {
-                    object,
-                    verdict: Verdict::Undecidable,
-                }
+                let verdict = Verdict::Undecidable;
+                self.add_verdict(Note::Verdict { object, verdict });
             }
             Obstacle::Missing | Obstacle::Unavailable | Obstacle::NeedsValues | Obstacle::Local => {
                 return;
             }
-        };
+        }
         let why = failure.error.message.cause();
         tracing::warn!(
             event = "archive-unrestorable",
@@ -310,7 +330,17 @@ impl Inventory {
         );
         self.status
             .send_modify(|status| status.obstacle = Some(message!["{why}"]));
-        self.add_verdict(note);
+    }
+
+    /// Once a cold base is readable, the timeline's other cold objects get another attempt too.
+    pub(super) fn mark_readable(&self, base: &Object<Base>) {
+        self.catalog.send_if_modified(|catalog| {
+            let was_cold = catalog.cold.contains(&base.id());
+            catalog
+                .cold
+                .retain(|object| !was_cold || object.timeline != base.timeline);
+            was_cold
+        });
     }
 
     pub(super) fn add_verdict(&self, note: Note) {
@@ -340,11 +370,11 @@ impl Inventory {
             return Ok(());
         }
         let origin = Origin::Pending;
-        self.store_link(Note::Link { timeline, origin }).await
+        self.store_note(Note::Link { timeline, origin }).await
     }
 
-    /// Unlike a verdict, a link counts only once it is stored.
-    pub(super) async fn store_link(&self, note: Note) -> Result<(), Fatal> {
+    /// Unlike a verdict, any other note counts only once it is stored.
+    pub(super) async fn store_note(&self, note: Note) -> Result<(), Fatal> {
         self.store.put_note(&note).await?;
         self.catalog
             .send_modify(|catalog| catalog.notes.extend([note]));

@@ -61,7 +61,7 @@ impl<'a> Joiner<'a> {
             match self.matches(&own, &other).await {
                 Ok(true) => {
                     let join = later.join_of(self.timeline, other.timeline());
-                    inventory.store_link(join).await?;
+                    inventory.store_note(join).await?;
                 }
                 Ok(false) if has_caught_up => {
                     self.others.extend([later.group_of(other.timeline())])

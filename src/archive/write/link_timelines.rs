@@ -63,12 +63,12 @@ impl<'a> Linker<'a> {
         // These come first, because a timeline that has its link is not examined again.
         if let Origin::Follows(link) = origin {
             for note in catalog.links_of_returned_primary(first.timeline, link) {
-                inventory.store_link(note).await?;
+                inventory.store_note(note).await?;
             }
         }
         let timeline = first.timeline;
         inventory
-            .store_link(Note::Link { timeline, origin })
+            .store_note(Note::Link { timeline, origin })
             .await?;
         tracing::debug!(%timeline, %origin, "linked a timeline");
         Ok(())

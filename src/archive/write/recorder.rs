@@ -13,6 +13,7 @@ use tokio::time::Instant;
 
 use super::archiver::Archiver;
 use super::fetch_base::Snapshots;
+use super::login_token::without_token;
 use super::recording::{Progress, Recording};
 use super::spool_file::Origin;
 use crate::object::{Timeline, are_known};
@@ -92,7 +93,7 @@ impl Recorder {
                 r#type: entry.kind,
                 term: entry.term.0,
                 index: entry.index.0,
-                data: entry.data.clone(),
+                data: without_token(&entry.data),
             });
         let end = &mut self.end;
         let record = archivepb::Record {

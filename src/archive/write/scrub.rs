@@ -23,6 +23,13 @@ pub(super) async fn run(inventory: &Inventory) {
         sleep(START_AFTER).await;
     };
     let ancestry = inventory.catalog.borrow().ancestry(own);
+    let long_term = inventory.catalog.borrow().long_term.clone();
+    for base in long_term
+        .iter()
+        .filter(|base| ancestry.contains(&base.timeline))
+    {
+        check(inventory, *base).await;
+    }
     for timeline in ancestry {
         let bases = inventory
             .catalog
@@ -50,6 +57,10 @@ pub(super) async fn run(inventory: &Inventory) {
 /// The listing reports an object that is missing.
 async fn check<C: Content>(inventory: &Inventory, object: Object<C>) {
     while let Err(failure) = inventory.store.get(object, &mut |_| Ok(())).await {
+        // Long-term bases may be cold. The probes find any other cold base, and thereby its log.
+        if let Obstacle::Cold(_) = failure.obstacle {
+            return;
+        }
         if failure.obstacle != Obstacle::Unavailable {
             return inventory.mark_unusable(&failure);
         }

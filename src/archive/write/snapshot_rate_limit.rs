@@ -16,6 +16,8 @@ const GAP_NOTICED_WITHIN: Duration = Duration::from_secs(60);
 pub(super) struct Pace {
     /// The earliest time for the next snapshot.
     pub(super) next: Instant,
+    /// The earliest time to look again for a member that can settle a dispute.
+    pub(super) next_member_search: Instant,
     gap_pause: Duration,
 }
 
@@ -23,6 +25,7 @@ impl Pace {
     pub(super) fn new(now: Instant) -> Self {
         Self {
             next: now,
+            next_member_search: now,
             gap_pause: Duration::ZERO,
         }
     }

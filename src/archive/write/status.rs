@@ -1,6 +1,7 @@
 //! What the tasks that write an archive publish.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use etcd_syncer_base::text::{Message, ToMessage};
 use etcd_syncer_base::time::Timestamp;
@@ -19,8 +20,33 @@ pub enum Task {
     Verification,
     Link,
     Comparison,
-    Retention,
     Users,
+}
+
+/// What needs an operator, although the latest writes are archived.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Concern {
+    LostHistory,
+    ShortenedRetention,
+    SettledDispute,
+    Expiry,
+    LongTermCopy,
+}
+
+impl Concern {
+    /// Publishes or withdraws the warning, and logs its start.
+    pub(super) fn report(self, status: &watch::Sender<ArchiveStatus>, warning: Option<Message>) {
+        status.send_if_modified(|status| {
+            let Some(warning) = warning else {
+                return status.warnings.remove(&self).is_some();
+            };
+            if !status.warnings.contains_key(&self) {
+                tracing::warn!(event = warning.id(), "{warning}");
+            }
+            status.warnings.insert(self, warning);
+            true
+        });
+    }
 }
 
 /// The newest range of this instance's timeline, as far as the instance has read it back.
@@ -47,17 +73,21 @@ pub struct ArchiveStatus {
     pub rivals: Vec<Timeline>,
     pub spool_bytes: u64,
     pub errors: BTreeMap<Task, Message>,
+    pub warnings: BTreeMap<Concern, Message>,
+    /// The start of the oldest range of this instance's history, by the listing.
+    pub oldest: Option<Timestamp>,
+    /// The period that is in force. `None` if the retention is off.
+    pub retention: Option<Duration>,
 }
 
 impl Task {
     /// The tasks that run only while this instance archives.
-    pub(super) const OF_TIMELINE: [Self; 6] = [
+    pub(super) const OF_TIMELINE: [Self; 5] = [
         Self::Listing,
         Self::Base,
         Self::Verification,
         Self::Link,
         Self::Comparison,
-        Self::Retention,
     ];
 
     /// Withdraws the error of a task that has ended.

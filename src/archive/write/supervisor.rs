@@ -296,6 +296,7 @@ impl Supervisor {
         }
         inventory.status.send_modify(|status| {
             status.is_written_elsewhere = is_elsewhere;
+            status.warnings.retain(|_, _| !is_elsewhere);
             status.feed = match self.choice {
                 Choice::Own(feed) => Some(feed),
                 Choice::OtherInstance | Choice::Nothing => None,

@@ -7,11 +7,11 @@ use tokio::runtime::Builder;
 use tokio::time::sleep;
 
 use super::archiver::Archiver;
-use super::scrub;
 use super::status::Task;
 use super::supervisor::Supervisor;
 use super::upload_base::upload_kept_bases;
 use super::verifier::Verifier;
+use super::{relist, scrub};
 use crate::segment_timing::UPLOAD_EVERY;
 
 /// Runs the tasks, which compress and hash, on a thread that replication does not use.
@@ -46,7 +46,7 @@ async fn tend_store(archiver: &Archiver) {
     let verifier = Verifier::new(Arc::clone(inventory), archiver.loader.clone());
     tokio::join!(
         archiver.keep_uploading(),
-        inventory.keep_listing(),
+        relist::run(inventory),
         upload_kept_bases(archiver),
         verifier.run(),
         scrub::run(inventory),

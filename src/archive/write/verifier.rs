@@ -59,7 +59,7 @@ impl Verifier {
             changes.mark_unchanged();
             timelines.mark_unchanged();
             if let Some(note) = self.corrected_link() {
-                let stored = self.inventory.store_link(note).await;
+                let stored = self.inventory.store_note(note).await;
                 self.report(stored);
             }
             let unread = self.review();
@@ -158,7 +158,12 @@ impl Verifier {
         let reported = reported.map(|(range, replay)| {
             restorable(range, replay, catalog.gapless_since(&ranges, range))
         });
+        let ancestry = catalog.ancestry(timeline);
+        let history = ranges
+            .iter()
+            .filter(|range| ancestry.contains(&range.timeline()));
         inventory.status.send_modify(|status| {
+            status.oldest = history.map(Range::from).min();
             // After a change of feed, the last range stands until the new one is verified.
             let earlier = status.restorable.filter(|earlier| {
                 let is_intact = |range: &Range<'_>| {

@@ -79,7 +79,7 @@ fn applies(option: &Arg, command: &str) -> bool {
     let is_setting = option.get_env().is_some() && !option.is_global_set();
     match command {
         "attach" if is_setting && option.get_help_heading() == Some(PROCESS) => name == "data-dir",
-        "attach" => name != "archive-retention",
+        "attach" => !["archive-retention", "archive-keep"].contains(&name),
         // `rejoin` needs a file with sites, which has the settings.
         "rejoin" => !is_setting && name != "reverse",
         "allow-deletions" | "drill" | "resync" | "status" | "undo" => {

@@ -419,7 +419,7 @@ fn warnings(page: &Page) -> Vec<Message> {
         if archive.problem.as_deref() != page.not_in_sync.as_deref() {
             warnings.extend(archive.problem.clone());
         }
-        warnings.extend(archive.warning.clone());
+        warnings.extend(archive.warnings().cloned());
     }
     let ordered = page.ordered_writes.as_ref();
     if let Some(why) = ordered.and_then(|ordered| ordered.fallback.as_ref()) {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use etcd_syncer_archive::read::Reader;
-use etcd_syncer_archive::{Head, Origin, Range, Timeline};
+use etcd_syncer_archive::{Head, Origin, Range, Target, Timeline};
 use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_base::text::plural::pluralize;
 use etcd_syncer_base::time::Timestamp;
@@ -51,7 +51,12 @@ impl Coverage {
     }
 }
 
-pub(super) async fn open(args: &ReaderArgs, primary: Option<&Cluster>) -> Result<Opened, Fatal> {
+/// The reader may omit the states before `since`.
+pub(super) async fn open(
+    args: &ReaderArgs,
+    since: Target,
+    primary: Option<&Cluster>,
+) -> Result<Opened, Fatal> {
     let committed = match primary {
         Some(primary) => read_head(primary).await.map(|head| (primary, head)),
         None => Err("--primary-endpoints is not set".to_owned()),
@@ -60,12 +65,12 @@ pub(super) async fn open(args: &ReaderArgs, primary: Option<&Cluster>) -> Result
         Ok((primary, committed)) => {
             log_if_slow(
                 "waiting for the archive to have the latest writes",
-                wait(args, primary, committed),
+                wait(args, since, primary, committed),
             )
             .await
         }
         Err(why) => Ok(Opened {
-            reader: args.open().await?,
+            reader: args.open_for(since).await?,
             timeline: None,
             coverage: Coverage::MayBeBehind(format!(
                 "the archive was not compared with the primary: {why}"
@@ -87,11 +92,16 @@ async fn read_head(primary: &Cluster) -> Result<Head, String> {
     }
 }
 
-async fn wait(args: &ReaderArgs, primary: &Cluster, committed: Head) -> Result<Opened, Fatal> {
+async fn wait(
+    args: &ReaderArgs,
+    since: Target,
+    primary: &Cluster,
+    committed: Head,
+) -> Result<Opened, Fatal> {
     let deadline = Instant::now() + STORED_WITHIN;
     loop {
         let is_last_attempt = Instant::now() >= deadline;
-        let reader = args.open().await?;
+        let reader = args.open_for(since).await?;
         let catalog = reader.whole_catalog();
         let ranges = catalog.ranges();
         let of_primary = ranges

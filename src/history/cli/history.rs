@@ -4,7 +4,10 @@
 use std::io::{self, Write as _};
 use std::time::Duration;
 
-use etcd_syncer_archive::read::{KeyChanges, Observer, Reader, Resumption, Vanished, history};
+use etcd_syncer_archive::Target;
+use etcd_syncer_archive::read::{
+    KeyChanges, LOOK_BACK, Observer, Reader, Resumption, Vanished, history,
+};
 use etcd_syncer_base::command_hints::{ConfigFile, Connections};
 use etcd_syncer_base::exit::{Exit, Fatal};
 use etcd_syncer_base::text::Message;
@@ -130,6 +133,7 @@ impl Listing {
         } else {
             format!("Listed {count} from {from} to {until}.")
         })?;
+        print_wrapped(&describe_reach(reader, self.since))?;
         if self.watched == 0 {
             return Ok(());
         }
@@ -137,6 +141,22 @@ impl Listing {
             "A watch has recorded {} of them. It does not show the writing user.",
             self.watched
         ))
+    }
+}
+
+fn describe_reach(reader: &Reader, since: Timestamp) -> String {
+    let begins = reader.log_begins.unwrap_or_default();
+    if begins < since {
+        format!("The archive's log reaches back to {begins}. For earlier changes, pass --since.")
+    } else if reader
+        .catalog
+        .long_term
+        .iter()
+        .any(|base| base.content.time < begins)
+    {
+        "The archive has no earlier changes, only the states of its long-term bases.".to_owned()
+    } else {
+        "The archive has no earlier changes.".to_owned()
     }
 }
 
@@ -150,7 +170,8 @@ pub fn main(args: &Args, file: Option<ConfigFile>) -> Result<Exit, Fatal> {
         let cluster = primary
             .as_ref()
             .map(|primary| primary.cluster(Role::PRIMARY, Duration::ZERO));
-        catch_up::open(&args.reader, cluster.as_ref()).await
+        let since = Target::Time(args.since.minus(LOOK_BACK));
+        catch_up::open(&args.reader, since, cluster.as_ref()).await
     })?;
     let mut listing = Listing {
         since: args.since,

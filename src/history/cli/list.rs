@@ -14,7 +14,7 @@ use etcd_syncer_command::output;
 use indicatif::HumanBytes;
 use itertools::Itertools as _;
 
-use super::options::ReaderArgs;
+use super::options::{ReaderArgs, warn_if_old};
 use super::progress::with_progress;
 
 /// An idle primary's archive advances twice in this time.
@@ -33,6 +33,8 @@ pub struct Args {
 #[derive(serde::Serialize)]
 struct Listing {
     ranges: Vec<Row>,
+    /// The long-term bases whose states no range contains.
+    points: Vec<Point>,
     gaps: Vec<Gap>,
     /// The last timeline of each history. With several, `restore` needs `--timeline`.
     latest: Vec<Timeline>,
@@ -54,6 +56,14 @@ struct Row {
     first_revision: Revision,
     bases: usize,
     entries: u64,
+    bytes: u64,
+}
+
+#[derive(serde::Serialize)]
+struct Point {
+    timeline: Timeline,
+    time: Timestamp,
+    revision: Revision,
     bytes: u64,
 }
 
@@ -81,12 +91,21 @@ pub fn main(args: &Args) -> Result<Exit, Fatal> {
     let runtime = etcd_syncer_command::runtime()?;
     let reader = runtime.block_on(args.reader.open())?;
     let catalog = &reader.catalog;
-    catalog.required_ranges()?;
+    if catalog.long_term.is_empty() {
+        catalog.required_ranges()?;
+    }
+    let points = catalog.long_term_points().into_iter().map(|base| Point {
+        timeline: base.timeline,
+        time: base.content.time,
+        revision: base.content.revision,
+        bytes: base.bytes,
+    });
     let ranges = catalog.usable_ranges();
     let ends = catalog.ends(&ranges);
     let until = ends.iter().map(|end| end.until).max();
     let listing = Listing {
         ranges: ranges.iter().map(|range| Row::of(range, catalog)).collect(),
+        points: points.collect(),
         latest: ends.iter().map(|end| end.timeline()).collect(),
         stopped_at: until.filter(|until| Timestamp::now().since(*until) > CURRENT_WITHIN),
         gaps: reader.catalog.gaps(),
@@ -105,7 +124,7 @@ pub fn main(args: &Args) -> Result<Exit, Fatal> {
     })
 }
 
-/// A restorable range or a gap. The order of the fields sorts the listing by time.
+/// A restorable range, a point or a gap. The order of the fields sorts the listing by time.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Period {
     from: Timestamp,
@@ -149,11 +168,22 @@ fn print(listing: &Listing, out: &mut impl Write) -> io::Result<()> {
         until: range.until,
         text: describe_range(range),
     });
-    for period in ranges.chain(gaps).sorted() {
+    let points = listing.points.iter().map(|point| Period {
+        from: point.time,
+        until: point.time,
+        text: format!(
+            "long-term   {} at revision {}, {}",
+            point.time,
+            point.revision,
+            HumanBytes(point.bytes)
+        ),
+    });
+    for period in ranges.chain(gaps).chain(points).sorted() {
         writeln!(out, "{}", period.text)?;
     }
     if let Some(time) = listing.stopped_at {
         writeln!(out, "GAP         {time} to now")?;
+        warn_if_old(time, out)?;
     }
     if listing.latest.len() > 1 {
         let timelines = listing.latest.iter().join(", ");

@@ -7,6 +7,7 @@ use etcd_syncer_archive::{Target, Timeline};
 use etcd_syncer_base::etcd::ids::Revision;
 use etcd_syncer_base::etcd::version::Version;
 use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::plural::pluralize;
 use etcd_syncer_base::time::Timestamp;
 use etcd_syncer_config::{ArchiveUrl, StreamName};
 use etcd_syncer_net::client::log_if_slow;
@@ -29,6 +30,13 @@ pub struct ReaderArgs {
 }
 
 impl ReaderArgs {
+    /// Lists only what is needed for `target` and the states after it.
+    pub(super) async fn open_for(&self, target: Target) -> Result<Reader, Fatal> {
+        let store = self.url.clone().open(&self.stream.name)?;
+        let opening = Reader::open_for(target, store, self.timeline, self.primary_version);
+        log_if_slow("listing the archive", Box::pin(opening)).await
+    }
+
     pub(super) async fn open(&self) -> Result<Reader, Fatal> {
         let store = self.url.clone().open(&self.stream.name)?;
         log_if_slow(
@@ -56,6 +64,16 @@ impl TargetArgs {
             .map(|number| Target::Revision(Revision(number)));
         revision.or(self.until_time.map(Target::Time))
     }
+}
+
+/// An archive that has ended long ago may be an old copy, or the wrong location.
+pub(super) fn warn_if_old(latest: Timestamp, out: &mut impl Write) -> io::Result<()> {
+    let age = match Timestamp::now().since(latest).as_secs() / 3600 {
+        0 => return Ok(()),
+        hours @ 1..48 => pluralize(hours, "hour"),
+        hours => pluralize(hours / 24, "day"),
+    };
+    writeln!(out, "WARNING: the archive's latest state is {age} old.")
 }
 
 pub(super) fn warn_if_incomplete(at: &Reached, out: &mut impl Write) -> io::Result<()> {

@@ -13,7 +13,9 @@ use etcd_syncer_base::time::Timestamp;
 use etcd_syncer_command::initial_cluster::{self, InitialMember, restore_commands};
 use etcd_syncer_command::output;
 
-use super::options::{ReaderArgs, TargetArgs, warn_if_incomplete, warn_of_inexact_users};
+use super::options::{
+    ReaderArgs, TargetArgs, warn_if_incomplete, warn_if_old, warn_of_inexact_users,
+};
 use super::progress::with_progress;
 use crate::{Restored, restore};
 
@@ -47,14 +49,16 @@ struct Report<'a> {
     restored: Restored,
     /// One command for each member.
     restore: Vec<Command>,
+    #[serde(skip)]
+    is_latest: bool,
 }
 
 pub fn main(args: &Args, data_dir: Option<&Path>) -> Result<Exit, Fatal> {
     initial_cluster::check(&args.initial_cluster)?;
     let runtime = etcd_syncer_command::runtime()?;
     let file = &args.output;
-    let mut reader = runtime.block_on(args.reader.open())?;
     let target = args.target.target().unwrap_or(Target::Latest);
+    let mut reader = runtime.block_on(args.reader.open_for(target))?;
     if let (Some(timeline), Target::Time(time)) = (args.reader.timeline, target) {
         reader.go_back_to(timeline, time)?;
     }
@@ -94,6 +98,7 @@ pub fn main(args: &Args, data_dir: Option<&Path>) -> Result<Exit, Fatal> {
             file,
             restored,
             restore,
+            is_latest: target == Target::Latest,
         },
         args.reader.json,
         print,
@@ -148,6 +153,9 @@ fn print(report: &Report<'_>, out: &mut impl Write) -> io::Result<()> {
         at.revision,
         at.time,
     )?;
+    if report.is_latest {
+        warn_if_old(at.time, out)?;
+    }
     warn_if_incomplete(at, out)?;
     warn_of_inexact_users(at, out)?;
     writeln!(

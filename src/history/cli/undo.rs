@@ -1,5 +1,6 @@
 //! The arguments and the sequence of `etcd-syncer undo`: preview, checks, prompt and writes.
 
+use etcd_syncer_archive::Target;
 use etcd_syncer_archive::read::{Reader, Selection};
 use etcd_syncer_base::command_hints::Connections;
 use etcd_syncer_base::etcd::ids::ClusterId;
@@ -16,7 +17,7 @@ use super::options::{KeyArgs, ReaderArgs, TargetArgs};
 use super::progress::with_progress;
 use super::undo_report::{CurrentValues, Report};
 use crate::undo::{
-    Extent, Overwrite, Reverted, Undo, UndoItem, UndoState, check_containers,
+    Extent, Overwrite, Reverted, Undo, UndoItem, UndoState, check_containers, check_decodable,
     check_is_not_replaced, check_is_primary, check_owners, check_space, descends,
 };
 
@@ -35,7 +36,7 @@ pub struct Args {
     #[arg(long)]
     show_values: bool,
     /// Write although the cluster may not be the archived primary, the archive lacks changes
-    /// after the range, or Kubernetes would delete an object again.
+    /// after the range, or Kubernetes would delete or could not read an object.
     #[arg(long)]
     force: bool,
     /// Also write the keys that have changed since the range, and locks that nobody holds.
@@ -159,6 +160,7 @@ async fn run(
     warn_of_later_deletions(&undo);
     check_start(&undo)?;
     check_containers(&undo, &cluster, args.force).await?;
+    Box::pin(check_decodable(&undo, &cluster, args.force)).await?;
     Box::pin(check_owners(&undo, &cluster, args.force)).await?;
     check_later_changes(&undo, args, !args.yes || args.dry_run)?;
     if !is_related {
@@ -221,7 +223,12 @@ async fn check_standby(args: &Args, cluster: &ClusterConfig, id: ClusterId) -> R
     if is_known || args.force {
         return Ok(());
     }
-    let Some(successor) = args.reader.open().await?.replacement_of(id) else {
+    let Some(successor) = args
+        .reader
+        .open_for(Target::Latest)
+        .await?
+        .replacement_of(id)
+    else {
         return Ok(());
     };
     let text = message![
@@ -246,8 +253,9 @@ async fn plan(
     selection: &Selection,
     extent: Extent,
 ) -> Result<Plan, Fatal> {
+    let since = extent.start();
     let open_latest = async || {
-        let opened = catch_up::open(&args.reader, Some(cluster)).await?;
+        let opened = catch_up::open(&args.reader, since, Some(cluster)).await?;
         if let Some(doubt) = opened.coverage.doubt() {
             tracing::warn!(
                 "WARNING: a later deletion of these keys may go unnoticed, because {doubt}"
@@ -259,7 +267,7 @@ async fn plan(
     let Opened {
         reader, coverage, ..
     } = if let Extent::Until(target) = extent {
-        let mut reader = args.reader.open().await?;
+        let mut reader = args.reader.open_for(since).await?;
         if reader.catalog.choose(target).is_err() {
             reader = open_latest().await?.reader;
         }

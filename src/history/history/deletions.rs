@@ -20,8 +20,6 @@ const STEPS_MIN: usize = 4;
 const STEP_PAUSE_MAX: Duration = Duration::from_secs(300);
 /// A visible mark is the start of a deletion, except that Helm marks its release just before.
 const MARKS_WITHIN: Duration = Duration::from_secs(1);
-/// Kubernetes deletes every key under a condition, also by accident.
-const KUBERNETES: &[u8] = b"/registry/";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Deletion {
@@ -185,9 +183,10 @@ impl Group<'_> {
             replaced: keys_with(Replacement::Created),
             changed_again: keys_with(Replacement::ChangedAgain),
             possibly_marked,
-            may_be_deliberate: removals.iter().all(|removal| {
-                removal.request.is_conditional && !removal.key.starts_with(KUBERNETES)
-            }),
+            // Kubernetes deletes every key under a condition, also by accident.
+            may_be_deliberate: removals
+                .iter()
+                .all(|removal| removal.request.is_conditional && !removal.is_kubernetes),
             routine_inside: summarise(routine.map(|index| &all[index])),
             later_start: (self.start.revision < visible).then_some(visible),
             earlier_start: earlier.max().filter(|_| !self.first.began_with_mark()),

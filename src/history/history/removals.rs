@@ -47,6 +47,7 @@ pub(super) struct Removal {
     value: Option<Digest>,
     pub(super) replacement: Option<Replacement>,
     pub(super) is_missing: bool,
+    pub(super) is_kubernetes: bool,
     /// The key is known to be the newest record of a Helm release.
     pub(super) is_newest_record: bool,
 }
@@ -230,6 +231,7 @@ impl Removals {
             value: (before.lease.0 == 0).then_some(before.digest),
             replacement: None,
             is_missing: true,
+            is_kubernetes: before.is_kubernetes,
             is_newest_record: stretch.encrypted.is_newest_record(&change.key),
         });
     }

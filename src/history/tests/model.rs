@@ -90,6 +90,7 @@ impl Model {
     pub(super) fn put_with(&mut self, key: &str, lease: i64, mark: DeletionMark) -> Option<Digest> {
         let revision = self.next_revision();
         let version = KeyVersion {
+            is_kubernetes: key.starts_with("/registry/"),
             created: revision,
             modified: revision,
             lease: LeaseId(lease),

@@ -6,22 +6,11 @@
 use std::collections::HashSet;
 
 use bytes::Bytes;
-use etcd_syncer_archive::read::DeletionMark;
+use etcd_syncer_archive::read::as_json;
 use prost::Message as _;
 use serde::Deserialize;
 
 const PROTOBUF: &[u8] = b"k8s\0";
-const CBOR: &[u8] = b"\xd9\xd9\xf7";
-
-/// Judges by the value, because an API server can use any prefix. May be true for similar values.
-pub(super) fn may_be_object(value: &[u8]) -> bool {
-    if value.starts_with(b"{") {
-        return String::from_utf8_lossy(value).contains(r#""apiVersion""#);
-    }
-    value.starts_with(PROTOBUF)
-        || value.starts_with(CBOR)
-        || DeletionMark::of(value) == DeletionMark::Hidden
-}
 
 #[derive(prost::Message)]
 struct Envelope {
@@ -79,21 +68,31 @@ pub(super) struct Object {
 }
 
 impl Object {
-    /// `None` unless the value is an unencrypted object in protobuf or JSON.
+    /// `None` unless the value is an unencrypted object in protobuf, JSON or CBOR.
     pub(super) fn parse(key: &[u8], value: &[u8]) -> Option<Self> {
         let Envelope { type_meta, body } = match value.strip_prefix(PROTOBUF) {
             Some(envelope) => Envelope::decode(envelope).ok()?,
-            None if may_be_object(value) => Envelope {
-                type_meta: serde_json::from_slice(value).ok()?,
-                body: serde_json::from_slice(value).ok()?,
-            },
-            None => return None,
+            None => {
+                let json = as_json(value)?;
+                Envelope {
+                    type_meta: serde_json::from_slice(&json).ok()?,
+                    body: serde_json::from_slice(&json).ok()?,
+                }
+            }
         };
         Some(Self {
             key: Bytes::copy_from_slice(key),
             type_meta,
             metadata: body.metadata,
         })
+    }
+
+    /// The version in which the object is stored, without its group.
+    pub(super) fn version(&self) -> &str {
+        let api_version = &self.type_meta.api_version;
+        api_version
+            .split_once('/')
+            .map_or(api_version, |(_, version)| version)
     }
 
     pub(super) fn owner_names(&self) -> impl Iterator<Item = &[u8]> {
@@ -112,6 +111,15 @@ impl Object {
                     && owner.uid != self.metadata.uid
             })
     }
+}
+
+/// The versions that a CustomResourceDefinition lists. `None` if the value cannot be read.
+pub(super) fn defined_versions(definition: &[u8]) -> Option<Vec<String>> {
+    let definition: serde_json::Value = serde_json::from_slice(&as_json(definition)?).ok()?;
+    let versions = definition["spec"]["versions"].as_array()?.iter();
+    versions
+        .map(|version| Some(version["name"].as_str()?.to_owned()))
+        .collect()
 }
 
 fn group(api_version: &str) -> &str {

@@ -16,7 +16,6 @@ use etcd_syncer_net::client::{Cluster, Failure};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use itertools::Itertools as _;
 
-use super::kubernetes::may_be_object;
 use super::read_archive::Undo;
 use super::restore_or_skip::{LiveKey, Overwrite, UndoItem, UndoState};
 
@@ -202,7 +201,7 @@ impl Undo {
     fn write_batches<'a>(&self, pending: &'a [usize]) -> Result<Vec<&'a [usize]>, Fatal> {
         let mut objects = BTreeSet::new();
         for index in pending {
-            if may_be_object(&self.past.value_of(&self.items[*index].wanted)?) {
+            if self.items[*index].wanted.is_kubernetes {
                 objects.insert(*index);
             }
         }

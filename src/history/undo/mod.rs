@@ -12,6 +12,7 @@
 //! anything is written.
 
 mod checks;
+mod decodable;
 mod descent;
 mod kubernetes;
 mod last_good_value;
@@ -22,6 +23,7 @@ mod restore_or_skip;
 pub use checks::{
     check_containers, check_is_not_replaced, check_is_primary, check_owners, check_space,
 };
+pub use decodable::check_decodable;
 pub use descent::descends;
 pub use last_good_value::{Revert, Reverted};
 pub use read_archive::{Extent, Undo};

@@ -24,6 +24,17 @@ pub enum Extent {
     Range(Reverted, RevisionRange),
 }
 
+impl Extent {
+    /// The earliest state that the undo reads.
+    #[must_use]
+    pub fn start(self) -> Target {
+        match self {
+            Self::Until(target) => target,
+            Self::Range(_, revisions) => Target::Revision(Revision(revisions.first.0 - 1)),
+        }
+    }
+}
+
 pub struct Undo {
     pub past: PastState,
     /// The past state, or the one just before the range.
@@ -88,7 +99,7 @@ impl Undo {
             }
             Extent::Range(reverted, revisions) => {
                 let mut revert = Revert::new(reverted, revisions.last);
-                let start = Target::Revision(Revision(revisions.first.0 - 1));
+                let start = extent.start();
                 let read =
                     aftermath(reader, selection, start, revisions.last, live, &mut revert).await?;
                 let mut undo = Self::new(read.past, read.before, revert.into_items());

@@ -51,9 +51,6 @@ pub enum Overwrite {
     All,
 }
 
-/// Kubernetes' leader elections and heartbeats, which have no lease in etcd.
-const KUBERNETES_LEASES: &[u8] = b"/registry/leases/";
-
 /// The state of a key that may be replaced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Replaces {
@@ -148,7 +145,8 @@ impl UndoItem {
     }
 
     fn has_other_holder(&self, live: LiveKey) -> bool {
-        self.is_other_lease(live.lease) || self.key.starts_with(KUBERNETES_LEASES)
+        // Kubernetes' leader elections and heartbeats have no lease in etcd.
+        self.is_other_lease(live.lease) || self.wanted.is_kubernetes_resource(&self.key, "leases")
     }
 
     /// The range itself has attached a lease to a permanent key, which is unchanged since.

@@ -11,6 +11,26 @@ pub(super) const FAMILIES: &[Family] = &[
         Path("/archive/restorable_until"),
     ),
     metric(
+        "archive_oldest_restorable_timestamp_seconds",
+        "Oldest time to which the log can restore; 0 if unknown.",
+        Path("/archive/oldest_restorable"),
+    ),
+    metric(
+        "archive_retention_seconds",
+        "The retention that is in force; 0 if it is off or unknown.",
+        Path("/archive/retention_seconds"),
+    ),
+    metric(
+        "archive_history_lost",
+        "1 while states within the retention can no longer be restored.",
+        Path("/archive/lost_history"),
+    ),
+    metric(
+        "archive_notices",
+        "Number of other warnings, such as a shortened retention or a failed expiry.",
+        Path("/archive/notices"),
+    ),
+    metric(
         "archive_failing",
         "1 while the status reports a problem.",
         Path("/archive/problem"),

@@ -10,7 +10,8 @@ function verdict(status) {
   const { primary, standby } = status.scope_keys ?? {};
   const risks = status.failover_risks.map(({ text }) => sentence(text));
   if (status.archive?.problem && hasStandby(status)) risks.push(sentence(status.archive.problem));
-  if (status.archive?.warning) risks.push(sentence(status.archive.warning));
+  const { warning, lost_history: lostHistory, notices = [] } = status.archive ?? {};
+  risks.push(...[warning, lostHistory, ...notices].filter(Boolean).map((text) => sentence(text)));
   if (state === "in_sync" && standby === 0 && !primary) {
     const why = `No key of the primary is in scope: ${status.scope}.`;
     return { state: "busy", word: "In sync, but no keys", why: [why, ...risks] };

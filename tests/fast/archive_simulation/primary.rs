@@ -43,6 +43,10 @@ pub(super) struct Model {
     /// The state at the last compaction. `None` for a cluster that keeps no history.
     pub(super) compacted: Option<State>,
     pub(super) snapshots: usize,
+    /// The voters have the IDs from 1 to this number.
+    pub(super) members: u64,
+    /// The database of this member lacks the key "schema".
+    pub(super) damaged: Option<MemberId>,
     /// Each open watch has a clone.
     pub(super) watches: Arc<()>,
 }
@@ -78,6 +82,8 @@ impl Primary {
             events: Vec::new(),
             compacted: None,
             snapshots: 0,
+            members: 1,
+            damaged: None,
             watches: Arc::default(),
         })))
     }
@@ -162,7 +168,7 @@ impl Model {
         });
     }
 
-    fn database(&self) -> io::Result<Vec<u8>> {
+    fn database(&self, member: MemberId) -> io::Result<Vec<u8>> {
         let revision_key = |revision: i64| [&revision.to_be_bytes()[..], b"_", &[0; 8]].concat();
         let mut writer = BboltWriter::new(Cursor::new(Vec::new()))?;
         let mut write = |name, records: Vec<(Vec<u8>, Vec<u8>)>| {
@@ -176,7 +182,8 @@ impl Model {
         let records = oldest
             .keys
             .values()
-            .chain(self.events_after(oldest.revision));
+            .chain(self.events_after(oldest.revision))
+            .filter(|record| self.damaged != Some(member) || record.key != "schema");
         let records = records.map(|record| match record.version {
             0 => {
                 let tombstone = KeyValue {
@@ -228,16 +235,26 @@ impl Model {
 
 #[async_trait::async_trait]
 impl Snapshots for Primary {
-    async fn choose_member(&self, _: usize) -> Result<Box<dyn SnapshotMember>, Fatal> {
-        Ok(Box::new(self.clone()))
+    async fn choose_member(&self, attempt: usize) -> Result<Box<dyn SnapshotMember>, Fatal> {
+        let id = MemberId(1 + attempt as u64 % self.lock().members);
+        Ok(Box::new(Member {
+            primary: self.clone(),
+            id,
+        }))
     }
 }
 
+struct Member {
+    primary: Primary,
+    id: MemberId,
+}
+
 #[async_trait::async_trait]
-impl SnapshotMember for Primary {
+impl SnapshotMember for Member {
     async fn applied(&self) -> Result<Applied, Fatal> {
-        let model = self.lock();
+        let model = self.primary.lock();
         Ok(Applied {
+            member: self.id,
             index: model.index(),
             revision: Revision(model.state.revision),
             database_bytes: 0,
@@ -245,8 +262,8 @@ impl SnapshotMember for Primary {
     }
 
     async fn save(&self, mut file: File) -> Result<(), Fatal> {
-        self.lock().snapshots += 1;
-        let database = self.lock().database().unwrap();
+        self.primary.lock().snapshots += 1;
+        let database = self.primary.lock().database(self.id).unwrap();
         let hash = snapshot::hash(&database[..], database.len() as u64).unwrap();
         file.write_all(&[&database[..], &hash].concat()).unwrap();
         tokio::time::sleep(std::time::Duration::from_millis(5)).await;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use etcd_syncer_archive::write::{
     self, ArchiveStatus, Archiver, LogSource, Recorder, Settings, Setup,
 };
-use etcd_syncer_archive::{Location, Store, Timeline};
+use etcd_syncer_archive::{Keep, Location, Policy, Store, Timeline};
 use etcd_syncer_base::etcd::ids::{MemberId, RaftIndex};
 use etcd_syncer_base::etcd::log_position::{LogPosition, MemberIds};
 use etcd_syncer_base::etcd::version::Version;
@@ -29,6 +29,7 @@ pub(super) struct Site {
     pub(super) primary: Primary,
     pub(super) store: Arc<FaultyStore>,
     pub(super) retention: Duration,
+    pub(super) keep: Keep,
     pub(super) clock: Clock,
     /// The clock's error, in milliseconds.
     pub(super) clock_error: Arc<AtomicI64>,
@@ -82,6 +83,7 @@ impl Site {
             primary,
             store,
             retention,
+            keep: Keep::default(),
             clock,
             clock_error,
             timelines: Vec::new(),
@@ -119,7 +121,10 @@ impl Site {
         };
         let settings = Settings {
             store: open(self.store.clone()),
-            retention: self.retention,
+            policy: Policy {
+                period: self.retention,
+                keep: self.keep,
+            },
             spool_bytes_max: 10_000,
             clock: self.clock.clone(),
         };

@@ -1,0 +1,61 @@
+//! How long an archive is kept. Pure.
+
+use std::fmt;
+use std::time::Duration;
+
+use super::long_term::Keep;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Policy {
+    /// Every state of this age stays restorable. In whole seconds.
+    pub period: Duration,
+    pub keep: Keep,
+}
+
+impl Policy {
+    /// The period of an instance that leaves the deletion of old objects to the store.
+    pub const OFF: Duration = Duration::from_secs(u64::MAX);
+    /// How long a much shorter policy waits before it deletes anything. This outlasts a weekend.
+    pub const SHORTENING_DELAY: Duration = Duration::from_secs(3 * 24 * 3600);
+
+    #[must_use]
+    pub fn of_period(period: Duration) -> Self {
+        let keep = Keep::default();
+        Self { period, keep }
+    }
+
+    /// True if the period, or one of the counts, is less than half of the earlier one.
+    pub(super) fn is_much_shorter_than(self, earlier: Self) -> bool {
+        let mut counts = self.keep.counts().into_iter().zip(earlier.keep.counts());
+        self.period < earlier.period / 2
+            || counts.any(|(own, earlier)| own.saturating_mul(2) < earlier)
+    }
+
+    /// The shortest policy that keeps everything that either of the two keeps.
+    pub(super) fn union(self, other: Self) -> Self {
+        Self {
+            period: self.period.max(other.period),
+            keep: Keep {
+                daily: self.keep.daily.max(other.keep.daily),
+                weekly: self.keep.weekly.max(other.keep.weekly),
+                monthly: self.keep.monthly.max(other.keep.monthly),
+            },
+        }
+    }
+}
+
+/// Displayed as its options.
+impl fmt::Display for Policy {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.period == Self::OFF {
+            f.write_str("--archive-retention=off")?;
+        } else {
+            let period = humantime::format_duration(self.period).to_string();
+            write!(f, "--archive-retention={}", period.replace(' ', ""))?;
+        }
+        if !self.keep.is_none() {
+            write!(f, " --archive-keep={}", self.keep)?;
+        }
+        Ok(())
+    }
+}

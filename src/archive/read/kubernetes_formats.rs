@@ -1,0 +1,68 @@
+//! Recognises the formats in which a Kubernetes API server stores its objects. Only the value is
+//! examined, because an API server can use any `--etcd-prefix`. Pure.
+//!
+//! # Source
+//! The serializers of `k8s.io/apimachinery`, and the transformers of `k8s.io/apiserver`.
+
+use std::borrow::Cow;
+
+use itertools::Itertools as _;
+use minicbor::Decoder;
+use minicbor::data::Type;
+use serde_json::{Map, Value};
+
+pub(super) const PROTOBUF: &[u8] = b"k8s\0";
+pub(super) const ENCRYPTED: &[u8] = b"k8s:enc:";
+const CBOR: &[u8] = b"\xd9\xd9\xf7";
+/// Deep enough for `metadata.ownerReferences[].uid`.
+const DEPTH_MAX: u8 = 5;
+
+/// May be true for similar values.
+#[must_use]
+pub fn may_be_object(value: &[u8]) -> bool {
+    if value.starts_with(b"{") {
+        return String::from_utf8_lossy(value).contains(r#""apiVersion""#);
+    }
+    [PROTOBUF, CBOR, ENCRYPTED]
+        .iter()
+        .any(|prefix| value.starts_with(prefix))
+}
+
+/// The provider and the name of the key, such as `aescbc:v1:key1`, if the value is encrypted.
+#[must_use]
+pub fn encryption_key_of(value: &[u8]) -> Option<String> {
+    let fields = value.strip_prefix(ENCRYPTED)?.split(|byte| *byte == b':');
+    Some(fields.take(3).map(String::from_utf8_lossy).join(":"))
+}
+
+/// An object that is stored as JSON or CBOR. Of CBOR, only the text of the upper levels is kept.
+#[must_use]
+pub fn as_json(value: &[u8]) -> Option<Cow<'_, [u8]>> {
+    let Some(cbor) = value.strip_prefix(CBOR) else {
+        return value.starts_with(b"{").then_some(Cow::Borrowed(value));
+    };
+    let json = convert(&mut Decoder::new(cbor), DEPTH_MAX)?;
+    Some(Cow::Owned(json.to_string().into_bytes()))
+}
+
+/// The API server writes text as byte strings, and gives every map and array a length.
+fn convert(decoder: &mut Decoder<'_>, depth: u8) -> Option<Value> {
+    let kind = decoder.datatype().ok()?;
+    if kind == Type::Bytes {
+        Some(String::from_utf8_lossy(decoder.bytes().ok()?).into())
+    } else if kind == Type::String {
+        Some(decoder.str().ok()?.into())
+    } else if kind == Type::Array && depth > 0 {
+        let length = decoder.array().ok()??;
+        (0..length).map(|_| convert(decoder, depth - 1)).collect()
+    } else if kind == Type::Map && depth > 0 {
+        let mut fields = Map::new();
+        for _ in 0..decoder.map().ok()?? {
+            let name = convert(decoder, 0)?.as_str()?.to_owned();
+            fields.insert(name, convert(decoder, depth - 1)?);
+        }
+        Some(fields.into())
+    } else {
+        decoder.skip().ok().map(|()| Value::Null)
+    }
+}

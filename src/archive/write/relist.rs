@@ -1,0 +1,94 @@
+//! Notices objects that were deleted, overwritten or moved to cold storage, as by an operator or a
+//! bucket's lifecycle rule. IO.
+
+use std::collections::BTreeSet;
+
+use etcd_syncer_base::exit::Fatal;
+use tokio::time::Instant;
+
+use super::inventory::Inventory;
+use super::listing_budget::ListingBudget;
+use super::status::Task;
+use crate::note::Note;
+use crate::object::{Base, Object, Timeline};
+use crate::read_error::Obstacle;
+
+pub(super) async fn run(inventory: &Inventory) {
+    // The last base of the range that the last complete listing has accompanied.
+    let mut known_base = None;
+    for round in 0_usize.. {
+        // Another instance's watch ends just after a new range begins, outside of the tail.
+        let range = bases_of_own_range(inventory);
+        let is_new_range =
+            !range.is_empty() && known_base.is_none_or(|base| !range.contains(&base));
+        let objects = inventory.catalog.borrow().tags.len();
+        inventory.pause(ListingBudget::pause(objects)).await;
+        let Some(timeline) = *inventory.timeline.borrow() else {
+            continue;
+        };
+        let listed = list(inventory, timeline, is_new_range).await;
+        if Task::Listing.report(&inventory.status, listed).is_some() {
+            known_base = range.last().copied();
+            probe_bases(inventory, timeline, round).await;
+        }
+    }
+}
+
+async fn list(inventory: &Inventory, timeline: Timeline, is_new_range: bool) -> Result<(), Fatal> {
+    let known_links = links(inventory);
+    let due = inventory.budget.borrow().widest_due(Instant::now());
+    if let Some(extent) = due {
+        inventory.refresh_extent(timeline, extent).await?;
+    }
+    // Another instance's link announces objects outside of the tail.
+    if is_new_range || links(inventory) != known_links {
+        inventory.refresh().await?;
+    }
+    inventory.save_verdicts().await
+}
+
+fn links(inventory: &Inventory) -> BTreeSet<Note> {
+    let catalog = inventory.catalog.borrow();
+    let is_link = |note: &Note| matches!(note, Note::Link { .. } | Note::Join { .. });
+    catalog.notes.iter().copied().filter(is_link).collect()
+}
+
+/// Empty in an archive that has only one timeline.
+fn bases_of_own_range(inventory: &Inventory) -> Vec<Object<Base>> {
+    let timeline = *inventory.timeline.borrow();
+    let catalog = inventory.catalog.borrow();
+    let range = timeline
+        .filter(|own| catalog.bases.iter().any(|base| base.timeline != *own))
+        .and_then(|own| catalog.last_usable_range(own));
+    range
+        .into_iter()
+        .flat_map(|range| range.bases)
+        .copied()
+        .collect()
+}
+
+/// Probes the newest base, and one further base in each round. Long-term bases may be cold.
+async fn probe_bases(inventory: &Inventory, timeline: Timeline, round: usize) {
+    let probed = {
+        let catalog = inventory.catalog.borrow();
+        let ancestry = catalog.ancestry(timeline);
+        let own = catalog
+            .bases
+            .iter()
+            .filter(|base| ancestry.contains(&base.timeline));
+        let bases = Vec::from_iter(own);
+        let in_turn = bases.get(round % bases.len().max(1)).copied();
+        let newest = catalog.bases_of(timeline).next_back();
+        BTreeSet::from_iter(newest.into_iter().chain(in_turn).copied())
+    };
+    for base in probed {
+        match inventory.store.probe(base).await {
+            Ok(()) => inventory.mark_readable(&base),
+            Err(failure) if matches!(failure.obstacle, Obstacle::Cold(_)) => {
+                inventory.mark_unusable(&failure)
+            }
+            // The listing and the verification report a missing object and a failing store.
+            Err(failure) => tracing::debug!(error = %failure.error, "cannot probe a base"),
+        }
+    }
+}
