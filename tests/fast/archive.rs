@@ -21,6 +21,7 @@ const LINKED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/linked-archi
 const WATCHED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/watched-archive");
 const OUTRUN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/outrun-log");
 const POLLED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/polled-users");
+const LONG_TERM: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/long-term-archive");
 
 fn copy_of_fixture() -> Result<Archive> {
     copy_of(FIXTURE)
@@ -193,6 +194,7 @@ async fn unusable_options_are_refused_without_quoting_a_secret() -> Result<()> {
             "lock",
         ),
         ("run --archive-retention=0s", "at least"),
+        ("run --archive-keep=12m", "monthly="),
         (
             "archive --archive=s3://id:hunter2@bucket?endpoint=URL",
             "credentials",
@@ -342,4 +344,50 @@ async fn an_undo_knows_of_a_gap_after_its_range() -> Result<()> {
     let start = Target::Revision(Revision(revision.0 - 1));
     let read = aftermath(&reader, &all, start, revision, None, &mut revert).await?;
     assert_contains_all(&format!("{:?}", read.problems), &["has a gap"])
+}
+
+#[tokio::test]
+async fn a_long_term_base_is_listed_offered_and_restored_even_without_a_log() -> Result<()> {
+    let archive = copy_of(LONG_TERM)?;
+    let listing = archive.json(&["archive", "--verify"]).await?;
+    ensure!(listing["gaps"] == json!([]), "{listing}");
+    let time = listing["points"][0]["time"].as_str().context("no point")?;
+    let next = listing["ranges"][0]["from"].as_str().context("no range")?;
+    assert_contains_all(
+        &archive.text(&["archive"]).await?,
+        &[&format!("long-term   {time}")],
+    )?;
+    let between = etcd_syncer_base::time::Timestamp::parse(time).unwrap().0 + 1;
+    let between = format!(
+        "--until-time={}",
+        etcd_syncer_base::time::Timestamp(between)
+    );
+    let refused = archive.run(&["restore", "restored.db", &between]).await?;
+    assert_fails(&refused, 1, "not-restorable")?;
+    assert_contains_all(
+        &String::from_utf8(refused.stderr)?,
+        &[time, next, "long-term"],
+    )?;
+    let history = archive
+        .text(&["history", &format!("--since={time}")])
+        .await?;
+    assert_contains_all(&history, &["long-term bases"])?;
+    fs::remove_dir_all(archive.path(&format!("store/{STREAM}/v1")))?;
+    for target in [&format!("--until-time={time}"), "--until-revision=2"] {
+        archive.text(&["restore", "restored.db", target]).await?;
+        assert_has_keys(&archive, &format!("{LONG_TERM}/keys.json"))?;
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn commands_say_how_old_the_archive_is_and_how_to_reach_further_back() -> Result<()> {
+    let archive = copy_of_fixture()?;
+    for args in [&["archive", "--verify"][..], &["restore", "restored.db"]] {
+        assert_contains_all(&archive.text(args).await?, &["WARNING", " old."])?;
+    }
+    assert_contains_all(
+        &archive.text(&["history", "--since=1s"]).await?,
+        &["--since"],
+    )
 }

@@ -1,5 +1,6 @@
 //! An HTTP relay in front of the real S3 server, which imitates other stores and their failures.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -22,6 +23,10 @@ pub struct Quirks {
     /// As a bucket with Object Lock does.
     pub needs_checksum: bool,
     pub needs_virtual_host: bool,
+    /// No object can be deleted, and no segment can be replaced.
+    pub is_locked: bool,
+    /// The next segment is stored, but its upload gets status 503.
+    pub loses_response: bool,
     /// This many requests whose URL contains `busy_at` get status 503.
     pub busy_responses: usize,
     pub busy_at: &'static str,
@@ -41,6 +46,8 @@ struct Relay {
     upstream: String,
     client: reqwest::Client,
     quirks: Mutex<Quirks>,
+    /// The paths of the uploaded segments.
+    segments: Mutex<BTreeSet<String>>,
 }
 
 impl S3Front {
@@ -53,6 +60,7 @@ impl S3Front {
                 .tls_certs_only([])
                 .build()?,
             quirks: Mutex::new(quirks),
+            segments: Mutex::default(),
         });
         let shared = Arc::clone(&relay);
         let router = axum::Router::new().fallback(move |request: Request| async move {
@@ -106,12 +114,24 @@ impl Relay {
         if quirks.hangs_at.is_some_and(|text| path.contains(text)) {
             return std::future::pending().await;
         }
+        let is_segment = head.method == Method::PUT && path.ends_with(".log.lz4");
+        let is_repeated = is_segment && {
+            let mut segments = self.segments.lock().unwrap_or_else(PoisonError::into_inner);
+            !segments.insert(path.to_owned())
+        };
+        let is_deletion = head.method == Method::DELETE || path.contains("?delete");
+        if quirks.is_locked && (is_repeated || is_deletion) {
+            return Ok(refusal(StatusCode::FORBIDDEN, "The object is locked"));
+        }
         sleep(quirks.latency).await;
         let is_base = head.method == Method::GET && path.ends_with(".db.lz4");
         let relayed = self
             .client
             .request(head.method, format!("{}{path}", self.upstream));
         let reply = relayed.headers(head.headers).body(body).send().await?;
+        if is_segment && std::mem::take(&mut self.quirks().loses_response) {
+            return Ok(refusal(StatusCode::SERVICE_UNAVAILABLE, "Try again"));
+        }
         let status = reply.status();
         let mut headers = reply.headers().clone();
         headers.remove("transfer-encoding");

@@ -28,7 +28,7 @@ pub(super) async fn restore(
     timeline: Option<Timeline>,
     target: Target,
 ) -> Result<(State, Reached), Fatal> {
-    let reader = Reader::open(open(objects.clone()), timeline, None).await?;
+    let reader = Reader::open_for(target, open(objects.clone()), timeline, None).await?;
     let ArchivedState { past, reached } = Box::pin(reader.state_at(target)).await?;
     let keys = past.state.keys().map(|(key, meta)| KeyValue {
         key: Bytes::copy_from_slice(key),

@@ -1,11 +1,12 @@
 //! Simulates the real archiver, catalog and reader over weeks, on an in-memory store and a paused
 //! clock. `world` has the faults, and `checks` the properties. `feeds` has the same for changes
-//! between the log and a watch.
+//! between the log and a watch, and `keeping` for the threats to the older states.
 //!
 //! `ETCD_SYNCER_TEST_SEEDS=10..20` chooses the seeds of the random runs.
 
 mod checks;
 mod feeds;
+mod keeping;
 mod primary;
 mod site;
 mod store;
@@ -175,27 +176,6 @@ async fn a_gap_at_the_very_end_is_listed() {
         gaps.len() == 1 && (gaps[0].from..=gaps[0].until).contains(&lost),
         "{gaps:?}"
     );
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_base_that_differs_from_the_log_is_reported_until_the_next_one_matches() {
-    let mut world = started(0, RETENTION).await;
-    world.site.primary.lock().state.keys.remove(&b"schema"[..]);
-    world.pass(12 * MINUTE).await;
-    for _ in 0..2 {
-        let errors = world.site.status().errors;
-        assert!(
-            errors
-                .values()
-                .map(|error| error.id())
-                .eq([Some("archive-base-differs")]),
-            "{errors:?}"
-        );
-        world.restart(MINUTE, |_| ()).await;
-        world.pass(MINUTE).await;
-    }
-    world.pass(15 * MINUTE).await;
-    assert!(world.site.status().errors.is_empty());
 }
 
 #[tokio::test(start_paused = true)]

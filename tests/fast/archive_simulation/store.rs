@@ -1,5 +1,7 @@
-//! One instance's view of an in-memory store, which can be full or unavailable.
+//! One instance's view of an in-memory store, which can be full, unavailable or locked, and can
+//! have cold objects.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use futures_util::stream::{self, BoxStream};
@@ -22,6 +24,10 @@ pub(super) enum Health {
 pub(super) struct FaultyStore {
     objects: Arc<InMemory>,
     pub(super) health: Mutex<Health>,
+    /// No object can be deleted.
+    pub(super) is_locked: AtomicBool,
+    /// Objects whose names contain this text cannot be read.
+    pub(super) cold: Mutex<Option<String>>,
     /// The names that were deleted through this view.
     pub(super) deleted: Arc<Mutex<Vec<String>>>,
 }
@@ -31,6 +37,8 @@ impl FaultyStore {
         Arc::new(Self {
             objects: Arc::clone(objects),
             health: Mutex::new(Health::Up),
+            is_locked: AtomicBool::new(false),
+            cold: Mutex::default(),
             deleted: Arc::default(),
         })
     }
@@ -44,6 +52,13 @@ impl FaultyStore {
                 source: format!("{health:?}").into(),
             }),
         }
+    }
+}
+
+fn refusal(code: &str) -> Error {
+    Error::Generic {
+        store: "simulated",
+        source: format!("status code: 403 <Error><Code>{code}</Code></Error>").into(),
     }
 }
 
@@ -76,6 +91,10 @@ impl ObjectStore for FaultyStore {
 
     async fn get_opts(&self, path: &Path, options: GetOptions) -> Result<GetResult> {
         self.require(Health::Full)?;
+        let cold = self.cold.lock().unwrap().clone();
+        if cold.is_some_and(|name| path.as_ref().contains(&name)) {
+            return Err(refusal("InvalidObjectState"));
+        }
         self.objects.get_opts(path, options).await
     }
 
@@ -85,6 +104,9 @@ impl ObjectStore for FaultyStore {
     ) -> BoxStream<'static, Result<Path>> {
         if let Err(error) = self.require(Health::Full) {
             return stream::iter([Err(error)]).boxed();
+        }
+        if self.is_locked.load(Ordering::Relaxed) {
+            return paths.map(|_| Err(refusal("AccessDenied"))).boxed();
         }
         let deleted = Arc::clone(&self.deleted);
         let results = self.objects.delete_stream(paths);
@@ -101,7 +123,7 @@ impl ObjectStore for FaultyStore {
     }
 
     async fn list_with_delimiter(&self, _: Option<&Path>) -> Result<ListResult> {
-        panic!("the archive lists no directories")
+        panic!("an instance lists no directories")
     }
 
     async fn copy_opts(&self, _: &Path, _: &Path, _: CopyOptions) -> Result<()> {

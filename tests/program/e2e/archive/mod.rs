@@ -8,6 +8,7 @@ mod failover_after_gap;
 mod faults;
 mod feeds;
 mod hosts;
+mod protection;
 mod restore;
 mod timelines;
 mod undo;

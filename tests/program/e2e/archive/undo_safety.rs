@@ -266,7 +266,7 @@ async fn a_stuck_namespace_returns_whole_and_no_lock_is_revived() -> Result<()> 
             .await?;
     }
     for (key, value) in [
-        ("/registry/leases/system/manager", "a"),
+        ("/registry/leases/system/manager", "k8s:enc:a"),
         ("/app/namespaces/shop", "{}"),
         ("/app/secrets/shop/token", "k8s:enc:good"),
         (
@@ -274,7 +274,7 @@ async fn a_stuck_namespace_returns_whole_and_no_lock_is_revived() -> Result<()> 
             r#"{"metadata":{"deletionTimestamp":"2026"}}"#,
         ),
         ("/app/secrets/shop/token", "k8s:enc:marked"),
-        ("/registry/leases/system/manager", "b"),
+        ("/registry/leases/system/manager", "k8s:enc:b"),
     ] {
         scene.client.put(key, value, None).await?;
     }
@@ -289,11 +289,11 @@ async fn a_stuck_namespace_returns_whole_and_no_lock_is_revived() -> Result<()> 
     assert_contains_all(&undo, &["--deletions=11 "])?;
     scene.text("undo --deletions=7-11 --yes").await?;
     scene.text("undo --until-revision=2 --yes").await?;
-    ensure!(scene.values().await? == ["{}", "k8s:enc:good", "b"]);
+    ensure!(scene.values().await? == ["{}", "k8s:enc:good", "k8s:enc:b"]);
     scene
         .text("undo --changes=7-11 --prefix=/registry/ --overwrite --yes")
         .await?;
-    ensure!(scene.values().await? == ["", "", "{}", "k8s:enc:good", "b"]);
+    ensure!(scene.values().await? == ["", "", "{}", "k8s:enc:good", "k8s:enc:b"]);
 
     // This time, the release follows the accident, and deletes nothing.
     scene.delete_all().await?;
@@ -303,7 +303,7 @@ async fn a_stuck_namespace_returns_whole_and_no_lock_is_revived() -> Result<()> 
     scene
         .text(&format!("undo --deletions={last} --yes"))
         .await?;
-    ensure!(scene.values().await? == ["{}", "k8s:enc:good", "b"]);
+    ensure!(scene.values().await? == ["{}", "k8s:enc:good", "k8s:enc:b"]);
     Ok(())
 }
 
@@ -580,5 +580,48 @@ async fn bad_writes_on_both_sides_of_a_restore_are_undone_with_one_range() -> Re
         .text(&format!("undo --changes=4-{last} --yes"))
         .await?;
     ensure!(scene.values().await? == ["good", "kept"]);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_object_that_the_api_server_could_not_decode_does_not_return_silently() -> Result<()> {
+    let mut scene = Scene::start(Version::V3_6, &[]).await?;
+    let definition = "/app/k8s/apiextensions.k8s.io/customresourcedefinitions/widgets.example.com";
+    let defining = |names: &[&str]| {
+        let versions = Vec::from_iter(names.iter().map(|name| json!({"name": name})));
+        json!({"spec": {"versions": versions}}).to_string()
+    };
+    let widget = json!({"apiVersion": "example.com/v1beta1", "kind": "Widget", "metadata": {}});
+    scene
+        .client
+        .put(definition, defining(&["v1beta1"]), None)
+        .await?;
+    for (key, value) in [
+        ("/app/k8s/example.com/widgets/shop/w", &*widget.to_string()),
+        (
+            "/app/k8s/secrets/shop/token",
+            "k8s:enc:aescbc:v1:retired:data",
+        ),
+        ("/app/k8s/pods/shop/p", "k8s\0damaged"),
+    ] {
+        scene.client.put(key, value, None).await?;
+        scene.client.delete(key, None).await?;
+    }
+    scene
+        .client
+        .put(definition, defining(&["v1"]), None)
+        .await?;
+    scene.flush().await?;
+    let undo = "undo --deletions=4-8 --yes";
+    let refused = scene.run(undo).await?;
+    assert_fails(&refused, 1, "api-version-removed")?;
+    let facts = ["v1beta1", "aescbc:v1:retired", "1 Kubernetes object"];
+    assert_contains_all(&String::from_utf8(refused.stderr)?, &facts)?;
+    scene
+        .client
+        .put(definition, defining(&["v1", "v1beta1"]), None)
+        .await?;
+    scene.text(undo).await?;
+    ensure!(scene.values().await?.len() == 4);
     Ok(())
 }
