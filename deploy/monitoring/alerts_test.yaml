@@ -403,6 +403,51 @@ tests:
               summary: The archive of stream failing is stale or failing.
               runbook: archive-stale.md
 
+  - name: an archive loses history, or needs attention
+    interval: 1m
+    input_series:
+      - series: etcd_syncer_archive_history_lost{job="noticed"}
+        values: 0x100 1x20
+      - series: etcd_syncer_archive_oldest_restorable_timestamp_seconds{job="restarted"}
+        values: 60x90 0x9 5000x20
+      - series: etcd_syncer_archive_retention_seconds{job="restarted"}
+        values: 604800x120
+      - series: etcd_syncer_archive_oldest_restorable_timestamp_seconds{job="expiring"}
+        values: 60x100 2000x20
+      - series: etcd_syncer_archive_retention_seconds{job="expiring"}
+        values: 3600x120
+      - series: etcd_syncer_archive_oldest_restorable_timestamp_seconds{job="new"}
+        values: 0x100 6000x20
+      - series: etcd_syncer_archive_retention_seconds{job="new"}
+        values: 604800x120
+      - series: etcd_syncer_archive_oldest_restorable_timestamp_seconds{job="lengthened"}
+        values: 60x90 1500x30
+      - series: etcd_syncer_archive_retention_seconds{job="lengthened"}
+        values: 3600x100 604800x20
+      - series: etcd_syncer_archive_notices{job="shortened"}
+        values: 1x120
+      - series: etcd_syncer_archive_notices{job="retried"}
+        values: 0x110 1x10
+    alert_rule_test:
+      - alertname: EtcdSyncerArchiveHistoryLost
+        eval_time: 115m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: noticed}
+            exp_annotations:
+              summary: The archive of stream noticed has lost a part of its history.
+              runbook: archive-stale.md
+          - exp_labels: {severity: critical, job: restarted}
+            exp_annotations:
+              summary: The archive of stream restarted has lost a part of its history.
+              runbook: archive-stale.md
+      - alertname: EtcdSyncerArchiveNeedsAttention
+        eval_time: 115m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: shortened}
+            exp_annotations:
+              summary: The status of stream shortened warns about its archive.
+              runbook: archive-stale.md
+
   - name: an archive has another history
     interval: 1m
     input_series:

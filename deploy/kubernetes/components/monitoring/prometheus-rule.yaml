@@ -312,6 +312,34 @@ spec:
             summary: The archive of stream {{ or $labels.stream $labels.job }} is stale or failing.
             runbook: archive-stale.md
 
+        # The second condition covers a loss while no instance was running.
+        - alert: EtcdSyncerArchiveHistoryLost
+          expr: |
+            max by (namespace, job, stream) (etcd_syncer_archive_history_lost) == 1
+            or (
+              max by (namespace, job, stream) (etcd_syncer_archive_oldest_restorable_timestamp_seconds)
+                > time() - min_over_time((max by (namespace, job, stream) (etcd_syncer_archive_retention_seconds) > 0)[1d:5m])
+              and max by (namespace, job, stream) (etcd_syncer_archive_oldest_restorable_timestamp_seconds)
+                > 60 + min_over_time((max by (namespace, job, stream) (etcd_syncer_archive_oldest_restorable_timestamp_seconds) > 0)[1d:5m])
+              and max by (namespace, job, stream) (etcd_syncer_archive_retention_seconds) > 0
+              unless max by (namespace, job, stream) (etcd_syncer_archive_other_history) == 1
+            )
+          for: 5m
+          labels:
+            severity: critical
+          annotations:
+            summary: The archive of stream {{ or $labels.stream $labels.job }} has lost a part of its history.
+            runbook: archive-stale.md
+
+        - alert: EtcdSyncerArchiveNeedsAttention
+          expr: max by (namespace, job, stream) (etcd_syncer_archive_notices) > 0
+          for: 15m
+          labels:
+            severity: warning
+          annotations:
+            summary: The status of stream {{ or $labels.stream $labels.job }} warns about its archive.
+            runbook: archive-stale.md
+
         - alert: EtcdSyncerArchiveOtherHistory
           expr: max by (namespace, job, stream) (etcd_syncer_archive_other_history) == 1
           for: 5m
