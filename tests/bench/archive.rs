@@ -104,9 +104,7 @@ async fn peak_with_second_base(
     let first = archive.files("base")?.remove(0);
     syncer.kill()?;
     // Without the note of the earlier retention, the shorter one applies at once.
-    for timeline in
-        std::fs::read_dir(archive.path(&format!("store/{}/v2", etcd_syncer_harness::STREAM)))?
-    {
+    for timeline in std::fs::read_dir(archive.path(&format!("store/{STREAM}/v2")))? {
         std::fs::remove_dir_all(timeline?.path().join("retention"))?;
     }
     syncer.add_arg("--archive-retention=10s");

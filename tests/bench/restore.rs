@@ -11,7 +11,7 @@ use anyhow::{Context, Error, Result, ensure};
 use etcd_syncer_archive::write::{
     self, Archiver, LogSource, Recorder, Settings, SnapshotMember, Snapshots,
 };
-use etcd_syncer_archive::{Location, Store};
+use etcd_syncer_archive::{Location, Policy, Store};
 use etcd_syncer_base::etcd::ids::{MemberId, Term};
 use etcd_syncer_base::etcd::log_position::{LogPosition, MemberIds};
 use etcd_syncer_base::etcd::pb::etcdpb::PutRequest;
@@ -221,7 +221,7 @@ pub(crate) async fn extend_log(
     let shown = Arc::clone(&time);
     let settings = Settings {
         store,
-        policy: etcd_syncer_archive::Policy::of_period(etcd_syncer_archive::Policy::OFF),
+        policy: Policy::of_period(Policy::OFF),
         spool_bytes_max: u64::MAX,
         clock: Clock(Arc::new(move || Timestamp(shown.load(Ordering::Relaxed)))),
     };
