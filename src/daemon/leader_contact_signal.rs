@@ -27,8 +27,14 @@ impl ActiveInstance {
             if wanted == raised && renewed.elapsed() < RENEW_EVERY {
                 continue;
             }
-            // A command that sees a signal disappear also finds the signals that replace it.
-            let mut result = async {
+            // `Drained` lets `promote` skip its wait, so it ends before the contact is signalled.
+            let mut result = Ok(());
+            if raised.contains(&LeaseSignal::Drained) && !wanted.contains(&LeaseSignal::Drained) {
+                result = LeaseSignal::Drained.lower(&mut standby, stream).await;
+                raised.retain(|signal| *signal != LeaseSignal::Drained);
+            }
+            // A command that sees any other signal disappear also finds those that replace it.
+            let kept = async {
                 for signal in &wanted {
                     // A promotion revokes `Drained`, which must not reappear among clients' leases.
                     if raised == wanted && wanted.contains(&LeaseSignal::Drained) {
@@ -38,8 +44,8 @@ impl ActiveInstance {
                     }
                 }
                 Ok(())
-            }
-            .await;
+            };
+            result = result.and(kept.await);
             for outdated in raised.iter().filter(|signal| !wanted.contains(signal)) {
                 result = result.and(outdated.lower(&mut standby, stream).await);
             }
