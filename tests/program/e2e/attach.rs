@@ -593,8 +593,9 @@ async fn suggested_max_request_bytes_fits_the_largest_requests() -> Result<()> {
         letters.take(LIMIT / 120 - 40).collect::<String>()
     });
     let puts: Vec<TxnOp> = names.map(|name| TxnOp::put(name, "", None)).collect();
-    client.txn(Txn::new().and_then(puts)).await?;
-    let revision = revision(&primary).await?;
+    let written = client.txn(Txn::new().and_then(puts)).await?;
+    // Another member may not have applied the large request yet.
+    let revision = written.header().context("no header")?.revision();
     let replicated = syncer.wait_status("both requests", PATIENCE, |status| {
         status["phase"] == "streaming" && status["revision"]["primary"] == revision
     });
