@@ -18,6 +18,7 @@ use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -59,6 +60,8 @@ pub struct Store {
     backend: Backend,
     patience: Patience,
     silence: SilenceLimit,
+    /// Set when an upload is refused for lack of space.
+    was_full: Arc<AtomicBool>,
     /// `None` for a bucket.
     directory: Option<PathBuf>,
     pub location: Location,
@@ -121,6 +124,7 @@ impl Store {
             backend,
             patience: Patience::Brief,
             silence: SilenceLimit::default(),
+            was_full: Arc::default(),
             directory: None,
             location: location.clone(),
             stream: stream.to_owned(),
@@ -284,9 +288,16 @@ impl Store {
             self.in_directory(path.as_ref(), directory::protect).await?;
             io::Result::Ok(tag)
         };
-        writing
-            .await
-            .map_err(|error| self.failed("write to the archive", &error))
+        writing.await.map_err(|error| {
+            self.was_full
+                .fetch_or(response::is_full(&error), Ordering::Relaxed);
+            self.failed("write to the archive", &error)
+        })
+    }
+
+    /// True if an upload has been refused for lack of space since the previous call.
+    pub(super) fn take_was_full(&self) -> bool {
+        self.was_full.swap(false, Ordering::Relaxed)
     }
 
     /// A locked bucket refuses to repeat an upload whose response was lost. The name has a checksum

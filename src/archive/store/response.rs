@@ -1,6 +1,7 @@
 //! Reads an S3 server's response from an error of object_store, which has it only as text. Pure.
 
 use std::error::Error;
+use std::io::{self, ErrorKind};
 
 use etcd_syncer_base::text::printable;
 use itertools::Itertools as _;
@@ -11,10 +12,35 @@ const WORD_BYTES_MAX: usize = 200;
 /// The prefix of the temporary access keys that object_store obtains for a role.
 const TEMPORARY_KEY: &str = "ASIA";
 const HIDDEN: &str = "[hidden]";
+/// The codes with which MinIO and Ceph refuse an upload for lack of space.
+const FULL_CODES: [&str; 4] = [
+    "InsufficientCapacity",
+    "QuotaExceeded",
+    "XMinioAdminBucketQuotaExceeded",
+    "XMinioStorageFull",
+];
+
+fn causes<'a>(error: &'a (dyn Error + 'static)) -> impl Iterator<Item = &'a (dyn Error + 'static)> {
+    std::iter::successors(Some(error), |&cause| cause.source())
+}
 
 pub(super) fn root_cause(error: &(dyn Error + 'static)) -> String {
-    let causes = std::iter::successors(Some(error), |&cause| cause.source());
-    causes.last().unwrap_or(error).to_string()
+    causes(error).last().unwrap_or(error).to_string()
+}
+
+fn has_code(error: &(dyn Error + 'static), codes: &[&str]) -> bool {
+    let cause = root_cause(error);
+    codes
+        .iter()
+        .any(|code| cause.contains(&format!("<Code>{code}</Code>")))
+}
+
+/// True only if the store itself says that it has no space, or that a quota is used up.
+pub(super) fn is_full(error: &(dyn Error + 'static)) -> bool {
+    let is_disk_full = causes(error)
+        .filter_map(|cause| cause.downcast_ref::<io::Error>())
+        .any(|cause| [ErrorKind::StorageFull, ErrorKind::QuotaExceeded].contains(&cause.kind()));
+    is_disk_full || has_code(error, &FULL_CODES)
 }
 
 /// True for an HTTP status from 400 to 499.
@@ -24,7 +50,7 @@ pub(super) fn is_rejection(error: &(dyn Error + 'static)) -> bool {
 
 /// True if the object must first be restored from a storage class such as Glacier.
 pub(super) fn is_cold(error: &(dyn Error + 'static)) -> bool {
-    root_cause(error).contains("<Code>InvalidObjectState</Code>")
+    has_code(error, &["InvalidObjectState"])
 }
 
 /// Keeps only the code and the message of a response. Its other elements can repeat the request,

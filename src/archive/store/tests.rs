@@ -10,7 +10,7 @@ use super::bucket::{Clients, Operation};
 use super::credentials::{CredentialsFile, Variables};
 use super::http::Patience;
 use super::location::Bucket;
-use super::response::explain;
+use super::response::{explain, is_full};
 
 fn clients(pairs: &[(&str, &str)]) -> Result<Clients, Message> {
     let bucket = Bucket {
@@ -115,6 +115,18 @@ fn errors_show_no_credentials() {
         explain(response, &["SECRET".to_owned()]),
         "403: Denied: Key '[hidden]' or [hidden]"
     );
+}
+
+#[test]
+fn a_full_disk_is_recognised_through_the_errors_around_it() {
+    let failure = |kind: ErrorKind| {
+        std::io::Error::from(object_store::Error::Generic {
+            store: "directory",
+            source: Box::new(std::io::Error::from(kind)),
+        })
+    };
+    assert!(is_full(&failure(ErrorKind::StorageFull)));
+    assert!(!is_full(&failure(ErrorKind::PermissionDenied)));
 }
 
 #[tokio::test]

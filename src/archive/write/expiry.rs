@@ -31,8 +31,8 @@ pub(super) struct Expiry<'a> {
     archiver: &'a Archiver,
     recording: &'a Recording,
     pub(super) due: Instant,
-    /// In the previous round, the store has listed its objects and rejected an upload.
-    was_full: bool,
+    /// A much shorter policy is configured, but not in force yet.
+    is_waiting: bool,
     /// Has been read for a deletion that then failed. A retry need not download it again.
     intact: Option<Object<Base>>,
 }
@@ -43,7 +43,7 @@ impl<'a> Expiry<'a> {
             archiver,
             recording,
             due: Instant::now(),
-            was_full: false,
+            is_waiting: false,
             intact: None,
         }
     }
@@ -58,14 +58,7 @@ impl<'a> Expiry<'a> {
         let mut pause = EXPIRE_EVERY.min(in_force.period / 2);
         if result.is_err() {
             pause = pause.min(RETRY_AFTER);
-        } else if self
-            .archiver
-            .inventory
-            .status
-            .borrow()
-            .warnings
-            .contains_key(&Concern::ShortenedRetention)
-        {
+        } else if self.is_waiting {
             pause = pause.min(FREE_SPACE_EVERY);
         }
         self.due = Instant::now() + pause;
@@ -97,8 +90,10 @@ impl<'a> Expiry<'a> {
             policy: archiver.settings.policy,
             ..in_force
         };
-        let is_waiting = in_force.policy != configured.policy;
-        let notice = is_waiting.then(|| self.announce(own, in_force.policy, configured));
+        self.is_waiting = in_force.policy != configured.policy;
+        let notice = self
+            .is_waiting
+            .then(|| self.announce(own, in_force.policy, configured));
         Concern::ShortenedRetention.report(&archiver.inventory.status, notice);
         let mut expired = self.find_expired(own, in_force).await?;
         if expired.has_objects() {
@@ -111,7 +106,7 @@ impl<'a> Expiry<'a> {
             expired.remove(&part);
         }
         self.intact = None;
-        if is_waiting {
+        if self.is_waiting {
             self.free_space(own, configured).await
         } else {
             Ok(self.note_policy(own, configured).await?)
@@ -210,25 +205,19 @@ impl<'a> Expiry<'a> {
 
     /// Deletes no more than the uploads need, because the shorter policy may still be a typo.
     async fn free_space(&mut self, own: Timeline, configured: Retention) -> Result<(), ReadError> {
-        let inventory = &self.archiver.inventory;
-        let is_rejected = [Task::Upload, Task::Base].iter().any(|task| {
-            let status = inventory.status.borrow();
-            status
-                .errors
-                .get(task)
-                .is_some_and(|error| error.id() == Some("archive-unavailable"))
-        });
-        let was_full = std::mem::take(&mut self.was_full);
-        if !is_rejected {
+        let Inventory { store, status, .. } = &*self.archiver.inventory;
+        let is_failing = [Task::Upload, Task::Base]
+            .iter()
+            .any(|task| status.borrow().errors.contains_key(task));
+        if !(store.take_was_full() && is_failing) {
             return Ok(());
         }
-        // A store that is down fails here.
-        inventory.refresh_extent(own, Extent::Newest).await?;
-        self.was_full = true;
         let part = self.find_expired(own, configured).await?.oldest_part();
-        if was_full && part.has_objects() {
+        if part.has_objects() {
             self.check_remainder(own, &part).await?;
             self.delete(&part).await?;
+            // Only a refusal after this deletion calls for another one.
+            store.take_was_full();
         }
         Ok(())
     }

@@ -120,11 +120,13 @@ async fn a_full_store_is_freed_step_by_step_while_a_shorter_retention_waits() {
     world.pass(25 * MINUTE).await;
     world.reconfigure(|site| site.retention = TYPO).await;
     let bases = world.catalog().await.bases.len();
-    world.set_health(Health::Down);
-    world.pass(3 * MINUTE).await;
-    world.set_health(Health::Up);
-    world.pass(MINUTE).await;
-    assert_eq!(world.catalog().await.bases.len(), bases);
+    for other_failure in [Health::Down, Health::ReadOnly] {
+        world.set_health(other_failure);
+        world.pass(3 * MINUTE / 2).await;
+        world.set_health(Health::Up);
+        world.pass(MINUTE / 2).await;
+        assert_eq!(world.catalog().await.bases.len(), bases);
+    }
     world.set_health(Health::Full);
     while world.catalog().await.bases.len() == bases {
         world.pass(Duration::from_secs(1)).await;

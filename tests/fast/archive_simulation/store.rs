@@ -16,6 +16,8 @@ use object_store::{
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Health {
     Down,
+    /// The credentials have lost the permission to write.
+    ReadOnly,
     Full,
     Up,
 }
@@ -45,11 +47,13 @@ impl FaultyStore {
 
     fn require(&self, needed: Health) -> Result<()> {
         let health = *self.health.lock().unwrap();
-        match health >= needed {
-            true => Ok(()),
-            false => Err(Error::Generic {
+        match health {
+            _ if health >= needed => Ok(()),
+            Health::ReadOnly => Err(refusal("AccessDenied")),
+            Health::Full => Err(refusal("QuotaExceeded")),
+            Health::Down | Health::Up => Err(Error::Generic {
                 store: "simulated",
-                source: format!("{health:?}").into(),
+                source: "connection refused".into(),
             }),
         }
     }
@@ -90,7 +94,7 @@ impl ObjectStore for FaultyStore {
     }
 
     async fn get_opts(&self, path: &Path, options: GetOptions) -> Result<GetResult> {
-        self.require(Health::Full)?;
+        self.require(Health::ReadOnly)?;
         let cold = self.cold.lock().unwrap().clone();
         if cold.is_some_and(|name| path.as_ref().contains(&name)) {
             return Err(refusal("InvalidObjectState"));
@@ -102,7 +106,7 @@ impl ObjectStore for FaultyStore {
         &self,
         paths: BoxStream<'static, Result<Path>>,
     ) -> BoxStream<'static, Result<Path>> {
-        if let Err(error) = self.require(Health::Full) {
+        if let Err(error) = self.require(Health::ReadOnly) {
             return stream::iter([Err(error)]).boxed();
         }
         if self.is_locked.load(Ordering::Relaxed) {
@@ -116,7 +120,7 @@ impl ObjectStore for FaultyStore {
     }
 
     fn list(&self, prefix: Option<&Path>) -> BoxStream<'static, Result<ObjectMeta>> {
-        match self.require(Health::Full) {
+        match self.require(Health::ReadOnly) {
             Ok(()) => self.objects.list(prefix),
             Err(error) => stream::iter([Err(error)]).boxed(),
         }
