@@ -11,7 +11,7 @@ use minicbor::Decoder;
 use minicbor::data::Type;
 use serde_json::{Map, Value};
 
-pub(super) const PROTOBUF: &[u8] = b"k8s\0";
+pub const PROTOBUF: &[u8] = b"k8s\0";
 pub(super) const ENCRYPTED: &[u8] = b"k8s:enc:";
 const CBOR: &[u8] = b"\xd9\xd9\xf7";
 /// Deep enough for `metadata.ownerReferences[].uid`.

@@ -3,14 +3,13 @@
 //! # Source
 //! `runtime.Unknown`, `meta.v1.ObjectMeta` and `meta.v1.OwnerReference` of `k8s.io/apimachinery`.
 
+use etcd_syncer_archive::read::PROTOBUF;
 use std::collections::HashSet;
 
 use bytes::Bytes;
 use etcd_syncer_archive::read::as_json;
 use prost::Message as _;
 use serde::Deserialize;
-
-const PROTOBUF: &[u8] = b"k8s\0";
 
 #[derive(prost::Message)]
 struct Envelope {
