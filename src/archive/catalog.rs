@@ -22,6 +22,8 @@ pub struct Catalog {
     pub tags: BTreeMap<ObjectId, Tag>,
     /// Names that this version does not write. They are never read or deleted.
     pub unknown: Vec<String>,
+    /// One of the unencrypted objects in an encrypted archive. They are never read or deleted.
+    pub plain: Option<String>,
 }
 
 impl Catalog {
@@ -66,6 +68,7 @@ impl Catalog {
         self.long_term.extend(more.long_term);
         self.notes.extend(more.notes);
         self.tags.extend(more.tags);
+        self.plain = self.plain.take().or(more.plain);
     }
 
     /// The objects and notes that `other` does not have.

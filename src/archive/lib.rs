@@ -1,5 +1,5 @@
 //! The continuous archive: snapshots of the primary (bases) and the committed entries between them
-//! (segments), in a directory or an S3 bucket.
+//! (segments), in a directory or a bucket, and optionally encrypted.
 //!
 //! ```text
 //! learner, or else a watch --> spool --> store --> catalog --> roll forward --> restore
@@ -15,7 +15,10 @@ mod base_schedule;
 mod catalog;
 mod coverage;
 mod dispute;
+mod encoding;
 mod find_time;
+mod key_use;
+mod keys;
 mod leases;
 mod lineage;
 mod long_term;
@@ -36,6 +39,8 @@ mod users;
 pub mod write;
 
 pub use catalog::Catalog;
+pub use key_use::KeyUse;
+pub use keys::KeyId;
 pub use leases::{RecordedLeases, only_deletes};
 pub use lineage::Gap;
 pub use long_term::Keep;
@@ -45,7 +50,7 @@ pub use policy::Policy;
 pub use range::{Head, Range};
 pub use restore_point::Target;
 pub use scratch::check_space;
-pub use store::{Access, CredentialsSource, Location, Store};
+pub use store::{Access, CredentialsSource, KEY_MISSING, KeyFile, Location, Store};
 pub use users::ArchivedUsers;
 
 #[cfg(test)]

@@ -10,6 +10,9 @@
 //! The checksum covers the content and the rest of the name. One comparison therefore finds an
 //! object that is damaged, truncated, renamed or copied from another timeline, and two writers
 //! never give different content the same name.
+//!
+//! The name of an encrypted object ends with `.KEY.age` in addition, where `KEY` is the ID of its
+//! key. Its checksum is that of the encrypted bytes.
 
 use std::fmt;
 
@@ -19,7 +22,9 @@ use etcd_syncer_base::time::Timestamp;
 use etcd_syncer_model::pipeline::VersionRange;
 use etcd_syncer_model::pipeline::resolve::Rules;
 use sha2::{Digest as _, Sha256};
-use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use super::keys::KeyId;
 
 /// How the primary's changes reach the archive.
 #[derive(
@@ -133,7 +138,7 @@ pub(super) fn are_known(versions: VersionRange) -> bool {
 }
 
 /// What an object contains, as a part of its name.
-pub trait Content: Copy {
+pub trait Content: Copy + Send + Sync + 'static {
     const DIRECTORY: &str;
     const EXTENSION: &str;
     /// A larger object is damaged, and is not read.
@@ -208,9 +213,21 @@ pub struct Object<C> {
     pub bytes: u64,
     /// True for the copy of a base that outlasts the retention.
     pub is_long_term: bool,
+    /// `None` unless the object is encrypted.
+    pub key: Option<KeyId>,
+}
+
+/// The facts about an object's stored bytes.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Stored {
+    /// Their XXH3.
+    pub(super) hash: u64,
+    pub(super) bytes: u64,
+    pub(super) key: Option<KeyId>,
 }
 
 const LONG_TERM: &str = "long-term";
+pub(super) const ENCRYPTED_EXTENSION: &str = ".age";
 
 /// Identifies a base or a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -238,16 +255,16 @@ impl<C: Content> Object<C> {
         }
     }
 
-    /// `hash` is the XXH3 of the stored bytes.
-    pub(super) fn new(timeline: Timeline, content: C, hash: u64, bytes: u64) -> Self {
+    pub(super) fn new(timeline: Timeline, content: C, stored: Stored) -> Self {
         let object = Self {
             timeline,
             content,
             checksum: 0,
-            bytes,
+            bytes: stored.bytes,
             is_long_term: false,
+            key: stored.key,
         };
-        object.with_hash(hash)
+        object.with_hash(stored.hash)
     }
 
     pub(super) fn long_term_copy(self, hash: u64) -> Self {
@@ -270,8 +287,14 @@ impl<C: Content> Object<C> {
         Self { checksum, ..self }
     }
 
-    pub(super) fn of(timeline: Timeline, content: C, stored: &[u8]) -> Self {
-        Self::new(timeline, content, xxh3_64(stored), stored.len() as u64)
+    #[cfg(test)]
+    pub(super) fn of(timeline: Timeline, content: C, bytes: &[u8]) -> Self {
+        let stored = Stored {
+            hash: xxhash_rust::xxh3::xxh3_64(bytes),
+            bytes: bytes.len() as u64,
+            key: None,
+        };
+        Self::new(timeline, content, stored)
     }
 
     pub(super) fn has_hash(&self, hash: u64) -> bool {
@@ -279,7 +302,14 @@ impl<C: Content> Object<C> {
     }
 
     pub(super) fn parse(name: &str, bytes: u64) -> Option<Self> {
-        let (timeline, rest) = name.strip_suffix(C::EXTENSION)?.split_once('/')?;
+        let (plain_name, key) = match name.strip_suffix(ENCRYPTED_EXTENSION) {
+            Some(rest) => {
+                let (plain_name, key) = rest.rsplit_once('.')?;
+                (plain_name, Some(KeyId::parse(key)?))
+            }
+            None => (name, None),
+        };
+        let (timeline, rest) = plain_name.strip_suffix(C::EXTENSION)?.split_once('/')?;
         let (directory, fields) = rest.split_once('/')?;
         let fields: Vec<&str> = fields.split('-').collect();
         let (checksum, fields) = fields.split_last()?;
@@ -289,6 +319,7 @@ impl<C: Content> Object<C> {
             checksum: hexadecimal(checksum)?,
             bytes,
             is_long_term: directory == LONG_TERM,
+            key,
         };
         (object.to_string() == name).then_some(object)
     }
@@ -308,8 +339,15 @@ impl<C: Content> fmt::Display for Object<C> {
         write!(
             f,
             "{timeline}/{directory}/{fields}-{checksum:016x}{extension}"
-        )
+        )?;
+        self.key
+            .map_or(Ok(()), |key| write!(f, ".{key}{ENCRYPTED_EXTENSION}"))
     }
+}
+
+/// True for the name of a base or a segment.
+pub(super) fn is_object(name: &str) -> bool {
+    Object::<Segment>::parse(name, 0).is_some() || Object::<Base>::parse(name, 0).is_some()
 }
 
 pub(super) fn hexadecimal(text: &str) -> Option<u64> {

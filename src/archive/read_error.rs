@@ -5,7 +5,8 @@ use etcd_syncer_base::text::{ToMessage, message};
 
 use super::object::{Content, Object, ObjectId};
 
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("{error}")]
 pub(super) struct ReadError {
     pub(super) obstacle: Obstacle,
     pub(super) error: Fatal,
@@ -18,6 +19,8 @@ pub(super) enum Obstacle {
     Undecidable(ObjectId),
     /// The object's storage class does not permit reading.
     Cold(ObjectId),
+    /// The object's key is missing. Nothing follows from that about the object.
+    NoKey,
     /// The object has disappeared since the listing.
     Missing,
     /// The store has failed. A roll forward can continue where it stopped.

@@ -1,11 +1,11 @@
 //! The content of a segment: records, each preceded by its CRC-32C and length. The spool has the
 //! same bytes, and the store has them in an LZ4 frame. Pure.
 
-use std::io::{self, Read as _, Write as _};
+use std::io::{self, Read as _};
 
 use bytes::{Buf as _, Bytes};
 use etcd_syncer_base::etcd::pb::archivepb::Record;
-use lz4_flex::frame::{FrameDecoder, FrameEncoder};
+use lz4_flex::frame::FrameDecoder;
 use prost::Message as _;
 
 const HEADER_BYTES: usize = 12;
@@ -40,12 +40,6 @@ pub(super) fn take_frame(rest: &mut Bytes) -> Option<Bytes> {
     let length = usize::try_from(header.get_u64()).ok()?;
     let end = length.checked_add(HEADER_BYTES)?;
     (crc32c::crc32c(rest.get(4..end)?) == crc).then(|| rest.split_to(end).slice(HEADER_BYTES..))
-}
-
-pub(super) fn compress(frames: &[u8]) -> io::Result<Vec<u8>> {
-    let mut encoder = FrameEncoder::new(Vec::new());
-    encoder.write_all(frames)?;
-    Ok(encoder.finish()?)
 }
 
 pub(super) fn decode(stored: &[u8]) -> io::Result<Vec<Record>> {

@@ -24,8 +24,21 @@ pub(super) async fn check(config: &Config, primary: Option<&Cluster>, report: &m
     };
     let url = &archive.store.location;
     let bases = pluralize(catalog.bases.len(), "base");
+    if let Err(error) = archive.store.check_has_any_key(&catalog) {
+        return report.error("archive", error, None);
+    }
+    let missing_key = archive.store.check_has_all_keys(&catalog).err();
+    let missing_key = missing_key.map(|error| error.message);
+    for warning in missing_key.into_iter().chain(catalog.plain_warning()) {
+        report.warning("archive", warning, None);
+    }
+    let key = archive.store.key_ids().into_iter().next();
+    let encryption = key.map_or_else(String::new, |key| format!("; encryption key {key}"));
     match denial_for_service(&archive.store, &config.data_dir) {
-        Ok(None) => report.ok("archive", format!("{url} is writable, and has {bases}")),
+        Ok(None) => {
+            let found = format!("{url} is writable, and has {bases}{encryption}");
+            report.ok("archive", found);
+        }
         // Not an error, because the service may run as root too, or have access through an ACL.
         Ok(Some(denial)) => {
             let remedy = if archive.store.credentials_source().is_some() {

@@ -127,7 +127,11 @@ fn credential_files(config: &Config) -> impl Iterator<Item = &PathBuf> {
         .filter_map(|cluster| cluster.peer_port.as_ref()?.tls())
         .chain(config.source.learner().and_then(|peers| peers.tls.as_ref()))
         .chain(&config.status_tls);
-    of_clients.chain(other_links.flat_map(Tls::files))
+    let archive = config.archive.as_ref();
+    let of_archive = archive.and_then(|archive| Some(&archive.store.key_file()?.path));
+    of_clients
+        .chain(other_links.flat_map(Tls::files))
+        .chain(of_archive)
 }
 
 pub(super) fn is_in_use(directory: &Path) -> bool {

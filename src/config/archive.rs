@@ -1,24 +1,46 @@
 //! The options of the archive: where it is, and how `run` writes it.
 
+use std::convert::Infallible;
+use std::fs::File;
+use std::io::Read as _;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use etcd_syncer_archive::write::Settings;
-use etcd_syncer_archive::{Keep, Location, Policy, Store};
-use etcd_syncer_base::text::{Message, ToMessage as _};
+use etcd_syncer_archive::{Keep, KeyFile, Location, Policy, Store};
+use etcd_syncer_base::text::{Message, ToMessage as _, message};
 use etcd_syncer_base::time::Clock;
+use etcd_syncer_net::tls::shown_path;
 
+use super::encoding;
 use super::error::ConfigError;
 use super::units::{period, size};
 use super::values::required;
 
-/// The option that selects an archive.
+/// Has room for hundreds of keys.
+const KEY_FILE_BYTES_MAX: u64 = 1 << 20;
+
+/// The options that select and decrypt an archive.
 #[derive(Clone, Debug, clap::Args)]
 #[command(next_help_heading = "Archive")]
 pub struct ArchiveUrl {
-    /// Continuous backup of all keys, values and password hashes: file:///PATH or
-    /// s3://BUCKET/PREFIX. With it, `run` needs no standby.
+    /// Continuous backup of all keys, values and password hashes: file:///PATH, s3://BUCKET/PREFIX
+    /// or az://CONTAINER/PREFIX. With it, `run` needs no standby.
     #[arg(long, env = "ETCD_SYNCER_ARCHIVE", value_name = "URL")]
     archive: Option<String>,
+    /// Encrypt the archive with the first key in this file from age-keygen, and decrypt it with
+    /// any of them.
+    #[arg(
+        long,
+        env = "ETCD_SYNCER_ARCHIVE_KEY_FILE",
+        value_parser = optional_path,
+        value_name = "FILE"
+    )]
+    archive_key_file: Option<PathBuf>,
+    /// The file is read only once, because it may be a pipe.
+    #[arg(skip)]
+    key_file: Arc<OnceLock<Result<KeyFile, Message>>>,
 }
 
 #[derive(Clone, Debug, clap::Args)]
@@ -74,13 +96,60 @@ impl ArchiveUrl {
         self.archive.is_some()
     }
 
-    /// Parses the URL here and not in clap, whose error would quote a secret in it.
     pub fn open(self, stream: &str) -> Result<Store, ConfigError> {
-        let url = required("archive", self.archive)?;
+        let store = self.open_location(stream)?;
+        Ok(match self.read_key_file().transpose()? {
+            Some(file) => store.encrypted_by(file),
+            None => store,
+        })
+    }
+
+    /// For a failover: without its key, an archive can still be listed.
+    pub fn open_even_without_key(self, stream: &str) -> Result<Store, ConfigError> {
+        match self.read_key_file() {
+            Some(Err(error)) => Ok(self.open_location(stream)?.without_keys(error.to_message())),
+            Some(Ok(_)) | None => self.open(stream),
+        }
+    }
+
+    /// Parses the URL here and not in clap, whose error would quote a secret in it.
+    fn open_location(&self, stream: &str) -> Result<Store, ConfigError> {
+        let url = required("archive", self.archive.clone())?;
         let location =
             Location::parse(&url).map_err(|why| ConfigError::Archive(why.to_message()))?;
         Store::open(&location, stream).map_err(|why| ConfigError::Archive(why.to_message()))
     }
+
+    /// An empty value cancels the setting of a file or a variable.
+    fn key_path(&self) -> Option<&PathBuf> {
+        let path = self.archive_key_file.as_ref();
+        path.filter(|path| !path.as_os_str().is_empty())
+    }
+
+    fn read_key_file(&self) -> Option<Result<KeyFile, ConfigError>> {
+        let path = self.key_path()?;
+        let opened = self
+            .key_file
+            .get_or_init(|| KeyFile::open(path.clone(), read_text));
+        Some(opened.clone().map_err(|why| ConfigError::ArchiveKeyFile {
+            place: shown_path(path),
+            why,
+        }))
+    }
+}
+
+fn optional_path(text: &str) -> Result<PathBuf, Infallible> {
+    Ok(text.into())
+}
+
+fn read_text(path: &Path) -> Result<String, Message> {
+    let mut bytes = Vec::new();
+    let limit = KEY_FILE_BYTES_MAX + 1;
+    let read = File::open(path).and_then(|file| file.take(limit).read_to_end(&mut bytes));
+    if read.map_err(|error| message!["{error}"])? as u64 == limit {
+        return Err("the file is too large for a key file".into());
+    }
+    encoding::decode(&bytes)
 }
 
 impl ArchiveArgs {
@@ -89,6 +158,9 @@ impl ArchiveArgs {
     }
 
     pub(super) fn check(self, stream: &str) -> Result<Option<Settings>, ConfigError> {
+        if self.url.key_path().is_some() && !self.is_given() {
+            return Err(ConfigError::needs("--archive-key-file", "--archive"));
+        }
         let store = self.is_given().then(|| self.url.open(stream)).transpose()?;
         Ok(store.map(|store| Settings {
             store,

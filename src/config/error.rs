@@ -56,6 +56,11 @@ pub enum ConfigError {
     },
     NotWithSites(Message),
     Archive(Message),
+    ArchiveKeyFile {
+        /// The path, in a form that is safe to print.
+        place: String,
+        why: Message,
+    },
     /// The prefix options are inconsistent.
     Scope(#[from] scope::ScopeError),
     /// The configuration file cannot be read.
@@ -117,6 +122,7 @@ impl ConfigError {
             ) => Some(option),
             Self::NoPasswordFile { option, .. } => Some(option),
             Self::Archive(_) => Some("archive"),
+            Self::ArchiveKeyFile { .. } => Some("archive-key-file"),
             Self::Scope(error) => Some(error.problem().option()),
             Self::Misspelt { .. }
             | Self::Tls(_)
@@ -173,6 +179,9 @@ impl ToMessage for ConfigError {
             ],
             Self::NotWithSites(why) => why.clone(),
             Self::Archive(why) => message!["--archive: ", why],
+            Self::ArchiveKeyFile { place, why } => {
+                message!["cannot use --archive-key-file {place}: ", why]
+            }
             Self::Scope(error) => error.to_message(),
             Self::Read { place, source } => {
                 message!["cannot read the configuration {place}: ", source]

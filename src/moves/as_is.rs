@@ -93,7 +93,7 @@ impl AsIs {
         let Some(url) = self.clusters.recovery.archive.clone() else {
             return Ok(None);
         };
-        let store = url.open(&self.clusters.stream)?;
+        let store = url.open_even_without_key(&self.clusters.stream)?;
         let catalog = timeout(LISTED_WITHIN, store.list()).await.map_err(|_| {
             Fatal::new(
                 Cause::Failed,

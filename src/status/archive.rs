@@ -47,6 +47,9 @@ pub struct ArchivePage {
     /// What else needs an operator, although the latest writes are archived.
     #[serde(default)]
     pub notices: Vec<Message>,
+    /// The IDs of the instance's keys. The first one encrypts. Empty without encryption.
+    #[serde(default)]
+    pub keys: Vec<String>,
 }
 
 /// The configured archive of an instance.
@@ -73,7 +76,9 @@ impl ArchivePage {
     ) -> Self {
         // A passive instance archives a watch if the active one does not record.
         let is_passive = status.is_written_elsewhere || is_passive && status.feed.is_none();
-        let restorable = status.restorable.filter(|_| !is_passive);
+        let restorable = status
+            .restorable
+            .filter(|_| !is_passive && !status.lacks_key());
         let through = match status.feed {
             Some(Feed::Events) => "; recording a watch",
             Some(Feed::Log) | None => "",
@@ -89,6 +94,14 @@ impl ArchivePage {
         let pending = match status.spool_bytes {
             0 => String::new(),
             bytes => format!("; {} not uploaded yet", HumanBytes(bytes)),
+        };
+        let encryption = match status.keys.as_slice() {
+            [] => String::new(),
+            [only] => format!("; encryption key {only}"),
+            [first, others @ ..] => {
+                let others = others.iter().join(", ");
+                format!("; encryption key {first}, and {others} for reading")
+            }
         };
         // All tasks fail with an unavailable store, and the first one's error is enough.
         let errors = status
@@ -122,7 +135,8 @@ impl ArchivePage {
             restorable_until: restorable.map(|range| range.until.unix_seconds()),
             restorable_from: restorable.map(|range| range.from.unix_seconds()),
             feed: status.feed,
-            summary: range + through + &pending,
+            summary: range + through + &pending + &encryption,
+            keys: status.keys.iter().map(ToString::to_string).collect(),
             spool_bytes: status.spool_bytes,
             problem: failure.or(unverified),
             is_starting,

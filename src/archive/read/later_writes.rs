@@ -21,7 +21,7 @@ use crate::note::{Course, Link, Note, Origin, Relation};
 use crate::object::{Base, Feed, Object, Segment, Timeline};
 use crate::read_error::{Obstacle, ReadError};
 use crate::segment;
-use crate::store::{Store, Tail};
+use crate::store::{KEY_MISSING, Store, Tail};
 use crate::users::ArchivedUsers;
 
 const REQUESTS_MAX: usize = 32;
@@ -105,6 +105,20 @@ impl LaterWrites {
         checkpoint: &Checkpoint,
         limits: ResponseLimits,
     ) -> Result<Self, Fatal> {
+        // Even without the key, the names show which writes the standby lacks.
+        match Self::open_as_it_is(store.clone(), checkpoint, limits).await {
+            Err(error) if error.message.id() == Some(KEY_MISSING) && !store.is_encrypted() => {
+                Self::open_as_it_is(store.without_keys(error.message), checkpoint, limits).await
+            }
+            opened => opened,
+        }
+    }
+
+    async fn open_as_it_is(
+        store: Store,
+        checkpoint: &Checkpoint,
+        limits: ResponseLimits,
+    ) -> Result<Self, Fatal> {
         let mut notes = store
             .clone()
             .with_silence_limit(limits.first)
@@ -129,9 +143,15 @@ impl LaterWrites {
             timeline: own,
             after: RaftIndex(0),
         };
-        if !is_announced && store.list_segments(log).await?.segments.is_empty() {
+        if !is_announced
+            && let listed = store.list_segments(log).await?
+            && listed.segments.is_empty()
+        {
             let text = format!("{} has nothing of the primary", store.location);
-            return Err(Fatal::new(Cause::Failed, text));
+            return Err(match listed.plain {
+                Some(_) => store.not_encrypted(),
+                None => Fatal::new(Cause::Failed, text),
+            });
         }
         let mut archive = Self {
             notes,
@@ -362,6 +382,17 @@ impl LaterWrites {
                 revision_bound,
             }
         }))
+    }
+
+    /// Fails if the key of the remainder is missing. Only after a gap does the base matter too.
+    pub fn check_keys(&self, remainder: &Remainder, state: Option<LastState>) -> Result<(), Fatal> {
+        for segment in &remainder.segments {
+            self.store.key_of(segment)?;
+        }
+        if let Some(state) = state.filter(|_| remainder.segments.is_empty()) {
+            self.store.key_of(&state.base)?;
+        }
+        Ok(())
     }
 
     /// Evaluates the state as `restore` does.

@@ -75,8 +75,15 @@ impl Reader {
         timeline: Option<Timeline>,
         version: Option<Version>,
     ) -> Result<Self, Fatal> {
-        if !catalog.has_objects() {
-            return Err(store.not_found().await);
+        match (catalog.has_objects(), catalog.plain_warning()) {
+            (false, None) => return Err(store.not_found().await),
+            (false, Some(_)) => return Err(store.not_encrypted()),
+            (true, None) => {}
+            (true, Some(warning)) => tracing::warn!("WARNING: {warning}"),
+        }
+        store.check_has_any_key(&catalog)?;
+        if let Err(error) = store.check_has_all_keys(&catalog) {
+            tracing::warn!("WARNING: {}", error.message.cause());
         }
         let points = catalog.long_term.iter().map(Range::of_base);
         let highest = points

@@ -59,6 +59,7 @@ pub async fn verify(reader: &Reader) -> Vec<Message> {
         .into_iter()
         .map(|error| error.message)
         .dedup()
+        .chain(reader.whole_catalog().plain_warning())
         .chain(unknown)
         .collect()
 }

@@ -159,10 +159,6 @@ impl Clients {
         Ok(response)
     }
 
-    pub(super) fn is_addressing_known(&self) -> bool {
-        self.virtual_host.is_none() || self.state().accepted.is_some()
-    }
-
     pub(super) fn credentials_source(&self) -> CredentialsSource {
         CredentialsSource::of(self.file.as_ref(), &self.variables)
     }

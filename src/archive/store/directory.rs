@@ -29,6 +29,10 @@ pub(super) fn check_is_writable(directory: &Path) -> io::Result<()> {
 }
 
 /// A killed writer leaves a file `NAME#NUMBER`, which object_store does not list.
+fn is_partial(name: &str) -> bool {
+    name.contains(".lz4#") || name.contains(".age#")
+}
+
 pub(super) fn remove_partial_files(directory: &Path) -> io::Result<()> {
     if !directory.exists() {
         return Ok(());
@@ -37,7 +41,7 @@ pub(super) fn remove_partial_files(directory: &Path) -> io::Result<()> {
         let entry = entry?;
         if entry.file_type()?.is_dir() {
             remove_partial_files(&entry.path())?;
-        } else if entry.file_name().to_string_lossy().contains(".lz4#")
+        } else if is_partial(&entry.file_name().to_string_lossy())
             // A file that is being written may have been renamed by now.
             && let Ok(modified) = entry.metadata().and_then(|metadata| metadata.modified())
             && modified.elapsed().is_ok_and(|age| age > ABANDONED_AFTER)

@@ -7,13 +7,19 @@ use etcd_syncer_base::exit::{Cause, Fatal};
 use etcd_syncer_base::text::{Escape as _, message};
 use etcd_syncer_base::time::Timestamp;
 use futures_util::TryStreamExt as _;
+use object_store::ObjectMeta;
 use object_store::path::Path;
 
 use super::bucket::Operation;
-use super::{LONG_TERM, NOTES, OBJECTS, Store, Tail, WATCHED, directory_of, object_path};
+use super::encryption::Agreement;
+use super::{
+    LONG_TERM, NOTES, OBJECTS, OF_ENCRYPTED, Store, Tail, WATCHED, directory_of, object_path,
+};
 use crate::catalog::Catalog;
 use crate::note::Note;
-use crate::object::{Base, Content as _, Object, Segment, Tag, Timeline};
+use crate::object::{
+    Base, Content as _, ENCRYPTED_EXTENSION, Object, Segment, Tag, Timeline, is_object,
+};
 use crate::restore_point::Target;
 
 /// Bounds the search for other streams in a bucket that has other data too.
@@ -72,11 +78,16 @@ impl Listing {
 
 impl Store {
     pub async fn list(&self) -> Result<Catalog, Fatal> {
+        if matches!(*self.agreement.borrow(), Agreement::IsPlain) {
+            return Err(self.not_encrypted());
+        }
         let mut catalog = self.list_directory(OBJECTS, None).await?;
         catalog.extend(self.list_watches().await?);
         catalog.extend(self.list_directory(LONG_TERM, None).await?);
         // A timeline's first note is stored before its base, so this order cannot miss the note.
         catalog.extend(self.list_directory(NOTES, None).await?);
+        self.note_listing(&catalog);
+        self.check_agreement()?;
         Ok(catalog)
     }
 
@@ -125,21 +136,47 @@ impl Store {
             };
             let mut catalog = Catalog::default();
             while let Some(found) = self.silence.wait(listing.try_next()).await? {
-                let tag = Tag::of(found.e_tag.as_deref(), found.size);
-                match found.location.as_ref().split_once('/') {
-                    Some((OBJECTS | WATCHED | LONG_TERM, name)) => {
-                        catalog.add(name, found.size, tag)
-                    }
-                    // A later version may write other notes.
-                    Some((NOTES, name)) => catalog.notes.extend(Note::parse(name)),
-                    Some(_) | None => {}
+                // Azure's emulator ignores the offset.
+                let is_wanted = offset.is_none_or(|offset| found.location > *offset);
+                if is_wanted && let Err(error) = self.add_to(&mut catalog, &found) {
+                    return Ok(Err(error));
                 }
             }
-            Ok(catalog)
+            Ok(Ok(catalog))
         });
         listing
             .await
-            .map_err(|error| self.failed("list the archive", &error))
+            .map_err(|error| self.failed("list the archive", &error))?
+    }
+
+    /// Without a key file, this fails at any trace of an encrypted archive.
+    fn add_to(&self, catalog: &mut Catalog, found: &ObjectMeta) -> Result<(), Fatal> {
+        let path = found.location.as_ref();
+        let is_encrypted = self.is_encrypted();
+        match path.split_once('/') {
+            Some((OBJECTS | WATCHED | LONG_TERM, name)) => {
+                if name.ends_with(ENCRYPTED_EXTENSION) == is_encrypted || !is_object(name) {
+                    let tag = Tag::of(found.e_tag.as_deref(), found.size);
+                    catalog.add(name, found.size, tag);
+                } else if is_encrypted {
+                    catalog.plain.get_or_insert_with(|| path.to_owned());
+                } else {
+                    return Err(self.note_needs_key(path));
+                }
+            }
+            Some((NOTES, name)) => {
+                let of_encrypted = name.strip_prefix(OF_ENCRYPTED);
+                // A later version may write other notes.
+                let note = Note::parse(of_encrypted.unwrap_or(name));
+                if of_encrypted.is_some() == is_encrypted {
+                    catalog.notes.extend(note);
+                } else if !is_encrypted && note.is_some() {
+                    return Err(self.note_needs_key(path));
+                }
+            }
+            Some(_) | None => {}
+        }
+        Ok(())
     }
 
     /// The error for a listing without any object. It names the archives that the location has.

@@ -4,7 +4,10 @@ mod access;
 mod bucket;
 mod credentials;
 mod directory;
+mod download;
+mod encryption;
 mod http;
+mod key_file;
 mod listing;
 mod location;
 mod response;
@@ -25,21 +28,23 @@ use bytes::Bytes;
 use etcd_syncer_base::etcd::ids::RaftIndex;
 use etcd_syncer_base::exit::{Cause, Fatal};
 use etcd_syncer_base::text::{Message, message};
-use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use futures_util::{StreamExt as _, stream};
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::prefix::PrefixStore;
 use object_store::{MultipartUpload, ObjectStore, ObjectStoreExt as _};
-use xxhash_rust::xxh3::Xxh3;
+use tokio::sync::watch;
 
 use super::catalog::Catalog;
 use super::note::Note;
 use super::object::{Base, Content, Object, Segment, Tag, Timeline};
-use super::read_error::{Obstacle, ReadError};
 pub use access::Access;
 use bucket::{Clients, Operation};
 pub use credentials::CredentialsSource;
+pub use encryption::KEY_MISSING;
+use encryption::{Agreement, Encryption};
 use http::Patience;
+pub use key_file::KeyFile;
 pub(crate) use listing::{Listing, Part};
 use location::Kind;
 pub use location::Location;
@@ -50,6 +55,8 @@ const PART_BYTES: usize = 8 << 20;
 /// The directory of bases and segments, in which version 0.3.0 tolerates no other names.
 const OBJECTS: &str = "v1";
 const NOTES: &str = "v2";
+/// The subdirectory for the notes of an encrypted archive, where version 0.4.0 deletes none.
+const OF_ENCRYPTED: &str = "encrypted/";
 /// The bases and segments of watches, which that version could not read.
 const WATCHED: &str = "v3";
 /// The long-term bases. No version before 0.5.0 lists this directory, so none deletes them.
@@ -60,6 +67,8 @@ pub struct Store {
     backend: Backend,
     patience: Patience,
     silence: SilenceLimit,
+    encryption: Encryption,
+    agreement: Arc<watch::Sender<Agreement>>,
     /// Set when an upload is refused for lack of space.
     was_full: Arc<AtomicBool>,
     /// `None` for a bucket.
@@ -124,6 +133,8 @@ impl Store {
             backend,
             patience: Patience::Brief,
             silence: SilenceLimit::default(),
+            encryption: Encryption::Off,
+            agreement: Arc::default(),
             was_full: Arc::default(),
             directory: None,
             location: location.clone(),
@@ -166,82 +177,29 @@ impl Store {
         }
     }
 
-    /// Passes an object to `receive` in parts. They may be used only after this has succeeded.
-    pub(super) async fn get<C: Content>(
-        &self,
-        object: Object<C>,
-        receive: &mut (dyn FnMut(&[u8]) -> Result<(), Fatal> + Send),
-    ) -> Result<(), ReadError> {
-        let failed = |error: io::Error| self.read_failed(&object, &error);
-        if object.bytes > C::BYTES_MAX {
-            let why = format!(
-                "its {} bytes are more than etcd-syncer writes",
-                object.bytes
-            );
-            return Err(ReadError::damaged(&object, &why));
-        }
-        let path = &object_path(&object);
-        let response = self.request(Operation::Other, |objects| async move {
-            self.silence.wait(objects.get(path)).await
-        });
-        let mut parts = response.await.map_err(failed)?.into_stream();
-        let mut hash = Box::new(Xxh3::new());
-        while let Some(part) = self.silence.wait(parts.try_next()).await.map_err(failed)? {
-            hash.update(&part);
-            receive(&part)?;
-        }
-        if object.has_hash(hash.digest()) {
-            Ok(())
-        } else {
-            Err(ReadError::damaged(
-                &object,
-                &"it does not match the checksum in its name",
-            ))
-        }
-    }
-
-    /// Reads one byte. Only that shows whether the object's storage class permits reading.
-    pub(super) async fn probe(&self, base: Object<Base>) -> Result<(), ReadError> {
-        let path = &object_path(&base);
-        let reading = self.request(Operation::Other, |objects| async move {
-            Ok(objects.get_range(path, 0..1).await.map(drop)?)
-        });
-        reading
-            .await
-            .map_err(|error| self.read_failed(&base, &error))
-    }
-
-    fn read_failed<C: Content>(&self, object: &Object<C>, error: &io::Error) -> ReadError {
-        if response::is_cold(error) {
-            let text = message![
-                "the archive's object {object} is in a cold storage class, and cannot be read",
-                hint = "have the store's provider restore the object, and retry"
-            ];
-            return ReadError {
-                obstacle: Obstacle::Cold(object.id()),
-                error: Fatal::new(Cause::Failed, text).with_id("archive-object-cold"),
-            };
-        }
-        ReadError {
-            obstacle: if error.kind() == io::ErrorKind::NotFound {
-                Obstacle::Missing
-            } else {
-                Obstacle::Unavailable
-            },
-            error: self.failed(&format!("read {object}"), error),
-        }
-    }
-
     pub(super) async fn put_segment(
         &self,
         segment: &Object<Segment>,
         content: &Bytes,
     ) -> Result<Tag, Fatal> {
+        self.check_may_write().await?;
         self.put(&object_path(segment), content).await
     }
 
     pub(super) async fn put_note(&self, note: &Note) -> Result<(), Fatal> {
-        self.put(&note_path(note), &Bytes::new()).await.map(drop)
+        self.check_may_write().await?;
+        self.put(&self.note_path(note), &Bytes::new())
+            .await
+            .map(drop)
+    }
+
+    fn note_path(&self, note: &Note) -> Path {
+        let directory = if self.is_encrypted() {
+            OF_ENCRYPTED
+        } else {
+            ""
+        };
+        format!("{NOTES}/{directory}{note}").into()
     }
 
     async fn put(&self, path: &Path, content: &Bytes) -> Result<Tag, Fatal> {
@@ -253,6 +211,7 @@ impl Store {
     }
 
     pub(super) async fn put_base(&self, base: &Object<Base>, file: &File) -> Result<Tag, Fatal> {
+        self.check_may_write().await?;
         let path = &object_path(base);
         self.write(path, base.bytes, |objects| async move {
             let mut upload = objects.put_multipart(path).await?;
@@ -273,10 +232,6 @@ impl Store {
         bytes: u64,
         send: impl Fn(Arc<dyn ObjectStore>) -> F,
     ) -> Result<Tag, Fatal> {
-        // With the wrong addressing, a write could succeed under a wrong name.
-        if matches!(&self.backend, Backend::Bucket(clients) if !clients.is_addressing_known()) {
-            self.list_notes().await?;
-        }
         let writing = async {
             self.in_directory(path.as_ref(), directory::prepare).await?;
             let tag = match self.request(Operation::Write, send).await {
@@ -334,8 +289,8 @@ impl Store {
         self.delete_paths(bases.map(object_path).collect()).await?;
         self.delete_paths(expired.segments.iter().map(object_path).collect())
             .await?;
-        self.delete_paths(expired.notes.iter().map(note_path).collect())
-            .await
+        let notes = expired.notes.iter().map(|note| self.note_path(note));
+        self.delete_paths(notes.collect()).await
     }
 
     pub(super) async fn remove_partial_files(&self) -> Result<(), Fatal> {
@@ -402,10 +357,6 @@ fn object_path<C: Content>(object: &Object<C>) -> Path {
         format_of(object.timeline)
     };
     format!("{format}/{object}").into()
-}
-
-fn note_path(note: &Note) -> Path {
-    format!("{NOTES}/{note}").into()
 }
 
 async fn put_parts(upload: &mut dyn MultipartUpload, file: &File, bytes: u64) -> io::Result<Tag> {

@@ -20,8 +20,9 @@ use super::kept_base::KeptBase;
 use super::recording::Recording;
 use super::snapshot_rate_limit::Pace;
 use super::spool::{Closing, Spool};
-use super::spool_file::{Counted, SpoolFile, SpooledWrites, StoredSegment};
+use super::spool_file::{Counted, SpoolFile, SpooledWrites};
 use super::status::{ArchiveStatus, Task};
+use crate::encoding::StoredSegment;
 use crate::object::Timeline;
 use crate::policy::Policy;
 use crate::range::Range;
@@ -73,8 +74,16 @@ pub struct Archiver {
     pub(super) upload_now: Notify,
     /// When this process first found its policy much shorter than the earlier one.
     shortened_at: OnceLock<Instant>,
-    uploading: Mutex<()>,
+    /// Held during an upload.
+    uploading: Mutex<Option<Attempt>>,
     uploads: watch::Sender<Uploads>,
+}
+
+/// Encrypting a file again would give it another name. A retry therefore sends the same bytes, so
+/// that an upload whose response was lost leaves no second object.
+struct Attempt {
+    file: u64,
+    stored: StoredSegment,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -193,7 +202,7 @@ impl Archiver {
 
     /// Uploads in log order, so that the store never shows a gap that is about to close.
     async fn upload(&self, closing: Closing) -> Result<(), Fatal> {
-        let _only_upload = self.uploading.lock().await;
+        let mut unfinished = self.uploading.lock().await;
         for closing in [Closing::Never, closing] {
             let now = Instant::now();
             let pending = self
@@ -201,21 +210,16 @@ impl Archiver {
                 .run(move |files| files.pending(closing, now))
                 .await?;
             for file in pending {
-                match file.seal() {
-                    Ok(Some(StoredSegment { segment, content })) => {
-                        self.inventory.uploading.send_replace(Some(segment));
-                        let putting = self.settings.store.put_segment(&segment, &content);
-                        let tag = self.report_if_slow(putting).await?;
-                        if segment.timeline.is_watch() {
-                            self.inventory.announce(segment.timeline).await?;
-                        }
-                        let before = self
-                            .uploads
-                            .send_replace(Uploads::SucceededAt(Instant::now()));
-                        if !matches!(before, Uploads::SucceededAt(_)) {
-                            self.inventory.recovered.notify_waiters();
-                        }
-                        self.inventory.add(&segment.to_string(), segment.bytes, tag);
+                let encoder = self.inventory.encoder().await?;
+                let earlier = unfinished.take().filter(|attempt| {
+                    attempt.file == file.number && attempt.stored.segment.key == encoder.key_id()
+                });
+                match earlier.map_or_else(|| file.seal(&encoder), |same| Ok(Some(same.stored))) {
+                    Ok(Some(stored)) => {
+                        let file = file.number;
+                        let attempt = unfinished.insert(Attempt { file, stored });
+                        self.upload_segment(&attempt.stored).await?;
+                        *unfinished = None;
                     }
                     Ok(None) => {}
                     // A retry would keep all later entries from the archive.
@@ -227,6 +231,24 @@ impl Archiver {
                 self.spool.run(move |files| files.remove(&file)).await?;
             }
         }
+        Ok(())
+    }
+
+    async fn upload_segment(&self, stored: &StoredSegment) -> Result<(), Fatal> {
+        let StoredSegment { segment, content } = stored;
+        self.inventory.uploading.send_replace(Some(*segment));
+        let putting = self.settings.store.put_segment(segment, content);
+        let tag = self.report_if_slow(putting).await?;
+        if segment.timeline.is_watch() {
+            self.inventory.announce(segment.timeline).await?;
+        }
+        let before = self
+            .uploads
+            .send_replace(Uploads::SucceededAt(Instant::now()));
+        if !matches!(before, Uploads::SucceededAt(_)) {
+            self.inventory.recovered.notify_waiters();
+        }
+        self.inventory.add(&segment.to_string(), segment.bytes, tag);
         Ok(())
     }
 

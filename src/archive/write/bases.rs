@@ -236,6 +236,7 @@ impl BaseKeeper {
             timeline,
             is_first: reason == BaseReason::Gap,
             seam: close_gap::find(inventory, loader, timeline).await,
+            encoder: inventory.encoder().await?,
         };
         let disk = loader.disk.lock().await;
         let snapshot = self.take_snapshot(pace, failures).await?;

@@ -17,7 +17,7 @@ use etcd_syncer_model::pipeline::reserved;
 use etcd_syncer_model::snapshot::{self, Contents, DbFile, RevisionChanges};
 
 use super::inventory::Inventory;
-use super::spool_file::StoredSegment;
+use crate::encoding::{Encoder, StoredSegment};
 use crate::object::{Base, Object, Segment, Timeline};
 use crate::read::{Loader, Replay, Until, events_of};
 use crate::read_error::ReadError;
@@ -114,6 +114,7 @@ impl Seam {
         base: &mut Base,
         database: &DbFile,
         contents: &Contents,
+        encoder: &Encoder,
     ) -> io::Result<Vec<StoredSegment>> {
         let opening = self.find_opening(database, contents)?;
         let (wanted, is_seamless) = match opening {
@@ -140,7 +141,7 @@ impl Seam {
         if revision > contents.revision {
             return Ok(Vec::new());
         }
-        let Some(segments) = self.backlog_after(revision, database, contents)? else {
+        let Some(segments) = self.backlog_after(revision, database, contents, encoder)? else {
             return Ok(Vec::new());
         };
         base.revision = revision;
@@ -174,9 +175,11 @@ impl Seam {
         after: Revision,
         database: &DbFile,
         contents: &Contents,
+        encoder: &Encoder,
     ) -> io::Result<Option<Vec<StoredSegment>>> {
         let mut backlog = Backlog {
             watched: self.watched,
+            encoder: encoder.clone(),
             ttls: contents
                 .leases
                 .iter()
@@ -205,6 +208,7 @@ impl Seam {
 
 struct Backlog {
     watched: Object<Segment>,
+    encoder: Encoder,
     ttls: BTreeMap<i64, i64>,
     /// The keys that are attached to a lease in `ttls`, as of the last revision that was read.
     leased_keys: BTreeMap<Bytes, i64>,
@@ -265,18 +269,17 @@ impl Backlog {
         if self.frames.is_empty() {
             return Ok(());
         }
-        let stored = segment::compress(&std::mem::take(&mut self.frames))?;
+        let frames = std::mem::take(&mut self.frames);
         let content = Segment {
             after: RaftIndex(self.first.0.unsigned_abs()),
             last: RaftIndex(self.last.0.unsigned_abs()),
             ..self.watched.content
         };
+        let timeline = self.watched.timeline;
+        let stored = self.encoder.encode_segment(timeline, content, &frames)?;
         self.first = self.last;
-        self.bytes += stored.len();
-        self.segments.push(StoredSegment {
-            segment: Object::of(self.watched.timeline, content, &stored),
-            content: stored.into(),
-        });
+        self.bytes += stored.content.len();
+        self.segments.push(stored);
         Ok(())
     }
 }

@@ -35,11 +35,11 @@ async fn copy(archiver: &Archiver, base: Object<Base>) -> Result<(), ReadError> 
         hash.update(part);
         file.write_all(part).map_err(failed)
     };
-    store.get(base, &mut receive).await?;
+    store.get_as_stored(base, &mut receive).await?;
     let ScratchFile(file) = file.into_inner().map_err(|error| failed(error.into()))?;
     let copy = base.long_term_copy(hash.digest());
     let tag = store.put_base(&copy, &file).await?;
     inventory.add(&copy.to_string(), copy.bytes, tag);
     tracing::info!(event = "long-term-base-stored", base = %copy, "stored a long-term base");
-    store.get(copy, &mut |_| Ok(())).await
+    store.check(copy).await
 }

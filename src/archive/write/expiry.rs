@@ -11,6 +11,7 @@ use itertools::Itertools as _;
 use tokio::time::Instant;
 
 use super::archiver::Archiver;
+use super::check_keys::CHECK_KEYS_EVERY;
 use super::inventory::Inventory;
 use super::listing_budget::Extent;
 use super::recording::Recording;
@@ -51,6 +52,12 @@ impl<'a> Expiry<'a> {
     /// A failure is only a warning: the bucket may be locked, and the backup is complete anyway.
     pub(super) async fn run_if_due(&mut self) {
         if Instant::now() < self.due {
+            return;
+        }
+        // The status reports a missing key. Without it, what would remain cannot be verified.
+        let Inventory { store, catalog, .. } = &*self.archiver.inventory;
+        if store.check_has_all_keys(&catalog.borrow()).is_err() {
+            self.due = Instant::now() + CHECK_KEYS_EVERY;
             return;
         }
         let result = self.expire().await;
@@ -179,7 +186,7 @@ impl<'a> Expiry<'a> {
         else {
             return Ok(());
         };
-        match store.patient().get(base, &mut |_| Ok(())).await {
+        match store.patient().check(base).await {
             Err(failure) if !matches!(failure.obstacle, Obstacle::Cold(_)) => return Err(failure),
             Ok(()) | Err(_) => self.intact = Some(base),
         }

@@ -1,7 +1,7 @@
-//! Takes a snapshot of the primary, validates it, and compresses it for the upload. IO.
+//! Takes a snapshot of the primary, validates it, and encodes it for the upload. IO.
 
 use std::fs::File;
-use std::io::{self, BufRead as _, BufReader, BufWriter, Seek as _};
+use std::io::{self, BufReader, BufWriter, Seek as _};
 
 use etcd_syncer_base::etcd::ids::{MemberId, RaftIndex, Revision};
 use etcd_syncer_base::exit::{Cause, Fatal};
@@ -9,11 +9,9 @@ use etcd_syncer_base::text::{ToMessage, message};
 use etcd_syncer_base::time::{Clock, Timestamp};
 use etcd_syncer_model::pipeline::resolve::AuthState;
 use etcd_syncer_model::snapshot::{self, DatabaseError, DbFile, FileForm};
-use lz4_flex::frame::FrameEncoder;
-use xxhash_rust::xxh3::Xxh3;
 
 use super::close_gap::Seam;
-use super::spool_file::StoredSegment;
+use crate::encoding::{Encoder, StoredSegment};
 use crate::object::{Base, Object, Timeline};
 use crate::scratch::{Scratch, ScratchFile, check_space};
 
@@ -48,14 +46,15 @@ pub(super) struct Snapshot {
     pub(super) time: Timestamp,
 }
 
-/// The place in the archive that a snapshot gets as a base.
+/// The place in the archive, and the form, that a snapshot gets as a base.
 pub(super) struct Description {
     pub(super) timeline: Timeline,
     pub(super) is_first: bool,
     pub(super) seam: Option<Seam>,
+    pub(super) encoder: Encoder,
 }
 
-/// A base before it is compressed.
+/// A base before it is encoded.
 struct DescribedBase {
     base: Base,
     backlog: Vec<StoredSegment>,
@@ -116,27 +115,19 @@ impl Snapshot {
         description: Description,
         scratch: &Scratch,
     ) -> Result<Fetched, BaseError> {
-        let compressed = scratch
+        let output = scratch
             .create()
             .map_err(|error| BaseError::Disk(scratch.failed(&error)))?;
         let scratch = scratch.clone();
         let task = tokio::task::spawn_blocking(move || {
-            let DescribedBase { base, backlog } = description.apply_to(&self).map_err(|error| {
+            let described = description.apply_to(&self).map_err(|error| {
                 if error.raw_os_error().is_some() {
                     BaseError::Disk(unreadable(error))
                 } else {
                     BaseError::Unusable(unreadable(error))
                 }
             })?;
-            let stored = compress(&self.file, compressed).and_then(|file| {
-                let bytes = file.metadata()?.len();
-                let base = Object::new(description.timeline, base, hash(&file)?, bytes);
-                Ok(Fetched {
-                    base,
-                    file,
-                    backlog,
-                })
-            });
+            let stored = description.encode(described, &self.file, output);
             stored.map_err(|error| BaseError::Disk(scratch.failed(&error)))
         });
         task.await
@@ -173,27 +164,28 @@ impl Description {
             is_first: self.is_first,
         };
         let backlog = match &self.seam {
-            Some(seam) => seam.close(&mut base, &database, &contents)?,
+            Some(seam) => seam.close(&mut base, &database, &contents, &self.encoder)?,
             None => Vec::new(),
         };
         Ok(DescribedBase { base, backlog })
     }
-}
 
-fn compress(mut saved: &File, compressed: BufWriter<ScratchFile>) -> io::Result<File> {
-    saved.rewind()?;
-    let mut encoder = FrameEncoder::new(compressed);
-    io::copy(&mut BufReader::with_capacity(1 << 20, saved), &mut encoder)?;
-    Ok(encoder.finish()?.into_inner()?.0)
-}
-
-fn hash(mut compressed: &File) -> io::Result<u64> {
-    compressed.rewind()?;
-    let mut reader = BufReader::with_capacity(1 << 20, compressed);
-    let mut hash = Xxh3::new();
-    while let bytes @ 1.. = reader.fill_buf()?.len() {
-        hash.update(reader.buffer());
-        reader.consume(bytes);
+    fn encode(
+        &self,
+        DescribedBase { base, backlog }: DescribedBase,
+        mut saved: &File,
+        mut output: BufWriter<ScratchFile>,
+    ) -> io::Result<Fetched> {
+        saved.rewind()?;
+        let input = BufReader::with_capacity(1 << 20, saved);
+        let base = self
+            .encoder
+            .encode(self.timeline, base, input, &mut output)?;
+        let ScratchFile(file) = output.into_inner()?;
+        Ok(Fetched {
+            base,
+            file,
+            backlog,
+        })
     }
-    Ok(hash.digest())
 }

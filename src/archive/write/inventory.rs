@@ -12,9 +12,10 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout};
 
 use super::listing_budget::{Extent, ListingBudget};
-use super::status::ArchiveStatus;
+use super::status::{ArchiveStatus, Concern};
 use crate::catalog::Catalog;
 use crate::coverage::Coverage;
+use crate::encoding::Encoder;
 use crate::note::{Note, Origin, Verdict};
 use crate::object::{Base, Content, Object, Segment, Tag, Timeline};
 use crate::read_error::{Obstacle, ReadError};
@@ -40,6 +41,8 @@ pub(super) struct Inventory {
     pub(super) budget: watch::Sender<ListingBudget>,
     /// The states that were restorable, and that this instance has not deleted.
     pub(super) lost: watch::Sender<Coverage>,
+    /// The encrypted objects that another writer has added since the first listing.
+    pub(super) unchecked: watch::Sender<Catalog>,
     is_listed: AtomicBool,
     /// When entries were found to be undecidable, the latest time first.
     undecided_at: watch::Sender<[Option<Instant>; 2]>,
@@ -60,6 +63,7 @@ impl Inventory {
             uploading: watch::Sender::default(),
             budget: watch::Sender::default(),
             lost: watch::Sender::default(),
+            unchecked: watch::Sender::default(),
             is_listed: AtomicBool::new(false),
             undecided_at: watch::Sender::default(),
             recovered: Notify::new(),
@@ -71,6 +75,16 @@ impl Inventory {
     pub(super) fn add(&self, name: &str, bytes: u64, tag: Tag) {
         self.catalog
             .send_modify(|catalog| catalog.add(name, bytes, tag));
+    }
+
+    /// Fails with the key file of another archive. The entries then wait in the spool, so that the
+    /// right file is all that the operator must provide.
+    pub(super) async fn encoder(&self) -> Result<Encoder, Fatal> {
+        if self.store.is_encrypted() && !self.catalog.borrow().has_objects() {
+            self.refresh().await?;
+        }
+        self.store.check_has_any_key(&self.catalog.borrow())?;
+        Ok(self.store.encoder())
     }
 
     /// False until a listing of this process has succeeded.
@@ -223,6 +237,7 @@ impl Inventory {
         }
         let count = listed.tags.len() + listed.notes.len();
         self.note_sightings(&added);
+        self.note_foreign_objects(part, &listed, &added);
         self.is_listed.store(true, Ordering::Relaxed);
         added.tags = listed.tags;
         let has_lost_objects = gone.has_objects();
@@ -247,6 +262,18 @@ impl Inventory {
             .iter()
             .for_each(|failure| self.mark_unusable(failure));
         Ok(count)
+    }
+
+    /// Anyone who can write to the store can give a forged object a name with a valid checksum.
+    fn note_foreign_objects(&self, part: Part, listed: &Catalog, added: &Catalog) {
+        let warning = listed.plain_warning();
+        if warning.is_some() || matches!(part, Part::All) {
+            Concern::PlainObjects.report(&self.status, warning);
+        }
+        if self.store.is_encrypted() && self.is_listed() && self.timeline.borrow().is_some() {
+            let foreign = added.without(&self.catalog.borrow());
+            self.unchecked.send_modify(|all| all.extend(foreign));
+        }
     }
 
     fn known_part(&self, part: Part) -> Catalog {
@@ -279,8 +306,9 @@ impl Inventory {
         if known.is_none() || known.as_ref() == listed.tags.get(&object.id()) {
             return Ok(None);
         }
-        match self.store.get(object, &mut |_| Ok(())).await {
+        match self.store.check(object).await {
             Ok(()) => Ok(None),
+            Err(failure) if failure.obstacle == Obstacle::NoKey => Ok(None),
             Err(failure)
                 if matches!(failure.obstacle, Obstacle::Damaged(_) | Obstacle::Cold(_)) =>
             {
@@ -299,7 +327,7 @@ impl Inventory {
             }
             Obstacle::NeedsValues => Ok(()),
             Obstacle::Missing => self.refresh().await.and(Err(failure.error)),
-            Obstacle::Unavailable | Obstacle::Local => Err(failure.error),
+            Obstacle::NoKey | Obstacle::Unavailable | Obstacle::Local => Err(failure.error),
         }
     }
 
@@ -319,7 +347,11 @@ impl Inventory {
                 let verdict = Verdict::Undecidable;
                 self.add_verdict(Note::Verdict { object, verdict });
             }
-            Obstacle::Missing | Obstacle::Unavailable | Obstacle::NeedsValues | Obstacle::Local => {
+            Obstacle::NoKey
+            | Obstacle::Missing
+            | Obstacle::Unavailable
+            | Obstacle::NeedsValues
+            | Obstacle::Local => {
                 return;
             }
         }

@@ -9,6 +9,7 @@
 
 mod archiver;
 mod bases;
+mod check_keys;
 mod choose_snapshot_member;
 mod close_gap;
 mod compare_bases;

@@ -1,4 +1,4 @@
-//! Reads the objects of earlier processes once, and compares them with their checksums. A listing
+//! Reads the objects of other processes once, to find those that are damaged or forged. A listing
 //! cannot show what happened to them while no instance was running. IO.
 
 use std::time::Duration;
@@ -7,6 +7,7 @@ use itertools::Itertools as _;
 use tokio::time::sleep;
 
 use super::inventory::Inventory;
+use crate::catalog::Catalog;
 use crate::object::{Content, Object};
 use crate::read_error::Obstacle;
 
@@ -15,6 +16,23 @@ const START_AFTER: Duration = Duration::from_secs(300);
 const RETRY_AFTER: Duration = Duration::from_secs(60);
 
 pub(super) async fn run(inventory: &Inventory) {
+    tokio::join!(check_earlier(inventory), check_added(inventory));
+}
+
+async fn check_added(inventory: &Inventory) {
+    let mut waiting = inventory.unchecked.subscribe();
+    while waiting.wait_for(Catalog::has_objects).await.is_ok() {
+        let added = inventory.unchecked.send_replace(Catalog::default());
+        for segment in added.segments {
+            check(inventory, segment).await;
+        }
+        for base in added.bases.into_iter().chain(added.long_term) {
+            check(inventory, base).await;
+        }
+    }
+}
+
+async fn check_earlier(inventory: &Inventory) {
     sleep(START_AFTER).await;
     let own = loop {
         if let Some(own) = *inventory.timeline.borrow() {
@@ -56,7 +74,7 @@ pub(super) async fn run(inventory: &Inventory) {
 
 /// The listing reports an object that is missing.
 async fn check<C: Content>(inventory: &Inventory, object: Object<C>) {
-    while let Err(failure) = inventory.store.get(object, &mut |_| Ok(())).await {
+    while let Err(failure) = inventory.store.check(object).await {
         // Long-term bases may be cold. The probes find any other cold base, and thereby its log.
         if let Obstacle::Cold(_) = failure.obstacle {
             return;

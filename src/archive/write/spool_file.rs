@@ -13,7 +13,8 @@ use etcd_syncer_model::pipeline::resolve::may_change_data;
 use itertools::Itertools as _;
 use prost::Message as _;
 
-use crate::object::{Object, Segment, Timeline, parse_versions};
+use crate::encoding::{Encoder, StoredSegment};
+use crate::object::{Segment, Timeline, parse_versions};
 use crate::segment;
 
 /// What all records of a file have in common.
@@ -30,12 +31,6 @@ pub(super) struct SpoolFile {
     pub(super) origin: Origin,
     pub(super) path: PathBuf,
     pub(super) bytes: u64,
-}
-
-/// A segment in the form in which it is uploaded.
-pub(super) struct StoredSegment {
-    pub(super) segment: Object<Segment>,
-    pub(super) content: Bytes,
 }
 
 /// The writes of a timeline that wait for their upload.
@@ -167,7 +162,7 @@ impl SpoolFile {
     }
 
     /// The segment with the file's intact records, if there are any. A crash can leave a torn one.
-    pub(super) fn seal(&self) -> io::Result<Option<StoredSegment>> {
+    pub(super) fn seal(&self, encoder: &Encoder) -> io::Result<Option<StoredSegment>> {
         let all = Bytes::from(fs::read(&self.path)?);
         let mut rest = all.clone();
         let records = take_records(&mut rest);
@@ -179,10 +174,9 @@ impl SpoolFile {
         let Some(content) = self.segment_of(&records)? else {
             return Ok(None);
         };
-        let stored = segment::compress(&all[..all.len() - rest.len()])?;
-        Ok(Some(StoredSegment {
-            segment: Object::of(self.origin.timeline, content, &stored),
-            content: stored.into(),
-        }))
+        let frames = &all[..all.len() - rest.len()];
+        encoder
+            .encode_segment(self.origin.timeline, content, frames)
+            .map(Some)
     }
 }

@@ -7,10 +7,12 @@ use etcd_syncer_base::text::{Message, ToMessage};
 use etcd_syncer_base::time::Timestamp;
 use tokio::sync::watch;
 
+use crate::keys::KeyId;
 use crate::object::{Feed, Timeline};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Task {
+    Keys,
     Upload,
     Spool,
     Primary,
@@ -31,6 +33,8 @@ pub enum Concern {
     SettledDispute,
     Expiry,
     LongTermCopy,
+    KeyFile,
+    PlainObjects,
 }
 
 impl Concern {
@@ -78,6 +82,17 @@ pub struct ArchiveStatus {
     pub oldest: Option<Timestamp>,
     /// The period that is in force. `None` if the retention is off.
     pub retention: Option<Duration>,
+    /// The keys in the instance's key file. The first one encrypts.
+    pub keys: Vec<KeyId>,
+}
+
+impl ArchiveStatus {
+    /// True while the instance's keys do not fit the archive. Earlier verifications then say
+    /// nothing about a restore with these keys.
+    #[must_use]
+    pub fn lacks_key(&self) -> bool {
+        self.errors.contains_key(&Task::Keys)
+    }
 }
 
 impl Task {

@@ -11,7 +11,7 @@ use super::status::Task;
 use super::supervisor::Supervisor;
 use super::upload_base::upload_kept_bases;
 use super::verifier::Verifier;
-use super::{relist, scrub};
+use super::{check_keys, relist, scrub};
 use crate::segment_timing::UPLOAD_EVERY;
 
 /// Runs the tasks, which compress and hash, on a thread that replication does not use.
@@ -32,7 +32,11 @@ pub fn start(archiver: &Arc<Archiver>) -> Result<(), Fatal> {
 /// A feed is recorded even while the store is unavailable.
 pub async fn run(archiver: Arc<Archiver>) {
     let supervisor = Supervisor::new(Arc::clone(&archiver));
-    tokio::join!(supervisor.run(), tend_store(&archiver));
+    tokio::join!(
+        supervisor.run(),
+        check_keys::run(&archiver.inventory),
+        tend_store(&archiver)
+    );
 }
 
 async fn tend_store(archiver: &Archiver) {

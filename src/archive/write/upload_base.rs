@@ -11,9 +11,9 @@ use super::fetch_base::{BaseError, Description, Fetched};
 use super::inventory::Inventory;
 use super::kept_base::KeptBase;
 use super::link_timelines::Linker;
-use super::spool_file::StoredSegment;
 use super::status::Task;
 use crate::base_schedule::BaseReason;
+use crate::encoding::StoredSegment;
 
 pub(super) const RETRY_AFTER: Duration = Duration::from_secs(4);
 /// Later bases wait for the link of a kept base, so a lasting error must not block them.
@@ -109,6 +109,7 @@ async fn upload_kept(archiver: &Archiver, kept: &KeptBase) -> Result<(), Fatal> 
         timeline,
         is_first: true,
         seam: close_gap::find(inventory, loader, timeline).await,
+        encoder: inventory.encoder().await?,
     };
     let disk = loader.disk.lock().await;
     let prepared = match kept.open() {

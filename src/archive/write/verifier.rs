@@ -99,7 +99,10 @@ impl Verifier {
     }
 
     async fn handle_failed_roll(&mut self, failure: ReadError) {
-        let can_continue = matches!(failure.obstacle, Obstacle::Unavailable | Obstacle::Missing);
+        let can_continue = matches!(
+            failure.obstacle,
+            Obstacle::Unavailable | Obstacle::Missing | Obstacle::NoKey
+        );
         self.current.take_if(|_| !can_continue);
         self.report(self.inventory.learn_from(failure).await);
         self.review();

@@ -281,6 +281,15 @@ impl Advice<'_> {
         if is_needed("archive") {
             undo = undo.option("archive", &reader.store.location);
         }
+        match reader.store.key_file() {
+            Some(file) if is_needed("archive-key-file") => {
+                undo = undo.option("archive-key-file", file.path.display());
+            }
+            None if connections.config.is_some() && is_needed("archive-key-file") => {
+                undo = undo.option("archive-key-file", "");
+            }
+            Some(_) | None => {}
+        }
         if is_needed("stream") {
             undo = undo.option("stream", &args.stream.name);
         }

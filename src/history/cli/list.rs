@@ -4,7 +4,7 @@ use std::io::{self, Write};
 use std::time::Duration;
 
 use etcd_syncer_archive::read::verify;
-use etcd_syncer_archive::{Catalog, Feed, Gap, Range, Timeline};
+use etcd_syncer_archive::{Catalog, Feed, Gap, KeyId, KeyUse, Range, Timeline};
 use etcd_syncer_base::etcd::ids::Revision;
 use etcd_syncer_base::exit::{Exit, Fatal};
 use etcd_syncer_base::text::Message;
@@ -40,6 +40,10 @@ struct Listing {
     latest: Vec<Timeline>,
     /// The start of a gap that lasts until now.
     stopped_at: Option<Timestamp>,
+    /// The keys that the objects need. Empty unless the archive is encrypted.
+    keys: Vec<KeyUse>,
+    /// The keys in the key file that no object needs.
+    unused_keys: Vec<KeyId>,
     /// `None` without `--verify`.
     problems: Option<Vec<Message>>,
 }
@@ -103,7 +107,13 @@ pub fn main(args: &Args) -> Result<Exit, Fatal> {
     let ranges = catalog.usable_ranges();
     let ends = catalog.ends(&ranges);
     let until = ends.iter().map(|end| end.until).max();
+    let mut keys = reader.whole_catalog().key_uses();
+    keys.sort_by_key(|used| used.from);
+    let mut unused_keys = reader.store.key_ids();
+    unused_keys.retain(|key| keys.iter().all(|used| used.key != *key));
     let listing = Listing {
+        keys,
+        unused_keys,
         ranges: ranges.iter().map(|range| Row::of(range, catalog)).collect(),
         points: points.collect(),
         latest: ends.iter().map(|end| end.timeline()).collect(),
@@ -184,6 +194,17 @@ fn print(listing: &Listing, out: &mut impl Write) -> io::Result<()> {
     if let Some(time) = listing.stopped_at {
         writeln!(out, "GAP         {time} to now")?;
         warn_if_old(time, out)?;
+    }
+    for used in &listing.keys {
+        let objects = pluralize(used.objects, "object");
+        let KeyUse { key, until, .. } = used;
+        writeln!(
+            out,
+            "key         {key} is needed for {objects}, up to {until}"
+        )?;
+    }
+    for key in &listing.unused_keys {
+        writeln!(out, "key         {key} is needed for no object")?;
     }
     if listing.latest.len() > 1 {
         let timelines = listing.latest.iter().join(", ");

@@ -3,11 +3,10 @@
 //! # Source
 //! `runtime.Unknown`, `meta.v1.ObjectMeta` and `meta.v1.OwnerReference` of `k8s.io/apimachinery`.
 
-use etcd_syncer_archive::read::PROTOBUF;
 use std::collections::HashSet;
 
 use bytes::Bytes;
-use etcd_syncer_archive::read::as_json;
+use etcd_syncer_archive::read::{PROTOBUF, as_json};
 use prost::Message as _;
 use serde::Deserialize;
 

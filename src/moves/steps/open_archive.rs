@@ -7,6 +7,7 @@ use etcd_syncer_archive::write::{Counted, SpooledWrites, last_spooled};
 use etcd_syncer_archive::{Store, Timeline};
 use etcd_syncer_base::etcd::ids::Revision;
 use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::plural::pluralize;
 use etcd_syncer_base::text::{Command, Message, message};
 use etcd_syncer_model::ledger::checkpoint::{Checkpoint, RecordedLearner};
 use tokio::time::{Instant, sleep};
@@ -44,7 +45,8 @@ pub(super) struct OpenArchive {
 
 fn store_of(clusters: &Clusters) -> Result<Option<Store>, Fatal> {
     let url = clusters.recovery.archive.clone();
-    Ok(url.map(|url| url.open(&clusters.stream)).transpose()?)
+    let opened = url.map(|url| url.open_even_without_key(&clusters.stream));
+    Ok(opened.transpose()?)
 }
 
 /// `None` if no archive is configured.
@@ -92,7 +94,14 @@ pub(crate) async fn check_archive(
         };
         let restored = archive.successor;
         warnings.extend(restored.map(|successor| successor_warning(clusters, successor)));
-        archive.candidates(checkpoint).await
+        let mut readable = Vec::new();
+        for candidate in archive.candidates(checkpoint).await? {
+            match archive.check_keys(&candidate) {
+                Ok(()) => readable.push(candidate),
+                Err(error) => warnings.push(key_warning(&candidate, checkpoint, error)),
+            }
+        }
+        Ok(readable)
     };
     let later = searching.await.unwrap_or_else(|error| {
         warnings.push(unavailable_warning(&error));
@@ -138,6 +147,26 @@ fn end_of(candidate: &Candidate, checkpoint: &Checkpoint) -> ArchiveEnd {
         revision: bound.max(certain),
         is_exact: bound <= certain,
     }
+}
+
+fn key_warning(candidate: &Candidate, checkpoint: &Checkpoint, error: Fatal) -> Message {
+    let end = end_of(candidate, checkpoint);
+    let count = index_in(end.timeline, checkpoint).distance_to(end.last);
+    let amount = amount_of(count, end.timeline);
+    message![
+        "THE STANDBY LACKS {amount} that the archive has, and that will not be recovered: ",
+        error
+    ]
+}
+
+/// Counts writes as the timeline does.
+pub(super) fn amount_of(count: u64, timeline: Timeline) -> String {
+    let unit = if timeline.is_watch() {
+        "revision"
+    } else {
+        "entry"
+    };
+    pluralize(count, unit)
 }
 
 fn unavailable_warning(error: &Fatal) -> Message {
@@ -206,7 +235,11 @@ pub(crate) async fn archive_can_complete(clusters: &Clusters, checkpoint: &Check
     }
     let finding = async {
         match open(clusters, checkpoint, Purpose::Recovery).await? {
-            Some(archive) => archive.candidates(checkpoint).await,
+            Some(archive) => {
+                let mut found = archive.candidates(checkpoint).await?;
+                found.retain(|candidate| archive.check_keys(candidate).is_ok());
+                Ok::<_, Fatal>(found)
+            }
             None => Ok(Vec::new()),
         }
     };
@@ -228,6 +261,11 @@ impl OpenArchive {
             return Ok(Vec::new());
         }
         candidates(&self.writes, checkpoint).await
+    }
+
+    fn check_keys(&self, candidate: &Candidate) -> Result<(), Fatal> {
+        self.writes
+            .check_keys(&candidate.remainder, candidate.state)
     }
 
     /// True if the later writes may include the accident that a restore has undone.
@@ -275,12 +313,18 @@ pub(super) fn restore_hint(
     let Ok(Some(store)) = store_of(clusters) else {
         return Message::default();
     };
+    let of_archive = |command: Command| {
+        let command = command
+            .option("archive", &store.location)
+            .option("stream", &clusters.stream);
+        match store.key_file() {
+            Some(file) => command.option("archive-key-file", file.path.display()),
+            None => command,
+        }
+    };
     match timeline {
         Some(timeline) => {
-            let restore = Command::syncer("restore")
-                .arg("archived.db")
-                .option("archive", &store.location)
-                .option("stream", &clusters.stream)
+            let restore = of_archive(Command::syncer("restore").arg("archived.db"))
                 .option("timeline", timeline);
             match until {
                 Some(revision) => message![
@@ -292,9 +336,7 @@ pub(super) fn restore_hint(
         }
         None => message![
             hint = "find the primary's last timeline for a restore with ",
-            Command::syncer("archive")
-                .option("archive", &store.location)
-                .option("stream", &clusters.stream)
+            of_archive(Command::syncer("archive"))
         ],
     }
 }

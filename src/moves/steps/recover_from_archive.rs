@@ -2,14 +2,14 @@
 //! away: first the log's entries, then the revisions of a watch, then any later state that those do
 //! not lead to, and then the users.
 //!
-//! What is not recovered is reported, and stays restorable. Unless it belongs to another history,
-//! it is also a shortfall, which the operator must accept.
+//! What is not recovered is reported, and stays restorable. It is also a shortfall, which the
+//! operator must accept, unless it belongs to another history or its key is missing.
 
 mod report;
 mod users;
 
 use etcd_syncer_archive::read::{IntactState, LastState, LaterWrites, Reached, Remainder};
-use etcd_syncer_archive::{ArchivedUsers, Timeline};
+use etcd_syncer_archive::{ArchivedUsers, KEY_MISSING, Timeline};
 use etcd_syncer_base::etcd::ids::{RaftIndex, Revision};
 use etcd_syncer_base::exit::{Cause, Fatal};
 use etcd_syncer_base::text::{Message, message};
@@ -56,6 +56,8 @@ struct Recovery<'a> {
     /// What has stopped the recovery at the standby's present position. Later attempts fail too,
     /// but only as a consequence.
     obstacle: Option<String>,
+    /// The preflight checks have warned of a missing key, which does not stop a failover.
+    lacks_key: bool,
     /// The watches that reach the revision at which the log has ended.
     watches: Vec<Remainder>,
     /// The users of the last state that was installed.
@@ -168,6 +170,7 @@ impl<'a> Recovery<'a> {
             intact: Vec::new(),
             was_restored: opened.successor.is_some(),
             obstacle: None,
+            lacks_key: false,
             watches: Vec::new(),
             installed_users: None,
             compacted: None,
@@ -397,6 +400,7 @@ impl<'a> Recovery<'a> {
         }
         self.checkpoint = reached;
         if let Err(error) = written {
+            self.lacks_key |= error.message.id() == Some(KEY_MISSING);
             self.obstacle
                 .get_or_insert_with(|| error.message.cause().to_string());
         }

@@ -6,7 +6,7 @@ use etcd_syncer_base::text::plural::pluralize;
 
 use super::{GAP, Recovery, shortfall};
 use crate::report::step_timings::StepLog;
-use crate::steps::open_archive::restore_hint;
+use crate::steps::open_archive::{amount_of, restore_hint};
 
 impl Recovery<'_> {
     pub(super) fn report(&self, steps: &mut StepLog<'_>) {
@@ -29,7 +29,8 @@ impl Recovery<'_> {
 
     pub(super) fn report_missing(&mut self, steps: &mut StepLog<'_>) {
         let obstacle = self.obstacle.as_deref().unwrap_or(GAP);
-        if self.lacks_entries || self.checkpoint.revision < self.expected {
+        let is_short = self.lacks_entries || self.checkpoint.revision < self.expected;
+        if is_short && !self.lacks_key {
             self.result.shortfall = Some(shortfall(&self.checkpoint, obstacle));
         }
         let Some(missing) = self.missing else {
@@ -38,12 +39,7 @@ impl Recovery<'_> {
         if missing.is_same_history {
             self.result.missing = missing.count;
         }
-        let unit = if missing.timeline.is_watch() {
-            "revision"
-        } else {
-            "entry"
-        };
-        let amount = pluralize(missing.count, unit);
+        let amount = amount_of(missing.count, missing.timeline);
         let mut intact = self.intact.iter();
         let intact = intact.find(|state| Some(state.timeline) == missing.restorable);
         let until = intact.map(|state| state.revision);
