@@ -50,7 +50,7 @@ impl Store {
     pub fn credentials_source(&self) -> Option<CredentialsSource> {
         match &self.backend {
             Backend::Objects(_) => None,
-            Backend::Bucket(clients) => Some(clients.credentials_source()),
+            Backend::Bucket(clients) => Some(clients.service.credentials_source()),
         }
     }
 }

@@ -1,5 +1,5 @@
-//! The HTTP client beneath the S3 client: its trusted CAs, its timeouts, and how long it waits for
-//! a store that is failing. IO.
+//! The HTTP client beneath a bucket's client: its trusted CAs, its timeouts, and how long it waits
+//! for a store that is failing. IO.
 
 use std::error::Error;
 use std::io;
@@ -14,6 +14,7 @@ use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse,
 };
 use object_store::{BackoffConfig, ClientOptions, RetryConfig};
+use reqwest::Url;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 use tokio::time::Instant;
@@ -67,6 +68,14 @@ impl Patience {
             },
         }
     }
+}
+
+pub(super) fn endpoint_url(text: &str) -> Result<Url, &'static str> {
+    let url = Url::parse(text).ok().filter(|url| {
+        let is_uri = url.as_str().parse::<hyper::Uri>().is_ok();
+        is_uri && ["http", "https"].contains(&url.scheme()) && !text.contains('@')
+    });
+    url.ok_or("the endpoint is invalid: expected https://HOST:PORT or http://HOST:PORT")
 }
 
 /// With a `ca_file`, certificates are verified as etcd's are, so a self-signed one can be trusted.

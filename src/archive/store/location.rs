@@ -19,19 +19,31 @@ pub(super) enum Kind {
     Bucket(Bucket),
 }
 
-/// Whatever is `None` comes from the environment.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Api {
+    #[default]
+    S3,
+    Azure,
+}
+
+/// A bucket, or a container in Azure. Whatever is `None` comes from the environment.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Bucket {
+    pub(super) api: Api,
     pub(super) name: String,
     /// Percent-encoded.
     pub(super) prefix: String,
     pub(super) endpoint: Option<String>,
+    /// Only for S3.
     pub(super) region: Option<String>,
+    /// Only for Azure.
+    pub(super) account: Option<String>,
     pub(super) credentials_file: Option<String>,
     pub(super) ca_file: Option<String>,
 }
 
-const EXPECTED: &str = "expected file:///ABSOLUTE/PATH or s3://BUCKET/PREFIX";
+const EXPECTED: &str = "expected file:///ABSOLUTE/PATH, s3://BUCKET/PREFIX or \
+                        az://CONTAINER/PREFIX?account=NAME";
 
 impl Location {
     /// No error quotes the text, which may contain a misplaced secret.
@@ -51,7 +63,10 @@ impl Location {
                             and AWS_SECRET_ACCESS_KEY, or append ?credentials-file=FILE"
                 ]);
             }
-            "s3" if url.port().is_none() => Kind::Bucket(Bucket::of(&url)?),
+            "s3" if url.port().is_none() => Kind::Bucket(Bucket::of(&url, Api::S3)?),
+            "az" if url.port().is_none() && !text.contains('@') => {
+                Kind::Bucket(Bucket::of(&url, Api::Azure)?)
+            }
             _ => return Err(EXPECTED.into()),
         };
         Ok(Self { url, kind })
@@ -68,8 +83,9 @@ impl Location {
 }
 
 impl Bucket {
-    fn of(url: &Url) -> Result<Self, Message> {
+    fn of(url: &Url, api: Api) -> Result<Self, Message> {
         let mut bucket = Self {
+            api,
             name: url.host_str().ok_or(EXPECTED)?.to_owned(),
             prefix: url.path().to_owned(),
             ..Self::default()
@@ -77,14 +93,18 @@ impl Bucket {
         for (name, value) in url.query_pairs() {
             *match &*name {
                 "endpoint" => &mut bucket.endpoint,
-                "region" => &mut bucket.region,
+                "region" if api == Api::S3 => &mut bucket.region,
+                "account" if api == Api::Azure => &mut bucket.account,
                 "credentials-file" => &mut bucket.credentials_file,
                 "ca-file" => &mut bucket.ca_file,
                 _ => {
+                    let own = match api {
+                        Api::S3 => "region",
+                        Api::Azure => "account",
+                    };
                     return Err(message![
                         "unknown parameter",
-                        hint = "the parameters are endpoint, region, \
-                                credentials-file and ca-file"
+                        hint = "the parameters are endpoint, {own}, credentials-file and ca-file"
                     ]);
                 }
             } = Some(value.into_owned());

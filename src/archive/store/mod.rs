@@ -1,6 +1,7 @@
 //! Lists, reads, writes and deletes the objects of one stream's archive. IO.
 
 mod access;
+mod azure;
 mod bucket;
 mod credentials;
 mod directory;
@@ -11,6 +12,8 @@ mod key_file;
 mod listing;
 mod location;
 mod response;
+mod s3;
+mod s3_credentials;
 mod silence;
 #[cfg(test)]
 mod tests;
@@ -50,7 +53,7 @@ use location::Kind;
 pub use location::Location;
 use silence::SilenceLimit;
 
-/// S3 allows 10,000 parts.
+/// S3 allows 10,000 parts, and Azure 50,000.
 const PART_BYTES: usize = 8 << 20;
 /// The directory of bases and segments, in which version 0.3.0 tolerates no other names.
 const OBJECTS: &str = "v1";
@@ -325,7 +328,7 @@ impl Store {
         let (secrets, parts) = match &self.backend {
             Backend::Objects(_) => (Vec::new(), "permissions and free space"),
             Backend::Bucket(clients) => (
-                clients.secrets(),
+                clients.service.secrets(),
                 "endpoint, ca-file, bucket and credentials",
             ),
         };

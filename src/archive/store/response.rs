@@ -1,4 +1,4 @@
-//! Reads an S3 server's response from an error of object_store, which has it only as text. Pure.
+//! Reads a store's response from an error of object_store, which has it only as text. Pure.
 
 use std::error::Error;
 use std::io::{self, ErrorKind};
@@ -50,7 +50,10 @@ pub(super) fn is_rejection(error: &(dyn Error + 'static)) -> bool {
 
 /// True if the object must first be restored from a storage class such as Glacier.
 pub(super) fn is_cold(error: &(dyn Error + 'static)) -> bool {
-    has_code(error, &["InvalidObjectState"])
+    has_code(
+        error,
+        &["InvalidObjectState", "BlobArchived", "BlobBeingRehydrated"],
+    )
 }
 
 /// Keeps only the code and the message of a response. Its other elements can repeat the request,

@@ -7,10 +7,11 @@ use etcd_syncer_base::text::Message;
 use object_store::ObjectStoreExt as _;
 
 use super::bucket::{Clients, Operation};
-use super::credentials::{CredentialsFile, Variables};
+use super::credentials::Variables;
 use super::http::Patience;
-use super::location::Bucket;
+use super::location::{Api, Bucket};
 use super::response::{explain, is_full};
+use super::s3_credentials::CredentialsFile;
 
 fn clients(pairs: &[(&str, &str)]) -> Result<Clients, Message> {
     let bucket = Bucket {
@@ -115,6 +116,57 @@ fn errors_show_no_credentials() {
         explain(response, &["SECRET".to_owned()]),
         "403: Denied: Key '[hidden]' or [hidden]"
     );
+}
+
+fn container(credentials_file: Option<&str>, pairs: &[(&str, &str)]) -> Result<Clients, Message> {
+    let container = Bucket {
+        api: Api::Azure,
+        name: "container".to_owned(),
+        account: Some("account".to_owned()),
+        endpoint: Some("http://127.0.0.1:1".to_owned()),
+        credentials_file: credentials_file.map(str::to_owned),
+        ..Bucket::default()
+    };
+    Clients::new(&container, "etcd".into(), &variables(pairs))
+}
+
+#[test]
+fn the_metadata_of_azure_is_used_only_on_request() {
+    let client = ("AZURE_CLIENT_ID", "client");
+    let tenant = ("AZURE_TENANT_ID", "tenant");
+    let token_file = ("AZURE_FEDERATED_TOKEN_FILE", "/dev/null");
+    for incomplete in [
+        &[][..],
+        &[client, tenant],
+        &[client, token_file],
+        &[("AZURE_CREDENTIAL_TYPE", "auto")],
+        &[("AZURE_USE_AZURE_CLI", "false")],
+    ] {
+        let error = container(None, incomplete).err().unwrap();
+        assert!(error.contains("no credentials"), "{incomplete:?}");
+    }
+    assert!(container(None, &[client, tenant, token_file]).is_ok());
+    assert!(container(None, &[("AZURE_CREDENTIAL_TYPE", "managed_identity")]).is_ok());
+}
+
+#[test]
+fn the_credentials_file_of_a_container_replaces_inherited_secrets() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let text = "\u{feff}# note\r\nexport AZURE_STORAGE_SAS_TOKEN=\"sv=1&sig=a%3D\"\r\n";
+    std::fs::write(&file, text).unwrap();
+    let inherited = [("AZURE_STORAGE_ACCOUNT_KEY", "b3RoZXI=")];
+    let clients = container(file.path().to_str(), &inherited).unwrap();
+    assert_eq!(clients.service.secrets(), ["sv=1&sig=a%3D"]);
+}
+
+#[test]
+fn an_invalid_secret_of_azure_is_not_shown() {
+    for name in ["AZURE_STORAGE_ACCOUNT_KEY", "AZURE_STORAGE_SAS_TOKEN"] {
+        for value in ["SECRET!", "SECRET\n."] {
+            let error = container(None, &[(name, value)]).err().unwrap();
+            assert!(!error.contains("SECRET"), "{error}");
+        }
+    }
 }
 
 #[test]
