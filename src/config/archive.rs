@@ -1,6 +1,5 @@
 //! The options of the archive: where it is, and how `run` writes it.
 
-use std::convert::Infallible;
 use std::fs::File;
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
@@ -30,13 +29,8 @@ pub struct ArchiveUrl {
     #[arg(long, env = "ETCD_SYNCER_ARCHIVE", value_name = "URL")]
     archive: Option<String>,
     /// Encrypt the archive with the first key in this file from age-keygen, and decrypt it with
-    /// any of them.
-    #[arg(
-        long,
-        env = "ETCD_SYNCER_ARCHIVE_KEY_FILE",
-        value_parser = optional_path,
-        value_name = "FILE"
-    )]
+    /// any of them. Use none for an archive without encryption.
+    #[arg(long, env = "ETCD_SYNCER_ARCHIVE_KEY_FILE", value_name = "FILE")]
     archive_key_file: Option<PathBuf>,
     /// The file is read only once, because it may be a pipe.
     #[arg(skip)]
@@ -120,10 +114,10 @@ impl ArchiveUrl {
         Store::open(&location, stream).map_err(|why| ConfigError::Archive(why.to_message()))
     }
 
-    /// An empty value cancels the setting of a file or a variable.
+    /// The value `none` overrides the setting of a file or a variable.
     fn key_path(&self) -> Option<&PathBuf> {
         let path = self.archive_key_file.as_ref();
-        path.filter(|path| !path.as_os_str().is_empty())
+        path.filter(|path| path.as_os_str() != "none")
     }
 
     fn read_key_file(&self) -> Option<Result<KeyFile, ConfigError>> {
@@ -136,10 +130,6 @@ impl ArchiveUrl {
             why,
         }))
     }
-}
-
-fn optional_path(text: &str) -> Result<PathBuf, Infallible> {
-    Ok(text.into())
 }
 
 fn read_text(path: &Path) -> Result<String, Message> {

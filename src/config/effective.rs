@@ -123,7 +123,7 @@ fn parsed(option: &Arg, matches: &ArgMatches) -> Option<String> {
         // A path that does not exist may be the password or the private key itself.
         let text = path.display().to_string();
         let is_output = ["data_dir", "capture", "dump_state"].contains(&id);
-        let is_path = !id.contains("password") && shown_path(path) == text;
+        let is_path = !id.contains("password") && (shown_path(path) == text || text == "none");
         return (is_output || is_path || path.exists()).then_some(text);
     }
     let has_login = |text: &std::ffi::OsStr| text.to_string_lossy().contains(['@', '?']);

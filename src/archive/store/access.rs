@@ -5,8 +5,8 @@ use etcd_syncer_base::exit::Fatal;
 use object_store::ObjectStoreExt as _;
 use object_store::path::Path;
 
-use super::bucket::Operation;
 use super::credentials::CredentialsSource;
+use super::service::Operation;
 use super::{Backend, NOTES, OBJECTS, Store, WATCHED, directory};
 use crate::catalog::Catalog;
 

@@ -7,10 +7,10 @@ use etcd_syncer_base::text::{Message, message};
 use object_store::ObjectStore;
 use object_store::azure::{AzureConfigKey as Key, MicrosoftAzureBuilder};
 
-use super::bucket::{Form, Operation, Service, Transport};
 use super::credentials::{CredentialsSource, Variables, check_is_printable};
 use super::http::{Connector, endpoint_url};
 use super::location::Bucket;
+use super::service::{Form, Operation, Service, Transport};
 
 const SECRETS: [Key; 4] = [Key::AccessKey, Key::SasKey, Key::Token, Key::ClientSecret];
 /// App Service and Container Apps provide a managed identity at this address.

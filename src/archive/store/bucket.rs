@@ -11,54 +11,14 @@ use object_store::ObjectStore;
 use object_store::client::HttpClient;
 use object_store::path::Path;
 use object_store::prefix::PrefixStore;
-use reqwest::Url;
 
 use super::azure::Azure;
-use super::credentials::{CredentialsSource, Variables};
+use super::credentials::Variables;
 use super::http::{self, Connector, Patience};
 use super::location::{Api, Bucket};
 use super::response::is_rejection;
 use super::s3::S3;
-
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Operation {
-    /// Finds the addressing.
-    List,
-    /// Finds out whether a checksum is needed.
-    Write,
-    Other,
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Form {
-    /// An endpoint whose host name includes the bucket.
-    pub(super) virtual_host: Option<Url>,
-    pub(super) has_checksum: bool,
-}
-
-pub(super) struct Transport {
-    pub(super) is_http: bool,
-    pub(super) ca_file: Option<String>,
-}
-
-/// What differs between S3 and Azure.
-pub(super) trait Service: Send + Sync {
-    fn transport(&self) -> &Transport;
-    fn build(
-        &self,
-        form: &Form,
-        connector: Connector,
-    ) -> object_store::Result<Box<dyn ObjectStore>>;
-    /// The form in which a rejected request is repeated.
-    fn other_form(&self, operation: Operation, accepted: Option<&Form>) -> Option<Form>;
-    /// Returns true if the clients must be built again, to use renewed credentials.
-    fn reload_credentials(&self) -> bool {
-        false
-    }
-    fn credentials_source(&self) -> CredentialsSource;
-    /// The values that no message may contain.
-    fn secrets(&self) -> Vec<String>;
-}
+use super::service::{Form, Operation, Service, Transport};
 
 pub(super) struct Clients {
     pub(super) service: Box<dyn Service>,

@@ -10,7 +10,7 @@ use futures_util::{AsyncReadExt as _, StreamExt as _, TryStreamExt as _};
 use object_store::ObjectStoreExt as _;
 use xxhash_rust::xxh3::Xxh3;
 
-use super::bucket::Operation;
+use super::service::Operation;
 use super::{Store, object_path, response};
 use crate::encoding;
 use crate::object::{Base, Content, Object};

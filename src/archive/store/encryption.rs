@@ -138,7 +138,7 @@ impl Store {
         let text = message![
             "--archive-key-file is set, but the archive in {location} is not encrypted",
             hint = "an encrypted archive needs a new URL in --archive",
-            hint = "to use this archive as it is, pass --archive-key-file= with no value"
+            hint = "to use this archive as it is, pass --archive-key-file=none"
         ];
         Fatal::new(Cause::Failed, text).with_id(NOT_ENCRYPTED)
     }

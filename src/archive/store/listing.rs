@@ -10,8 +10,8 @@ use futures_util::TryStreamExt as _;
 use object_store::ObjectMeta;
 use object_store::path::Path;
 
-use super::bucket::Operation;
 use super::encryption::Agreement;
+use super::service::Operation;
 use super::{
     LONG_TERM, NOTES, OBJECTS, OF_ENCRYPTED, Store, Tail, WATCHED, directory_of, object_path,
 };

@@ -14,6 +14,7 @@ mod location;
 mod response;
 mod s3;
 mod s3_credentials;
+mod service;
 mod silence;
 #[cfg(test)]
 mod tests;
@@ -42,7 +43,7 @@ use super::catalog::Catalog;
 use super::note::Note;
 use super::object::{Base, Content, Object, Segment, Tag, Timeline};
 pub use access::Access;
-use bucket::{Clients, Operation};
+use bucket::Clients;
 pub use credentials::CredentialsSource;
 pub use encryption::KEY_MISSING;
 use encryption::{Agreement, Encryption};
@@ -51,6 +52,7 @@ pub use key_file::KeyFile;
 pub(crate) use listing::{Listing, Part};
 use location::Kind;
 pub use location::Location;
+use service::Operation;
 use silence::SilenceLimit;
 
 /// S3 allows 10,000 parts, and Azure 50,000.

@@ -7,11 +7,11 @@ use object_store::ObjectStore;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key, Checksum};
 use reqwest::Url;
 
-use super::bucket::{Form, Operation, Service, Transport};
 use super::credentials::{CredentialsSource, Variables, check_is_printable};
 use super::http::{Connector, endpoint_url};
 use super::location::Bucket;
 use super::s3_credentials::{self, CredentialsFile};
+use super::service::{Form, Operation, Service, Transport};
 
 pub(super) struct S3 {
     builder: AmazonS3Builder,

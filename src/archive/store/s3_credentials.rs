@@ -1,4 +1,4 @@
-//! Finds the credentials for an S3 bucket: in AWS's usual variables, or in its credentials file. IO.
+//! Finds the credentials for an S3 bucket: in AWS's variables, or in its credentials file. IO.
 
 use std::sync::Arc;
 

@@ -6,12 +6,13 @@ use std::net::TcpListener;
 use etcd_syncer_base::text::Message;
 use object_store::ObjectStoreExt as _;
 
-use super::bucket::{Clients, Operation};
+use super::bucket::Clients;
 use super::credentials::Variables;
 use super::http::Patience;
 use super::location::{Api, Bucket};
 use super::response::{explain, is_full};
 use super::s3_credentials::CredentialsFile;
+use super::service::Operation;
 
 fn clients(pairs: &[(&str, &str)]) -> Result<Clients, Message> {
     let bucket = Bucket {

@@ -281,14 +281,12 @@ impl Advice<'_> {
         if is_needed("archive") {
             undo = undo.option("archive", &reader.store.location);
         }
-        match reader.store.key_file() {
-            Some(file) if is_needed("archive-key-file") => {
-                undo = undo.option("archive-key-file", file.path.display());
-            }
-            None if connections.config.is_some() && is_needed("archive-key-file") => {
-                undo = undo.option("archive-key-file", "");
-            }
-            Some(_) | None => {}
+        let key_file = match reader.store.key_file() {
+            Some(file) => Some(file.path.display().to_string()),
+            None => connections.config.is_some().then(|| "none".to_owned()),
+        };
+        if let Some(path) = key_file.filter(|_| is_needed("archive-key-file")) {
+            undo = undo.option("archive-key-file", path);
         }
         if is_needed("stream") {
             undo = undo.option("stream", &args.stream.name);

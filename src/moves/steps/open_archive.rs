@@ -313,31 +313,33 @@ pub(super) fn restore_hint(
     let Ok(Some(store)) = store_of(clusters) else {
         return Message::default();
     };
-    let of_archive = |command: Command| {
-        let command = command
+    let key_file = store.key_file().map(|file| file.path.display());
+    let Some(timeline) = timeline else {
+        let mut list = Command::syncer("archive")
             .option("archive", &store.location)
             .option("stream", &clusters.stream);
-        match store.key_file() {
-            Some(file) => command.option("archive-key-file", file.path.display()),
-            None => command,
+        if let Some(path) = key_file {
+            list = list.option("archive-key-file", path);
         }
-    };
-    match timeline {
-        Some(timeline) => {
-            let restore = of_archive(Command::syncer("restore").arg("archived.db"))
-                .option("timeline", timeline);
-            match until {
-                Some(revision) => message![
-                    hint = "get the last intact state with ",
-                    restore.option("until-revision", revision)
-                ],
-                None => message![hint = "get the primary's last state with ", restore],
-            }
-        }
-        None => message![
+        return message![
             hint = "find the primary's last timeline for a restore with ",
-            of_archive(Command::syncer("archive"))
+            list
+        ];
+    };
+    let mut restore = Command::syncer("restore")
+        .arg("archived.db")
+        .option("archive", &store.location)
+        .option("stream", &clusters.stream)
+        .option("timeline", timeline);
+    if let Some(path) = key_file {
+        restore = restore.option("archive-key-file", path);
+    }
+    match until {
+        Some(revision) => message![
+            hint = "get the last intact state with ",
+            restore.option("until-revision", revision)
         ],
+        None => message![hint = "get the primary's last state with ", restore],
     }
 }
 
