@@ -8,7 +8,7 @@
 #   tests/setup.sh cluster  a Kubernetes cluster with nodes (needs micromamba)
 #   tests/setup.sh soak     PostgreSQL, Patroni, libfaketime, a Kubernetes control plane (needs micromamba)
 #   tests/setup.sh          protoc, openssl, HAProxy, socat, four versions of etcd, two of ZooKeeper, Prometheus,
-#                           MinIO, and the tools for `chart`
+#                           MinIO, Azurite, age, lz4, and the tools for `chart`
 #
 # Debian's packages are installed only for root. For other users, the script prints the command.
 set -euo pipefail
@@ -58,7 +58,7 @@ case ${1:-all} in
     ;;
   all)
     need curl:curl openssl:openssl haproxy:haproxy socat:socat python3:python3 ip:iproute2 \
-      go:golang-go "${java[@]}"
+      go:golang-go npm:npm age:age lz4:lz4 "${java[@]}"
     "$here/etcd/install.sh"
     # The last 3.6 whose members read a peer's stream without a timeout.
     "$here/etcd/install.sh" 3.6.17
@@ -66,6 +66,7 @@ case ${1:-all} in
     "$here/monitoring/install.sh"
     "$here/monitoring/install.sh" prometheus
     "$here/s3/install.sh"
+    "$here/azure/install.sh"
     "$0" chart
     ;;
   *)

@@ -15,8 +15,8 @@ use crate::load::Until;
 use crate::restore::{PREFIX, Restore, extend_log, measure};
 use crate::setup::Setup;
 
-const SEGMENTS_PER_DAY: u64 = 21_600;
-const PUTS_PER_SEGMENT: u64 = 10;
+pub(crate) const SEGMENTS_PER_DAY: u64 = 21_600;
+pub(crate) const PUTS_PER_SEGMENT: u64 = 10;
 const LATENCY: Duration = Duration::from_millis(30);
 
 /// What an instance without a standby uses.

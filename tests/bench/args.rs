@@ -73,6 +73,7 @@ pub(crate) enum Part {
     Large,
     Restore,
     RestoreDay,
+    Encryption,
     ArchiveCosts,
     Undo,
     FeedChange,

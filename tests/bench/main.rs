@@ -13,6 +13,7 @@
 //! 7. **Undo** (`undo`). `history` and `undo` of a deleted prefix, beside `restore`.
 //! 8. **Feed change** (`feed_change`). The slowest put while the archive changes to a watch.
 //! 9. **Lease turnover** (`lease_turnover`). The pause of a switchover while leases end and begin.
+//! 10. **Encryption** (`encryption`). A restore with encryption, beside one without.
 //!
 //! The primary, the standby, the tool and the writers share one machine's CPUs.
 
@@ -21,6 +22,7 @@
 mod archive;
 mod args;
 mod copy;
+mod encryption;
 mod feed_change;
 mod follow;
 mod large;
@@ -106,6 +108,10 @@ async fn run(args: &Args) -> Result<()> {
     if args.parts.contains(&Part::RestoreDay) {
         restore_day = Box::pin(archive::restore_day(&setup, args.baseline.as_deref())).await?;
     }
+    let mut encryption = Vec::new();
+    if args.parts.contains(&Part::Encryption) {
+        encryption = Box::pin(encryption::run(&setup)).await?;
+    }
     let mut archive_costs = Vec::new();
     if args.parts.contains(&Part::ArchiveCosts) {
         archive_costs = Box::pin(archive::instance_costs(&setup, args.baseline.as_deref())).await?;
@@ -127,6 +133,7 @@ async fn run(args: &Args) -> Result<()> {
         feed_change,
         undo,
         restore_day,
+        encryption,
         archive_costs,
         restore,
         conditions: setup.conditions,

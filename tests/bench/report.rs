@@ -42,6 +42,10 @@ pub(crate) fn tables(figures: &Figures) -> String {
         });
         parts.push(table(&format!("{title} | seconds | peak MiB"), rows));
     }
+    if !figures.encryption.is_empty() {
+        let head = "restore | base MiB | plain s | encrypted s | ratio | plain MiB | encrypted MiB";
+        parts.push(table(head, figures.encryption.iter().map(encryption)));
+    }
     if !figures.archive_costs.is_empty() {
         let rows = figures.archive_costs.iter().map(|cost| {
             format!(
@@ -184,4 +188,17 @@ fn recover(figures: &Recover) -> String {
         ),
     ];
     table("recovery with ordered writes | result", rows.into_iter())
+}
+
+fn encryption(row: &crate::encryption::Comparison) -> String {
+    format!(
+        "{} | {} | {:.2} | {:.2} | {:.2} | {} | {}",
+        row.what,
+        row.base_bytes >> 20,
+        row.plain.seconds,
+        row.encrypted.seconds,
+        row.encrypted.seconds / row.plain.seconds,
+        row.plain.peak_rss_bytes >> 20,
+        row.encrypted.peak_rss_bytes >> 20
+    )
 }

@@ -11,11 +11,12 @@ use anyhow::{Context, Error, Result, ensure};
 use etcd_syncer_archive::write::{
     self, Archiver, LogSource, Recorder, Settings, SnapshotMember, Snapshots,
 };
-use etcd_syncer_archive::{Location, Policy, Store};
+use etcd_syncer_archive::{KeyFile, Location, Policy, Store};
 use etcd_syncer_base::etcd::ids::{MemberId, Term};
 use etcd_syncer_base::etcd::log_position::{LogPosition, MemberIds};
 use etcd_syncer_base::etcd::pb::etcdpb::PutRequest;
 use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::Message;
 use etcd_syncer_base::time::{Clock, Timestamp};
 use etcd_syncer_harness::{
     Archive, Cluster, Process, STREAM, assert_identical, binary, flush_archive, read_keys,
@@ -70,7 +71,7 @@ pub(crate) async fn measure(
     })
 }
 
-async fn restore(archive: &Archive, revisions: u64) -> Result<Restore> {
+pub(crate) async fn restore(archive: &Archive, revisions: u64) -> Result<Restore> {
     let mut command = Command::new(binary());
     command.args([
         "restore",
@@ -80,6 +81,7 @@ async fn restore(archive: &Archive, revisions: u64) -> Result<Restore> {
         "--archive",
         &archive.url,
     ]);
+    command.env("ETCD_SYNCER_ARCHIVE_KEY_FILE", &archive.key_file);
     command.arg(archive.path("restored.db"));
     measure("`restore`", revisions, command, archive).await
 }
@@ -210,7 +212,12 @@ pub(crate) async fn extend_log(
     per_segment: u64,
 ) -> Result<()> {
     let location = Location::parse(&archive.url).map_err(Error::msg)?;
-    let store = Store::open(&location, STREAM).map_err(Error::msg)?;
+    let mut store = Store::open(&location, STREAM).map_err(Error::msg)?;
+    if !archive.key_file.is_empty() {
+        let read = |path: &Path| std::fs::read_to_string(path).map_err(Message::plain);
+        let file = KeyFile::open(archive.key_file.clone().into(), read);
+        store = store.encrypted_by(file.map_err(Error::msg)?);
+    }
     let last = store
         .list()
         .await?

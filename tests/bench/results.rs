@@ -18,6 +18,7 @@ pub(crate) struct Figures {
     pub(crate) lease_turnover: Vec<crate::lease_turnover::Pause>,
     pub(crate) undo: Vec<crate::restore::Restore>,
     pub(crate) restore_day: Vec<crate::restore::Restore>,
+    pub(crate) encryption: Vec<crate::encryption::Comparison>,
     pub(crate) archive_costs: Vec<crate::archive::InstanceCost>,
     pub(crate) restore: Vec<crate::restore::Restore>,
 }

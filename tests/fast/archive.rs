@@ -10,7 +10,7 @@ use etcd_syncer_archive::read::{Reader, Selection, aftermath};
 use etcd_syncer_archive::{Location, Store, Target};
 use etcd_syncer_base::etcd::ids::Revision;
 use etcd_syncer_harness::program::assert_contains_all;
-use etcd_syncer_harness::{Archive, STREAM, assert_fails};
+use etcd_syncer_harness::{Archive, NEW_KEY, OLD_KEY, STREAM, assert_fails};
 use etcd_syncer_history::undo::{Revert, Reverted};
 use etcd_syncer_model::snapshot::{self, DbFile};
 use serde_json::{Value, json};
@@ -22,6 +22,7 @@ const WATCHED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/watched-arc
 const OUTRUN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/outrun-log");
 const POLLED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/polled-users");
 const LONG_TERM: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/long-term-archive");
+const ENCRYPTED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/encrypted-archive");
 
 fn copy_of_fixture() -> Result<Archive> {
     copy_of(FIXTURE)
@@ -204,6 +205,17 @@ async fn unusable_options_are_refused_without_quoting_a_secret() -> Result<()> {
             "unknown parameter",
         ),
         ("archive --archive=file://relative/path", "file:///"),
+        ("archive --archive=az://box?endpoint=URL", "?account="),
+        (
+            "archive --archive=az://box?endpoint=URL&sig=hunter2",
+            "account",
+        ),
+        (
+            "archive --archive-key-file=AGE-SECRET-KEY-hunter2",
+            "not a path",
+        ),
+        ("archive --archive-key-file=/dev/null", "no key"),
+        ("archive --archive-key-file=/dev/zero", "too large"),
         ("restore out.db --until-time=14:05", "zone"),
         ("undo --until-time=5m", "--prefix"),
         ("undo --until-time=5m --prefix=", "empty"),
@@ -389,5 +401,28 @@ async fn commands_say_how_old_the_archive_is_and_how_to_reach_further_back() -> 
     assert_contains_all(
         &archive.text(&["history", "--since=1s"]).await?,
         &["--since"],
+    )
+}
+
+#[tokio::test]
+async fn the_stored_encrypted_archive_needs_each_key_only_for_its_own_objects() -> Result<()> {
+    let archive = copy_of(ENCRYPTED)?.encrypted()?;
+    let refused = archive.run(&["restore", "restored.db"]).await?;
+    assert_fails(&refused, 1, "archive-key-missing")?;
+    let earlier = ["restore", "earlier.db", "--until-revision=3"];
+    assert_warns(&archive, &earlier, "does not contain key").await?;
+
+    archive.set_keys(&[NEW_KEY, OLD_KEY])?;
+    archive.text(&["archive", "--verify"]).await?;
+    archive.text(&["restore", "restored.db"]).await?;
+    assert_has_keys(&archive, &format!("{ENCRYPTED}/keys.json"))?;
+
+    fs::remove_dir_all(archive.path(&format!("store/{STREAM}/v1")))?;
+    let long_term = ["restore", "restored.db", "--until-revision=2"];
+    archive.text(&long_term).await?;
+    let listing = archive.text(&["archive"]).await?;
+    assert_contains_all(
+        &listing,
+        &["is needed for 1 object", "is needed for no object"],
     )
 }

@@ -18,9 +18,15 @@ use super::subcommand::STREAM;
 use super::syncer::{Syncer, SyncerBuilder};
 use super::test_dir::TestDir;
 
+/// The content of two key files.
+pub const OLD_KEY: &str = include_str!("../../fixtures/encrypted-archive/old.key");
+pub const NEW_KEY: &str = include_str!("../../fixtures/encrypted-archive/new.key");
+
 #[derive(Debug)]
 pub struct Archive {
     pub url: String,
+    /// Empty without encryption.
+    pub key_file: String,
     directory: TestDir,
 }
 
@@ -29,6 +35,7 @@ impl Archive {
         let directory = TestDir::new("archive")?;
         Ok(Self {
             url: format!("file://{}/store", directory.path().display()),
+            key_file: String::new(),
             directory,
         })
     }
@@ -38,6 +45,36 @@ impl Archive {
             url,
             ..Self::in_directory()?
         })
+    }
+
+    /// The key file starts with `OLD_KEY`.
+    pub fn encrypted(self) -> Result<Self> {
+        let archive = Self {
+            key_file: self.path("keys").display().to_string(),
+            ..self
+        };
+        archive.set_keys(&[OLD_KEY])?;
+        Ok(archive)
+    }
+
+    /// Encrypted if `ETCD_SYNCER_TEST_ENCRYPTED` is set.
+    pub fn encrypted_on_request(self) -> Result<Self> {
+        match std::env::var_os("ETCD_SYNCER_TEST_ENCRYPTED") {
+            Some(_) => self.encrypted(),
+            None => Ok(self),
+        }
+    }
+
+    /// The options that select and decrypt the archive.
+    pub fn options(&self) -> [String; 2] {
+        [
+            format!("--archive={}", self.url),
+            format!("--archive-key-file={}", self.key_file),
+        ]
+    }
+
+    pub fn set_keys(&self, keys: &[&str]) -> Result<()> {
+        Ok(std::fs::write(&self.key_file, keys.concat())?)
     }
 
     /// A path in the commands' working directory.
@@ -70,7 +107,8 @@ impl Archive {
         let builder = Syncer::builder_for(primary, standby)?.source(source);
         let builder = builder
             .args(primary_args(primary)?)
-            .env("ETCD_SYNCER_ARCHIVE", &self.url);
+            .env("ETCD_SYNCER_ARCHIVE", &self.url)
+            .env("ETCD_SYNCER_ARCHIVE_KEY_FILE", &self.key_file);
         Ok(match primary.security().and_then(Security::password) {
             Some(password) => builder.env("ETCD_SYNCER_PRIMARY_PASSWORD", password),
             None => builder,
@@ -144,6 +182,7 @@ impl Archive {
     pub async fn run(&self, args: &[&str]) -> Result<Output> {
         let envs = [
             ("ETCD_SYNCER_ARCHIVE", &*self.url),
+            ("ETCD_SYNCER_ARCHIVE_KEY_FILE", &*self.key_file),
             ("ETCD_SYNCER_STREAM", STREAM),
         ];
         super::program::run(self.directory.path(), args, &envs).await

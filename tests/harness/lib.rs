@@ -23,7 +23,9 @@
 mod aligned;
 mod archive;
 mod auth_load;
+mod azurite;
 mod binaries;
+mod bucket;
 mod certificates;
 mod client;
 mod cluster;
@@ -71,9 +73,11 @@ mod workload;
 pub mod zookeeper;
 
 pub use aligned::{assert_aligned, at_one_revision, merged};
-pub use archive::{Archive, assert_identical, flush_archive};
+pub use archive::{Archive, NEW_KEY, OLD_KEY, assert_identical, flush_archive};
 pub use auth_load::Load;
+pub use azurite::{AZURE_KEY, Azurite};
 pub use binaries::{Binaries, Version, cases, on};
+pub use bucket::{Bucket, Provider};
 pub use certificates::{Authority, CertificateSpec, Files};
 pub use client::{connect, is_unavailable, standby};
 pub use cluster::Cluster;

@@ -114,7 +114,7 @@ impl Relay {
         if quirks.hangs_at.is_some_and(|text| path.contains(text)) {
             return std::future::pending().await;
         }
-        let is_segment = head.method == Method::PUT && path.ends_with(".log.lz4");
+        let is_segment = head.method == Method::PUT && path.contains(".log.lz4");
         let is_repeated = is_segment && {
             let mut segments = self.segments.lock().unwrap_or_else(PoisonError::into_inner);
             !segments.insert(path.to_owned())
@@ -124,7 +124,7 @@ impl Relay {
             return Ok(refusal(StatusCode::FORBIDDEN, "The object is locked"));
         }
         sleep(quirks.latency).await;
-        let is_base = head.method == Method::GET && path.ends_with(".db.lz4");
+        let is_base = head.method == Method::GET && path.contains(".db.lz4");
         let relayed = self
             .client
             .request(head.method, format!("{}{path}", self.upstream));

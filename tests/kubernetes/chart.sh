@@ -382,6 +382,15 @@ the_manual_configures_an_archive() {
   manual_block "Archive values" | render
   check "the account and the claims" 'set("orders") | [pod.serviceAccountName, .spec.volumeClaimTemplates[].metadata.name]' \
     '["dr-orders", "data"]'
+  check "the key file" '[(config("orders")[] | select(startswith("archive-key-file"))),
+      (set("orders") | pod | (.volumes[] | select(.name == "archive-key").secret | .secretName, .items[].path),
+        (.containers[0].volumeMounts[] | select(.name == "archive-key").mountPath))]' \
+    '["archive-key-file: /etc/etcd-syncer-archive-key/archive.key", "orders-archive-key", "archive.key",
+      "/etc/etcd-syncer-archive-key"]'
+  manual_block "Azure values" | render --set job.stream=orders --set 'job.args={archive}'
+  check "instances and Jobs get the workload identity" '[set("orders"), (.[] | select(.kind == "Job")) |
+      .spec.template | [.metadata.labels["azure.workload.identity/use"], .spec.serviceAccountName]]' \
+    '[["true", "dr-orders"], ["true", "dr-orders"]]'
 }
 
 a_thousand_streams() {

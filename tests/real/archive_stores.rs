@@ -26,7 +26,7 @@ async fn object_lock_renewed_keys_and_brief_failures_need_no_operator() -> Resul
         ..Quirks::default()
     };
     let front = S3Front::start(&s3, quirks).await?;
-    let archive = Archive::at(s3.url_via(&front.endpoint()))?;
+    let archive = Archive::at(s3.url_via(&front.endpoint()))?.encrypted_on_request()?;
     let mut syncer = archive.attach(&primary, None, &[]).await?;
     ensure!(front.quirks().busy_responses == 0 && !syncer.has_logged("archive-unavailable")?);
 
@@ -50,6 +50,7 @@ async fn object_lock_renewed_keys_and_brief_failures_need_no_operator() -> Resul
     };
     let mut terminal = Terminal::new(primary.binaries()?)?;
     terminal.export("ETCD_SYNCER_ARCHIVE", &archive.url);
+    terminal.export("ETCD_SYNCER_ARCHIVE_KEY_FILE", &archive.key_file);
     terminal.export("TERM", "xterm");
     let printed = terminal
         .run(&format!("etcd-syncer restore --stream {STREAM} out.db"), "")

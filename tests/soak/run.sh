@@ -81,7 +81,8 @@ run_part() {
       ;;
     archive)
       ETCD_SYNCER_TEST_SEEDS=${ETCD_SYNCER_TEST_SEEDS:-0..$((seeds / 20))} \
-        run fast 2 'test(archive_simulation::)' --run-ignored all
+        run fast 2 'test(archive_simulation::)' --run-ignored all &&
+        ETCD_SYNCER_TEST_ENCRYPTED=1 run fast 2 'test(archive_simulation::)'
       ;;
     kubernetes) make soak-kubernetes BINARY="$binary" ;;
   esac

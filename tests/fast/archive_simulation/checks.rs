@@ -1,17 +1,14 @@
 //! Compares the status, the listing and real restores with what happened.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use etcd_syncer_archive::read::{ArchivedState, Reached, Reader};
 use etcd_syncer_archive::{Catalog, Range, Target, Timeline};
 use etcd_syncer_base::etcd::pb::storagepb::KeyValue;
 use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_base::time::Timestamp;
-use object_store::memory::InMemory;
 
+use super::bucket::Bucket;
 use super::primary::State;
-use super::site::open;
 use super::world::{MINUTE, Observation, World};
 
 const SAMPLES: usize = 6;
@@ -24,11 +21,11 @@ fn has_state(ranges: &[Range<'_>], seen: &Observation) -> bool {
 }
 
 pub(super) async fn restore(
-    objects: &Arc<InMemory>,
+    bucket: &Bucket,
     timeline: Option<Timeline>,
     target: Target,
 ) -> Result<(State, Reached), Fatal> {
-    let reader = Reader::open_for(target, open(objects.clone()), timeline, None).await?;
+    let reader = Reader::open_for(target, bucket.open(), timeline, None).await?;
     let ArchivedState { past, reached } = Box::pin(reader.state_at(target)).await?;
     let keys = past.state.keys().map(|(key, meta)| KeyValue {
         key: Bytes::copy_from_slice(key),
@@ -51,7 +48,7 @@ impl World {
         timeline: Option<Timeline>,
         target: Target,
     ) -> Result<(State, Reached), Fatal> {
-        restore(&self.objects, timeline, target).await
+        restore(&self.bucket, timeline, target).await
     }
 
     /// The time must restore a state that the primary had while the clock showed that time.

@@ -14,15 +14,15 @@ use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_base::time::Timestamp;
 use fastrand::Rng;
 use itertools::Itertools as _;
-use object_store::memory::InMemory;
 use tempfile::TempDir;
 use tokio::time::{Instant, sleep};
 
+use super::bucket::Bucket;
 use super::checks::restore;
 use super::primary::{Primary, State, UNKNOWN_REQUEST};
 use super::seeds;
-use super::site::{Site, open};
-use super::store::{FaultyStore, Health};
+use super::site::Site;
+use super::store::Health;
 use super::world::{HOUR, MINUTE, write};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -37,7 +37,7 @@ struct Written {
 
 struct Pair {
     random: Rng,
-    objects: Arc<InMemory>,
+    bucket: Bucket,
     primary: Primary,
     instances: Vec<Site>,
     has_learner: bool,
@@ -66,13 +66,13 @@ impl Pair {
     async fn start(seed: u64, instances: usize, has_learner: bool, retention: Duration) -> Self {
         println!("seed {seed}, {instances} instances");
         fastrand::seed(seed);
-        let objects = Arc::new(InMemory::new());
+        let bucket = Bucket::for_seed(seed);
         let primary = Primary::from_template(7);
         primary.lock().compact();
         let began = Instant::now();
         let mut pair = Self {
             random: Rng::with_seed(seed),
-            objects,
+            bucket,
             primary,
             instances: Vec::new(),
             has_learner,
@@ -82,7 +82,7 @@ impl Pair {
             may_have_gaps: false,
         };
         for _ in 0..instances {
-            let store = FaultyStore::of(&pair.objects);
+            let store = pair.bucket.view();
             let mut site = Site::stopped(pair.primary.clone(), store, retention, began);
             site.can_watch = true;
             site.start_without_log(has_learner);
@@ -245,13 +245,11 @@ impl Pair {
 
     /// Each state within `retention` is restored, or lies in a listed gap.
     async fn check_archive(&mut self, retention: Duration) {
-        let reader = Reader::open(open(self.objects.clone()), None, None)
-            .await
-            .unwrap();
+        let reader = Reader::open(self.bucket.open(), None, None).await.unwrap();
         let gaps = reader.catalog.gaps();
         assert!(gaps.is_empty() || self.may_have_gaps, "{gaps:?}");
         let now = self.instances[0].clock.now();
-        let (latest, _) = restore(&self.objects, None, Target::Latest).await.unwrap();
+        let (latest, _) = restore(&self.bucket, None, Target::Latest).await.unwrap();
         let latest = &self.written[&latest.revision];
         assert!(now.since(latest.time) < 10 * SECOND, "{}", latest.time);
 
@@ -268,9 +266,9 @@ impl Pair {
         let expected = expected.collect_vec();
         for written in self.random.choose_multiple(&expected, SAMPLES) {
             let revision = Target::Revision(Revision(written.state.revision));
-            let (state, _) = restore(&self.objects, None, revision).await.unwrap();
+            let (state, _) = restore(&self.bucket, None, revision).await.unwrap();
             assert_eq!(state, written.state);
-            let (state, reached) = restore(&self.objects, None, Target::Time(written.time))
+            let (state, reached) = restore(&self.bucket, None, Target::Time(written.time))
                 .await
                 .unwrap();
             let found = self.written.range(..=state.revision).next_back().unwrap().1;
@@ -386,8 +384,8 @@ async fn lose_primary_with_kept_base() -> Pair {
 #[tokio::test(start_paused = true)]
 async fn a_kept_base_is_uploaded_although_another_cluster_has_replaced_the_primary() {
     let pair = lose_primary_with_kept_base().await;
-    let (archived, _) = restore(&pair.objects, None, Target::Latest).await.unwrap();
-    let store = FaultyStore::of(&pair.objects);
+    let (archived, _) = restore(&pair.bucket, None, Target::Latest).await.unwrap();
+    let store = pair.bucket.view();
     let mut successor = Site::stopped(Primary::restored(archived, 8), store, HOUR, Instant::now());
     successor.clock = pair.instances[0].clock.clone();
     sleep(MINUTE).await;
@@ -401,9 +399,9 @@ async fn a_kept_base_is_uploaded_although_another_cluster_has_replaced_the_prima
     sleep(MINUTE).await;
     let lost = pair.primary.lock().state.clone();
     let revision = Target::Revision(Revision(lost.revision));
-    let (state, _) = restore(&pair.objects, None, revision).await.unwrap();
+    let (state, _) = restore(&pair.bucket, None, revision).await.unwrap();
     assert_eq!(state, lost);
-    let (latest, _) = restore(&pair.objects, None, Target::Latest).await.unwrap();
+    let (latest, _) = restore(&pair.bucket, None, Target::Latest).await.unwrap();
     assert_eq!(latest, successor.primary.lock().state);
 }
 
@@ -412,7 +410,7 @@ async fn a_base_that_is_uploaded_after_the_loss_of_the_primary_continues_the_his
     let pair = lose_primary_with_kept_base().await;
     pair.set_health(Health::Up);
     sleep(MINUTE).await;
-    let (latest, _) = restore(&pair.objects, None, Target::Latest).await.unwrap();
+    let (latest, _) = restore(&pair.bucket, None, Target::Latest).await.unwrap();
     assert_eq!(latest, pair.primary.lock().state);
 }
 
@@ -423,7 +421,7 @@ async fn the_timelines_of_both_feeds_expire() {
     pair.stop_log();
     pair.pass(22 * MINUTE).await;
     pair.check_archive(retention).await;
-    let store = open(pair.objects.clone());
+    let store = pair.bucket.open();
     assert!(
         store
             .list()

@@ -2,6 +2,7 @@
 //! changed retentions.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -9,7 +10,8 @@ use etcd_syncer_archive::{Keep, Policy, Target};
 use etcd_syncer_base::etcd::ids::MemberId;
 use etcd_syncer_base::text::Message;
 use etcd_syncer_base::time::Timestamp;
-use object_store::ObjectStoreExt as _;
+use futures_util::TryStreamExt as _;
+use object_store::{ObjectStore as _, ObjectStoreExt as _};
 
 use super::site::Site;
 use super::store::Health;
@@ -21,7 +23,7 @@ const TYPO: Duration = Duration::from_secs(60);
 
 impl World {
     /// The identifiers of the errors and warnings in the status.
-    fn reported(&self) -> Vec<&'static str> {
+    pub(super) fn reported(&self) -> Vec<&'static str> {
         let status = self.site.status();
         let messages = status.errors.values().chain(status.warnings.values());
         messages.filter_map(Message::id).collect()
@@ -115,6 +117,29 @@ async fn a_much_shorter_retention_waits_even_on_a_rebuilt_host() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_much_shorter_retention_waits_in_an_archive_without_notes_of_it() {
+    let mut world = started(0, Policy::OFF).await;
+    for _ in 0..3 {
+        world
+            .site
+            .clock_error
+            .fetch_add(DAY_MILLISECONDS.cast_signed(), Ordering::Relaxed);
+        world.pass(3 * MINUTE).await;
+    }
+    let objects = Arc::clone(&world.bucket.objects);
+    let stored: Vec<_> = objects.list(None).try_collect().await.unwrap();
+    for note in stored
+        .iter()
+        .filter(|object| object.location.as_ref().contains("/retention/"))
+    {
+        objects.delete(&note.location).await.unwrap();
+    }
+    world.reconfigure(|site| site.retention = TYPO).await;
+    assert_eq!(world.reported(), ["archive-retention-shortened"]);
+    assert_eq!(world.check_deletions().await, 0);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_full_store_is_freed_step_by_step_while_a_shorter_retention_waits() {
     let mut world = started(0, RETENTION).await;
     world.pass(25 * MINUTE).await;
@@ -145,6 +170,7 @@ async fn a_deleted_or_cold_oldest_base_is_reported_until_it_is_back() {
     let name = format!("v1/{}", world.catalog().await.bases.first().unwrap());
     let path = name.as_str().into();
     let content = world
+        .bucket
         .objects
         .get(&path)
         .await
@@ -156,13 +182,14 @@ async fn a_deleted_or_cold_oldest_base_is_reported_until_it_is_back() {
         if is_cold {
             *world.site.store.cold.lock().unwrap() = Some(name.clone());
         } else {
-            world.objects.delete(&path).await.unwrap();
+            world.bucket.objects.delete(&path).await.unwrap();
         }
         world.pass(MINUTE).await;
         assert_eq!(world.reported(), ["archive-history-lost"]);
         assert!(world.site.status().oldest > began);
         *world.site.store.cold.lock().unwrap() = None;
         world
+            .bucket
             .objects
             .put(&path, content.clone().into())
             .await

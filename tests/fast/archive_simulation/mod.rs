@@ -1,12 +1,15 @@
 //! Simulates the real archiver, catalog and reader over weeks, on an in-memory store and a paused
 //! clock. `world` has the faults, and `checks` the properties. `feeds` has the same for changes
-//! between the log and a watch, and `keeping` for the threats to the older states.
+//! between the log and a watch, `keeping` for the threats to the older states, and `keys` for the
+//! mistakes with a key file.
 //!
 //! `ETCD_SYNCER_TEST_SEEDS=10..20` chooses the seeds of the random runs.
 
+mod bucket;
 mod checks;
 mod feeds;
 mod keeping;
+mod keys;
 mod primary;
 mod site;
 mod store;
@@ -99,6 +102,14 @@ async fn survive_random_fault(world: &mut World) {
 #[tokio::test(start_paused = true)]
 async fn each_fault_is_survived() {
     let mut world = started(0, RETENTION).await;
+    for fault in FAULTS {
+        survive(&mut world, fault).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_fault_is_survived_with_encryption() {
+    let mut world = started(1, RETENTION).await;
     for fault in FAULTS {
         survive(&mut world, fault).await;
     }

@@ -7,18 +7,18 @@ use std::time::Duration;
 use etcd_syncer_archive::write::{
     self, ArchiveStatus, Archiver, LogSource, Recorder, Settings, Setup,
 };
-use etcd_syncer_archive::{Keep, Location, Policy, Store, Timeline};
+use etcd_syncer_archive::{Keep, Policy, Timeline};
 use etcd_syncer_base::etcd::ids::{MemberId, RaftIndex};
 use etcd_syncer_base::etcd::log_position::{LogPosition, MemberIds};
 use etcd_syncer_base::etcd::version::Version;
 use etcd_syncer_base::time::{Clock, Timestamp};
 use etcd_syncer_model::pipeline::VersionRange;
-use object_store::ObjectStore;
 use tempfile::TempDir;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
+use super::bucket::open;
 use super::primary::{Primary, TERM};
 use super::store::FaultyStore;
 
@@ -49,10 +49,6 @@ struct Instance {
     recorder: Option<Recorder>,
     status: watch::Sender<ArchiveStatus>,
     task: AbortOnDropHandle<()>,
-}
-
-pub(super) fn open(objects: Arc<dyn ObjectStore>) -> Store {
-    Store::of_objects(objects, &Location::parse("/simulated").unwrap(), "default")
 }
 
 impl Site {
@@ -120,7 +116,10 @@ impl Site {
             has_standby: true,
         };
         let settings = Settings {
-            store: open(self.store.clone()),
+            store: open(
+                self.store.clone(),
+                self.store.key_path.lock().unwrap().clone(),
+            ),
             policy: Policy {
                 period: self.retention,
                 keep: self.keep,

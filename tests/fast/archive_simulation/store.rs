@@ -1,6 +1,7 @@
 //! One instance's view of an in-memory store, which can be full, unavailable or locked, and can
 //! have cold objects.
 
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
@@ -25,6 +26,10 @@ pub(super) enum Health {
 #[derive(Debug)]
 pub(super) struct FaultyStore {
     objects: Arc<InMemory>,
+    /// The key file of the instance's next start.
+    pub(super) key_path: Mutex<Option<PathBuf>>,
+    /// Uploads of segments succeed, but report a failure.
+    pub(super) loses_responses: AtomicBool,
     pub(super) health: Mutex<Health>,
     /// No object can be deleted.
     pub(super) is_locked: AtomicBool,
@@ -35,9 +40,11 @@ pub(super) struct FaultyStore {
 }
 
 impl FaultyStore {
-    pub(super) fn of(objects: &Arc<InMemory>) -> Arc<Self> {
+    pub(super) fn of(objects: &Arc<InMemory>, key_path: Option<PathBuf>) -> Arc<Self> {
         Arc::new(Self {
             objects: Arc::clone(objects),
+            key_path: Mutex::new(key_path),
+            loses_responses: AtomicBool::new(false),
             health: Mutex::new(Health::Up),
             is_locked: AtomicBool::new(false),
             cold: Mutex::default(),
@@ -51,11 +58,15 @@ impl FaultyStore {
             _ if health >= needed => Ok(()),
             Health::ReadOnly => Err(refusal("AccessDenied")),
             Health::Full => Err(refusal("QuotaExceeded")),
-            Health::Down | Health::Up => Err(Error::Generic {
-                store: "simulated",
-                source: "connection refused".into(),
-            }),
+            Health::Down | Health::Up => Err(no_response()),
         }
+    }
+}
+
+fn no_response() -> Error {
+    Error::Generic {
+        store: "simulated",
+        source: "connection reset".into(),
     }
 }
 
@@ -81,7 +92,11 @@ impl ObjectStore for FaultyStore {
         options: PutOptions,
     ) -> Result<PutResult> {
         self.require(Health::Up)?;
-        self.objects.put_opts(path, content, options).await
+        let stored = self.objects.put_opts(path, content, options).await;
+        if self.loses_responses.load(Ordering::Relaxed) {
+            return Err(no_response());
+        }
+        stored
     }
 
     async fn put_multipart_opts(

@@ -1,6 +1,5 @@
 //! Lets time pass, injects faults, and records what really happened.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -9,14 +8,14 @@ use etcd_syncer_base::etcd::ids::{MemberId, RaftIndex};
 use etcd_syncer_base::time::Timestamp;
 use fastrand::Rng;
 use object_store::ObjectStoreExt as _;
-use object_store::memory::InMemory;
 use object_store::path::Path;
 use tempfile::TempDir;
 use tokio::time::{Instant, sleep};
 
+use super::bucket::Bucket;
 use super::primary::{Primary, State, UNKNOWN_REQUEST};
-use super::site::{Site, open};
-use super::store::{FaultyStore, Health};
+use super::site::Site;
+use super::store::Health;
 
 pub(super) const MINUTE: Duration = Duration::from_secs(60);
 pub(super) const HOUR: Duration = Duration::from_secs(3600);
@@ -61,7 +60,7 @@ pub(super) enum Harm {
 
 pub(super) struct World {
     pub(super) random: Rng,
-    pub(super) objects: Arc<InMemory>,
+    pub(super) bucket: Bucket,
     pub(super) site: Site,
     pub(super) observations: Vec<Observation>,
     /// A cluster that the primary does not continue has written to the archive.
@@ -75,13 +74,13 @@ pub(super) struct World {
 impl World {
     pub(super) fn new(seed: u64, retention: Duration) -> Self {
         let mut random = Rng::with_seed(seed);
-        let objects = Arc::new(InMemory::new());
+        let bucket = Bucket::for_seed(seed);
         let primary = Primary::from_template(random.u64(2..));
         let began = Instant::now();
         Self {
-            site: Site::new(primary, FaultyStore::of(&objects), retention, began),
+            site: Site::new(primary, bucket.view(), retention, began),
             random,
-            objects,
+            bucket,
             observations: Vec::new(),
             has_other_history: false,
             is_idle: false,
@@ -117,7 +116,7 @@ impl World {
     }
 
     pub(super) async fn catalog(&self) -> Catalog {
-        open(self.objects.clone()).list().await.unwrap()
+        self.bucket.open().list().await.unwrap()
     }
 
     pub(super) fn set_health(&self, health: Health) {
@@ -223,6 +222,7 @@ impl World {
         println!("  {name}");
         let path = Path::from(format!("v1/{name}"));
         let mut content = self
+            .bucket
             .objects
             .get(&path)
             .await
@@ -232,15 +232,19 @@ impl World {
             .unwrap()
             .to_vec();
         match harm {
-            Harm::Lost => return self.objects.delete(&path).await.unwrap(),
+            Harm::Lost => return self.bucket.objects.delete(&path).await.unwrap(),
             Harm::Truncated => content.truncate(content.len() / 2),
             Harm::Overwritten => content.fill(0),
         }
-        self.objects.put(&path, content.into()).await.unwrap();
+        self.bucket
+            .objects
+            .put(&path, content.into())
+            .await
+            .unwrap();
     }
 
     async fn share_archive(&mut self, primary: Primary) {
-        let store = FaultyStore::of(&self.objects);
+        let store = self.bucket.view();
         self.neighbour = Some(Site::new(primary, store, 2 * MINUTE, self.began));
         self.pass(8 * MINUTE).await;
         let mut neighbour = self.neighbour.take().unwrap();

@@ -20,7 +20,7 @@ const ELSEWHERE: &[(&str, &str, &[&str])] = &[
         "the_printed_command_reverts_only_the_accident",
         &[
             "undo --deletions --prefix",
-            "undo --prefix --pattern --timeline --primary-version --archive",
+            "undo --prefix --pattern --timeline --primary-version --archive --archive-key-file",
         ],
     ),
     (
@@ -45,12 +45,12 @@ const ELSEWHERE: &[(&str, &str, &[&str])] = &[
     (
         "e2e/archive/failover.rs",
         "the_segments_before_a_damaged_one_are_recovered",
-        &["restore --archive --stream --timeline --until-revision"],
+        &["restore --archive --archive-key-file --stream --timeline --until-revision"],
     ),
     (
         "e2e/archive/failover_after_gap.rs",
         "the_hint_for_an_unavailable_archive_works_once_it_returns",
-        &["archive --archive --stream"],
+        &["archive --archive --archive-key-file --stream"],
     ),
     (
         "e2e/archive/faults.rs",

@@ -16,6 +16,7 @@ const USAGE: &str = "exit code 64";
 /// Replaces the placeholders, and adds the arguments that a message knows only at run time.
 const VALUES: &[(&str, &str)] = &[
     ("--archive=VALUE", "--archive=file:///missing"),
+    ("--archive-key-file=VALUE", "--archive-key-file=none"),
     ("--member=VALUE", "--member=$LEARNER"),
     ("--primary-cluster-id ID", "--primary-cluster-id 1"),
     ("--primary-cluster-id --", "--primary-cluster-id 1 --"),

@@ -24,6 +24,8 @@ at_site paris put /app/color blue
 at_site paris put /app/size large
 
 page docs/guides/archive.md
+replace "chown etcd-syncer" "chown $UID"
+run_block "age-keygen"
 run_block "cat >"
 run_block "etcd-syncer attach"
 wait_in_sync
@@ -35,3 +37,17 @@ run_page
 
 page docs/guides/undo.md
 run_page
+
+page docs/guides/encryption.md
+run_block "cp -p archive.key"
+run_block "mv rotated.key"
+cd "$top" || exit
+eventually prints "for reading" etcd-syncer status
+at_site paris put /app/color red
+eventually prints '"objects":.*"objects":' bash -c "etcd-syncer archive --json | tr -d '\n'"
+run_block "etcd-syncer archive"
+cp "$(find "$top/var/lib/backups" -path '*/base/*' | head -n 1)" base.age
+run_page
+# The restored cluster has the keys of the first base.
+etcd --data-dir restored.etcd > restored.log 2>&1 &
+eventually prints large etcdctl get /app/size

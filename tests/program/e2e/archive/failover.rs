@@ -38,8 +38,8 @@ pub(super) fn step<'a>(report: &'a Value, id: &str) -> Result<&'a str> {
 
 /// Runs a failover that must stop before the fence, and returns its stderr.
 pub(super) async fn stopped_failover(standby: &Cluster, archive: &Archive) -> Result<String> {
-    let url = format!("--archive={}", archive.url);
-    let output = command("promote", standby, &["--yes", &url]).await?;
+    let [url, key_file] = archive.options();
+    let output = command("promote", standby, &["--yes", &url, &key_file]).await?;
     assert_fails(&output, 1, "recovery-incomplete")?;
     let key = reserved::checkpoint_key(STREAM);
     let stored = standby.client().await?.get(key, None).await?;
@@ -49,8 +49,13 @@ pub(super) async fn stopped_failover(standby: &Cluster, archive: &Archive) -> Re
 }
 
 pub(super) async fn accept_loss(standby: &Cluster, archive: &Archive) -> Result<Value> {
-    let url = format!("--archive={}", archive.url);
-    report("promote", standby, &["--yes", "--accept-loss", &url]).await
+    let [url, key_file] = archive.options();
+    report(
+        "promote",
+        standby,
+        &["--yes", "--accept-loss", &url, &key_file],
+    )
+    .await
 }
 
 /// The line about the archived writes that the standby lacks.
@@ -64,9 +69,16 @@ pub(super) fn missing_writes(stderr: &str) -> Result<&str> {
 impl Scene {
     /// The standby goes down, and the archive receives `writes` further puts.
     pub(super) async fn after_outage(source: Source, writes: usize) -> Result<Self> {
+        Self::after_outage_in(Archive::in_directory()?, source, writes).await
+    }
+
+    pub(super) async fn after_outage_in(
+        archive: Archive,
+        source: Source,
+        writes: usize,
+    ) -> Result<Self> {
         let standby = Cluster::builder(Version::V3_6).extra_args(["--quota-backend-bytes=8000000"]);
         let (primary, mut standby) = clusters(Version::V3_6, standby).await?;
-        let archive = Archive::in_directory()?;
         let mut syncer = match source {
             Source::Raft => archive.attach(&primary, Some(&standby), &[]).await?,
             Source::Watch => archive.watch(&primary, Some(&standby)).await?,
@@ -131,8 +143,13 @@ impl Scene {
         self.syncer.kill()?;
         self.primary.kill(0)?;
         self.standby.restart(0).await?;
-        let url = format!("--archive={}", self.archive.url);
-        report("promote", &self.standby, &[&["--yes", &url], args].concat()).await
+        let [url, key_file] = self.archive.options();
+        report(
+            "promote",
+            &self.standby,
+            &[&["--yes", &url, &key_file], args].concat(),
+        )
+        .await
     }
 }
 
@@ -447,7 +464,8 @@ async fn a_promotion_is_not_resumed_while_the_archive_is_ahead() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_segments_before_a_damaged_one_are_recovered() -> Result<()> {
-    let mut scene = Box::pin(Scene::after_outage(Source::Raft, 20)).await?;
+    let archive = Archive::in_directory()?.encrypted()?;
+    let mut scene = Box::pin(Scene::after_outage_in(archive, Source::Raft, 20)).await?;
     let mut client = scene.primary.client().await?;
     let (revision, expected) = read_keys(&client).await?;
     let intact = scene.archive.files("log")?;
@@ -467,6 +485,7 @@ async fn the_segments_before_a_damaged_one_are_recovered() -> Result<()> {
     let stderr = stopped_failover(&scene.standby, &scene.archive).await?;
     let until = format!("--until-revision={revision}");
     let restore = stderr.split('`').find(|part| part.contains(&until));
+    assert_contains_all(restore.unwrap_or_default(), &["--archive-key-file"])?;
     let terminal = Terminal::new(scene.standby.binaries()?)?;
     terminal.run(restore.context(stderr.clone())?, "").await?;
     let refusal = scene.archive.run(&["restore", "damaged.db"]).await?;

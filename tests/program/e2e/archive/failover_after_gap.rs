@@ -152,8 +152,9 @@ async fn an_interrupted_installation_is_completed() -> Result<()> {
     Box::pin(scene.assert_recovers_everything()).await
 }
 
-async fn promote_with(standby: &Cluster, url: &str) -> Result<Value> {
-    report("promote", standby, &["--yes", &format!("--archive={url}")]).await
+async fn promote_with(standby: &Cluster, archive: &Archive) -> Result<Value> {
+    let [url, key_file] = archive.options();
+    report("promote", standby, &["--yes", &url, &key_file]).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -170,7 +171,8 @@ async fn a_store_that_hangs_after_its_first_response_is_waited_for_once() -> Res
     };
     let front = S3Front::start(&s3, quirks).await?;
     let started = Instant::now();
-    let report = promote_with(&standby, &s3.url_via(&front.endpoint())).await?;
+    let hanging = Archive::at(s3.url_via(&front.endpoint()))?;
+    let report = promote_with(&standby, &hanging).await?;
     ensure!(started.elapsed() < bound(Duration::from_secs(15)));
     ensure!(
         step(&report, "archive-not-checked")?.contains("within 10s"),
@@ -193,7 +195,7 @@ async fn a_promoted_prefix_does_not_stand_in_for_the_whole_primary() -> Result<(
     archive.wait_for(&primary).await?;
     syncer.kill()?;
     primary.kill(0)?;
-    promote_with(&standby, &archive.url).await?;
+    promote_with(&standby, &archive).await?;
     let mut syncer = archive
         .instance_of(Source::Watch, &standby, None)?
         .spawn()?;
@@ -234,7 +236,7 @@ async fn restore_and_fail_over(mut scene: Scene) -> Result<()> {
         preview["caveats"].to_string().contains("was restored"),
         "{preview}"
     );
-    let report = promote_with(&scene.standby, &scene.archive.url).await?;
+    let report = promote_with(&scene.standby, &scene.archive).await?;
     ensure!(
         scene
             .standby
@@ -260,7 +262,8 @@ async fn run_hint(cluster: &Cluster, warning: &str) -> Result<String> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_hint_for_an_unavailable_archive_works_once_it_returns() -> Result<()> {
     let fail_over = async |source, expected| {
-        let mut scene = Box::pin(Scene::after_outage(source, 1)).await?;
+        let archive = Archive::in_directory()?.encrypted()?;
+        let mut scene = Box::pin(Scene::after_outage_in(archive, source, 1)).await?;
         scene.syncer.kill()?;
         let [mounted, away] = ["store", "away"].map(|name| scene.archive.path(name));
         std::fs::rename(&mounted, &away)?;
@@ -269,9 +272,11 @@ async fn the_hint_for_an_unavailable_archive_works_once_it_returns() -> Result<(
             preview["caveats"].to_string().contains("may be lost"),
             "{preview}"
         );
-        let report = promote_with(&scene.standby, &scene.archive.url).await?;
+        let report = promote_with(&scene.standby, &scene.archive).await?;
         std::fs::rename(away, mounted)?;
-        let printed = run_hint(&scene.standby, step(&report, "archive-not-checked")?).await?;
+        let hint = step(&report, "archive-not-checked")?;
+        assert_contains_all(hint, &["--archive-key-file"])?;
+        let printed = run_hint(&scene.standby, hint).await?;
         assert_contains_all(&printed, &[expected])
     };
     let of_log = Box::pin(fail_over(Source::Raft, "2 keys"));

@@ -1,11 +1,11 @@
-//! Archives to a real S3 server under faults. Every listed range must restore, and every gap must be
-//! listed and refused.
+//! Archives to MinIO and to Azurite under faults. Every listed range must restore, and every gap
+//! must be listed and refused.
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::Client;
 use etcd_syncer_base::time::Timestamp;
 use etcd_syncer_harness::{
-    Archive, Cluster, Link, Login, PASSWORD, PATIENCE, S3, S3_SECRET, SYNCER, Terminal, Version,
+    Archive, Bucket, Cluster, Link, Login, PASSWORD, PATIENCE, Provider, SYNCER, Terminal, Version,
     Workload, assert_fails, assert_identical, attach_both, clusters, eventually, flush_archive,
     read_keys, read_keys_at, wait_in_sync, wait_phase,
 };
@@ -55,20 +55,45 @@ async fn work(primary: &Cluster, seed: u64) -> Result<()> {
         .map(drop)
 }
 
-async fn bucket() -> Result<(S3, Archive)> {
-    let s3 = S3::start().await?;
-    let archive = Archive::at(s3.url_via(&s3.endpoint()))?;
-    Ok((s3, archive))
+async fn bucket(provider: Provider) -> Result<(Bucket, Archive)> {
+    let store = Bucket::start(provider).await?;
+    let archive = store.archive_via(&store.endpoint())?;
+    Ok((store, archive))
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn kills_a_new_leader_and_a_slow_store_leave_no_gap() -> Result<()> {
-    let (s3, archive) = bucket().await?;
+/// Defines the tests that need a bucket, once for each provider.
+macro_rules! on_each_provider {
+    ($($name:ident,)*) => {
+        on_each_provider!(s3, S3, $($name)*);
+        on_each_provider!(azure, Azure, $($name)*);
+    };
+    ($module:ident, $provider:ident, $($name:ident)*) => {
+        mod $module {
+            $(
+                #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+                async fn $name() -> anyhow::Result<()> {
+                    Box::pin(super::$name(super::Provider::$provider)).await
+                }
+            )*
+        }
+    };
+}
+
+on_each_provider! {
+    kills_a_new_leader_and_a_slow_store_leave_no_gap,
+    a_full_spool_leaves_one_gap_and_the_standby_in_sync,
+    takeovers_leave_no_gap_once_the_killed_instance_is_back,
+    a_restored_primary_starts_a_timeline,
+    a_resync_of_the_standby_starts_a_timeline,
+    an_instance_that_starts_without_standby_and_store_records_a_watch,
+}
+
+async fn kills_a_new_leader_and_a_slow_store_leave_no_gap(provider: Provider) -> Result<()> {
+    let (store, archive) = bucket(provider).await?;
     let mut primary = Cluster::builder(Version::V3_6).members(3).start().await?;
-    let link = Link::slow(&s3.endpoint(), 100_000).await?;
-    let mut syncer = Archive::at(s3.url_via(&link.url))?
-        .attach(&primary, None, &[])
-        .await?;
+    let link = Link::slow(&store.endpoint(), 100_000).await?;
+    let slow = store.archive_via(&link.url)?;
+    let mut syncer = slow.attach(&primary, None, &[]).await?;
     for seed in 0..3 {
         let index = primary.status(0).await?.raft_index() + 30;
         let killing = async {
@@ -92,13 +117,12 @@ async fn kills_a_new_leader_and_a_slow_store_leave_no_gap() -> Result<()> {
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_full_spool_leaves_one_gap_and_the_standby_in_sync() -> Result<()> {
-    let (mut s3, archive) = bucket().await?;
+async fn a_full_spool_leaves_one_gap_and_the_standby_in_sync(provider: Provider) -> Result<()> {
+    let (mut store, archive) = bucket(provider).await?;
     let (primary, standby) = clusters(Version::V3_5, Version::V3_6).await?;
     let args = ["--archive-spool-bytes-max=1MiB", "--log-level=debug"];
     let mut syncer = archive.attach(&primary, Some(&standby), &args).await?;
-    s3.process.kill()?;
+    store.stop().await?;
     work(&primary, 1).await?;
     let mut client = primary.client().await?;
     // Incompressible, and enough for a base of two parts.
@@ -129,18 +153,17 @@ async fn a_full_spool_leaves_one_gap_and_the_standby_in_sync() -> Result<()> {
         .wait_status("the spool is shown", PATIENCE, shows_spool)
         .await?;
 
-    s3.restart().await?;
+    store.restart().await?;
     flush_archive(&mut syncer, &primary).await?;
     work(&primary, 2).await?;
     flush_archive(&mut syncer, &primary).await?;
     ensure!(check_listing(&archive, &client).await? == 1);
-    ensure!(!syncer.log()?.contains(S3_SECRET));
+    ensure!(!syncer.log()?.contains(store.secret()));
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn takeovers_leave_no_gap_once_the_killed_instance_is_back() -> Result<()> {
-    let (_s3, archive) = bucket().await?;
+async fn takeovers_leave_no_gap_once_the_killed_instance_is_back(provider: Provider) -> Result<()> {
+    let (_store, archive) = bucket(provider).await?;
     let (primary, standby) = clusters(Version::V3_7, Version::V3_6).await?;
     let instance = || archive.instance(&primary, Some(&standby));
     let [mut one, mut two] = attach_both(&primary, [instance()?, instance()?]).await?;
@@ -197,8 +220,8 @@ async fn a_compacted_log_and_a_lost_data_directory_each_leave_a_listed_gap() -> 
 }
 
 /// Old data files keep the cluster ID and the learner, and reuse indexes and revisions.
-async fn rolled_back_primary(has_standby: bool) -> Result<()> {
-    let (_s3, archive) = bucket().await?;
+async fn rolled_back_primary(provider: Provider, has_standby: bool) -> Result<()> {
+    let (_store, archive) = bucket(provider).await?;
     let (mut primary, mut other) = clusters(Version::V3_6, Version::V3_6).await?;
     let standby = has_standby.then_some(&other);
     let mut syncer = archive
@@ -254,14 +277,12 @@ async fn rolled_back_primary(has_standby: bool) -> Result<()> {
     assert_fails(&refused, 1, "timeline-ambiguous")
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_restored_primary_starts_a_timeline() -> Result<()> {
-    Box::pin(rolled_back_primary(false)).await
+async fn a_restored_primary_starts_a_timeline(provider: Provider) -> Result<()> {
+    Box::pin(rolled_back_primary(provider, false)).await
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_resync_of_the_standby_starts_a_timeline() -> Result<()> {
-    Box::pin(rolled_back_primary(true)).await
+async fn a_resync_of_the_standby_starts_a_timeline(provider: Provider) -> Result<()> {
+    Box::pin(rolled_back_primary(provider, true)).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -313,18 +334,19 @@ async fn the_logged_command_grants_the_role_that_a_base_needs() -> Result<()> {
     syncer.wait_logged("archive-recovered").await.map(drop)
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_instance_that_starts_without_standby_and_store_records_a_watch() -> Result<()> {
-    let (mut s3, archive) = bucket().await?;
+async fn an_instance_that_starts_without_standby_and_store_records_a_watch(
+    provider: Provider,
+) -> Result<()> {
+    let (mut store, archive) = bucket(provider).await?;
     let (primary, mut standby) = clusters(Version::V3_6, Version::V3_6).await?;
     let mut syncer = archive.attach(&primary, Some(&standby), &[]).await?;
     syncer.kill()?;
     standby.kill(0)?;
-    s3.process.kill()?;
+    store.stop().await?;
     primary.client().await?.put("late", "", None).await?;
     syncer.respawn()?;
     syncer.wait_logged("archive-watch-started").await?;
     syncer.wait_logged("base-kept").await?;
-    s3.restart().await?;
+    store.restart().await?;
     archive.wait_for(&primary).await.map(drop)
 }

@@ -1,8 +1,10 @@
 //! Tests the archive: `restore` compares restored clusters with the primary's own history, `faults`
-//! does so on a real S3 server under faults, and `undo` follows the runbook for deleted keys.
+//! does so in real buckets under faults, and `undo` follows the runbook for deleted keys.
 //! `feeds` archives a watch, and `failover` recovers from the archive.
 
 mod added_standby;
+mod azure;
+mod encryption;
 mod failover;
 mod failover_after_gap;
 mod faults;
@@ -10,6 +12,7 @@ mod feeds;
 mod hosts;
 mod protection;
 mod restore;
+mod tampering;
 mod timelines;
 mod undo;
 mod undo_safety;

@@ -67,7 +67,7 @@ async fn a_locked_bucket_is_accepted_and_an_upload_can_be_repeated() -> Result<(
         ..Quirks::default()
     };
     let front = S3Front::start(&s3, quirks).await?;
-    let archive = Archive::at(s3.url_via(&front.endpoint()))?;
+    let archive = Archive::at(s3.url_via(&front.endpoint()))?.encrypted_on_request()?;
     let endpoints = format!("--primary-endpoints={}", primary.endpoints());
     let own_url = format!("--advertise-peer-url=http://127.0.0.1:{}", free_port()?);
     for (retention, is_warned) in [

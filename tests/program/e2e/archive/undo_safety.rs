@@ -22,11 +22,14 @@ struct Scene {
 
 impl Scene {
     async fn start(version: Version, etcd_args: &[&str]) -> Result<Self> {
+        Self::start_in(Archive::in_directory()?, version, etcd_args).await
+    }
+
+    async fn start_in(archive: Archive, version: Version, etcd_args: &[&str]) -> Result<Self> {
         let primary = Cluster::builder(version)
             .extra_args(etcd_args.to_vec())
             .start()
             .await?;
-        let archive = Archive::in_directory()?;
         let syncer = archive.attach(&primary, None, &[]).await?;
         Ok(Self {
             syncer,
@@ -90,7 +93,8 @@ impl Scene {
 async fn the_printed_command_reverts_only_the_accident() -> Result<()> {
     const CLAIM: &str = r#"{"kind":"Claim","metadata":{}}"#;
     const MARKED: &str = r#"{"kind":"Claim","metadata":{"deletionTimestamp":"2026"}}"#;
-    let mut scene = Scene::start(Version::V3_5, &[]).await?;
+    let archive = Archive::in_directory()?.encrypted()?;
+    let mut scene = Scene::start_in(archive, Version::V3_5, &[]).await?;
     scene.client.put("/app/claim", CLAIM, None).await?;
     scene.client.put("/app/password", "leaked", None).await?;
     scene.elect("a").await?;
@@ -121,6 +125,7 @@ async fn the_printed_command_reverts_only_the_accident() -> Result<()> {
         &scene.primary.endpoints(),
     ];
     let undo = scene.archive.suggested_undo(&args).await?;
+    assert_contains_all(&undo, &["--archive-key-file"])?;
     assert_fails(
         &scene.run("undo --deletions=28 --yes").await?,
         1,

@@ -1,0 +1,128 @@
+//! Simulates the rotation of an archive's key, and the mistakes that an operator can make with it.
+
+use std::sync::atomic::Ordering;
+
+use etcd_syncer_archive::KEY_MISSING;
+use etcd_syncer_harness::{NEW_KEY, OLD_KEY};
+use itertools::Itertools as _;
+use tempfile::NamedTempFile;
+
+use super::bucket::key_file;
+use super::world::{HOUR, MINUTE, World};
+use super::{RECOVERY, RETENTION, started};
+
+/// An encrypted archive whose instance has its own key file, with only the old key.
+struct Keyed {
+    world: World,
+    file: NamedTempFile,
+}
+
+impl Keyed {
+    async fn start() -> Self {
+        let mut world = started(1, RETENTION).await;
+        let file = key_file(&[OLD_KEY]);
+        *world.site.store.key_path.lock().unwrap() = Some(file.path().to_owned());
+        world.restart(MINUTE / 6, |_| ()).await;
+        world.pass(20 * MINUTE).await;
+        Self { world, file }
+    }
+
+    async fn set_keys(&mut self, keys: &[&str]) {
+        std::fs::write(&self.file, keys.concat()).unwrap();
+        self.world.pass(MINUTE / 6).await;
+    }
+
+    fn reported(&self) -> Vec<&'static str> {
+        self.world.reported().into_iter().unique().collect()
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_old_key_can_go_once_its_objects_have_expired() {
+    let mut keyed = Keyed::start().await;
+    keyed.set_keys(&[NEW_KEY, OLD_KEY]).await;
+    keyed.world.pass(MINUTE).await;
+    assert_eq!(keyed.world.catalog().await.key_uses().len(), 2);
+    keyed.world.check_recovered().await;
+    keyed.world.pass(2 * HOUR).await;
+    assert_eq!(keyed.world.catalog().await.key_uses().len(), 1);
+    keyed.set_keys(&[NEW_KEY]).await;
+    assert!(keyed.reported().is_empty());
+    keyed.world.check_recovered().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_old_key_that_goes_too_early_stops_the_expiry_but_not_the_uploads() {
+    let mut keyed = Keyed::start().await;
+    keyed.set_keys(&[NEW_KEY, OLD_KEY]).await;
+    keyed.world.pass(MINUTE).await;
+    keyed.set_keys(&[NEW_KEY]).await;
+    assert_eq!(keyed.reported(), [KEY_MISSING]);
+    keyed.world.check_deletions().await;
+    let before = keyed.world.catalog().await;
+    keyed.world.pass(2 * HOUR).await;
+    let after = keyed.world.catalog().await;
+    assert_eq!(keyed.world.check_deletions().await, 0);
+    assert!(after.bases.len() > before.bases.len() && after.gaps().is_empty());
+    assert!(keyed.world.site.status().lacks_key());
+
+    keyed.set_keys(&[NEW_KEY, OLD_KEY]).await;
+    keyed.world.pass(RECOVERY).await;
+    assert!(keyed.reported().is_empty() && keyed.world.check_deletions().await > 0);
+    keyed.world.check_recovered().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replaced_key_file_stores_and_deletes_nothing() {
+    let mut keyed = Keyed::start().await;
+    keyed.set_keys(&[NEW_KEY]).await;
+    let before = keyed.world.catalog().await;
+    for _ in 0..2 {
+        keyed.world.pass(HOUR).await;
+        assert!(keyed.reported().contains(&KEY_MISSING));
+        keyed.world.restart(MINUTE, |_| ()).await;
+    }
+    let after = keyed.world.catalog().await;
+    assert!(after.tags == before.tags && after.notes == before.notes);
+    keyed.set_keys(&[OLD_KEY]).await;
+    keyed.world.pass(RECOVERY).await;
+    keyed.world.check_recovered().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_unusable_key_file_is_a_warning_while_the_instance_runs() {
+    let mut keyed = Keyed::start().await;
+    keyed.set_keys(&["a typo"]).await;
+    keyed.world.pass(2 * MINUTE).await;
+    assert_eq!(keyed.reported(), ["archive-key-file-unusable"]);
+    keyed.world.check_recovered().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn lost_responses_leave_a_second_object_only_after_a_restart_and_that_is_harmless() {
+    let mut world = started(1, RETENTION).await;
+    let duplicates = async |world: &World| {
+        let segments = world.catalog().await.segments;
+        let contents = segments.iter().map(|segment| segment.content);
+        contents.clone().count() - contents.dedup().count()
+    };
+    for restarts in [0, 1] {
+        world
+            .site
+            .store
+            .loses_responses
+            .store(true, Ordering::Relaxed);
+        world.pass(MINUTE).await;
+        if restarts == 1 {
+            world.restart(MINUTE / 6, |_| ()).await;
+        }
+        world
+            .site
+            .store
+            .loses_responses
+            .store(false, Ordering::Relaxed);
+        world.pass(2 * MINUTE).await;
+        assert_eq!(duplicates(&world).await, restarts);
+        world.check_recovered().await;
+    }
+}
