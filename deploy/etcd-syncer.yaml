@@ -57,6 +57,9 @@ fence-primary: true
 
 # A continuous backup, for restore and undo. It contains all values and password hashes.
 #archive: s3://backups/etcd?region=eu-central-1&credentials-file=/etc/etcd-syncer/s3-credentials
+# In Azure: az://backups/etcd?account=NAME&credentials-file=/etc/etcd-syncer/azure-credentials
+# Encrypts the archive. Create the file with age-keygen, and keep a copy outside of both sites.
+#archive-key-file: /etc/etcd-syncer/archive.key
 #archive-retention: 7d
 #archive-keep: daily=30,monthly=12
 

@@ -44,6 +44,8 @@ defaults:
     primary: {secret: "", key: password}
     standby: {secret: "", key: password}
     zookeeper: {secret: "", key: password}
+  # The Secret with the key file that encrypts the archive, mounted at /etc/etcd-syncer-archive-key.
+  archiveKey: {secret: "", key: archive.key}
 
   image:
     repository: etcd-syncer
@@ -56,7 +58,7 @@ defaults:
     create: false
     # Defaults to RELEASE-STREAM with `create`, and otherwise to the namespace's default account.
     name: ""
-    # For a created account, such as eks.amazonaws.com/role-arn.
+    # For a created account, such as eks.amazonaws.com/role-arn or azure.workload.identity/client-id.
     annotations: {}
 
   # The host at which the primary's members reach an instance. It may contain $(POD_NAME).

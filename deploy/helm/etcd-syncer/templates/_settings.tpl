@@ -86,6 +86,13 @@ The settings of the stream .key as JSON: its values over the defaults, and these
       {{- include "etcd-syncer.passwordSecret" (list $s $name (print $name "-") $password) -}}
     {{- end -}}
   {{- end -}}
+  {{- if and (.archiveKey).secret (get .config "archive") -}}
+    {{- $items := list (dict "key" (.archiveKey.key | default "archive.key") "path" "archive.key") -}}
+    {{- $_ := set .secrets "archive-key" (dict "secretName" .archiveKey.secret "items" $items) -}}
+    {{- if not (hasKey .config "archive-key-file") -}}
+      {{- $_ := set .config "archive-key-file" "/etc/etcd-syncer-archive-key/archive.key" -}}
+    {{- end -}}
+  {{- end -}}
 {{- end -}}
 
 {{/* Takes a map with .secrets and .config to add to, a name, the options' prefix, and the Secret's values. */}}
