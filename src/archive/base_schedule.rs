@@ -1,5 +1,6 @@
 //! Decides when a timeline needs another base. Pure.
 
+use super::keys::KeyId;
 use std::time::Duration;
 
 use etcd_syncer_base::time::Timestamp;
@@ -25,6 +26,8 @@ pub(super) enum BaseReason {
     LogSize,
     /// A base differs from the log, and a further member must show which is right.
     Dispute,
+    /// The latest state must not depend on an earlier key, which may get lost.
+    NewKey,
 }
 
 impl BaseReason {
@@ -36,6 +39,7 @@ impl BaseReason {
             Self::Age => "the previous base is old",
             Self::LogSize => "the log since the previous base is long",
             Self::Dispute => "another member's base differs from the log",
+            Self::NewKey => "the encryption key has changed",
         }
     }
 }
@@ -89,6 +93,18 @@ impl Catalog {
         } else {
             (is_long && bytes > base.bytes).then_some(BaseReason::LogSize)
         }
+    }
+
+    /// True if the latest state has no base that `key` has encrypted.
+    pub(super) fn needs_base_for_key(&self, timeline: Timeline, key: KeyId) -> bool {
+        let Some(range) = self.last_usable_range(timeline) else {
+            return false;
+        };
+        let newest = range.last_base().content.index;
+        let mut bases = self
+            .bases_of(timeline)
+            .filter(|base| base.content.index >= newest);
+        !bases.any(|base| base.key == Some(key))
     }
 
     /// True if a watch of the same group was still recorded well after this base of a log.

@@ -43,6 +43,11 @@ impl Catalog {
 }
 
 impl Coverage {
+    pub(super) fn of_long_term(long_term: BTreeSet<Object<Base>>) -> Self {
+        let periods = Vec::new();
+        Self { periods, long_term }
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.periods.is_empty() && self.long_term.is_empty()
     }
@@ -79,12 +84,20 @@ impl Coverage {
     /// Of these lost states, those that the policy would still keep beside the `remaining` ones.
     pub(super) fn promised(self, remaining: &Self, policy: Policy, now: Timestamp) -> Self {
         let mut lost = self.without(remaining);
-        if policy.period == Policy::OFF {
-            lost.periods.clear();
-        }
+        // Without a retention, the store expires the oldest states, but no others.
+        let expired_until = if policy.period == Policy::OFF {
+            remaining
+                .periods
+                .iter()
+                .map(|period| period.from)
+                .min()
+                .unwrap_or_default()
+        } else {
+            now.minus(policy.period)
+        };
         lost.remove_period(Period {
             from: Timestamp(0),
-            until: now.minus(policy.period),
+            until: expired_until,
         });
         let all = remaining.long_term.iter().chain(&lost.long_term);
         lost.long_term = &lost.long_term & &policy.keep.select(all, now);

@@ -166,6 +166,9 @@ impl Catalog {
     /// The objects of `own` and its predecessors that the policy does not need. The newest state is
     /// always kept, and so are all links.
     pub(super) fn expired(&self, own: Timeline, retention: Retention) -> Self {
+        if retention.policy.period == Policy::OFF {
+            return Self::default();
+        }
         let mut expired = self.expired_ranges(own, retention);
         let owned = self.owned_timelines(own, retention.now);
         let copies = self

@@ -11,6 +11,20 @@ use etcd_syncer_net::service_files::ServiceUser;
 
 use super::checklist::Checklist;
 
+/// With a directory on each host, each instance would keep an archive of its own.
+pub(super) fn check_is_shared(config: &Config, instances: usize, report: &mut Checklist<'_>) {
+    let location = config
+        .archive
+        .as_ref()
+        .map(|archive| &archive.store.location);
+    if let Some(url) = location.filter(|url| url.is_directory() && instances > 1) {
+        let found = format!("{url} is a directory, and several instances write to it");
+        let remedy = "mount the same directory on each host, or use a bucket. Otherwise each host \
+                      has only a part of the backup";
+        report.warning("archive", found, Some(remedy.into()));
+    }
+}
+
 pub(super) async fn check(config: &Config, primary: Option<&Cluster>, report: &mut Checklist<'_>) {
     let Some(archive) = &config.archive else {
         return;
@@ -32,6 +46,7 @@ pub(super) async fn check(config: &Config, primary: Option<&Cluster>, report: &m
     for warning in missing_key.into_iter().chain(catalog.plain_warning()) {
         report.warning("archive", warning, None);
     }
+    check_key_is_readable(&archive.store, &config.data_dir, report);
     let key = archive.store.key_ids().into_iter().next();
     let encryption = key.map_or_else(String::new, |key| format!("; encryption key {key}"));
     match denial_for_service(&archive.store, &config.data_dir) {
@@ -63,6 +78,26 @@ pub(super) async fn check(config: &Config, primary: Option<&Cluster>, report: &m
     if let Some(primary) = primary {
         check_history(&catalog, primary, report).await;
     }
+}
+
+fn check_key_is_readable(store: &Store, data_dir: &Path, report: &mut Checklist<'_>) {
+    let Some(file) = store.key_file() else {
+        return;
+    };
+    let denial = ServiceUser::of(data_dir).and_then(|user| match user {
+        Some(user) => user.reading_denied_by(&file.path),
+        None => Ok(None),
+    });
+    let found = match denial {
+        Ok(None) => return,
+        Ok(Some(path)) => format!(
+            "the permissions of {} keep the owner of --data-dir from reading the key",
+            path.display()
+        ),
+        Err(error) => format!("cannot check the service's access to the key: {error}"),
+    };
+    let remedy = "give --archive-key-file to the user that runs etcd-syncer";
+    report.warning("archive", found, Some(remedy.into()));
 }
 
 /// Root can write anywhere, which says nothing about the service's user.

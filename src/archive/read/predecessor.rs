@@ -88,12 +88,9 @@ pub(crate) async fn find_origin(
         if has_same_learner || has_gone_back || !is_copy {
             continue;
         }
-        let ancestry = catalog.ancestry(predecessor);
-        let history = ranges
-            .iter()
-            .filter(|range| ancestry.contains(&range.timeline()))
-            .collect_vec();
-        if let Some(shared) = restored_revision(loader, &history, &end, &new.state).await? {
+        let shared =
+            restored_revision(loader, catalog, &ranges, predecessor, &end, &new.state).await?;
+        if let Some(shared) = shared {
             restores.push(Restore {
                 shared,
                 is_end: catalog
@@ -360,11 +357,13 @@ fn continues(new: &PrimaryState, old: &PrimaryState) -> bool {
         && keys_until(new, revision).all(|(key, meta)| old.key(key) == Some(meta))
 }
 
-/// The highest revision among the keys that `new` has from the time of `history`, if all of those
-/// keys were in one archived state.
+/// The highest revision among the keys that `new` has from the time of `predecessor`, if all of
+/// those keys were in one archived state.
 async fn restored_revision(
     loader: &Loader,
-    history: &[&Range<'_>],
+    catalog: &Catalog,
+    ranges: &[Range<'_>],
+    predecessor: Timeline,
     end: &PrimaryState,
     new: &PrimaryState,
 ) -> Result<Option<Revision>, ReadError> {
@@ -377,12 +376,24 @@ async fn restored_revision(
     if has_old_keys(end) {
         return Ok(Some(revision));
     }
-    for range in history.iter().rev() {
-        if range.revision_bound() < revision {
+    let ancestry = catalog.ancestry(predecessor);
+    for range in ranges.iter().rev() {
+        if !ancestry.contains(&range.timeline()) || range.revision_bound() < revision {
             continue;
         }
         let replay = replay_to(loader, range, revision).await?;
         if has_old_keys(&replay.past.state) {
+            return Ok(Some(revision));
+        }
+    }
+    // If any later base of a timeline has those keys, then so does its first one after `revision`.
+    let later = catalog.long_term.iter().filter(|base| {
+        ancestry.contains(&base.timeline)
+            && catalog.is_readable(base.id())
+            && base.content.revision >= revision
+    });
+    for base in later.unique_by(|base| base.timeline) {
+        if has_old_keys(&loader.load(*base).await?.state) {
             return Ok(Some(revision));
         }
     }

@@ -12,7 +12,7 @@ use super::reader::Reader;
 use super::replay::{Replay, Until};
 use crate::object::{Base, Object, Segment};
 use crate::range::Range;
-use crate::read_error::ReadError;
+use crate::read_error::{Obstacle, ReadError};
 
 /// Returns the problems. Continues after each with the next base.
 pub async fn verify(reader: &Reader) -> Vec<Message> {
@@ -43,7 +43,14 @@ pub async fn verify(reader: &Reader) -> Vec<Message> {
         }
     }
     for base in &reader.catalog.long_term {
-        problems.extend(reader.state_of_base(*base).await.err());
+        match reader.loader.load(*base).await {
+            Ok(_) => {}
+            // The manual recommends a cold storage class for these bases.
+            Err(failure) if matches!(failure.obstacle, Obstacle::Cold(_)) => {
+                tracing::warn!("WARNING: {base} is in cold storage, and was not verified");
+            }
+            Err(failure) => problems.push(failure.error),
+        }
     }
     for end in reader.catalog.ends(&ranges) {
         problems.extend(reader.catalog.check_is_end(end).err());

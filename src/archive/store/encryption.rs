@@ -13,7 +13,7 @@ use crate::catalog::Catalog;
 use crate::encoding::Encoder;
 use crate::key_use::KeyUse;
 use crate::keys::{Key, KeyId};
-use crate::object::{Content, ENCRYPTED_EXTENSION, Object};
+use crate::object::{Content, Object};
 use crate::read_error::{Obstacle, ReadError};
 
 /// The identifier of every error that a wrong or missing key causes.
@@ -194,8 +194,7 @@ impl Store {
         key_error(message![
             "--archive-key-file does not contain key {key}, which has encrypted {encrypted}",
             hint = "append that key to the file",
-            hint = "if the key is lost, or was never yours, set a new --archive, or delete the \
-                    objects whose names end with .{key}{ENCRYPTED_EXTENSION}"
+            hint = "if the archive belongs to another cluster, set another --archive"
         ])
     }
 }

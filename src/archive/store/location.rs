@@ -46,6 +46,11 @@ const EXPECTED: &str = "expected file:///ABSOLUTE/PATH, s3://BUCKET/PREFIX or \
                         az://CONTAINER/PREFIX?account=NAME";
 
 impl Location {
+    #[must_use]
+    pub fn is_directory(&self) -> bool {
+        matches!(self.kind, Kind::Directory(_))
+    }
+
     /// No error quotes the text, which may contain a misplaced secret.
     pub fn parse(text: &str) -> Result<Self, Message> {
         let text = text.trim();

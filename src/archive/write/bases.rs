@@ -205,7 +205,13 @@ impl BaseKeeper {
             && self.dispute().is_some_and(|dispute| !dispute.is_pending);
         let catalog = self.archiver.inventory.catalog.borrow();
         let reason = catalog.why_base_is_due(timeline, policy.period, now);
-        reason.or(needs_member.then_some(BaseReason::Dispute))
+        let store = &self.archiver.inventory.store;
+        let has_new_key = store.key_ids().first().is_some_and(|key| {
+            catalog.needs_base_for_key(timeline, *key) && store.check_has_any_key(&catalog).is_ok()
+        });
+        reason
+            .or(has_new_key.then_some(BaseReason::NewKey))
+            .or(needs_member.then_some(BaseReason::Dispute))
     }
 
     async fn store_base(&self, pace: &mut Pace, failures: u32) -> Result<(), Fatal> {

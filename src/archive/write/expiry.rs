@@ -106,18 +106,33 @@ impl<'a> Expiry<'a> {
         if expired.has_objects() {
             self.check_remainder(own, &expired).await?;
         }
-        // A locked bucket thus loses as much as its lock permits.
+        // A locked bucket refuses a deletion in every round, which must not block the other steps.
+        let long_term = Catalog {
+            long_term: std::mem::take(&mut expired.long_term),
+            notes: expired.notes.clone(),
+            ..Catalog::default()
+        };
+        let log_result = self.delete_oldest_first(expired).await;
+        let long_term_result = self.delete_oldest_first(long_term).await;
+        if log_result.is_ok() {
+            self.intact = None;
+        }
+        if self.is_waiting {
+            self.free_space(own, configured).await?;
+        } else {
+            self.note_policy(own, configured).await?;
+        }
+        Ok(log_result.and(long_term_result)?)
+    }
+
+    /// A locked bucket thus loses as much as its lock permits.
+    async fn delete_oldest_first(&self, mut expired: Catalog) -> Result<(), Fatal> {
         while expired.has_objects() {
             let part = expired.oldest_part();
             self.delete(&part).await?;
             expired.remove(&part);
         }
-        self.intact = None;
-        if self.is_waiting {
-            self.free_space(own, configured).await
-        } else {
-            Ok(self.note_policy(own, configured).await?)
-        }
+        Ok(())
     }
 
     fn announce(&self, own: Timeline, earlier: Policy, configured: Retention) -> Message {

@@ -21,6 +21,7 @@ mod fetch_base;
 mod inventory;
 mod join_timelines;
 mod kept_base;
+mod known_long_term;
 mod link_timelines;
 mod listing_budget;
 mod login_token;

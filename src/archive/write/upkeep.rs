@@ -1,6 +1,7 @@
 //! The work on stored objects: joins and links the timeline that the instance archives, compares
 //! each base with the log before it, copies long-term bases, and deletes expired objects. IO.
 
+use super::known_long_term::KnownLongTerm;
 use std::time::Duration;
 
 use etcd_syncer_base::exit::Fatal;
@@ -42,6 +43,7 @@ impl Upkeep<'_> {
         let mut backoff = Backoff::new(RETRY_AFTER_MIN, RETRY_AFTER_MAX);
         let mut linker = Linker::new(self.archiver, self.timeline, Some(self.recording));
         let mut expiry = Expiry::new(self.archiver, self.recording);
+        let mut known_long_term = KnownLongTerm::new(self.archiver);
         let mut next_copy = Instant::now();
         let mut was_linked = false;
         loop {
@@ -63,6 +65,9 @@ impl Upkeep<'_> {
             }
             was_linked = is_linked;
             expiry.run_if_due().await;
+            if is_linked {
+                known_long_term.update(self.timeline).await;
+            }
             self.report_history();
             if has_failed {
                 self.inventory().pause(backoff.next_wait()).await;

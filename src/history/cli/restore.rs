@@ -169,6 +169,7 @@ fn print(report: &Report<'_>, out: &mut impl Write) -> io::Result<()> {
         .restore
         .iter()
         .try_for_each(|command| writeln!(out, "    {command}"))?;
+    writeln!(out, "\n{}", initial_cluster::OWNER_ADVICE)?;
     writeln!(
         out,
         "\nThe new cluster is not archived until you finish the steps of runbook restore.md."

@@ -13,6 +13,7 @@ use etcd_syncer_base::time::Timestamp;
 use futures_util::TryStreamExt as _;
 use object_store::{ObjectStore as _, ObjectStoreExt as _};
 
+use super::primary::Primary;
 use super::site::Site;
 use super::store::Health;
 use super::world::{HOUR, MINUTE, World, lose_data_dir};
@@ -313,5 +314,79 @@ async fn check_size_and_points(world: &World) {
         let mut seen = world.observations.iter();
         let seen = seen.find(|seen| seen.index == point.content.index).unwrap();
         assert_eq!(state, seen.state, "{point}");
+    }
+}
+
+/// An archive with one long-term base for each of four days, and the log of only the last.
+async fn with_long_term_bases(retention: Duration, keep: &str) -> World {
+    let mut world = started(0, retention).await;
+    let keep = Keep::parse(keep).unwrap();
+    world.reconfigure(|site| site.keep = keep).await;
+    for _ in 0..3 {
+        skip_a_day(&mut world).await;
+    }
+    world
+}
+
+async fn skip_a_day(world: &mut World) {
+    let error = &world.site.clock_error;
+    error.fetch_add(DAY_MILLISECONDS.cast_signed(), Ordering::Relaxed);
+    world.pass(25 * MINUTE).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cluster_from_a_long_term_base_continues_the_history() {
+    let mut world = with_long_term_bases(10 * MINUTE, "daily=9").await;
+    let base = world.catalog().await.long_term.into_iter().nth(1).unwrap();
+    let target = Target::Revision(base.content.revision);
+    let (state, _) = world.restore(None, target).await.unwrap();
+    world.replace_primary(Primary::restored(state, 77)).await;
+    world.pass(3 * MINUTE).await;
+    assert!(world.site.status().rivals.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_long_term_base_that_is_lost_during_a_restart_is_reported() {
+    let mut world = with_long_term_bases(10 * MINUTE, "daily=9").await;
+    let oldest = world.catalog().await.long_term.pop_first().unwrap();
+    let path = format!("v4/{oldest}").into();
+    world.bucket.objects.delete(&path).await.unwrap();
+    world.reconfigure(|_| ()).await;
+    assert_eq!(world.reported(), ["archive-history-lost"]);
+    // A further restart accepts the loss.
+    world.reconfigure(|_| ()).await;
+    assert!(world.reported().is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn without_a_retention_nothing_expires_and_only_the_oldest_states_may_go() {
+    let mut world = with_long_term_bases(Policy::OFF, "daily=1").await;
+    let catalog = world.catalog().await;
+    assert_eq!(catalog.long_term.len(), 4);
+    let path = format!("v1/{}", catalog.bases.first().unwrap()).into();
+    world.bucket.objects.delete(&path).await.unwrap();
+    world.pass(2 * MINUTE).await;
+    assert!(world.reported().is_empty());
+
+    let recent = catalog.segments.iter().nth_back(5).unwrap();
+    let path = format!("v1/{recent}").into();
+    world.bucket.objects.delete(&path).await.unwrap();
+    world.pass(5 * MINUTE).await;
+    assert_eq!(world.reported(), ["archive-history-lost"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_longer_policy_is_noted_although_the_store_refuses_deletions() {
+    let mut world = with_long_term_bases(10 * MINUTE, "daily=1").await;
+    world.site.store.is_locked.store(true, Ordering::Relaxed);
+    skip_a_day(&mut world).await;
+    for (keep, is_shortened) in [("daily=30", false), ("daily=1", true)] {
+        let keep = Keep::parse(keep).unwrap();
+        world.reconfigure(|site| site.keep = keep).await;
+        let reported = world.reported();
+        assert_eq!(
+            reported.contains(&"archive-retention-shortened"),
+            is_shortened
+        );
     }
 }

@@ -59,6 +59,10 @@ async fn an_old_key_that_goes_too_early_stops_the_expiry_but_not_the_uploads() {
     keyed.set_keys(&[NEW_KEY]).await;
     assert_eq!(keyed.reported(), [KEY_MISSING]);
     keyed.world.check_deletions().await;
+    let newest = keyed.world.catalog().await.bases.pop_last().unwrap();
+    let old_key = keyed.world.bucket.open().key_ids().first().copied();
+    assert!(old_key.is_some() && newest.key.is_some());
+    assert_ne!(newest.key, old_key);
     let before = keyed.world.catalog().await;
     keyed.world.pass(2 * HOUR).await;
     let after = keyed.world.catalog().await;
