@@ -109,6 +109,11 @@ impl AttachOptions {
         let cluster = connection.as_ref().map(|connection| &connection.cluster);
         if self.checks_archive {
             archive::check(config, cluster, &mut report).await;
+            let urls = match &extension {
+                Some(extension) => extension.urls.len(),
+                None => self.learner_urls().len(),
+            };
+            archive::check_is_shared(config, urls, &mut report);
         }
         if let Some(primary) = &primary {
             if let Some(standby) = &config.standby {

@@ -174,7 +174,7 @@ mod tests {
 
     #[test]
     fn the_manual_lists_every_platform() {
-        let manual = include_str!("../../docs/concepts/primary-impact.md");
+        let manual = include_str!("../../docs/start/is-it-for-me.md");
         for platform in &PLATFORMS {
             let mut rows = manual.lines().filter(|line| line.starts_with('|'));
             let is_listed = rows.any(|row| row.contains(platform.name));

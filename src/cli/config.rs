@@ -35,10 +35,7 @@ struct Report {
 /// Prints the settings even if `run` would reject them, because they help to find the mistake.
 pub(super) fn main(sources: &Sources, reverse: Option<&Sources>) -> Result<Exit, Fatal> {
     let program = super::command();
-    let all = program
-        .find_subcommand("config")
-        .cloned()
-        .unwrap_or_default();
+    let all = super::parse::file_options(&program);
     let mut report = Report {
         settings: Vec::new(),
         sites: BTreeMap::new(),

@@ -1,5 +1,5 @@
 //! Decides whether a command without `--config` reads the installed configuration file. It does so
-//! only where it would otherwise fail, so that no working command line changes its meaning. Pure.
+//! only if nothing else selects its clusters, its archive or its instance. Pure.
 
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command};
@@ -19,6 +19,18 @@ const SELECTORS: [&str; 8] = [
     "from",
 ];
 
+fn is_selector(option: &Arg) -> bool {
+    option
+        .get_long()
+        .is_some_and(|name| SELECTORS.contains(&name))
+}
+
+/// True for a plain `status`, which can query the local instance without any file.
+pub(super) fn is_optional(matches: &ArgMatches) -> bool {
+    let status = matches.subcommand_matches("status");
+    status.is_some_and(|given| !given.get_flag("all_streams"))
+}
+
 /// True if the subcommand needs a cluster or an archive, and nothing selects one. `has_variable`
 /// is true for an empty variable too, so `ETCD_SYNCER_CONFIG=` turns the default off.
 pub(super) fn is_needed(
@@ -29,19 +41,21 @@ pub(super) fn is_needed(
     let Some((name, given)) = matches.subcommand() else {
         return false;
     };
-    // Plain `status` queries the local instance, and needs no option.
-    if name == "status" && !given.get_flag("all_streams") {
-        return false;
+    if is_optional(matches) {
+        let is_given = |id| {
+            given
+                .value_source(id)
+                .is_some_and(|source| source != ValueSource::DefaultValue)
+        };
+        if is_given("listen_status") || is_given("files") {
+            return false;
+        }
     }
     let selectors: Vec<&Arg> = program
         .find_subcommand(name)
         .into_iter()
         .flat_map(Command::get_arguments)
-        .filter(|option| {
-            option
-                .get_long()
-                .is_some_and(|name| SELECTORS.contains(&name))
-        })
+        .filter(|option| is_selector(option))
         .collect();
     let is_passed = |option: &&Arg| {
         given.value_source(option.get_id().as_str()) == Some(ValueSource::CommandLine)
@@ -63,11 +77,12 @@ mod tests {
     }
 
     #[test]
-    fn a_command_that_would_fail_reads_the_file() {
+    fn a_command_that_selects_nothing_reads_the_file() {
         for line in [
             "run",
             "failover --to=berlin",
             "restore out.db",
+            "status",
             "status --all-streams",
         ] {
             assert!(reads_default(line, "ETCD_SYNCER_STREAM"), "{line}");
@@ -77,7 +92,8 @@ mod tests {
     #[test]
     fn a_command_that_selects_its_data_or_needs_none_does_not() {
         for line in [
-            "status",
+            "status --listen-status=127.0.0.1:1",
+            "status a.yaml",
             "version",
             "dump wal dir",
             "seed --from=saved.db out.db",

@@ -10,8 +10,9 @@ use super::help::EXIT_CODES;
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 
-const DOCUMENTS: [&str; 6] = [
+const DOCUMENTS: [&str; 7] = [
     "README.md",
+    "CHANGELOG.md",
     "CONTRIBUTING.md",
     "deploy",
     "docs",
@@ -43,7 +44,7 @@ fn files(paths: &[&str], extension: &str) -> Vec<(PathBuf, String)> {
 
 /// All words in the operator documentation that start with `prefix`.
 fn named(prefix: &str) -> BTreeSet<String> {
-    let mut pages = files(&["README.md", "deploy", "docs"], "md");
+    let mut pages = files(&["README.md", "CHANGELOG.md", "deploy", "docs"], "md");
     pages.retain(|(path, _)| !path.ends_with("docs/development/architecture.md"));
     let is_gap = |c: char| !c.is_ascii_alphanumeric() && c != '_' && c != '-';
     let words: BTreeSet<String> = pages
@@ -65,10 +66,7 @@ fn options(command: &Command) -> Vec<&Arg> {
 fn the_manual_and_the_help_list_every_exit_code() {
     let rows = EXIT_CODES.map(|(code, meaning)| format!("| {code} | {meaning} |\n"));
     let table = format!("| --- |\n{}\n", rows.concat());
-    assert!(
-        read("docs/guides/troubleshooting.md").contains(&table),
-        "{table}"
-    );
+    assert!(read("docs/reference/errors.md").contains(&table), "{table}");
     let source = read("src/base/exit.rs");
     let arms = source.lines().filter_map(|line| line.split_once(" => "));
     let codes: BTreeSet<u8> = arms

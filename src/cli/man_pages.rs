@@ -29,29 +29,29 @@ const MORE_EXAMPLES: &[Example] = &[
     Example {
         command: "promote",
         caption: "Abort an unfinished failover:",
-        line: "etcd-syncer promote --config=/etc/etcd-syncer.yaml --abort",
+        line: "etcd-syncer promote --abort",
     },
     Example {
         command: "switch",
         caption: "Switch over to the standby:",
-        line: "etcd-syncer switch --config=/etc/etcd-syncer.yaml",
+        line: "etcd-syncer switch --to=berlin",
     },
     Example {
         command: "switch",
         caption: "Abort an unfinished switchover:",
-        line: "etcd-syncer switch --config=/etc/etcd-syncer.yaml --abort",
+        line: "etcd-syncer switch --abort",
     },
     Example {
         command: "switch",
-        caption: "Start a failback by making the old primary (10.0.0.1) a standby of the new \
-                  primary:",
+        caption: "Without sites, start a failback by making the old primary (10.0.0.1) a standby \
+                  of the new primary:",
         line: "etcd-syncer switch --back --standby-endpoints=http://10.0.0.1:2379 \\
     --primary-endpoints=http://10.1.0.1:2379",
     },
     Example {
         command: "check",
         caption: "Repair the differences:",
-        line: "etcd-syncer check --config=/etc/etcd-syncer.yaml --repair",
+        line: "etcd-syncer check --repair",
     },
 ];
 
@@ -133,7 +133,7 @@ mod tests {
         {
             assert!(read(&format!("etcd-syncer-{command}.1")).contains(caption));
         }
-        assert!(read("etcd-syncer-run.1").contains("2379 \\e\n    \\-\\-advertise"));
+        assert!(read("etcd-syncer-switch.1").contains("2379 \\e\n    \\-\\-primary"));
         assert!(read("etcd-syncer-dump-wal.1").contains(".SH OPTIONS"));
         assert!(read("etcd-syncer.1").contains(".TP\n64\n"));
     }

@@ -38,8 +38,8 @@ use etcd_syncer_roles::End;
 
 use parse::Parsed;
 
-/// Replicates an etcd cluster (the primary) asynchronously into an independent cluster (the
-/// standby), for disaster recovery. Failover, switchover and failback are manual.
+/// Disaster recovery for etcd. Replicates a cluster (the primary) to a cluster at another site (the
+/// standby), to a continuous backup (the archive), or to both. Failover and switchover are manual.
 #[derive(Debug, Parser)]
 #[command(name = "etcd-syncer", version, max_term_width = 80)]
 struct Cli {
@@ -54,8 +54,9 @@ struct Cli {
         value_name = "FILE"
     )]
     config: Option<PathBuf>,
-    /// For a failback: exchange the two clusters of --config. The users stay, the instance's ports
-    /// are 100 higher, and its data directory is a subdirectory. Flags are not exchanged.
+    /// For a failback without sites: exchange the two clusters of --config. The users stay, the
+    /// instance's ports are 100 higher, and its data directory is a subdirectory. Flags are not
+    /// exchanged.
     #[arg(long, global = true, help_heading = PROCESS)]
     reverse: bool,
     #[command(subcommand)]
@@ -66,7 +67,7 @@ struct Cli {
 enum Command {
     /// Run preflight checks on both clusters, and add etcd-syncer to the primary as a learner.
     Attach(Box<attach::Attach>),
-    /// Replicate the primary to the standby, resuming from the checkpoint if there is one.
+    /// Start or resume replication to the standby and the archive.
     #[command(alias = "sync")]
     Run(Box<run::Args>),
     /// Show the replication status of a running instance or, with --standby-endpoints on the
@@ -88,7 +89,8 @@ enum Command {
     /// balancer or --on-open command then moves the clients.
     #[command(visible_alias = "switchover")]
     Switch(moves::Switch),
-    /// Make a site the standby of the primary: after a move, or after the site was rebuilt.
+    /// Overwrite a site and make it the standby: after a move, or after the site was rebuilt.
+    /// Writes that only this site has are listed and saved first.
     Rejoin(Box<moves::rejoin::Args>),
     /// Rehearse a failover on a copy of the standby, without changing either cluster.
     Drill(moves::Drill),
@@ -160,7 +162,7 @@ impl Command {
             Self::Seed(args) => args.to.or(Wanted::Missing),
             Self::Promote(args) => args.direction(),
             Self::Switch(args) => args.direction(),
-            Self::Rejoin(args) => Wanted::To(&args.site),
+            Self::Rejoin(args) => args.site.or(Wanted::Missing),
             Self::Drill(_) | Self::Check(_) | Self::Resync(_) | Self::Replay(_) => {
                 Wanted::ToStandby
             }
@@ -212,7 +214,10 @@ fn execute(
             };
             attach::detach(&args, other_site, connections)
         }
-        Command::Run(_) => return run::main(sources, reverse_sources, version::commit()),
+        Command::Run(_) => {
+            let file_options = parse::file_options(&self::command());
+            return run::main(sources, reverse_sources, file_options, version::commit());
+        }
         Command::Status(args) => status::main(&args, sources),
         Command::Replay(args) => replay::main(*args, connections),
         Command::Seed(args) => seed::main(*args, sources, connections),
@@ -255,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn help_fits_80_columns_and_lists_required_options_first() {
+    fn help_fits_80_columns_and_groups_the_options() {
         let mut command = command();
         command.build();
         check(&mut command, "");
@@ -267,7 +272,6 @@ mod tests {
         assert_eq!(
             headings.collect::<Vec<_>>(),
             [
-                "Required:",
                 "Primary:",
                 "Standby:",
                 "Scope:",

@@ -70,7 +70,7 @@ fn groups() -> Vec<Group> {
         ("Stream name", options_of::<StreamName>()),
         ("Scope and batches", options_of::<StreamArgs>()),
         ("Source", options_of::<SourceName>()),
-        ("Learner", of_run(&["Required", "Primary"])),
+        ("Learner", of_run(&["Primary"])),
         ("Limits", of_run(&["Limits"])),
         ("Process", of_run(&[super::PROCESS])),
         ("ZooKeeper connection", options_of::<EnsembleArgs>()),

@@ -42,28 +42,65 @@ pub(super) fn parse<P: Parser>(
     };
     etcd_syncer_config::check_variables(&command, &matches)?;
     let is_reversed = matches.get_flag("reverse");
-    let data_dir = std::env::var_os("ETCD_SYNCER_DATA_DIR").filter(|path| !path.is_empty());
     let has_empty_options = arguments.len() < typed.len();
-    let path = file_to_read(&command, &matches, has_empty_options);
-    let Some((path, (verb, given))) = path.zip(matches.subcommand()) else {
-        if is_reversed {
-            let message = message![
-                "--reverse needs --config",
-                hint = "without a file, exchange the values of the --primary-* and --standby-* \
-                        options"
-            ];
-            return Err(Fatal::new(Cause::Usage, message));
+    if let Some(path) = matches.get_one::<PathBuf>("config") {
+        return with_options_of(path, &command, &matches, read);
+    }
+    if reads_default_file(&command, &matches, has_empty_options) {
+        let path = default_file::PATH;
+        let parsed = with_options_of(Path::new(path), &command, &matches, read);
+        match parsed {
+            Err(error) if default_file::is_optional(&matches) && !is_reversed => {
+                let cause = error.message.cause();
+                let _ignored = writeln!(io::stderr(), "Not using {path}: {cause}");
+            }
+            parsed => {
+                let _ignored = writeln!(io::stderr(), "Using {path}.");
+                return parsed;
+            }
         }
-        let sources = Sources {
-            data_dir: data_dir.map(PathBuf::from),
-            ..Sources::default()
-        };
-        return Ok(vec![Parsed::new(matches, sources)?]);
+    }
+    if is_reversed {
+        let message = message![
+            "--reverse needs --config",
+            hint = "without a file, exchange the values of the --primary-* and --standby-* options"
+        ];
+        return Err(Fatal::new(Cause::Usage, message));
+    }
+    let sources = Sources {
+        data_dir: data_dir_variable().map(PathBuf::from),
+        ..Sources::default()
     };
+    Ok(vec![Parsed::new(matches, sources)?])
+}
+
+fn data_dir_variable() -> Option<OsString> {
+    std::env::var_os("ETCD_SYNCER_DATA_DIR").filter(|path| !path.is_empty())
+}
+
+/// `config` has every option that the file may set.
+pub(super) fn file_options(program: &Command) -> Command {
+    program
+        .find_subcommand("config")
+        .cloned()
+        .unwrap_or_default()
+}
+
+/// Parses the arguments again with `read`, with the file's values as defaults.
+fn with_options_of<P: Parser>(
+    path: &Path,
+    command: &Command,
+    matches: &ArgMatches,
+    read: impl Fn(Command) -> Result<ArgMatches, clap::Error>,
+) -> Result<Vec<Parsed<P>>, Fatal> {
+    let Some((verb, given)) = matches.subcommand() else {
+        return Err(Fatal::new(Cause::Usage, "a command is missing"));
+    };
+    let is_reversed = matches.get_flag("reverse");
     let find = |name| command.find_subcommand(name).cloned().unwrap_or_default();
-    // `config` has every option that the file may set.
-    let file = File::read(path, &find("config"))?;
-    let data_dir = data_dir.or_else(|| file.value("data-dir").map(OsString::from));
+    let file = File::read(path, &file_options(command))?;
+    let as_written = file.clone();
+    let data_dir = data_dir_variable().or_else(|| file.value("data-dir").map(OsString::from));
     let mut overridden = given_options(&find(verb), given);
     overridden.extend(is_reversed.then(|| "reverse".to_owned()));
     let directions = file.directions(&overridden)?.into_iter().map(|file| {
@@ -87,6 +124,7 @@ pub(super) fn parse<P: Parser>(
         let sources = Sources {
             file,
             whole_file,
+            as_written: as_written.clone(),
             config_file: Some(config_file),
             data_dir: data_dir.clone().map(PathBuf::from),
             ..Sources::default()
@@ -98,24 +136,11 @@ pub(super) fn parse<P: Parser>(
 
 /// An empty option, as in `--standby-endpoints=$UNSET`, was meant for some cluster, so the default
 /// file must not select another.
-fn file_to_read<'a>(
-    program: &Command,
-    matches: &'a ArgMatches,
-    has_empty_options: bool,
-) -> Option<&'a Path> {
-    if let Some(path) = matches.get_one::<PathBuf>("config") {
-        return Some(path);
-    }
-    let path = Path::new(default_file::PATH);
+fn reads_default_file(program: &Command, matches: &ArgMatches, has_empty_options: bool) -> bool {
     let has_variable = |name: &str| std::env::var_os(name).is_some();
-    if has_empty_options
-        || !default_file::is_needed(program, matches, has_variable)
-        || !path.exists()
-    {
-        return None;
-    }
-    let _ignored = writeln!(io::stderr(), "Using {}.", default_file::PATH);
-    Some(path)
+    !has_empty_options
+        && default_file::is_needed(program, matches, has_variable)
+        && Path::new(default_file::PATH).exists()
 }
 
 impl<P: Parser> Parsed<P> {
@@ -144,8 +169,7 @@ fn given_options(command: &Command, given: &ArgMatches) -> Vec<String> {
 
 /// Reads the options `A` from a configuration file alone, without the environment.
 pub(super) fn from_file<A: clap::Args>(path: &Path, program: &Command) -> Result<A, Fatal> {
-    let known = program.find_subcommand("config").cloned();
-    let file = File::read(path, &known.unwrap_or_default())?;
+    let file = File::read(path, &file_options(program))?;
     let Ok([whole_file]) = <[File; 1]>::try_from(file.directions(&[])?) else {
         let text = message![
             format!("{} names sites", path.display()),

@@ -36,6 +36,10 @@ pub fn check(members: &[InitialMember]) -> Result<(), Fatal> {
     Ok(())
 }
 
+/// Follows the printed commands, which create directories that only their owner can read.
+pub const OWNER_ADVICE: &str =
+    "If etcd runs as its own user, give each new directory to that user: chown -R etcd: DIRECTORY";
+
 /// One command for each member.
 pub fn restore_commands(file: &Path, members: &[InitialMember], token: &str) -> Vec<Command> {
     let list = members

@@ -22,6 +22,8 @@ pub struct Sources {
     pub file: File,
     /// All options of the file, whether or not the subcommand has them.
     pub whole_file: File,
+    /// The file before its sites were translated into a direction.
+    pub as_written: File,
     /// The file, as suggested commands refer to it.
     pub config_file: Option<ConfigFile>,
     /// The data directory of `run`, according to the environment or the file.

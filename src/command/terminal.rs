@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 use std::io::IsTerminal;
+use std::os::fd::AsFd;
 
 /// The properties of the output device. The default describes a file or a pipe.
 #[derive(Clone, Copy, Debug, Default)]
@@ -16,10 +17,18 @@ const COLUMNS: usize = 100;
 
 impl Screen {
     pub fn of_stdout() -> Self {
+        Self::of(std::io::stdout())
+    }
+
+    pub fn of_stderr() -> Self {
+        Self::of(std::io::stderr())
+    }
+
+    fn of(stream: impl IsTerminal + AsFd) -> Self {
         let is_off = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
-        let size = terminal_size::terminal_size_of(std::io::stdout());
+        let size = terminal_size::terminal_size_of(&stream);
         Self {
-            has_colours: std::io::stdout().is_terminal() && !is_off,
+            has_colours: stream.is_terminal() && !is_off,
             columns: size.map(|(width, _)| width.0.into()),
         }
     }
@@ -50,6 +59,20 @@ impl Screen {
             Some(_) if !line.starts_with(' ') => self.wrapped(line, 0),
             Some(_) | None => line.to_owned(),
         });
+        lines.collect::<Vec<_>>().join("\n")
+    }
+
+    /// Wraps the rows of a summary if the output is a terminal. Their text starts at `indent`.
+    pub fn wrap_rows(self, text: &str, indent: usize) -> String {
+        let lines = text
+            .split('\n')
+            .map(|line| match line.split_at_checked(indent) {
+                _ if self.columns.is_none() => line.to_owned(),
+                Some((label, text)) if label.ends_with(' ') => {
+                    format!("{label}{}", self.wrapped(text, indent))
+                }
+                Some(_) | None => self.wrapped(line, 0),
+            });
         lines.collect::<Vec<_>>().join("\n")
     }
 
@@ -123,6 +146,10 @@ mod tests {
             columns: Some(5),
         };
         assert_eq!(terminal.wrap_prose("abc def\n  ab cd"), "abc\ndef\n  ab cd");
+        assert_eq!(
+            terminal.wrap_rows("a: b cd\nabcd e", 3),
+            "a: b\n   cd\nabcd\ne"
+        );
         assert_eq!(terminal.clipped("abcd", 1), "abcd");
         assert_eq!(terminal.clipped("abcde", 1), "a...");
         assert_eq!(terminal.good("x"), "\x1b[1;32mx\x1b[0m");

@@ -22,18 +22,18 @@ use super::standby_peers::StandbyPeerArgs;
 use super::tls_options::TlsOptions;
 use super::units::timeout;
 use super::url::{self, Urls};
-use super::values::{REQUIRED, absolute, min_version, required_list};
+use super::values::{absolute, min_version, required_list};
 use super::{ConfigError, sites};
 
 /// The options for connecting to the standby.
 #[derive(Clone, Debug, clap::Args)]
 #[command(next_help_heading = "Standby")]
 pub struct StandbyArgs {
-    /// Client URLs of the standby, separated by commas. One URL is used at a time.
+    /// Client URLs of the standby, separated by commas. One URL is used at a time. With sites in
+    /// the file, their options replace every --primary-* and --standby-* option.
     #[arg(
         long,
         alias = "etcd-servers", env = "ETCD_SYNCER_STANDBY_ENDPOINTS",
-        help_heading = REQUIRED,
         value_delimiter = ',',
         value_parser = url::CLIENT,
         value_name = "URL,.."

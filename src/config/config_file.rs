@@ -5,6 +5,7 @@
 //! they are parsed like flag values. The file may contain a misplaced password, so no error quotes
 //! a value from it.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
@@ -44,7 +45,11 @@ impl File {
     /// of `known`.
     pub fn read(path: &Path, known: &Command) -> Result<Self, ConfigError> {
         let bytes = read_bounded(path).map_err(|source| ConfigError::Read {
-            place: shown(path),
+            place: if has_yaml_extension(path) {
+                absolute(path).display().to_string()
+            } else {
+                shown(path)
+            },
             source,
         })?;
         let text = encoding::decode(&bytes);
@@ -83,6 +88,18 @@ impl File {
             self.set_default(name, value);
         }
         self
+    }
+
+    /// The keys whose values differ, such as `archive` or `sites.paris.cert`.
+    #[must_use]
+    pub fn keys_differing_from(&self, other: &Self) -> Vec<String> {
+        let own = values_by_key(&self.entries);
+        let other = values_by_key(&other.entries);
+        let keys: BTreeSet<&String> = own.keys().chain(other.keys()).collect();
+        let differing = keys
+            .into_iter()
+            .filter(|key| own.get(*key) != other.get(*key));
+        differing.cloned().collect()
     }
 
     fn set_default(&mut self, name: &str, value: String) {
@@ -224,6 +241,29 @@ impl File {
             .map_or(name.clone(), |direction| direction.key_of(name));
         Some(format!("\n  {path}: line {line}: {name} {state}"))
     }
+}
+
+/// Leaves out the keys without a value, which keep their default.
+fn values_by_key(entries: &[Entry]) -> BTreeMap<String, &[String]> {
+    let mut found = BTreeMap::new();
+    for entry in entries {
+        if !entry.values.is_empty() {
+            found.insert(entry.name.clone(), entry.values.as_slice());
+        }
+        for (key, values) in values_by_key(&entry.children) {
+            found.insert(format!("{}.{key}", entry.name), values);
+        }
+    }
+    found
+}
+
+/// Such a path is no misplaced secret, even if it does not exist.
+fn has_yaml_extension(path: &Path) -> bool {
+    let is_one_line = !path.to_string_lossy().contains('\n');
+    is_one_line
+        && path
+            .extension()
+            .is_some_and(|extension| extension == "yaml" || extension == "yml")
 }
 
 /// Limits the size, because the path may mistakenly refer to a database or an endless device.

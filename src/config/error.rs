@@ -186,6 +186,14 @@ impl ToMessage for ConfigError {
             Self::Read { place, source } => {
                 message!["cannot read the configuration {place}: ", source]
             }
+            Self::NoPasswordFile { option, source }
+                if source.kind() == std::io::ErrorKind::PermissionDenied =>
+            {
+                message![
+                    "cannot use the password in the file of --{option}: {source}",
+                    hint = "run the command with sudo, or as the user of the service"
+                ]
+            }
             Self::NoPasswordFile { option, source } => message![
                 "cannot use the password in the file of --{option}: {source}",
                 hint = "pass the path of a file that contains only the password"

@@ -131,7 +131,7 @@ fn from_file(path: &Path, name: &str) -> Result<Password, ConfigError> {
     let limit = FILE_BYTES_MAX as u64 + 1;
     let read = File::open(path).and_then(|file| file.take(limit).read_to_end(&mut bytes));
     read.map_err(|source| {
-        if path.exists() {
+        if path.exists() && source.kind() != std::io::ErrorKind::PermissionDenied {
             return unusable(&place, source);
         }
         let option = format!("{name}-file");

@@ -11,7 +11,7 @@ use itertools::Itertools as _;
 
 use super::tls_options::TlsOptions;
 use super::url::{self, Listen, Urls};
-use super::values::{REQUIRED, listed, required};
+use super::values::{listed, required};
 use super::{ClusterConfig, ConfigError};
 
 #[derive(Clone, Debug, clap::Args)]
@@ -22,7 +22,6 @@ pub struct PeerArgs {
     #[arg(
         long,
         env = "ETCD_SYNCER_ADVERTISE_PEER_URL",
-        help_heading = REQUIRED,
         value_parser = url::ADVERTISED,
         value_name = "URL"
     )]

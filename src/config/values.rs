@@ -18,10 +18,6 @@ pub(super) fn absolute(path: &Path) -> PathBuf {
     std::path::absolute(path).unwrap_or_else(|_| path.to_owned())
 }
 
-/// The help heading for options without a default. They may be set in the file, so they are not
-/// marked as required for clap.
-pub(super) const REQUIRED: &str = "Required";
-
 pub(super) fn required<T>(option: &'static str, given: Option<T>) -> Result<T, ConfigError> {
     given.ok_or_else(|| ConfigError::Missing {
         option,

@@ -52,6 +52,7 @@ impl Checked {
 pub fn main(
     sources: &Sources,
     reverse: Option<&Sources>,
+    file_options: clap::Command,
     commit: Option<&str>,
 ) -> Result<Exit, Fatal> {
     let Checked { config, hook } = Checked::of(sources)?;
@@ -63,6 +64,11 @@ pub fn main(
         config.log_level,
         process.events.clone(),
         commit,
+    );
+    super::watch_config_file::start(
+        sources.as_written.clone(),
+        file_options,
+        process.changed_settings.clone(),
     );
     let runtime = etcd_syncer_command::runtime()?;
     let log_format = config.log_format;

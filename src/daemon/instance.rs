@@ -122,6 +122,7 @@ pub fn board_for(config: &Config, process: &Board) -> Board {
     board.started = process.started;
     board.events = process.events.clone();
     board.archive = process.archive.clone();
+    board.changed_settings = process.changed_settings.clone();
     board.sites = process.sites.clone();
     let hook_error = process.checks.borrow().hook_error.clone();
     board

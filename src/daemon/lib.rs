@@ -37,6 +37,7 @@ mod return_memory;
 mod sigterm;
 mod snapshot_progress;
 mod wait_for_access;
+mod watch_config_file;
 
 use std::convert::Infallible;
 use std::sync::Arc;

@@ -30,6 +30,16 @@ impl Site {
 }
 
 impl Survey {
+    /// True if neither site can be read, so that nothing is known about the roles. A misnamed site
+    /// has been read, and contradicts the file.
+    #[must_use]
+    pub fn is_unreadable(&self) -> bool {
+        End::BOTH.into_iter().all(|end| {
+            let reading = self[end].reading.as_ref();
+            reading.is_err_and(|error| !error.is_misnamed)
+        })
+    }
+
     /// One sentence, without hints.
     #[must_use]
     pub fn summary(&self) -> Message {
@@ -49,6 +59,9 @@ impl Survey {
             Roles::Moving(_) => message!["a move from {primary} to {other} is not finished"]
                 .with_id("move-unfinished"),
             Roles::Presumed(_) => message!["{both}"].with_id("site-unreadable"),
+            Roles::Undecided if self.is_unreadable() => {
+                message!["{both}"].with_id("site-unreadable")
+            }
             Roles::Undecided if self.is_one_cluster() => {
                 message!["{primary} and {other} have the same cluster ID"].with_id("same-cluster")
             }

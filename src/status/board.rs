@@ -89,6 +89,7 @@ pub struct Board {
     pub promotion: watch::Sender<PromotionPage>,
     /// The latest records of both clusters, while their roles matter.
     pub sites: watch::Sender<Option<Survey>>,
+    pub changed_settings: watch::Sender<Option<Message>>,
     pub archive_setup: Option<ArchiveSetup>,
     pub archive: watch::Sender<ArchiveStatus>,
     write_rate: Mutex<WriteRate>,
@@ -127,6 +128,7 @@ impl Board {
             primary_login_error: watch::Sender::default(),
             promotion: watch::Sender::default(),
             sites: watch::Sender::default(),
+            changed_settings: watch::Sender::default(),
             archive_setup: None,
             archive: watch::Sender::default(),
             write_rate: Mutex::default(),

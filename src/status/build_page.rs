@@ -206,6 +206,7 @@ impl Page {
             ordered_writes: board.peer_port.as_ref().map(PeerPort::status),
             standby_users: latest(&board.replica.auth).map(UsersPage::from),
             archive: readings.archive.clone(),
+            changed_settings: latest(&board.changed_settings),
             commands: Vec::new(),
             events: board.events.pages(now),
         }

@@ -148,6 +148,9 @@ pub struct Page {
     /// `None` without `--archive`.
     #[serde(default)]
     pub archive: Option<ArchivePage>,
+    /// The warning that the configuration file has changed since the instance read it.
+    #[serde(default)]
+    pub changed_settings: Option<Message>,
     /// The commands that the messages above suggest, ready to be pasted.
     #[serde(default)]
     pub commands: Vec<String>,

@@ -37,6 +37,8 @@ fn state_by_roles(survey: &Survey, own: State, has_promotion: bool) -> Option<St
         .then_some(State::Promoted)
     } else if survey.unprotected().or(survey.stranded()).is_some() {
         Some(State::Promoted)
+    } else if survey.is_unreadable() {
+        Some(State::StandbyUnavailable)
     } else {
         (roles == Roles::Undecided).then_some(State::RolesUndecided)
     }

@@ -13,14 +13,14 @@ impl Page {
     pub fn sync_summary(&self) -> String {
         match &self.not_in_sync {
             Some(why) => format!("no: {why}"),
-            None => format!("yes{}", self.sync_evidence_with_warning()),
+            None => format!("yes{}", self.sync_evidence_with_warning(true)),
         }
     }
 
     /// What follows "yes" in [`Self::sync_summary`], with a warning if the scope matches no key.
     #[must_use]
-    pub fn sync_evidence_with_warning(&self) -> Message {
-        let evidence = self.sync_evidence();
+    pub fn sync_evidence_with_warning(&self, has_index: bool) -> Message {
+        let evidence = self.sync_evidence(has_index);
         let Some(warning) = self.empty_scope_warning() else {
             return evidence;
         };
@@ -28,13 +28,18 @@ impl Page {
         evidence.hints().fold(both, Message::with_hint)
     }
 
-    fn sync_evidence(&self) -> Message {
+    fn sync_evidence(&self, has_index: bool) -> Message {
         if self.phase == PhaseName::Waiting {
             message![", according to the active instance"]
         } else if self.only_archive().is_some() {
             message![": archiving, without a standby"]
         } else if !self.source.traits().has_learner {
             message![": ", self.source.evidence]
+        } else if let Some(proof) = self.proof.as_ref().filter(|_| !has_index) {
+            Message::plain(format!(
+                ": the primary had the same revision {:.1} s ago",
+                proof.seconds_ago
+            ))
         } else if let Some(proof) = &self.proof {
             Message::plain(format!(
                 ": at index {} member {} had the standby's revision {} (verified {:.1} s ago)",

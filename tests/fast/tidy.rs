@@ -149,7 +149,7 @@ fn files_with(patterns: &[&str]) -> Vec<String> {
 }
 
 /// etcd applies no write while it walks the range of a read, so the client takes only bounded ones.
-/// docs/concepts/primary-impact.md lists the exceptions that an operator can notice.
+/// docs/reference/guarantees.md lists the exceptions that an operator can notice.
 #[test]
 fn reads_span_few_keys() {
     let ends = [

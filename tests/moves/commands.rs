@@ -18,7 +18,7 @@ use crate::scenario::Verb;
 use crate::world::World;
 use crate::{checks, hook};
 
-/// The time within which a command ends, for a small database: see docs/concepts/guarantees.md.
+/// The time within which a command ends, for a small database: see docs/reference/guarantees.md.
 const COMMAND_MAX: Duration = Duration::from_secs(120);
 /// Longer than the TTL of a dead client's lock.
 pub(crate) const HOLD: Duration = Duration::from_secs(10);

@@ -1,30 +1,25 @@
-//! Builds `--help`, which leaves out the options that are rarely needed or do not apply to the
-//! command. They are still accepted, and `--help-all` describes them. Pure.
+//! Builds `-h` and `--help`, which fit on one screen. The options that they leave out are still
+//! accepted, and `--help-all` describes them. Pure.
 
 use clap::{Arg, Command};
 use itertools::Itertools as _;
 
 use super::groups;
-use super::summaries::Summary;
-use crate::cli::PROCESS;
+use super::summaries::{SAMPLE_FILE, Summary};
+use crate::cli::default_file;
 
-const RARE_HEADINGS: [&str; 3] = ["Limits", "Retired", "ZooKeeper"];
-const RARE_OPTIONS: [&str; 11] = [
-    "archive-spool-bytes-max",
-    "capture",
-    "check-every",
-    "compaction",
-    "dump-state",
-    "history",
-    "lock-ttl",
-    "ordered-writes",
-    "revisions",
-    "standby-timeout",
-    "take",
-];
+/// `-h` lists the main commands in one block.
+pub(super) fn short(program: Command) -> Command {
+    let commands = groups::compact();
+    summarised(program, false).help_template(format!(
+        "{{about}}\n{{usage-heading}} {{usage}}\n\n{commands}{{after-help}}"
+    ))
+}
 
-pub(super) fn of(mut program: Command, is_terminal: bool) -> Command {
-    // Building copies the global options to the subcommands, where they can then be hidden.
+/// `--help` lists every command. Scripts search it to find out whether a version accepts an option
+/// or a variable, so it ends with their names unless it is printed to a terminal.
+pub(super) fn long(mut program: Command, is_terminal: bool) -> Command {
+    // Building copies the global options to the subcommands, whose index must list them.
     program.build();
     let commands = groups::with_headings(&program);
     let style = program.get_styles().get_header();
@@ -38,68 +33,61 @@ pub(super) fn of(mut program: Command, is_terminal: bool) -> Command {
     program
         .help_template(sections)
         .after_help("Each command has its own --help. For the exit codes, use --help-all.")
-        .mut_subcommands(|command| shortened(command, is_terminal))
+        .mut_subcommands(|command| summarised(command, !is_terminal))
 }
 
-fn shortened(command: Command, is_terminal: bool) -> Command {
-    let name = command.get_name().to_owned();
-    let is_left_out = |option: &Arg| is_rare(option) || !applies(option, &name);
-    let index = command
-        .get_arguments()
-        .filter(|option| !option.is_hide_set() && is_left_out(option))
-        .map(index_line)
-        .join("\n");
-    let mut footer = format!("Example:\n  {}", Summary::of(&command).example);
-    // Scripts search the help to find out whether a version accepts an option or a variable.
-    if !is_terminal && !index.is_empty() {
-        footer += &format!("\n\nAlso accepted, and described by --help-all:\n{index}");
-    }
+/// Replaces the help of `command` and its subcommands with their summaries.
+fn summarised(command: Command, has_index: bool) -> Command {
+    let summary = Summary::of(&command);
+    let footer = footer(&command, has_index);
     command
         .mut_args(|option| {
-            if is_left_out(&option) {
-                option.hide(true)
-            } else if is_central(&option, &name) {
-                option.help_heading(None)
-            } else {
-                option
+            let has_value = option.get_action().takes_values() || option.get_env().is_some();
+            let mut listed = summary.options.iter().enumerate();
+            match listed.find(|(_, (name, _))| option.get_long() == Some(name)) {
+                Some((place, (_, help))) => option
+                    .help(help)
+                    .long_help(None)
+                    .help_heading(None)
+                    .display_order(place)
+                    .hide_env(true)
+                    .hide_default_value(has_value),
+                None if option.is_positional() => option,
+                None => option.hide(true),
             }
         })
+        .about(summary.about)
         .after_help(footer)
-        .mut_subcommands(|command| shortened(command, is_terminal))
+        .help_template("{about}\n{usage-heading} {usage}\n\n{all-args}{after-help}")
+        .disable_version_flag(true)
+        .disable_help_subcommand(true)
+        .mut_subcommands(|command| summarised(command, has_index))
 }
 
-fn is_rare(option: &Arg) -> bool {
-    RARE_HEADINGS.contains(&option.get_help_heading().unwrap_or_default())
-        || RARE_OPTIONS.contains(&option.get_long().unwrap_or_default())
-}
-
-/// False for an option that `command` accepts only because it shares a group of options.
-fn applies(option: &Arg, command: &str) -> bool {
-    let name = option.get_long().unwrap_or_default();
-    let is_setting = option.get_env().is_some() && !option.is_global_set();
-    match command {
-        "attach" if is_setting && option.get_help_heading() == Some(PROCESS) => name == "data-dir",
-        "attach" => !["archive-retention", "archive-keep"].contains(&name),
-        // `rejoin` needs a file with sites, which has the settings.
-        "rejoin" => !is_setting && name != "reverse",
-        "allow-deletions" | "drill" | "resync" | "status" | "undo" => {
-            !name.starts_with("standby-peer-")
-        }
-        "completions" | "diff" | "dump" | "man-pages" | "snapshot" | "version" | "wal" => {
-            !option.is_global_set()
-        }
-        _ => true,
+fn footer(command: &Command, has_index: bool) -> String {
+    let mut lines = vec![format!("Example:\n  {}", Summary::of(command).example)];
+    if command.get_name() == "run" {
+        lines.push(SAMPLE_FILE.to_owned());
     }
-}
-
-/// True for a shared option that is listed among the command's own.
-fn is_central(option: &Arg, command: &str) -> bool {
-    let heading = match command {
-        "promote" | "switch" => "Moving clients",
-        "archive" | "history" | "restore" | "undo" => "Archive",
-        _ => return false,
-    };
-    option.get_help_heading() == Some(heading)
+    // Every command accepts --config, but those that inspect files ignore it.
+    let mut own_options = command
+        .get_arguments()
+        .filter(|option| !option.is_global_set());
+    if own_options.any(|option| option.get_env().is_some()) {
+        let path = default_file::PATH;
+        lines.push(format!(
+            "Settings come from {path} or --config. More: --help-all."
+        ));
+    }
+    if has_index {
+        let index = command
+            .get_arguments()
+            .filter(|option| !option.is_hide_set() && !option.is_positional())
+            .map(index_line)
+            .join("\n");
+        lines.push(format!("\nAll options and variables:\n{index}"));
+    }
+    lines.join("\n")
 }
 
 /// An option's name and its variables. A password has a variable beside that of its file.

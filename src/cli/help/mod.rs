@@ -1,5 +1,5 @@
-//! Builds the three forms of help: `-h` fits on one screen, `--help` has the everyday options, and
-//! `--help-all` lists everything, as the manual pages do.
+//! Builds the forms of help: `-h` and `--help` fit on one screen, and `--help-all` lists
+//! everything, as the manual pages do.
 
 mod everyday;
 mod groups;
@@ -12,7 +12,7 @@ use clap::{Arg, ArgAction, Command};
 use super::PROCESS;
 use summaries::Summary;
 
-/// `docs/guides/troubleshooting.md` has the same table.
+/// `docs/reference/errors.md` has the same table.
 pub(super) const EXIT_CODES: [(u8, &str); 17] = [
     (0, "success, or stopped by SIGTERM or SIGINT"),
     (
@@ -64,20 +64,13 @@ pub(super) fn added_to(program: Command) -> Command {
 pub(super) fn as_requested(program: Command, arguments: &[OsString], is_terminal: bool) -> Command {
     let has = |word: &str| arguments.iter().any(|argument| argument == word);
     if arguments.len() < 2 || has("-h") {
-        return one_screen(program);
+        return everyday::short(program);
     }
     let asks_for_help = has("--help") || arguments.get(1).is_some_and(|word| word == "help");
     if asks_for_help && !has("--help-all") {
-        return everyday::of(program, is_terminal);
+        return everyday::long(program, is_terminal);
     }
     program
-}
-
-fn one_screen(program: Command) -> Command {
-    let commands = groups::compact();
-    summarised(program).help_template(format!(
-        "{{about}}\n{{usage-heading}} {{usage}}\n\n{commands}{{after-help}}"
-    ))
 }
 
 /// The main example of a command.
@@ -98,7 +91,7 @@ fn full(command: Command) -> Command {
         .short('h')
         .long("help")
         .action(ArgAction::Help)
-        .help("Print help (-h prints a summary)")
+        .help("Print a summary")
         .help_heading(heading);
     let help_all = Arg::new("help-all")
         .long("help-all")
@@ -123,39 +116,6 @@ fn full(command: Command) -> Command {
         .mut_subcommands(full)
 }
 
-/// Replaces the help of `command` and its subcommands with the one-screen summary.
-fn summarised(command: Command) -> Command {
-    let Summary {
-        about,
-        options,
-        example,
-        ..
-    } = Summary::of(&command);
-    command
-        .mut_args(|option| {
-            let has_value = option.get_action().takes_values() || option.get_env().is_some();
-            let mut listed = options.iter().enumerate();
-            match listed.find(|(_, (name, _))| option.get_long() == Some(name)) {
-                Some((place, (_, help))) => option
-                    .help(help)
-                    .help_heading(None)
-                    .display_order(place)
-                    .hide_env(true)
-                    .hide_default_value(has_value),
-                None if option.is_positional() => option,
-                None => option.hide(true),
-            }
-        })
-        .about(about)
-        .after_help(format!(
-            "Example:\n  {example}\nMore with --help, such as --config and --reverse."
-        ))
-        .help_template("{about}\n{usage-heading} {usage}\n\n{all-args}{after-help}")
-        .disable_version_flag(true)
-        .disable_help_subcommand(true)
-        .mut_subcommands(summarised)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -165,7 +125,7 @@ mod tests {
         let summary = Summary::of(command);
         assert_eq!(summary.command, name, "it has no summary");
         let text = command.render_help().to_string();
-        assert!(text.lines().count() <= 24, "{text}");
+        assert!(text.lines().count() <= 25, "{text}");
         assert!(text.lines().all(|line| line.len() <= 80), "{text}");
         assert!(text.contains(summary.example), "{text}");
         for (option, _) in summary.options {
@@ -176,7 +136,7 @@ mod tests {
 
     #[test]
     fn each_summary_is_one_screen_with_an_example() {
-        let mut program = one_screen(crate::cli::command()).term_width(80);
+        let mut program = everyday::short(crate::cli::command()).term_width(80);
         program.build();
         check(&mut program);
     }
@@ -217,9 +177,9 @@ mod tests {
     #[test]
     fn everyday_help_leaves_out_what_is_rare_or_does_not_apply() {
         for (command, shown, left_out) in [
-            ("run", "--log-level", "--zookeeper-servers"),
-            ("run", "--archive", "--capture"),
-            ("run", "--stream", "--batch-ops-max"),
+            ("run", "sites:", "--standby-endpoints"),
+            ("promote", "--to=berlin", "--standby-endpoints"),
+            ("attach", "--to=berlin", "--standby-endpoints"),
             ("replay", "--snapshot", "--dump-state"),
             ("attach", "--dry-run", "--log-level"),
             ("rejoin", "--config", "--primary-endpoints"),
@@ -230,10 +190,14 @@ mod tests {
             assert!(text.contains(shown) && !text.contains(left_out), "{text}");
             assert!(printed(&format!("{command} --help-all"), true).contains(left_out));
         }
-        let text = printed("failover --help", true);
-        let places =
-            ["--on-open <", "--standby-endpoints <"].map(|option| text.find(option).unwrap());
-        assert!(places.is_sorted(), "{text}");
+    }
+
+    #[test]
+    fn the_help_of_each_command_fits_on_one_screen() {
+        for command in crate::cli::command().get_subcommands() {
+            let text = printed(&format!("{} --help", command.get_name()), true);
+            assert!(text.lines().count() <= 25, "{text}");
+        }
     }
 
     #[test]
@@ -265,12 +229,11 @@ mod tests {
 
     #[test]
     fn own_options_come_first() {
-        for mut program in [crate::cli::command(), summarised(crate::cli::command())] {
-            let promote = program.find_subcommand_mut("promote").unwrap();
-            let text = promote.render_help().to_string();
-            let places =
-                ["--accept-loss", "--standby-endpoints <"].map(|option| text.find(option).unwrap());
-            assert!(places.is_sorted(), "{text}");
-        }
+        let mut program = crate::cli::command();
+        let promote = program.find_subcommand_mut("promote").unwrap();
+        let text = promote.render_help().to_string();
+        let places =
+            ["--accept-loss", "--standby-endpoints <"].map(|option| text.find(option).unwrap());
+        assert!(places.is_sorted(), "{text}");
     }
 }

@@ -1,4 +1,4 @@
-//! The texts for `-h`: a description, the main options and an example for each subcommand.
+//! The texts for `-h` and `--help`: each subcommand's description, main options and example.
 
 use clap::Command;
 
@@ -28,76 +28,75 @@ impl Summary {
 
 const DRY_RUN: Brief = ("dry-run", "Run the checks, but change nothing");
 const YES: Brief = ("yes", "Do not prompt for confirmation");
+const VERBOSE: Brief = ("verbose", "Print every step");
 const ON_OPEN: Brief = ("on-open", "Your command that moves the clients");
 const ABORT: Brief = ("abort", "Abort an unfinished attempt");
 const TO_STANDBY: Brief = ("to", "Site that becomes the standby");
 const TO_PRIMARY: Brief = ("to", "Site that becomes the primary");
 const JSON: Brief = ("json", "Print JSON");
-const SOURCE: Brief = ("source", "Source");
-const PRIMARY: Brief = ("primary-endpoints", "Client URLs of the primary");
-const ADVERTISE: Brief = ("advertise-peer-url", "URL at which its members connect");
-const STANDBY: Brief = ("standby-endpoints", "Client URLs of the standby");
-const STANDBY_PEERS: Brief = ("standby-peer-urls", "Peer URLs of the standby, or auto");
-const ARCHIVE: Brief = ("archive", "Directory or bucket of the archive");
+const STANDBY: Brief = ("standby-endpoints", "Client URLs of the cluster");
+const ARCHIVE: Brief = ("archive", "Read this archive, not the file's");
+const KEY_FILE: Brief = ("archive-key-file", "Key of that archive");
 const UNTIL_TIME: Brief = ("until-time", "Use the state at this time or age");
 const UNTIL_REVISION: Brief = ("until-revision", "Use the state at this revision");
+const TIMELINE: Brief = ("timeline", "Choose one of several histories");
 const PREFIX: Brief = ("prefix", "Keys that start with P");
 const PATTERN: Brief = ("pattern", "Keys that match P, with * for any text");
+const INITIAL_CLUSTER: Brief = ("initial-cluster", "Members of the new cluster");
+const OVERWRITE_FILE: Brief = ("force", "Overwrite the file");
 const STREAM: Brief = ("stream", "Name of the stream");
+
+/// The help of `run` shows this configuration.
+pub(super) const SAMPLE_FILE: &str = "\
+A file for a standby and an archive:
+  sites:
+    paris:
+      endpoints: http://10.0.0.1:2379
+    berlin:
+      endpoints: http://10.1.0.1:2379
+  advertise-peer-url: http://10.1.0.9:2390
+  archive: file:///var/backups/etcd";
 
 const PROGRAM: Summary = Summary {
     command: "etcd-syncer",
-    about: "Replicates an etcd cluster (the primary) into another one (the standby)",
+    about: "Replicates an etcd cluster to a standby, a continuous backup, or both",
     options: &[],
-    example: "etcd-syncer attach --config=/etc/etcd-syncer.yaml --dry-run",
+    example: "etcd-syncer status",
 };
 
 const SUBCOMMANDS: &[Summary] = &[
     Summary {
         command: "attach",
-        about: "Check both clusters, and add the learner to the primary",
+        about: "Check the setup, and add the learner to the primary",
         options: &[
             TO_STANDBY,
             DRY_RUN,
             YES,
             ("replica-peer-urls", "Peer URLs of the other instances"),
             JSON,
-            SOURCE,
-            PRIMARY,
-            ADVERTISE,
-            STANDBY,
         ],
-        example: "etcd-syncer attach --config=/etc/etcd-syncer.yaml --dry-run",
+        example: "etcd-syncer attach --to=berlin --dry-run",
     },
     Summary {
         command: "run",
-        about: "Start or resume replication to the standby",
+        about: "Start or resume replication and the backup",
         options: &[
-            SOURCE,
-            PRIMARY,
-            ADVERTISE,
-            STANDBY,
-            STANDBY_PEERS,
-            ARCHIVE,
-            STREAM,
-            ("zookeeper-servers", "Replicate ZooKeeper instead"),
-            ("include-prefix", "Replicate only these keys"),
+            ("advertise-peer-url", "URL at which etcd reaches this host"),
+            ("data-dir", "Directory of this instance"),
             ("listen-status", "Address for status and metrics"),
         ],
-        example: "etcd-syncer run --primary-endpoints=http://10.0.0.1:2379 \\
-    --advertise-peer-url=http://10.0.0.9:2390 \\
-    --standby-endpoints=http://10.1.0.1:2379 \\
-    --standby-peer-urls=auto",
+        example: "etcd-syncer run --config=/etc/etcd-syncer.yaml",
     },
     Summary {
         command: "status",
-        about: "Show whether the standby is in sync",
+        about: "Show the state of the standby and the archive",
         options: &[
-            ("listen-status", "Status address of the instance"),
+            ("wait", "Wait until the standby is in sync"),
             ("watch", "Refresh every second"),
+            ("verbose", "Add log indexes, checks and events"),
             JSON,
-            ("standby-endpoints", "Show all streams of this standby"),
-            ("primary-endpoints", "Primary to measure lag against"),
+            ("listen-status", "Status address of another instance"),
+            ("cacert", "CA of a status address with TLS"),
         ],
         example: "etcd-syncer status --watch",
     },
@@ -105,21 +104,13 @@ const SUBCOMMANDS: &[Summary] = &[
         command: "config",
         about: "Print the settings, and where each comes from",
         options: &[JSON],
-        example: "etcd-syncer config --config=/etc/etcd-syncer.yaml",
+        example: "etcd-syncer config",
     },
     Summary {
         command: "detach",
         about: "Remove the learner from the primary",
-        options: &[
-            DRY_RUN,
-            YES,
-            ("member", "Member ID of the learner"),
-            ("advertise-peer-url", "Or the learner's peer URL"),
-            JSON,
-            PRIMARY,
-        ],
-        example: "etcd-syncer detach --primary-endpoints=http://10.0.0.1:2379 \\
-    --advertise-peer-url=http://10.0.0.9:2390",
+        options: &[DRY_RUN, YES, ("member", "Member ID of the learner"), JSON],
+        example: "etcd-syncer detach",
     },
     Summary {
         command: "replay",
@@ -142,14 +133,11 @@ const SUBCOMMANDS: &[Summary] = &[
         options: &[
             TO_STANDBY,
             ("from", "Use this saved snapshot"),
-            ("initial-cluster", "Members of the standby"),
-            ("force", "Overwrite the file"),
-            SOURCE,
+            INITIAL_CLUSTER,
+            OVERWRITE_FILE,
             JSON,
-            PRIMARY,
-            STREAM,
         ],
-        example: "etcd-syncer seed --primary-endpoints=http://10.0.0.1:2379 seed.db",
+        example: "etcd-syncer seed --to=berlin seed.db",
     },
     Summary {
         command: "promote",
@@ -161,16 +149,14 @@ const SUBCOMMANDS: &[Summary] = &[
             ("data-dir", "First apply the log of a stopped member"),
             ("accept-loss", "Accept the loss of recoverable writes"),
             ("force", "Promote despite a risk of split brain"),
-            ("fence-primary", "Freeze the old primary if it returns"),
+            ("as-is", "Choose a primary, and copy nothing"),
             ON_OPEN,
             ABORT,
             ("forget", "Remove replication metadata afterwards"),
+            VERBOSE,
             JSON,
-            STANDBY,
-            PRIMARY,
-            STREAM,
         ],
-        example: "etcd-syncer promote --config=/etc/etcd-syncer.yaml --to=berlin",
+        example: "etcd-syncer promote --to=berlin",
     },
     Summary {
         command: "switch",
@@ -182,19 +168,24 @@ const SUBCOMMANDS: &[Summary] = &[
             ON_OPEN,
             ("hold", "Renew the clients' leases for this long"),
             ABORT,
-            ("back", "Failback: make the old primary a standby"),
+            VERBOSE,
             JSON,
-            STANDBY,
-            PRIMARY,
-            STREAM,
         ],
-        example: "etcd-syncer switch --config=/etc/etcd-syncer.yaml --to=berlin --dry-run",
+        example: "etcd-syncer switch --to=berlin --dry-run",
     },
     Summary {
         command: "rejoin",
-        about: "Make a site the standby again",
-        options: &[DRY_RUN, YES, ("dir", "Directory for snapshots"), JSON],
-        example: "etcd-syncer rejoin paris --config=/etc/etcd-syncer.yaml",
+        about: "Overwrite a site, and make it the standby again",
+        options: &[
+            TO_STANDBY,
+            DRY_RUN,
+            YES,
+            ("force", "Continue although clients use the site"),
+            ("dir", "Directory for snapshots"),
+            VERBOSE,
+            JSON,
+        ],
+        example: "etcd-syncer rejoin paris",
     },
     Summary {
         command: "drill",
@@ -203,10 +194,8 @@ const SUBCOMMANDS: &[Summary] = &[
             ("etcd-dir", "Directory with etcd and etcdutl"),
             ("dir", "Directory for the copy"),
             JSON,
-            STANDBY,
-            STREAM,
         ],
-        example: "etcd-syncer drill --standby-endpoints=http://10.1.0.1:2379",
+        example: "etcd-syncer drill",
     },
     Summary {
         command: "check",
@@ -216,13 +205,9 @@ const SUBCOMMANDS: &[Summary] = &[
             ("repair", "Repair the differences"),
             ("members", "Compare the primary's members instead"),
             ("max-rate", "Bytes to read per second"),
-            ("zookeeper-servers", "Compare with ZooKeeper instead"),
             JSON,
-            STANDBY,
-            PRIMARY,
-            STREAM,
         ],
-        example: "etcd-syncer check --config=/etc/etcd-syncer.yaml",
+        example: "etcd-syncer check",
     },
     Summary {
         command: "allow-deletions",
@@ -232,26 +217,35 @@ const SUBCOMMANDS: &[Summary] = &[
     },
     Summary {
         command: "resync",
-        about: "Restart a stream from a new snapshot",
-        options: &[STANDBY, STREAM],
-        example: "etcd-syncer resync --standby-endpoints=http://10.1.0.1:2379",
+        about: "Rebuild the standby from a new snapshot",
+        options: &[YES],
+        example: "etcd-syncer resync",
     },
     Summary {
         command: "archive",
-        about: "List or verify what an archive can restore",
+        about: "List or verify what the backup can restore",
         options: &[
             ("verify", "Also restore and compare"),
             JSON,
             ARCHIVE,
-            STREAM,
+            KEY_FILE,
         ],
-        example: "etcd-syncer archive --config=/etc/etcd-syncer.yaml --verify",
+        example: "etcd-syncer archive --verify",
     },
     Summary {
         command: "restore",
-        about: "Write a snapshot file from an archive",
-        options: &[UNTIL_TIME, UNTIL_REVISION, JSON, ARCHIVE, STREAM],
-        example: "etcd-syncer restore --config=/etc/etcd-syncer.yaml restored.db",
+        about: "Write a snapshot file from the backup",
+        options: &[
+            UNTIL_TIME,
+            UNTIL_REVISION,
+            TIMELINE,
+            INITIAL_CLUSTER,
+            OVERWRITE_FILE,
+            JSON,
+            ARCHIVE,
+            KEY_FILE,
+        ],
+        example: "etcd-syncer restore restored.db",
     },
     Summary {
         command: "history",
@@ -260,11 +254,10 @@ const SUBCOMMANDS: &[Summary] = &[
             PREFIX,
             PATTERN,
             ("since", "Start at this time or age"),
+            TIMELINE,
             JSON,
-            ARCHIVE,
-            STREAM,
         ],
-        example: "etcd-syncer history --config=/etc/etcd-syncer.yaml --prefix=/app/",
+        example: "etcd-syncer history --prefix=/app/",
     },
     Summary {
         command: "undo",
@@ -275,13 +268,15 @@ const SUBCOMMANDS: &[Summary] = &[
             ("deletions", "Undo the deletions in these revisions"),
             ("changes", "Undo the updates too"),
             UNTIL_TIME,
+            UNTIL_REVISION,
+            ("overwrite", "Also restore keys that changed later"),
+            ("missing-only", "Overwrite no existing key"),
             ("show-values", "Show the values as a diff"),
             DRY_RUN,
             YES,
-            ARCHIVE,
-            PRIMARY,
+            JSON,
         ],
-        example: "etcd-syncer undo --config=/etc/etcd-syncer.yaml --prefix=/app/ --deletions=7-9",
+        example: "etcd-syncer undo --prefix=/app/ --deletions=7-9",
     },
     Summary {
         command: "dump",

@@ -117,8 +117,8 @@ fn check_roles(pair: &Pair) -> Result<CheckedRoles, Fatal> {
         let source = &survey.source.name;
         let target = &survey.target.name;
         tracing::warn!(
-            "{target} cannot be read. If it was ever promoted, make sure that {source} has its \
-             writes before you replace its data"
+            "{target} cannot be read, as is normal for a new site. If it was ever the primary, \
+             make sure that {source} has its writes before you replace its data"
         );
     }
     let join_command = pair.connections.connect(match survey.unprotected() {
@@ -313,6 +313,7 @@ fn print(next: &NextSteps<'_>, out: &mut impl Write) -> io::Result<()> {
     for restore in &next.restore {
         writeln!(out, "    {restore}")?;
     }
+    writeln!(out, "\n{}", initial_cluster::OWNER_ADVICE)?;
     if let Some(attach) = &next.attach {
         let run = &next.run;
         return writeln!(out, "\nThen start replication:\n\n    {attach}\n    {run}");

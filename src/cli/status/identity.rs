@@ -9,6 +9,9 @@ pub(super) struct Expected {
     pub(super) stream: Option<String>,
     /// The client URLs of each cluster.
     pub(super) clusters: [Vec<String>; 2],
+    pub(super) has_archive: bool,
+    /// False for the installed file, which may be an unused sample.
+    pub(super) is_chosen: bool,
 }
 
 impl Expected {
@@ -44,6 +47,7 @@ mod tests {
         let expected = Expected {
             stream: Some("orders".to_owned()),
             clusters: ["http://a:1 http://a:2", "b:1"].map(urls),
+            ..Expected::default()
         };
         for (stream, endpoints, is_match) in [
             ("orders", "https://b:1 http://a:2 http://a:3", true),

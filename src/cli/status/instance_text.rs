@@ -35,15 +35,22 @@ impl Row {
     }
 }
 
-/// Formats a status page as text.
-pub(super) fn of(page: &Page, screen: Screen) -> String {
-    let sync_row = line(screen, "in sync", &sync_state(page, screen));
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Detail {
+    Brief,
+    /// Adds indexes, the headroom, the last check and events.
+    Verbose,
+}
+
+/// Formats a status page as text. `notes` are warnings that the command itself has found.
+pub(super) fn of(page: &Page, notes: &[Message], detail: Detail, screen: Screen) -> String {
+    let sync_row = line(screen, "in sync", &sync_state(page, detail, screen));
     let room = LINES_MAX.saturating_sub(sync_row.lines().count());
     let mut lines = vec![headline::of(page, screen)];
     if !page.sites.is_empty() {
         lines.push(format!("\n{}\n", site_table(&page.sites)));
     }
-    lines.extend(details(page, screen, room));
+    lines.extend(details(page, notes, detail, screen, room));
     // A problem and its remedy follow the headline. The evidence for good news comes last.
     if page.not_in_sync.is_some() {
         lines.insert(1, sync_row);
@@ -54,10 +61,16 @@ pub(super) fn of(page: &Page, screen: Screen) -> String {
 }
 
 /// The rows and the warnings, and as many optional rows as fit into `room` lines with them.
-fn details(page: &Page, screen: Screen, room: usize) -> Vec<String> {
+fn details(
+    page: &Page,
+    notes: &[Message],
+    detail: Detail,
+    screen: Screen,
+    room: usize,
+) -> Vec<String> {
     let free_lines =
         |rows: &[String]| room.saturating_sub(rows.iter().map(|row| row.lines().count()).sum());
-    let mut lines: Vec<String> = rows(page)
+    let mut lines: Vec<String> = rows(page, detail)
         .into_iter()
         .chain([Row::new("TLS", certificates(page))])
         .filter_map(|row| Some(line(screen, row.label, &row.text?)))
@@ -72,10 +85,13 @@ fn details(page: &Page, screen: Screen, room: usize) -> Vec<String> {
             .tail(free_lines(&lines));
         lines.extend(rows.map(|row| line(screen, &row.label, &row.text)));
     }
-    lines.extend(warnings(page).iter().map(|warning| {
+    lines.extend(notes.iter().chain(&warnings(page)).map(|warning| {
         let text = screen.wrapped(&warning.with_hint_lines(), INDENT);
         format!("{}     {text}", screen.warning("WARNING"))
     }));
+    if detail == Detail::Brief {
+        return lines;
+    }
     let events = page
         .events
         .iter()
@@ -90,7 +106,10 @@ fn details(page: &Page, screen: Screen, room: usize) -> Vec<String> {
 }
 
 /// The labelled rows that depend on the instance's state.
-fn rows(page: &Page) -> Vec<Row> {
+fn rows(page: &Page, detail: Detail) -> Vec<Row> {
+    let is_verbose = detail == Detail::Verbose;
+    let headroom = Row::new("headroom", headroom(page).filter(|_| is_verbose));
+    let has_differed = page.check.as_ref().is_some_and(|check| check.differed > 0);
     let stream = Row::new("stream", Some(stream(page)));
     let archive = Row::new(
         "archive",
@@ -107,19 +126,24 @@ fn rows(page: &Page) -> Vec<Row> {
         // Only the active instance has current figures.
         let is_at_risk = page.not_in_sync.is_some() && page.loss.unknown.is_none();
         let at_risk = Row::new("at risk", is_at_risk.then(|| loss(page)));
-        return vec![stream, at_risk, Row::new("instance", instance(page))];
+        return vec![
+            stream,
+            at_risk,
+            Row::new("instance", instance(page)),
+            archive,
+        ];
     }
     if page.only_archive().is_some() {
-        return vec![stream, archive, Row::new("headroom", headroom(page))];
+        return vec![stream, archive, headroom];
     }
     vec![
         stream,
         Row::new("at risk", Some(loss(page))),
-        Row::new("headroom", headroom(page)),
+        headroom,
         Row::new("instance", instance(page)),
         Row::new("standby", standby(page)),
         Row::new("revisions", revisions(page)),
-        Row::new("check", check(page)),
+        Row::new("check", check(page).filter(|_| is_verbose || has_differed)),
         archive,
     ]
 }
@@ -135,9 +159,10 @@ fn is_replicating(page: &Page) -> bool {
     page.lag.as_ref().is_some_and(|lag| lag.unknown.is_none())
 }
 
-fn sync_state(page: &Page, screen: Screen) -> Message {
+fn sync_state(page: &Page, detail: Detail, screen: Screen) -> Message {
     let Some(why) = &page.not_in_sync else {
-        return message![screen.good("yes"), page.sync_evidence_with_warning()];
+        let evidence = page.sync_evidence_with_warning(detail == Detail::Verbose);
+        return message![screen.good("yes"), evidence];
     };
     if page.phase == PhaseName::Waiting && page.verdict.state == State::Unknown {
         return message!["unknown: ", why, hint = "query the active instance"];
@@ -414,6 +439,7 @@ fn warnings(page: &Page) -> Vec<Message> {
     if let Some(promotion) = &page.promotion {
         warnings.extend_from_slice(&promotion.warnings);
     }
+    warnings.extend(page.changed_settings.clone());
     warnings.extend(page.failover_risks.iter().map(|risk| risk.text.clone()));
     if let Some(archive) = &page.archive {
         if archive.problem.as_deref() != page.not_in_sync.as_deref() {

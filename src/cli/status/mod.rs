@@ -8,15 +8,16 @@ mod instance_fetch;
 mod instance_text;
 mod overview_fetch;
 mod overview_text;
+mod wait;
 
 use std::io::{self, IsTerminal, Write};
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::parser::ValueSource;
 use etcd_syncer_base::exit::{Cause, Exit, Fatal};
-use etcd_syncer_base::text::message;
+use etcd_syncer_base::text::{Message, message};
 use etcd_syncer_command::option_sources::Sources;
 use etcd_syncer_command::output::{ignore_broken_pipe, output_error};
 use etcd_syncer_command::sites::direction::Pair;
@@ -27,10 +28,12 @@ use etcd_syncer_net::client::log_if_slow;
 use etcd_syncer_status::{Page, SitePage};
 use futures_util::future::join_all;
 use serde_json::json;
+use tokio::time::Instant;
 
 use super::parse;
 use identity::Expected;
 use instance_fetch::{Response, StatusClient};
+use instance_text::Detail;
 use overview_fetch::{ExpectedStream, Standby};
 
 /// Options of `status`.
@@ -56,8 +59,14 @@ pub(super) struct Args {
     #[arg(long, value_name = "FILE", requires = "cert")]
     key: Option<PathBuf>,
     /// Refresh every second, until interrupted.
-    #[arg(long, conflicts_with = "json")]
+    #[arg(long, conflicts_with_all = ["json", "wait"])]
     watch: bool,
+    /// Wait until the standby is in sync, or without a standby until the archive is current.
+    #[arg(long)]
+    wait: bool,
+    /// Also show the log's indexes and headroom, the last check, and recent events.
+    #[arg(long)]
+    verbose: bool,
     /// Print all details as JSON.
     #[arg(long)]
     json: bool,
@@ -126,8 +135,11 @@ enum View {
 struct Rendered {
     text: String,
     exit: Exit,
+    /// Why a single instance is not in sync.
+    reason: Option<Message>,
 }
 
+const OTHER_INSTANCE: &str = "other-instance";
 const REFRESH: Duration = Duration::from_secs(1);
 const INSTANCE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The ANSI sequence that moves the cursor to the top left and clears the screen.
@@ -138,14 +150,23 @@ pub(super) fn main(args: &Args, sources: &Sources) -> Result<Exit, Fatal> {
     let client = StatusClient::new(args)?;
     let runtime = etcd_syncer_command::runtime()?;
     let mut out = io::stdout();
+    let mut waiting = wait::Reporter::default();
     loop {
         let rendered = runtime.block_on(render(args, &view, &client));
+        if args.wait
+            && let Some(reason) = reason_to_wait(&rendered)
+        {
+            if let Some(line) = waiting.line(reason, Instant::now()) {
+                ignore_broken_pipe(writeln!(io::stderr(), "{line}"))?;
+            }
+            std::thread::sleep(wait::POLL_EVERY);
+            continue;
+        }
         if !args.watch {
             if rendered.is_err() && !args.json {
                 runtime.block_on(print_roles(sources))?;
             }
-            let Rendered { text, exit } =
-                rendered.map_err(|error| with_file_hint(error, sources))?;
+            let Rendered { text, exit, .. } = rendered?;
             ignore_broken_pipe(writeln!(out, "{text}"))?;
             return Ok(exit);
         }
@@ -159,6 +180,19 @@ pub(super) fn main(args: &Args, sources: &Sources) -> Result<Exit, Fatal> {
             return ignore_broken_pipe(written).map(|()| Exit::Ok);
         }
         std::thread::sleep(REFRESH);
+    }
+}
+
+/// `None` if the standby is in sync, or if waiting cannot help.
+fn reason_to_wait(rendered: &Result<Rendered, Fatal>) -> Option<Message> {
+    match rendered {
+        Ok(rendered) if matches!(rendered.exit, Exit::Ok) => None,
+        Ok(rendered) => {
+            let of_table = || message!["not all streams are in sync"];
+            Some(rendered.reason.clone().unwrap_or_else(of_table))
+        }
+        Err(error) if error.message.id() == Some(OTHER_INSTANCE) => None,
+        Err(error) => Some(error.message.clone()),
     }
 }
 
@@ -210,16 +244,9 @@ fn expected(args: &Args, sources: &Sources) -> Expected {
     Expected {
         stream: sources.stream(),
         clusters: [args.primary.endpoints(), args.standby.endpoints()],
+        has_archive: sources.whole_file.value("archive").is_some(),
+        is_chosen: sources.matches.contains_id("config"),
     }
-}
-
-/// Unlike the other commands, a plain `status` does not read the installed file.
-fn with_file_hint(error: Fatal, sources: &Sources) -> Fatal {
-    let path = super::default_file::PATH;
-    if sources.config_file.is_some() || !Path::new(path).exists() {
-        return error;
-    }
-    error.with_hint(message!["{path} was not read: pass it with --config"])
 }
 
 /// Files that have an endpoint in common share a standby, which is read with the first file's
@@ -261,6 +288,7 @@ async fn render(args: &Args, view: &View, client: &StatusClient) -> Result<Rende
             let address = args.address.of_instance(has_tls, &host);
             let Response { body, page } =
                 client.fetch_after_move(address, INSTANCE_TIMEOUT).await?;
+            let mut warnings = Vec::new();
             if let Some(mismatch) = expected.mismatch(&page.stream, &page.endpoints) {
                 let message = message![
                     "the instance at {address} ",
@@ -268,16 +296,30 @@ async fn render(args: &Args, view: &View, client: &StatusClient) -> Result<Rende
                     hint = "give each stream its own --listen-status",
                     hint = "if you have changed the configuration, restart the instance"
                 ];
-                return Err(Fatal::new(Cause::CannotTell, message).with_id("other-instance"));
+                if expected.is_chosen {
+                    return Err(Fatal::new(Cause::CannotTell, message).with_id(OTHER_INSTANCE));
+                }
+                warnings.push(message);
+            } else if expected.has_archive && page.archive.is_none() {
+                warnings.push(message![
+                    "the file has an archive, but this instance does not archive",
+                    hint = "restart the instance with this file"
+                ]);
             }
             let text = if args.json {
                 String::from_utf8_lossy(&body).into_owned()
             } else {
-                instance_text::of(&page, screen)
+                let detail = if args.verbose {
+                    Detail::Verbose
+                } else {
+                    Detail::Brief
+                };
+                instance_text::of(&page, &warnings, detail, screen)
             };
             Ok(Rendered {
                 text,
                 exit: exit(&page),
+                reason: page.not_in_sync,
             })
         }
         View::Standby(standby) => {
@@ -291,6 +333,7 @@ async fn render(args: &Args, view: &View, client: &StatusClient) -> Result<Rende
             Ok(Rendered {
                 text,
                 exit: overview.exit(),
+                reason: None,
             })
         }
         View::Files(standbys) => render_standbys(args, standbys, client).await,
@@ -333,6 +376,7 @@ async fn render_standbys(
     Ok(Rendered {
         text,
         exit: exits.into_iter().fold(Exit::Ok, Exit::or_worse),
+        reason: None,
     })
 }
 

@@ -5,7 +5,7 @@ use etcd_syncer_base::exit::{Cause, Fatal};
 use etcd_syncer_base::text::{Escape as _, Message, message};
 use etcd_syncer_config::{Direction, PrimaryArgs, StandbyArgs, StreamName};
 use etcd_syncer_net::client::log_if_slow;
-use etcd_syncer_roles::{End, Survey};
+use etcd_syncer_roles::{Contents, End, Survey};
 
 use crate::option_sources::Sources;
 use crate::sites::Surveyor;
@@ -15,6 +15,16 @@ pub struct ToSite {
     /// With sites in the configuration file: the site that is to receive the data or the clients.
     #[arg(long, value_name = "SITE")]
     to: Option<String>,
+}
+
+/// The site of a move or a rejoin, as an argument or as `--to`.
+#[derive(Debug, clap::Args)]
+pub struct SiteArgument {
+    /// The same as --to.
+    #[arg(value_name = "SITE", conflicts_with = "to")]
+    site: Option<String>,
+    #[command(flatten)]
+    option: ToSite,
 }
 
 /// How a command's direction is found.
@@ -55,6 +65,15 @@ impl ToSite {
     }
 }
 
+impl SiteArgument {
+    pub fn or<'a>(&'a self, otherwise: Wanted<'a>) -> Wanted<'a> {
+        match &self.site {
+            Some(site) => Wanted::To(site),
+            None => self.option.or(otherwise),
+        }
+    }
+}
+
 impl Pair {
     /// `None` unless the sites have names.
     pub fn of(sources: &Sources) -> Result<Option<Self>, Fatal> {
@@ -84,6 +103,16 @@ impl Pair {
     }
 }
 
+fn current_standby(sources: &Sources) -> Result<Option<String>, Fatal> {
+    let Some(pair) = Pair::of(sources)? else {
+        return Ok(None);
+    };
+    let survey = crate::runtime()?.block_on(pair.survey());
+    let standby = survey.replicated().map(End::other);
+    let standby = standby.filter(|end| survey.contents(*end) == Some(Contents::Checkpoint));
+    Ok(standby.map(|end| survey[end].name.clone()))
+}
+
 /// The end of the direction in `sources` that is to be the command's primary.
 pub fn choose(wanted: &Wanted<'_>, sources: &Sources) -> Result<End, Fatal> {
     let usage = |text: Message| Err(Fatal::new(Cause::Usage, text));
@@ -107,10 +136,11 @@ pub fn choose(wanted: &Wanted<'_>, sources: &Sources) -> Result<End, Fatal> {
             ]);
         }
         Wanted::Missing => {
-            return usage(message![
-                "--to is missing",
-                hint = "pass --to={primary} or --to={standby}"
-            ]);
+            let hint = match current_standby(sources)? {
+                Some(site) => format!("the standby is {site}, so pass --to={site}"),
+                None => format!("pass --to={primary} or --to={standby}"),
+            };
+            return usage(message!["--to is missing", hint = "{hint}"]);
         }
         Wanted::ToStandby => Survey::replicated,
         Wanted::ToStandbyOfMove => Survey::primary_after_abort,

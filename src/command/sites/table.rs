@@ -19,7 +19,10 @@ pub fn site_table(sites: &[SitePage]) -> String {
         ..
     } in sites
     {
-        let state = state.replace('_', " ");
+        let state = match state.as_str() {
+            "has_checkpoint" => "has a copy".to_owned(),
+            other => other.replace('_', " "),
+        };
         let revision = revision.map_or("-".to_owned(), |revision| revision.to_string());
         lines.push(format!("{name:width$}  {role:9}  {state:14}  {revision}"));
     }

@@ -183,7 +183,13 @@ pub fn main(args: &Args, file: Option<ConfigFile>) -> Result<Exit, Fatal> {
     if !args.reader.json {
         let deletions = Deletions::of(&listing.removals, args.since);
         let vanished = listing.vanished.clone();
+        let is_empty = listing.revisions == 0;
         listing.print(&reader, &deletions)?;
+        if is_empty && args.keys.prefix.iter().any(|prefix| prefix.contains('*')) {
+            print_wrapped(
+                "In --prefix, * is an ordinary character. For a wildcard, use --pattern.",
+            )?;
+        }
         let connections = Connections {
             config: file,
             ..primary

@@ -93,7 +93,10 @@ pub async fn check_is_not_replaced(
 ) -> Result<bool, Fatal> {
     let survey = Surveyor::new(Some(cluster), standby, stream).read().await;
     let Some(standby) = survey.state(End::Target) else {
-        tracing::warn!("WARNING: the standby cannot be read, so it may have been promoted");
+        // The cluster's own records may show that it has replaced the unreadable one.
+        if survey.unprotected() != Some(End::Source) {
+            tracing::warn!("WARNING: the standby cannot be read, so it may have been promoted");
+        }
         return Ok(false);
     };
     if standby.partner != Some(id)

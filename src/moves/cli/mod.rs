@@ -22,7 +22,7 @@ use etcd_syncer_base::exit::{Cause, Exit, Fatal};
 use etcd_syncer_command::confirm::confirm;
 use etcd_syncer_command::option_sources::Sources;
 use etcd_syncer_command::output::{self, output_error};
-use etcd_syncer_command::sites::direction::{ToSite, Wanted};
+use etcd_syncer_command::sites::direction::{SiteArgument, Wanted};
 use etcd_syncer_config::{ArchiveUrl, FenceArgs, HookArgs, PrimaryArgs, StandbyArgs, StreamName};
 use etcd_syncer_net::client::log_if_slow;
 
@@ -35,7 +35,7 @@ use crate::{Clusters, Handover, MoveKind, RecoveryOptions};
 #[derive(Debug, clap::Args)]
 struct Common {
     #[command(flatten)]
-    to: ToSite,
+    to: SiteArgument,
     #[command(flatten)]
     standby: StandbyArgs,
     #[command(flatten)]

@@ -165,7 +165,7 @@ fn print_summary(
         let names: Vec<_> = texts.iter().map(|(name, _)| name).collect();
         row(&mut err, "Streams", list_of_streams(&names))?;
     }
-    err.write_all(several::merge(texts).as_bytes())
+    super::summary::show(&several::merge(texts))
 }
 
 fn finish_dry_run(args: &Common, streams: &Streams, checks: &[Preflight]) -> Result<Exit, Fatal> {

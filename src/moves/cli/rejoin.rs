@@ -1,5 +1,6 @@
 //! The arguments, prompt and output of `etcd-syncer rejoin`.
 
+use etcd_syncer_command::sites::direction::SiteArgument;
 use std::io::{self, Write};
 use std::path::PathBuf;
 
@@ -19,10 +20,10 @@ const OTHER_INSTANCES: &str = "Neither site lists the peer URLs of other instanc
 
 /// Options of `rejoin`: those of `run`, and what to do.
 #[derive(Debug, clap::Args)]
+#[command(group = clap::ArgGroup::new("overwritten").args(["site", "to"]).required(true))]
 pub struct Args {
-    /// The site to overwrite. Writes that only this site has are listed and saved first.
-    #[arg(value_name = "SITE")]
-    pub site: String,
+    #[command(flatten)]
+    pub site: SiteArgument,
     /// Continue although clients still use the site. They lose their locks and writes.
     #[arg(long)]
     force: bool,

@@ -1,5 +1,6 @@
 //! Formats the summary that `promote` and `switch` print before they prompt for confirmation.
 
+use etcd_syncer_command::terminal::Screen;
 use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::io::{self, Write};
@@ -33,10 +34,18 @@ pub(super) struct Summary<'a> {
     pub(super) is_one_of_several: bool,
 }
 
+const LABEL_WIDTH: usize = 12;
+
+/// Prints a summary above the prompt, wrapped to the terminal's width.
+pub(super) fn show(text: &str) -> io::Result<()> {
+    let text = Screen::of_stderr().wrap_rows(text, LABEL_WIDTH);
+    io::stderr().write_all(text.as_bytes())
+}
+
 /// Prints one row of a summary. A row with an empty label continues the previous row.
 pub(super) fn row(out: &mut impl Write, label: &str, text: impl Display) -> io::Result<()> {
     let colon = if label.is_empty() { "" } else { ":" };
-    writeln!(out, "{:<12}{text}", format!("{label}{colon}"))
+    writeln!(out, "{:<LABEL_WIDTH$}{text}", format!("{label}{colon}"))
 }
 
 impl Summary<'_> {

@@ -165,11 +165,10 @@ fn print_summary(
         describe(found, connections, shown, &mut text)?;
         texts.push((found.stream.as_str(), text));
     }
-    let mut out = io::stderr();
-    write!(out, "{}", several::merge(texts))?;
+    super::summary::show(&several::merge(texts))?;
     warnings
         .iter()
-        .try_for_each(|warning| writeln!(out, "WARNING: {warning}"))
+        .try_for_each(|warning| super::summary::show(&format!("WARNING: {warning}\n")))
 }
 
 fn describe(

@@ -22,7 +22,7 @@ pub(crate) const SAMPLE_KEYS: usize = 256;
 const RECORD_BYTES: u64 = 64;
 
 /// The pause without leased keys, and what each key and each KiB add. The costs lie between those
-/// on a fast and a slow host: see docs/reference/performance.md.
+/// on a fast and a slow host: see docs/development/benchmarks.md.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const MICROS_PER_KEY: u64 = 45;
 const MICROS_PER_KIB: u64 = 12;

@@ -466,7 +466,7 @@ fn check_alarms(alarms: &[(MemberId, AlarmType)]) -> Result<(), Fatal> {
             "member {member} of the primary is out of space, and before etcd 3.6 a full cluster \
              cannot be frozen safely",
             hint = "restart the members one at a time with a higher --quota-backend-bytes, or free \
-                    space (runbook database-nearly-full.md)",
+                    space (runbook failover-at-risk.md)",
             hint = "only then clear the alarm with ",
             disarm,
             ", and run this command again"

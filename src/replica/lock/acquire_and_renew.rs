@@ -243,6 +243,10 @@ async fn try_acquire<S: Standby + Leases>(
     let next = waiter.next(is_free, checkpoint.as_ref());
     let last = checkpoint.and_then(|found| found.holder);
     let held_by = || match last.as_ref().filter(|last| last.replica != request.replica) {
+        Some(holder) if holder.url == request.url && request.url.starts_with("http") => format!(
+            "the lock is held {holder}. Both instances have the same URL, so a takeover works only \
+             if that address moves; otherwise correct --advertise-peer-url"
+        ),
         Some(holder) => format!("the lock is held {holder}"),
         None => "the lock is held by an instance that has not written yet".to_owned(),
     };

@@ -23,7 +23,8 @@ function runs(values) {
 }
 
 // `values`: one for each point, null where unknown. `inSync`: the same, or none to leave it out.
-function chart({ title, values, inSync, show, history }) {
+// `scaleMin` is the least value of the full height, so that a negligible peak looks negligible.
+function chart({ title, values, inSync, show, scaleMin, history }) {
   // An instance that has just started has only a few minutes of history.
   const points = Math.min(Math.max(values.length, POINTS_MIN), history.points_max);
   const known = values.filter((value) => value !== null);
@@ -36,7 +37,7 @@ function chart({ title, values, inSync, show, history }) {
   });
   const left = points - values.length;
   const floor = inSync ? HEIGHT - 2 * STRIP : HEIGHT;
-  const y = (value) => (most > 0 ? floor - (value / most) * (floor - 2) : floor);
+  const y = (value) => floor - (value / Math.max(most, scaleMin)) * (floor - 2);
   svg.append(shape("line", { class: "rule", x1: 0, x2: points, y1: floor, y2: floor }));
   for (const [from, end, isKnown] of runs(values.map((value) => value !== null))) {
     if (!isKnown) {

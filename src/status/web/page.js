@@ -133,6 +133,7 @@ function details(status) {
     rows.push(["Revisions", revision.is_aligned
       ? aligned : "not aligned: after a move, clients must re-list and watch again"]);
   }
+  if (status.headroom) rows.push(["Headroom", describeHeadroom(status.headroom)]);
   if (status.ordered_writes) {
     const { fallback } = status.ordered_writes;
     const text = fallback ? `fell back to the client API: ${fallback}` : "through the standby's peer port";
@@ -185,9 +186,9 @@ function show(status) {
 }
 
 function showHistory(history) {
-  const lag = { title: "Lag", values: history.lag_seconds, inSync: history.in_sync, show: duration, history };
+  const lag = { title: "Lag", values: history.lag_seconds, inSync: history.in_sync, show: duration, scaleMin: 1, history };
   const writes = {
-    title: "Writes that reached the standby", values: history.writes_per_second, show: (n) => `${rate(n)}/s`, history,
+    title: "Writes that reached the standby", values: history.writes_per_second, show: (n) => `${rate(n)}/s`, scaleMin: 1, history,
   };
   at("charts").replaceChildren(chart(lag), chart(writes));
 }

@@ -29,6 +29,7 @@ function rate(n) {
 }
 
 function duration(seconds) {
+  if (seconds > 0 && seconds < 0.0005) return "under 1 ms";
   if (seconds < 0.0995) return `${Math.round(seconds * 1000)} ms`;
   if (seconds < 9.95) return `${seconds.toFixed(1)} s`;
   if (seconds < 100) return `${Math.round(seconds)} s`;

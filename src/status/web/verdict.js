@@ -11,7 +11,7 @@ function verdict(status) {
   const risks = status.failover_risks.map(({ text }) => sentence(text));
   if (status.archive?.problem && hasStandby(status)) risks.push(sentence(status.archive.problem));
   const { warning, lost_history: lostHistory, notices = [] } = status.archive ?? {};
-  risks.push(...[warning, lostHistory, ...notices].filter(Boolean).map((text) => sentence(text)));
+  risks.push(...[status.changed_settings, warning, lostHistory, ...notices].filter(Boolean).map((text) => sentence(text)));
   if (state === "in_sync" && standby === 0 && !primary) {
     const why = `No key of the primary is in scope: ${status.scope}.`;
     return { state: "busy", word: "In sync, but no keys", why: [why, ...risks] };
@@ -41,42 +41,47 @@ function evidence(proof) {
     return `According to the leader; revisions are not verified.${HINT}set --primary-endpoints, with a user that `
       + "may read the members' status";
   }
-  const { index, revision, member, seconds_ago: seconds } = proof;
-  return `Verified ${ago(seconds)}: at index ${digits.format(index)} member ${member} of the primary had the `
-    + `standby's revision ${digits.format(revision)}.`;
+  return `Verified ${ago(proof.seconds_ago)}: the primary had the standby's revision ${digits.format(proof.revision)}.`;
 }
 
 // Label, value and a remark each.
 function facts(status, writes) {
-  const { lag, loss, headroom } = status;
-  if (status.promotion || status.verdict.state === "roles_undecided") {
-    return (status.sites ?? []).map(({ name, role, state }) => [name, capital(role), state.replaceAll("_", " ")]);
-  }
+  const { lag, loss } = status;
+  const sites = (status.sites ?? []).map(({ name, role, state }) => (
+    [name, capital(role), state === "has_checkpoint" ? "has a copy" : state.replaceAll("_", " ")]));
+  if (status.promotion || status.verdict.state === "roles_undecided") return [...sites, ...archiveFacts(status)];
   if (status.phase === "waiting") {
     const role = ["This instance", status.not_ready ? "Passive, cannot take over" : "Passive", status.waiting_for];
-    return status.not_in_sync && !loss.unknown ? [["At risk", ...lost(status)], role] : [role];
+    const atRisk = status.not_in_sync && !loss.unknown ? [["At risk", ...lost(status)]] : [];
+    return [...sites, ...atRisk, role, ...archiveFacts(status)];
   }
   const shown = [
+    ...sites,
     lag.unknown ? ["Lag", "Unknown", ""] : ["Lag", lag.entries ? duration(lag.seconds) : "None", `${entries(lag.entries)} behind`],
   ];
   if (loss && hasStandby(status)) shown.push(["At risk", ...lost(status)]);
-  const archived = status.archive?.restorable_until;
-  if (archived) shown.push(["Archive", ago(Math.max(status.unix_time - archived, 0)), "newest restorable time"]);
-  const oldest = status.archive?.restorable_from;
-  if (oldest) {
-    const since = `${day(oldest)} ${clock(oldest)}`;
-    shown.push(["Restorable", `${duration(Math.max(status.unix_time - oldest, 0))} back`, `without a gap since ${since}`]);
-  }
-  if (headroom) {
-    const { entries: left, seconds } = headroom;
-    const size = count(left, "log entry", "log entries");
-    const [value, basis] = seconds === null ? [size, ""] : [`About ${duration(seconds)}`, `${size} at this write rate; `];
-    shown.push(left
-      ? ["Headroom", value, `${basis}a longer outage needs a snapshot`]
-      : ["Headroom", "None", "resuming after a restart may need a snapshot"]);
-  }
+  shown.push(...archiveFacts(status));
   if (writes !== null) shown.push(["Writes", `${rate(writes)}/s`, isZooKeeper(status) ? "node changes replicated" : "revisions replicated"]);
   return shown;
+}
+
+function archiveFacts({ archive, unix_time: now }) {
+  if (!archive) return [];
+  const { restorable_until: newest, restorable_from: oldest } = archive;
+  if (!newest) return [["Archive", archive.problem ? "Not verified" : "Configured", archive.summary]];
+  const shown = [["Archive", ago(Math.max(now - newest, 0)), "newest restorable time"]];
+  if (oldest) {
+    const since = `${day(oldest)} ${clock(oldest)}`;
+    shown.push(["Restorable", `${duration(Math.max(now - oldest, 0))} back`, `without a gap since ${since}`]);
+  }
+  return shown;
+}
+
+// How long an outage may last before the standby needs a snapshot.
+function describeHeadroom({ entries: left, seconds }) {
+  if (!left) return "none: resuming after a restart may need a snapshot";
+  const time = seconds === null ? "" : ` (about ${duration(seconds)} at this write rate)`;
+  return `${count(left, "log entry", "log entries")}${time}; a longer outage needs a snapshot`;
 }
 
 function lost({ loss, not_in_sync: why }) {

@@ -1,5 +1,5 @@
 //! Checks the instances after a move: what they do to the old primary, what their status says, and
-//! when they exit. docs/concepts/old-primary.md has the promises.
+//! when they exit. docs/development/old-primary.md has the promises.
 
 use std::time::Duration;
 

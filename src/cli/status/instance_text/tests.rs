@@ -10,6 +10,23 @@ use tokio::time::Instant;
 
 use super::*;
 
+fn of(page: &Page, screen: Screen) -> String {
+    super::of(page, &[], Detail::Verbose, screen)
+}
+
+#[test]
+fn the_brief_status_has_no_indexes_or_events() {
+    let mut page = page("raft", Phase::Streaming, 0);
+    page.changed_settings = Some("a changed file".into());
+    let brief = super::of(&page, &["a note".into()], Detail::Brief, Screen::default());
+    for word in ["index", "headroom", "events"] {
+        assert!(!brief.contains(word), "{brief}");
+    }
+    for warning in ["a note", "a changed file"] {
+        assert!(brief.contains(&format!("WARNING     {warning}")), "{brief}");
+    }
+}
+
 /// The page of a busy stream, `silent` seconds after the last contact with the primary.
 fn page(source: &'static str, phase: Phase, silent: u64) -> Page {
     page_with(source, phase, silent, |_| ())

@@ -12,7 +12,7 @@ use super::{V3_7, assert_contains_all, assert_stops, learner_id, one_member, run
 /// Runs `status` until it exits with `code` and prints all of `facts`. Returns its output.
 async fn wait_shown(args: &[&str], code: i32, facts: &[&str]) -> Result<String> {
     let directory = tempfile::tempdir()?;
-    let args = [&["status"], args].concat();
+    let args = [&["status", "--verbose"], args].concat();
     eventually("`status` shows the expected state", PATIENCE, async || {
         let output = run(directory.path(), &args, &[]).await?;
         ensure!(output.status.code() == Some(code), "{output:?}");
