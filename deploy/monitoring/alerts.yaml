@@ -4,8 +4,39 @@
 # Targets with the same `namespace`, `job` and `stream` labels are the instances of one stream; see
 # docs/guides/monitoring.md. `stream` is a target label because passive and starting instances report no
 # cluster ids, and names such as "default" are unique only within one standby.
-# `runbook` is a file in deploy/runbooks.
+#
+# One incident pages once: a critical alert stays silent while another one reports its cause.
+#
+# `runbook_url` leads to the runbooks that the package installs. If you publish them elsewhere, set
+# the external label `etcd_runbooks_url` to the URL of that directory. `runbook` is a file there.
 groups:
+  # A separate group, so that the alert fires within a minute whatever the global interval is.
+  - name: etcd-syncer-primary
+    interval: 5s
+    rules:
+      # The second and third terms cover a primary without a standby, and the loss of both sites.
+      # An instance that does reach the primary overrules one that is cut off.
+      - alert: EtcdSyncerPrimaryDown
+        expr: |
+          group by (namespace, job, stream) (
+            etcd_syncer_state{state=~"primary_unreachable|primary_without_quorum"} == 1
+            or etcd_syncer_site_info{role="primary", state="unreachable"}
+            or count by (namespace, job, stream, instance) (etcd_syncer_site_info{state="unreachable"}) == 2
+          )
+          unless on (namespace, job, stream) (
+            etcd_syncer_site_info{role=~"primary|presumed", state="accepts_writes"}
+            or etcd_syncer_source_info{source="zookeeper"}
+          )
+        for: 20s
+        labels:
+          severity: critical
+        annotations:
+          summary: >-
+            The primary of stream {{ or $labels.stream $labels.job }} is unreachable or has no
+            quorum. If it is lost, fail over to the standby, or restore from the archive.
+          runbook: promote.md
+          runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/promote.md'
+
   - name: etcd-syncer
     rules:
       # The second term covers targets without a `stream` label, where a healthy stream would hide
@@ -13,23 +44,29 @@ groups:
       - alert: EtcdSyncerNotInSync
         expr: |
           (
-            max by (namespace, job, stream) (etcd_syncer_in_sync) == 0
-            unless on (namespace, job, stream) etcd_syncer_phase{phase="promoted"} == 1
-          ) or (
-            group by (namespace, job, stream) (
-              etcd_syncer_stream_info
-              and on (namespace, job, instance) etcd_syncer_in_sync{stream=""}
-            )
-            and on (namespace, job) (
-              etcd_syncer_in_sync{stream=""} == 1
-              or etcd_syncer_phase{stream="", phase="promoted"} == 1
-            )
-            unless on (namespace, job, stream) (
-              etcd_syncer_stream_info and on (namespace, job, instance) (
-                etcd_syncer_in_sync == 1 or etcd_syncer_phase{phase="promoted"} == 1
+            (
+              max by (namespace, job, stream) (etcd_syncer_in_sync) == 0
+              unless on (namespace, job, stream) etcd_syncer_phase{phase="promoted"} == 1
+            ) or (
+              group by (namespace, job, stream) (
+                etcd_syncer_stream_info
+                and on (namespace, job, instance) etcd_syncer_in_sync{stream=""}
+              )
+              and on (namespace, job) (
+                etcd_syncer_in_sync{stream=""} == 1
+                or etcd_syncer_phase{stream="", phase="promoted"} == 1
+              )
+              unless on (namespace, job, stream) (
+                etcd_syncer_stream_info and on (namespace, job, instance) (
+                  etcd_syncer_in_sync == 1 or etcd_syncer_phase{phase="promoted"} == 1
+                )
               )
             )
           )
+          unless on (namespace, job, stream) etcd_syncer_state{state=~"promoted|archive_failing"} == 1
+          unless on (namespace, job, stream) ALERTS{
+            alertstate="firing", alertname=~"EtcdSyncer(PrimaryDown|Halted|PromotedToVoter|RolesUndecided|SplitBrain|DeletionsHeld|OtherZooKeeperTree)"
+          }
         for: 5m
         labels:
           severity: critical
@@ -38,28 +75,34 @@ groups:
             Stream {{ or $labels.stream $labels.job }} is not in sync. A failover now could lose
             writes.
           runbook: not-in-sync.md
+          runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/not-in-sync.md'
 
       # The phase covers a flat file, whose instance stays promoted while another one replicates in
       # reverse. The state covers an unfinished rejoin. The second term is as in the rule above.
       - alert: EtcdSyncerNoStandby
         expr: |
           (
-            group by (namespace, job, stream) (
-              etcd_syncer_phase{phase="promoted"} == 1 or etcd_syncer_state{state="promoted"} == 1
-            )
-            unless on (namespace, job, stream) etcd_syncer_in_sync == 1
-          ) or (
-            group by (namespace, job, stream) (
-              etcd_syncer_stream_info and on (namespace, job, instance) (
-                etcd_syncer_phase{stream="", phase="promoted"} == 1
-                or etcd_syncer_state{stream="", state="promoted"} == 1
+            (
+              group by (namespace, job, stream) (
+                etcd_syncer_phase{phase="promoted"} == 1 or etcd_syncer_state{state="promoted"} == 1
+              )
+              unless on (namespace, job, stream) etcd_syncer_in_sync == 1
+            ) or (
+              group by (namespace, job, stream) (
+                etcd_syncer_stream_info and on (namespace, job, instance) (
+                  etcd_syncer_phase{stream="", phase="promoted"} == 1
+                  or etcd_syncer_state{stream="", state="promoted"} == 1
+                )
+              )
+              and on (namespace, job) etcd_syncer_in_sync{stream=""} == 1
+              unless on (namespace, job, stream) (
+                etcd_syncer_stream_info and on (namespace, job, instance) etcd_syncer_in_sync == 1
               )
             )
-            and on (namespace, job) etcd_syncer_in_sync{stream=""} == 1
-            unless on (namespace, job, stream) (
-              etcd_syncer_stream_info and on (namespace, job, instance) etcd_syncer_in_sync == 1
-            )
           )
+          unless on (namespace, job, stream) ALERTS{
+            alertstate="firing", alertname=~"EtcdSyncer(PrimaryDown|RolesUndecided|SplitBrain|OldPrimaryUnverifiable)"
+          }
         for: 15m
         labels:
           severity: critical
@@ -67,6 +110,7 @@ groups:
           summary: >-
             The new primary of stream {{ or $labels.stream $labels.job }} has no standby.
           runbook: rejoin.md
+          runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/rejoin.md'
 
       # An instance that can read neither site knows nothing about their records.
       - alert: EtcdSyncerRolesUndecided
@@ -82,6 +126,7 @@ groups:
             The records of stream {{ or $labels.stream $labels.job }} do not show which site is the
             primary.
           runbook: roles-undecided.md
+          runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/roles-undecided.md'
 
       - alert: EtcdSyncerSiteAccessDenied
         expr: group by (namespace, job, stream, site) (etcd_syncer_site_info{state="access_denied"})
@@ -93,6 +138,7 @@ groups:
             Site {{ $labels.site }} rejects the login or the connection of stream
             {{ or $labels.stream $labels.job }}.
           runbook: failover-at-risk.md
+          runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/failover-at-risk.md'
 
       # `unless` catches a freeze before the instance's first scrape, which `increase` cannot see.
       - alert: EtcdSyncerSplitBrain
@@ -112,6 +158,7 @@ groups:
             The old primary of stream {{ or $labels.stream $labels.job }} accepts writes, or did
             until it was frozen again.
           runbook: split-brain.md
+          runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/split-brain.md'
 
       - alert: EtcdSyncerOldPrimaryUnverifiable
         expr: max by (namespace, job, stream) (etcd_syncer_old_primary_unverifiable) == 1
@@ -123,6 +170,7 @@ groups:
             A server runs at the old primary of stream {{ or $labels.stream $labels.job }}, and may
             accept writes.
           runbook: split-brain.md
+          runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/split-brain.md'
 
       - alert: EtcdSyncerGuardInterrupted
         expr: max by (namespace, job, stream) (etcd_syncer_guard_interrupted) == 1
@@ -132,6 +180,7 @@ groups:
         annotations:
           summary: The old primary of stream {{ or $labels.stream $labels.job }} is not guarded.
           runbook: split-brain.md
+          runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/split-brain.md'
 
       - alert: EtcdSyncerClientsLeftBehind
         expr: >-
@@ -145,9 +194,14 @@ groups:
             Clients still use the old primary of stream
             {{ or $labels.stream $labels.job }}.
           runbook: clients-left-behind.md
+          runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/split-brain.md#clients-still-use-the-old-primary'
 
       - alert: EtcdSyncerHalted
-        expr: max by (namespace, job, stream) (etcd_syncer_phase{phase="halted"}) == 1
+        expr: |
+          max by (namespace, job, stream) (etcd_syncer_phase{phase="halted"}) == 1
+          unless on (namespace, job, stream) ALERTS{
+            alertstate="firing", alertname=~"EtcdSyncer(PromotedToVoter)"
+          }
         for: 1m
         labels:
           severity: critical
@@ -156,6 +210,7 @@ groups:
             Stream {{ or $labels.stream $labels.job }} has halted. Replication is stopped until an
             operator acts.
           runbook: halted.md
+          runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/not-in-sync.md#replication-has-halted'
 
       - alert: EtcdSyncerNoProgress
         expr: |
@@ -166,6 +221,9 @@ groups:
             + changes(etcd_syncer_snapshot_received_bytes[10m])
             + changes(etcd_syncer_snapshot_compared_keys[10m])
           ) == 0
+          unless on (namespace, job, stream) ALERTS{
+            alertstate="firing", alertname=~"EtcdSyncer(PrimaryDown|NotInSync|Halted|PromotedToVoter|RolesUndecided|NoStandby|SplitBrain)"
+          }
         for: 1m
         labels:
           severity: critical
@@ -174,6 +232,7 @@ groups:
             Stream {{ or $labels.stream $labels.job }} is behind the primary and has made no
             progress for 10 minutes.
           runbook: no-progress.md
+          runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/not-in-sync.md'
 
       # `etcd_syncer:stream_expected` is recorded by the Helm chart or by your own rules.
       - alert: EtcdSyncerExpectedStreamAbsent
@@ -189,6 +248,7 @@ groups:
             Stream {{ or $labels.stream $labels.job }} is expected, but never started or has no
             instance that Prometheus can scrape.
           runbook: absent.md
+          runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/not-in-sync.md#no-instance-responds'
 
       # Detects different stream names among unlabelled targets, and different names or standbys
       # under one label.
@@ -213,6 +273,7 @@ groups:
             Job {{ $labels.job }} has several streams that no target label tells apart, so a healthy
             stream can hide a broken one. Give the targets of each stream a unique "stream" label.
           runbook: absent.md
+          runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/not-in-sync.md#no-instance-responds'
 
       - alert: EtcdSyncerFailoverAtRisk
         expr: max by (namespace, job, stream, check) (etcd_syncer_failover_risk) == 1
@@ -224,6 +285,7 @@ groups:
             A failover or recovery of stream {{ or $labels.stream $labels.job }} may not work:
             the check {{ $labels.check }} fails.
           runbook: failover-at-risk.md
+          runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/failover-at-risk.md'
 
       - alert: EtcdSyncerHeadroomLow
         expr: max by (namespace, job, stream) (etcd_syncer_log_headroom_entries) < 1000
@@ -236,6 +298,7 @@ groups:
             raft log and may need a snapshot. The standby may be inconsistent while a snapshot is
             being installed.
           runbook: headroom-low.md
+          runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/not-in-sync.md#the-lag-is-growing'
 
       - alert: EtcdSyncerPromotedToVoter
         expr: max by (namespace, job, stream) (etcd_syncer_promoted_to_voter) == 1
@@ -246,6 +309,7 @@ groups:
             The learner of stream {{ or $labels.stream $labels.job }} was promoted to a voter. It
             never votes, so the primary tolerates one failure fewer until it is removed.
           runbook: promoted-to-voter.md
+          runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/promoted-to-voter.md'
 
       - alert: EtcdSyncerCertificateExpires
         expr: |
@@ -259,6 +323,7 @@ groups:
             A certificate for the {{ $labels.link }} connection of stream
             {{ or $labels.stream $labels.job }} expires in {{ $value | humanizeDuration }}.
           runbook: certificate-expires.md
+          runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/failover-at-risk.md#a-certificate-expires'
 
       # Covers every etcd member that this Prometheus scrapes, which should include the standby.
       - alert: EtcdSyncerDatabaseNearlyFull
@@ -273,6 +338,7 @@ groups:
             The database of etcd member {{ $labels.instance }} is at
             {{ $value | humanizePercentage }} of its quota. etcd rejects writes when it is full.
           runbook: database-nearly-full.md
+          runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/failover-at-risk.md#a-database-is-nearly-full'
 
       - alert: EtcdSyncerStandbyChanged
         expr: max by (namespace, job, stream) (etcd_syncer_check_differing_keys) > 0
@@ -283,6 +349,7 @@ groups:
             The last check of stream {{ or $labels.stream $labels.job }} found {{ $value }} keys
             that another client changed in the standby.
           runbook: standby-changed.md
+          runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/split-brain.md#a-client-writes-to-the-standby'
 
       - alert: EtcdSyncerStrayWrites
         # The first term catches writes that an instance found before its first scrape.
@@ -298,6 +365,7 @@ groups:
             Another client writes to the standby of stream {{ or $labels.stream $labels.job }}. The
             stray writes are saved to a file and reverted.
           runbook: standby-changed.md
+          runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/split-brain.md#a-client-writes-to-the-standby'
 
       - alert: EtcdSyncerArchiveStale
         expr: |
@@ -306,12 +374,16 @@ groups:
             or max by (namespace, job, stream) (etcd_syncer_archive_failing) == 1
           )
           and max by (namespace, job, stream) (etcd_syncer_archive_enabled) == 1
+          unless on (namespace, job, stream) ALERTS{
+            alertstate="firing", alertname=~"EtcdSyncer(PrimaryDown|RolesUndecided)"
+          }
         for: 5m
         labels:
           severity: critical
         annotations:
           summary: The archive of stream {{ or $labels.stream $labels.job }} is stale or failing.
           runbook: archive-stale.md
+          runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/archive-stale.md'
 
       # The second condition covers a loss while no instance was running.
       - alert: EtcdSyncerArchiveHistoryLost
@@ -331,6 +403,7 @@ groups:
         annotations:
           summary: The archive of stream {{ or $labels.stream $labels.job }} has lost a part of its history.
           runbook: archive-stale.md
+          runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/archive-stale.md'
 
       - alert: EtcdSyncerArchiveNeedsAttention
         expr: max by (namespace, job, stream) (etcd_syncer_archive_notices) > 0
@@ -340,6 +413,7 @@ groups:
         annotations:
           summary: The status of stream {{ or $labels.stream $labels.job }} warns about its archive.
           runbook: archive-stale.md
+          runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/archive-stale.md'
 
       - alert: EtcdSyncerArchiveOtherHistory
         expr: max by (namespace, job, stream) (etcd_syncer_archive_other_history) == 1
@@ -349,6 +423,7 @@ groups:
         annotations:
           summary: The primary of stream {{ or $labels.stream $labels.job }} does not continue its archive.
           runbook: archive-stale.md
+          runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/archive-stale.md'
 
       - alert: EtcdSyncerCheckOld
         expr: |
@@ -362,6 +437,7 @@ groups:
             The periodic check of stream {{ or $labels.stream $labels.job }} is overdue, so changes
             to the standby may go undetected.
           runbook: check-old.md
+          runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/failover-at-risk.md#the-automatic-check-is-overdue'
 
       # The host comes from kube-state-metrics in Kubernetes, otherwise from the target's address.
       - alert: EtcdSyncerReplicasTogether
@@ -381,6 +457,7 @@ groups:
             The instances of stream {{ or $labels.stream $labels.job }} share {{ $labels.node }}.
             Losing that host stops replication.
           runbook: replicas-together.md
+          runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/failover-at-risk.md#both-instances-share-a-host'
 
       - alert: EtcdSyncerOrderedWritesFallback
         expr: max by (namespace, job, stream) (etcd_syncer_ordered_writes_fallback) == 1
@@ -392,6 +469,7 @@ groups:
             Stream {{ or $labels.stream $labels.job }} cannot use the standby's peer port, so
             revisions are merged under load.
           runbook: ordered-writes-fallback.md
+          runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/failover-at-risk.md#ordered-writes-are-unavailable'
 
       - alert: EtcdSyncerDeletionsHeld
         expr: |
@@ -405,6 +483,7 @@ groups:
             Most ZooKeeper nodes of stream {{ or $labels.stream $labels.job }} have disappeared.
             Their keys will be deleted unless the nodes return in time.
           runbook: deletions-held.md
+          runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/deletions-held.md'
 
       - alert: EtcdSyncerOtherZooKeeperTree
         expr: max by (namespace, job, stream) (etcd_syncer_zookeeper_other_tree) == 1
@@ -415,6 +494,7 @@ groups:
             The ZooKeeper tree of stream {{ or $labels.stream $labels.job }} was emptied or
             restored, or belongs to another ensemble. No keys are deleted.
           runbook: deletions-held.md
+          runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/deletions-held.md'
 
   # A separate group, so that reading a week of samples does not delay the other alerts.
   - name: etcd-syncer-history
@@ -451,3 +531,4 @@ groups:
             Stream {{ or $labels.stream $labels.job }} has no running instance that Prometheus can
             scrape.
           runbook: absent.md
+          runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/not-in-sync.md#no-instance-responds'

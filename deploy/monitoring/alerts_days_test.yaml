@@ -17,3 +17,4 @@ tests:
             exp_annotations:
               summary: Stream orders has no running instance that Prometheus can scrape.
               runbook: absent.md
+              runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/not-in-sync.md#no-instance-responds

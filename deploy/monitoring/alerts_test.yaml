@@ -3,6 +3,7 @@
 rule_files:
   - alerts.yaml
 evaluation_interval: 1m
+group_eval_order: [etcd-syncer-primary, etcd-syncer, etcd-syncer-history]
 
 tests:
   - name: the active instance is in sync and the other is passive, then neither is in sync
@@ -22,6 +23,7 @@ tests:
             exp_annotations:
               summary: Stream orders is not in sync. A failover now could lose writes.
               runbook: not-in-sync.md
+              runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/not-in-sync.md
 
   - name: after a promotion, clients stay behind and the old primary accepts writes twice
     interval: 1m
@@ -52,6 +54,7 @@ tests:
             exp_annotations:
               summary: The old primary of stream orders is not guarded.
               runbook: split-brain.md
+              runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/split-brain.md
       - alertname: EtcdSyncerOldPrimaryUnverifiable
         eval_time: 20m
       - alertname: EtcdSyncerOldPrimaryUnverifiable
@@ -61,6 +64,7 @@ tests:
             exp_annotations:
               summary: A server runs at the old primary of stream orders, and may accept writes.
               runbook: split-brain.md
+              runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/split-brain.md
       - alertname: EtcdSyncerNotInSync
         eval_time: 20m
       - alertname: EtcdSyncerClientsLeftBehind
@@ -70,10 +74,12 @@ tests:
             exp_annotations:
               summary: Clients still use the old primary of stream orders.
               runbook: clients-left-behind.md
+              runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/split-brain.md#clients-still-use-the-old-primary
           - exp_labels: {severity: warning, job: billing}
             exp_annotations:
               summary: Clients still use the old primary of stream billing.
               runbook: clients-left-behind.md
+              runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/split-brain.md#clients-still-use-the-old-primary
       - alertname: EtcdSyncerClientsLeftBehind
         eval_time: 8m
       - alertname: EtcdSyncerSplitBrain
@@ -86,6 +92,7 @@ tests:
               summary: >-
                 The old primary of stream orders accepts writes, or did until it was frozen again.
               runbook: split-brain.md
+              runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/split-brain.md
       - alertname: EtcdSyncerSplitBrain
         eval_time: 35m
       - alertname: EtcdSyncerSplitBrain
@@ -121,6 +128,7 @@ tests:
             exp_annotations:
               summary: Stream orders has halted. Replication is stopped until an operator acts.
               runbook: halted.md
+              runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/not-in-sync.md#replication-has-halted
 
   - name: a snapshot of half an hour is progress, and an idle primary needs none
     interval: 1m
@@ -152,6 +160,7 @@ tests:
               summary: >-
                 Stream installs is behind the primary and has made no progress for 10 minutes.
               runbook: no-progress.md
+              runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/not-in-sync.md
 
   - name: one instance is gone, then both
     interval: 1m
@@ -170,6 +179,7 @@ tests:
             exp_annotations:
               summary: Stream orders has no running instance that Prometheus can scrape.
               runbook: absent.md
+              runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/not-in-sync.md#no-instance-responds
 
   - name: the active instance has enough headroom, then too little
     interval: 1m
@@ -190,6 +200,7 @@ tests:
                 Stream orders is close to the end of the primary's retained raft log and may need a
                 snapshot. The standby may be inconsistent while a snapshot is being installed.
               runbook: headroom-low.md
+              runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/not-in-sync.md#the-lag-is-growing
 
   - name: a learner, then a voter
     interval: 1m
@@ -208,6 +219,7 @@ tests:
                 The learner of stream orders was promoted to a voter. It never votes, so the primary
                 tolerates one failure fewer until it is removed.
               runbook: promoted-to-voter.md
+              runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/promoted-to-voter.md
 
   - name: one certificate is valid for 20 days, the other for 10
     interval: 1m
@@ -225,6 +237,7 @@ tests:
               summary: >-
                 A certificate for the peer connection of stream orders expires in 10d 0h 0m 0s.
               runbook: certificate-expires.md
+              runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/failover-at-risk.md#a-certificate-expires
 
   - name: one member of the standby has room, the other hardly any
     interval: 1m
@@ -247,6 +260,7 @@ tests:
                 The database of etcd member b:2379 is at 90% of its quota. etcd rejects writes when
                 it is full.
               runbook: database-nearly-full.md
+              runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/failover-at-risk.md#a-database-is-nearly-full
 
   - name: all keys match, then a check finds three changed keys
     interval: 1m
@@ -265,6 +279,7 @@ tests:
                 The last check of stream orders found 3 keys that another client changed in the
                 standby.
               runbook: standby-changed.md
+              runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/split-brain.md#a-client-writes-to-the-standby
 
   - name: stray writes while an instance runs, and before the first scrape of another
     interval: 1m
@@ -285,6 +300,7 @@ tests:
                 Another client writes to the standby of stream orders. The stray writes are saved to
                 a file and reverted.
               runbook: standby-changed.md
+              runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/split-brain.md#a-client-writes-to-the-standby
       - alertname: EtcdSyncerStrayWrites
         eval_time: 45m
       - alertname: EtcdSyncerStrayWrites
@@ -296,6 +312,7 @@ tests:
                 Another client writes to the standby of stream started. The stray writes are saved
                 to a file and reverted.
               runbook: standby-changed.md
+              runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/split-brain.md#a-client-writes-to-the-standby
       - alertname: EtcdSyncerStrayWrites
         eval_time: 75m
 
@@ -322,6 +339,7 @@ tests:
                 The periodic check of stream orders is overdue, so changes to the standby may go
                 undetected.
               runbook: check-old.md
+              runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/failover-at-risk.md#the-automatic-check-is-overdue
 
   - name: instances on separate and shared hosts, by pod and by address
     interval: 1m
@@ -354,10 +372,12 @@ tests:
             exp_annotations:
               summary: The instances of stream orders share n1. Losing that host stops replication.
               runbook: replicas-together.md
+              runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/failover-at-risk.md#both-instances-share-a-host
           - exp_labels: {severity: warning, job: orders, node: db1}
             exp_annotations:
               summary: The instances of stream orders share db1. Losing that host stops replication.
               runbook: replicas-together.md
+              runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/failover-at-risk.md#both-instances-share-a-host
 
   - name: an archive stops, never starts, or cannot store a base
     interval: 1m
@@ -394,14 +414,17 @@ tests:
             exp_annotations:
               summary: The archive of stream stopped is stale or failing.
               runbook: archive-stale.md
+              runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/archive-stale.md
           - exp_labels: {severity: critical, job: never}
             exp_annotations:
               summary: The archive of stream never is stale or failing.
               runbook: archive-stale.md
+              runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/archive-stale.md
           - exp_labels: {severity: critical, job: failing}
             exp_annotations:
               summary: The archive of stream failing is stale or failing.
               runbook: archive-stale.md
+              runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/archive-stale.md
 
   - name: an archive loses history, or needs attention
     interval: 1m
@@ -436,10 +459,12 @@ tests:
             exp_annotations:
               summary: The archive of stream noticed has lost a part of its history.
               runbook: archive-stale.md
+              runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/archive-stale.md
           - exp_labels: {severity: critical, job: restarted}
             exp_annotations:
               summary: The archive of stream restarted has lost a part of its history.
               runbook: archive-stale.md
+              runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/archive-stale.md
       - alertname: EtcdSyncerArchiveNeedsAttention
         eval_time: 115m
         exp_alerts:
@@ -447,6 +472,7 @@ tests:
             exp_annotations:
               summary: The status of stream shortened warns about its archive.
               runbook: archive-stale.md
+              runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/archive-stale.md
 
   - name: an archive has another history
     interval: 1m
@@ -463,6 +489,7 @@ tests:
             exp_annotations:
               summary: The primary of stream emptied does not continue its archive.
               runbook: archive-stale.md
+              runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/archive-stale.md
 
   - name: ordered writes fall back for longer than an election
     interval: 1m
@@ -481,6 +508,7 @@ tests:
                 Stream firewall cannot use the standby's peer port, so revisions are merged under
                 load.
               runbook: ordered-writes-fallback.md
+              runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/failover-at-risk.md#ordered-writes-are-unavailable
 
   - name: one instance finds a failover at risk
     interval: 1m
@@ -502,6 +530,7 @@ tests:
               summary: >-
                 A failover or recovery of stream blocked may not work: the check peer_port fails.
               runbook: failover-at-risk.md
+              runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/failover-at-risk.md
 
   - name: deletions from ZooKeeper are held back
     interval: 1m
@@ -528,6 +557,7 @@ tests:
                 Most ZooKeeper nodes of stream vanished have disappeared. Their keys will be deleted
                 unless the nodes return in time.
               runbook: deletions-held.md
+              runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/deletions-held.md
       - alertname: EtcdSyncerOtherZooKeeperTree
         eval_time: 1m
         exp_alerts:
@@ -537,6 +567,7 @@ tests:
                 The ZooKeeper tree of stream other was emptied or restored, or belongs to another
                 ensemble. No keys are deleted.
               runbook: deletions-held.md
+              runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/deletions-held.md
 
   # Several streams in one job.
   - name: one labelled stream of a job breaks, and all are named "default"
@@ -578,6 +609,7 @@ tests:
             exp_annotations:
               summary: Stream users is not in sync. A failover now could lose writes.
               runbook: not-in-sync.md
+              runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/not-in-sync.md
       - alertname: EtcdSyncerStreamLabelMissing
         eval_time: 20m
       - alertname: EtcdSyncerReplicasTogether
@@ -622,6 +654,7 @@ tests:
             exp_annotations:
               summary: Stream users is not in sync. A failover now could lose writes.
               runbook: not-in-sync.md
+              runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/not-in-sync.md
       - alertname: EtcdSyncerAbsent
         eval_time: 20m
         exp_alerts:
@@ -629,6 +662,7 @@ tests:
             exp_annotations:
               summary: Stream search has no running instance that Prometheus can scrape.
               runbook: absent.md
+              runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/not-in-sync.md#no-instance-responds
       - alertname: EtcdSyncerStreamLabelMissing
         eval_time: 10m
         exp_alerts:
@@ -638,6 +672,7 @@ tests:
                 Job fleet has several streams that no target label tells apart, so a healthy stream
                 can hide a broken one. Give the targets of each stream a unique "stream" label.
               runbook: absent.md
+              runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/not-in-sync.md#no-instance-responds
 
   - name: a promoted stream does not hide a broken one in a job without target labels
     interval: 1m
@@ -664,6 +699,7 @@ tests:
             exp_annotations:
               summary: Stream users is not in sync. A failover now could lose writes.
               runbook: not-in-sync.md
+              runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/not-in-sync.md
 
   - name: two standbys have a stream "default", without a label or under the same label
     interval: 1m
@@ -702,12 +738,14 @@ tests:
                 Job fleet has several streams that no target label tells apart, so a healthy stream
                 can hide a broken one. Give the targets of each stream a unique "stream" label.
               runbook: absent.md
+              runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/not-in-sync.md#no-instance-responds
           - exp_labels: {severity: warning, job: copied, stream: x}
             exp_annotations:
               summary: >-
                 Job copied has several streams that no target label tells apart, so a healthy stream
                 can hide a broken one. Give the targets of each stream a unique "stream" label.
               runbook: absent.md
+              runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/not-in-sync.md#no-instance-responds
 
   - name: one job for a stream needs no label, and each outage fires one alert
     interval: 1m
@@ -736,6 +774,7 @@ tests:
             exp_annotations:
               summary: Stream orders is not in sync. A failover now could lose writes.
               runbook: not-in-sync.md
+              runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/not-in-sync.md
       - alertname: EtcdSyncerAbsent
         eval_time: 30m
         exp_alerts:
@@ -743,6 +782,7 @@ tests:
             exp_annotations:
               summary: Stream orders has no running instance that Prometheus can scrape.
               runbook: absent.md
+              runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/not-in-sync.md#no-instance-responds
 
   - name: adding the target label does not make a stream absent
     interval: 1m
@@ -810,6 +850,7 @@ tests:
                 Stream new is expected, but never started or has no instance that Prometheus can
                 scrape.
               runbook: absent.md
+              runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/not-in-sync.md#no-instance-responds
       - alertname: EtcdSyncerExpectedStreamAbsent
         eval_time: 20m
         exp_alerts:
@@ -819,12 +860,14 @@ tests:
                 Stream new is expected, but never started or has no instance that Prometheus can
                 scrape.
               runbook: absent.md
+              runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/not-in-sync.md#no-instance-responds
           - exp_labels: {severity: critical, job: fleet, stream: lost}
             exp_annotations:
               summary: >-
                 Stream lost is expected, but never started or has no instance that Prometheus can
                 scrape.
               runbook: absent.md
+              runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/not-in-sync.md#no-instance-responds
       - alertname: EtcdSyncerAbsent
         eval_time: 20m
         exp_alerts:
@@ -832,6 +875,7 @@ tests:
             exp_annotations:
               summary: Stream undeclared has no running instance that Prometheus can scrape.
               runbook: absent.md
+              runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/not-in-sync.md#no-instance-responds
 
   - name: an expected stream is matched by its own name or by its job without a target label
     interval: 1m
@@ -858,6 +902,7 @@ tests:
                 Stream new is expected, but never started or has no instance that Prometheus can
                 scrape.
               runbook: absent.md
+              runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/not-in-sync.md#no-instance-responds
 
   - name: a busy stream hides neither a stalled one nor its overdue check
     interval: 1m
@@ -898,6 +943,7 @@ tests:
             exp_annotations:
               summary: Stream stalled is behind the primary and has made no progress for 10 minutes.
               runbook: no-progress.md
+              runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/not-in-sync.md
       - alertname: EtcdSyncerHeadroomLow
         eval_time: 20m
         exp_alerts:
@@ -907,6 +953,7 @@ tests:
                 Stream stalled is close to the end of the primary's retained raft log and may need a
                 snapshot. The standby may be inconsistent while a snapshot is being installed.
               runbook: headroom-low.md
+              runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/not-in-sync.md#the-lag-is-growing
       - alertname: EtcdSyncerCheckOld
         eval_time: 6h
         exp_alerts:
@@ -916,6 +963,7 @@ tests:
                 The periodic check of stream stalled is overdue, so changes to the standby may go
                 undetected.
               runbook: check-old.md
+              runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/failover-at-risk.md#the-automatic-check-is-overdue
 
   - name: a site rejoins late, and its first rejoin is interrupted
     interval: 1m
@@ -938,6 +986,7 @@ tests:
             exp_annotations:
               summary: The new primary of stream orders has no standby.
               runbook: rejoin.md
+              runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/rejoin.md
       - alertname: EtcdSyncerNoStandby
         eval_time: 35m
         exp_alerts:
@@ -945,6 +994,7 @@ tests:
             exp_annotations:
               summary: The new primary of stream orders has no standby.
               runbook: rejoin.md
+              runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/rejoin.md
       - alertname: EtcdSyncerNoStandby
         eval_time: 40m
 
@@ -971,6 +1021,7 @@ tests:
             exp_annotations:
               summary: The new primary of stream orders has no standby.
               runbook: rejoin.md
+              runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/rejoin.md
 
   - name: a healthy stream does not hide a missing standby in a job without target labels
     interval: 1m
@@ -1005,10 +1056,12 @@ tests:
             exp_annotations:
               summary: The new primary of stream orders has no standby.
               runbook: rejoin.md
+              runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/rejoin.md
           - exp_labels: {severity: critical, job: fleet, stream: billing}
             exp_annotations:
               summary: The new primary of stream billing has no standby.
               runbook: rejoin.md
+              runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/rejoin.md
 
   - name: one instance reaches neither site, and the other finds the primary emptied
     interval: 1m
@@ -1033,6 +1086,7 @@ tests:
             exp_annotations:
               summary: The records of stream orders do not show which site is the primary.
               runbook: roles-undecided.md
+              runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/roles-undecided.md
       - alertname: EtcdSyncerRolesUndecided
         eval_time: 20m
 
@@ -1057,3 +1111,129 @@ tests:
             exp_annotations:
               summary: Site paris rejects the login or the connection of stream orders.
               runbook: failover-at-risk.md
+              runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/failover-at-risk.md
+
+  - name: a primary is down, unless another instance reaches it or the source is ZooKeeper
+    interval: 1m
+    input_series:
+      - series: etcd_syncer_state{job="lost", state="primary_unreachable"}
+        values: 1x30
+      - series: etcd_syncer_state{job="quorum", state="primary_without_quorum"}
+        values: 1x30
+      - series: etcd_syncer_site_info{job="promoted", site="berlin", role="primary", state="unreachable"}
+        values: 1x30
+      - series: etcd_syncer_site_info{job="both", instance="a", site="paris", role="unknown", state="unreachable"}
+        values: 1x30
+      - series: etcd_syncer_site_info{job="both", instance="a", site="berlin", role="unknown", state="unreachable"}
+        values: 1x30
+      - series: etcd_syncer_state{job="cut-off", instance="a", state="primary_unreachable"}
+        values: 1x30
+      - series: etcd_syncer_site_info{job="cut-off", instance="b", site="paris", role="primary", state="accepts_writes"}
+        values: 1x30
+      - series: etcd_syncer_site_info{job="standby", instance="a", site="berlin", role="unknown", state="unreachable"}
+        values: 1x30
+      - series: etcd_syncer_site_info{job="standby", instance="b", site="berlin", role="unknown", state="unreachable"}
+        values: 1x30
+      - series: etcd_syncer_state{job="zk", state="primary_unreachable"}
+        values: 1x30
+      - series: etcd_syncer_source_info{job="zk", source="zookeeper"}
+        values: 1x30
+    alert_rule_test:
+      - alertname: EtcdSyncerPrimaryDown
+        eval_time: 0m
+      - alertname: EtcdSyncerPrimaryDown
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: lost}
+            exp_annotations:
+              summary: >-
+                The primary of stream lost is unreachable or has no quorum. If it is lost, fail over
+                to the standby, or restore from the archive.
+              runbook: promote.md
+              runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/promote.md
+          - exp_labels: {severity: critical, job: quorum}
+            exp_annotations:
+              summary: >-
+                The primary of stream quorum is unreachable or has no quorum. If it is lost, fail over
+                to the standby, or restore from the archive.
+              runbook: promote.md
+              runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/promote.md
+          - exp_labels: {severity: critical, job: promoted}
+            exp_annotations:
+              summary: >-
+                The primary of stream promoted is unreachable or has no quorum. If it is lost, fail over
+                to the standby, or restore from the archive.
+              runbook: promote.md
+              runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/promote.md
+          - exp_labels: {severity: critical, job: both}
+            exp_annotations:
+              summary: >-
+                The primary of stream both is unreachable or has no quorum. If it is lost, fail over
+                to the standby, or restore from the archive.
+              runbook: promote.md
+              runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/promote.md
+
+  - name: each incident has one critical alert
+    interval: 1m
+    input_series:
+      - series: etcd_syncer_in_sync{job="down"}
+        values: 0x30
+      - series: etcd_syncer_primary_committed_index{job="down"}
+        values: 9x30
+      - series: etcd_syncer_durable_index{job="down"}
+        values: 5x30
+      - series: etcd_syncer_snapshot_received_bytes{job="down"}
+        values: 0x30
+      - series: etcd_syncer_snapshot_compared_keys{job="down"}
+        values: 0x30
+      - series: etcd_syncer_in_sync{job="halted"}
+        values: 0x30
+      - series: etcd_syncer_primary_committed_index{job="halted"}
+        values: 9x30
+      - series: etcd_syncer_durable_index{job="halted"}
+        values: 5x30
+      - series: etcd_syncer_snapshot_received_bytes{job="halted"}
+        values: 0x30
+      - series: etcd_syncer_snapshot_compared_keys{job="halted"}
+        values: 0x30
+      - series: etcd_syncer_in_sync{job="stalled"}
+        values: 1x5 0x24
+      - series: etcd_syncer_primary_committed_index{job="stalled"}
+        values: 5x5 9x24
+      - series: etcd_syncer_durable_index{job="stalled"}
+        values: 0+1x5 5x24
+      - series: etcd_syncer_snapshot_received_bytes{job="stalled"}
+        values: 0x30
+      - series: etcd_syncer_snapshot_compared_keys{job="stalled"}
+        values: 0x30
+      - series: etcd_syncer_state{job="down", state="primary_unreachable"}
+        values: 1x30
+      - series: etcd_syncer_archive_enabled{job="down"}
+        values: 1x30
+      - series: etcd_syncer_archive_failing{job="down"}
+        values: 1x30
+      - series: etcd_syncer_phase{job="halted", phase="halted"}
+        values: 1x30
+      - series: etcd_syncer_in_sync{job="backup"}
+        values: 0x30
+      - series: etcd_syncer_state{job="backup", state="archive_failing"}
+        values: 1x30
+      - series: etcd_syncer_archive_enabled{job="backup"}
+        values: 1x30
+      - series: etcd_syncer_archive_failing{job="backup"}
+        values: 1x30
+      - series: etcd_syncer_in_sync{job="split"}
+        values: 0x30
+      - series: etcd_syncer_phase{job="split", phase="promoted"}
+        values: 1x30
+      - series: etcd_syncer_split_brain{job="split"}
+        values: 1x30
+    promql_expr_test:
+      - expr: count by (job, alertname) (present_over_time(ALERTS{alertstate="firing", severity="critical"}[30m]))
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{job="down", alertname="EtcdSyncerPrimaryDown"}', value: 1}
+          - {labels: '{job="halted", alertname="EtcdSyncerHalted"}', value: 1}
+          - {labels: '{job="stalled", alertname="EtcdSyncerNotInSync"}', value: 1}
+          - {labels: '{job="backup", alertname="EtcdSyncerArchiveStale"}', value: 1}
+          - {labels: '{job="split", alertname="EtcdSyncerSplitBrain"}', value: 1}

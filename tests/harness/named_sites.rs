@@ -288,6 +288,10 @@ impl NamedSites {
         Ok(())
     }
 
+    pub fn status_address(&self, i: usize) -> &str {
+        &self.instances[i].status_address
+    }
+
     pub fn kill_instance(&mut self, i: usize) {
         self.instances[i].process = None;
     }

@@ -1,13 +1,14 @@
 # Tests the dashboard's queries. tests/program/monitoring.rs writes them to dashboard.json in a scratch
 # directory, as recording rules named <panel title>:<refId>, with all streams selected.
 # The table "Streams" has the columns A (state), B (in sync), C (lag) and D (instances).
-# States: 8 split brain, 7 roles undecided, 6 halted, 5 absent, 4 not in sync, 3 installing snapshot,
-# 2 stream label missing, 1 no standby, 0 in sync.
+# States: 13 split brain, 12 possible split brain, 11 primary down, 10 roles undecided, 9 voter, 8 halted,
+# 7 absent, 6 not in sync, 5 archive failing, 4 installing snapshot, 3 stream label missing, 2 no standby,
+# 1 failover at risk, 0 in sync.
 rule_files:
   - alerts.yaml
   - dashboard.json
 evaluation_interval: 1m
-group_eval_order: [etcd-syncer, etcd-syncer-history, dashboard]
+group_eval_order: [etcd-syncer-primary, etcd-syncer, etcd-syncer-history, dashboard]
 
 tests:
   - name: each stream of a job has its own row
@@ -79,12 +80,12 @@ tests:
       - expr: max by (stream) (Streams:A)
         eval_time: 20m
         exp_samples:
-          - {labels: '{stream="halted"}', value: 6}
-          - {labels: '{stream="lost"}', value: 5}
-          - {labels: '{stream="new"}', value: 5}
-          - {labels: '{stream="users"}', value: 4}
-          - {labels: '{stream="installing"}', value: 3}
-          - {labels: '{stream="promoted"}', value: 1}
+          - {labels: '{stream="halted"}', value: 8}
+          - {labels: '{stream="lost"}', value: 7}
+          - {labels: '{stream="new"}', value: 7}
+          - {labels: '{stream="users"}', value: 6}
+          - {labels: '{stream="installing"}', value: 4}
+          - {labels: '{stream="promoted"}', value: 2}
           - {labels: '{stream="orders"}', value: 0}
       - expr: max by (stream) (Streams:B)
         eval_time: 20m
@@ -118,7 +119,7 @@ tests:
       - expr: max(Worst_state:A)
         eval_time: 20m
         exp_samples:
-          - {labels: '{}', value: 6}
+          - {labels: '{}', value: 8}
       - expr: max(Streams_with_a_problem:A)
         eval_time: 20m
         exp_samples:
@@ -143,8 +144,8 @@ tests:
       - expr: max by (stream) (Streams:A)
         eval_time: 20m
         exp_samples:
-          - {labels: '{stream="users"}', value: 4}
-          - {labels: '{stream="-"}', value: 2}
+          - {labels: '{stream="users"}', value: 6}
+          - {labels: '{stream="-"}', value: 3}
 
   - name: a watch stream reports no received index, which is not a backlog
     interval: 1m
@@ -180,7 +181,7 @@ tests:
       - expr: max by (stream) (Streams:A)
         eval_time: 20m
         exp_samples:
-          - {labels: '{stream="-"}', value: 2}
+          - {labels: '{stream="-"}', value: 3}
 
   - name: one job for a stream needs no label, and adding one leaves no row behind
     interval: 1m
@@ -232,8 +233,8 @@ tests:
       - expr: max by (stream) (Streams:A)
         eval_time: 5m
         exp_samples:
-          - {labels: '{stream="billing"}', value: 8}
-          - {labels: '{stream="users"}', value: 7}
+          - {labels: '{stream="billing"}', value: 13}
+          - {labels: '{stream="users"}', value: 10}
           - {labels: '{stream="orders"}', value: 0}
           - {labels: '{stream="reversed"}', value: 0}
       - expr: max by (site, role, state) (Sites:A{stream="orders"})
@@ -241,3 +242,31 @@ tests:
         exp_samples:
           - {labels: '{site="paris", role="primary", state="accepts_writes"}', value: 2}
           - {labels: '{site="berlin", role="standby", state="has_checkpoint"}', value: 1}
+
+  - name: a stream that is in sync is not green if it has another problem
+    interval: 1m
+    input_series:
+      - series: etcd_syncer_in_sync{job="fleet", stream="archive"}
+        values: 1x5
+      - series: etcd_syncer_archive_history_lost{job="fleet", stream="archive"}
+        values: 1x5
+      - series: etcd_syncer_in_sync{job="fleet", stream="risk"}
+        values: 1x5
+      - series: etcd_syncer_failover_risk{job="fleet", stream="risk"}
+        values: 1x5
+      - series: etcd_syncer_in_sync{job="fleet", stream="voter"}
+        values: 1x5
+      - series: etcd_syncer_promoted_to_voter{job="fleet", stream="voter"}
+        values: 1x5
+      - series: etcd_syncer_in_sync{job="fleet", stream="unverifiable"}
+        values: 1x5
+      - series: etcd_syncer_old_primary_unverifiable{job="fleet", stream="unverifiable"}
+        values: 1x5
+    promql_expr_test:
+      - expr: max by (stream) (Streams:A)
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{stream="archive"}', value: 5}
+          - {labels: '{stream="risk"}', value: 1}
+          - {labels: '{stream="voter"}', value: 9}
+          - {labels: '{stream="unverifiable"}', value: 12}

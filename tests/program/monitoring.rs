@@ -118,6 +118,18 @@ fn each_alert_has_a_test_a_runbook_and_documented_metrics() -> Result<()> {
     for runbook in runbooks {
         read(&format!("../runbooks/{runbook}")).with_context(|| runbook.to_owned())?;
     }
+    let urls = values(&alerts, "runbook_url");
+    ensure!(urls.len() == values(&alerts, "alert").len());
+    for url in urls {
+        // Another test verifies the manual's links, including their headings.
+        let (_, page) = url.rsplit_once("}}/").context("no base URL")?;
+        let page = page.trim_end_matches('\'');
+        let is_linked = manual.contains(&format!("deploy/runbooks/{page})"));
+        ensure!(
+            is_linked || read(&format!("../runbooks/{page}")).is_ok(),
+            "{url}"
+        );
+    }
     let guide = read("../../docs/reference/metrics.md")?;
     for text in [&alerts, &read("dashboard.json")?] {
         for (at, _) in text.match_indices("etcd_syncer_") {

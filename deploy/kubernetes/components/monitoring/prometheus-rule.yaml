@@ -5,6 +5,33 @@ metadata:
   name: etcd-syncer
 spec:
   groups:
+    # A separate group, so that the alert fires within a minute whatever the global interval is.
+    - name: etcd-syncer-primary
+      interval: 5s
+      rules:
+        # The second and third terms cover a primary without a standby, and the loss of both sites.
+        # An instance that does reach the primary overrules one that is cut off.
+        - alert: EtcdSyncerPrimaryDown
+          expr: |
+            group by (namespace, job, stream) (
+              etcd_syncer_state{state=~"primary_unreachable|primary_without_quorum"} == 1
+              or etcd_syncer_site_info{role="primary", state="unreachable"}
+              or count by (namespace, job, stream, instance) (etcd_syncer_site_info{state="unreachable"}) == 2
+            )
+            unless on (namespace, job, stream) (
+              etcd_syncer_site_info{role=~"primary|presumed", state="accepts_writes"}
+              or etcd_syncer_source_info{source="zookeeper"}
+            )
+          for: 20s
+          labels:
+            severity: critical
+          annotations:
+            summary: >-
+              The primary of stream {{ or $labels.stream $labels.job }} is unreachable or has no
+              quorum. If it is lost, fail over to the standby, or restore from the archive.
+            runbook: promote.md
+            runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/promote.md'
+
     - name: etcd-syncer
       rules:
         # The second term covers targets without a `stream` label, where a healthy stream would hide
@@ -12,23 +39,29 @@ spec:
         - alert: EtcdSyncerNotInSync
           expr: |
             (
-              max by (namespace, job, stream) (etcd_syncer_in_sync) == 0
-              unless on (namespace, job, stream) etcd_syncer_phase{phase="promoted"} == 1
-            ) or (
-              group by (namespace, job, stream) (
-                etcd_syncer_stream_info
-                and on (namespace, job, instance) etcd_syncer_in_sync{stream=""}
-              )
-              and on (namespace, job) (
-                etcd_syncer_in_sync{stream=""} == 1
-                or etcd_syncer_phase{stream="", phase="promoted"} == 1
-              )
-              unless on (namespace, job, stream) (
-                etcd_syncer_stream_info and on (namespace, job, instance) (
-                  etcd_syncer_in_sync == 1 or etcd_syncer_phase{phase="promoted"} == 1
+              (
+                max by (namespace, job, stream) (etcd_syncer_in_sync) == 0
+                unless on (namespace, job, stream) etcd_syncer_phase{phase="promoted"} == 1
+              ) or (
+                group by (namespace, job, stream) (
+                  etcd_syncer_stream_info
+                  and on (namespace, job, instance) etcd_syncer_in_sync{stream=""}
+                )
+                and on (namespace, job) (
+                  etcd_syncer_in_sync{stream=""} == 1
+                  or etcd_syncer_phase{stream="", phase="promoted"} == 1
+                )
+                unless on (namespace, job, stream) (
+                  etcd_syncer_stream_info and on (namespace, job, instance) (
+                    etcd_syncer_in_sync == 1 or etcd_syncer_phase{phase="promoted"} == 1
+                  )
                 )
               )
             )
+            unless on (namespace, job, stream) etcd_syncer_state{state=~"promoted|archive_failing"} == 1
+            unless on (namespace, job, stream) ALERTS{
+              alertstate="firing", alertname=~"EtcdSyncer(PrimaryDown|Halted|PromotedToVoter|RolesUndecided|SplitBrain|DeletionsHeld|OtherZooKeeperTree)"
+            }
           for: 5m
           labels:
             severity: critical
@@ -37,28 +70,34 @@ spec:
               Stream {{ or $labels.stream $labels.job }} is not in sync. A failover now could lose
               writes.
             runbook: not-in-sync.md
+            runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/not-in-sync.md'
 
         # The phase covers a flat file, whose instance stays promoted while another one replicates in
         # reverse. The state covers an unfinished rejoin. The second term is as in the rule above.
         - alert: EtcdSyncerNoStandby
           expr: |
             (
-              group by (namespace, job, stream) (
-                etcd_syncer_phase{phase="promoted"} == 1 or etcd_syncer_state{state="promoted"} == 1
-              )
-              unless on (namespace, job, stream) etcd_syncer_in_sync == 1
-            ) or (
-              group by (namespace, job, stream) (
-                etcd_syncer_stream_info and on (namespace, job, instance) (
-                  etcd_syncer_phase{stream="", phase="promoted"} == 1
-                  or etcd_syncer_state{stream="", state="promoted"} == 1
+              (
+                group by (namespace, job, stream) (
+                  etcd_syncer_phase{phase="promoted"} == 1 or etcd_syncer_state{state="promoted"} == 1
+                )
+                unless on (namespace, job, stream) etcd_syncer_in_sync == 1
+              ) or (
+                group by (namespace, job, stream) (
+                  etcd_syncer_stream_info and on (namespace, job, instance) (
+                    etcd_syncer_phase{stream="", phase="promoted"} == 1
+                    or etcd_syncer_state{stream="", state="promoted"} == 1
+                  )
+                )
+                and on (namespace, job) etcd_syncer_in_sync{stream=""} == 1
+                unless on (namespace, job, stream) (
+                  etcd_syncer_stream_info and on (namespace, job, instance) etcd_syncer_in_sync == 1
                 )
               )
-              and on (namespace, job) etcd_syncer_in_sync{stream=""} == 1
-              unless on (namespace, job, stream) (
-                etcd_syncer_stream_info and on (namespace, job, instance) etcd_syncer_in_sync == 1
-              )
             )
+            unless on (namespace, job, stream) ALERTS{
+              alertstate="firing", alertname=~"EtcdSyncer(PrimaryDown|RolesUndecided|SplitBrain|OldPrimaryUnverifiable)"
+            }
           for: 15m
           labels:
             severity: critical
@@ -66,6 +105,7 @@ spec:
             summary: >-
               The new primary of stream {{ or $labels.stream $labels.job }} has no standby.
             runbook: rejoin.md
+            runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/rejoin.md'
 
         # An instance that can read neither site knows nothing about their records.
         - alert: EtcdSyncerRolesUndecided
@@ -81,6 +121,7 @@ spec:
               The records of stream {{ or $labels.stream $labels.job }} do not show which site is the
               primary.
             runbook: roles-undecided.md
+            runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/roles-undecided.md'
 
         - alert: EtcdSyncerSiteAccessDenied
           expr: group by (namespace, job, stream, site) (etcd_syncer_site_info{state="access_denied"})
@@ -92,6 +133,7 @@ spec:
               Site {{ $labels.site }} rejects the login or the connection of stream
               {{ or $labels.stream $labels.job }}.
             runbook: failover-at-risk.md
+            runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/failover-at-risk.md'
 
         # `unless` catches a freeze before the instance's first scrape, which `increase` cannot see.
         - alert: EtcdSyncerSplitBrain
@@ -111,6 +153,7 @@ spec:
               The old primary of stream {{ or $labels.stream $labels.job }} accepts writes, or did
               until it was frozen again.
             runbook: split-brain.md
+            runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/split-brain.md'
 
         - alert: EtcdSyncerOldPrimaryUnverifiable
           expr: max by (namespace, job, stream) (etcd_syncer_old_primary_unverifiable) == 1
@@ -122,6 +165,7 @@ spec:
               A server runs at the old primary of stream {{ or $labels.stream $labels.job }}, and may
               accept writes.
             runbook: split-brain.md
+            runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/split-brain.md'
 
         - alert: EtcdSyncerGuardInterrupted
           expr: max by (namespace, job, stream) (etcd_syncer_guard_interrupted) == 1
@@ -131,6 +175,7 @@ spec:
           annotations:
             summary: The old primary of stream {{ or $labels.stream $labels.job }} is not guarded.
             runbook: split-brain.md
+            runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/split-brain.md'
 
         - alert: EtcdSyncerClientsLeftBehind
           expr: >-
@@ -144,9 +189,14 @@ spec:
               Clients still use the old primary of stream
               {{ or $labels.stream $labels.job }}.
             runbook: clients-left-behind.md
+            runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/split-brain.md#clients-still-use-the-old-primary'
 
         - alert: EtcdSyncerHalted
-          expr: max by (namespace, job, stream) (etcd_syncer_phase{phase="halted"}) == 1
+          expr: |
+            max by (namespace, job, stream) (etcd_syncer_phase{phase="halted"}) == 1
+            unless on (namespace, job, stream) ALERTS{
+              alertstate="firing", alertname=~"EtcdSyncer(PromotedToVoter)"
+            }
           for: 1m
           labels:
             severity: critical
@@ -155,6 +205,7 @@ spec:
               Stream {{ or $labels.stream $labels.job }} has halted. Replication is stopped until an
               operator acts.
             runbook: halted.md
+            runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/not-in-sync.md#replication-has-halted'
 
         - alert: EtcdSyncerNoProgress
           expr: |
@@ -165,6 +216,9 @@ spec:
               + changes(etcd_syncer_snapshot_received_bytes[10m])
               + changes(etcd_syncer_snapshot_compared_keys[10m])
             ) == 0
+            unless on (namespace, job, stream) ALERTS{
+              alertstate="firing", alertname=~"EtcdSyncer(PrimaryDown|NotInSync|Halted|PromotedToVoter|RolesUndecided|NoStandby|SplitBrain)"
+            }
           for: 1m
           labels:
             severity: critical
@@ -173,6 +227,7 @@ spec:
               Stream {{ or $labels.stream $labels.job }} is behind the primary and has made no
               progress for 10 minutes.
             runbook: no-progress.md
+            runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/not-in-sync.md'
 
         # `etcd_syncer:stream_expected` is recorded by the Helm chart or by your own rules.
         - alert: EtcdSyncerExpectedStreamAbsent
@@ -188,6 +243,7 @@ spec:
               Stream {{ or $labels.stream $labels.job }} is expected, but never started or has no
               instance that Prometheus can scrape.
             runbook: absent.md
+            runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/not-in-sync.md#no-instance-responds'
 
         # Detects different stream names among unlabelled targets, and different names or standbys
         # under one label.
@@ -212,6 +268,7 @@ spec:
               Job {{ $labels.job }} has several streams that no target label tells apart, so a healthy
               stream can hide a broken one. Give the targets of each stream a unique "stream" label.
             runbook: absent.md
+            runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/not-in-sync.md#no-instance-responds'
 
         - alert: EtcdSyncerFailoverAtRisk
           expr: max by (namespace, job, stream, check) (etcd_syncer_failover_risk) == 1
@@ -223,6 +280,7 @@ spec:
               A failover or recovery of stream {{ or $labels.stream $labels.job }} may not work:
               the check {{ $labels.check }} fails.
             runbook: failover-at-risk.md
+            runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/failover-at-risk.md'
 
         - alert: EtcdSyncerHeadroomLow
           expr: max by (namespace, job, stream) (etcd_syncer_log_headroom_entries) < 1000
@@ -235,6 +293,7 @@ spec:
               raft log and may need a snapshot. The standby may be inconsistent while a snapshot is
               being installed.
             runbook: headroom-low.md
+            runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/not-in-sync.md#the-lag-is-growing'
 
         - alert: EtcdSyncerPromotedToVoter
           expr: max by (namespace, job, stream) (etcd_syncer_promoted_to_voter) == 1
@@ -245,6 +304,7 @@ spec:
               The learner of stream {{ or $labels.stream $labels.job }} was promoted to a voter. It
               never votes, so the primary tolerates one failure fewer until it is removed.
             runbook: promoted-to-voter.md
+            runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/promoted-to-voter.md'
 
         - alert: EtcdSyncerCertificateExpires
           expr: |
@@ -258,6 +318,7 @@ spec:
               A certificate for the {{ $labels.link }} connection of stream
               {{ or $labels.stream $labels.job }} expires in {{ $value | humanizeDuration }}.
             runbook: certificate-expires.md
+            runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/failover-at-risk.md#a-certificate-expires'
 
         # Covers every etcd member that this Prometheus scrapes, which should include the standby.
         - alert: EtcdSyncerDatabaseNearlyFull
@@ -272,6 +333,7 @@ spec:
               The database of etcd member {{ $labels.instance }} is at
               {{ $value | humanizePercentage }} of its quota. etcd rejects writes when it is full.
             runbook: database-nearly-full.md
+            runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/failover-at-risk.md#a-database-is-nearly-full'
 
         - alert: EtcdSyncerStandbyChanged
           expr: max by (namespace, job, stream) (etcd_syncer_check_differing_keys) > 0
@@ -282,6 +344,7 @@ spec:
               The last check of stream {{ or $labels.stream $labels.job }} found {{ $value }} keys
               that another client changed in the standby.
             runbook: standby-changed.md
+            runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/split-brain.md#a-client-writes-to-the-standby'
 
         - alert: EtcdSyncerStrayWrites
           # The first term catches writes that an instance found before its first scrape.
@@ -297,6 +360,7 @@ spec:
               Another client writes to the standby of stream {{ or $labels.stream $labels.job }}. The
               stray writes are saved to a file and reverted.
             runbook: standby-changed.md
+            runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/split-brain.md#a-client-writes-to-the-standby'
 
         - alert: EtcdSyncerArchiveStale
           expr: |
@@ -305,12 +369,16 @@ spec:
               or max by (namespace, job, stream) (etcd_syncer_archive_failing) == 1
             )
             and max by (namespace, job, stream) (etcd_syncer_archive_enabled) == 1
+            unless on (namespace, job, stream) ALERTS{
+              alertstate="firing", alertname=~"EtcdSyncer(PrimaryDown|RolesUndecided)"
+            }
           for: 5m
           labels:
             severity: critical
           annotations:
             summary: The archive of stream {{ or $labels.stream $labels.job }} is stale or failing.
             runbook: archive-stale.md
+            runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/archive-stale.md'
 
         # The second condition covers a loss while no instance was running.
         - alert: EtcdSyncerArchiveHistoryLost
@@ -330,6 +398,7 @@ spec:
           annotations:
             summary: The archive of stream {{ or $labels.stream $labels.job }} has lost a part of its history.
             runbook: archive-stale.md
+            runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/archive-stale.md'
 
         - alert: EtcdSyncerArchiveNeedsAttention
           expr: max by (namespace, job, stream) (etcd_syncer_archive_notices) > 0
@@ -339,6 +408,7 @@ spec:
           annotations:
             summary: The status of stream {{ or $labels.stream $labels.job }} warns about its archive.
             runbook: archive-stale.md
+            runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/archive-stale.md'
 
         - alert: EtcdSyncerArchiveOtherHistory
           expr: max by (namespace, job, stream) (etcd_syncer_archive_other_history) == 1
@@ -348,6 +418,7 @@ spec:
           annotations:
             summary: The primary of stream {{ or $labels.stream $labels.job }} does not continue its archive.
             runbook: archive-stale.md
+            runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/archive-stale.md'
 
         - alert: EtcdSyncerCheckOld
           expr: |
@@ -361,6 +432,7 @@ spec:
               The periodic check of stream {{ or $labels.stream $labels.job }} is overdue, so changes
               to the standby may go undetected.
             runbook: check-old.md
+            runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/failover-at-risk.md#the-automatic-check-is-overdue'
 
         # The host comes from kube-state-metrics in Kubernetes, otherwise from the target's address.
         - alert: EtcdSyncerReplicasTogether
@@ -380,6 +452,7 @@ spec:
               The instances of stream {{ or $labels.stream $labels.job }} share {{ $labels.node }}.
               Losing that host stops replication.
             runbook: replicas-together.md
+            runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/failover-at-risk.md#both-instances-share-a-host'
 
         - alert: EtcdSyncerOrderedWritesFallback
           expr: max by (namespace, job, stream) (etcd_syncer_ordered_writes_fallback) == 1
@@ -391,6 +464,7 @@ spec:
               Stream {{ or $labels.stream $labels.job }} cannot use the standby's peer port, so
               revisions are merged under load.
             runbook: ordered-writes-fallback.md
+            runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/failover-at-risk.md#ordered-writes-are-unavailable'
 
         - alert: EtcdSyncerDeletionsHeld
           expr: |
@@ -404,6 +478,7 @@ spec:
               Most ZooKeeper nodes of stream {{ or $labels.stream $labels.job }} have disappeared.
               Their keys will be deleted unless the nodes return in time.
             runbook: deletions-held.md
+            runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/deletions-held.md'
 
         - alert: EtcdSyncerOtherZooKeeperTree
           expr: max by (namespace, job, stream) (etcd_syncer_zookeeper_other_tree) == 1
@@ -414,6 +489,7 @@ spec:
               The ZooKeeper tree of stream {{ or $labels.stream $labels.job }} was emptied or
               restored, or belongs to another ensemble. No keys are deleted.
             runbook: deletions-held.md
+            runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/deletions-held.md'
 
     # A separate group, so that reading a week of samples does not delay the other alerts.
     - name: etcd-syncer-history
@@ -450,3 +526,4 @@ spec:
               Stream {{ or $labels.stream $labels.job }} has no running instance that Prometheus can
               scrape.
             runbook: absent.md
+            runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/not-in-sync.md#no-instance-responds'

@@ -5,6 +5,7 @@ mod advice;
 mod client_outcomes;
 mod flat_files;
 mod forgotten_clients;
+mod four_questions;
 mod logins;
 mod lost_sites;
 mod move_preflight;
