@@ -50,7 +50,7 @@ sites:
     #on-open: /usr/local/bin/move-etcd-clients
 
 # The URL at which the members of both sites reach this instance. It listens on that port.
-advertise-peer-url: http://10.0.0.9:2390
+advertise-peer-url: http://10.1.0.9:2390
 
 # After a failover, freeze the old primary if it returns.
 fence-primary: true

@@ -27,7 +27,7 @@ install -D "$binary" "$tree/bin/etcd-syncer"
 install -D -m 644 "$deploy/etcd-syncer.service" "$tree/$unit"
 # The manual keeps the repository's layout, so that its links resolve.
 examples=(runbooks monitoring kubernetes helm haproxy etcd-syncer.yaml etcd-syncer.service)
-install -D -m 644 -t "$tree/$doc" "$deploy"/../{LICENSE,README.md}
+install -D -m 644 -t "$tree/$doc" "$deploy"/../{LICENSE,README.md,CHANGELOG.md}
 install -D -m 644 -t "$tree/$doc/deploy" "$deploy/Dockerfile"
 cp -r --no-preserve=mode "$deploy/../docs" "$tree/$doc/"
 for example in "${examples[@]}"; do

@@ -60,8 +60,8 @@ impl Haproxy {
             (" group haproxy", String::new()),
         ];
         for (cluster, members) in [
-            (a, ["10.0.1.1:2379", "10.0.1.2:2379", "10.0.1.3:2379"]),
-            (b, ["10.0.2.1:2379", "10.0.2.2:2379", "10.0.2.3:2379"]),
+            (a, ["10.0.0.1:2379", "10.0.0.2:2379", "10.0.0.3:2379"]),
+            (b, ["10.1.0.1:2379", "10.1.0.2:2379", "10.1.0.3:2379"]),
         ] {
             for (i, member) in members.into_iter().enumerate() {
                 changes.push((member, cluster.client_address(i)?));

@@ -54,7 +54,7 @@ fn packages_contain_all_files_of_an_installation() -> Result<()> {
             ("share/doc/etcd-syncer/haproxy/etcd-route.sh", "#!"),
             ("share/doc/etcd-syncer/haproxy/etcd-route.service", "[Unit]"),
             ("share/doc/etcd-syncer/README.md", "failover"),
-            ("share/doc/etcd-syncer/docs/concepts/guarantees.md", "RPO"),
+            ("share/doc/etcd-syncer/docs/reference/guarantees.md", "RPO"),
             (
                 "share/doc/etcd-syncer/deploy/runbooks/promote.md",
                 "](../../docs/",

@@ -35,10 +35,7 @@ impl<'a> Scene<'a> {
     async fn start(version: Version, documented: &'a [DocumentedCommand]) -> Result<Self> {
         let cluster = Cluster::builder(version).start().await?;
         let mut operator = Operator::new(documented, cluster.binaries()?, PASSWORD)?;
-        for variable in ["ETCD", "MEMBER", "OLD", "PRIMARY", "STANDBY"] {
-            let endpoint = cluster.endpoints();
-            operator.terminal.export(variable, endpoint);
-        }
+        operator.terminal.export("PRIMARY", cluster.endpoints());
         let client = cluster.client().await?;
         let mut scene = Self {
             version,
@@ -76,12 +73,13 @@ impl<'a> Scene<'a> {
         let put = "etcdctl --endpoints $PARIS put greeting hello";
         let values = [("$PARIS", "$PRIMARY"), ("greeting", "services/web/1")];
         self.run(put, &values).await?;
-        let get = "etcdctl --endpoints \"$PRIMARY\" get \"\" --from-key --keys-only --limit 5";
+        let get =
+            "etcdctl --endpoints http://10.0.0.1:2379 get \"\" --from-key --keys-only --limit 5";
         let shown = self.run(get, &[]).await?;
         ensure!(shown.contains("services/web/1"), "{shown}");
 
         std::fs::write(self.operator.terminal.directory().join("value"), b"\xff\n")?;
-        let restore = "etcdctl --endpoints \"$PRIMARY\" put services/web/1 < value";
+        let restore = "etcdctl --endpoints http://10.0.0.1:2379 put services/web/1 < value";
         self.run(restore, &[]).await?;
         let restored = self.client.get("services/web/1", None).await?;
         ensure!(restored.kvs()[0].value() == b"\xff\n", "{restored:?}");
@@ -109,9 +107,9 @@ impl<'a> Scene<'a> {
     }
 
     async fn health(&mut self) -> Result<()> {
-        let health = "etcdctl --endpoints \"$STANDBY\" endpoint health";
+        let health = "etcdctl --endpoints http://10.1.0.1:2379 endpoint health";
         self.run(health, &[]).await?;
-        let status = "etcdctl --endpoints \"$ETCD\" endpoint status --cluster -w table";
+        let status = "etcdctl --endpoints http://10.1.0.1:2379 endpoint status --cluster -w table";
         let shown = self.run(status, &[]).await?;
         ensure!(shown.contains(self.cluster.full_version(0)?), "{shown}");
 
@@ -122,7 +120,7 @@ impl<'a> Scene<'a> {
         let id = json[0]["Status"]["header"]["cluster_id"].as_u64();
         ensure!(id == Some(self.cluster.cluster_id().await?), "{shown}");
 
-        self.run("etcdctl --endpoints \"$MEMBER\" defrag", &[])
+        self.run("etcdctl --endpoints http://10.1.0.1:2379 defrag", &[])
             .await?;
         Ok(())
     }
@@ -178,11 +176,10 @@ impl<'a> Scene<'a> {
     }
 
     async fn members(&mut self) -> Result<()> {
-        let add =
-            "etcdctl --endpoints \"$PRIMARY\" member add etcd-syncer --learner --peer-urls=URL";
+        let add = "etcdctl --endpoints http://10.0.0.1:2379 member add etcd-syncer --learner --peer-urls=URL";
         self.run(add, &[("URL", URL)]).await?;
         let (id, _) = self.learner().await?;
-        let list = "etcdctl --endpoints \"$PRIMARY\" member list";
+        let list = "etcdctl --endpoints http://10.0.0.1:2379 member list";
         let shown = self.run(list, &[]).await?;
         ensure!(shown.contains(&id), "{shown}");
         // The health commands must work with a learner that, like etcd-syncer, has no client URLs.
@@ -205,7 +202,7 @@ impl<'a> Scene<'a> {
                 .await?;
             ensure!(self.learner().await?.1 == [URL, OTHER_URL], "not updated");
         }
-        let remove = "etcdctl --endpoints \"$PRIMARY\" member remove ID";
+        let remove = "etcdctl --endpoints http://10.0.0.1:2379 member remove ID";
         self.run(remove, &[("ID", &id)]).await?;
         ensure!(self.learner().await.is_err(), "the learner was not removed");
         Ok(())

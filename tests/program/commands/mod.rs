@@ -68,6 +68,11 @@ impl<'a> Operator<'a> {
             ensure!(command.contains(word), "no {word:?} in {command:?}");
             command = command.replace(word, value);
         }
+        if documented.shape.program == "etcdctl" {
+            for example in ["http://10.0.0.1:2379", "http://10.1.0.1:2379"] {
+                command = command.replace(example, "$PRIMARY");
+            }
+        }
         if documented.shape.program == "etcdctl" && !command.contains("--endpoints") {
             // etcdctl's default endpoint could reach an unrelated etcd on this machine.
             command = format!("ETCDCTL_ENDPOINTS=$PRIMARY {command}");

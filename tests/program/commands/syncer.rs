@@ -93,11 +93,6 @@ const ELSEWHERE: &[(&str, &str, &[&str])] = &[
     ),
     (
         "e2e/attach.rs",
-        "a_learner_is_attached_streams_and_is_detached",
-        &["detach --advertise-peer-url"],
-    ),
-    (
-        "e2e/attach.rs",
         "mistakes_are_found_before_anything_is_changed",
         &["attach --dry-run", "detach --member"],
     ),
@@ -217,7 +212,7 @@ fn elsewhere(documented: &[DocumentedCommand]) -> Result<BTreeSet<Shape>> {
     for &(file, test, commands) in ELSEWHERE {
         let text = std::fs::read_to_string(directory.join(file)).context(file)?;
         ensure!(
-            text.contains(&format!("fn {test}()")),
+            text.contains(&format!("fn {test}(")),
             "{file} has no {test}"
         );
         for command in commands {

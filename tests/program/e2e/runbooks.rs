@@ -1,5 +1,5 @@
 //! Runs each command of the runbooks that change the sites' roles verbatim in a terminal, and the
-//! reference's failback with a flat file.
+//! manual's failback with a flat file.
 
 mod operator;
 mod scene;
@@ -14,7 +14,7 @@ use etcd_syncer_harness::{
 };
 
 use self::operator::Operator;
-use self::scene::{EXPORT, Scene, as_setting, read};
+use self::scene::{Scene, as_setting, read};
 use super::promote::{check_clients, write_client_data};
 
 fn assert_hook_moved(printed: &str, from: &str, to: &str) -> Result<()> {
@@ -30,30 +30,28 @@ fn assert_hook_moved(printed: &str, from: &str, to: &str) -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_failover_and_rebuild_runbooks_work() -> Result<()> {
     let mut scene = Box::pin(Scene::start(1, "")).await?;
-    scene.open("promote.md").await?;
+    scene.open("promote.md")?;
     let operator = &mut scene.operator;
     operator.run("etcd-syncer promote --abort").await?;
-    let rehearsed = operator.run("etcd-syncer drill").await?;
+    let rehearsed = operator.enter("etcd-syncer drill").await?;
     ensure!(rehearsed.contains("This was a rehearsal"), "{rehearsed}");
     operator.wait_for_status("berlin *standby").await?;
-    operator
-        .run_etcdctl(&scene.paris, "endpoint health")
-        .await?;
     scene.paris.kill_all()?;
     let printed = operator.run("etcd-syncer promote --to berlin").await?;
     ensure!(printed.contains("now accepts writes."), "{printed}");
     assert_hook_moved(&printed, "paris", "berlin")?;
     check_clients(&scene.berlin, scene.seen).await?;
 
-    scene.open("rebuild-site.md").await?;
+    scene.open("rebuild-site.md")?;
     let operator = &mut scene.operator;
     operator.run("etcd-syncer seed --to paris seed.db").await?;
     let seed = operator.terminal.directory().join("seed.db");
     scene.paris.restore(&seed).await?;
     let printed = operator.run("etcd-syncer rejoin paris").await?;
     ensure!(!printed.contains("its own revisions"), "{printed}");
-    operator.repeat_until_success("etcd-syncer status").await?;
-    operator.run("etcd-syncer check").await?;
+    operator
+        .run("etcd-syncer status --wait\netcd-syncer check")
+        .await?;
     scene.assert_replicates(&scene.berlin, &scene.paris).await?;
     scene.operator.assert_all_run()
 }
@@ -61,7 +59,7 @@ async fn the_failover_and_rebuild_runbooks_work() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_switchover_and_rejoin_runbooks_work() -> Result<()> {
     let mut scene = Box::pin(Scene::start(3, "")).await?;
-    scene.open("switch.md").await?;
+    scene.open("switch.md")?;
     let operator = &mut scene.operator;
     operator
         .run("etcd-syncer switch --to berlin --dry-run")
@@ -74,7 +72,7 @@ async fn the_switchover_and_rejoin_runbooks_work() -> Result<()> {
     assert_hook_moved(&printed, "paris", "berlin")?;
     ensure!(read(&scene.berlin, "a").await?.as_deref() == Some("last write"));
 
-    scene.open("rejoin.md").await?;
+    scene.open("rejoin.md")?;
     scene
         .operator
         .run("etcd-syncer rejoin paris --dry-run")
@@ -83,7 +81,7 @@ async fn the_switchover_and_rejoin_runbooks_work() -> Result<()> {
     ensure!(refused.is_err(), "the old primary accepts writes");
     let printed = scene.operator.run("etcd-syncer rejoin paris").await?;
     ensure!(printed.contains("Replication is running"), "{printed}");
-    scene.operator.wait_for_status("^in sync *yes").await?;
+    scene.operator.run("etcd-syncer status --wait").await?;
     scene.assert_replicates(&scene.berlin, &scene.paris).await?;
 
     let printed = scene
@@ -103,7 +101,7 @@ async fn the_runbook_for_undecided_roles_works() -> Result<()> {
         .enter("etcd-syncer switch --to berlin")
         .await?;
     scene.berlin.rebuild().await?;
-    scene.open("roles-undecided.md").await?;
+    scene.open("roles-undecided.md")?;
     let operator = &mut scene.operator;
     operator.wait_for_status("berlin *undecided *empty").await?;
     let printed = operator
@@ -111,7 +109,6 @@ async fn the_runbook_for_undecided_roles_works() -> Result<()> {
         .await?;
     assert_hook_moved(&printed, "berlin", "paris")?;
     operator.run("etcd-syncer rejoin berlin").await?;
-    operator.wait_for_status("^in sync *yes").await?;
     scene.assert_replicates(&scene.paris, &scene.berlin).await?;
     ensure!(read(&scene.berlin, "held").await?.is_some());
     scene.operator.assert_all_run()
@@ -131,9 +128,9 @@ async fn the_restore_runbook_works() -> Result<()> {
     let operator = &mut scene.operator;
     let directory = operator.terminal.directory().to_owned();
     operator.open("deploy/runbooks/restore.md")?;
-    operator
-        .run(&format!("{EXPORT}\netcd-syncer restore restored.db"))
-        .await?;
+    operator.run("etcd-syncer restore restored.db").await?;
+    // The scenario `runbooks_losses` runs this block, because it has etcd's own user.
+    operator.take("mv -T paris1.etcd /var/lib/etcd\nchown -R etcd: /var/lib/etcd")?;
     scene.paris.restore(&directory.join("restored.db")).await?;
     operator
         .run_etcdctl(&scene.paris, "endpoint health")
@@ -162,7 +159,7 @@ async fn the_removal_runbook_works() -> Result<()> {
         .enter("etcd-syncer switch --to berlin")
         .await?;
     scene.operator.enter("etcd-syncer rejoin paris").await?;
-    scene.open("remove.md").await?;
+    scene.open("remove.md")?;
     scene.stop_instances().await?;
     let operator = &mut scene.operator;
     operator.run("etcd-syncer detach").await?;
@@ -213,7 +210,9 @@ async fn a_flat_file_fails_back_as_the_reference_says() -> Result<()> {
     write_client_data(&old.client().await?).await?;
     wait_same_keys_and_values(&old, &new, PATIENCE).await?;
     let mut operator = Operator::new(&new, &flat_file(&old, &new)?)?;
-    operator.open("docs/reference/configuration.md")?;
+    operator.open("docs/guides/flat-files.md")?;
+    // The tests of the documented commands run the page's other blocks.
+    operator.keep_only(|block| block.contains("--reverse"));
     old.client().await?.user_delete(SYNCER).await?;
     let printed = operator
         .terminal

@@ -1,4 +1,4 @@
-# shellcheck shell=bash
+# shellcheck shell=bash disable=SC2154 # shared.sh sets the variables.
 # The backup tutorial sets up everything itself.
 
 page docs/start/install.md
@@ -14,28 +14,24 @@ run_block "etcd-syncer history" until_prints "undo --deletions"
 run_page
 wait
 
-# The guides continue with a service that archives another cluster, in a directory.
-# shellcheck disable=SC2154 # shared.sh sets top.
-replace "s3://backups/etcd?region=eu-central-1" "file://$top/var/lib/backups"
-replace ",http://10.0.0.2:2379,http://10.0.0.3:2379" ""
-replace "systemctl enable --now etcd-syncer" start_syncer
+# The other pages continue with an instance that archives another cluster, with encryption.
 start_site paris
 at_site paris put /app/color blue
 at_site paris put /app/size large
-
-page docs/guides/archive.md
-replace "chown etcd-syncer" "chown $UID"
-run_block "age-keygen"
-run_block "cat >"
-run_block "etcd-syncer attach"
+mkdir /etc/etcd-syncer
+age-keygen -o /etc/etcd-syncer/archive.key
+printf '%s\n' "primary-endpoints: http://10.0.0.1:2379" "advertise-peer-url: http://10.0.0.9:2390" \
+  "data-dir: /var/lib/etcd-syncer" "archive: file:///var/lib/backups" \
+  "archive-key-file: /etc/etcd-syncer/archive.key" > /etc/etcd-syncer.yaml
+etcd-syncer attach
+start_syncer
 wait_in_sync
-run_block "etcd-syncer status" until_prints "restorable until"
 at_site paris del --prefix /app/
 at_site paris put /app/color green
 eventually prints "revision 5 " etcd-syncer history --prefix /app/
-run_page
+prints "use --pattern" etcd-syncer history --prefix '/app/*'
 
-page docs/guides/undo.md
+page docs/reference/undo.md
 run_page
 
 page docs/guides/encryption.md
@@ -46,7 +42,7 @@ eventually prints "for reading" etcd-syncer status
 at_site paris put /app/color red
 eventually prints '"objects":.*"objects":' bash -c "etcd-syncer archive --json | tr -d '\n'"
 run_block "etcd-syncer archive"
-cp "$(find "$top/var/lib/backups" -path '*/base/*' | head -n 1)" base.age
+cp "$(find "/var/lib/backups" -path '*/base/*' | head -n 1)" base.age
 run_page
 # The restored cluster has the keys of the first base.
 etcd --data-dir restored.etcd > restored.log 2>&1 &

@@ -32,6 +32,7 @@ macro_rules! scenarios {
 scenarios! {
     tutorial,
     production,
+    production_backup,
     backup,
     add_learner,
     operations,

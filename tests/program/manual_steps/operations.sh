@@ -1,27 +1,6 @@
 # shellcheck shell=bash disable=SC2154 # shared.sh sets the variables.
-# The guides for operating a standby: monitoring, HAProxy, a second instance, replay and its
+# The guides for operating a standby: monitoring, rehearsals, a second instance, replay and its
 # harness.
-
-# Starts HAProxy and its script from the shipped files, without TLS and with one member per site.
-start_haproxy() {
-  sed -E -e '/^ *(user|group|setenv|server [ab][23]) /d; /^\.if/,/^\.endif/d; s/ user haproxy//' \
-    -e "s#/run/haproxy#$top#; s/bind :/bind 10.1.0.9:/" \
-    -e 's/10\.0\.1\.1/10.0.0.1/; s/10\.0\.2\.1/10.1.0.1/' \
-    "$REPOSITORY/deploy/haproxy/haproxy.cfg" > haproxy.cfg
-  haproxy -f haproxy.cfg > haproxy.log 2>&1 &
-  haproxy_pids=($!)
-  "$REPOSITORY/deploy/haproxy/etcd-route.sh" etcd.sock active default 2> etcd-route.log &
-  haproxy_pids+=($!)
-}
-
-journalctl() {
-  cat etcd-route.log
-}
-
-# The service's user does not exist here.
-chown() {
-  test -e "${*: -1}"
-}
 
 replace "systemctl enable --now etcd-syncer" start_syncer
 replace "systemctl stop etcd-syncer" stop_syncer
@@ -34,22 +13,24 @@ start_pair "listen-peer-url: http://10.1.0.9:2390"
 
 page docs/guides/monitoring.md
 run_block "etcd-syncer status" until_prints "^in sync +yes"
-run_page
-wait_in_sync
 
-page docs/guides/moving-clients.md
-start_haproxy
-run_block "journalctl" until_prints "routing to a"
-eventually prints blue etcdctl --endpoints http://10.1.0.9:2379 get /app/color
-kill "${haproxy_pids[@]}"
+page docs/guides/rehearse.md
+run_section "Rehearsing a failover"
+run_section "Comparing with the primary"
+
+page deploy/runbooks/not-in-sync.md
+run_block "resync"
+wait_in_sync
 
 # The second instance shares this host, so it needs its own addresses and directory.
 page docs/guides/high-availability.md
 first_instance=$syncer_pid
-install -D /dev/null etc/etcd-syncer/berlin-password
+install -D /dev/null /etc/etcd-syncer/berlin-password
 export ETCD_SYNCER_LISTEN_PEER_URL=http://10.0.0.9:2390
 export ETCD_SYNCER_LISTEN_STATUS=127.0.0.2:2391 ETCD_SYNCER_DATA_DIR=$top/second
 run_block "sed -i"
+prints "is a directory, and several instances" \
+  etcd-syncer attach --dry-run --config /etc/etcd-syncer.yaml --archive "file://$top/unused"
 run_block "etcd-syncer attach"
 run_block "etcd-syncer status" until_prints "ready to take over"
 kill "$first_instance"

@@ -1,32 +1,109 @@
-# shellcheck shell=bash
-# Follows docs/start/production.md.
+# shellcheck shell=bash disable=SC2154 # shared.sh and production_hosts.sh set the variables.
+# Follows docs/start/production.md, with an application that knows only HAProxy's host name.
 
 # shellcheck source=/dev/null
 . "$REPOSITORY/tests/program/manual_steps/production_hosts.sh"
 
-# After the page's round trip, paris is the primary again, and berlin has its revisions and users.
-after_page() {
-  local root=(--user "root:$ROOT_PASSWORD") status
-  admin paris 10.0.0 "${root[@]}" put greeting again
-  until admin berlin 10.1.0 "${root[@]}" get greeting | grep again; do sleep 0.2; done
-  until status=$(etcd-syncer status); do sleep 0.2; done
-  echo "$status" >&2
-  grep "with ordered writes" <<< "$status"
-  grep "^revisions  *aligned" <<< "$status"
-  grep "^paris  *primary" <<< "$status"
-  etcd-syncer check >&2
+in_paris() {
+  admin paris 10.0.0 --user "root:$ROOT_PASSWORD" "$@"
 }
+
+application() {
+  etcdctl --endpoints https://etcd.example.com:2379 --cacert both-ca.crt \
+    --cert app.crt --key app.key "$@"
+}
+
+apt-get() {
+  command -v haproxy socat
+}
+
+journalctl() {
+  cat haproxy.log
+}
+
+# HAProxy shares this host with the members, so it needs an address of its own.
+start_haproxy() {
+  sed -i 's/bind :/bind 10.1.0.8:/' /etc/haproxy/haproxy.cfg
+  echo "10.1.0.8 etcd.example.com" >> /etc/hosts
+  mkdir /run/haproxy
+  PATH=/var/lib/programs:/usr/bin:/usr/sbin haproxy -f /etc/haproxy/haproxy.cfg > haproxy.log 2>&1 &
+}
+
+# The page's round trip calls this after each rejoin. The application must write to the new primary.
+check_application() {
+  eventually application put greeting "from $1"
+  prints "from $1" application get greeting
+  prints "from $1" admin "$1" "$2" --user "root:$ROOT_PASSWORD" get greeting
+  eventually grep "from $1" watched
+}
+
+issue_client app
+in_paris user add app --no-password
+in_paris role add app
+in_paris role grant-permission app readwrite greeting
+in_paris user grant-role app app
 
 page docs/start/production.md
 run_section "1. Issue certificates"
-run_section "2. Create the logins"
-run_section "3. Write the configuration"
-run_section "4. Seed the standby"
-run_section "5. Attach and start"
-run_section "6. Verify"
-run_section "7. Rehearse a round trip"
+run_section "2. Let both sites accept your applications"
+for number in 1 2 3; do
+  stop "paris$number"
+  start_member paris 10.0.0 "$number" --data-dir "$top/members/paris$number"
+  eventually admin paris 10.0.0 endpoint health --cluster --user "root:$ROOT_PASSWORD"
+done
+run_section "3. Create the logins"
+run_section "4. Write the configuration"
+run_section "5. Seed the standby"
+run_section "6. Attach and start"
+run_section "7. Verify"
+
+page docs/guides/moving-clients.md
+issue_client haproxy
+cp "$REPOSITORY"/deploy/haproxy/{haproxy.cfg,etcd-route.sh} .
+replace "etcdctl --user root" in_paris
+run_block "role add haproxy"
+run_block "apt-get"
+run_block "install -o haproxy"
+start_haproxy
+run_block "journalctl" until_prints "routing to a"
+application watch greeting --rev 1 >> watched &
+check_application paris 10.0.0
+
+page docs/start/production.md
+replace "rejoin paris --yes" "rejoin paris --yes; check_application berlin 10.1.0 > /dev/null"
+run_section "9. Rehearse a round trip"
+: > watched
+check_application paris 10.0.0
+
+page docs/guides/replace-member.md
 run_section "Replacing a member of the primary"
-after_page
-# The old primary does not trust the other site's certificate, which is no fault of the rejoin.
+
+# paris is the primary again, and berlin has its revisions and users.
+in_paris put greeting again
+eventually prints again admin berlin 10.1.0 --user "root:$ROOT_PASSWORD" get greeting
+status=$(etcd-syncer status --wait)
+echo "$status" >&2
+grep "with ordered writes" <<< "$status"
+grep "^revisions  *aligned" <<< "$status"
+grep "^paris  *primary" <<< "$status"
+etcd-syncer check >&2
+# The old primary does not trust the other site's peer certificate, which is no fault of the rejoin.
 if grep -r BadCertificate .steps --include='*.out' >&2; then exit 1; fi
-test "$(stat -c %a etc/etcd-syncer/berlin-password)" = 600
+test "$(stat -c %a /etc/etcd-syncer/berlin-password)" = 600
+
+# The checklist's file is valid, and the instance reports that it has not read that file.
+sed -n '/^advertise-peer-url/,/^```/p' "$REPOSITORY/docs/start/checklist.md" | sed '$d' \
+  > /etc/etcd-syncer.yaml
+age-keygen -o /etc/etcd-syncer/archive.key
+chown etcd-syncer /etc/etcd-syncer/archive.key
+printf '[default]\naws_access_key_id = test\naws_secret_access_key = test\n' \
+  > /etc/etcd-syncer/s3-credentials
+etcd-syncer config >&2
+eventually prints '"changed_settings":".*: archive, .*sites.paris.on-open' \
+  bash -c "curl --silent http://127.0.0.1:2391/status | jq --compact-output ."
+
+# A user who cannot read the file still gets the status.
+chmod 600 /etc/etcd-syncer.yaml
+read -ra as_etcd < <(as_user etcd)
+"${as_etcd[@]}" etcd-syncer status > unprivileged
+grep "^WARNING  *this instance runs with other settings" unprivileged

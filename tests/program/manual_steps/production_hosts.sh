@@ -1,11 +1,12 @@
 # shellcheck shell=bash
 # Sets up what docs/start/production.md assumes, on one host: a CA for each cluster, and a primary
-# with TLS and auth. Shell functions stand in for systemd and for the package's user.
+# with TLS and auth. A shell function stands in for systemd. berlin1 and etcd-syncer run as their own
+# users.
 
 # Every address of the page is local, and every connection comes from etcd-syncer's address.
 ip address add 10.1.0.9/32 dev lo
 ip route add local 10.0.0.0/8 dev lo src 10.1.0.9
-mkdir -p etc var/lib/etcd-syncer members
+mkdir members
 top=$PWD
 ROOT_PASSWORD=secret
 declare -A pids=()
@@ -26,17 +27,36 @@ create_ca() {
 issue() {
   openssl req -x509 "${new_key[@]}" -days 365 -subj "/CN=$1-member" -CA "$3.crt" -CAkey "$3.key" \
     -addext basicConstraints=CA:FALSE \
-    -addext "subjectAltName=IP:$2.1,IP:$2.2,IP:$2.3,IP:$2.4,IP:10.1.0.9" \
+    -addext "subjectAltName=IP:$2.1,IP:$2.2,IP:$2.3,IP:$2.4,IP:10.1.0.9,DNS:etcd.example.com" \
     -keyout "members/$1.key" -out "members/$1.crt"
 }
 
+# Creates the client certificate $1.crt, from the CA of paris.
+issue_client() {
+  openssl req -x509 "${new_key[@]}" -days 365 -subj "/CN=$1" -CA paris-ca.crt -CAkey paris-ca.key \
+    -addext basicConstraints=CA:FALSE -keyout "$1.key" -out "$1.crt"
+}
+
 # Starts member $3 of the cluster $1, whose addresses start with $2. Further arguments go to etcd.
+# With member_user set, it runs as that user, with copies of its files.
 start_member() {
-  local name=$1$3 host=https://$2.$3 ca=$top/$1-ca.crt own=$top/members/$1
-  etcd --name "$name" --initial-cluster "$(members_of "$1" "$2")" \
+  local name=$1$3 host=https://$2.$3 files=$top prefix=()
+  if [ -n "${member_user-}" ]; then
+    files=/etc/$name
+    mkdir "$files"
+    cp --parents ./*-ca.crt "members/$1".{crt,key} "$files"
+    chown -R "$member_user" "$files"
+    read -ra prefix < <(as_user "$member_user")
+  fi
+  local ca=$files/$1-ca.crt own=$files/members/$1
+  # Until the page has created the bundle, each site trusts only its own clients.
+  local clients_ca=$files/both-ca.crt
+  [ -e "$clients_ca" ] || clients_ca=$ca
+  "${prefix[@]}" etcd --name "$name" --initial-cluster "$(members_of "$1" "$2")" \
     --listen-client-urls "$host:2379" --advertise-client-urls "$host:2379" \
     --listen-peer-urls "$host:2380" --initial-advertise-peer-urls "$host:2380" \
-    --client-cert-auth --trusted-ca-file "$ca" --cert-file "$own.crt" --key-file "$own.key" \
+    --client-cert-auth --trusted-ca-file "$clients_ca" \
+    --cert-file "$own.crt" --key-file "$own.key" \
     --peer-client-cert-auth --peer-trusted-ca-file "$ca" \
     --peer-cert-file "$own.crt" --peer-key-file "$own.key" \
     --unsafe-no-fsync --bcrypt-cost 4 "${@:4}" >> "$top/$name.log" 2>&1 &
@@ -59,7 +79,7 @@ start_primary() {
 # The page restores berlin1, and tells the reader to do the same for berlin2 and berlin3.
 start_standby() {
   local number
-  start_member berlin 10.1.0 1 --data-dir "$top/var/lib/etcd"
+  member_user=etcd start_member berlin 10.1.0 1 --data-dir "/var/lib/etcd"
   for number in 2 3; do
     etcdutl snapshot restore seed.db --data-dir "$top/members/berlin$number" \
       --name "berlin$number" \
@@ -67,11 +87,13 @@ start_standby() {
       --initial-advertise-peer-urls "https://10.1.0.$number:2380"
     start_member berlin 10.1.0 "$number" --data-dir "$top/members/berlin$number"
   done
-  until admin berlin 10.1.0 endpoint health --cluster; do sleep 0.1; done
+  eventually admin berlin 10.1.0 endpoint health --cluster
 }
 
 start_service() {
-  env -i "$(command -v etcd-syncer)" run --config "$top/etc/etcd-syncer.yaml" \
+  local prefix
+  read -ra prefix < <(as_user etcd-syncer)
+  "${prefix[@]}" etcd-syncer run --config /etc/etcd-syncer.yaml \
     --after-promotion stay >> "$top/etcd-syncer.log" 2>&1 &
   pids[etcd-syncer]=$!
 }
@@ -89,10 +111,6 @@ systemctl() {
     "restart etcd-syncer") stop etcd-syncer && start_service ;;
     *) return 1 ;;
   esac
-}
-
-chown() {
-  test -e "${*: -1}"
 }
 
 create_ca paris-ca

@@ -1,10 +1,10 @@
 # shellcheck shell=bash
 # Loses keys, the archive's store, both clusters, and a new primary. Then removes etcd-syncer.
 
-export ETCD_SYNCER_TEST_MARGIN=200 PRIMARY=http://10.0.0.1:2379
+export ETCD_SYNCER_TEST_MARGIN=200
 start_site paris
 for key in a b c; do at_site paris put "/app/$key" good; done
-start_pair "archive: file://$PWD/var/lib/archive"
+start_pair "archive: file:///var/lib/archive"
 
 wait_archived() {
   eventually prints "at revision $1," etcd-syncer restore --force trial.db
@@ -25,14 +25,14 @@ wait_archived 9
 page deploy/runbooks/archive-stale.md
 # A running instance could create the directory again between two of these commands.
 signal_syncer STOP
-mv var/lib/archive moved-archive
-touch var/lib/archive
+mv /var/lib/archive moved-archive
+touch /var/lib/archive
 signal_syncer CONT
 at_site paris put /app/b later
 run_block "status" until_prints "^WARNING +cannot write to the archive"
 signal_syncer STOP
-rm var/lib/archive
-mv moved-archive var/lib/archive
+rm /var/lib/archive
+mv moved-archive /var/lib/archive
 signal_syncer CONT
 wait_archived 10
 run_block "etcd-syncer archive"
@@ -42,7 +42,9 @@ stop_syncer
 kill_site paris
 kill_site berlin
 run_block "restore restored.db"
-restore_site paris restored.db
+eval "$(grep -o 'etcdutl snapshot restore .*' "$(grep -l 'restored.db: ' .steps/*.out)")"
+run_block "chown"
+site_user=etcd start_site paris --data-dir /var/lib/etcd
 run_page
 prints later at_site paris get /app/b
 start_syncer
@@ -56,11 +58,10 @@ etcd-syncer switch --to berlin 2>&1
 kill_site berlin
 rm -r berlin.etcd
 start_site berlin
-run_block "export"
 run_block "status" until_prints "^berlin +undecided +empty"
 run_block "--as-is"
 run_block "rejoin"
-run_block "status" until_prints "^in sync +yes"
+wait_in_sync
 
 page deploy/runbooks/remove.md
 stop_syncer

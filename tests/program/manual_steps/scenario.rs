@@ -111,7 +111,7 @@ async fn run_script(script: &str, directory: &Path) -> Result<()> {
     // In a new PID namespace, all background processes are killed when the script exits.
     let mut command = tokio::process::Command::new("unshare");
     command
-        .args(["--net", "--pid", "--fork", "--kill-child"])
+        .args(["--net", "--mount", "--pid", "--fork", "--kill-child"])
         .args(["bash", "-c", script])
         .current_dir(directory)
         .env("PATH", std::env::join_paths(path)?)

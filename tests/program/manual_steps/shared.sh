@@ -1,6 +1,7 @@
 # shellcheck shell=bash
 # Runs before each scenario. A scenario is a bash script that mod.rs lists. It runs with `set -e` in
-# an empty directory and in its own network, and its processes are killed when it ends.
+# an empty directory, with its own network, /etc, /run and /var/lib. Its processes are killed when it
+# ends.
 #
 # These lines, which must not be indented, run `sh` blocks of a page, each block at most once:
 #
@@ -14,14 +15,35 @@
 #   fails                          the block must fail
 #   until_prints PATTERN           repeats the block until its output matches, with any exit code
 #
+# A runbook's block runs in a fresh shell, without the scenario's variables and functions.
+#
 # If a `text` block follows on the page, it must equal the block's stdout and stderr without log
 # lines. Numbers, IDs, times, sizes and spacing may differ, and `...` omits words or lines.
 # With TRANSCRIPT=/some/file in its environment, a test appends each block and its output there.
 
 set -e
 top=$PWD
-mkdir -p etc var/lib/etcd-syncer
 ip link set lo up
+mkdir -p .steps/lib/programs
+cp -a /etc .steps/etc
+rm -rf .steps/etc/etcd-syncer*
+mount --bind .steps/etc /etc
+mount --bind .steps/lib /var/lib
+mount -t tmpfs tmpfs /run
+# Other users cannot reach the programs in root's directories.
+for program in etcd etcdctl etcd-syncer; do
+  touch "/var/lib/programs/$program"
+  mount --bind "$(command -v "$program")" "/var/lib/programs/$program"
+done
+for user in etcd etcd-syncer; do
+  getent passwd "$user" > /dev/null || useradd --system --user-group --no-log-init "$user"
+done
+install -d -o etcd-syncer -g etcd-syncer -m 0700 /var/lib/etcd-syncer
+
+# The words that run a command as the user $1.
+as_user() {
+  echo setpriv --reuid "$1" --regid "$1" --clear-groups env -i PATH=/var/lib/programs:/usr/bin
+}
 
 # What the reader would replace in the pages' commands.
 declare -A placeholders=()
@@ -34,7 +56,8 @@ replace() {
 # Runs block number $1, which is at the place $2 in the manual, in the mode that follows.
 step() {
   local step_file=$top/.steps/$1 step_commands step_text
-  step_commands=$(sed -E "s#/etc/|/var/lib/#$top&#g" "$step_file.sh")
+  local step_place=$2
+  step_commands=$(< "$step_file.sh")
   for step_text in "${!placeholders[@]}"; do
     step_commands=${step_commands//"$step_text"/"${placeholders[$step_text]}"}
   done
@@ -47,14 +70,19 @@ step() {
   esac
   unfinished_output=
   # Whether a log or progress line appears depends on the machine's speed.
-  sed -E "s#$top/(etc|var)/#/\1/#g; s#$top#/root#g; s/Type yes: /&yes\n/" "$step_file.raw" |
+  sed -E "s#$top#/root#g; s/Type yes: /&yes\n/" "$step_file.raw" |
     sed -E '/^[0-9T:.-]+Z +(INFO|WARN) /d; /^\{"level":/d; /^still .* elapsed\)$/d' \
       > "$step_file.out"
   { echo "=== $2"; cat "$step_file.sh" "$step_file.out"; } >> "${TRANSCRIPT:-/dev/null}"
 }
 
 run_commands() {
-  eval "$step_commands" > "$unfinished_output" 2>&1
+  if [[ $step_place == deploy/runbooks/* ]]; then
+    env -i PATH="$PATH" TMPDIR="$TMPDIR" ETCD_SYNCER_TEST_MARGIN="${ETCD_SYNCER_TEST_MARGIN-}" \
+      bash -eu -c "$step_commands" > "$unfinished_output" 2>&1
+  else
+    eval "$step_commands" > "$unfinished_output" 2>&1
+  fi
 }
 
 commands_print() {
@@ -110,11 +138,13 @@ use_manual_addresses() {
   ip route replace local 10.0.0.0/8 dev lo src 10.1.0.9
 }
 
-# Starts the only member of the site $1 from $1.etcd. Further arguments go to etcd.
+# Starts the only member of the site $1 from $1.etcd. Further arguments go to etcd. With
+# site_user set, it runs as that user.
 start_site() {
-  local url=http://${site_hosts[$1]}
+  local url=http://${site_hosts[$1]} prefix=()
+  [ -z "${site_user-}" ] || read -ra prefix < <(as_user "$site_user")
   use_manual_addresses
-  etcd --name "${1}1" --data-dir "$top/$1.etcd" --initial-cluster "${1}1=$url:2380" \
+  "${prefix[@]}" etcd --name "${1}1" --data-dir "$top/$1.etcd" --initial-cluster "${1}1=$url:2380" \
     --listen-client-urls "$url:2379" --advertise-client-urls "$url:2379" \
     --listen-peer-urls "$url:2380" --initial-advertise-peer-urls "$url:2380" \
     --unsafe-no-fsync "${@:2}" >> "$top/$1.log" 2>&1 &
@@ -163,12 +193,11 @@ wait_in_sync() {
 
 # Makes berlin the standby of paris, which is running. Each argument is a line of configuration.
 start_pair() {
-  export ETCD_SYNCER_CONFIG=$top/etc/etcd-syncer.yaml
   printf '%s\n' "sites:" \
     "  paris:" "    endpoints: http://10.0.0.1:2379" \
     "  berlin:" "    endpoints: http://10.1.0.1:2379" \
     "advertise-peer-url: http://10.1.0.9:2390" \
-    "data-dir: $top/var/lib/etcd-syncer" "$@" > "$ETCD_SYNCER_CONFIG"
+    "data-dir: /var/lib/etcd-syncer" "$@" > /etc/etcd-syncer.yaml
   etcd-syncer seed --to berlin "$top/.steps/seed.db"
   restore_site berlin "$top/.steps/seed.db"
   etcd-syncer attach --to berlin --yes

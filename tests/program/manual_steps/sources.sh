@@ -5,10 +5,9 @@ start_site paris
 start_site berlin --max-request-bytes 10485760 --max-txn-ops 1024
 at_site paris put /app/color blue
 at_site paris put /app/size large
-export ETCD_SYNCER_CONFIG=$top/etc/etcd-syncer.yaml
-cat > "$ETCD_SYNCER_CONFIG" << EOF
+cat > /etc/etcd-syncer.yaml << EOF
 source: watch
-data-dir: $top/var/lib/etcd-syncer
+data-dir: /var/lib/etcd-syncer
 sites:
   paris:
     endpoints: http://10.0.0.1:2379
@@ -20,7 +19,7 @@ page docs/guides/watch.md
 replace "systemctl enable --now etcd-syncer" start_syncer
 run_page
 stop_syncer
-unset ETCD_SYNCER_CONFIG
+rm /etc/etcd-syncer.yaml
 kill_site paris
 kill_site berlin
 rm -r berlin.etcd
@@ -31,4 +30,5 @@ start_zookeeper
 change_nodes create /dubbo /dubbo/com.example.Orders{,/providers}
 replace zk1 127.0.0.1
 replace ",zk2:2181,zk3:2181" ""
-run_page
+run_section "Setting up"
+run_section "Comparing"

@@ -6,7 +6,7 @@
 flat_file() {
   printf '%s\n' "primary-endpoints: http://10.0.0.1:2379" \
     "standby-endpoints: http://${site_hosts[$1]}:2379" \
-    "listen-status: 127.0.0.1:$2" "data-dir: $top/var/lib/etcd-syncer/$2"
+    "listen-status: 127.0.0.1:$2" "data-dir: /var/lib/etcd-syncer/$2"
 }
 
 # Starts the stream $2 for the prefix of the same name, with the file $1 and the status port $3.
@@ -50,4 +50,4 @@ start_stream b.yaml billing 2393
 export ETCD_SYNCER_CONFIG=a.yaml
 run_block "status a.yaml" until_prints "2 in sync"
 run_block "status --all-streams" until_prints "2 in sync"
-run_page
+run_section "Failover and switchover"

@@ -7,10 +7,10 @@
 
 page docs/start/production.md
 run_section "1. Issue certificates"
-run_section "2. Create the logins"
-run_section "3. Write the configuration"
-run_section "4. Seed the standby"
-run_section "5. Attach and start"
+run_section "3. Create the logins"
+run_section "4. Write the configuration"
+run_section "5. Seed the standby"
+run_section "6. Attach and start"
 verify_replication
 
 in_berlin() {
@@ -31,9 +31,11 @@ start_member berlin 10.1.0 4 --data-dir members/berlin4 --initial-cluster-state 
 eventually in_berlin member promote "$(id_of 10.1.0.4)"
 verify_replication
 
-sed -i s/10.1.0.1:/10.1.0.4:/ etc/etcd-syncer.yaml
+sed -i s/10.1.0.1:/10.1.0.4:/ /etc/etcd-syncer.yaml
+page docs/guides/replace-member.md
 run_section "Replacing a member of the standby"
 verify_replication
 
-run_section "7. Rehearse a round trip"
+page docs/start/production.md
+run_section "9. Rehearse a round trip"
 etcd-syncer check

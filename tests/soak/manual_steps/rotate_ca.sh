@@ -6,13 +6,13 @@
 
 page docs/start/production.md
 run_section "1. Issue certificates"
-run_section "2. Create the logins"
-run_section "3. Write the configuration"
-run_section "4. Seed the standby"
-run_section "5. Attach and start"
+run_section "3. Create the logins"
+run_section "4. Write the configuration"
+run_section "5. Seed the standby"
+run_section "6. Attach and start"
 verify_replication
 
-ln -s ../var/lib/etcd members/berlin1
+ln -s /var/lib/etcd members/berlin1
 declare -A networks=([paris]=10.0.0 [berlin]=10.1.0)
 
 restart_members() {
@@ -24,7 +24,7 @@ restart_members() {
   done
 }
 
-page docs/reference/security.md
+page docs/guides/rotate.md
 for site in paris berlin; do
   replace paris "$site"
   create_ca "$site-new-ca"
@@ -46,5 +46,5 @@ done
 replace paris paris
 
 page docs/start/production.md
-run_section "7. Rehearse a round trip"
+run_section "9. Rehearse a round trip"
 etcd-syncer check

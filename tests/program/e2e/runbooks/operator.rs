@@ -3,6 +3,8 @@
 use anyhow::{Context, Result, ensure};
 use etcd_syncer_harness::{Cluster, PASSWORD, PATIENCE, STREAM, Terminal, eventually, repository};
 
+/// The address that the runbooks use as an example.
+const PARIS: &str = "http://10.0.0.1:2379";
 const CONFIG: &str = "etcd-syncer.yaml";
 
 pub(super) struct Operator {
@@ -77,15 +79,18 @@ impl Operator {
 
     /// Runs the page's `etcdctl` command with these `arguments`, and adds the login of `primary`.
     pub(super) async fn run_etcdctl(&mut self, primary: &Cluster, arguments: &str) -> Result<()> {
-        let command = self.take(&format!("etcdctl --endpoints \"$PRIMARY\" {arguments}"))?;
+        let command = self.take(&format!("etcdctl --endpoints {PARIS} {arguments}"))?;
         let login = primary.security().context("no TLS")?.etcdctl_args();
-        let command =
-            command
-                .replace("STREAM", STREAM)
-                .replacen(' ', &format!(" {} ", login.join(" ")), 1);
-        self.terminal.export("PRIMARY", primary.endpoints());
+        let command = command
+            .replace("STREAM", STREAM)
+            .replace(PARIS, &primary.endpoints())
+            .replacen(' ', &format!(" {} ", login.join(" ")), 1);
         self.terminal.run(&command, "").await?;
         Ok(())
+    }
+
+    pub(super) fn keep_only(&mut self, is_kept: impl Fn(&str) -> bool) {
+        self.commands.retain(|command| is_kept(command));
     }
 
     pub(super) fn take(&mut self, command: &str) -> Result<String> {

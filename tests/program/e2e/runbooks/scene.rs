@@ -11,9 +11,6 @@ use etcd_syncer_harness::{
 use super::operator::{Operator, commands};
 use crate::e2e::promote::write_client_data;
 
-pub(super) const EXPORT: &str =
-    "export ETCD_SYNCER_CONFIG=\"${ETCD_SYNCER_CONFIG:-/etc/etcd-syncer.yaml}\"";
-
 pub(super) struct Scene {
     // Field order is drop order: the instances must exit before their directory is deleted.
     instances: Vec<Process>,
@@ -108,10 +105,8 @@ impl Scene {
         Ok(())
     }
 
-    /// Opens a runbook, and does its first step.
-    pub(super) async fn open(&mut self, runbook: &str) -> Result<()> {
-        self.operator.open(&format!("deploy/runbooks/{runbook}"))?;
-        self.operator.run(EXPORT).await.map(drop)
+    pub(super) fn open(&mut self, runbook: &str) -> Result<()> {
+        self.operator.open(&format!("deploy/runbooks/{runbook}"))
     }
 
     async fn wait_in_sync(&self, primary: &Cluster, standby: &Cluster) -> Result<()> {
