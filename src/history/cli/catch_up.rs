@@ -14,10 +14,10 @@ use super::options::ReaderArgs;
 
 const RESPONSE_WITHIN: Duration = Duration::from_secs(3);
 /// Twice the time within which a write is stored.
-const STORED_WITHIN: Duration = Duration::from_secs(10);
+pub(super) const STORED_WITHIN: Duration = Duration::from_secs(10);
 /// An archive that has ended this recently may be about to continue with a promoted standby.
 const MOVED_WITHIN: Duration = Duration::from_secs(60);
-const LIST_EVERY: Duration = Duration::from_millis(500);
+pub(super) const LIST_EVERY: Duration = Duration::from_millis(500);
 
 pub(super) struct Opened {
     pub(super) reader: Reader,

@@ -7,6 +7,7 @@ mod history_advice;
 mod history_rows;
 pub mod list;
 pub mod options;
+mod pending_uploads;
 mod progress;
 pub mod restore;
 pub mod undo;

@@ -4,18 +4,18 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use etcd_syncer_archive::Target;
-use etcd_syncer_archive::read::Reached;
-use etcd_syncer_archive::write::{Counted, SpooledWrites, last_spooled};
 use etcd_syncer_base::exit::{Exit, Fatal};
 use etcd_syncer_base::text::plural::pluralize;
 use etcd_syncer_base::text::{Command, message};
 use etcd_syncer_base::time::Timestamp;
 use etcd_syncer_command::initial_cluster::{self, InitialMember, restore_commands};
 use etcd_syncer_command::output;
+use etcd_syncer_net::client::log_if_slow;
 
 use super::options::{
     ReaderArgs, TargetArgs, warn_if_incomplete, warn_if_old, warn_of_inexact_users,
 };
+use super::pending_uploads::PendingUploads;
 use super::progress::with_progress;
 use crate::{Restored, restore};
 
@@ -58,7 +58,16 @@ pub fn main(args: &Args, data_dir: Option<&Path>) -> Result<Exit, Fatal> {
     let runtime = etcd_syncer_command::runtime()?;
     let file = &args.output;
     let target = args.target.target().unwrap_or(Target::Latest);
-    let mut reader = runtime.block_on(args.reader.open_for(target))?;
+    let pending = data_dir
+        .filter(|_| target == Target::Latest)
+        .and_then(PendingUploads::read);
+    let mut reader = match &pending {
+        Some(pending) => runtime.block_on(log_if_slow(
+            "waiting for the instance's pending uploads",
+            pending.open_after_upload(&args.reader),
+        ))?,
+        None => runtime.block_on(args.reader.open_for(target))?,
+    };
     if let (Some(timeline), Target::Time(time)) = (args.reader.timeline, target) {
         reader.go_back_to(timeline, time)?;
     }
@@ -66,8 +75,8 @@ pub fn main(args: &Args, data_dir: Option<&Path>) -> Result<Exit, Fatal> {
         &reader,
         restore(&reader, target, file, args.force),
     ))?;
-    if let Some(data_dir) = data_dir.filter(|_| target == Target::Latest) {
-        warn_of_spool(data_dir, &restored.at);
+    if let Some(pending) = &pending {
+        pending.warn_if_omitted(&restored.at);
     }
     if let Some(successor) = reader.replacement_of(restored.at.timeline.cluster) {
         let mut note = message![
@@ -104,34 +113,6 @@ pub fn main(args: &Args, data_dir: Option<&Path>) -> Result<Exit, Fatal> {
         print,
     )?;
     Ok(Exit::Ok)
-}
-
-fn warn_of_spool(data_dir: &Path, restored: &Reached) {
-    let shown = data_dir.display();
-    match last_spooled(data_dir, Counted::DataAndMembership) {
-        Ok(spooled) if spooled.iter().any(|writes| is_later(writes, restored)) => {
-            let warning = message![
-                "the file lacks entries that {shown} has not uploaded yet",
-                hint =
-                    "run the instance until its status shows no pending upload, and restore again"
-            ];
-            tracing::warn!("WARNING: {warning}");
-        }
-        Ok(_) => {}
-        Err(error) => tracing::warn!("cannot check {shown} for pending uploads: {error}"),
-    }
-}
-
-fn is_later(writes: &SpooledWrites, restored: &Reached) -> bool {
-    let timeline = writes.timeline;
-    if timeline == restored.timeline {
-        writes.last > restored.index
-    } else if timeline.is_watch() && timeline.cluster == restored.timeline.cluster {
-        writes.last.0 > restored.revision.0.unsigned_abs()
-    } else {
-        // Until its upload, no link orders a timeline such as that of a new primary.
-        writes.time > restored.time
-    }
 }
 
 fn print(report: &Report<'_>, out: &mut impl Write) -> io::Result<()> {
@@ -174,33 +155,4 @@ fn print(report: &Report<'_>, out: &mut impl Write) -> io::Result<()> {
         out,
         "\nThe new cluster is not archived until you finish the steps of runbook restore.md."
     )
-}
-
-#[cfg(test)]
-mod tests {
-    use etcd_syncer_archive::Timeline;
-    use etcd_syncer_base::etcd::ids::{ClusterId, RaftIndex, Revision};
-
-    use super::*;
-
-    #[test]
-    fn the_spool_of_another_cluster_counts_if_it_is_newer() {
-        let spooled = &SpooledWrites {
-            timeline: Timeline::of_watch(ClusterId(2), 1),
-            last: RaftIndex(5),
-            time: Timestamp(1_798_626_972_514),
-        };
-        let restored_at = |time| Reached {
-            timeline: Timeline::of_watch(ClusterId(1), 1),
-            revision: Revision(9),
-            index: RaftIndex(9),
-            time: Timestamp(time),
-            complete_until: None,
-            users_until: None,
-            users_polled_at: None,
-            is_time_ambiguous: false,
-        };
-        assert!(is_later(spooled, &restored_at(1_798_626_972_000)));
-        assert!(!is_later(spooled, &restored_at(1_798_626_973_000)));
-    }
 }

@@ -286,6 +286,37 @@ async fn a_resync_of_the_standby_starts_a_timeline(provider: Provider) -> Result
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_waits_for_a_routine_upload_and_warns_of_one_that_fails() -> Result<()> {
+    let (mut store, archive) = bucket(Provider::S3).await?;
+    let primary = Cluster::builder(Version::V3_6).start().await?;
+    let mut syncer = archive.attach(&primary, None, &[]).await?;
+    let data_dir = format!("data-dir: {}\n", syncer.data_dir().display());
+    std::fs::write(archive.path("config.yaml"), data_dir)?;
+    let warns = async || -> Result<bool> {
+        let restore = ["restore", "latest.db", "--force", "--config=config.yaml"];
+        let output = archive.run(&restore).await?;
+        ensure!(output.status.success(), "{output:?}");
+        Ok(String::from_utf8(output.stderr)?.contains("has not uploaded yet"))
+    };
+    for seed in 0..2 {
+        work(&primary, seed).await?;
+        ensure!(!warns().await?);
+    }
+
+    flush_archive(&mut syncer, &primary).await?;
+    store.stop().await?;
+    work(&primary, 2).await?;
+    let has_spool = |status: &Value| status["archive"]["spool_bytes"].as_u64() > Some(1000);
+    syncer
+        .wait_status("the writes are pending", PATIENCE, has_spool)
+        .await?;
+    syncer.kill()?;
+    store.restart().await?;
+    ensure!(warns().await?);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_short_outage_a_deleted_base_and_an_old_position_are_noticed() -> Result<()> {
     let primary = Cluster::builder(Version::V3_6).start().await?;
     let archive = Archive::in_directory()?;
