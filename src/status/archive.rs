@@ -30,8 +30,8 @@ pub struct ArchivePage {
     /// Why the latest writes cannot be restored, or another failure of archiving.
     pub problem: Option<Message>,
     /// True if the only problem is that no restorable state has been verified yet.
-    #[serde(skip)]
-    pub(super) is_starting: bool,
+    #[serde(default)]
+    pub is_starting: bool,
     /// Why a plain `restore` would not choose this instance's timeline.
     #[serde(default)]
     pub warning: Option<Message>,

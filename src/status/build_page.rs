@@ -128,6 +128,11 @@ impl Page {
             page.source.add_other_writers(counts);
         }
         page.verdict = page.present_verdict(&health, &readings);
+        if page.not_in_sync.is_none() && matches!(readings.phase, Phase::Streaming) {
+            for site in &mut page.sites {
+                site.advance_to(page.revision.primary, page.revision.standby);
+            }
+        }
         page.leases = LeasesPage::of(&page);
         page.complete_commands(&board.connections);
         page

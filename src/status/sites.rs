@@ -22,6 +22,16 @@ impl SitePage {
         vec![Self::of(survey, first), Self::of(survey, first.other())]
     }
 
+    /// The sites are read only every few seconds, so a stream that is in sync has later revisions.
+    pub(super) fn advance_to(&mut self, primary: i64, standby: i64) {
+        let latest = match self.role.as_str() {
+            "primary" => primary,
+            "standby" => standby,
+            _ => return,
+        };
+        self.revision = self.revision.map(|revision| revision.max(latest));
+    }
+
     fn of(survey: &Survey, end: End) -> Self {
         let site = &survey[end];
         let role = match survey.roles() {

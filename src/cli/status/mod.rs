@@ -61,7 +61,7 @@ pub(super) struct Args {
     /// Refresh every second, until interrupted.
     #[arg(long, conflicts_with_all = ["json", "wait"])]
     watch: bool,
-    /// Wait until the standby is in sync, or without a standby until the archive is current.
+    /// Wait until the standby is in sync, and until a new archive can be restored.
     #[arg(long)]
     wait: bool,
     /// Also show the log's indexes and headroom, the last check, and recent events.
@@ -135,7 +135,7 @@ enum View {
 struct Rendered {
     text: String,
     exit: Exit,
-    /// Why a single instance is not in sync.
+    /// What `--wait` waits for in a single instance.
     reason: Option<Message>,
 }
 
@@ -183,10 +183,10 @@ pub(super) fn main(args: &Args, sources: &Sources) -> Result<Exit, Fatal> {
     }
 }
 
-/// `None` if the standby is in sync, or if waiting cannot help.
+/// `None` if nothing is left to wait for, or if waiting cannot help.
 fn reason_to_wait(rendered: &Result<Rendered, Fatal>) -> Option<Message> {
     match rendered {
-        Ok(rendered) if matches!(rendered.exit, Exit::Ok) => None,
+        Ok(rendered) if matches!(rendered.exit, Exit::Ok) => rendered.reason.clone(),
         Ok(rendered) => {
             let of_table = || message!["not all streams are in sync"];
             Some(rendered.reason.clone().unwrap_or_else(of_table))
@@ -316,10 +316,14 @@ async fn render(args: &Args, view: &View, client: &StatusClient) -> Result<Rende
                 };
                 instance_text::of(&page, &warnings, detail, screen)
             };
+            let exit = exit(&page);
+            let new_archive = page.archive.filter(|archive| archive.is_starting);
             Ok(Rendered {
                 text,
-                exit: exit(&page),
-                reason: page.not_in_sync,
+                exit,
+                reason: page
+                    .not_in_sync
+                    .or(new_archive.and_then(|archive| archive.problem)),
             })
         }
         View::Standby(standby) => {

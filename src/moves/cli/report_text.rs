@@ -22,8 +22,8 @@ const NOT_FENCED: &str = "keep the old primary stopped: it accepts writes whenev
                           brain), unless you run this command again with --fence-primary";
 const STILL_WRITABLE: &str = "keep clients from writing the moved keys in the old primary, which \
                               still accepts writes";
-const KEEP_RUNNING: &str = "keep etcd-syncer running, which keeps the old primary frozen; that \
-                            cluster still serves stale reads";
+const KEEP_RUNNING: &str = "keep etcd-syncer running, which keeps the old primary frozen; a \
+                            frozen cluster still serves stale reads";
 pub(super) const REJOIN: &str =
     "the primary has NO STANDBY: once the other site runs and has no clients, run";
 const NOT_GUARDED: &str = "the old primary is no longer guarded";
