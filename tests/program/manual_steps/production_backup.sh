@@ -14,3 +14,20 @@ run_page
 
 page docs/guides/rehearse.md
 run_section "Rehearsing a restore"
+
+# The backup gets a standby, as the introduction of that page says.
+page docs/start/production.md
+run_section "1. Issue certificates"
+run_section "2. Let both sites accept your applications"
+run_block "berlin-password"
+stop etcd-syncer
+etcd-syncer detach --yes >&2
+archive_lines=$(grep ^archive /etc/etcd-syncer.yaml)
+run_section "4. Write the configuration"
+echo "$archive_lines" >> /etc/etcd-syncer.yaml
+run_section "5. Seed the standby"
+run_section "6. Attach and start"
+status=$(etcd-syncer status --wait)
+echo "$status" >&2
+grep "^berlin  *standby" <<< "$status"
+grep "^archive  *restorable until" <<< "$status"
