@@ -1,11 +1,11 @@
 //! Decides when a timeline needs another base. Pure.
 
-use super::keys::KeyId;
 use std::time::Duration;
 
 use etcd_syncer_base::time::Timestamp;
 
 use super::catalog::Catalog;
+use super::keys::KeyId;
 use super::object::{Base, Object, Timeline};
 use crate::segment_timing::RECORDED_STEP_MAX;
 

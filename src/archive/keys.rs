@@ -1,6 +1,6 @@
 //! The keys of an encrypted archive, as `age-keygen` writes them. Pure.
 //!
-//! Whoever knows a public key can write a valid age file, so the public keys are secrets too. Only
+//! Anyone with a public key can write a valid age file, so the public keys are secrets too. Only
 //! their IDs leave this module.
 
 use std::fmt;

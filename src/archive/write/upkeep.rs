@@ -1,7 +1,6 @@
 //! The work on stored objects: joins and links the timeline that the instance archives, compares
 //! each base with the log before it, copies long-term bases, and deletes expired objects. IO.
 
-use super::known_long_term::KnownLongTerm;
 use std::time::Duration;
 
 use etcd_syncer_base::exit::Fatal;
@@ -15,6 +14,7 @@ use super::compare_bases::compare_new_bases;
 use super::copy_bases::copy_all;
 use super::expiry::Expiry;
 use super::inventory::Inventory;
+use super::known_long_term::KnownLongTerm;
 use super::link_timelines::Linker;
 use super::recording::Recording;
 use super::status::{Concern, Task};

@@ -1,6 +1,5 @@
 //! The arguments, prompt and output of `etcd-syncer rejoin`.
 
-use etcd_syncer_command::sites::direction::SiteArgument;
 use std::io::{self, Write};
 use std::path::PathBuf;
 
@@ -9,6 +8,7 @@ use etcd_syncer_base::exit::{Cause, Exit, Fatal};
 use etcd_syncer_base::text::Command;
 use etcd_syncer_command::confirm::confirm;
 use etcd_syncer_command::output;
+use etcd_syncer_command::sites::direction::SiteArgument;
 use etcd_syncer_config::RunArgs;
 
 use super::progress::printer;

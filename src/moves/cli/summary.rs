@@ -1,6 +1,5 @@
 //! Formats the summary that `promote` and `switch` print before they prompt for confirmation.
 
-use etcd_syncer_command::terminal::Screen;
 use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::io::{self, Write};
@@ -10,6 +9,7 @@ use etcd_syncer_base::command_hints::Connections;
 use etcd_syncer_base::text::plural::pluralize;
 use etcd_syncer_base::text::{Escape as _, Message, ToMessage as _, by_cause, message, printable};
 use etcd_syncer_command::primary_status::{MemberResponse, QueriedMember};
+use etcd_syncer_command::terminal::Screen;
 use etcd_syncer_model::ledger::checkpoint::{Promotion, PromotionStep};
 use etcd_syncer_replica::unix_now;
 use etcd_syncer_status::{Doubt, Proof, Writability};
