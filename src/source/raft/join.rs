@@ -248,12 +248,12 @@ fn join_cause(error: &JoinError) -> Option<Cause> {
         JoinError::RunningMember { .. } | JoinError::Voter { .. } | JoinError::Ambiguous { .. } => {
             Some(Cause::NotALearner)
         }
-        // An unreachable member may become reachable. If every URL responds, but not as a peer
-        // does, the URLs are wrong: client URLs, for example.
+        // If every URL responds, but not as a peer does, the URLs are wrong: client URLs, for
+        // example.
         JoinError::NoAnswer(causes) => causes
             .0
             .iter()
-            .all(|failed| !matches!(failed.error, member_queries::FetchError::Http(_)))
+            .all(|failed| !failed.error.is_temporary())
             .then_some(Cause::NotAPeer),
     }
 }

@@ -36,6 +36,33 @@ async fn the_learner_stays_while_a_new_member_replays_an_earlier_learner() -> Re
     Ok(())
 }
 
+/// A member lists itself without client URLs until it has applied its own start. After a restart,
+/// etcd 3.5 is in that state for about a millisecond. A new member without a quorum stays in it.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_instance_waits_for_a_member_that_is_starting() -> Result<()> {
+    let primary = Cluster::builder(Version::V3_5).members(2);
+    let (mut primary, standby) = clusters(primary, Version::V3_5).await?;
+    for member in 0..2 {
+        primary.kill(member)?;
+        std::fs::remove_dir_all(primary.data_dir(member)?)?;
+    }
+    primary.add_arg("--initial-cluster-state=new");
+    primary.spawn(0)?;
+    let first_url = primary.peer_urls()[..1].to_vec();
+    let builder = Syncer::builder(&primary, &standby)?;
+    let mut syncer = builder.primary_peer_urls(first_url).spawn()?;
+    let names_the_cause = |status: &Value| status.to_string().contains("has just started");
+    syncer
+        .wait_status("the instance waits", PATIENCE, names_the_cause)
+        .await?;
+
+    primary.restart(1).await?;
+    primary.add_learner(&syncer.peer_url()).await?;
+    primary.client().await?.put("after", "", None).await?;
+    wait_same_keys_and_values(&primary, &standby, PATIENCE).await?;
+    Ok(())
+}
+
 /// etcd versions differ in how they apply a new user, and the dead member cannot report which
 /// version it restarted with.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
