@@ -13,7 +13,7 @@ use bytes::Bytes;
 use prost::Message as _;
 use serde::Deserialize;
 
-use super::kubernetes_formats::{ENCRYPTED, PROTOBUF, as_json};
+use super::kubernetes_formats::{ENCRYPTED, as_json, as_protobuf};
 
 const DEFINITIONS: &[u8] = b"/apiextensions.k8s.io/customresourcedefinitions/";
 
@@ -107,7 +107,7 @@ pub fn containers_of(key: &[u8]) -> impl Iterator<Item = Vec<u8>> {
 }
 
 fn is_marked(value: &[u8]) -> Option<bool> {
-    if let Some(envelope) = value.strip_prefix(PROTOBUF) {
+    if let Some(envelope) = as_protobuf(value) {
         let metadata = Envelope::decode(envelope).ok()?.object?.metadata?;
         return Some(metadata.deletion_timestamp.is_some() || is_uninstalled(&metadata.labels));
     }
@@ -143,6 +143,21 @@ mod tests {
                     "{key}"
                 );
             }
+        }
+    }
+
+    #[test]
+    fn nested_groups_do_not_overflow_the_stack() {
+        const START_OF_GROUP: u8 = 15 << 3 | 3;
+        let paths: [&[u32]; 4] = [&[], &[2], &[2, 1], &[2, 1, 11]];
+        for path in paths {
+            let mut message = vec![START_OF_GROUP; 1 << 20];
+            for field in path.iter().rev() {
+                let content = std::mem::take(&mut message);
+                prost::encoding::bytes::encode(*field, &content, &mut message);
+            }
+            let value = [b"k8s\0", &message[..]].concat();
+            assert_eq!(DeletionMark::of(&value), Absent, "{path:?}");
         }
     }
 

@@ -27,7 +27,7 @@ pub use history::{Aftermath, LOOK_BACK, Observer, aftermath, history};
 pub use key_changes::{
     KeyChange, KeyChanges, KeyVersion, KeyVersions, RequestKind, Resumption, Vanished,
 };
-pub use kubernetes_formats::{PROTOBUF, as_json, encryption_key_of, may_be_object};
+pub use kubernetes_formats::{as_json, as_protobuf, encryption_key_of, may_be_object};
 pub use later_writes::IntactState;
 pub use later_writes::{LastState, LaterWrites, Remainder, ResponseLimits, Successor, timeline_of};
 pub(super) use loader::Loader;

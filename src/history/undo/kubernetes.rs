@@ -6,7 +6,7 @@
 use std::collections::HashSet;
 
 use bytes::Bytes;
-use etcd_syncer_archive::read::{PROTOBUF, as_json};
+use etcd_syncer_archive::read::{as_json, as_protobuf};
 use prost::Message as _;
 use serde::Deserialize;
 
@@ -68,7 +68,7 @@ pub(super) struct Object {
 impl Object {
     /// `None` unless the value is an unencrypted object in protobuf, JSON or CBOR.
     pub(super) fn parse(key: &[u8], value: &[u8]) -> Option<Self> {
-        let Envelope { type_meta, body } = match value.strip_prefix(PROTOBUF) {
+        let Envelope { type_meta, body } = match as_protobuf(value) {
             Some(envelope) => Envelope::decode(envelope).ok()?,
             None => {
                 let json = as_json(value)?;
