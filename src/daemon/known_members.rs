@@ -66,11 +66,7 @@ fn read(config: &Config) -> io::Result<KnownMembers> {
 }
 
 fn write(config: &Config, known: &KnownMembers) -> io::Result<()> {
-    let path = config.data_dir.join(FILE);
-    let partial = path.with_extension("partial");
-    std::fs::write(&partial, serde_json::to_vec(known)?)?;
-    service_files::hand_over(&partial)?;
-    std::fs::rename(partial, path)
+    service_files::replace(&config.data_dir.join(FILE), &serde_json::to_vec(known)?)
 }
 
 #[cfg(test)]

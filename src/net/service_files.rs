@@ -103,3 +103,12 @@ pub fn remove_if_present(path: &Path) -> io::Result<()> {
         removed => removed,
     }
 }
+
+/// Replaces a file in one step, so that no reader sees a part of it. Does not sync, so a power loss
+/// may leave the earlier content or an empty file.
+pub fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
+    let partial = path.with_extension("new");
+    std::fs::write(&partial, content)?;
+    hand_over(&partial)?;
+    std::fs::rename(partial, path)
+}

@@ -104,9 +104,6 @@ impl<'a> KnownLongTerm<'a> {
                 .collect(),
         };
         let path = self.archiver.directory.join(FILE);
-        let partial = path.with_extension("new");
-        fs::write(&partial, serde_json::to_vec(&stored)?)?;
-        service_files::hand_over(&partial)?;
-        fs::rename(partial, path)
+        service_files::replace(&path, &serde_json::to_vec(&stored)?)
     }
 }

@@ -48,10 +48,7 @@ impl WatchPosition {
     }
 
     pub(super) fn save(&self, directory: &Path) -> io::Result<()> {
-        let partial = directory.join(FILE).with_extension("new");
-        fs::write(&partial, serde_json::to_vec(self)?)?;
-        service_files::hand_over(&partial)?;
-        fs::rename(partial, directory.join(FILE))
+        service_files::replace(&directory.join(FILE), &serde_json::to_vec(self)?)
     }
 
     pub(super) fn delete(directory: &Path) -> io::Result<()> {
