@@ -17,6 +17,9 @@ pub(super) async fn run(inventory: &Inventory) {
         status,
         ..
     } = inventory;
+    let mut catalog = catalog.subscribe();
+    catalog.mark_changed();
+    let mut missing_key = None;
     loop {
         let unusable = store.key_file().and_then(|file| file.reload().err());
         let warning = unusable.map(|why| {
@@ -29,11 +32,19 @@ pub(super) async fn run(inventory: &Inventory) {
         });
         Concern::KeyFile.report(status, warning);
         let keys = store.key_ids();
-        status.send_if_modified(|status| std::mem::replace(&mut status.keys, keys) != status.keys);
-        let checked = store
-            .check_agreement()
-            .and_then(|()| store.check_has_all_keys(&catalog.borrow()));
-        Task::Keys.report(status, checked);
+        let have_keys_changed = status
+            .send_if_modified(|status| std::mem::replace(&mut status.keys, keys) != status.keys);
+        {
+            // The check visits every object.
+            let catalog = catalog.borrow_and_update();
+            if have_keys_changed || catalog.has_changed() {
+                let checked = store.check_has_all_keys(&catalog);
+                missing_key = checked.err().map(|error| error.message);
+            }
+        }
+        let disagreement = store.check_agreement().err().map(|error| error.message);
+        let error = disagreement.or_else(|| missing_key.clone());
+        Task::Keys.report(status, error.map_or(Ok(()), Err));
         sleep(CHECK_KEYS_EVERY).await;
     }
 }
