@@ -19,6 +19,7 @@ use std::time::Duration;
 
 use etcd_syncer_base::command_hints::{ConfigFile, Connections};
 use etcd_syncer_base::exit::{Cause, Exit, Fatal};
+use etcd_syncer_base::text::message;
 use etcd_syncer_command::confirm::confirm;
 use etcd_syncer_command::option_sources::Sources;
 use etcd_syncer_command::output::{self, output_error};
@@ -211,6 +212,14 @@ pub fn promote(
     instance_data_dir: Option<PathBuf>,
     connections: &mut Connections,
 ) -> Result<Exit, Fatal> {
+    if args.common.standby.endpoints().is_empty() && args.archive.is_given() {
+        let text = message![
+            "there is no standby to promote, because --standby-endpoints is missing",
+            hint = "if you have only a backup, restore the cluster from the archive (runbook \
+                    restore.md)"
+        ];
+        return Err(Fatal::new(Cause::Usage, text));
+    }
     if args.forget {
         let options = Clusters {
             force: args.force,

@@ -50,6 +50,17 @@ async fn failure(
 }
 
 #[tokio::test]
+async fn promote_with_only_a_backup_leads_to_a_restore() -> Result<()> {
+    let directory = tempfile::tempdir()?;
+    let file = "primary-endpoints: http://127.0.0.1:1\narchive: file:///backups\n";
+    std::fs::write(directory.path().join("backup.yaml"), file)?;
+    let args = ["promote", "--config=backup.yaml"].map(str::to_owned);
+    let facts = ["--standby-endpoints", "restore.md"];
+    failure(directory.path(), &args, &[], USAGE, &facts).await?;
+    Ok(())
+}
+
+#[tokio::test]
 async fn invalid_option_is_reported_with_the_valid_form() -> Result<()> {
     let directory = tempfile::tempdir()?;
     let mut errors = String::new();
