@@ -73,3 +73,28 @@ impl SitePage {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_known_revision_of_a_primary_or_standby_advances() {
+        let advanced = |role: &str, revision| {
+            let mut site = SitePage {
+                name: "paris".to_owned(),
+                role: role.to_owned(),
+                state: String::new(),
+                revision,
+                error: None,
+            };
+            site.advance_to(9, 8);
+            site.revision
+        };
+        assert_eq!(advanced("primary", Some(5)), Some(9));
+        assert_eq!(advanced("standby", Some(5)), Some(8));
+        assert_eq!(advanced("primary", Some(12)), Some(12));
+        assert_eq!(advanced("replaced", Some(5)), Some(5));
+        assert_eq!(advanced("standby", None), None);
+    }
+}
