@@ -3,7 +3,17 @@
 use std::io::Write;
 use std::process::ExitCode;
 
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+/// How long the allocator keeps free pages. Its default raises a restore's peak by a quarter.
+const PURGE_DELAY_MILLISECONDS: std::ffi::c_long = 10;
+
 fn main() -> ExitCode {
+    mimalloc::option_set(
+        mimalloc::sys::mi_option_purge_delay,
+        PURGE_DELAY_MILLISECONDS,
+    );
     let code = match etcd_syncer::cli::main() {
         Ok(exit) => exit.code(),
         Err(fatal) => {

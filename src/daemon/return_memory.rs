@@ -1,7 +1,7 @@
 //! Returns freed memory to the operating system after a backlog or a snapshot. IO.
 //!
-//! glibc keeps freed memory that lies below a live allocation, so an instance would keep the size
-//! of its largest backlog. Other C libraries return such memory by themselves.
+//! mimalloc returns free pages only when it next allocates or frees a page, so an idle instance
+//! would keep the size of its last backlog.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -10,25 +10,12 @@ use etcd_syncer_status::Board;
 
 const CHECK_EVERY: Duration = Duration::from_secs(10);
 
-/// Trims the heap whenever the instance has nothing to write, because trimming locks the allocator.
+/// Waits until the instance has nothing to write, because a busy instance would reuse the pages.
 pub(super) async fn while_idle(board: &Board) -> Infallible {
     loop {
         tokio::time::sleep(CHECK_EVERY).await;
         if board.unwritten().is_none() {
-            tokio::task::spawn_blocking(trim);
+            tokio::task::spawn_blocking(|| mimalloc::collect(true));
         }
     }
 }
-
-#[cfg(all(target_os = "linux", target_env = "gnu"))]
-#[expect(unsafe_code, reason = "Rust's standard library has no such function")]
-fn trim() {
-    unsafe extern "C" {
-        /// Thread-safe, and valid for every argument: see `malloc_trim(3)`.
-        safe fn malloc_trim(pad: usize) -> std::ffi::c_int;
-    }
-    malloc_trim(0);
-}
-
-#[cfg(not(all(target_os = "linux", target_env = "gnu")))]
-fn trim() {}
