@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Lints everything but Rust. `tests/setup.sh lint` installs the linters.
+# Lints everything but Rust's sources. `tests/setup.sh lint` installs the linters.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
@@ -8,6 +8,8 @@ files() {
 }
 
 files '*.sh' .ci/run 'deploy/debian/p*' | xargs -0 shellcheck --external-sources --source-path=SCRIPTDIR
+"$(tests/tool.sh actionlint)"
+tests/lint/dependencies.sh
 files '*.py' | xargs -0 -r pyflakes3
 files '*.js' '*.mjs' | xargs -0 tests/lint/node_modules/.bin/eslint --config tests/lint/eslint.config.mjs
 
