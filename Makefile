@@ -1,19 +1,24 @@
 # The entry points for developers and CI. Each target installs the tools that it needs.
 
-.PHONY: help setup build dist image lint fast chart test test-long check demo bench soak soak-kubernetes \
-  monitoring page
+.PHONY: help setup build static-binary notices dist image release gate publish lint fast chart test test-long \
+  check demo bench soak soak-kubernetes monitoring page
 
 CARGO ?= cargo
 # How many tests run at once, in place of the number in .config/nextest.toml.
 TEST_THREADS =
 NEXTEST = tests/nextest.sh $(if $(TEST_THREADS),--test-threads=$(TEST_THREADS))
-# The architecture for `make dist` and `make image`: x86_64 or aarch64.
+# The architecture for `make dist`, `make image` and `make release`: x86_64 or aarch64.
 MACHINE ?= $(shell uname -m)
 ARCHITECTURE = $(if $(filter aarch64,$(MACHINE)),arm64,amd64)
-# An existing static binary for `make image`, `make bench` and `make soak`, in place of running `make dist`.
+# An existing static binary for `make image`, `make bench` and `make soak`, in place of a new one.
 BINARY =
-STATIC_BINARY = $(or $(BINARY),target/dist/etcd-syncer-linux-$(ARCHITECTURE))
-# The parts of `make soak`; all by default.
+BUILT_BINARY = target/dist/etcd-syncer-linux-$(ARCHITECTURE)
+STATIC_BINARY = $(or $(BINARY),$(BUILT_BINARY))
+NOTICES = target/dist/etcd-syncer-third-party-notices.txt
+VERSION = $(shell sed -n 's/^version = "\(.*\)"$$/\1/p' Cargo.toml)
+RELEASE = target/dist/etcd-syncer-$(VERSION)-linux-$(ARCHITECTURE)
+CHECKSUMS = cd target/dist && sha256sum etcd-syncer* > SHA256SUMS && ls -l etcd-syncer*
+# The parts of `make soak` and `make gate`; all by default.
 PARTS =
 # The scenarios for `make soak-kubernetes`; all by default.
 SCENARIOS =
@@ -33,6 +38,8 @@ help:
 	@echo "make build   the release binary, target/release/etcd-syncer"
 	@echo "make dist    a static binary, a tarball and a Debian package, in target/dist"
 	@echo "make image   an OCI image, in target/image; BINARY=FILE uses an existing static binary"
+	@echo "make release dist, and the image, the chart and a bill of materials, in target/dist"
+	@echo "make gate    release, check, and tests of the packages and of the shipped binary"
 
 setup:
 	@tests/setup.sh
@@ -41,12 +48,38 @@ build:
 	@tests/setup.sh build
 	$(CARGO) build --release
 
-dist:
+static-binary:
 	@tests/setup.sh build
-	deploy/dist.sh $(MACHINE)
+	deploy/static-binary.sh $(MACHINE)
 
-image: $(if $(BINARY),,dist)
-	deploy/image.sh $(STATIC_BINARY)
+# After the build, which empties target/dist for a new commit.
+notices: $(if $(BINARY),,static-binary)
+	@tests/setup.sh dist
+	deploy/notices.sh $(NOTICES)
+
+dist: static-binary notices
+	deploy/package.sh $(BUILT_BINARY) $(NOTICES) $(ARCHITECTURE) target/dist target/dist/native
+	mkdir -p target/dist/data
+	deploy/ca-roots.sh target/dist/ca-roots || echo "no CA roots: the container image cannot be built" >&2
+	$(CHECKSUMS)
+
+image: notices
+	deploy/image.sh $(STATIC_BINARY) $(NOTICES)
+
+release: dist
+	@tests/setup.sh chart
+	deploy/image.sh $(BUILT_BINARY) $(NOTICES) $(RELEASE).oci.tar
+	deploy/sbom.sh $(MACHINE) $(RELEASE).cdx.json
+	"$$(tests/kubernetes/tools.sh)/helm" package deploy/helm/etcd-syncer --destination target/dist
+	$(CHECKSUMS)
+
+gate: setup release
+	tests/gate/run.sh $(ARCHITECTURE) $(PARTS)
+
+# For the release workflow, which has collected the files of both architectures.
+publish:
+	$(CHECKSUMS)
+	deploy/publish.sh "$(TAG)" $(VERSION)
 
 lint:
 	@tests/setup.sh lint
@@ -76,10 +109,10 @@ demo:
 	@tests/setup.sh build
 	@tests/demo/run.sh
 
-bench: setup $(if $(BINARY),,dist)
+bench: setup $(if $(BINARY),,static-binary)
 	ETCD_SYNCER_TEST_BINARY=$(abspath $(STATIC_BINARY)) $(CARGO) test --workspace --test bench -- $(BENCH)
 
-soak: setup $(if $(BINARY),,dist)
+soak: setup $(if $(BINARY),,static-binary)
 	@tests/setup.sh soak
 	CGO_ENABLED=0 go -C tests/soak/kubernetes/clients vet -trimpath .
 	tests/soak/run.sh $(STATIC_BINARY) $(PARTS)

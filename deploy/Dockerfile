@@ -8,6 +8,8 @@
 FROM scratch
 ARG TARGETARCH
 COPY target/dist/etcd-syncer-linux-${TARGETARCH} /usr/local/bin/etcd-syncer
+COPY LICENSE /usr/share/doc/etcd-syncer/LICENSE
+COPY target/dist/etcd-syncer-third-party-notices.txt /usr/share/doc/etcd-syncer/third-party-notices.txt
 # Mozilla's roots, for an archive in S3, and their licence.
 COPY target/dist/ca-roots/ca-certificates.crt /etc/ssl/certs/ca-certificates.crt
 COPY target/dist/ca-roots/copyright /usr/share/doc/ca-certificates/copyright

@@ -2,11 +2,12 @@
 #
 # Builds the image that deploy/Dockerfile describes, without a container runtime, and prints the
 # path of the archive. The archive is an OCI image layout that `docker load` accepts too. The same
-# binary and CA roots (see ca-roots.sh) always yield the same bytes.
+# files and CA roots (see ca-roots.sh) always yield the same bytes.
 #
-#   deploy/image.sh BINARY [ARCHIVE]
+#   deploy/image.sh BINARY NOTICES [ARCHIVE]
 #
-# BINARY is a static build. ARCHIVE defaults to target/image/etcd-syncer-ARCHITECTURE.tar.
+# BINARY is a static build, and NOTICES the file from notices.sh. ARCHIVE defaults to
+# target/image/etcd-syncer-ARCHITECTURE.tar.
 # $IMAGE is the image's full name, and $SOURCE_DATE_EPOCH its creation time.
 set -euo pipefail
 umask 022
@@ -16,7 +17,9 @@ fail() {
   exit 1
 }
 
-binary=${1:?usage: deploy/image.sh BINARY [ARCHIVE]}
+usage="usage: deploy/image.sh BINARY NOTICES [ARCHIVE]"
+binary=${1:?$usage}
+notices=${2:?$usage}
 deploy=$(dirname "$(realpath "$0")")
 version=$(sed -n 's/^version = "\(.*\)"$/\1/p' "$deploy/../Cargo.toml" | head -n 1)
 image=${IMAGE:-docker.io/library/etcd-syncer:$version}
@@ -35,7 +38,7 @@ esac
 if grep -qa '/ld-\(linux\|musl\)' <(head -c 4096 "$binary"); then
   fail "$binary is dynamically linked; hint: build it with 'make dist'"
 fi
-archive=${2:-$(dirname "$deploy")/target/image/etcd-syncer-$architecture.tar}
+archive=${3:-$(dirname "$deploy")/target/image/etcd-syncer-$architecture.tar}
 
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
@@ -65,6 +68,8 @@ copy() {
   case $1 in
     target/dist/etcd-syncer-linux-*) install -D "$binary" "$work/root$2" ;;
     target/dist/ca-roots/*) install -D -m 644 "$work/${1#target/dist/}" "$work/root$2" ;;
+    target/dist/etcd-syncer-third-party-notices.txt) install -D -m 644 "$notices" "$work/root$2" ;;
+    LICENSE) install -D -m 644 "$deploy/../LICENSE" "$work/root$2" ;;
     target/dist/data) mkdir -p "$work/root$2" ;;
     *) fail "the Dockerfile copies $1, which this script does not support" ;;
   esac

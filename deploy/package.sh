@@ -1,17 +1,18 @@
 #!/usr/bin/env bash
 # Packs a static binary into a tarball and, where dpkg-deb is installed, a Debian package.
 #
-#   deploy/package.sh BINARY amd64|arm64 DIRECTORY [NATIVE]
+#   deploy/package.sh BINARY NOTICES amd64|arm64 DIRECTORY [NATIVE]
 #
+# NOTICES is the file from notices.sh.
 # NATIVE writes the manual pages and completions, if BINARY does not run on this machine.
 set -euo pipefail
 umask 022
 
-if (($# < 3)); then
-  echo "usage: $0 BINARY amd64|arm64 DIRECTORY [NATIVE]" >&2
+if (($# < 4)); then
+  echo "usage: $0 BINARY NOTICES amd64|arm64 DIRECTORY [NATIVE]" >&2
   exit 64
 fi
-binary=$1 architecture=$2 out=$3 native=$(realpath "${4:-$1}")
+binary=$1 notices=$2 architecture=$3 out=$4 native=$(realpath "${5:-$1}")
 deploy=$(dirname "$0")
 version=$("$native" version | awk 'NR == 1 { print $2 }')
 scratch=$(mktemp -d)
@@ -27,7 +28,8 @@ install -D "$binary" "$tree/bin/etcd-syncer"
 install -D -m 644 "$deploy/etcd-syncer.service" "$tree/$unit"
 # The manual keeps the repository's layout, so that its links resolve.
 examples=(runbooks monitoring kubernetes helm haproxy etcd-syncer.yaml etcd-syncer.service)
-install -D -m 644 -t "$tree/$doc" "$deploy"/../{LICENSE,README.md,CHANGELOG.md}
+install -D -m 644 -t "$tree/$doc" "$deploy"/../{LICENSE,README.md,CHANGELOG.md,SECURITY.md}
+install -m 644 "$notices" "$tree/$doc/third-party-notices.txt"
 install -D -m 644 -t "$tree/$doc/deploy" "$deploy/Dockerfile"
 cp -r --no-preserve=mode "$deploy/../docs" "$tree/$doc/"
 for example in "${examples[@]}"; do
@@ -35,7 +37,7 @@ for example in "${examples[@]}"; do
 done
 find "$tree/$doc" -name '*.sh' -exec chmod +x {} +
 # The source tree is not packaged, so links into it become plain text.
-source_link='\[([^]]+)\]\((\.\./)*(src|tests|proto|fixtures|CONTRIBUTING\.md)([/#][^)]*)?\)'
+source_link='\[([^]]+)\]\((\.\./)*(src|tests|proto|fixtures|deny\.toml|CONTRIBUTING\.md)([/#][^)]*)?\)'
 find "$tree/$doc" -name '*.md' -exec sed -Ei "s,$source_link,\1,g" {} +
 # Earlier versions installed these paths, and configurations refer to them. They are copies, because
 # neither dpkg nor tar replaces a directory with a link.

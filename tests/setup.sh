@@ -2,6 +2,7 @@
 # Installs the tools that a target of the Makefile needs.
 #
 #   tests/setup.sh build    protoc
+#   tests/setup.sh dist     also jq
 #   tests/setup.sh fast     also openssl
 #   tests/setup.sh lint     the linters
 #   tests/setup.sh chart    jq, CA roots, helm, kustomize, yq (needs micromamba or Go)
@@ -37,6 +38,7 @@ java=(javac:default-jdk-headless mvn:maven)
 need protoc:protobuf-compiler
 case ${1:-all} in
   build) ;;
+  dist) need jq:jq ;;
   fast) need openssl:openssl ;;
   lint)
     need shellcheck:shellcheck pyflakes3:pyflakes3 go:golang-go npm:npm "${java[@]}"
@@ -70,7 +72,7 @@ case ${1:-all} in
     "$0" chart
     ;;
   *)
-    echo "usage: $0 [build|fast|lint|chart|cluster|soak]" >&2
+    echo "usage: $0 [build|dist|fast|lint|chart|cluster|soak]" >&2
     exit 64
     ;;
 esac

@@ -412,9 +412,10 @@ image() {
   local blob layer
   # The ELF header of a binary for amd64.
   printf '\x7fELF\2\1\1\0\0\0\0\0\0\0\0\0\2\0\x3e\0' > "$work/binary"
-  deploy/image.sh "$work/binary" "$work/first.tar" > /dev/null
+  echo notices > "$work/notices"
+  deploy/image.sh "$work/binary" "$work/notices" "$work/first.tar" > /dev/null
   touch -d 2001-01-01 "$work/binary"
-  (umask 077 && deploy/image.sh "$work/binary" "$work/second.tar" > /dev/null)
+  (umask 077 && deploy/image.sh "$work/binary" "$work/notices" "$work/second.tar" > /dev/null)
   cmp "$work/first.tar" "$work/second.tar" || fail "the image is not reproducible"
   mkdir "$work/image"
   tar -xf "$work/first.tar" -C "$work/image"
@@ -427,6 +428,8 @@ image() {
   layer=$work/image/$(jq -r '.[0].Layers[0]' "$work/image/manifest.json")
   diff <(tar -tvf "$layer" | awk '!/^drwxr-xr-x 0\/0/ { print $1, $2, $6 }') - << 'END' || fail "the image's files"
 -rwxr-xr-x 0/0 usr/local/bin/etcd-syncer
+-rw-r--r-- 0/0 usr/share/doc/etcd-syncer/LICENSE
+-rw-r--r-- 0/0 usr/share/doc/etcd-syncer/third-party-notices.txt
 -rw-r--r-- 0/0 etc/ssl/certs/ca-certificates.crt
 -rw-r--r-- 0/0 usr/share/doc/ca-certificates/copyright
 drwxr-xr-x 65532/65532 var/lib/etcd-syncer/
@@ -436,7 +439,7 @@ END
     *"$(< "${CA_PACKAGE_DIR:-}/usr/share/ca-certificates/mozilla/Amazon_Root_CA_1.crt")"* ]] ||
     fail "the image does not trust AWS"
   printf /lib64/ld-linux-x86-64.so.2 >> "$work/binary"
-  ! deploy/image.sh "$work/binary" "$work/third.tar" 2> /dev/null || fail "accepted a dynamically linked binary"
+  ! deploy/image.sh "$work/binary" "$work/notices" "$work/third.tar" 2> /dev/null || fail "accepted a dynamically linked binary"
 }
 
 only_public_roots() {

@@ -24,9 +24,10 @@ fn packages_contain_all_files_of_an_installation() -> Result<()> {
     let directory = tempfile::tempdir()?;
     let directory = directory.path();
     fs::write(directory.join("binary"), "for arm64")?;
+    fs::write(directory.join("notices"), "of the crates")?;
     run(
         directory,
-        r#""$SOURCE/deploy/package.sh" binary arm64 out "$NATIVE""#,
+        r#""$SOURCE/deploy/package.sh" binary notices arm64 out "$NATIVE""#,
     )?;
     run(
         directory,
@@ -49,6 +50,11 @@ fn packages_contain_all_files_of_an_installation() -> Result<()> {
             ("bin/etcd-syncer", "for arm64"),
             ("lib/systemd/system/etcd-syncer.service", &start),
             (&format!("share/doc/etcd-syncer/{licence}"), "Apache"),
+            (
+                "share/doc/etcd-syncer/third-party-notices.txt",
+                "of the crates",
+            ),
+            ("share/doc/etcd-syncer/SECURITY.md", "vulnerability"),
             ("share/doc/etcd-syncer/etcd-syncer.yaml", "sites:"),
             ("share/doc/etcd-syncer/haproxy/haproxy.cfg", "listen etcd"),
             ("share/doc/etcd-syncer/haproxy/etcd-route.sh", "#!"),

@@ -5,8 +5,8 @@
 #
 #   tests/soak/run.sh BINARY [PART...]
 #
-# ONLY=TEXT selects the tests with that text in their name, and SIZE=short runs each test at a small
-# size. TEST_THREADS sets how many tests run at once. tests/README.md lists the parts.
+# ONLY=WORDS selects the tests with one of the words in their name, and SIZE=short runs each test at
+# a small size. TEST_THREADS sets how many tests run at once. tests/README.md lists the parts.
 set -euo pipefail
 
 parts=(long faults timings bounds versions workloads leases losses interruptions histories simulation archive kubernetes)
@@ -25,6 +25,7 @@ case $ETCD_SYNCER_TEST_SIZE in
   short) operations=5000 leases=10000 losses=5 minutes=1 seeds=2000 ;;
   *) echo "SIZE is full or short" >&2; exit 64 ;;
 esac
+read -ra only <<< "${ONLY:-}"
 cd "$(dirname "$0")/../.."
 
 # Tests that follow the manual put the binary's directory into PATH.
@@ -51,7 +52,7 @@ bounded=(
 run() {
   local target targets=()
   for target in $1; do targets+=(--test "$target"); done
-  tests/nextest.sh "${targets[@]}" --test-threads "${TEST_THREADS:-$2}" --filterset "$3" "${@:4}" ${ONLY:+"$ONLY"}
+  tests/nextest.sh "${targets[@]}" --test-threads "${TEST_THREADS:-$2}" --filterset "$3" "${@:4}" "${only[@]}"
 }
 
 run_part() {
@@ -62,7 +63,7 @@ run_part() {
     bounds) ETCD_SYNCER_TEST_BOUNDS=1 run 'program real' 1 "test(/($(IFS='|'; echo "${bounded[*]}"))::/)" ;;
     versions)
       ETCD_SYNCER_TEST_RELEASES=all NEXTEST_PROFILE=default \
-        tests/share-processors.sh tests/nextest.sh --test program --test real ${ONLY:+"$ONLY"}
+        tests/share-processors.sh tests/nextest.sh --test program --test real "${only[@]}"
       ;;
     workloads)
       ETCD_SYNCER_TEST_RELEASES=all ETCD_SYNCER_TEST_OPERATIONS=${ETCD_SYNCER_TEST_OPERATIONS:-$operations} \
@@ -88,13 +89,6 @@ run_part() {
   esac
 }
 
-results=()
-status=0
-for part in "${chosen[@]}"; do
-  started=$SECONDS
-  result=passed
-  run_part "$part" || { result=FAILED; status=1; }
-  results+=("$(printf '%-10s  %s in %d s' "$part" "$result" $((SECONDS - started)))")
-done
-printf '%s\n' "${results[@]}"
-exit "$status"
+# shellcheck source=../parts.sh
+source tests/parts.sh
+run_parts "${chosen[@]}"

@@ -200,7 +200,7 @@ fn in_one_line(text: &str) -> String {
 /// `docs`.
 pub(crate) fn pages() -> Result<Vec<(String, String)>> {
     let root = repository();
-    let mut left = ["README.md", "CHANGELOG.md", "deploy", "docs"]
+    let mut left = ["README.md", "CHANGELOG.md", "SECURITY.md", "deploy", "docs"]
         .map(|name| root.join(name))
         .to_vec();
     let mut pages = Vec::new();
