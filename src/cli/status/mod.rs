@@ -61,7 +61,7 @@ pub(super) struct Args {
     /// Refresh every second, until interrupted.
     #[arg(long, conflicts_with_all = ["json", "wait"])]
     watch: bool,
-    /// Wait until the standby is in sync, and until a new archive can be restored.
+    /// Wait until the standby is in sync, and the archive is restorable without an error.
     #[arg(long)]
     wait: bool,
     /// Also show the log's indexes and headroom, the last check, and recent events.
@@ -317,13 +317,11 @@ async fn render(args: &Args, view: &View, client: &StatusClient) -> Result<Rende
                 instance_text::of(&page, &warnings, detail, screen)
             };
             let exit = exit(&page);
-            let new_archive = page.archive.filter(|archive| archive.is_starting);
+            let of_archive = page.archive.and_then(|archive| archive.problem);
             Ok(Rendered {
                 text,
                 exit,
-                reason: page
-                    .not_in_sync
-                    .or(new_archive.and_then(|archive| archive.problem)),
+                reason: page.not_in_sync.or(of_archive),
             })
         }
         View::Standby(standby) => {
