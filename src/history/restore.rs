@@ -11,6 +11,7 @@ use etcd_syncer_base::text::Escape as _;
 use etcd_syncer_base::time::Timestamp;
 use etcd_syncer_command::initial_cluster::InitialMember;
 use etcd_syncer_command::output_file;
+use etcd_syncer_model::pipeline::reserved;
 
 /// etcd's manual suggests this bump. It covers the revisions that the archive has not received.
 const BUMP_MARGIN: i64 = 1_000_000_000;
@@ -22,6 +23,7 @@ const REVISIONS_PER_MILLISECOND: u128 = 100;
 pub struct Restored {
     #[serde(flatten)]
     pub at: Reached,
+    /// Without etcd-syncer's metadata, which `status` and `check` do not count either.
     pub keys: usize,
     pub leases: usize,
     pub users: usize,
@@ -62,7 +64,7 @@ pub async fn restore(
     Ok(Restored {
         members: started_voters(&past.membership),
         at,
-        keys: past.state.keys().len(),
+        keys: past.state.keys().len() - past.state.keys_in(&reserved::range()).count(),
         leases: past.state.leases().len(),
         users: past.state.auth().users().len(),
         bytes,

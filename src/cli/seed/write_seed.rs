@@ -26,7 +26,7 @@ use etcd_syncer_model::pipeline::resolve::{
     DEFAULT_LEASE_TTL_MIN, Digest, DigestKey, PrimaryState, ResolverSettings, Rules,
 };
 use etcd_syncer_model::pipeline::scope::Prefixes;
-use etcd_syncer_model::snapshot::{self, Contents, DbFile};
+use etcd_syncer_model::snapshot::{self, Contents, DbFile, LiveKey};
 use etcd_syncer_replica::unix_now;
 use etcd_syncer_source::raft::fetch_snapshot::DatabaseOrigin;
 use etcd_syncer_source::seed;
@@ -162,6 +162,7 @@ impl SeedOptions {
             snapshot::write_seed(source, &contents, &records, out).map(drop)
         })?;
         let voters = || origin.voters(&contents);
+        let is_copied = |live: &LiveKey<'_>| !live.key.starts_with(reserved::PREFIX.as_bytes());
         Ok(SeedReport {
             file: self.output.clone(),
             bytes,
@@ -170,7 +171,7 @@ impl SeedOptions {
             index: checkpoint.index,
             term,
             revision: contents.revision,
-            keys: contents.keys.len(),
+            keys: contents.keys.iter().filter(is_copied).count(),
             leases: contents.leases.len(),
             users,
             primary_peer_urls: voters().flat_map(|voter| voter.peer_urls.clone()).collect(),

@@ -31,3 +31,17 @@ status=$(etcd-syncer status --wait)
 echo "$status" >&2
 grep "^berlin  *standby" <<< "$status"
 grep "^archive  *restorable until" <<< "$status"
+
+# A failing store keeps the command waiting, although the standby is in sync.
+chmod 0 /var/lib/backups
+systemctl restart etcd-syncer
+eventually prints "^In sync, but the archive is not" etcd-syncer status
+eventually prints "^Still waiting: .*archive" timeout 3 etcd-syncer status --wait
+chmod 0700 /var/lib/backups
+etcd-syncer status --wait >&2
+
+# Like the status, a restore and a seed do not count metadata, such as a move leaves behind.
+admin paris 10.0.0 --user "root:$ROOT_PASSWORD" put -- -etcd-syncer-meta-/other/key value
+admin paris 10.0.0 --user "root:$ROOT_PASSWORD" put second value
+eventually prints "^counted.db: 2 keys" etcd-syncer restore --force counted.db
+prints "^seeded.db: 2 keys" etcd-syncer seed --to berlin seeded.db
