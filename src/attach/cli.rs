@@ -393,8 +393,8 @@ pub fn detach(
     Ok(Exit::Ok)
 }
 
-const REMOVED: &str = "The learner is removed, and its slot is free. The standby and its \
-     checkpoint are unchanged. Without sites, an instance that still replicates as this learner \
+const REMOVED: &str = "The learner is removed, and its slot is free. No data has been \
+     deleted. Without sites, an instance that still replicates as this learner \
      exits with code 17.\nTo resume this replication, run `etcd-syncer attach` with the same \
      options, and start etcd-syncer unless it is running (--source watch needs neither step).";
 

@@ -125,7 +125,14 @@ impl Facts {
                 message!["no response from the standby: ", errors].with_id("no-response")
             }
         };
-        Some(State::StandbyUnavailable.because(message![cause, hint = "{CHECK_STANDBY}"]))
+        let mut why = message![cause, hint = "{CHECK_STANDBY}"];
+        if self.has_archive && matches!(self.primary, Reach::Silent(_)) {
+            why = why.with_hint(
+                "the primary does not respond either; if both are lost, restore a cluster from the \
+                 archive (runbook restore.md)",
+            );
+        }
+        Some(State::StandbyUnavailable.because(why))
     }
 
     /// Explains a missing connection by the primary's response, and adds the next step.
@@ -299,6 +306,25 @@ mod tests {
             if state.is_without_primary() {
                 assert_ne!(facts.primary, Reach::Serving, "{facts:?}");
                 assert!(matches!(facts.standby, Reach::Unchecked | Reach::Serving));
+            }
+        }
+    }
+
+    #[test]
+    fn an_unavailable_standby_leads_to_the_archive_only_if_the_primary_is_silent_too() {
+        for (facts, has_archive) in iproduct!(active(), [false, true]) {
+            let facts = Facts {
+                has_archive,
+                ..facts
+            };
+            if !matches!(facts.standby, Reach::Silent(_) | Reach::NoLeader) {
+                continue;
+            }
+            let finding = facts.decide().unwrap();
+            if finding.state == State::StandbyUnavailable {
+                let is_due = has_archive && matches!(facts.primary, Reach::Silent(_));
+                let is_suggested = finding.why.to_string().contains("restore.md");
+                assert_eq!(is_suggested, is_due, "{facts:?}");
             }
         }
     }

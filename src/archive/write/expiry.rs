@@ -158,9 +158,15 @@ impl<'a> Expiry<'a> {
         let wait = self.archiver.shortening_waits_for().as_secs();
         let time = Timestamp((configured.now.0 / 1000 + wait) * 1000);
         let policy = configured.policy;
+        let is_keep_removed = policy.keep.is_none() && !earlier.keep.is_none();
+        let removed = if is_keep_removed {
+            " without --archive-keep"
+        } else {
+            ""
+        };
         let text = message![
-            "{policy} is much shorter than before, and will delete {what} at {time}, or sooner if \
-             the store is full",
+            "{policy}{removed} is much shorter than before, and will delete {what} at {time}, or \
+             sooner if the store is full",
             hint = "if that is a mistake, restart the instance with {earlier}"
         ];
         text.with_id("archive-retention-shortened")

@@ -212,14 +212,6 @@ pub fn promote(
     instance_data_dir: Option<PathBuf>,
     connections: &mut Connections,
 ) -> Result<Exit, Fatal> {
-    if args.common.standby.endpoints().is_empty() && args.archive.is_given() {
-        let text = message![
-            "there is no standby to promote, because --standby-endpoints is missing",
-            hint = "if you have only a backup, restore the cluster from the archive (runbook \
-                    restore.md)"
-        ];
-        return Err(Fatal::new(Cause::Usage, text));
-    }
     if args.forget {
         let options = Clusters {
             force: args.force,
@@ -227,6 +219,14 @@ pub fn promote(
         };
         *connections = options.connections();
         return forget(&args.common, &options);
+    }
+    if args.common.standby.endpoints().is_empty() && args.archive.is_given() {
+        let text = message![
+            "there is no standby to promote, because --standby-endpoints is missing",
+            hint = "if you have only a backup, restore the cluster from the archive (runbook \
+                    restore.md)"
+        ];
+        return Err(Fatal::new(Cause::Usage, text));
     }
     let mut options = Clusters {
         recovery: RecoveryOptions {
