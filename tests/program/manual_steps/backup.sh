@@ -40,7 +40,8 @@ run_block "mv rotated.key"
 cd "$top" || exit
 eventually prints "for reading" etcd-syncer status
 at_site paris put /app/color red
-eventually prints '"objects":.*"objects":' bash -c "etcd-syncer archive --json | tr -d '\n'"
+# The new key encrypts a segment and a base, in either order.
+eventually prints 'objects, up to.*objects, up to' bash -c "etcd-syncer archive | tr -d '\n'"
 run_block "etcd-syncer archive"
 cp "$(find "/var/lib/backups" -path '*/base/*' | head -n 1)" base.age
 run_page
