@@ -26,8 +26,13 @@ heading() {
 
 {
   cat deploy/notices/preface.txt
-  jq -r --arg rule "$rule" '.licenses[]
-    | "", $rule, "\(.name), used by:", (.used_by[].crate | "  \(.name) \(.version)"), $rule, "", .text' "$work/about.json"
+  # A crate without a licence file gets the standard text, which names no copyright holder. So the
+  # list has the authors too.
+  jq -r --arg rule "$rule" '
+    def origin: .authors + [.repository // empty] | join(", ");
+    .licenses[]
+    | "", $rule, "\(.name), used by:", (.used_by[].crate | "  \(.name) \(.version) (\(origin))"), $rule, "", .text
+  ' "$work/about.json"
   # The Apache License also requires a crate's NOTICE file, which cargo-about does not collect.
   jq -r '.crates[].package | select(.source) | "\(.name) \(.manifest_path)"' "$work/about.json" |
     while read -r crate manifest; do

@@ -28,7 +28,7 @@ install -D "$binary" "$tree/bin/etcd-syncer"
 install -D -m 644 "$deploy/etcd-syncer.service" "$tree/$unit"
 # The manual keeps the repository's layout, so that its links resolve.
 examples=(runbooks monitoring kubernetes helm haproxy etcd-syncer.yaml etcd-syncer.service)
-install -D -m 644 -t "$tree/$doc" "$deploy"/../{LICENSE,README.md,CHANGELOG.md,SECURITY.md}
+install -D -m 644 -t "$tree/$doc" "$deploy"/../{LICENSE,README.md,CHANGELOG.md,SECURITY.md,deny.toml}
 install -m 644 "$notices" "$tree/$doc/third-party-notices.txt"
 install -D -m 644 -t "$tree/$doc/deploy" "$deploy/Dockerfile"
 cp -r --no-preserve=mode "$deploy/../docs" "$tree/$doc/"
@@ -37,7 +37,7 @@ for example in "${examples[@]}"; do
 done
 find "$tree/$doc" -name '*.sh' -exec chmod +x {} +
 # The source tree is not packaged, so links into it become plain text.
-source_link='\[([^]]+)\]\((\.\./)*(src|tests|proto|fixtures|deny\.toml|CONTRIBUTING\.md)([/#][^)]*)?\)'
+source_link='\[([^]]+)\]\((\.\./)*(src|tests|proto|fixtures|CONTRIBUTING\.md)([/#][^)]*)?\)'
 find "$tree/$doc" -name '*.md' -exec sed -Ei "s,$source_link,\1,g" {} +
 # Earlier versions installed these paths, and configurations refer to them. They are copies, because
 # neither dpkg nor tar replaces a directory with a link.

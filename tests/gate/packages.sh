@@ -22,7 +22,8 @@ trap 'rm -rf "$work"' EXIT
 
 commit=$(git rev-parse --short HEAD)
 [[ $(< "$dist/COMMIT") == "$commit" ]] || fail "target/dist is not a build of the unchanged commit $commit"
-(cd "$dist" && sha256sum etcd-syncer* | cmp - SHA256SUMS) || fail "SHA256SUMS does not match the files"
+(cd "$dist" && sha256sum -c --ignore-missing SHA256SUMS)
+diff <(cd "$dist" && printf '%s\n' etcd-syncer*) <(cut -d' ' -f3 "$dist/SHA256SUMS") || fail "a file has no checksum"
 
 # Each package has the binary that the gate tests, and the notices.
 mkdir "$work"/{deb,tarball,oci,image}
@@ -44,7 +45,7 @@ jq -r '.components[] | "\(.name) \(.version)"' "$dist/$name.cdx.json" > "$work/c
 "${CARGO:-cargo}" tree --locked --package etcd-syncer --edges normal,no-proc-macro --prefix none |
   awk '$1 !~ /^etcd-syncer/ { print $1, substr($2, 2) }' | sort -u > "$work/crates"
 while read -r crate; do
-  grep -qxF "  $crate" "$notices" || fail "the notices lack $crate"
+  grep -qF "  $crate (" "$notices" || fail "the notices lack $crate"
   grep -qxF "$crate" "$work/components" || fail "the bill of materials lacks $crate"
 done < "$work/crates"
 

@@ -1,4 +1,4 @@
-//! Tests the contents of the tarball and of the Debian package.
+//! Tests the contents of the tarball and of the Debian package, and the notes of a release.
 
 use std::fs;
 use std::path::Path;
@@ -80,6 +80,32 @@ fn packages_contain_all_files_of_an_installation() -> Result<()> {
     }
     let unit = fs::read_to_string(directory.join("usr/lib/systemd/system/etcd-syncer.service"))?;
     ensure!(!unit.contains("useradd"), "the package creates the user");
+    Ok(())
+}
+
+/// GitHub cannot be reached from a test, so a script in place of `gh` prints what it receives.
+#[test]
+fn a_release_is_published_under_its_own_tag_with_its_section_of_the_changelog() -> Result<()> {
+    let directory = tempfile::tempdir()?;
+    let directory = directory.path();
+    fs::write(directory.join("gh"), "#!/bin/sh\necho \"$@\"\ncat\n")?;
+    run(directory, "chmod +x gh")?;
+    let version = env!("CARGO_PKG_VERSION");
+    let publish = |tag: &str| {
+        let script = format!(r#"PATH=$PWD:$PATH "$SOURCE/deploy/publish.sh" {tag} {version}"#);
+        run(directory, &script)
+    };
+
+    let received = publish(&format!("v{version}"))?;
+    ensure!(received.starts_with(&format!("release create v{version} --draft")));
+    ensure!(received.contains(&format!("](../../blob/v{version}/docs/")));
+    ensure!(
+        received.matches("### To upgrade").count() == 1,
+        "{received}"
+    );
+
+    let refusal = publish("v0.0.1").err().map(|error| error.to_string());
+    ensure!(refusal.is_some_and(|text| text.contains("the tag is v0.0.1, but")));
     Ok(())
 }
 
