@@ -102,7 +102,9 @@ etcd-syncer config >&2
 eventually prints '"changed_settings":".*: archive, .*sites.paris.on-open' \
   bash -c "curl --silent http://127.0.0.1:2391/status | jq --compact-output ."
 
-# A user who cannot read the file still gets the status.
+# A user who cannot read the file still gets the status. The service must keep its access, or its
+# warning would change at its next reading of the file.
+chown etcd-syncer /etc/etcd-syncer.yaml
 chmod 600 /etc/etcd-syncer.yaml
 read -ra as_etcd < <(as_user etcd)
 "${as_etcd[@]}" etcd-syncer status > unprivileged
