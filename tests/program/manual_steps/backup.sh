@@ -43,7 +43,7 @@ at_site paris put /app/color red
 # The new key encrypts a segment and a base, in either order.
 eventually prints 'objects, up to.*objects, up to' bash -c "etcd-syncer archive | tr -d '\n'"
 run_block "etcd-syncer archive"
-cp "$(find "/var/lib/backups" -path '*/base/*' | head -n 1)" base.age
+cp "$(find "/var/lib/backups" -path '*/base/*' | sort | head -n 1)" base.age
 run_page
 # The restored cluster has the keys of the first base.
 etcd --data-dir restored.etcd > restored.log 2>&1 &
