@@ -146,6 +146,7 @@ mod tests {
         }
     }
 
+    /// Any client can write such a value. Only prost's recursion limit stops its decoding.
     #[test]
     fn nested_groups_do_not_overflow_the_stack() {
         const START_OF_GROUP: u8 = 15 << 3 | 3;

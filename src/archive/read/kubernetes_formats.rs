@@ -6,7 +6,6 @@
 
 use std::borrow::Cow;
 
-use etcd_syncer_base::etcd::wire::{Wire, WireFields};
 use itertools::Itertools as _;
 use minicbor::Decoder;
 use minicbor::data::Type;
@@ -18,43 +17,10 @@ const CBOR: &[u8] = b"\xd9\xd9\xf7";
 /// Deep enough for `metadata.ownerReferences[].uid`.
 const DEPTH_MAX: u8 = 5;
 
-/// A protobuf message, and those of its fields that are decoded as messages too.
-struct Shape(&'static [(u64, Shape)]);
-
-const FLAT: Shape = Shape(&[]);
-/// `labels` and `ownerReferences`.
-const METADATA: Shape = Shape(&[(11, FLAT), (13, FLAT)]);
-const OBJECT: Shape = Shape(&[(1, METADATA)]);
-/// `typeMeta` and `raw`.
-const ENVELOPE: Shape = Shape(&[(1, FLAT), (2, OBJECT)]);
-
-impl Shape {
-    /// False for malformed data and for a group, which the API server never writes.
-    fn fits(&self, message: &[u8]) -> bool {
-        let mut fields = WireFields::of(message);
-        loop {
-            match fields.next_field() {
-                Ok(None) => return true,
-                Ok(Some((number, Wire::Delimited(content)))) => {
-                    let nested = self.0.iter().find(|(known, _)| *known == number);
-                    if nested.is_some_and(|(_, shape)| !shape.fits(content)) {
-                        return false;
-                    }
-                }
-                Ok(Some(_)) => {}
-                Err(_) => return false,
-            }
-        }
-    }
-}
-
-/// The `runtime.Unknown` of an object that is stored as protobuf, if it is safe to decode down to
-/// the metadata's labels and owners. Any client can write such a value, and prost is built without
-/// its recursion limit, so nested groups would overflow the stack.
+/// The `runtime.Unknown` of an object that is stored as protobuf.
 #[must_use]
 pub fn as_protobuf(value: &[u8]) -> Option<&[u8]> {
-    let envelope = value.strip_prefix(PROTOBUF)?;
-    ENVELOPE.fits(envelope).then_some(envelope)
+    value.strip_prefix(PROTOBUF)
 }
 
 /// May be true for similar values.

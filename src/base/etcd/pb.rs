@@ -8,7 +8,7 @@ use std::fmt;
 use std::time::{Duration, UNIX_EPOCH};
 
 macro_rules! generated {
-    ($name:ident, $doc:literal) => {
+    ($name:ident, $doc:literal $(, $hand_written:item)?) => {
         #[doc = $doc]
         #[allow(
             unused_qualifications,
@@ -18,12 +18,17 @@ macro_rules! generated {
         )]
         pub mod $name {
             include!(concat!(env!("OUT_DIR"), "/", stringify!($name), ".rs"));
+            $($hand_written)?
         }
     };
 }
 
 generated!(raftpb, "Raft messages and entries.");
-generated!(etcdpb, "Requests inside log entries.");
+generated!(
+    etcdpb,
+    "Requests inside log entries.",
+    pub use crate::etcd::request_op::{self, RequestOp};
+);
 generated!(storagepb, "Records of the WAL, `.snap` files and database.");
 generated!(checkpointpb, "The checkpoint record.");
 generated!(ledgerpb, "The records of the ledger.");
