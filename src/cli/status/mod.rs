@@ -318,6 +318,9 @@ async fn render(args: &Args, view: &View, client: &StatusClient) -> Result<Rende
             };
             let exit = exit(&page);
             let of_archive = page.archive.and_then(|archive| archive.problem);
+            let of_archive = of_archive.map(|problem| {
+                message!["the standby is in sync, but the archive is not: ", problem]
+            });
             Ok(Rendered {
                 text,
                 exit,

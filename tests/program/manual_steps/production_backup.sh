@@ -36,7 +36,7 @@ grep "^archive  *restorable until" <<< "$status"
 chmod 0 /var/lib/backups
 systemctl restart etcd-syncer
 eventually prints "^In sync, but the archive is not" etcd-syncer status
-eventually prints "^Still waiting: .*archive" timeout 3 etcd-syncer status --wait
+eventually prints "^Still waiting: the standby is in sync, but the archive is not: " timeout 3 etcd-syncer status --wait
 chmod 0700 /var/lib/backups
 etcd-syncer status --wait >&2
 
