@@ -390,3 +390,16 @@ async fn a_longer_policy_is_noted_although_the_store_refuses_deletions() {
         );
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_warning_names_a_removed_archive_keep() {
+    let mut world = with_long_term_bases(10 * MINUTE, "daily=9").await;
+    world.reconfigure(|site| site.keep = Keep::default()).await;
+    assert_eq!(world.reported(), ["archive-retention-shortened"]);
+    let (_, warning) = world.site.status().warnings.pop_first().unwrap();
+    let text = warning.with_hint_lines();
+    let cause = "--archive-retention=10m without --archive-keep is much shorter than before";
+    assert!(text.starts_with(cause), "{text}");
+    let remedy = "restart the instance with --archive-retention=10m --archive-keep=daily=9";
+    assert!(text.contains(remedy), "{text}");
+}
