@@ -7,6 +7,8 @@
 # The tool comes from conda-forge if micromamba is installed and conda-forge has it, and is compiled
 # otherwise.
 set -euo pipefail
+# shellcheck source=cache.sh
+source "$(dirname "$0")/cache.sh"
 
 tool=${1:?usage: $0 NAME}
 is_on_conda_forge=true go_package='' cargo_options=()
@@ -18,27 +20,19 @@ case $tool in
   cargo-nextest) version=0.9.132 ;;
   *) echo "tool.sh: unknown tool $tool" >&2; exit 64 ;;
 esac
-cache="${ETCD_SYNCER_TEST_CACHE:-${XDG_CACHE_HOME:-${HOME:?HOME is not set}/.cache}/etcd-syncer}/$tool"
-prefix="$cache/$version"
 
-mkdir -p "$cache"
-exec 9> "$cache/.lock"
-flock 9
-# A conda environment cannot be renamed, so a file marks it as complete.
-if [[ ! -e "$prefix/complete" ]]; then
-  echo "tool.sh: installing $tool into $prefix" >&2
-  rm -rf "$prefix"
-  if $is_on_conda_forge && command -v micromamba > /dev/null; then
-    micromamba create --yes --quiet --prefix "$prefix" --override-channels --channel conda-forge \
-      "$tool=$version" >&2
+install_tool() {
+  if $is_on_conda_forge && has_micromamba; then
+    from_conda_forge "$tool=$version"
   elif [[ -n $go_package ]]; then
-    CGO_ENABLED=0 GOBIN="$prefix/bin" go install -trimpath "$go_package@v$version" >&2
+    from_go "$go_package@v$version"
   else
     # A tool runs for seconds, so full optimisation would not pay.
     CARGO_PROFILE_RELEASE_OPT_LEVEL=1 CARGO_PROFILE_RELEASE_LTO=off CARGO_PROFILE_RELEASE_CODEGEN_UNITS=16 \
       CARGO_PROFILE_DEV_DEBUG=false \
-      "${CARGO:-cargo}" install --locked --root "$prefix" "${cargo_options[@]}" "$tool@$version" >&2
+      "${CARGO:-cargo}" install --locked --root "$prefix" "${cargo_options[@]}" "$tool@$version"
   fi
-  touch "$prefix/complete"
-fi
+}
+
+install_once "$tool" "$version" install_tool
 echo "$prefix/bin/$tool"

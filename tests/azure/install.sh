@@ -2,9 +2,11 @@
 # Prints the path of Azurite, Microsoft's emulator of Azure Blob Storage. It is installed from npm
 # into the cache that also holds etcd. Later versions need Node.js 22.
 set -euo pipefail
+# shellcheck source=../cache.sh
+source "$(dirname "$0")/../cache.sh"
 
 here=$(cd "$(dirname "$0")" && pwd)
-cache="${ETCD_SYNCER_TEST_CACHE:-${XDG_CACHE_HOME:-${HOME:?HOME is not set}/.cache}/etcd-syncer}/azurite"
+cache="$cache_root/azurite"
 mkdir -p "$cache"
 exec 9> "$cache/.lock"
 flock 9

@@ -24,10 +24,12 @@
 # the exit code is 1.
 
 set -euo pipefail
+# shellcheck source=../cache.sh
+source "$(dirname "$0")/../cache.sh"
 
 readonly DEFAULT_VERSIONS=(3.4 3.5 3.6 3.7)
 
-cache="${ETCD_SYNCER_TEST_CACHE:-${XDG_CACHE_HOME:-${HOME:?HOME is not set}/.cache}/etcd-syncer}/etcd"
+cache="$cache_root/etcd"
 scratch=""
 
 log() {

@@ -15,10 +15,12 @@
 #
 # Needs root, cgroup v1, micromamba, apt-get, openssl and iproute2.
 set -euo pipefail
+# shellcheck source=../cache.sh
+source "$(dirname "$0")/../cache.sh"
 
 self=$(realpath "$0")
 here=$(dirname "$self")
-tools="${ETCD_SYNCER_TEST_CACHE:-${XDG_CACHE_HOME:-${HOME:?HOME is not set}/.cache}/etcd-syncer}/node"
+tools="$cache_root/node"
 dir=${CLUSTER_DIR:-${TMPDIR:-/tmp}/etcd-syncer-cluster}
 export CLUSTER_DIR=$dir KUBECACHEDIR=$dir/cache KUBECONFIG=$dir/kubeconfig
 

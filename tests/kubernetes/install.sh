@@ -9,9 +9,11 @@
 # takes minutes and 2 GB of memory.
 
 set -euo pipefail
+# shellcheck source=../cache.sh
+source "$(dirname "$0")/../cache.sh"
 
 version="${1:-1.36.3}"
-cache="${ETCD_SYNCER_TEST_CACHE:-${XDG_CACHE_HOME:-${HOME:?HOME is not set}/.cache}/etcd-syncer}/kubernetes"
+cache="$cache_root/kubernetes"
 
 log() {
   printf 'install.sh: %s\n' "$*" >&2

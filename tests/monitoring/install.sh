@@ -2,12 +2,14 @@
 # Prints the path of promtool, which checks the alerts, or with the argument `prometheus` that of the server. It is
 # the one on PATH, or that of Debian's package `prometheus`, which is unpacked into a cache directory and not installed.
 set -euo pipefail
+# shellcheck source=../cache.sh
+source "$(dirname "$0")/../cache.sh"
 
 program=${1:-promtool}
 if command -v "$program"; then
   exit
 fi
-cache="${ETCD_SYNCER_TEST_CACHE:-${XDG_CACHE_HOME:-${HOME:?HOME is not set}/.cache}/etcd-syncer}/prometheus"
+cache="$cache_root/prometheus"
 if [ ! -x "$cache/$program" ]; then
   if ! command -v apt-get dpkg > /dev/null; then
     echo "$program is missing: install Prometheus" >&2

@@ -5,19 +5,15 @@
 #
 #   tests/patroni/install.sh [VERSION]
 set -euo pipefail
+# shellcheck source=../cache.sh
+source "$(dirname "$0")/../cache.sh"
 
 version="${1:-4.1.5}"
-cache="${ETCD_SYNCER_TEST_CACHE:-${XDG_CACHE_HOME:-${HOME:?HOME is not set}/.cache}/etcd-syncer}/patroni"
-target="$cache/$version"
 
-mkdir -p "$cache"
-exec 9> "$cache/.lock"
-flock 9
-# A virtual environment cannot be renamed, so a file marks it as complete.
-if [[ ! -e "$target/complete" ]]; then
-  echo "install.sh: installing Patroni $version into $target" >&2
-  python3 -m venv --clear "$target"
-  "$target/bin/pip" install --quiet "patroni[etcd3]==$version" psycopg2-binary >&2
-  touch "$target/complete"
-fi
-echo "$target/bin"
+install_patroni() {
+  python3 -m venv "$prefix"
+  "$prefix/bin/pip" install --quiet "patroni[etcd3]==$version" psycopg2-binary
+}
+
+install_once patroni "$version" install_patroni
+echo "$prefix/bin"

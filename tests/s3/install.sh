@@ -3,24 +3,21 @@
 # installed into the cache that also holds etcd: from conda-forge if micromamba is installed, and
 # with Go otherwise.
 set -euo pipefail
+# shellcheck source=../cache.sh
+source "$(dirname "$0")/../cache.sh"
 
 if command -v minio; then
   exit
 fi
-cache="${ETCD_SYNCER_TEST_CACHE:-${XDG_CACHE_HOME:-${HOME:?HOME is not set}/.cache}/etcd-syncer}/minio"
-mkdir -p "$cache"
-exec 9> "$cache/.lock"
-flock 9
-if [[ ! -e "$cache/env/complete" ]]; then
-  rm -rf "$cache/env"
-  if command -v micromamba > /dev/null; then
-    micromamba create --yes --quiet --prefix "$cache/env" --override-channels --channel conda-forge \
-      minio-server >&2
+
+install_minio() {
+  if has_micromamba; then
+    from_conda_forge minio-server
   else
-    echo "install.sh: building MinIO with Go, which takes a few minutes" >&2
-    CGO_ENABLED=0 GOBIN="$cache/env/bin" go install -trimpath -ldflags="-s -w" \
-      github.com/minio/minio@v0.0.0-20260212201848-7aac2a2c5b7c >&2
+    echo "building MinIO with Go, which takes a few minutes"
+    from_go github.com/minio/minio@v0.0.0-20260212201848-7aac2a2c5b7c
   fi
-  touch "$cache/env/complete"
-fi
-echo "$cache/env/bin/minio"
+}
+
+install_once minio env install_minio
+echo "$prefix/bin/minio"

@@ -7,9 +7,11 @@
 #
 # Without arguments: 3.4 and 3.9, which `make test` runs.
 set -euo pipefail
+# shellcheck source=../cache.sh
+source "$(dirname "$0")/../cache.sh"
 
 here=$(cd "$(dirname "$0")" && pwd)
-cache="${ETCD_SYNCER_TEST_CACHE:-${XDG_CACHE_HOME:-${HOME:?HOME is not set}/.cache}/etcd-syncer}/zookeeper"
+cache="$cache_root/zookeeper"
 
 install() {
   local pom="$here/pom.xml" release directory
