@@ -50,12 +50,15 @@ build:
 
 static-binary:
 	@tests/setup.sh build
-	deploy/static-binary.sh $(MACHINE)
+	deploy/static-binary.sh $(MACHINE) $(BUILT_BINARY)
 
 # After the build, which empties target/dist for a new commit.
-notices: $(if $(BINARY),,static-binary)
+notices: target/notices.txt $(if $(BINARY),,static-binary)
+	install -D -m 644 $< $(NOTICES)
+
+target/notices.txt: Cargo.toml Cargo.lock deny.toml deploy/notices.sh $(wildcard deploy/notices/* src/*/Cargo.toml)
 	@tests/setup.sh dist
-	deploy/notices.sh $(NOTICES)
+	deploy/notices.sh $@
 
 dist: static-binary notices
 	deploy/package.sh $(BUILT_BINARY) $(NOTICES) $(ARCHITECTURE) target/dist target/dist/native
@@ -81,13 +84,14 @@ publish:
 	$(CHECKSUMS)
 	deploy/publish.sh "$(TAG)" $(VERSION)
 
+# There are no examples, but with `--examples`, `cargo doc` reuses the dependencies that clippy has checked.
 lint:
 	@tests/setup.sh lint
 	tests/lint/run.sh
 	$(CARGO) fmt --all --check
 	$(CARGO) clippy --workspace --all-targets -- -D warnings
 	$(CARGO) clippy --workspace --test demo --test bench --test soak -- -D warnings
-	RUSTDOCFLAGS="-D warnings" $(CARGO) doc --no-deps
+	RUSTDOCFLAGS="-D warnings" $(CARGO) doc --no-deps --workspace --lib --examples
 
 fast:
 	@tests/setup.sh fast

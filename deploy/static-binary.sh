@@ -1,18 +1,16 @@
 #!/usr/bin/env bash
 # Builds the binary that a release ships and `make bench` measures, in target/dist.
 #
-#   deploy/static-binary.sh x86_64|aarch64
+#   deploy/static-binary.sh x86_64|aarch64 target/dist/FILE
 #
 # It is linked statically against glibc. Run it once per architecture to build both.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-machine=${1:?usage: deploy/static-binary.sh x86_64|aarch64}
-case $machine in
-  x86_64) architecture=amd64 ;;
-  aarch64) architecture=arm64 ;;
-  *) echo "unsupported architecture $machine" >&2; exit 1 ;;
-esac
+usage="usage: deploy/static-binary.sh x86_64|aarch64 target/dist/FILE"
+machine=${1:?$usage}
+binary=${2:?$usage}
+[[ $machine == x86_64 || $machine == aarch64 ]] || { echo "unsupported architecture $machine" >&2; exit 1; }
 target=$machine-unknown-linux-gnu
 
 if [ "$machine" != "$(uname -m)" ]; then
@@ -44,6 +42,6 @@ out=target/dist
 [ "$(cat "$out/COMMIT" 2> /dev/null)" = "$commit" ] || rm -rf "$out"
 mkdir -p "$out"
 echo "$commit" > "$out/COMMIT"
-cp "$built" "$out/etcd-syncer-linux-$architecture"
+cp "$built" "$binary"
 # A binary that runs on this machine, to write the manual pages.
 ln -sf "$native" "$out/native"
