@@ -47,7 +47,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     std::fs::write(folder.join("schema.rs"), tables)?;
     prost_build::Config::new()
         .bytes(["."])
-        .extern_path(".etcdpb.RequestOp", "crate::etcd::request_op::RequestOp")
+        .extern_path(".etcdpb.RequestOp", "request_op::RequestOp")
         // These contain values and secrets, so they have hand-written `Debug` implementations.
         .skip_debug([
             ".etcdpb.PutRequest",

@@ -12,7 +12,6 @@ pub mod pager;
 pub mod pb;
 pub mod range;
 pub mod range_set;
-pub mod request_op;
 pub mod revision_range;
 pub mod schema;
 pub mod secret;

@@ -2,13 +2,13 @@
 //! not count towards prost's recursion limit.
 //!
 //! That limit is fixed at 100 messages, which is 50 levels of a Txn, and etcd accepts more. The
-//! schema check of a log entry enforces [`DEPTH_MAX`](super::schema::DEPTH_MAX) instead.
+//! schema check of a log entry enforces [`DEPTH_MAX`](crate::etcd::schema::DEPTH_MAX) instead.
 
 use bytes::{Buf, BufMut};
 use prost::DecodeError;
 use prost::encoding::{DecodeContext, WireType, skip_field};
 
-use super::pb::etcdpb::{DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest};
+use super::etcdpb::{DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest};
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct RequestOp {

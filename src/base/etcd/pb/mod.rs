@@ -4,6 +4,8 @@
 //! The `Debug` output of a put, a comparison, a log entry or a password request never contains the
 //! value, payload, password or hash, at most its length.
 
+pub mod request_op;
+
 use std::fmt;
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -27,7 +29,7 @@ generated!(raftpb, "Raft messages and entries.");
 generated!(
     etcdpb,
     "Requests inside log entries.",
-    pub use crate::etcd::request_op::{self, RequestOp};
+    pub use super::request_op::{self, RequestOp};
 );
 generated!(storagepb, "Records of the WAL, `.snap` files and database.");
 generated!(checkpointpb, "The checkpoint record.");
