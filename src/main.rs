@@ -1,7 +1,8 @@
 //! The `etcd-syncer` binary: runs the command line, and converts the outcome to an exit code.
 
-use std::io::Write;
 use std::process::ExitCode;
+
+use etcd_syncer_command::standard_error;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -17,9 +18,9 @@ fn main() -> ExitCode {
     let code = match etcd_syncer::cli::main() {
         Ok(exit) => exit.code(),
         Err(fatal) => {
-            let message = fatal.message.to_lines();
+            let lines = format!("etcd-syncer: {}\n", fatal.message.to_lines());
             // If standard error is closed, there is nowhere left to report that.
-            let _ = writeln!(std::io::stderr(), "etcd-syncer: {message}");
+            let _ = standard_error::write_lines(tracing::Level::ERROR, lines.as_bytes());
             fatal.cause.exit_code()
         }
     };

@@ -20,6 +20,7 @@ pub mod primary_status;
 mod runtime;
 pub mod signals;
 pub mod sites;
+pub mod standard_error;
 pub mod standby_login;
 pub mod standby_members;
 pub mod standby_version;

@@ -15,6 +15,7 @@ use tracing_subscriber::layer::{Layer as _, SubscriberExt as _};
 use tracing_subscriber::util::SubscriberInitExt as _;
 
 use crate::log_filter;
+use crate::standard_error::StandardError;
 
 /// Sets up minimal logging to standard error, without timestamps, so that an interactive command
 /// can report what it is waiting for. Does nothing if logging is already set up.
@@ -26,7 +27,7 @@ pub fn start_minimal_log() {
         .with_level(false)
         .with_target(false)
         .without_time()
-        .with_writer(std::io::stderr);
+        .with_writer(StandardError);
     let registry = tracing_subscriber::registry().with(log.with_filter(filter));
     let _has_log = registry.try_init();
 }
@@ -66,7 +67,7 @@ pub fn start_log(format: LogFormat, level: tracing::Level, events: Events, commi
     });
     let log = tracing_subscriber::fmt::layer()
         .with_ansi(std::io::stderr().is_terminal())
-        .with_writer(std::io::stderr);
+        .with_writer(StandardError);
     let registry = tracing_subscriber::registry().with(events.with_filter(LevelFilter::INFO));
     match format {
         LogFormat::Text => registry

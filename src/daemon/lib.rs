@@ -101,6 +101,7 @@ pub async fn run(
         scope = %config.replica.scope.prefixes(),
         "started"
     );
+    report_start_to_systemd();
     for warning in config.replica.scope.prefixes().warnings() {
         tracing::warn!("{warning}");
     }
@@ -123,6 +124,14 @@ pub async fn run(
         }
     }
     result.map_err(|fatal| fatal.completed(&instance.context.board().connections))
+}
+
+/// Completes `systemctl start`, which fails if the process exits earlier. The start does not wait
+/// for a cluster, because the service must also run while a site is lost.
+fn report_start_to_systemd() {
+    if let Err(error) = sd_notify::notify(&[sd_notify::NotifyState::Ready]) {
+        tracing::warn!(%error, "cannot report the start to systemd at NOTIFY_SOCKET");
+    }
 }
 
 /// The life cycle in one direction, with the checks that accompany it.

@@ -17,3 +17,4 @@ mod logins;
 mod manual_steps;
 mod monitoring;
 mod package;
+mod systemd;
