@@ -1,7 +1,11 @@
 //! The `etcd-syncer` binary: runs the command line, and converts the outcome to an exit code.
 
+#[cfg(target_env = "gnu")]
+mod name_service;
+
 use std::process::ExitCode;
 
+use etcd_syncer_base::exit::{Exit, Fatal};
 use etcd_syncer_command::standard_error;
 
 #[global_allocator]
@@ -15,7 +19,7 @@ fn main() -> ExitCode {
         mimalloc::sys::mi_option_purge_delay,
         PURGE_DELAY_MILLISECONDS,
     );
-    let code = match etcd_syncer::cli::main() {
+    let code = match run() {
         Ok(exit) => exit.code(),
         Err(fatal) => {
             let lines = format!("etcd-syncer: {}\n", fatal.message.to_lines());
@@ -25,4 +29,11 @@ fn main() -> ExitCode {
         }
     };
     ExitCode::from(code)
+}
+
+fn run() -> Result<Exit, Fatal> {
+    #[cfg(target_env = "gnu")]
+    name_service::use_built_in_services()
+        .map_err(|error| Fatal::new(etcd_syncer_base::exit::Cause::Failed, error))?;
+    etcd_syncer::cli::main()
 }
