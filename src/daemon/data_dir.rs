@@ -1,7 +1,7 @@
 //! Locks `--data-dir` for the life of the process, and keeps the instance id in the lock file.
 
 use std::fs::{File, OpenOptions, TryLockError};
-use std::io::{Read as _, Write as _};
+use std::io::{ErrorKind, Read as _, Write as _};
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
@@ -23,10 +23,11 @@ impl DataDir {
     /// With [`Cause::DataDir`] if the directory is unusable or another process has locked it.
     pub(super) fn lock(path: &Path) -> Result<Self, Fatal> {
         let failed = |what: &str, error: &std::io::Error| {
-            Fatal::new(
-                Cause::DataDir,
-                format!("--data-dir {}: {what}: {error}", path.display()),
-            )
+            let mut message = message![format!("--data-dir {}: {what}: {error}", path.display())];
+            if error.kind() == ErrorKind::ReadOnlyFilesystem {
+                message = message.with_hint(service_files::READ_ONLY_HINT);
+            }
+            Fatal::new(Cause::DataDir, message)
         };
         std::fs::create_dir_all(path)
             .map_err(|error| failed("cannot create the directory", &error))?;

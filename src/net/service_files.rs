@@ -12,6 +12,11 @@ use std::sync::OnceLock;
 /// Set only if this process runs as root, and the service as another user.
 static SERVICE_USER: OnceLock<u32> = OnceLock::new();
 
+/// The remedy for [`io::ErrorKind::ReadOnlyFilesystem`]. The shipped unit causes that error in a
+/// directory that is writable in the operator's shell.
+pub const READ_ONLY_HINT: &str = "under systemd, add the directory to the unit's ReadWritePaths, \
+    and restart the service. Otherwise, mount the file system read-write";
+
 const SEARCH: u32 = 0o1;
 const WRITE: u32 = 0o2;
 const READ: u32 = 0o4;

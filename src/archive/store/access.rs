@@ -7,7 +7,7 @@ use object_store::path::Path;
 
 use super::credentials::CredentialsSource;
 use super::service::Operation;
-use super::{Backend, NOTES, OBJECTS, Store, WATCHED, directory};
+use super::{Backend, NOTES, OBJECTS, Store, WATCHED};
 use crate::catalog::Catalog;
 
 #[derive(Debug)]
@@ -24,25 +24,45 @@ impl Store {
         let mut refused_deletion = None;
         // An empty object that cannot be deleted is ignored, by every version only among the notes.
         for name in [NOTES, OBJECTS, WATCHED] {
-            let checked = self.in_directory(name, directory::check_is_writable).await;
-            checked.map_err(|error| self.failed("write to the archive", &error))?;
-            if self.directory.is_some() || refused_deletion.is_some() {
-                continue;
-            }
             // A locked bucket would refuse to replace the object of an earlier check.
-            let path = &Path::from(format!("{name}/access-check-{:016x}", fastrand::u64(..)));
-            self.put(path, &Bytes::new()).await?;
-            let reading = self.request(Operation::Other, |objects| async move {
-                Ok(objects.get(path).await.map(drop)?)
-            });
-            let read = reading.await;
-            refused_deletion = self.delete_paths(vec![path.clone()]).await.err();
-            read.map_err(|error| self.failed("read from the archive", &error))?;
+            let object = format!("access-check-{:016x}", fastrand::u64(..));
+            refused_deletion = match &self.directory {
+                Some(root) => {
+                    let store = self.in_existing_ancestor(&root.join(name))?;
+                    store.try_object(&object.into()).await?
+                }
+                None => self.try_object(&format!("{name}/{object}").into()).await?,
+            };
+            if refused_deletion.is_some() {
+                break;
+            }
         }
         Ok(Access {
             catalog,
             refused_deletion,
         })
+    }
+
+    /// Writes, reads and deletes an empty object, as an instance would. Returns the error of a
+    /// refused deletion.
+    async fn try_object(&self, path: &Path) -> Result<Option<Fatal>, Fatal> {
+        self.put(path, &Bytes::new()).await?;
+        let reading = self.request(Operation::Other, |objects| async move {
+            Ok(objects.get(path).await.map(drop)?)
+        });
+        let read = reading.await;
+        let refused_deletion = self.delete_paths(vec![path.clone()]).await.err();
+        read.map_err(|error| self.failed("read from the archive", &error))?;
+        Ok(refused_deletion)
+    }
+
+    /// A store in `directory`, or else in its nearest ancestor that exists. A check must create no
+    /// directory, because the service may run as another user than the command.
+    fn in_existing_ancestor(&self, directory: &std::path::Path) -> Result<Self, Fatal> {
+        let existing = directory.ancestors().find(|path| path.exists());
+        let existing = existing.unwrap_or(directory).to_owned();
+        Self::of_directory(existing, &self.location, &self.stream)
+            .map_err(|error| self.failed("write to the archive", &error))
     }
 
     /// `None` for a directory.

@@ -1,9 +1,10 @@
 //! The permissions and the cleaning up of an archive in a directory. IO.
 
 use std::fs::{self, Permissions};
-use std::io;
+use std::io::{self, ErrorKind};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
+use std::sync::Once;
 use std::time::Duration;
 
 use etcd_syncer_net::service_files;
@@ -17,15 +18,23 @@ pub(super) fn prepare(file: &Path) -> io::Result<()> {
         .map_or(Ok(()), service_files::create_private_directory)
 }
 
+/// Makes a new file private to the service's user. A share such as an SMB mount has fixed modes
+/// and refuses this, although the file is stored.
 pub(super) fn protect(file: &Path) -> io::Result<()> {
-    fs::set_permissions(file, Permissions::from_mode(0o600))?;
+    static WARNING: Once = Once::new();
+    let refusals = [ErrorKind::PermissionDenied, ErrorKind::Unsupported];
+    match fs::set_permissions(file, Permissions::from_mode(0o600)) {
+        Err(error) if refusals.contains(&error.kind()) => WARNING.call_once(|| {
+            tracing::warn!(
+                event = "archive-modes-fixed",
+                %error,
+                "the archive's file system refuses chmod, so the settings of its mount decide \
+                 who can read the archive"
+            );
+        }),
+        changed => changed?,
+    }
     service_files::hand_over(file)
-}
-
-/// Creates nothing, because the service may run as another user than the command.
-pub(super) fn check_is_writable(directory: &Path) -> io::Result<()> {
-    let existing = directory.ancestors().find(|path| path.exists());
-    tempfile::tempfile_in(existing.unwrap_or(directory)).map(drop)
 }
 
 /// A killed writer leaves a file `NAME#NUMBER`, which object_store does not list.

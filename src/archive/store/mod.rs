@@ -32,6 +32,7 @@ use bytes::Bytes;
 use etcd_syncer_base::etcd::ids::RaftIndex;
 use etcd_syncer_base::exit::{Cause, Fatal};
 use etcd_syncer_base::text::{Message, message};
+use etcd_syncer_net::service_files::READ_ONLY_HINT;
 use futures_util::{StreamExt as _, stream};
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
@@ -107,13 +108,7 @@ impl Store {
         let invalid = |error| format!("invalid path: {error}");
         match &location.kind {
             Kind::Directory(root) => {
-                let directory = root.join(stream);
-                let prefix = Path::from_absolute_path(&directory).map_err(invalid)?;
-                let files = PrefixStore::new(LocalFileSystem::new().with_fsync(true), prefix);
-                Ok(Self {
-                    directory: Some(directory),
-                    ..Self::of_objects(Arc::new(files), location, stream)
-                })
+                Ok(Self::of_directory(root.join(stream), location, stream).map_err(invalid)?)
             }
             Kind::Bucket(bucket) => {
                 let prefix = format!("{}/{stream}", bucket.prefix.trim_end_matches('/'));
@@ -126,6 +121,19 @@ impl Store {
                 ))
             }
         }
+    }
+
+    fn of_directory(
+        directory: PathBuf,
+        location: &Location,
+        stream: &str,
+    ) -> Result<Self, object_store::path::Error> {
+        let prefix = Path::from_absolute_path(&directory)?;
+        let files = PrefixStore::new(LocalFileSystem::new().with_fsync(true), prefix);
+        Ok(Self {
+            directory: Some(directory),
+            ..Self::of_objects(Arc::new(files), location, stream)
+        })
     }
 
     /// `objects` contains only the stream's archive. The other arguments are for messages.
@@ -335,10 +343,12 @@ impl Store {
             ),
         };
         let why = response::explain(&response::root_cause(error), &secrets);
-        let text = message![
-            "cannot {what}: {why}",
-            hint = format!("check the {parts} of {}", self.location)
-        ];
+        let remedy = if response::is_read_only(error) {
+            format!("{} is read-only: {READ_ONLY_HINT}", self.location)
+        } else {
+            format!("check the {parts} of {}", self.location)
+        };
+        let text = message!["cannot {what}: {why}", hint = remedy];
         Fatal::new(Cause::Failed, text).with_id("archive-unavailable")
     }
 }

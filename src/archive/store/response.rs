@@ -35,12 +35,21 @@ fn has_code(error: &(dyn Error + 'static), codes: &[&str]) -> bool {
         .any(|code| cause.contains(&format!("<Code>{code}</Code>")))
 }
 
+fn has_kind(error: &(dyn Error + 'static), kinds: &[ErrorKind]) -> bool {
+    causes(error)
+        .filter_map(|cause| cause.downcast_ref::<io::Error>())
+        .any(|cause| kinds.contains(&cause.kind()))
+}
+
 /// True only if the store itself says that it has no space, or that a quota is used up.
 pub(super) fn is_full(error: &(dyn Error + 'static)) -> bool {
-    let is_disk_full = causes(error)
-        .filter_map(|cause| cause.downcast_ref::<io::Error>())
-        .any(|cause| [ErrorKind::StorageFull, ErrorKind::QuotaExceeded].contains(&cause.kind()));
-    is_disk_full || has_code(error, &FULL_CODES)
+    has_kind(error, &[ErrorKind::StorageFull, ErrorKind::QuotaExceeded])
+        || has_code(error, &FULL_CODES)
+}
+
+/// True if the archive is a directory that this process sees on a read-only mount.
+pub(super) fn is_read_only(error: &(dyn Error + 'static)) -> bool {
+    has_kind(error, &[ErrorKind::ReadOnlyFilesystem])
 }
 
 /// True for an HTTP status from 400 to 499.
