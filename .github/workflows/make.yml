@@ -36,6 +36,8 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
+      # The image has only rustup's minimal profile.
+      - run: rustup component add clippy rustfmt
       - uses: actions/setup-go@v6
         with:
           go-version: stable

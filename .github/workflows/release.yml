@@ -15,7 +15,7 @@ jobs:
     uses: ./.github/workflows/make.yml
     with:
       runner: ${{ matrix.runner }}
-      arguments: gate ADVISORIES=required
+      arguments: gate ADVISORIES=required IMAGE_REPOSITORY=ghcr.io/${{ github.repository }}
       artifact: release-${{ matrix.runner }}
 
   publish:
@@ -25,6 +25,7 @@ jobs:
       attestations: write
       contents: write
       id-token: write
+      packages: write
     steps:
       - uses: actions/checkout@v5
         with:
@@ -41,6 +42,9 @@ jobs:
       - uses: actions/attest-build-provenance@v3
         with:
           subject-path: target/dist/etcd-syncer*
+      - run: skopeo login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<< "$TOKEN"
+        env:
+          TOKEN: ${{ github.token }}
       - run: make publish TAG="$GITHUB_REF_NAME"
         env:
           GH_REPO: ${{ github.repository }}
