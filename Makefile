@@ -1,7 +1,8 @@
-# The entry points for developers and CI. Each target installs the tools that it needs.
+# The entry points for developers and CI.
 
-.PHONY: help setup build static-binary notices dist image release gate publish lint fast chart test test-long \
-  check demo bench soak soak-kubernetes monitoring page
+TARGETS = setup build static-binary notices dist image release gate publish lint fast chart test test-rest \
+  test-all test-long check demo bench soak soak-kubernetes monitoring page
+.PHONY: help prerequisites $(TARGETS)
 
 CARGO ?= cargo
 # How many tests run at once, in place of the number in .config/nextest.toml.
@@ -12,6 +13,10 @@ MACHINE ?= $(shell uname -m)
 ARCHITECTURE = $(if $(filter aarch64,$(MACHINE)),arm64,amd64)
 # An existing static binary for `make image`, `make bench` and `make soak`, in place of a new one.
 BINARY =
+# REGISTRY/NAME of a release's image, which the release's chart pulls and `make publish` pushes.
+IMAGE_REPOSITORY =
+# Registries accept only lower case, unlike the names of GitHub's repositories.
+LOWER_REPOSITORY = $(shell echo '$(IMAGE_REPOSITORY)' | tr A-Z a-z)
 BUILT_BINARY = target/dist/etcd-syncer-linux-$(ARCHITECTURE)
 STATIC_BINARY = $(or $(BINARY),$(BUILT_BINARY))
 NOTICES = target/dist/etcd-syncer-third-party-notices.txt
@@ -27,8 +32,9 @@ help:
 	@echo "make demo    replicate a real etcd cluster, and move a client with its watch and lock"
 	@echo "make fast    the tests that run no etcd; ONLY=pipeline: those with that word in their path"
 	@echo "make lint    the formatters and linters of all languages"
-	@echo "make test    all tests, most of them on real etcd 3.4 to 3.7; also takes ONLY"
-	@echo "make check   lint and test"
+	@echo "make test    unit tests, and the main promises on one real etcd; ETCD=3.6 selects its version"
+	@echo "make test-all    all tests, most of them on real etcd 3.4 to 3.7; needs root; also takes ONLY"
+	@echo "make check   lint and test-all"
 	@echo "make bench   rates, lag and promotion times beside etcdctl make-mirror; BENCH=--help"
 	@echo "make soak    hours of faults and measurements; SIZE=short; PARTS=histories: one part"
 	@echo "make soak-kubernetes    the image and the chart on a real cluster; needs root"
@@ -41,23 +47,22 @@ help:
 	@echo "make release dist, and the image, the chart and a bill of materials, in target/dist"
 	@echo "make gate    release, check, and tests of the packages and of the shipped binary"
 
-setup:
-	@tests/setup.sh
+# Before any work, one step checks and installs the tools of all targets on the command line.
+$(TARGETS) target/notices.txt: | prerequisites
+prerequisites:
+	@tests/setup.sh $(MAKECMDGOALS)
 
 build:
-	@tests/setup.sh build
 	$(CARGO) build --release
 
 static-binary:
-	@tests/setup.sh build
 	deploy/static-binary.sh $(MACHINE) $(BUILT_BINARY)
 
 # After the build, which empties target/dist for a new commit.
 notices: target/notices.txt $(if $(BINARY),,static-binary)
 	install -D -m 644 $< $(NOTICES)
 
-target/notices.txt: Cargo.toml Cargo.lock deny.toml deploy/notices.sh $(wildcard deploy/notices/* src/*/Cargo.toml)
-	@tests/setup.sh dist
+target/notices.txt: Cargo.toml Cargo.lock deny.toml tests/tool.sh deploy/notices.sh $(wildcard deploy/notices/* src/*/Cargo.toml)
 	deploy/notices.sh $@
 
 dist: static-binary notices
@@ -70,23 +75,23 @@ image: notices
 	deploy/image.sh $(STATIC_BINARY) $(NOTICES)
 
 release: dist
-	@tests/setup.sh chart
-	deploy/image.sh $(BUILT_BINARY) $(NOTICES) $(RELEASE).oci.tar
+	IMAGE=$(if $(IMAGE_REPOSITORY),$(LOWER_REPOSITORY):$(VERSION),$(IMAGE)) \
+	  deploy/image.sh $(BUILT_BINARY) $(NOTICES) $(RELEASE).oci.tar
 	deploy/sbom.sh $(MACHINE) $(RELEASE).cdx.json
-	"$$(tests/kubernetes/tools.sh)/helm" package deploy/helm/etcd-syncer --destination target/dist
+	deploy/chart.sh target/dist $(LOWER_REPOSITORY)
 	$(CHECKSUMS)
 
-gate: setup release
+gate: release
 	tests/gate/run.sh $(ARCHITECTURE) $(PARTS)
 
 # For the release workflow, which has collected the files of both architectures.
 publish:
 	$(CHECKSUMS)
 	deploy/publish.sh "$(TAG)" $(VERSION)
+	deploy/push-image.sh target/dist/etcd-syncer-$(VERSION).tgz target/dist/*.oci.tar
 
 # There are no examples, but with `--examples`, `cargo doc` reuses the dependencies that clippy has checked.
 lint:
-	@tests/setup.sh lint
 	tests/lint/run.sh
 	$(CARGO) fmt --all --check
 	$(CARGO) clippy --workspace --all-targets -- -D warnings
@@ -94,35 +99,43 @@ lint:
 	RUSTDOCFLAGS="-D warnings" $(CARGO) doc --no-deps --workspace --lib --examples
 
 fast:
-	@tests/setup.sh fast
 	NEXTEST_PROFILE=fast $(NEXTEST) --lib --test fast --test bad_input $(ONLY)
 
 chart:
-	@tests/setup.sh chart
 	tests/kubernetes/chart.sh
 
-test: setup
+# ONLY selects among all tests.
+ifeq ($(ONLY),)
+test:
+	@tests/first-tests.sh
+else
+test: test-all
+endif
+
+# The tests that `test` leaves out.
+test-rest:
+	tests/share-processors.sh $(NEXTEST) $(ONLY) \
+	  --filterset 'not (kind(lib) or binary(bad_input) or test(e2e::main_promises::))'
+
+test-all:
 	tests/share-processors.sh $(NEXTEST) $(ONLY)
 
-# The former name for a part of `test`.
-test-long: test
+# The former name for a part of `test-all`.
+test-long: test-all
 
-check: lint test
+check: lint test-all
 
 demo:
-	@tests/setup.sh build
 	@tests/demo/run.sh
 
-bench: setup $(if $(BINARY),,static-binary)
+bench: $(if $(BINARY),,static-binary)
 	ETCD_SYNCER_TEST_BINARY=$(abspath $(STATIC_BINARY)) $(CARGO) test --workspace --test bench -- $(BENCH)
 
-soak: setup $(if $(BINARY),,static-binary)
-	@tests/setup.sh soak
+soak: $(if $(BINARY),,static-binary)
 	CGO_ENABLED=0 go -C tests/soak/kubernetes/clients vet -trimpath .
 	tests/soak/run.sh $(STATIC_BINARY) $(PARTS)
 
-soak-kubernetes: setup image
-	@tests/setup.sh cluster
+soak-kubernetes: image
 	tests/kubernetes/soak.sh target/image/etcd-syncer-$(ARCHITECTURE).tar $(SCENARIOS)
 
 monitoring:

@@ -1,78 +1,104 @@
 #!/usr/bin/env bash
-# Installs the tools that a target of the Makefile needs.
+# Prepares the machine for targets of the Makefile. It first checks the prerequisites of all these
+# targets together, and then installs their other tools into the cache.
 #
-#   tests/setup.sh build    protoc
-#   tests/setup.sh dist     also jq
-#   tests/setup.sh fast     also openssl
-#   tests/setup.sh lint     the linters
-#   tests/setup.sh chart    jq, CA roots, helm, kustomize, yq (needs micromamba or Go)
-#   tests/setup.sh cluster  a Kubernetes cluster with nodes (needs micromamba)
-#   tests/setup.sh soak     PostgreSQL, Patroni, libfaketime, a Kubernetes control plane (needs micromamba)
-#   tests/setup.sh          protoc, openssl, HAProxy, socat, four versions of etcd, two of ZooKeeper, Prometheus,
-#                           MinIO, Azurite, age, lz4, and the tools for `chart`
+#   tests/setup.sh [TARGET...]
 #
-# Debian's packages are installed only for root. For other users, the script prints the command.
+# The default, `setup`, provides the tools of all tests.
 set -euo pipefail
+cd "$(dirname "$0")/.."
 
-here=$(cd "$(dirname "$0")" && pwd)
-# Where Debian installs haproxy.
-PATH=$PATH:/usr/sbin
+# Names for prerequisites.sh, and functions of this script.
+prerequisites=() installers=()
 
-# Arguments: PROGRAM:PACKAGE...
 need() {
-  local pair missing=()
-  for pair in "$@"; do
-    command -v "${pair%:*}" > /dev/null || missing+=("${pair#*:}")
+  local name
+  for name in "$@"; do
+    [[ " ${prerequisites[*]} " == *" $name "* ]] || prerequisites+=("$name")
   done
-  ((${#missing[@]} > 0)) || return 0
-  if ! command -v apt-get > /dev/null || [ "$(id -u)" != 0 ]; then
-    echo "tools are missing; on Debian: sudo apt-get install ${missing[*]}" >&2
-    exit 1
-  fi
-  echo "installing ${missing[*]}" >&2
-  apt-get update -qq
-  DEBIAN_FRONTEND=noninteractive apt-get install -y -qq "${missing[@]}" > /dev/null
 }
 
-java=(javac:default-jdk-headless mvn:maven)
-need protoc:protobuf-compiler
-case ${1:-all} in
-  build) ;;
-  dist) need jq:jq ;;
-  fast) need openssl:openssl ;;
-  lint)
-    need shellcheck:shellcheck pyflakes3:pyflakes3 go:golang-go npm:npm "${java[@]}"
-    cd "$here/lint"
-    [ node_modules -nt package-lock.json ] || npm ci --no-audit --no-fund
-    ;;
-  chart)
-    need jq:jq update-ca-certificates:ca-certificates
-    "$here/kubernetes/tools.sh" > /dev/null
-    ;;
-  cluster)
-    need jq:jq ip:iproute2 pgrep:procps
-    "$here/kubernetes/cluster.sh" install > /dev/null
-    ;;
-  soak)
-    need pg_ctlcluster:postgresql faketime:faketime ip:iproute2
-    "$here/patroni/install.sh"
-    "$here/kubernetes/control-plane.sh"
-    ;;
-  all)
-    need curl:curl openssl:openssl haproxy:haproxy socat:socat python3:python3 ip:iproute2 \
-      go:golang-go npm:npm age:age lz4:lz4 "${java[@]}"
-    "$here/etcd/install.sh"
-    # The last 3.6 whose members read a peer's stream without a timeout.
-    "$here/etcd/install.sh" 3.6.17
-    "$here/zookeeper/install.sh"
-    "$here/monitoring/install.sh"
-    "$here/monitoring/install.sh" prometheus
-    "$here/s3/install.sh"
-    "$here/azure/install.sh"
-    "$0" chart
-    ;;
-  *)
-    echo "usage: $0 [build|dist|fast|lint|chart|cluster|soak]" >&2
-    exit 64
-    ;;
-esac
+install_later() {
+  [[ " ${installers[*]} " == *" $1 "* ]] || installers+=("$1")
+}
+
+install_linters() {
+  [[ tests/lint/node_modules -nt tests/lint/package-lock.json ]] || npm ci --prefix tests/lint --no-audit --no-fund
+}
+
+install_servers() {
+  # 3.6.17 is the last 3.6 whose members read a peer's stream without a timeout.
+  tests/etcd/install.sh 3.4 3.5 3.6 3.7 3.6.17
+  # One test needs a version without the permission check that 3.4.44 and 3.5.30 have added.
+  local version
+  version=$(tests/etcd/install.sh 3.4 | cut -d' ' -f1)
+  ((${version##*.} < 44)) || tests/etcd/install.sh 3.5.21
+  tests/zookeeper/install.sh
+  tests/s3/install.sh
+  tests/azure/install.sh
+}
+
+install_chart_tools() {
+  tests/kubernetes/tools.sh
+}
+
+install_cluster() {
+  tests/kubernetes/cluster.sh install
+}
+
+install_applications() {
+  tests/patroni/install.sh
+  tests/kubernetes/control-plane.sh
+}
+
+# Collects what the targets need.
+plan() {
+  local target
+  for target in "$@"; do
+    case $target in
+      help) ;;
+      build) need rust cc protoc ;;
+      static-binary) plan build; need git glibc ;;
+      notices | target/notices.txt | dist) plan static-binary; need flock jq ;;
+      image) plan dist; need ca-roots ;;
+      release) plan image chart; need dpkg-deb ;;
+      publish) need jq skopeo ;;
+      fast) plan build; need flock ;;
+      demo) plan build; need flock "etcd-${ETCD:-any}" ;;
+      test) if [[ -n ${ONLY:-} ]]; then plan test-all; else plan demo; need script; fi ;;
+      setup | all)
+        plan build chart monitoring
+        need age bindfs curl dpkg-deb etcd-3.4 go haproxy ip jdk lz4 mvn node openssl python3 registry script skopeo socat
+        install_later install_servers
+        ;;
+      # Few tests need root, and each of them checks that itself.
+      test-all | test-long | test-rest) plan setup; [[ -n ${ONLY:-} ]] || need root ;;
+      lint)
+        plan build
+        need clippy flock git go jdk mvn node pyflakes3 rustfmt shellcheck
+        install_later install_linters
+        ;;
+      check) plan lint test-all ;;
+      gate) plan check release; need debootstrap systemd-nspawn ;;
+      chart) need ca-roots flock go-or-micromamba jq; install_later install_chart_tools ;;
+      monitoring) need flock prometheus ;;
+      page) need chromium node ;;
+      bench) plan setup static-binary ;;
+      soak)
+        plan bench
+        need faketime micromamba pgrep postgres root venv
+        install_later install_applications
+        ;;
+      cluster) need ip jq micromamba openssl pgrep root; install_later install_cluster ;;
+      soak-kubernetes) plan setup image cluster ;;
+      *) echo "setup.sh: unknown target $target; see 'make help'" >&2; exit 64 ;;
+    esac
+  done
+}
+
+plan "${@:-setup}"
+echo "Checking the prerequisites of: ${*:-setup}" >&2
+tests/prerequisites.sh --install "${prerequisites[@]}"
+for installer in "${installers[@]}"; do
+  "$installer" > /dev/null
+done

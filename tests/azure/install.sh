@@ -5,6 +5,7 @@ set -euo pipefail
 # shellcheck source=../cache.sh
 source "$(dirname "$0")/../cache.sh"
 
+require node
 here=$(cd "$(dirname "$0")" && pwd)
 cache="$cache_root/azurite"
 mkdir -p "$cache"

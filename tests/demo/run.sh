@@ -1,19 +1,10 @@
 #!/usr/bin/env bash
-# `make demo`: installs etcd while cargo compiles, then runs the demo with these arguments.
-# ETCD=3.6 selects the version.
+# `make demo`: builds the demo, and runs it with these arguments.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
+# shellcheck source=../first-build.sh
+source tests/first-build.sh
 
-demo=("${CARGO:-cargo}" test --locked --profile demo --test demo)
-
-echo "Building etcd-syncer without optimisation, and installing etcd meanwhile."
-echo "The first build takes 3 to 9 minutes on two cores."
-exec 3< <(tests/etcd/install.sh "${ETCD:-any}")
-"${demo[@]}" --no-run
-# On failure, the installer has already printed the cause.
-read -r version directory <&3 || exit 1
-echo "Ready after $SECONDS s."
-
-minor=${version%.*}
-export "ETCD_SYNCER_ETCD_${minor/./_}=$directory"
-exec "${demo[@]}" --quiet -- --etcd "$minor" "$@"
+# shellcheck disable=SC2119
+build_beside_etcd
+exec "${cargo_test[@]}" --test demo --quiet -- --etcd "$etcd_minor" "$@"

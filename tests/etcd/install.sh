@@ -5,9 +5,9 @@
 #
 #   tests/etcd/install.sh [VERSION...]
 #
-# VERSION is a minor version (3.6: the patch version below) or a full one
-# (3.6.14). Without arguments: 3.4 3.5 3.6 3.7. `any` is the release that is
-# quickest to get: one at hand, else the distribution's, else a build of 3.6.
+# VERSION is a minor version (3.6) or a full one (3.6.14). Without arguments: 3.4 3.5
+# 3.6 3.7. `any` is the version that is quickest to get: one that is installed, else the
+# distribution's, else a build of 3.6.
 #
 # For each version one line "<full version> <directory>" is printed on stdout; the
 # directory contains etcd, etcdctl and, from 3.5 on, etcdutl. They are taken from the
@@ -18,7 +18,7 @@
 #   2. the directory of the etcd on PATH, if it is the version asked for;
 #   3. the cache, ${ETCD_SYNCER_TEST_CACHE:-${XDG_CACHE_HOME:-~/.cache}/etcd-syncer}/etcd;
 #   4. for 3.5 and later a build from the Go module proxy (needs go), for 3.4
-#      the Debian packages (needs apt-get and dpkg).
+#      the distribution's packages, if they have any patch of it (needs apt-get and dpkg).
 #
 # A version that cannot be installed is named on stderr; the others are still tried and
 # the exit code is 1.
@@ -40,14 +40,13 @@ cleanup() {
   [[ -z "$scratch" ]] || rm -rf "$scratch"
 }
 
-# The patch version that stands for a minor version.
+# The patch version that is built for a minor version.
 full_version() {
   case "$1" in
-    3.4) echo 3.4.23 ;;
     3.5) echo 3.5.37 ;;
     3.6) echo 3.6.18 ;;
     3.7) echo 3.7.5 ;;
-    3.[4-9].*) echo "$1" ;;
+    3.[5-9].*) echo "$1" ;;
     *)
       log "etcd $1: no such version is known; ask for 3.4 to 3.7 or a full version such as 3.6.14"
       return 1
@@ -86,7 +85,7 @@ matches() {
 }
 
 # Directory set by ETCD_SYNCER_ETCD_<MAJOR>_<MINOR>: prints the line, or returns 1
-# when unset and 2 when it does not contain what was asked for.
+# when unset and 2 when it does not contain that minor version.
 from_variable() {
   local wanted="$1" major minor name directory found
   IFS=. read -r major minor _ <<<"$wanted"
@@ -94,10 +93,12 @@ from_variable() {
   directory="${!name:-}"
   [[ -n "$directory" ]] || return 1
   found="$(reported_version "$directory/etcd")"
-  if ! matches "$wanted" "$found"; then
+  if ! matches "$major.$minor" "$found"; then
     log "etcd $wanted: $name=$directory contains version '${found:-none}'"
     return 2
   fi
+  # A test of one patch version gets that version from the other sources.
+  matches "$wanted" "$found" || return 1
   has_tools "$found" "$directory" || return 2
   echo "$found $directory"
 }
@@ -120,10 +121,7 @@ from_path() {
 build_with_go() {
   local version="$1" out="$2" module="$scratch/module" tool usual directory
   local -a tools=(server:etcd etcdctl:etcdctl etcdutl:etcdutl)
-  if ! command -v go >/dev/null; then
-    log "etcd $version: go is needed to build it"
-    return 1
-  fi
+  require go || return 1
   usual="$(full_version "${version%.*}")" || return 1
   if [[ "$version" != "$usual" ]]; then
     directory="$(install_cached "$usual")" || return 1
@@ -147,25 +145,9 @@ build_with_go() {
   )
 }
 
-# Unpacks the Debian packages of version $1 into directory $2.
+# Unpacks the distribution's etcd into directory $1.
 unpack_debian() {
-  local version="$1" out="$2" packages="$scratch/packages" package
-  if ! command -v apt-get >/dev/null || ! command -v dpkg >/dev/null; then
-    log "etcd $version: comes from Debian packages (apt-get and dpkg are needed)"
-    return 1
-  fi
-  mkdir -p "$packages"
-  (
-    cd "$packages"
-    # Without package lists the download fails: fetch them and try once more.
-    apt-get download etcd-server etcd-client >"$scratch/apt.log" 2>&1 ||
-      { apt-get update && apt-get download etcd-server etcd-client; } >>"$scratch/apt.log" 2>&1 ||
-      { cat "$scratch/apt.log" >&2; exit 1; }
-    for package in ./*.deb; do
-      dpkg -x "$package" "$scratch/root" || exit 1
-    done
-    cp "$scratch"/root/usr/bin/etcd* "$out/"
-  )
+  from_debian "$scratch/root" etcd-server etcd-client && cp "$scratch"/root/usr/bin/etcd* "$1/"
 }
 
 # Makes the cache directory of full version $1, verified, in one rename. The
@@ -177,7 +159,7 @@ make_cached() {
   mkdir "$out" || return 1
   log "etcd $version: installing into $cache/$version"
   case "$version" in
-    3.4.* | packaged) unpack_debian "$version" "$out" || return 1 ;;
+    packaged) unpack_debian "$out" || return 1 ;;
     *) build_with_go "$version" "$out" || return 1 ;;
   esac
   found="$(reported_version "$out/etcd")"
@@ -213,29 +195,53 @@ from_directory() {
   [[ "$found" == 3.[4-7].* ]] && has_tools "$found" "$1" && echo "$found $1"
 }
 
+# Prints the line for the distribution's etcd, if its version is supported.
+from_distribution() {
+  install_cached packaged >/dev/null && from_directory "$cache/packaged"
+}
+
 install_any() {
-  local minor
-  for minor in 3.7 3.6 3.5 3.4; do
-    if from_variable "$minor" || from_path "$minor" || from_directory "$cache/$(full_version "$minor")"; then
-      return 0
-    fi
+  local minor source status
+  for source in from_variable from_path; do
+    for minor in 3.7 3.6 3.5 3.4; do
+      status=0
+      "$source" "$minor" || status=$?
+      ((status == 1)) || return "$status"
+    done
   done
-  { install_cached packaged >/dev/null && from_directory "$cache/packaged"; } || install 3.6
+  for minor in 3.7 3.6 3.5; do
+    ! from_directory "$cache/$(full_version "$minor")" || return 0
+  done
+  from_distribution || install 3.6
+}
+
+# etcd 3.4 is not published as a versioned Go module, so it cannot be built like the others.
+install_3_4() {
+  local line
+  if line="$(from_distribution)" && matches "$1" "${line%% *}"; then
+    echo "$line"
+    return
+  fi
+  log "etcd $1: the distribution has no such package; unpack a release from https://github.com/etcd-io/etcd/releases"
+  return 1
 }
 
 install() {
   local wanted="$1" version status=0
-  if [[ "$wanted" == any ]]; then
-    install_any
-    return
-  fi
-  version="$(full_version "$wanted")" || return 1
-  from_variable "$wanted" || status=$?
-  case "$status" in
-    0) return 0 ;;
-    2) return 1 ;;
+  case "$wanted" in
+    any) install_any; return ;;
+    3.4 | 3.4.*) version=packaged ;;
+    *) version="$(full_version "$wanted")" || return 1 ;;
   esac
-  from_path "$wanted" || install_cached "$version"
+  from_variable "$wanted" || status=$?
+  ((status == 1)) || return "$status"
+  if from_path "$wanted"; then
+    return 0
+  elif [[ "$version" == packaged ]]; then
+    install_3_4 "$wanted"
+  else
+    install_cached "$version"
+  fi
 }
 
 main() {

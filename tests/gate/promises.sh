@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 #
-# Runs a few soak tests against the shipped binary: for each promise, what `make test` cannot show
+# Runs a few soak tests against the shipped binary: for each promise, what `make test-all` cannot show
 # because it needs sustained load, repeated faults or the real margins of a release build.
 #
 #   tests/gate/promises.sh BINARY

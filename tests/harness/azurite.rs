@@ -12,7 +12,7 @@ use super::poll::{PATIENCE, eventually};
 use super::ports::free_port;
 use super::process::Process;
 use super::test_dir::TestDir;
-use crate::repository;
+use crate::tools;
 
 const ACCOUNT: &str = "tester";
 pub const AZURE_KEY: &str = "c2VjcmV0LW9mLXRoZS10ZXN0LWNvbnRhaW5lcg==";
@@ -140,9 +140,8 @@ impl Server {
     }
 
     async fn serve(&self) -> Result<Process> {
-        let installed = Command::new(repository().join("tests/azure/install.sh")).output()?;
-        ensure!(installed.status.success(), "{installed:?}");
-        let mut azurite = Command::new(String::from_utf8(installed.stdout)?.trim());
+        tools::require(&["curl"])?;
+        let mut azurite = Command::new(tools::run_script("tests/azure/install.sh", &[])?);
         azurite
             .args([
                 "--blobHost",

@@ -1,9 +1,9 @@
 //! Locates or installs the etcd binaries, and selects the etcd versions that a test runs on.
 
-use crate::repository;
+use crate::tools;
 use std::collections::HashMap;
 use std::path::PathBuf;
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::sync::Mutex;
 
 use anyhow::{Context, Result, anyhow, bail};
@@ -103,6 +103,12 @@ impl Version {
 }
 
 impl Binaries {
+    /// The last number of the version. A machine may have any patch version of 3.4.
+    pub fn patch(&self) -> Result<u32> {
+        let (_, patch) = self.version.rsplit_once('.').context("no patch version")?;
+        Ok(patch.parse()?)
+    }
+
     /// Copies this etcd into `directory` and edits the copy to report patch version 99 (or 9, if
     /// the original has one digit).
     pub fn with_unknown_patch_version(self, directory: &std::path::Path) -> Result<Self> {
@@ -168,22 +174,8 @@ impl std::fmt::Display for Version {
 
 fn install(version: &str) -> Result<Binaries> {
     let script = "tests/etcd/install.sh";
-    let output = Command::new("bash")
-        .arg(repository().join(script))
-        .arg(version)
-        .stdin(Stdio::null())
-        .output()
-        .with_context(|| format!("cannot run {script}"))?;
-    if !output.status.success() {
-        bail!(
-            "{script} {version} failed: {}",
-            String::from_utf8_lossy(&output.stderr).trim()
-        );
-    }
-    let line = String::from_utf8(output.stdout)
-        .with_context(|| format!("the output of {script} {version} is not UTF-8"))?;
+    let line = tools::run_script(script, &[version])?;
     let (full, directory) = line
-        .trim_end()
         .split_once(' ')
         .with_context(|| format!("{script} {version} printed {line:?}"))?;
     let directory = PathBuf::from(directory);

@@ -17,6 +17,7 @@ const START_ATTEMPTS: usize = 3;
 #[derive(Clone, Debug)]
 pub struct ClusterBuilder {
     version: Version,
+    patch: Option<u32>,
     members: usize,
     name_suffix: &'static str,
     login: Option<Login>,
@@ -31,6 +32,13 @@ impl From<Version> for ClusterBuilder {
 }
 
 impl ClusterBuilder {
+    /// Runs exactly this patch version, instead of whichever the machine has.
+    #[must_use]
+    pub fn patch(mut self, patch: u32) -> Self {
+        self.patch = Some(patch);
+        self
+    }
+
     /// The default is 1.
     #[must_use]
     pub fn members(mut self, members: usize) -> Self {
@@ -134,8 +142,11 @@ impl ClusterBuilder {
         if self.members == 0 {
             bail!("a cluster needs a member");
         }
-        let version = self.version;
-        let binaries = tokio::task::spawn_blocking(move || version.binaries())
+        let version = match self.patch {
+            Some(patch) => format!("{}.{patch}", self.version),
+            None => self.version.to_string(),
+        };
+        let binaries = tokio::task::spawn_blocking(move || Binaries::of(&version))
             .await
             .context("looking for the etcd binaries panicked")??;
         self.start_from(binaries).await
@@ -192,6 +203,7 @@ impl Cluster {
     pub fn builder(version: Version) -> ClusterBuilder {
         ClusterBuilder {
             version,
+            patch: None,
             members: 1,
             name_suffix: "",
             login: None,

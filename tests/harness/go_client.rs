@@ -15,16 +15,14 @@ use super::repository::repository;
 pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(240);
 
 /// Runs an installation script of this repository, and returns the directory that it prints.
-pub async fn install(script: &str) -> Result<PathBuf> {
-    let mut install = Command::new(repository().join(script));
-    let child = install.stdout(Stdio::piped()).spawn()?;
-    let output = child.wait_with_output().await?;
-    ensure!(output.status.success(), "{script}: {}", output.status);
-    Ok(String::from_utf8(output.stdout)?.trim_end().into())
+pub async fn install(script: &'static str) -> Result<PathBuf> {
+    let installing = tokio::task::spawn_blocking(|| super::tools::run_script(script, &[]));
+    Ok(installing.await??.into())
 }
 
 /// Runs `go` in a directory below `tests/soak`.
 pub async fn go(directory: &str, args: &[&str]) -> Result<()> {
+    super::tools::require(&["go"])?;
     let soak = repository().join("tests/soak");
     let mut go = Command::new("go");
     go.args(args).env("CGO_ENABLED", "0");

@@ -78,6 +78,7 @@ impl Haproxy {
 
     /// Starts or restarts HAProxy, without waiting until it is ready.
     pub fn restart(&mut self) -> Result<()> {
+        crate::tools::require(&["haproxy", "socat"])?;
         self.stop();
         let inherited = std::env::var_os("PATH").unwrap_or_default();
         let path = self.etcdctl.parent().map(Path::to_owned).into_iter();
@@ -91,7 +92,7 @@ impl Haproxy {
                 std::env::join_paths(path.chain(["/usr/sbin".into()]))?,
             );
         let process = Process::spawn("haproxy", command, &self.directory.path().join("log"));
-        self.process = Some(process.context("tests/setup.sh installs HAProxy")?);
+        self.process = Some(process?);
         Ok(())
     }
 

@@ -8,6 +8,7 @@ use std::process::{Command, Output};
 use anyhow::{Context, Result, ensure};
 
 use super::binaries::Version;
+use super::binary_under_test::binary;
 use super::cluster::Cluster;
 use super::compare::wait_same_keys_and_values;
 use super::pair::clusters;
@@ -16,7 +17,6 @@ use super::ports::ReversiblePorts;
 use super::process::{Process, read_log};
 use super::secured_cluster::Login;
 use super::subcommand::{BlockedCommand, SMALL_MARGIN};
-use super::syncer::binary;
 use super::test_dir::TestDir;
 
 const CONFIG: &str = "etcd-syncer.yaml";

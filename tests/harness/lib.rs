@@ -25,6 +25,7 @@ mod archive;
 mod auth_load;
 mod azurite;
 mod binaries;
+mod binary_under_test;
 mod bucket;
 mod certificates;
 mod client;
@@ -67,6 +68,7 @@ mod subcommand;
 mod syncer;
 mod terminal;
 mod test_dir;
+pub mod tools;
 mod uncommitted;
 mod wording;
 mod workload;
@@ -77,6 +79,7 @@ pub use archive::{Archive, NEW_KEY, OLD_KEY, assert_identical, flush_archive};
 pub use auth_load::Load;
 pub use azurite::{AZURE_KEY, Azurite};
 pub use binaries::{Binaries, Version, cases, on};
+pub use binary_under_test::binary;
 pub use bucket::{Bucket, Provider};
 pub use certificates::{Authority, CertificateSpec, Files};
 pub use client::{connect, is_unavailable, standby};
@@ -119,7 +122,7 @@ pub use subcommand::{
     SMALL_MARGIN, STREAM, command, command_without_stream, report, report_via,
     run_killed_at_each_step, run_quoted_commands, run_until_step, run_until_step_with,
 };
-pub use syncer::{Host, Syncer, SyncerBuilder, binary};
+pub use syncer::{Host, Syncer, SyncerBuilder};
 pub use terminal::Terminal;
 pub use uncommitted::kill_with_uncommitted_puts;
 pub use wording::{assert_wording, assert_wording_and_numbers};

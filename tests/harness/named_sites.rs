@@ -10,6 +10,7 @@ use anyhow::{Context, Result, ensure};
 use rustix::process::Signal;
 use serde_json::Value;
 
+use super::binary_under_test::binary;
 use super::cluster::Cluster;
 use super::compare::wait_same_keys_and_values;
 use super::http;
@@ -21,7 +22,6 @@ use super::program::assert_contains_all;
 use super::secured_cluster::Login;
 use super::source::Source;
 use super::subcommand::{BlockedCommand, SMALL_MARGIN, STREAM};
-use super::syncer::binary;
 use super::terminal::Terminal;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

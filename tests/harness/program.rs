@@ -5,8 +5,8 @@ use std::process::Output;
 
 use anyhow::{Context, Result, ensure};
 
+use super::binary_under_test::binary;
 use super::poll::PATIENCE;
-use super::syncer::binary;
 
 /// Runs etcd-syncer to completion in `directory`, without inherited `ETCD_SYNCER_` variables.
 pub async fn run(directory: &Path, args: &[&str], envs: &[(&str, &str)]) -> Result<Output> {

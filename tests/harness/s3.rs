@@ -1,6 +1,6 @@
 //! A real S3 server on the loopback address, with static keys.
 
-use crate::repository;
+use crate::tools;
 use std::process::Command;
 
 use anyhow::{Result, ensure};
@@ -58,9 +58,7 @@ impl S3 {
 }
 
 async fn serve(directory: &TestDir, address: &str) -> Result<Process> {
-    let installed = Command::new(repository().join("tests/s3/install.sh")).output()?;
-    ensure!(installed.status.success(), "{installed:?}");
-    let mut minio = Command::new(String::from_utf8(installed.stdout)?.trim());
+    let mut minio = Command::new(tools::run_script("tests/s3/install.sh", &[])?);
     minio
         .args(["server", "--address", address])
         .arg(directory.path().join("data"));

@@ -59,7 +59,7 @@ impl Cluster {
 pub async fn seed(primary: &Cluster, standby: &mut Cluster, args: &[&str]) -> Result<()> {
     let directory = TestDir::new("seed")?;
     let file = directory.path().join("seed.db");
-    let mut seed = tokio::process::Command::new(super::syncer::binary());
+    let mut seed = tokio::process::Command::new(super::binary_under_test::binary());
     seed.args(["seed", "--stream", STREAM])
         .arg(&file)
         .args(args)

@@ -43,7 +43,7 @@ fn program_via(
 
 /// Builds a command from `args` and the options that connect to `standby` at `urls`.
 fn connected(urls: &[String], args: &[&str], standby: &Cluster) -> Result<Command> {
-    let mut command = Command::new(super::syncer::binary());
+    let mut command = Command::new(super::binary_under_test::binary());
     command
         .args(args)
         .args(["--standby-endpoints", &urls.join(",")]);
@@ -219,7 +219,7 @@ pub async fn run_quoted_commands(message: &str) -> Result<()> {
         .filter(|quoted| quoted.starts_with("etcd"))
         .collect();
     ensure!(!commands.is_empty(), "no command in {message:?}");
-    let program = Path::new(super::syncer::binary());
+    let program = Path::new(super::binary_under_test::binary());
     let etcdctl = Version::V3_7.binaries()?.etcdctl;
     let directories = [program, &etcdctl].map(Path::parent);
     let directories = directories.into_iter().flatten().map(Path::to_owned);

@@ -4,13 +4,13 @@
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
-use std::sync::LazyLock;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use rustix::process::Signal;
 use serde_json::Value;
 
+use super::binary_under_test::binary;
 use super::cluster::Cluster;
 use super::http;
 use super::identifiers::ensure_failure;
@@ -22,17 +22,6 @@ use super::subcommand::STREAM;
 use super::test_dir::TestDir;
 
 const REPLAY_LIMIT: &str = "ETCD_SYNCER_EXACT_REPLAY_MAX";
-
-/// The path of the binary under test.
-pub fn binary() -> &'static str {
-    static BINARY: LazyLock<String> = LazyLock::new(|| {
-        // Cargo sets the second variable only for the tests of the binary's own package.
-        std::env::var("ETCD_SYNCER_TEST_BINARY")
-            .or_else(|_| std::env::var("CARGO_BIN_EXE_etcd-syncer"))
-            .expect("run this test with `make test ONLY=NAME`, or set ETCD_SYNCER_TEST_BINARY")
-    });
-    &BINARY
-}
 
 /// The network location of a [`Syncer`].
 #[derive(Clone, Debug)]

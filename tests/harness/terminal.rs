@@ -24,7 +24,11 @@ pub struct Terminal {
 impl Terminal {
     /// Creates a terminal that inherits this process's environment.
     pub fn new(binaries: &Binaries) -> Result<Self> {
-        let programs = [Path::new(super::syncer::binary()), &binaries.etcd];
+        super::tools::require(&["script"])?;
+        let programs = [
+            Path::new(super::binary_under_test::binary()),
+            &binaries.etcd,
+        ];
         let directories = programs.into_iter().filter_map(Path::parent);
         let path = std::env::var_os("PATH").context("PATH is not set")?;
         let directories = directories

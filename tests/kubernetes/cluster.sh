@@ -20,7 +20,7 @@ source "$(dirname "$0")/../cache.sh"
 
 self=$(realpath "$0")
 here=$(dirname "$self")
-tools="$cache_root/node"
+tools="$cache_root/node/env"
 dir=${CLUSTER_DIR:-${TMPDIR:-/tmp}/etcd-syncer-cluster}
 export CLUSTER_DIR=$dir KUBECACHEDIR=$dir/cache KUBECONFIG=$dir/kubeconfig
 
@@ -38,23 +38,18 @@ wait_for() {
 }
 
 # Debian's packages are unpacked into the cache, not installed.
+install_node() {
+  from_conda_forge coredns etcd prometheus
+  from_debian "$prefix/deb" containerd runc containernetworking-plugins busybox-static
+}
+
 install_tools() {
-  local package control_plane chart_tools
+  local control_plane chart_tools
   control_plane=$("$here/control-plane.sh")
   chart_tools=$("$here/tools.sh")
-  if [[ ! -e $tools/complete ]]; then
-    rm -rf "$tools"
-    mkdir -p "$tools"
-    micromamba create --yes --quiet --prefix "$tools/conda" --override-channels \
-      --channel conda-forge coredns etcd prometheus >&2
-    (cd "$tools" && apt-get -qq download containerd runc containernetworking-plugins busybox-static)
-    for package in "$tools"/*.deb; do
-      dpkg -x "$package" "$tools/deb"
-      rm "$package"
-    done
-    touch "$tools/complete"
-  fi
-  echo "$control_plane:$chart_tools:$tools/conda/bin:$tools/deb/usr/bin:$tools/deb/usr/sbin"
+  # In a subshell, so that the cluster does not inherit the lock.
+  (set -e; install_once node env install_node)
+  echo "$control_plane:$chart_tools:$tools/bin:$tools/deb/usr/bin:$tools/deb/usr/sbin"
 }
 
 # This process's cgroup in each hierarchy. New cgroups go below these, so their limits still apply.

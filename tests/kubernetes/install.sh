@@ -57,7 +57,7 @@ mkdir -p "$cache"
 exec 9>"$cache/.$version.lock"
 flock 9
 if [[ ! -d "$cache/$version" ]]; then
-  command -v go >/dev/null || { log "go is needed to build Kubernetes"; exit 1; }
+  require go
   log "building Kubernetes $version into $cache/$version"
   scratch="$(mktemp -d "$cache/.install.XXXXXX")"
   trap 'rm -rf "$scratch"' EXIT

@@ -9,20 +9,12 @@ program=${1:-promtool}
 if command -v "$program"; then
   exit
 fi
-cache="$cache_root/prometheus"
-if [ ! -x "$cache/$program" ]; then
-  if ! command -v apt-get dpkg > /dev/null; then
-    echo "$program is missing: install Prometheus" >&2
-    exit 1
-  fi
-  mkdir -p "$cache"
-  scratch=$(mktemp -d "$cache/.install.XXXXXX")
-  trap 'rm -rf "$scratch"' EXIT
-  cd "$scratch"
-  # Without package lists the download fails: fetch them and try once more.
-  { apt-get download prometheus || { apt-get update && apt-get download prometheus; }; } >&2
-  dpkg -x ./*.deb .
-  # In one step, as others may be doing the same.
-  mv usr/bin/promtool usr/bin/prometheus "$cache"
-fi
-echo "$cache/$program"
+
+install_prometheus() {
+  from_debian "$prefix" prometheus
+  # Since Debian 13, promtool has a package of its own.
+  [[ -x $prefix/usr/bin/promtool ]] || from_debian "$prefix" promtool
+}
+
+install_once prometheus packaged install_prometheus
+echo "$prefix/usr/bin/$program"

@@ -11,6 +11,7 @@ source "$(dirname "$0")/../cache.sh"
 version="${1:-4.1.5}"
 
 install_patroni() {
+  require venv
   python3 -m venv "$prefix"
   "$prefix/bin/pip" install --quiet "patroni[etcd3]==$version" psycopg2-binary
 }

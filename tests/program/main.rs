@@ -16,5 +16,7 @@ mod e2e;
 mod logins;
 mod manual_steps;
 mod monitoring;
+mod name_service;
 mod package;
+mod prerequisites;
 mod systemd;

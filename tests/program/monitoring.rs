@@ -6,18 +6,14 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use etcd_syncer_harness::repository;
+use etcd_syncer_harness::tools;
 use serde_json::{Value, json};
 
 const DIRECTORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy/monitoring");
 
 /// Locates `promtool`, either on `PATH` or where `tests/setup.sh` unpacks it from Debian's package.
 fn promtool() -> Result<PathBuf> {
-    let install = repository().join("tests/monitoring/install.sh");
-    let found = Command::new(install).output().context("run install.sh")?;
-    ensure!(found.status.success(), "no promtool: {found:?}");
-    let path = String::from_utf8(found.stdout)?;
-    Ok(PathBuf::from(path.trim()))
+    Ok(tools::run_script("tests/monitoring/install.sh", &[])?.into())
 }
 
 fn run_promtool(directory: &Path, arguments: [&str; 3]) -> Result<()> {

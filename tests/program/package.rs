@@ -1,11 +1,11 @@
-//! Tests the contents of the tarball and of the Debian package, and the notes of a release.
+//! Tests the contents of the tarball and of the Debian package, and the publishing of a release.
 
 use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use anyhow::{Result, ensure};
-use etcd_syncer_harness::repository;
+use anyhow::{Context, Result, ensure};
+use etcd_syncer_harness::{PATIENCE, Process, eventually, free_port, http_get, repository, tools};
 
 fn run(directory: &Path, script: &str) -> Result<String> {
     let mut shell = Command::new("sh");
@@ -21,6 +21,7 @@ fn run(directory: &Path, script: &str) -> Result<String> {
 /// to compress.
 #[test]
 fn packages_contain_all_files_of_an_installation() -> Result<()> {
+    tools::require(&["dpkg-deb"])?;
     let directory = tempfile::tempdir()?;
     let directory = directory.path();
     fs::write(directory.join("binary"), "for arm64")?;
@@ -106,6 +107,67 @@ fn a_release_is_published_under_its_own_tag_with_its_section_of_the_changelog() 
 
     let refusal = publish("v0.0.1").err().map(|error| error.to_string());
     ensure!(refusal.is_some_and(|text| text.contains("the tag is v0.0.1, but")));
+    Ok(())
+}
+
+/// Starts a real registry, and lets skopeo reach it without TLS if `directory` is its `HOME`.
+async fn start_registry(directory: &Path, address: &str) -> Result<Process> {
+    let config = format!("version: 0.1\nstorage: inmemory\nhttp:\n  addr: {address}\n");
+    fs::write(directory.join("registry.yml"), config)?;
+    let settings = directory.join(".config/containers");
+    fs::create_dir_all(&settings)?;
+    let without_tls = format!("[[registry]]\nlocation = '{address}'\ninsecure = true\n");
+    fs::write(settings.join("registries.conf"), without_tls)?;
+    let mut command = Command::new(tools::run_script("tests/registry/install.sh", &[])?);
+    command
+        .args(["serve", "registry.yml"])
+        .current_dir(directory);
+    let registry = Process::spawn("the registry", command, &directory.join("log"))?;
+    let ready = eventually("the registry responds", PATIENCE, async || {
+        http_get(address, "/v2/").await
+    });
+    ready.await.with_context(|| registry.log_excerpt())?;
+    Ok(registry)
+}
+
+#[tokio::test]
+async fn the_image_that_a_released_chart_names_is_pushed_for_both_architectures() -> Result<()> {
+    tools::require(&["ca-roots", "jq", "skopeo"])?;
+    let helm = tools::run_script("tests/kubernetes/tools.sh", &[])? + "/helm";
+    let directory = tempfile::tempdir()?;
+    let directory = directory.path();
+    let address = format!("127.0.0.1:{}", free_port()?);
+    let _registry = start_registry(directory, &address).await?;
+    for (architecture, machine) in [("amd64", 0x3e), ("arm64", 0xb7)] {
+        let elf_header = [&b"\x7fELF"[..], &[0; 14], &[machine, 0]].concat();
+        fs::write(directory.join("binary"), elf_header)?;
+        let build = format!(r#""$SOURCE/deploy/image.sh" binary /dev/null {architecture}.tar"#);
+        run(directory, &build)?;
+    }
+    let release = format!(
+        r#""$SOURCE/deploy/chart.sh" . {address}/owner/syncer
+        HOME=$PWD "$SOURCE/deploy/push-image.sh" *.tgz amd64.tar arm64.tar"#
+    );
+    run(directory, &release)?;
+
+    let config = "{source: watch, primary-endpoints: 'a:2379', standby-endpoints: 'b:2379'}";
+    fs::write(
+        directory.join("values.yaml"),
+        format!("streams:\n  one:\n    config: {config}\n"),
+    )?;
+    let rendered = run(
+        directory,
+        &format!("'{helm}' template *.tgz -f values.yaml"),
+    )?;
+    let image = format!("{address}/owner/syncer:{}", env!("CARGO_PKG_VERSION"));
+    ensure!(rendered.contains(&image), "{rendered}");
+    for architecture in ["amd64", "arm64"] {
+        let pull = format!(
+            "HOME=$PWD skopeo --override-arch {architecture} copy -q docker://{image} dir:pulled
+            skopeo inspect dir:pulled | jq -j .Architecture"
+        );
+        assert_eq!(run(directory, &pull)?, architecture);
+    }
     Ok(())
 }
 

@@ -4,14 +4,14 @@
 use anyhow::{Result, ensure};
 use etcd_client::Permission;
 use etcd_syncer_harness::{
-    Binaries, Cluster, PASSWORD, PATIENCE, Syncer, Version, as_strs, attach_within, command,
+    Cluster, PASSWORD, PATIENCE, Syncer, Version, as_strs, attach_within, command,
 };
 use serde_json::Value;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn read_only_user_verifies_sync_and_detects_a_running_primary() -> Result<()> {
     let cluster = || Cluster::builder(Version::V3_6);
-    let primary = cluster().start_from(Binaries::of("3.6.11")?).await?;
+    let primary = cluster().patch(11).start().await?;
     let standby = cluster().start().await?;
     let mut client = primary.client().await?;
     for user in ["root", "reader"] {

@@ -57,7 +57,7 @@ run() {
 
 run_part() {
   case $1 in
-    long) env -u ETCD_SYNCER_TEST_BINARY -u NEXTEST_PROFILE make test ;;
+    long) env -u ETCD_SYNCER_TEST_BINARY -u NEXTEST_PROFILE make test-all ;;
     faults) run soak 3 "not $timed" ;;
     timings) run soak 1 "$timed" ;;
     bounds) ETCD_SYNCER_TEST_BOUNDS=1 run 'program real' 1 "test(/($(IFS='|'; echo "${bounded[*]}"))::/)" ;;

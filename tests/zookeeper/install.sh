@@ -5,7 +5,7 @@
 #
 #   tests/zookeeper/install.sh [3.4.5|3.4|3.5|3.6|3.8|3.9|dubbo]...
 #
-# Without arguments: 3.4 and 3.9, which `make test` runs.
+# Without arguments: 3.4 and 3.9, which `make test-all` runs.
 set -euo pipefail
 # shellcheck source=../cache.sh
 source "$(dirname "$0")/../cache.sh"
@@ -44,6 +44,7 @@ install() {
 }
 
 (($# > 0)) || set -- 3.4 3.9
+require jdk mvn
 mkdir -p "$cache"
 for wanted in "$@"; do
   install "$wanted"

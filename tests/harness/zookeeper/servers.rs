@@ -1,12 +1,12 @@
 //! Starts and restarts a real ZooKeeper ensemble on the loopback address.
 
-use crate::repository;
+use crate::tools;
 use std::fmt::Write as _;
 use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 
 use super::super::test_dir::TestDir;
 use super::super::{Process, free_port};
@@ -14,10 +14,8 @@ use super::Nodes;
 
 /// The class path for a ZooKeeper version, or for `dubbo`. Installs the jars if necessary.
 pub fn jars(name: &str) -> Result<String> {
-    let install = repository().join("tests/zookeeper/install.sh");
-    let output = Command::new(install).arg(name).output()?;
-    ensure!(output.status.success(), "{output:?}");
-    Ok(format!("{}/*", String::from_utf8(output.stdout)?.trim()))
+    let directory = tools::run_script("tests/zookeeper/install.sh", &[name])?;
+    Ok(format!("{directory}/*"))
 }
 
 /// A JVM command tuned for a fast start.

@@ -262,7 +262,7 @@ struct ClientState {
 
 /// Runs 8 writers beside a lock holder, then a switchover. A client that resumes from a revision of
 /// the primary must get every later change, and end up with the current state.
-async fn switch_with_clients(from: Version, to: Version) -> Result<()> {
+pub(super) async fn switch_with_clients(from: Version, to: Version) -> Result<()> {
     let pair = Pair::builder(from, to).key("first", "").seeded();
     let mut pair = pair.args([NEVER_MERGE]).start().await?;
     let mut client = pair.primary.client().await?;

@@ -61,7 +61,7 @@ async fn kill_leader(primary: &mut Cluster) -> Result<()> {
 }
 
 /// Kills the leader twice during the workload.
-async fn differential(from: Version, to: Version, seed: u64) -> Result<()> {
+pub(super) async fn differential(from: Version, to: Version, seed: u64) -> Result<()> {
     let operations = setting("ETCD_SYNCER_TEST_OPERATIONS", OPERATIONS);
     let seed = setting("ETCD_SYNCER_TEST_SEED", usize::try_from(seed)?) as u64;
     println!("{from:?} -> {to:?}: seed {seed}, {operations} operations");

@@ -11,7 +11,7 @@ use etcd_client::{
 };
 use etcd_syncer_harness::{
     Cluster, ClusterBuilder, Login, PATIENCE, Pair, Version, as_strs, attach, command,
-    damage_standby, eventually, on, primary_args, put_last, run_quoted_commands,
+    damage_standby, eventually, on, primary_args, put_last, run_quoted_commands, tools,
 };
 
 /// Lets the instance query the primary. The standby is aligned, because both clusters are new.
@@ -80,6 +80,7 @@ async fn assert_equal(pair: &mut Pair) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn too_deeply_nested_transaction() -> Result<()> {
+    tools::require(&["curl"])?;
     on(&[Version::V3_6], async |version| {
         let primary = Cluster::builder(version).extra_args(["--max-txn-ops=1024"]);
         let mut pair = start(primary, &[]).await?;

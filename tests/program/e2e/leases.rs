@@ -36,7 +36,7 @@ async fn put(client: &Client, key: &str, lease: i64) -> Result<()> {
     Ok(())
 }
 
-async fn lease_life_cycle(from: Version, to: Version) -> Result<()> {
+pub(super) async fn lease_life_cycle(from: Version, to: Version) -> Result<()> {
     let pair = Pair::start(from, to).await?;
     let client = pair.primary.client().await?;
     let a = 0x77;

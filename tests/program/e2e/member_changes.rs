@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use etcd_syncer_harness::{
     Cluster, GrpcProxy, Login, PATIENCE, Pair, STREAM, Source, Syncer, Version, attach,
-    attach_pair, clusters, connect, eventually, wait_in_sync, wait_same_keys_and_values,
+    attach_pair, clusters, connect, eventually, tools, wait_in_sync, wait_same_keys_and_values,
 };
 use etcd_syncer_replica::standby::lock_lease_id;
 use serde_json::Value;
@@ -173,6 +173,7 @@ async fn a_learner_that_is_removed_during_the_claim_joins_again() -> Result<()> 
 
 /// Waits until the instance has read the member list from this member of a secured cluster.
 async fn wait_polled(primary: &Cluster, member: usize) -> Result<()> {
+    tools::require(&["curl"])?;
     let security = primary.security().context("the primary is not secured")?;
     let files = security.issue("root")?;
     let url = format!("https://{}/metrics", primary.client_address(member)?);

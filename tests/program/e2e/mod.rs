@@ -19,6 +19,7 @@ mod interrupted_moves;
 mod large_databases;
 mod leases;
 mod lost_backlog;
+mod main_promises;
 mod many_leases;
 mod member_changes;
 mod mvcc_history;

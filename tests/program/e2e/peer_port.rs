@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::{Result, ensure};
 use etcd_syncer_harness::{
-    Binaries, Cluster, PATIENCE, Pair, Syncer, Version, attach_within, eventually, http_get,
-    wait_phase, wait_same_keys_and_values,
+    Cluster, PATIENCE, Pair, Syncer, Version, attach_within, eventually, http_get, wait_phase,
+    wait_same_keys_and_values,
 };
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
@@ -85,8 +85,7 @@ async fn pump(
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn connection_that_drops_acknowledgements_is_replaced() -> Result<()> {
     // Later patches have a read timeout, and replace the connection themselves.
-    let binaries = tokio::task::spawn_blocking(|| Binaries::of("3.6.17")).await??;
-    let primary = Cluster::builder(Version::V3_6).start_from(binaries).await?;
+    let primary = Cluster::builder(Version::V3_6).patch(17).start().await?;
     let standby = Cluster::builder(Version::V3_6).start().await?;
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let proxy_url = format!("http://{}", listener.local_addr()?);

@@ -115,8 +115,8 @@ async fn log_in(cluster: &Cluster, user: &str) -> Result<Client> {
     Ok(Client::connect(cluster.client_endpoints(), Some(options)).await?)
 }
 
-/// Puts with `prev_kv` as a user without read permission. etcd 3.4.23 allows this, and 3.5.33 does
-/// not.
+/// Puts with `prev_kv` as a user without read permission. etcd allows this before 3.4.44 and
+/// 3.5.30.
 async fn put_blindly(cluster: &Cluster, key: &str) -> Result<()> {
     let put = TxnOp::put(key, "value", Some(PutOptions::new().with_prev_key()));
     let mut client = log_in(cluster, "writer").await?;
@@ -126,7 +126,12 @@ async fn put_blindly(cluster: &Cluster, key: &str) -> Result<()> {
 
 #[tokio::test]
 async fn entries_follow_the_rules_of_the_version_that_applied_them() -> Result<()> {
-    let mut pair = Pair::builder(Version::V3_4, Version::V3_7)
+    let (lenient, strict) = if Version::V3_4.binaries()?.patch()? < 44 {
+        (Cluster::builder(Version::V3_4), Version::V3_5)
+    } else {
+        (Cluster::builder(Version::V3_5).patch(21), Version::V3_6)
+    };
+    let mut pair = Pair::builder(lenient, Version::V3_7)
         .with_primary_endpoints()
         .args(["--primary-user=root"])
         .env("ETCD_SYNCER_PRIMARY_PASSWORD", PASSWORD)
@@ -139,7 +144,7 @@ async fn entries_follow_the_rules_of_the_version_that_applied_them() -> Result<(
     pair.syncer.wait_exit(PATIENCE).await?;
 
     put_blindly(&pair.primary, "a2").await?;
-    pair.primary.spawn_as(0, Version::V3_5).await?;
+    pair.primary.spawn_as(0, strict).await?;
     eventually("the new version rejects the put", PATIENCE, async || {
         let refused = put_blindly(&pair.primary, "a3").await;
         let refused = refused.err().context("not refused")?.to_string();

@@ -8,7 +8,7 @@ mod histories;
 mod interrupted_install;
 mod lost;
 mod point_in_time;
-mod saved;
+pub(super) mod saved;
 mod scoped;
 mod standby_auth;
 mod unusable_input;

@@ -88,7 +88,7 @@ async fn histories(cluster: &Cluster) -> Result<Histories> {
     }
 }
 
-async fn killed(from: Version, to: Version, seed: u64) -> Result<()> {
+pub(super) async fn killed(from: Version, to: Version, seed: u64) -> Result<()> {
     let kills = std::env::var("ETCD_SYNCER_TEST_KILLS");
     let kills = kills.ok().map_or(Ok(KILLS), |kills| kills.parse())?;
     println!("{from:?} -> {to:?}: seed {seed}, {kills} kills");

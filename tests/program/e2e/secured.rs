@@ -13,8 +13,8 @@ use serde_json::Value;
 
 /// Replicates between two secured three-member clusters, which exercises every kind of connection.
 /// Only the first login method runs by default, and the tests below cover each one.
-async fn replicate(version: Version, logins: [Login; 3]) -> Result<()> {
-    for login in cases(&logins) {
+pub(super) async fn replicate(version: Version, logins: &[Login]) -> Result<()> {
+    for login in cases(logins) {
         let cluster = || Cluster::builder(version).members(3).secured(*login);
         let replicated = async {
             let pair = Pair::start(cluster(), cluster()).await?;
@@ -34,22 +34,22 @@ async fn replicate(version: Version, logins: [Login; 3]) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn secured_3_4_clusters_are_replicated() -> Result<()> {
-    replicate(Version::V3_4, [Certificates, Passwords, Both]).await
+    replicate(Version::V3_4, &[Certificates, Passwords, Both]).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn secured_3_5_clusters_are_replicated() -> Result<()> {
-    replicate(Version::V3_5, [Passwords, Both, Certificates]).await
+    replicate(Version::V3_5, &[Passwords, Both, Certificates]).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn secured_3_6_clusters_are_replicated() -> Result<()> {
-    replicate(Version::V3_6, [Both, Certificates, Passwords]).await
+    replicate(Version::V3_6, &[Both, Certificates, Passwords]).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn secured_3_7_clusters_are_replicated() -> Result<()> {
-    replicate(Version::V3_7, [Certificates, Passwords, Both]).await
+    replicate(Version::V3_7, &[Certificates, Passwords, Both]).await
 }
 
 /// The self-signed certificates of `--peer-auto-tls` cannot be verified.

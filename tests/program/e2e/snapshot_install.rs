@@ -56,7 +56,7 @@ pub(super) async fn fill_log(primary: &Cluster) -> Result<()> {
     Ok(())
 }
 
-async fn attached_late(from: Version, to: Version, seed: u64) -> Result<()> {
+pub(super) async fn attached_late(from: Version, to: Version, seed: u64) -> Result<()> {
     println!("{from:?} -> {to:?}: seed {seed}");
     let primary = Cluster::builder(from).members(3).snapshot_count(100);
     // etcd 3.4 always retains 5,000 entries, regardless of its flags.

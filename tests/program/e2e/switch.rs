@@ -49,7 +49,11 @@ fn three_members(version: Version) -> ClusterBuilder {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn switchover_loses_no_acknowledged_write() -> Result<()> {
-    let pair = Pair::start(three_members(Version::V3_5), Version::V3_6).await?;
+    Box::pin(switch_under_writes(Version::V3_5, Version::V3_6)).await
+}
+
+pub(super) async fn switch_under_writes(from: Version, to: Version) -> Result<()> {
+    let pair = Pair::start(three_members(from), to).await?;
     let mut client = pair.primary.client().await?;
     let options = LeaseGrantOptions::new().with_id(5);
     client.lease_grant(600, Some(options)).await?;

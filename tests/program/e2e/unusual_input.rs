@@ -5,7 +5,7 @@ use anyhow::{Context, Result, ensure};
 use etcd_client::{PutOptions, Txn, TxnOp};
 use etcd_syncer_harness::{
     CertificateSpec, Cluster, Login, PATIENCE, Pair, Syncer, Version, clusters, command, error_id,
-    eventually, primary_args, run_quoted_commands, wait_in_sync,
+    eventually, primary_args, run_quoted_commands, tools, wait_in_sync,
 };
 
 /// etcd lists all keys of a lease in one response, which here exceeds gRPC's default limit of 4
@@ -65,6 +65,7 @@ async fn the_promote_command_that_the_status_offers_can_be_pasted() -> Result<()
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_peer_certificate_of_another_address_is_logged_or_refused() -> Result<()> {
+    tools::require(&["curl"])?;
     let primary = Cluster::builder(Version::V3_6).secured(Login::Certificates);
     let Pair {
         mut syncer,

@@ -269,7 +269,7 @@ impl AuthPair {
 }
 
 /// Makes every kind of change to users, roles and auth, and compares the clusters after each.
-async fn everything(from: Version, to: Version) -> Result<()> {
+pub(super) async fn everything(from: Version, to: Version) -> Result<()> {
     let mut auth = AuthPair::start(Cluster::builder(from), Cluster::builder(to)).await?;
     auth.populate().await?;
     auth.wait_users_equal("auth is enabled").await?;

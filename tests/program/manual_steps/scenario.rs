@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::Stdio;
 
 use anyhow::{Context, Result, ensure};
-use etcd_syncer_harness::{PATIENCE, Version, binary, repository};
+use etcd_syncer_harness::{PATIENCE, Version, binary, repository, tools};
 
 use super::output::is_shown;
 use super::page::{self, Step};
@@ -94,12 +94,9 @@ impl Scenario {
 }
 
 async fn run_script(script: &str, directory: &Path) -> Result<()> {
-    let mut probe = std::process::Command::new("unshare");
-    let probe = probe.args(["--net", "true"]).stderr(Stdio::null()).status();
-    ensure!(
-        probe.is_ok_and(|status| status.success()),
-        "this test needs `unshare --net`: run it as root"
-    );
+    tools::require(&[
+        "root", "age", "curl", "haproxy", "ip", "lz4", "openssl", "python3", "socat",
+    ])?;
     let binaries = tokio::task::spawn_blocking(|| Version::V3_6.binaries()).await??;
     let program = Path::new(binary()).parent();
     let directories = [binaries.etcd.parent(), program].into_iter().flatten();

@@ -11,7 +11,8 @@ use etcd_syncer_harness::Site::{Berlin, Paris};
 use etcd_syncer_harness::program::assert_contains_all;
 use etcd_syncer_harness::{
     Archive, Cluster, Login, NEW_KEY, NamedSites, OLD_KEY, PATIENCE, Source, Syncer, Version,
-    assert_fails, clusters, command, flush_archive, free_port, read_keys, report, wait_in_sync,
+    assert_fails, clusters, command, flush_archive, free_port, read_keys, report, tools,
+    wait_in_sync,
 };
 use serde_json::Value;
 
@@ -89,6 +90,7 @@ async fn try_attach(archive: &Archive, primary: &Cluster, key_file: &str) -> Res
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_life_cycle_with_a_rotation_leaves_nothing_readable_and_everything_restorable()
 -> Result<()> {
+    tools::require(&["age", "lz4"])?;
     let secured = |login| Cluster::builder(Version::V3_6).secured(login);
     let both = clusters(secured(Login::Both), secured(Login::ProductionStandby)).await?;
     let archive = Archive::in_directory()?.encrypted()?;
@@ -175,6 +177,7 @@ async fn a_life_cycle_with_a_rotation_leaves_nothing_readable_and_everything_res
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_wrong_or_forgotten_key_changes_nothing_and_leaves_no_gap() -> Result<()> {
+    tools::require(&["age", "lz4"])?;
     let primary = Cluster::builder(Version::V3_6).start().await?;
     let archive = Archive::in_directory()?.encrypted()?;
     let mut syncer = archive.attach(&primary, None, &[]).await?;

@@ -11,9 +11,16 @@ use etcd_syncer_harness::{
 };
 
 async fn random_history(version: Version, seed: u64) -> Result<()> {
+    Box::pin(random_history_in(Archive::in_directory()?, version, seed)).await
+}
+
+pub(in crate::e2e) async fn random_history_in(
+    archive: Archive,
+    version: Version,
+    seed: u64,
+) -> Result<()> {
     let seed = std::env::var("ETCD_SYNCER_TEST_SEED").map_or(Ok(seed), |text| text.parse())?;
     let (primary, mut restored) = clusters(version, version).await?;
-    let archive = Archive::in_directory()?;
     let mut client = primary.client().await?;
     let first = Workload::new(seed)
         .operations(200)

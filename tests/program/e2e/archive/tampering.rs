@@ -8,6 +8,7 @@ use anyhow::{Context, Result, ensure};
 use etcd_syncer_harness::program::assert_contains_all;
 use etcd_syncer_harness::{
     Archive, Cluster, NEW_KEY, PATIENCE, Syncer, Version, assert_fails, eventually, flush_archive,
+    tools,
 };
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
@@ -80,6 +81,7 @@ async fn record(
     syncer: &mut Syncer,
     count: usize,
 ) -> Result<Vec<PathBuf>> {
+    tools::require(&["age"])?;
     let has_entries = |file: &PathBuf| {
         let mut fields = name(file).unwrap_or_default().split('-');
         fields.next() != fields.next()

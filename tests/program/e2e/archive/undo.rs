@@ -28,7 +28,11 @@ async fn create_keys(client: &mut Client) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_commands_bring_a_deleted_prefix_back() -> Result<()> {
-    let primary = Cluster::builder(Version::V3_7)
+    Box::pin(bring_a_deleted_prefix_back(Version::V3_7)).await
+}
+
+pub(in crate::e2e) async fn bring_a_deleted_prefix_back(version: Version) -> Result<()> {
+    let primary = Cluster::builder(version)
         .secured(Login::Certificates)
         .start()
         .await?;

@@ -5,9 +5,8 @@ use etcd_syncer_harness::{Cluster, Version, Workload, assert_same_keys_and_value
 
 use super::{assert_replay_refused, path, replay_report, with_two_standbys};
 
-async fn saved(version: Version) -> Result<()> {
-    let (mut primary, standby, other) =
-        with_two_standbys(version, [Version::V3_6, Version::V3_7]).await?;
+pub(in crate::e2e) async fn saved(version: Version, standbys: [Version; 2]) -> Result<()> {
+    let (mut primary, standby, other) = with_two_standbys(version, standbys).await?;
     Workload::new(6).operations(300).run(&primary).await?;
     let directory = tempfile::tempdir()?;
     let file = directory.path().join("saved.db");
@@ -18,7 +17,7 @@ async fn saved(version: Version) -> Result<()> {
 
     let alone = ["--snapshot", file, "--primary-version", &full_version];
     // A scratch cluster needs no cluster id, but no log can continue it.
-    let scratch = Cluster::builder(Version::V3_6).start().await?;
+    let scratch = Cluster::builder(standbys[0]).start().await?;
     for _ in 0..2 {
         replay_report(&scratch, &alone).await?;
         assert_same_keys_and_values(&primary, &scratch).await?;
@@ -52,5 +51,8 @@ async fn saved(version: Version) -> Result<()> {
 
 #[tokio::test]
 async fn a_snapshot_and_the_following_log_are_replayed() -> Result<()> {
-    on(&[Version::V3_7], saved).await
+    on(&[Version::V3_7], async |version| {
+        Box::pin(saved(version, [Version::V3_6, Version::V3_7])).await
+    })
+    .await
 }

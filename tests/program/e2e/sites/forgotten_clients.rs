@@ -10,7 +10,7 @@ use etcd_client::Client;
 use etcd_syncer_harness::Site::{Berlin, Paris};
 use etcd_syncer_harness::{
     Authority, Cluster, Haproxy, Login, NamedSites, PATIENCE, Process, SMALL_MARGIN, Source,
-    Version, clusters, eventually, free_port, http_get, on, repository,
+    Version, clusters, eventually, free_port, http_get, on, tools,
 };
 use serde_json::{Value, json};
 
@@ -110,10 +110,9 @@ async fn scrape(sites: &NamedSites, cluster: &Cluster) -> Result<Process> {
         }],
     });
     std::fs::write(sites.path("prometheus.yml"), config.to_string())?;
-    let mut install = Command::new(repository().join("tests/monitoring/install.sh"));
-    let program = String::from_utf8(install.arg("prometheus").output()?.stdout)?;
+    let program = tools::run_script("tests/monitoring/install.sh", &["prometheus"])?;
     let address = format!("127.0.0.1:{}", free_port()?);
-    let mut command = Command::new(program.trim_end());
+    let mut command = Command::new(program);
     command.current_dir(sites.path("")).args([
         "--config.file=prometheus.yml",
         "--storage.tsdb.path=series",

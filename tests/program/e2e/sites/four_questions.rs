@@ -8,7 +8,7 @@ use anyhow::{Context, Result, ensure};
 use etcd_syncer_harness::Site::{Berlin, Paris};
 use etcd_syncer_harness::{
     NamedSites, PATIENCE, Process, Source, Version, clusters, eventually, free_port, http_get,
-    repository,
+    repository, tools,
 };
 use itertools::Itertools as _;
 use serde_json::{Value, json};
@@ -37,10 +37,9 @@ impl Prometheus {
             }],
         });
         std::fs::write(sites.path("prometheus.yml"), config.to_string())?;
-        let mut install = Command::new(repository().join("tests/monitoring/install.sh"));
-        let program = String::from_utf8(install.arg("prometheus").output()?.stdout)?;
+        let program = tools::run_script("tests/monitoring/install.sh", &["prometheus"])?;
         let address = format!("127.0.0.1:{}", free_port()?);
-        let mut command = Command::new(program.trim_end());
+        let mut command = Command::new(program);
         command.current_dir(sites.path("")).args([
             "--config.file=prometheus.yml",
             "--storage.tsdb.path=series",

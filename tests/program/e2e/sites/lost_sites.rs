@@ -92,7 +92,11 @@ async fn paris_is_retired(sites: &NamedSites) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_site_is_lost_and_rejoins_and_one_is_retired() -> Result<()> {
-    let mut sites = configured(Version::V3_7, Source::Raft).await?;
+    Box::pin(lose_each_site(Version::V3_7)).await
+}
+
+pub(in crate::e2e) async fn lose_each_site(version: Version) -> Result<()> {
+    let mut sites = configured(version, Source::Raft).await?;
     sites.protect_paris().await?;
     Box::pin(paris_returns_with_a_lost_write(&mut sites)).await?;
     Box::pin(berlin_is_rebuilt_from_a_seed(&mut sites)).await?;

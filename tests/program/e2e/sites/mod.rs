@@ -7,7 +7,7 @@ mod flat_files;
 mod forgotten_clients;
 mod four_questions;
 mod logins;
-mod lost_sites;
+pub(super) mod lost_sites;
 mod move_preflight;
 mod replaced_members;
 mod round_trips;

@@ -133,38 +133,42 @@ async fn many_keys_in_few_revisions_are_copied() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn watch_resumes_from_events_or_from_a_full_copy() -> Result<()> {
     on(&[Version::V3_4], async |version| {
-        let (primary, mut standby) = clusters(version, Version::V3_7).await?;
-        run_workload(&primary, 1).await?;
-        seed(&primary, &mut standby, &["--source=watch"]).await?;
-        let mut syncer = watching(&primary, &standby, &[]).await?;
-        run_workload(&primary, 2).await?;
-        for (limit, compared) in [(10_000, 0), (10, 1)] {
-            syncer.kill()?;
-            run_workload(&primary, limit).await?;
-            syncer.respawn_with([format!("--watch-catch-up-max={limit}")])?;
-            assert_eq!(comparisons(&mut syncer, &primary).await?, compared);
-            assert_aligned(&primary, &standby).await?;
-        }
-        // A compaction at the checkpoint's revision drops only replicated events. One at the next
-        // revision drops unreplicated events, and forces a comparison.
-        for (is_replicated, compared) in [(true, 0), (false, 1)] {
-            if !is_replicated {
-                syncer.kill()?;
-            }
-            primary.client().await?.delete("last", None).await?;
-            if is_replicated {
-                wait_in_sync(&mut syncer, &primary).await?;
-            }
-            let compacted = compact(&primary).await?;
-            syncer.respawn_with::<&str>([])?;
-            assert_eq!(comparisons(&mut syncer, &primary).await?, compared);
-            wait_same(&primary, &standby, PATIENCE).await?;
-            let status = wait_in_sync(&mut syncer, &primary).await?;
-            assert_eq!(status["revision"]["primary_compact"], compacted);
-        }
-        Ok(())
+        Box::pin(resume_after_outages(version, Version::V3_7)).await
     })
     .await
+}
+
+pub(super) async fn resume_after_outages(from: Version, to: Version) -> Result<()> {
+    let (primary, mut standby) = clusters(from, to).await?;
+    run_workload(&primary, 1).await?;
+    seed(&primary, &mut standby, &["--source=watch"]).await?;
+    let mut syncer = watching(&primary, &standby, &[]).await?;
+    run_workload(&primary, 2).await?;
+    for (limit, compared) in [(10_000, 0), (10, 1)] {
+        syncer.kill()?;
+        run_workload(&primary, limit).await?;
+        syncer.respawn_with([format!("--watch-catch-up-max={limit}")])?;
+        assert_eq!(comparisons(&mut syncer, &primary).await?, compared);
+        assert_aligned(&primary, &standby).await?;
+    }
+    // A compaction at the checkpoint's revision drops only replicated events. One at the next
+    // revision drops unreplicated events, and forces a comparison.
+    for (is_replicated, compared) in [(true, 0), (false, 1)] {
+        if !is_replicated {
+            syncer.kill()?;
+        }
+        primary.client().await?.delete("last", None).await?;
+        if is_replicated {
+            wait_in_sync(&mut syncer, &primary).await?;
+        }
+        let compacted = compact(&primary).await?;
+        syncer.respawn_with::<&str>([])?;
+        assert_eq!(comparisons(&mut syncer, &primary).await?, compared);
+        wait_same(&primary, &standby, PATIENCE).await?;
+        let status = wait_in_sync(&mut syncer, &primary).await?;
+        assert_eq!(status["revision"]["primary_compact"], compacted);
+    }
+    Ok(())
 }
 
 /// Unlike a kill, a clean exit releases the lock for the next start.

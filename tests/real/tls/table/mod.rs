@@ -9,7 +9,7 @@ mod handshakes;
 mod openssl;
 
 use anyhow::{Context, Result, ensure};
-use etcd_syncer_harness::{Version, assert_wording};
+use etcd_syncer_harness::{Version, assert_wording, tools};
 
 use handshakes::Ends;
 use openssl::{Generator, Row};
@@ -21,6 +21,7 @@ async fn compare_verdicts(
     flags: &[&str],
     rows: &[Row],
 ) -> Result<()> {
+    tools::require(&["openssl"])?;
     let mut generator = Generator::new()?;
     let ordinary = generator.generate(&cases::ordinary())?;
     let pairs = rows
