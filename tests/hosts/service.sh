@@ -1,0 +1,35 @@
+#!/usr/bin/env bash
+# Runs the shipped unit under systemd: with a misspelt file, and with an archive outside its sandbox.
+# shellcheck source=shared.sh
+source "$(dirname "$0")/shared.sh"
+
+journal() {
+  journalctl --identifier etcd-syncer --output cat --priority "$1"
+}
+
+useradd --system --no-create-home --shell /usr/sbin/nologin etcd-syncer
+install -d -o etcd-syncer -g etcd-syncer -m 0700 /var/backups/etcd
+cat > /etc/etcd-syncer.yaml << 'END'
+source: watch
+primary-endpoints: http://127.0.0.1:2379
+archvie: file:///var/backups/etcd
+END
+! systemctl restart etcd-syncer 2> start.log || fail "the service starts with a misspelt file"
+eventually prints "etcd-syncer.yaml" journal err
+systemctl is-failed --quiet etcd-syncer || fail "systemd retries a misspelt file"
+
+# The start does not wait for the cluster.
+sed -i s/archvie/archive/ /etc/etcd-syncer.yaml
+systemctl restart etcd-syncer
+start_etcd localhost 127.0.0.1
+eventually prints ReadWritePaths etcd-syncer status
+eventually prints ReadWritePaths journal warning
+prints INFO journal info
+[[ $(journal warning) != *INFO* ]] || fail "the journal lists an ordinary line as a warning"
+
+mkdir /etc/systemd/system/etcd-syncer.service.d
+printf '[Service]\nReadWritePaths=/var/backups/etcd\n' > /etc/systemd/system/etcd-syncer.service.d/archive.conf
+systemctl daemon-reload
+systemctl restart etcd-syncer
+eventually etcd-syncer restore --force restored.db
+echo "ok: a bad file fails the start, the journal has priorities, and the hint repairs the archive"
