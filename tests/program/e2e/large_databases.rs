@@ -401,6 +401,14 @@ async fn an_instance_signals_that_it_has_written_everything_of_a_lost_primary() 
     pair.primary.pause(0)?;
     wait_signal(&pair.standby, LeaseSignal::Drained).await?;
     ensure!(is_drained().await?);
+    // The instance lowers the old signal only now. It must not count as the new contact below.
+    eventually("the contact is no longer signalled", PATIENCE, async || {
+        let contact = LeaseSignal::LeaderContact.lease("test").0;
+        let mut standby = pair.standby.client().await?;
+        ensure!(standby.lease_time_to_live(contact, None).await?.ttl() < 0);
+        Ok(())
+    })
+    .await?;
     pair.primary.resume(0)?;
     wait_signal(&pair.standby, LeaseSignal::LeaderContact).await?;
     ensure!(!is_drained().await?);
