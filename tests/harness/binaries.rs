@@ -96,6 +96,15 @@ impl Version {
             .context("looking for the etcd binaries panicked")?
     }
 
+    /// True if this is 3.4, and the machine has a patch version before `patch`. Later patches have
+    /// backports from 3.5, and a machine may have any of them.
+    pub fn is_3_4_before(self, patch: u32) -> Result<bool> {
+        match self.binaries()?.version.strip_prefix("3.4.") {
+            Some(installed) => Ok(installed.parse::<u32>()? < patch),
+            None => Ok(false),
+        }
+    }
+
     /// See [`Binaries::of`].
     pub fn binaries(self) -> Result<Binaries> {
         Binaries::of(self.minor())
@@ -103,12 +112,6 @@ impl Version {
 }
 
 impl Binaries {
-    /// The last number of the version. A machine may have any patch version of 3.4.
-    pub fn patch(&self) -> Result<u32> {
-        let (_, patch) = self.version.rsplit_once('.').context("no patch version")?;
-        Ok(patch.parse()?)
-    }
-
     /// Copies this etcd into `directory` and edits the copy to report patch version 99 (or 9, if
     /// the original has one digit).
     pub fn with_unknown_patch_version(self, directory: &std::path::Path) -> Result<Self> {

@@ -438,7 +438,7 @@ async fn check_compacted_tail(version: Version) -> Result<()> {
     let keys: Vec<_> = contents.keys.iter().map(|key| key.key).collect();
     assert_eq!(keys, [b"kept"]);
     // Before 3.4.34, etcd also deletes the tombstone at the compact revision.
-    let deletes_tombstone = version == Version::V3_4 && cluster.binaries()?.patch()? < 34;
+    let deletes_tombstone = version.is_3_4_before(34)?;
     assert_eq!(contents.records, if deletes_tombstone { 1 } else { 2 });
     Ok(())
 }

@@ -126,7 +126,7 @@ async fn put_blindly(cluster: &Cluster, key: &str) -> Result<()> {
 
 #[tokio::test]
 async fn entries_follow_the_rules_of_the_version_that_applied_them() -> Result<()> {
-    let (lenient, strict) = if Version::V3_4.binaries()?.patch()? < 44 {
+    let (lenient, strict) = if Version::V3_4.is_3_4_before(44)? {
         (Cluster::builder(Version::V3_4), Version::V3_5)
     } else {
         (Cluster::builder(Version::V3_5).patch(21), Version::V3_6)

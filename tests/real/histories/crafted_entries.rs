@@ -67,7 +67,7 @@ fn begin() -> Vec<Entry> {
 }
 
 /// Catalogue rows, by number. The comments give the reason why a client cannot produce them.
-fn rows(version: Version) -> Vec<Entry> {
+fn rows(version: Version) -> Result<Vec<Entry>> {
     let is_3_4 = version == Version::V3_4;
     let is_3_7 = version == Version::V3_7;
     let old = At::Before(1);
@@ -109,7 +109,7 @@ fn rows(version: Version) -> Vec<Entry> {
             "root",
             old,
             revoke(2),
-            !is_3_4,
+            !version.is_3_4_before(27)?,
         ),
         entry(
             "43 put, auth revision old",
@@ -173,7 +173,7 @@ fn rows(version: Version) -> Vec<Entry> {
             true,
         ),
     ]);
-    rows
+    Ok(rows)
 }
 
 /// Compares with ordering operators, mismatched operands, and undefined operators and targets.
@@ -272,7 +272,7 @@ async fn applied_alike(version: Version, entries: &[Entry]) -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn injected_rows_are_resolved_as_etcd_applies_them() -> Result<()> {
     for version in Version::ALL {
-        applied_alike(version, &rows(version)).await?;
+        applied_alike(version, &rows(version)?).await?;
         applied_alike(version, &compares()).await?;
     }
     Ok(())
@@ -509,7 +509,9 @@ async fn stale_user_records_are_read_by_3_5() -> Result<()> {
                 }
             };
             ensure!(is_expected, "{user} on {version}");
-            ensure!(is_reported == is_old, "{user} on {version}: {fed:?}");
+            // The resolver also allows for stale records in the patches of 3.4 after 3.4.23.
+            let is_suspected = version <= Version::V3_5 && !version.is_3_4_before(24)?;
+            ensure!(is_reported == is_suspected, "{user} on {version}: {fed:?}");
         }
     }
     Ok(())
@@ -526,7 +528,7 @@ async fn compactions_lose_keys_that_were_put_again() -> Result<()> {
             ("before", 2, false),
             ("after", 4, false),
         ] {
-            let loses = loses && version != Version::V3_4;
+            let loses = loses && !version.is_3_4_before(34)?;
             let reput = all(vec![delete("k", OPEN).op(), put("m", "2").op()]).into_request();
             let entries = [
                 put("m", "1").into_request(),

@@ -27,8 +27,14 @@ async fn user_without_role_root_opens_the_standby_or_fails_the_dry_run() -> Resu
         let (is_ready, text) = run_subcommand("switch", &standby, &["--dry-run", &urls]).await?;
         if !is_ready {
             println!("etcd {version}: {text}");
+            // From 3.4.42 on, a member of 3.4 shows even its status only to role root.
+            let reason = if version == Version::V3_4 {
+                "needs role root"
+            } else {
+                "compacts"
+            };
             ensure!(
-                version > Version::V3_4 && text.contains("compacts"),
+                !version.is_3_4_before(42)? && text.contains(reason),
                 "{text}"
             );
             root.user_grant_role(SYNCER, "root").await?;
