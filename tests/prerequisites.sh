@@ -35,6 +35,12 @@ has_go_or_micromamba() {
   has_programs micromamba || has_go
 }
 
+# The crate etcd-client imports this file, which distributions package apart from protoc.
+has_protoc() {
+  has_version 3.12 "${PROTOC:-protoc}" --version &&
+    "${PROTOC:-protoc}" ${PROTOC_INCLUDE:+"-I$PROTOC_INCLUDE"} -o /dev/null google/protobuf/descriptor.proto
+}
+
 has_node() {
   has_programs npm && has_version 20.9 node --version
 }
@@ -60,7 +66,7 @@ describe() {
     script) package=bsdutils ;;
     systemd-nspawn) package=systemd-container ;;
     cc) title="a C compiler" probe=(cc -fsyntax-only -include stdio.h -x c /dev/null) package="gcc libc6-dev" ;;
-    protoc) title="protoc 3.12 or later" probe=(has_version 3.12 "${PROTOC:-protoc}" --version) package=protobuf-compiler ;;
+    protoc) title="protoc 3.12 or later, with its standard .proto files" probe=(has_protoc) package="protobuf-compiler libprotobuf-dev" ;;
     jdk) title="a JDK, 11 or later" probe=(has_version 11 javac -version) package=default-jdk-headless ;;
     ca-roots) title="Mozilla's CA roots" probe=(test -d "${CA_PACKAGE_DIR:-}/usr/share/ca-certificates/mozilla") package=ca-certificates ;;
     postgres) title=PostgreSQL probe=(has_programs pg_ctlcluster) package=postgresql ;;

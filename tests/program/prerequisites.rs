@@ -30,7 +30,7 @@ fn refusal(target: &str) -> Result<String> {
 #[test]
 fn make_test_needs_only_the_compilers_and_any_etcd() -> Result<()> {
     let error = refusal("test")?;
-    let install = "sudo apt-get install gcc libc6-dev protobuf-compiler bsdutils\n";
+    let install = "sudo apt-get install gcc libc6-dev protobuf-compiler libprotobuf-dev bsdutils\n";
     let rust = concat!("Rust ", env!("CARGO_PKG_RUST_VERSION"));
     assert_contains_all(&error, &[rust, "etcd 3.4 to 3.7", install])?;
     ensure!(error.matches("\n  - ").count() == 5, "{error}");
