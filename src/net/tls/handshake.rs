@@ -37,7 +37,11 @@ impl Tls {
             .connect(host, tcp)
             .await
         {
-            Ok(stream) => Ok((stream.into(), ends)),
+            Ok(stream) => {
+                let (_, session) = stream.get_ref();
+                self.note_server(who, session.peer_certificates().unwrap_or_default());
+                Ok((stream.into(), ends))
+            }
             Err(error) => Err(ends
                 .explain_handshake_failure(error, verifier.found())
                 .await),

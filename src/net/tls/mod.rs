@@ -25,6 +25,7 @@ mod protocol_probe;
 mod reload;
 mod rustls_config;
 mod self_check;
+mod server_certificates;
 mod server_url;
 mod settings;
 mod stream;

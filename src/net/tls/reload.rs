@@ -14,10 +14,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use etcd_syncer_base::text::{Message, ToMessage as _, message};
+use rustls::pki_types::CertificateDer;
 use tokio::time::Instant;
 
+use super::certificate::Certificate;
 use super::certificate_error::{CertificateFault, shown};
 use super::pem_files::{FilesError, LocalIdentity, Material, PemFiles};
+use super::server_certificates::ServerCertificates;
 use super::settings::{Link, TlsSettings};
 
 /// The TLS settings and current certificates of a link. Clones share them.
@@ -36,6 +39,7 @@ struct TlsState {
     unusable: Option<(Message, Instant)>,
     /// Why the remote end will reject the reloaded certificate. Open connections hide that.
     unfit: Option<Message>,
+    servers: ServerCertificates,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,7 +47,7 @@ pub struct CertificateStatus {
     pub link: Link,
     /// Whether the remote end's certificates are verified.
     pub is_verified: bool,
-    /// The earliest expiry among the monitored certificates.
+    /// The earliest expiry among the local certificates and those that servers have presented.
     pub expires: Option<SystemTime>,
     pub alarm: Option<CertificateAlarm>,
     /// True if the changed files are unusable, or the remote end will reject them.
@@ -80,6 +84,7 @@ impl Tls {
             read_at: Instant::now(),
             unusable: None,
             unfit: None,
+            servers: ServerCertificates::default(),
         };
         Ok(Self {
             settings: Arc::new(settings),
@@ -100,6 +105,14 @@ impl Tls {
             let _ = tokio::task::spawn_blocking(move || this.reload_files()).await;
         }
         Arc::clone(&self.state().material)
+    }
+
+    /// Monitors the chain of a server, unless servers are not verified.
+    pub(super) fn note_server(&self, address: &str, chain: &[CertificateDer<'_>]) {
+        let mut state = self.state();
+        if state.material.trust.is_some() {
+            state.servers.note(address, chain);
+        }
     }
 
     fn reload_files(&self) {
@@ -189,12 +202,16 @@ impl Tls {
             is_expired: false,
             text,
         });
+        let of_server = state.servers.first_to_expire();
+        let monitored = state.material.monitored.iter().chain(&of_server);
+        let first = monitored.min_by_key(|(_, certificate)| certificate.not_after);
         CertificateStatus {
             link: self.settings.link,
             is_verified: state.material.trust.is_some(),
-            expires: state.material.expires(),
+            expires: first.map(|(_, certificate)| certificate.not_after),
             is_renewal_faulty: renewal.is_some(),
-            alarm: match state.material.alarm(now) {
+            alarm: match first.and_then(|(name, certificate)| expiry_alarm(name, certificate, now))
+            {
                 Some(expiry) if expiry.is_expired => Some(expiry),
                 expiry => renewal.or(expiry),
             },
@@ -218,27 +235,26 @@ impl Material {
             message!["{name} ", CertificateFault::NotYetValid { from, now }]
         })
     }
+}
 
-    fn alarm(&self, now: SystemTime) -> Option<CertificateAlarm> {
-        let first = self
-            .monitored
-            .iter()
-            .min_by_key(|(_, certificate)| certificate.not_after);
-        let (name, certificate) = first?;
-        let at = certificate.not_after;
-        if now > at {
-            let text = message!["{name} ", CertificateFault::Expired { at }];
-            return Some(CertificateAlarm {
-                is_expired: true,
-                text,
-            });
-        }
-        (now >= certificate.warn_from()).then(|| CertificateAlarm {
-            is_expired: false,
-            text: message![
-                format!("{name} expires at {}", shown(at)),
-                hint = "renew the certificate"
-            ],
-        })
+fn expiry_alarm(
+    name: &str,
+    certificate: &Certificate,
+    now: SystemTime,
+) -> Option<CertificateAlarm> {
+    let at = certificate.not_after;
+    if now > at {
+        let text = message!["{name} ", CertificateFault::Expired { at }];
+        return Some(CertificateAlarm {
+            is_expired: true,
+            text,
+        });
     }
+    (now >= certificate.warn_from()).then(|| CertificateAlarm {
+        is_expired: false,
+        text: message![
+            format!("{name} expires at {}", shown(at)),
+            hint = "renew the certificate"
+        ],
+    })
 }
