@@ -157,7 +157,8 @@ async fn connect_voters(primary: &ClusterConfig) -> Result<Voters, Fatal> {
                 break;
             }
             match MemberConnection::connect(primary, url).await {
-                Ok(found) => peer = Some(found),
+                Ok(found) if found.id() == member.id.0 => peer = Some(found),
+                Ok(_) => why = message!["another member responds at ", url.escaped()],
                 Err(error) => why = error.message,
             }
         }
@@ -207,6 +208,18 @@ async fn read_digests(
             .await
             .map_err(|failure| cluster.fatal("count the keys of", &failure))?;
         let digest = cluster.hash_kv(revision).await?;
+        let headers = [keys.header(), digest.header()];
+        if headers
+            .iter()
+            .flatten()
+            .any(|header| header.member_id() != peer.id())
+        {
+            let message = message![
+                format!("several members respond at {}", cluster.endpoint()),
+                hint = "list the members' own URLs in --primary-endpoints"
+            ];
+            return Err(Fatal::new(Cause::CannotTell, message));
+        }
         if *compacted.get_or_insert(digest.compact_version()) != digest.compact_version() {
             let message = "the primary is compacted faster than its members can be compared";
             return Err(Fatal::new(Cause::CannotTell, message));

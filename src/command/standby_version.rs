@@ -8,8 +8,8 @@ use etcd_syncer_net::client::MemberClients;
 
 /// Describes the problem, if there is one. Other checks report the members that do not respond.
 pub async fn find_unsupported_version(members: &MemberClients) -> Option<Message> {
-    let responses = members.statuses().await;
-    let statuses = responses.iter().flat_map(|(_, response)| response);
+    let survey = members.survey_statuses().await;
+    let statuses = survey.values();
     let mut versions = statuses.filter_map(|status| Version::parse(status.version()));
     let unsupported = versions.find(|version| Rules::of(*version).is_err())?;
     let kind = if unsupported.is_prerelease() {

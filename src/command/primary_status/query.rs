@@ -15,7 +15,7 @@ use etcd_syncer_base::etcd::ids::{ClusterId, MemberId, RaftIndex};
 use etcd_syncer_base::exit::{Cause, Fatal};
 use etcd_syncer_base::text::message;
 use etcd_syncer_config::ClusterConfig;
-use etcd_syncer_net::client::{Cluster, Failure, Role, parse_alarm};
+use etcd_syncer_net::client::{Cluster, Failure, Responder, Role, parse_alarm};
 use futures_util::future;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 
@@ -24,6 +24,7 @@ use crate::freeze_alarms::{nospace_lifts_corrupt, write_blocking_members};
 
 /// The timeout for a member's response. A linearizable read without a quorum blocks for longer.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
+const PROBED_KEY: &[u8] = b"\0";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Patience {
@@ -131,12 +132,12 @@ impl Member {
             Patience::Return(timeout) => (&self.leader_client, timeout),
         };
         if !self.has_responded.load(Ordering::Relaxed) {
-            let first = tokio::time::timeout(first_timeout, self.status(false)).await;
+            let first = tokio::time::timeout(first_timeout, self.status(None)).await;
             first.map_err(|_| no_response())??;
         }
-        let has_quorum = has_quorum(reader).await;
-        // A password login needs a quorum.
-        let status = match self.status(has_quorum).await {
+        let quorum = confirm_quorum(reader).await;
+        let has_quorum = quorum.is_some();
+        let status = match self.status(quorum).await {
             Err(QueryError::Silent(why)) if has_quorum => Err(QueryError::Rejected(why)),
             status => status,
         }?;
@@ -154,17 +155,26 @@ impl Member {
     }
 
     /// The member's status, or `None` if the member denies access.
-    async fn status(&self, may_log_in: bool) -> Result<Option<Status>, QueryError> {
+    async fn status(&self, quorum: Option<Quorum>) -> Result<Option<Status>, QueryError> {
         let client = &self.client;
         let connection = client.connection_without_login().await?;
         let mut maintenance = connection.client.maintenance_client();
         let mut response = client.attempt(maintenance.status()).await;
-        if may_log_in
+        // A password login needs a quorum.
+        if quorum.is_some()
             && response.as_ref().is_err_and(Failure::is_access_denied)
             && client.session().has_user()
             && client.log_in(&connection).await.is_ok()
         {
             response = client.attempt(maintenance.status()).await;
+        }
+        // Behind a proxy or a balancer, another member may have responded, and that one may lag.
+        if let Ok(status) = &response
+            && let Some(member) = quorum.and_then(|quorum| quorum.confirmed_by)
+            && Responder::of(status.header())?.member != member
+        {
+            let member = client.catch_up(PROBED_KEY).await?.member;
+            response = client.status_of(member).await;
         }
         match response {
             Err(failure) if failure.is_access_denied() => Ok(None),
@@ -220,17 +230,24 @@ fn stopped_by_errors(errors: &[String], version: &str) -> Vec<MemberId> {
     write_blocking_members(&alarms, nospace_lifts_corrupt(version))
 }
 
-async fn has_quorum(member: &Cluster) -> bool {
-    let Ok(connection) = member.connection_without_login().await else {
-        return false;
-    };
+/// A linearizable read has succeeded.
+#[derive(Clone, Copy)]
+struct Quorum {
+    /// `None` if the read was denied, because an error has no header.
+    confirmed_by: Option<MemberId>,
+}
+
+async fn confirm_quorum(member: &Cluster) -> Option<Quorum> {
+    let connection = member.connection_without_login().await.ok()?;
     let mut client = connection.client.kv_client();
-    let read = client.get("\0", Some(GetOptions::new().with_count_only()));
-    match member.attempt(read).await {
-        Ok(_) => true,
+    let read = client.get(PROBED_KEY, Some(GetOptions::new().with_count_only()));
+    let confirmed_by = match member.attempt(read).await {
+        Ok(response) => response.header().map(|header| MemberId(header.member_id())),
         // etcd confirms the quorum before it checks permissions, so an auth error proves a quorum.
-        Err(failure) => failure.is_access_denied(),
-    }
+        Err(failure) if failure.is_access_denied() => None,
+        Err(_) => return None,
+    };
+    Some(Quorum { confirmed_by })
 }
 
 /// Fails unless all endpoints belong to one cluster, and to `expected` if that is set. Unreachable
@@ -266,8 +283,8 @@ async fn failing_endpoints(cluster: &ClusterConfig) -> Vec<String> {
     let all = cluster.cluster(Role::PRIMARY, Duration::ZERO);
     let checks = cluster.endpoints.iter().map(async |endpoint| {
         let member = all.member(endpoint);
-        let served = tokio::time::timeout(RESPONSE_TIMEOUT, has_quorum(&member)).await;
-        (served != Ok(true)).then(|| endpoint.clone())
+        let served = tokio::time::timeout(RESPONSE_TIMEOUT, confirm_quorum(&member)).await;
+        (!matches!(served, Ok(Some(_)))).then(|| endpoint.clone())
     });
     future::join_all(checks)
         .await

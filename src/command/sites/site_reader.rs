@@ -233,12 +233,10 @@ impl SiteReader {
 
     /// The status follows a linearizable read, so it has every alarm that a majority has.
     async fn read_member(&self, member: &Cluster) -> Result<Reading, Failure> {
-        let header = member
-            .read_header_via_key(&reserved::open_key(&self.stream))
-            .await?;
+        let header = member.catch_up(&reserved::open_key(&self.stream)).await?;
         let (keys, status) = future::try_join(
             Self::read_keys(member, &self.stream, header.revision),
-            member.try_status(),
+            member.status_of(header.member),
         )
         .await?;
         let alarms = Vec::from_iter(

@@ -18,20 +18,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use etcd_client::{Client, ConnectOptions};
 use etcd_syncer_base::etcd::pb::etcdpb;
 use etcd_syncer_base::etcd::secret::{Credentials, Secret};
-use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tonic::Status;
-use tonic::codegen::http::uri::PathAndQuery;
 
 use crate::client::auth_responses::{is_auth_off, is_rejected};
 use crate::client::auth_token::{AUTHENTICATE, Token, TokenState, WithToken};
+pub use crate::client::connection::{Connection, RESPONSE_BYTES_MAX};
 use crate::client::grpc_channel::{ChannelTimeouts, EndpointChannel, GrpcService, Network};
-use crate::client::grpc_codec::{self, Encode, RawCodec};
 use crate::client::login_queue::LoginQueue;
 use crate::client::password_file::PasswordFile;
 use crate::tls::Tls;
@@ -42,8 +39,6 @@ const TOKEN_AGE_MAX: Duration = Duration::from_secs(150);
 /// How long after a change of users etcd 3.5 may read an outdated record of the requesting user: a
 /// few backend batches of 100 ms, with a margin. See `StaleUserTracker`.
 const STALE_RECORD_FOR: Duration = Duration::from_secs(2);
-/// The largest accepted response. etcd accepts no request above 512 MiB, so no value is larger.
-pub const RESPONSE_BYTES_MAX: usize = 512 << 20;
 
 /// The credentials and the token for one cluster. Clones share the token.
 #[derive(Clone, Debug)]
@@ -66,16 +61,6 @@ pub enum LoginOutcome {
     Done,
     /// Auth is disabled in the cluster, so there is no token.
     AuthIsOff,
-}
-
-#[derive(Clone)]
-pub struct Connection {
-    /// The `etcd-client` client, shared because it is large and every request clones the
-    /// connection.
-    pub client: Arc<Client>,
-    channel: WithToken,
-    endpoint: Arc<str>,
-    leader_required: bool,
 }
 
 impl AuthSession {
@@ -113,10 +98,10 @@ impl AuthSession {
         Self { network, ..self }
     }
 
-    /// False if `with_network` has replaced the sockets. Such a network carries only gRPC.
+    /// The replacement for TCP, if `with_network` has set one.
     #[must_use]
-    pub fn uses_sockets(&self) -> bool {
-        self.network.is_none()
+    pub fn network(&self) -> Option<&dyn Network> {
+        self.network.as_deref()
     }
 
     /// Sets a fallback password, which is tried if the cluster rejects the first one.
@@ -467,48 +452,6 @@ impl AuthSession {
             }
             Some(_) | None => answer,
         }
-    }
-}
-
-impl Connection {
-    /// Sends one raw protobuf request to a gRPC path such as `/etcdserverpb.Auth/UserAdd`.
-    pub async fn call<Q, A>(&self, path: &'static str, request: Q) -> Result<A, Status>
-    where
-        Q: prost::Message + Send + Sync + 'static,
-        A: prost::Message + Default + Send + Sync + 'static,
-    {
-        let response = self.call_encoded(path, grpc_codec::encode(request)).await?;
-        grpc_codec::decode(response)
-    }
-
-    /// Not generic, so that tonic's client is compiled once and not for each type of message.
-    fn call_encoded(
-        &self,
-        path: &'static str,
-        request: Encode,
-    ) -> BoxFuture<'_, Result<Bytes, Status>> {
-        Box::pin(async move {
-            let mut grpc = tonic::client::Grpc::new(self.channel.clone())
-                .max_decoding_message_size(RESPONSE_BYTES_MAX);
-            grpc.ready().await.map_err(|error| {
-                let mut status = Status::unavailable(error.to_string());
-                status.set_source(error.into());
-                status
-            })?;
-            let mut request = tonic::Request::new(request);
-            if self.leader_required {
-                let value = tonic::metadata::MetadataValue::from_static("true");
-                request.metadata_mut().insert("hasleader", value);
-            }
-            let path = PathAndQuery::from_static(path);
-            Ok(grpc.unary(request, path, RawCodec).await?.into_inner())
-        })
-    }
-}
-
-impl std::fmt::Debug for Connection {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Connection").finish_non_exhaustive()
     }
 }
 

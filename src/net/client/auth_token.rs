@@ -59,6 +59,13 @@ impl TokenState {
 }
 
 impl Token {
+    /// A token that no login has issued.
+    pub(super) fn fixed(text: &'static str) -> Self {
+        let token = Self::default();
+        token.lock_state().text = Some(HeaderValue::from_static(text));
+        token
+    }
+
     pub(super) fn lock_state(&self) -> MutexGuard<'_, TokenState> {
         // Poisoning is harmless: lock holders only assign fields.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)

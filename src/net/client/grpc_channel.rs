@@ -25,6 +25,11 @@ pub type GrpcService = BoxCloneSyncService<Request<Body>, Response<Body>, StdErr
 /// instances against clusters in memory.
 pub trait Network: std::fmt::Debug + Send + Sync {
     fn connect(&self, endpoint: &str) -> GrpcService;
+
+    /// The text at `/metrics` of an endpoint, if the network carries it.
+    fn metrics(&self, _endpoint: &str) -> Option<String> {
+        None
+    }
 }
 
 #[derive(Clone, Copy, Debug)]

@@ -1,18 +1,17 @@
-//! Lease requests (grant, renew, revoke, time to live), run concurrently so that they scale to
-//! hundreds of thousands of leases.
+//! Lease requests (grant, revoke, time to live), run concurrently so that they scale to hundreds of
+//! thousands of leases.
 //!
 //! # Source
-//! etcd `server/etcdserver/api/v3rpc/lease.go`: for a lease that does not exist, a keep-alive
-//! returns TTL 0 and `LeaseTimeToLive` returns TTL -1. `v3_server.go`, `LeaseRenew`: a follower
-//! forwards each renewal to the leader over a separate connection.
+//! etcd `server/etcdserver/api/v3rpc/lease.go`: for a lease that does not exist, `LeaseTimeToLive`
+//! returns TTL -1.
 
 use std::collections::BTreeMap;
 
+use etcd_client::LeaseGrantOptions;
 use etcd_client::proto::{PbLeaseLeasesResponse, PbLeaseTimeToLiveResponse};
-use etcd_client::{Error, LeaseGrantOptions, LeaseKeepAliveStream, LeaseKeeper};
 use etcd_syncer_base::etcd::ids::{LeaseId, Term};
 use etcd_syncer_base::etcd::pb::etcdpb;
-use futures_util::future::{self, BoxFuture, Either};
+use futures_util::future::BoxFuture;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 
 use super::{Cluster, Failure};
@@ -24,10 +23,7 @@ const TIME_TO_LIVE: &str = "/etcdserverpb.Lease/LeaseTimeToLive";
 /// pending.
 const IN_FLIGHT_MAX: usize = 64;
 /// From this many leases on, requests go directly to the leader, and renewals use several streams.
-const BULK_LEASES_MIN: usize = 500;
-const STREAMS: usize = 8;
-
-const STREAM_ENDED: &str = "the keep-alive stream was closed";
+pub(super) const BULK_LEASES_MIN: usize = 500;
 
 /// An existing lease, as the cluster reports it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -169,22 +165,6 @@ impl Cluster {
         Ok(exists.then_some(answer))
     }
 
-    /// Renews leases once. Returns each lease's TTL; None for a lease that does not exist.
-    pub fn renew<'a>(
-        &'a self,
-        leases: &'a [LeaseId],
-    ) -> BoxFuture<'a, Result<Vec<Option<i64>>, Failure>> {
-        Box::pin(async move {
-            if leases.len() < BULK_LEASES_MIN {
-                return self.renew_on_one_stream(leases).await;
-            }
-            self.switch_to_leader().await;
-            let parts = leases.chunks(leases.len().div_ceil(STREAMS));
-            let renewed = future::try_join_all(parts.map(|part| self.renew_on_one_stream(part)));
-            Ok(renewed.await?.concat())
-        })
-    }
-
     /// Revokes leases, which deletes their keys. A lease that does not exist is not an error.
     ///
     /// # Errors
@@ -205,90 +185,5 @@ impl Cluster {
                 stream::iter(ends).buffered(IN_FLIGHT_MAX).collect().await;
             ended.into_iter().collect()
         })
-    }
-
-    async fn renew_on_one_stream(&self, leases: &[LeaseId]) -> Result<Vec<Option<i64>>, Failure> {
-        let mut kept = Vec::with_capacity(leases.len());
-        while let Some((first, rest)) = leases[kept.len()..].split_first() {
-            match self.renew_first(*first).await? {
-                None => kept.push(None),
-                Some((keeper, answers, ttl)) => {
-                    kept.push(Some(ttl));
-                    kept.extend(self.renew_rest(keeper, answers, rest).await?);
-                }
-            }
-        }
-        Ok(kept)
-    }
-
-    /// Opens a keep-alive stream by renewing this lease. None if the lease does not exist.
-    async fn renew_first(
-        &self,
-        id: LeaseId,
-    ) -> Result<Option<(LeaseKeeper, LeaseKeepAliveStream, i64)>, Failure> {
-        let opened = self.call(|to| async move {
-            let mut client = to.client.lease_client();
-            match client.keep_alive(id.0).await {
-                // `etcd-client` consumes the first response, and turns TTL 0 into this error.
-                Err(Error::LeaseKeepAliveError(what)) if what == "lease not found" => Ok(None),
-                Err(error) => Err(error),
-                Ok((mut keeper, mut answers)) => {
-                    // `etcd-client` does not expose the first response's TTL, so renew again.
-                    keeper.keep_alive().await?;
-                    match answers.message().await?.map(|answer| answer.ttl()) {
-                        Some(ttl) if ttl > 0 => Ok(Some((keeper, answers, ttl))),
-                        Some(_) => Ok(None),
-                        None => Err(Error::LeaseKeepAliveError(STREAM_ENDED.to_owned())),
-                    }
-                }
-            }
-        });
-        opened.await
-    }
-
-    async fn renew_rest(
-        &self,
-        mut keeper: LeaseKeeper,
-        mut answers: LeaseKeepAliveStream,
-        ids: &[LeaseId],
-    ) -> Result<Vec<Option<i64>>, Failure> {
-        let asking = async {
-            for id in ids {
-                keeper.id = id.0;
-                let asked = keeper.keep_alive().await;
-                asked.map_err(|error| Failure::of(&error))?;
-            }
-            Ok(())
-        };
-        let reading = async {
-            let mut kept = Vec::with_capacity(ids.len());
-            for id in ids {
-                match self.attempt(answers.message()).await? {
-                    Some(answer) if answer.id() == id.0 => {
-                        kept.push(Some(answer.ttl()).filter(|ttl| *ttl > 0));
-                    }
-                    Some(answer) => {
-                        let other = LeaseId(answer.id());
-                        let what = format!(
-                            "expected a response for lease {id}, but received one for lease \
-                             {other}"
-                        );
-                        return Err(Failure::Unknown(self.annotate_with_endpoint(&what)));
-                    }
-                    None => {
-                        return Err(Failure::Unknown(self.annotate_with_endpoint(&STREAM_ENDED)));
-                    }
-                }
-            }
-            Ok(kept)
-        };
-        // Send and receive concurrently. A request that cannot be sent gets no response, so the
-        // receiving side decides the result.
-        futures_util::pin_mut!(asking, reading);
-        match future::select(asking, reading).await {
-            Either::Left((Ok(()), reading)) => reading.await,
-            Either::Left((Err(failure), _)) => Err(failure),
-            Either::Right((kept, _)) => kept,
-        }
     }
 }

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use etcd_client::{
-    AlarmAction, AlarmOptions, AlarmType, HashKvResponse, MemberAddOptions, StatusResponse,
+    AlarmAction, AlarmOptions, AlarmType, HashKvResponse, MemberAddOptions, MemberListResponse,
+    StatusResponse,
 };
 use etcd_syncer_base::etcd::ids::{LeaseId, MemberId, RaftIndex};
 use etcd_syncer_base::etcd::member::Member;
@@ -118,12 +119,22 @@ impl Cluster {
     /// Lists the members, sorted by id.
     pub fn member_list(&self) -> BoxFuture<'_, Result<Vec<Member>, Fatal>> {
         Box::pin(async move {
-            let asked =
-                self.call_with_retry(
-                    |to| async move { to.client.cluster_client().member_list().await },
-                );
-            let listed = asked.await;
-            let listed = listed.map_err(|failure| self.fatal("list the members of", &failure))?;
+            let listed = self.try_member_list().await.and_then(|members| {
+                let endpoint = self.endpoint();
+                members.ok_or(Failure::Refused(message![
+                    "{endpoint} is etcd's grpc-proxy, which lists only itself",
+                    hint = "use the client URLs of the members, or of a TCP load balancer"
+                ]))
+            });
+            listed.map_err(|failure| self.fatal("list the members of", &failure))
+        })
+    }
+
+    /// Like `member_list`. `None` from grpc-proxy, which by default lists proxies, and sends no
+    /// header.
+    pub fn try_member_list(&self) -> BoxFuture<'_, Result<Option<Vec<Member>>, Failure>> {
+        Box::pin(async move {
+            let listed = self.call_with_retry(request_members).await?;
             let members = listed.members().iter().map(|member| Member {
                 id: MemberId(member.id()),
                 peer_urls: member.peer_urls().to_vec(),
@@ -133,7 +144,7 @@ impl Cluster {
             });
             let mut members: Vec<Member> = members.collect();
             members.sort_by_key(|member| member.id);
-            Ok(members)
+            Ok(listed.header().map(|_| members))
         })
     }
 
@@ -242,6 +253,10 @@ impl Cluster {
         let there = answers.into_iter().filter_map(Result::transpose);
         there.collect::<Result<_, _>>().map_err(failed)
     }
+}
+
+async fn request_members(to: Connection) -> Result<MemberListResponse, etcd_client::Error> {
+    to.client.cluster_client().member_list().await
 }
 
 async fn request_status(to: Connection) -> Result<StatusResponse, etcd_client::Error> {

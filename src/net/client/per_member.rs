@@ -35,7 +35,7 @@ pub struct StatusSample {
 /// Timeout of a request to one member.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// One client per endpoint.
+/// One client per endpoint. An endpoint may lead to several members: see [`Self::survey`].
 #[derive(Debug)]
 pub struct MemberClients(Vec<Cluster>);
 
@@ -175,10 +175,12 @@ impl MemberClients {
     /// Returns an upper bound for the index of every entry that was committed before the call.
     pub async fn committed(&self) -> Result<RaftIndex, Failure> {
         self.first_response(|member| async move {
-            // The member may lag. A linearizable read makes it catch up first.
-            member.find_reachable_endpoint().await?;
-            let (_, reading) = member.read_status_twice().await?;
-            Ok(reading.first.committed)
+            // etcd lets the member catch up before it denies a read, but sends no header then.
+            let status = match member.catch_up(b"-").await {
+                Err(failure) if failure.is_permission_denied() => member.try_status().await?,
+                caught_up => member.status_of(caught_up?.member).await?,
+            };
+            Ok(RaftIndex(status.raft_index()))
         })
         .await
     }
@@ -225,11 +227,7 @@ impl MemberClients {
 impl Cluster {
     async fn read_status_twice(&self) -> Result<(ClusterId, StatusReading), Failure> {
         let (cluster, member, first) = parse_status(&self.try_status().await?)?;
-        let (_, other, second) = parse_status(&self.try_status().await?)?;
-        if member != other {
-            let what = format!("members {member} and {other} respond alternately at one endpoint");
-            return Err(Failure::Unknown(what.into()));
-        }
+        let (_, _, second) = parse_status(&self.status_of(member).await?)?;
         let reading = StatusReading {
             member,
             first,

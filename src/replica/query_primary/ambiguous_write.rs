@@ -61,7 +61,7 @@ async fn query_member(
     write: &Change,
 ) -> Result<MemberResponse, Failure> {
     // The read is linearizable, so the member has applied the entry.
-    let header = member.read_header().await?;
+    let header = member.catch_up(b"-").await?;
     let revision = state.position().revision.0;
     if header.cluster != primary || header.revision < revision {
         let why = format!("{} has a different history", member.endpoint());
@@ -93,7 +93,7 @@ async fn query_member(
         });
         is_there = found == meta;
     }
-    let committed = RaftIndex(member.try_status().await?.raft_index());
+    let committed = RaftIndex(member.status_of(header.member).await?.raft_index());
     Ok(MemberResponse {
         is_there,
         committed,

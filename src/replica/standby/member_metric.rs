@@ -11,8 +11,9 @@ const BYTES_MAX: usize = 16 << 20;
 
 /// The metrics of the current member of `cluster`, in Prometheus' text format.
 pub async fn member_metrics(cluster: &Cluster) -> Result<String, Message> {
-    if !cluster.session().uses_sockets() {
-        return Err(message!["the network carries no HTTP"]);
+    if let Some(network) = cluster.session().network() {
+        let metrics = network.metrics(cluster.endpoint());
+        return metrics.ok_or_else(|| message!["the network carries no HTTP"]);
     }
     let tls = cluster.session().tls();
     let reply = HttpCall::get("/metrics")

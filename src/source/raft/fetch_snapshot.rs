@@ -5,13 +5,14 @@
 //! has no term, so the term is derived from the member's status before and after the snapshot.
 //! Terms only increase, so an entry applied between two entries of the same term has that term.
 //! The database contains every entry that was applied at the first status, even if its own index is
-//! lower.
+//! lower. Behind grpc-proxy any member may send the snapshot, so the status of each counts.
 //!
 //! # Source
 //! etcd 3.4 `etcdserver/server.go`, `apply`: a member reports the term of its last applied entry,
 //! and sets it right after the index. `mvcc/kvstore_txn.go`, `End`: the database's index is that of
 //! the last entry that changed keys.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, Seek as _};
 use std::path::Path;
@@ -24,9 +25,10 @@ use etcd_syncer_base::exit::{Cause, Fatal};
 use etcd_syncer_base::text::{ToMessage, join_failures, message};
 use etcd_syncer_config::ClusterConfig;
 use etcd_syncer_model::snapshot::{self, Contents, DbFile, RaftPosition};
-use etcd_syncer_net::client::{Cluster, Role};
+use etcd_syncer_net::client::{Cluster, Responder, Role};
 use etcd_syncer_replica::install::SnapshotFile;
 use futures_util::future::join_all;
+use itertools::Itertools as _;
 
 /// The metadata that a database file does not contain, as far as it is known.
 #[derive(Clone, Debug)]
@@ -39,7 +41,8 @@ pub struct DatabaseOrigin {
 /// What a member reported identically before and after its snapshot.
 #[derive(Clone, Debug)]
 struct MemberMetadata {
-    members: Vec<Member>,
+    /// `None` behind grpc-proxy.
+    members: Option<Vec<Member>>,
     /// `None` if the term has increased during the snapshot.
     term: Option<KnownTerm>,
 }
@@ -57,13 +60,17 @@ pub(crate) struct LastEntry {
     pub(crate) term: Term,
 }
 
+/// Enough requests to reach every member through grpc-proxy, which takes them in turn.
+const SAMPLES_OF_SEVERAL_MEMBERS: usize = 16;
+
+/// The responses to consecutive status requests on one connection.
 struct MemberStatus {
     cluster: ClusterId,
-    member: MemberId,
-    members: Vec<Member>,
-    /// The term of the last applied entry, from two consecutive status requests.
-    terms: [Term; 2],
-    /// The index of an applied entry, no earlier than the entry of the first term.
+    responders: BTreeSet<MemberId>,
+    members: Option<Vec<Member>>,
+    /// The terms of the responders' last applied entries.
+    terms: BTreeSet<Term>,
+    /// The index of an entry that every responder has applied, in one of those terms.
     applied: RaftIndex,
 }
 
@@ -144,38 +151,29 @@ async fn fetch_from(
     bytes_max: u64,
 ) -> Result<DatabaseOrigin, Fatal> {
     let cluster = member.connect(Role::PRIMARY).await?;
-    if freshness == Freshness::Committed {
-        // A linearizable read makes a lagging member catch up.
-        cluster.revision().await?;
-    }
-    let before = MemberStatus::of(&cluster).await?;
+    let before = MemberStatus::of(&cluster, freshness).await?;
     let copy = truncated(file).map_err(|error| {
         let message = format!("cannot write the primary's snapshot to a file: {error}");
         Fatal::new(Cause::Failed, message)
     })?;
     let saved = cluster.download(copy, bytes_max).await;
     saved.map_err(|error| cluster.not_saved(&error))?;
-    // Log in again: the auth token may have expired during the transfer.
-    let cluster = member.connect(Role::PRIMARY).await?;
-    let after = MemberStatus::of(&cluster).await?;
-    if before.member != after.member || before.members != after.members {
+    // Through a load balancer, only the same connection leads to the same member.
+    let after = MemberStatus::of(&cluster, Freshness::Applied).await?;
+    if before.cluster != after.cluster || before.members != after.members {
         let message = message![
             "the primary's membership changed during the snapshot",
             hint = "run the command again"
         ];
         return Err(Fatal::new(Cause::Failed, message));
     }
-    let [term, ..] = before.terms;
-    let is_same_term = before
-        .terms
-        .iter()
-        .chain(&after.terms)
-        .all(|other| *other == term);
+    let term = before.terms.union(&after.terms).copied().exactly_one().ok();
+    let term = term.filter(|_| after.responders.is_subset(&before.responders));
     Ok(DatabaseOrigin {
         cluster: before.cluster,
         metadata: Some(MemberMetadata {
             members: before.members,
-            term: is_same_term.then_some(KnownTerm {
+            term: term.map(|term| KnownTerm {
                 first: before.applied,
                 term,
             }),
@@ -192,24 +190,36 @@ fn truncated(file: &File) -> io::Result<File> {
 }
 
 impl MemberStatus {
-    async fn of(cluster: &Cluster) -> Result<Self, Fatal> {
+    async fn of(cluster: &Cluster, freshness: Freshness) -> Result<Self, Fatal> {
+        let failed = |failure| cluster.fatal("query the members of", &failure);
+        let members = cluster.try_member_list().await.map_err(failed)?;
+        let voters = members.iter().flatten().filter(|member| !member.is_learner);
+        let samples = match voters.count() {
+            1 => 1,
+            _ => SAMPLES_OF_SEVERAL_MEMBERS,
+        };
+        if freshness == Freshness::Committed {
+            // A linearizable read makes a lagging member catch up.
+            for _ in 0..samples {
+                cluster.revision().await?;
+            }
+        }
         let first = cluster.status().await?;
-        let second = cluster.status().await?;
-        let members = cluster.member_list().await?;
-        let header = second.header().ok_or_else(|| {
-            let message = message![
-                "the primary's status response has no header",
-                hint = "check whether --primary-endpoints points to a proxy"
-            ];
-            Fatal::new(Cause::Failed, message)
-        })?;
-        Ok(Self {
-            cluster: ClusterId(header.cluster_id()),
-            member: MemberId(header.member_id()),
+        let mut found = Self {
+            cluster: Responder::of(first.header()).map_err(failed)?.cluster,
+            responders: BTreeSet::new(),
             members,
-            terms: [first.raft_term(), second.raft_term()].map(Term),
-            applied: RaftIndex(second.raft_applied_index()),
-        })
+            terms: BTreeSet::from([Term(first.raft_term())]),
+            applied: RaftIndex(u64::MAX),
+        };
+        for _ in 0..samples {
+            let status = cluster.status().await?;
+            let responder = Responder::of(status.header()).map_err(failed)?;
+            found.responders.insert(responder.member);
+            found.terms.insert(Term(status.raft_term()));
+            found.applied = found.applied.min(RaftIndex(status.raft_applied_index()));
+        }
+        Ok(found)
     }
 }
 
@@ -253,7 +263,7 @@ impl DatabaseOrigin {
 
     /// The voters and the learners, as the running member reported them.
     fn reported_member_ids(&self) -> Option<MemberIds> {
-        Some(MemberIds::of(&self.metadata.as_ref()?.members))
+        Some(MemberIds::of(self.metadata.as_ref()?.members.as_ref()?))
     }
 
     /// Describes the database at `path` for installation.
@@ -270,7 +280,10 @@ impl DatabaseOrigin {
     }
 
     pub fn voters<'a>(&'a self, contents: &'a Contents) -> impl Iterator<Item = &'a Member> {
-        let reported = self.metadata.as_ref().map(|metadata| &metadata.members);
+        let reported = self
+            .metadata
+            .as_ref()
+            .and_then(|metadata| metadata.members.as_ref());
         reported
             .unwrap_or(&contents.cluster.members)
             .iter()
