@@ -34,7 +34,7 @@ impl Surveyor {
             };
             // A write or a move may have passed between the readings of the two sites.
             let is_ahead = source.is_ahead_of(target) || target.is_ahead_of(source);
-            if !is_ahead && first.roles() != Roles::Undecided {
+            if !is_ahead && first.roles() != Roles::Undecided && !first.has_split_brain() {
                 return first;
             }
             let mut second = self.read_once(true).await;

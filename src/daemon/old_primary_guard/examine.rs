@@ -62,11 +62,13 @@ impl OldPrimaryMembers {
         Some(self.serving.borrow().as_ref()?.revision)
     }
 
+    /// `None` if the old primary accepts writes because it `is_rejoining`.
     pub(super) async fn examine(
         &self,
         context: &GuardContext<'_>,
         sample: &HistorySample,
-    ) -> Examination {
+        is_rejoining: impl Future<Output = bool>,
+    ) -> Option<Examination> {
         let primary = self.members.poll(Patience::POLL, context.new_id).await;
         let serving = primary.serving();
         let client = serving.and_then(|member| self.members.client(member.endpoint));
@@ -75,11 +77,14 @@ impl OldPrimaryMembers {
             // A simple token contains a raft index. A restored cluster blocks every request with
             // that token until it has reached the index.
             self.session.forget_login();
-            return Examination::without_status(&primary);
+            return Some(Examination::without_status(&primary));
         };
+        let mut is_excused = false;
         let found = if primary.writability() == Writability::FROZEN {
             Ok(Examination::of_frozen(status))
         } else {
+            // A rejoin ends its signal after it has written the records, so they are read last.
+            is_excused = is_rejoining.await;
             identify(context, &self.surveyor.read().await, client, status, sample).await
         };
         let found = found.unwrap_or_else(|why| Examination::unverifiable(why.detail()));
@@ -89,7 +94,7 @@ impl OldPrimaryMembers {
                 endpoint: endpoint.to_owned(),
                 revision: status.revision,
             }));
-        found
+        (!is_excused || found.finding != OldPrimaryFinding::Writable).then_some(found)
     }
 }
 

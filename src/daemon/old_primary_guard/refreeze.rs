@@ -37,15 +37,14 @@ pub(super) async fn guard(context: &GuardContext<'_>, members: &OldPrimaryMember
     };
     loop {
         let before = context.duties.borrow().finding();
-        let examination = members.examine(context, &sample).await;
-        let finding = examination.finding;
-        if finding == OldPrimaryFinding::Writable
-            && finding != before
-            && is_rejoining(context, &mut new).await
-        {
+        let rejoining = async {
+            before != OldPrimaryFinding::Writable && is_rejoining(context, &mut new).await
+        };
+        let Some(examination) = members.examine(context, &sample, rejoining).await else {
             tokio::time::sleep(POLL_TO_FREEZE).await;
             continue;
-        }
+        };
+        let finding = examination.finding;
         report(context, &examination);
         let mut detail = examination.detail;
         let freezes = context.duties.borrow().policy == Some(GuardPolicy::Freeze);
