@@ -101,5 +101,8 @@ exact-replay-max: auto
 # Interval at which the standby's keys are verified and repaired; 0s disables this.
 check-every: 1h
 
-# Time limit for a site's on-open command.
+# The URL that your applications use. The status and each move check where it leads.
+#application-endpoint: https://etcd.example.com:2379
+
+# Time limit for a site's on-open command, and then for application-endpoint to follow a move.
 #on-open-timeout: 30s

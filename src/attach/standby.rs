@@ -2,6 +2,7 @@
 //! primary's revisions, and whether its limits allow everything that the primary accepts.
 
 pub(super) mod limits;
+mod moves;
 mod ordered_writes;
 mod users_and_history;
 
@@ -10,7 +11,7 @@ use etcd_syncer_base::etcd::ids::{ClusterId, MemberId, RaftIndex};
 use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_base::text::{Command, Escape as _, message};
 use etcd_syncer_command::freeze_alarms::Freezing as _;
-use etcd_syncer_command::standby_members::find_divergence;
+use etcd_syncer_command::standby_members::{find_divergence, find_missing};
 use etcd_syncer_command::standby_version::find_unsupported_version;
 use etcd_syncer_config::{ClusterConfig, Config};
 use etcd_syncer_net::client::Role;
@@ -74,7 +75,9 @@ pub(super) async fn check(
     if let (Some(learner), Some(index)) = (learner, resume_index(checkpoint)) {
         check_acknowledged(config, primary, learner, index, report);
     }
-    check_seed(config, &contact, report);
+    let is_far_below = moves::is_far_below(config, client).await;
+    check_seed(config, &contact, is_far_below, report);
+    Box::pin(moves::check(config, client, report)).await;
     if let Some(found) = find_unsupported_version(&client.members()).await {
         report.warning("standby", found, None);
     }
@@ -179,17 +182,26 @@ async fn check_endpoints(
     if unreachable > 0 {
         let found = format!("no response from {unreachable} of --standby-endpoints");
         report.warning("standby", found, Some("restore these members".into()));
+    } else if let Some(found) = find_missing(&members).await {
+        report.warning("standby", found, None);
     }
     true
 }
 
 /// Reports whether the standby is aligned, so that clients can move to it without noticing.
-fn check_seed(config: &Config, contact: &Contact, report: &mut Checklist<'_>) {
+fn check_seed(config: &Config, contact: &Contact, is_far_below: bool, report: &mut Checklist<'_>) {
+    let restart = "the standby has its own revisions, far below the primary's: after a failover, \
+                   ALL CLIENTS MUST BE RESTARTED";
+    let mut report_own_revisions = |found: &str| {
+        if is_far_below {
+            report.warning("revisions", restart, None);
+        } else {
+            report.ok("revisions", found);
+        }
+    };
     if config.replica.scope.is_shared() || config.replica.revisions != RevisionMode::Same {
-        return report.ok(
-            "revisions",
-            "the standby has its own revisions: clients must re-list after a move",
-        );
+        let found = "the standby has its own revisions: clients must re-list after a move";
+        return report_own_revisions(found);
     }
     // A standby that has replicated nothing yet has no revision in common with the primary.
     let checkpoint = contact.checkpoint.as_ref();
@@ -204,10 +216,11 @@ fn check_seed(config: &Config, contact: &Contact, report: &mut Checklist<'_>) {
     }
     if !config.replica.scope.is_whole() {
         let found = "a part of the keys is replicated: expect clients to re-list after a move";
-        return report.ok("revisions", found);
+        return report_own_revisions(found);
     }
     let found = "the standby has its own revisions: clients lose their watches and locks \
                  when they move to it";
+    let found = if is_far_below { restart } else { found };
     let seed = match config.source.learner() {
         Some(_) => Command::syncer("seed seed.db"),
         None => Command::syncer("seed seed.db").option("source", config.source.name()),
@@ -240,7 +253,14 @@ async fn check_limits(
         report.error("limits", found, Some(remedy));
         return Ok(());
     }
-    let members = cluster.member_list().await?;
+    let listed = cluster.try_member_list().await;
+    let listed = listed.map_err(|failure| cluster.fatal("list the members of", &failure))?;
+    if listed.is_none() {
+        let found = "grpc-proxy hides the standby's members, so their limits are unknown, and a \
+                     member that is down goes unnoticed";
+        report.warning("limits", found, None);
+    }
+    let members = listed.unwrap_or_default();
     ordered_writes::check(config, standby, contact, &members, report).await?;
     let limits = limits::of(&members, &standby.endpoints, &standby.session).await;
     let earlier_checks = report.count();

@@ -50,11 +50,12 @@ async fn check(
         check_replication(config, standby, &watched, report).await?;
     }
     // A managed service may hide the status and the member list, and a watch needs neither.
-    let sizes = tokio::try_join!(cluster.status(), cluster.member_list());
-    let sizes = sizes.inspect_err(|fatal| report.warning("limits", fatal, None));
-    let (used_bytes, members) = sizes
-        .map(|(status, members)| (u64::try_from(status.db_size()).ok(), members))
-        .unwrap_or_default();
+    let (status, members) = tokio::join!(cluster.status(), cluster.member_list());
+    if let Some(fatal) = status.as_ref().err().or(members.as_ref().err()) {
+        report.warning("limits", fatal, None);
+    }
+    let used_bytes = status.ok().map(|status| status.db_size().unsigned_abs());
+    let members = members.unwrap_or_default();
     chain::check(cluster, report).await;
     data_dir::check(config, used_bytes, report);
     if config.archive.is_some() {
@@ -85,6 +86,12 @@ async fn check_replication(
     match cluster.try_listing_users().await {
         _ if config.replica.scope.is_shared() => report.ok("users", NOT_SHARED),
         Ok(()) => report.ok("users", "can be read"),
+        Err(failure) if failure.is_permission_denied() && config.topology().follows_roles => {
+            let found = "the primary's user lacks role root, so that site could neither be frozen \
+                         in a move, nor rejoin";
+            let remedy = "grant role root to etcd-syncer's user in both sites";
+            report.error("users", found, Some(remedy.into()));
+        }
         Err(failure) if failure.is_permission_denied() => {
             report.warning("users", not_root_warning(), None)
         }

@@ -7,16 +7,16 @@
 //! # Source
 //! etcd 3.4 to 3.7, `server/etcdserver/api/v3rpc/grpc.go` and `storage/mvcc/metrics.go`.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
-use etcd_syncer_base::text::Message;
-use etcd_syncer_net::client::MemberClients;
+use etcd_syncer_base::etcd::ids::MemberId;
+use etcd_syncer_net::client::{Failure, FromMember, MemberClients, MemberSurvey, member_names};
 use etcd_syncer_replica::standby::member_metrics;
-use futures_util::future::join_all;
 
 const REQUESTS: &str = "grpc_server_handled_total";
 const WATCHES: &str = "etcd_debugging_mvcc_watcher_total";
 const MEMBER: &str = "etcd_server_id";
+const PEERS: &str = "etcd_network_active_peers";
 
 const WRITES: [&str; 7] = [
     "Put",
@@ -33,60 +33,81 @@ const REJECTIONS: [&str; 3] = ["DataLoss", "ResourceExhausted", "Unknown"];
 
 /// One reading of a cluster's members.
 #[derive(Clone, Debug, Default)]
-pub struct ClientActivity {
-    /// By member ID, because a load balancer may lead to another member at each reading.
-    members: BTreeMap<String, MemberActivity>,
-    /// Why an endpoint's metrics are missing.
-    pub errors: Vec<UnreadMetrics>,
-}
+pub struct ClientActivity(MemberSurvey<MemberActivity>);
 
-#[derive(Clone, Debug)]
-pub struct UnreadMetrics {
-    pub endpoint: String,
-    pub why: Message,
-}
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct MemberActivity {
     /// Since the member started.
     rejected_writes: u64,
     open_watches: u64,
+    connected_peers: BTreeSet<MemberId>,
+}
+
+impl MemberActivity {
+    fn parse(metrics: &str) -> Result<FromMember<Self>, Failure> {
+        let mut id = None;
+        let mut value = Self::default();
+        for sample in metrics.lines().filter_map(Sample::parse) {
+            match sample.name {
+                MEMBER => id = sample.member("server_id"),
+                WATCHES => value.open_watches = sample.value,
+                PEERS if sample.value > 0 => value.connected_peers.extend(sample.member("Remote")),
+                REQUESTS if sample.is_rejected_write() => value.rejected_writes += sample.value,
+                _ => {}
+            }
+        }
+        let foreign = || Failure::Refused("the response is not from a member of etcd".into());
+        let member = id.ok_or_else(foreign)?;
+        Ok(FromMember { member, value })
+    }
 }
 
 impl ClientActivity {
     pub async fn read(members: &MemberClients) -> Self {
-        let responses = join_all(members.each().map(member_metrics)).await;
-        let mut activity = Self::default();
-        for (member, response) in members.each().zip(responses) {
-            if let Err(why) = response.and_then(|metrics| activity.add(&metrics)) {
-                let endpoint = member.endpoint().to_owned();
-                activity.errors.push(UnreadMetrics { endpoint, why });
-            }
-        }
-        activity
+        let survey = members.survey(|client| {
+            Box::pin(async {
+                let metrics = member_metrics(client).await.map_err(Failure::Refused)?;
+                MemberActivity::parse(&metrics)
+            })
+        });
+        Self(survey.await)
     }
 
-    fn add(&mut self, metrics: &str) -> Result<(), Message> {
-        let mut id = None;
-        let mut member = MemberActivity::default();
-        for sample in metrics.lines().filter_map(Sample::parse) {
-            match sample.name {
-                MEMBER => id = sample.label("server_id"),
-                WATCHES => member.open_watches = sample.value,
-                REQUESTS if sample.is_rejected_write() => member.rejected_writes += sample.value,
-                _ => {}
-            }
+    /// Why this reading and an `earlier` one cannot rule out writers. A voter that is not connected
+    /// to the majority needs no reading, because no client can write through it.
+    #[must_use]
+    pub fn blind_spot(&self, earlier: &Self) -> Option<String> {
+        let Self(now) = self;
+        let Self(before) = earlier;
+        let errors = [now, before].into_iter().find(|it| !it.errors.is_empty());
+        let reason = errors.map_or_else(
+            || "no endpoint leads there".to_owned(),
+            |survey| survey.describe_errors().cause().to_owned(),
+        );
+        if now.responses.is_empty() {
+            return Some(format!("no member's /metrics can be read ({reason})"));
         }
-        let id = id.ok_or_else(|| Message::plain("the response is not from a member of etcd"))?;
-        self.members.insert(id.to_owned(), member);
-        Ok(())
+        let Some(voters) = &now.voters else {
+            return Some("its endpoints do not list its members, as with grpc-proxy".to_owned());
+        };
+        let is_read = |id| now.responses.contains_key(id) && before.responses.contains_key(id);
+        let mut unread = Vec::from_iter(voters.iter().filter(|voter| !is_read(&voter.id)));
+        if 2 * unread.len() < voters.len() {
+            unread.retain(|voter| {
+                let mut members = now.values().chain(before.values());
+                members.any(|member| member.connected_peers.contains(&voter.id))
+            });
+        }
+        let names = member_names(unread);
+        (!names.is_empty()).then(|| format!("the /metrics of {names} cannot be read ({reason})"))
     }
 
     /// The writes that were rejected since an `earlier` reading. `None` if no member is in both.
     #[must_use]
     pub fn rejected_since(&self, earlier: &Self) -> Option<u64> {
-        let counts = self.members.iter().filter_map(|(id, now)| {
-            let before = earlier.members.get(id)?.rejected_writes;
+        let counts = self.0.responses.iter().filter_map(|(id, now)| {
+            let now = &now.value;
+            let before = earlier.0.responses.get(id)?.value.rejected_writes;
             // A restart resets the counter.
             let count = now.rejected_writes.checked_sub(before);
             Some(count.unwrap_or(now.rejected_writes))
@@ -97,7 +118,7 @@ impl ClientActivity {
     /// `None` if no member was read.
     #[must_use]
     pub fn open_watches(&self) -> Option<u64> {
-        let counts = self.members.values().map(|member| member.open_watches);
+        let counts = self.0.values().map(|member| member.open_watches);
         counts.reduce(|sum, count| sum + count)
     }
 }
@@ -128,6 +149,11 @@ impl<'a> Sample<'a> {
         Some(value.trim_matches('"'))
     }
 
+    fn member(&self, label: &str) -> Option<MemberId> {
+        let id = u64::from_str_radix(self.label(label)?, 16);
+        id.ok().map(MemberId)
+    }
+
     fn is_rejected_write(&self) -> bool {
         let has = |name, values: &[&str]| self.label(name).is_some_and(|it| values.contains(&it));
         has("grpc_method", &WRITES) && has("grpc_code", &REJECTIONS)
@@ -136,7 +162,17 @@ impl<'a> Sample<'a> {
 
 #[cfg(test)]
 mod tests {
+    use etcd_syncer_base::etcd::member::Member;
+    use etcd_syncer_net::client::AtEndpoint;
+
     use super::*;
+
+    fn add(activity: &mut ClientActivity, metrics: &str) {
+        let FromMember { member, value } = MemberActivity::parse(metrics).unwrap();
+        let endpoint = String::new();
+        let response = AtEndpoint { endpoint, value };
+        activity.0.responses.insert(member, response);
+    }
 
     /// A reading of one member, which has handled `count` requests of one kind.
     fn reading(id: &str, method: &str, code: &str, count: &str) -> ClientActivity {
@@ -146,7 +182,7 @@ mod tests {
              {WATCHES} 2\n{MEMBER}{{server_id=\"{id}\"}} 1\n"
         );
         let mut activity = ClientActivity::default();
-        activity.add(&metrics).unwrap();
+        add(&mut activity, &metrics);
         activity
     }
 
@@ -171,8 +207,46 @@ mod tests {
 
     #[test]
     fn the_metrics_of_a_proxy_are_no_evidence() {
+        assert!(MemberActivity::parse("go_goroutines 7\n").is_err());
+    }
+
+    /// A reading of some of the voters 1 to 3, which are connected to `peer`.
+    fn reading_of(members: &str, peer: u8) -> ClientActivity {
         let mut activity = ClientActivity::default();
-        assert!(activity.add("go_goroutines 7\n").is_err());
-        assert_eq!(activity.open_watches(), None);
+        let voters = (1..=3).map(|id| Member {
+            id: MemberId(id),
+            name: String::new(),
+            peer_urls: Vec::new(),
+            client_urls: Vec::new(),
+            is_learner: false,
+        });
+        activity.0.voters = Some(voters.collect());
+        for id in members.chars() {
+            let metrics =
+                format!("{MEMBER}{{server_id=\"{id}\"}} 1\n{PEERS}{{Remote=\"{peer}\"}} 1\n");
+            add(&mut activity, &metrics);
+        }
+        activity
+    }
+
+    #[test]
+    fn every_running_voter_must_be_read_twice() {
+        for (earlier, later, peer, is_blind) in [
+            ("123", "123", 3, false),
+            ("", "", 3, true),
+            ("12", "12", 3, true),
+            ("12", "123", 3, true),
+            ("123", "12", 3, true),
+            // The third member is down.
+            ("12", "12", 1, false),
+            // A minority cannot tell which members are down.
+            ("1", "1", 1, true),
+        ] {
+            let found = reading_of(later, peer).blind_spot(&reading_of(earlier, peer));
+            assert_eq!(found.is_some(), is_blind, "{earlier} {later} {peer}");
+        }
+        let mut behind_proxy = reading_of("123", 3);
+        behind_proxy.0.voters = None;
+        assert!(behind_proxy.blind_spot(&behind_proxy).is_some());
     }
 }

@@ -1,6 +1,7 @@
 //! What several subcommands share, including `run`: their options' sources, prompts, output,
 //! logging and signals, and the operations on a cluster that more than one of them needs.
 
+pub mod application_endpoint;
 pub mod client_activity;
 pub mod compaction_permission;
 pub mod confirm;
@@ -12,11 +13,13 @@ pub mod initial_cluster;
 pub mod lease_renewal_inference;
 mod log_filter;
 pub mod logging;
+pub mod login_tokens;
 pub mod old_primary;
 pub mod option_sources;
 pub mod output;
 pub mod output_file;
 pub mod primary_status;
+pub mod proxy_leases;
 mod runtime;
 pub mod signals;
 pub mod sites;

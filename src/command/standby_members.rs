@@ -1,37 +1,43 @@
-//! Detects members of the standby that have different data. etcd lets a member without the seed
-//! join a restored cluster, and every other check reads only one member.
+//! Detects members of the standby that are down or have different data. etcd lets a member without
+//! the seed join a restored cluster, and every other check reads only one member.
 //!
 //! A linearizable read never returns a lower revision than an earlier one, whichever member serves
 //! it. That holds during writes, and needs no scan of the keys.
 
-use etcd_syncer_base::etcd::ids::ClusterId;
 use etcd_syncer_base::text::{Message, message};
-use etcd_syncer_net::client::{Cluster, MemberClients};
-use futures_util::future::{BoxFuture, join_all};
+use etcd_syncer_net::client::{AtEndpoint, MemberClients, MemberSurvey, Responder, member_names};
+use futures_util::future::BoxFuture;
 use itertools::Itertools as _;
 
-struct Reading<'a> {
-    member: &'a Cluster,
-    cluster: ClusterId,
-    revision: i64,
+type Reading = AtEndpoint<Responder>;
+
+/// Names the voters that serve no read at any of the endpoints.
+pub fn find_missing(members: &MemberClients) -> BoxFuture<'_, Option<Message>> {
+    Box::pin(async move {
+        let names = member_names(read(members).await.missing());
+        (!names.is_empty()).then(|| {
+            message![
+                "no endpoint of the standby serves reads from {names}. With a member down, the \
+                 standby tolerates fewer failures, and etcd may refuse to add the learner for \
+                 replication back",
+                hint = "repair the member; if it is healthy, add its URL to --standby-endpoints"
+            ]
+        })
+    })
 }
 
 /// Describes the difference, if there is one. Other checks report the endpoints that do not respond
 /// or that belong to another cluster.
 pub fn find_divergence(members: &MemberClients) -> BoxFuture<'_, Option<Message>> {
     Box::pin(async move {
-        if members.each().count() < 2 {
-            return None;
-        }
-        let first = read(members.each().collect()).await;
-        let highest = first.iter().max_by_key(|reading| reading.revision)?;
-        let second = read(behind(highest, &first)).await;
-        let urls = behind(highest, &second)
-            .into_iter()
-            .map(Cluster::endpoint)
-            .join(", ");
-        let ahead = highest.member.endpoint();
-        let revision = highest.revision;
+        let first = read(members).await;
+        let readings = first.responses.values();
+        let highest = readings.max_by_key(|reading| reading.value.revision)?;
+        behind(highest, &first).next()?;
+        let second = read(members).await;
+        let urls = behind(highest, &second).map(describe).join(", ");
+        let ahead = describe(highest);
+        let revision = highest.value.revision;
         (!urls.is_empty()).then(|| {
             message![
                 "THE STANDBY'S MEMBERS HAVE DIFFERENT DATA: {ahead} has revision {revision}, which \
@@ -45,27 +51,20 @@ pub fn find_divergence(members: &MemberClients) -> BoxFuture<'_, Option<Message>
     })
 }
 
-fn behind<'a>(highest: &Reading<'_>, readings: &[Reading<'a>]) -> Vec<&'a Cluster> {
-    readings
-        .iter()
-        .filter(|reading| reading.cluster == highest.cluster && reading.revision < highest.revision)
-        .map(|reading| reading.member)
-        .collect()
+fn behind<'a>(
+    highest: &Reading,
+    survey: &'a MemberSurvey<Responder>,
+) -> impl Iterator<Item = &'a Reading> {
+    let highest = highest.value;
+    survey.responses.values().filter(move |reading| {
+        reading.value.cluster == highest.cluster && reading.value.revision < highest.revision
+    })
 }
 
-async fn read(members: Vec<&Cluster>) -> Vec<Reading<'_>> {
-    let reads: Vec<_> = members.iter().map(|member| member.read_header()).collect();
-    let headers = join_all(reads).await;
-    let readings = members
-        .into_iter()
-        .zip(headers)
-        .filter_map(|(member, header)| {
-            let header = header.inspect_err(|_| member.switch_endpoint()).ok()?;
-            Some(Reading {
-                member,
-                cluster: header.cluster,
-                revision: header.revision,
-            })
-        });
-    readings.collect()
+fn describe(reading: &Reading) -> String {
+    format!("{} (member {})", reading.endpoint, reading.value.member)
+}
+
+fn read(members: &MemberClients) -> BoxFuture<'_, MemberSurvey<Responder>> {
+    members.survey(|client| Box::pin(async { Ok(client.catch_up(b"-").await?.into()) }))
 }

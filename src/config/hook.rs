@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use etcd_syncer_base::text::Message;
 
-use super::period;
+use super::{period, url};
 
 #[derive(Clone, Debug, clap::Args)]
 #[command(next_help_heading = "Moving clients")]
@@ -16,7 +16,19 @@ pub struct HookArgs {
     #[arg(long, env = "ETCD_SYNCER_ON_OPEN", value_name = "COMMAND")]
     on_open: Option<String>,
 
-    /// Time after which the --on-open command is killed.
+    /// Client URL that your applications use, such as that of HAProxy, a DNS name or a Service. The
+    /// status shows which cluster it leads to. promote and switch wait until it leads to the new
+    /// primary, and otherwise exit with code 1. An empty value disables the check.
+    #[arg(
+        long,
+        env = "ETCD_SYNCER_APPLICATION_ENDPOINT",
+        value_parser = url::ONE_CLIENT,
+        value_name = "URL"
+    )]
+    application_endpoint: Option<String>,
+
+    /// Time after which the --on-open command is killed. The wait for --application-endpoint then
+    /// has the same limit.
     #[arg(
         long,
         env = "ETCD_SYNCER_ON_OPEN_TIMEOUT",
@@ -43,7 +55,24 @@ pub struct Hook {
     pub timeout: Duration,
 }
 
+#[derive(Clone, Debug)]
+pub struct ApplicationEndpoint {
+    /// Without a scheme, each cluster's own scheme applies.
+    pub url: String,
+    /// How long a move waits for the URL to lead to the new primary.
+    pub timeout: Duration,
+}
+
 impl HookArgs {
+    #[must_use]
+    pub fn application_endpoint(&self) -> Option<ApplicationEndpoint> {
+        let url = self.application_endpoint.clone();
+        Some(ApplicationEndpoint {
+            url: url.filter(|url| !url.is_empty())?,
+            timeout: self.on_open_timeout,
+        })
+    }
+
     #[must_use]
     pub fn hook(&self) -> Option<Hook> {
         let command = self.on_open.clone().filter(|command| !command.is_empty());

@@ -40,7 +40,7 @@ pub use clients::{ClusterConfig, PrimaryArgs, StandbyArgs, TlsArgs};
 pub use config_file::File;
 pub use effective::{OptionOrigin, Setting, settings};
 pub use error::ConfigError;
-pub use hook::{FenceArgs, Hook, HookArgs};
+pub use hook::{ApplicationEndpoint, FenceArgs, Hook, HookArgs};
 pub use misspelled_names::{check_variables, unknown_variables};
 pub use primary_peers::{PeerArgs, RaftSettings};
 pub use retired::Retired;
@@ -270,6 +270,7 @@ pub struct Config {
     pub after_promotion: AfterPromotion,
     /// A failover is meant to freeze the old primary.
     pub fences_primary: bool,
+    pub application_endpoint: Option<ApplicationEndpoint>,
     /// The standby is the old primary, whose limits have been enough for the clients so far.
     pub is_failback: bool,
     pub dump_state: Option<PathBuf>,
@@ -458,6 +459,7 @@ impl RunArgs {
             on_new_history: process.on_new_history,
             after_promotion: process.after_promotion,
             fences_primary: false,
+            application_endpoint: None,
             is_failback: false,
             dump_state: process.dump_state,
             capture: process.capture,

@@ -50,6 +50,14 @@ pub(super) const REPLICAS: Url<Urls> = Url(|text| listed(text, advertised_url));
 pub(super) const LISTEN: Url<Listen> = Url(listen_url);
 /// Client URLs. As in etcdctl, HOST:PORT without a scheme is accepted.
 pub const CLIENT: Url<Urls> = Url(|text| listed(text, client_url));
+/// One client URL, or none.
+pub(super) const ONE_CLIENT: Url<String> = Url(|text| {
+    let mut urls = listed(&text.replace(',', " "), client_url)?;
+    if urls.len() > 1 {
+        return Err("expected a single URL".into());
+    }
+    Ok(urls.pop().unwrap_or_default())
+});
 /// IP:PORT to listen on.
 pub(super) const ADDRESS: Url<SocketAddr> = Url(socket_address);
 /// HOST:PORT of a status page.

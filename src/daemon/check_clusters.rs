@@ -8,8 +8,6 @@ use etcd_client::StatusResponse;
 use etcd_syncer_base::text::{Escape as _, Message, Side, ToMessage as _, join_by_cause, message};
 use etcd_syncer_command::compaction_permission::check_may_compact;
 use etcd_syncer_command::freeze_alarms::is_out_of_space;
-use etcd_syncer_command::standby_members::find_divergence;
-use etcd_syncer_command::standby_version::find_unsupported_version;
 use etcd_syncer_config::{ClusterConfig, Config};
 use etcd_syncer_model::pipeline::plan::CompactionPolicy;
 use etcd_syncer_model::pipeline::plan::auth::StandbyLogin;
@@ -29,7 +27,6 @@ const HEARD_WITHIN: Duration = Duration::from_secs(2);
 const ACCESS_EVERY: Duration = Duration::from_secs(3);
 /// A rejected login or a denied request costs the member a line in its log.
 const AFTER_REFUSAL: Duration = Duration::from_secs(30);
-const MEMBERS_EVERY: Duration = Duration::from_secs(10);
 const SCOPE_EVERY: Duration = Duration::from_secs(10);
 const ROLE_EVERY: Duration = Duration::from_secs(60);
 /// An operator who has granted the role waits for the warning to disappear.
@@ -52,14 +49,13 @@ pub(super) async fn run(config: &Config, control: &Control) -> Infallible {
     tokio::select! {
         never = of_primary => never,
         never = standby_reach(standby, board) => never,
-        never = standby_members(standby, config, board) => never,
         never = standby_access(standby, config, board) => never,
         never = passive_scope(standby, config, control) => never,
     }
 }
 
 /// Waits for `period`, and then for as long as the standby is promoted.
-async fn pause(board: &Board, period: Duration) {
+pub(super) async fn pause(board: &Board, period: Duration) {
     sleep(period).await;
     while matches!(*board.phase.borrow(), Phase::Promoting | Phase::Promoted) {
         board.checks.send_modify(|checks| {
@@ -160,21 +156,6 @@ async fn standby_reach(standby: &ClusterConfig, board: &Board) -> Infallible {
             reach_of(&members.statuses().await)
         };
         publish_reach(board, Side::Standby, reach, &mut was_down);
-    }
-}
-
-async fn standby_members(standby: &ClusterConfig, config: &Config, board: &Board) -> Infallible {
-    let has_learner = config.source.learner().is_some();
-    let members = standby.members();
-    pause(board, REACH_EVERY).await;
-    loop {
-        let found = find_divergence(&members).await;
-        let unsupported = find_unsupported_version(&members).await;
-        board.checks.send_modify(|checks| {
-            checks.standby.divergence = found;
-            checks.standby.unsupported_version = unsupported.filter(|_| has_learner);
-        });
-        pause(board, MEMBERS_EVERY).await;
     }
 }
 

@@ -42,6 +42,7 @@ impl Checked {
             .check()
             .map_err(|error| sources.locate(error.into()))?;
         config.fences_primary = args.fence.fence_primary;
+        config.application_endpoint = args.hook.application_endpoint();
         Ok(Self {
             config,
             hook: args.hook.hook(),

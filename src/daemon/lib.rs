@@ -16,7 +16,9 @@
 mod acquire_and_yield_lock;
 mod archived_primary;
 mod busy_signal;
+mod check_application_endpoint;
 mod check_clusters;
+mod check_members;
 mod claim_standby;
 pub mod cli;
 mod data_dir;
@@ -141,6 +143,8 @@ async fn serve(instance: &Instance) -> Result<Exit, Fatal> {
     tokio::select! {
         result = instance.run() => result,
         never = check_clusters::run(config, &instance.context.control) => match never {},
+        never = Box::pin(check_members::run(config, board)) => match never {},
+        never = Box::pin(check_application_endpoint::run(config, board)) => match never {},
         never = known_members::record(&instance.context) => match never {},
         never = return_memory::while_idle(board) => match never {},
         never = maintain_standby(config, board) => match never {},

@@ -20,11 +20,12 @@ use etcd_syncer_roles::{Contents, End, Roles, SiteState, Survey};
 use tokio::time::timeout;
 
 use super::context::clusters::Clusters;
-use super::report::promotion::HookReport;
+use super::report::promotion::{HookReport, RouteReport};
 use super::report::step_timings::{FinishedStep, StepLog};
 use super::steps::borrowed_login::BorrowedLogin;
 use super::steps::promote::mark_if_diverged;
-use super::steps::{hook, take_over};
+use super::steps::take_over;
+use super::steps::wait_for_route::move_clients;
 
 /// The time limit for listing the archive. It is short, because clients are waiting.
 const LISTED_WITHIN: Duration = Duration::from_secs(4);
@@ -45,6 +46,7 @@ pub struct AsIsReport {
     pub revision: i64,
     pub has_standby: bool,
     pub on_open: Option<HookReport>,
+    pub application_endpoint: Option<RouteReport>,
     pub steps: Vec<FinishedStep>,
 }
 
@@ -135,11 +137,13 @@ impl AsIs {
             revision: Revision(chosen.revision),
             ..Checkpoint::initial(replaced.cluster, [0; 32], Prefixes::default())
         };
+        let moved = move_clients(&current.clusters, chosen.cluster, &last).await;
         Ok(AsIsReport {
             primary: current.survey.target.name.clone(),
             revision: chosen.revision,
             has_standby,
-            on_open: hook::move_clients(&current.clusters, chosen.cluster, &last).await,
+            on_open: moved.on_open,
+            application_endpoint: moved.route,
             steps: steps.take_done(),
         })
     }

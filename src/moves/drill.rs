@@ -33,6 +33,7 @@ use super::report::step_timings::{FinishedStep, StepKind, StepLog};
 use super::run_move::run_move;
 use super::step_order_and_deadlines::MoveKind;
 use super::steps::prepare_switch::CatchUpMode;
+use super::steps::raise_index::IndexGoal;
 
 /// The directories in which the drill finds etcd and stores the copy.
 #[derive(Clone, Debug)]
@@ -114,6 +115,9 @@ pub async fn drill(
         kind: StepKind::Progress,
     });
     let mut show = |step: &FinishedStep| show(&of_copy(step));
+    // The copy has neither the raft index nor the flags of the real standby.
+    let goal = IndexGoal::after(&assessment, &assessment.checkpoint, false);
+    let tokens_hang = goal.forecast(clusters).await?.is_some();
     run_move(
         &rehearsal,
         &assessment,
@@ -123,6 +127,10 @@ pub async fn drill(
         StepLog::new(&mut show),
     )
     .await
+    .map(|report| PromotionReport {
+        tokens_hang,
+        ..report
+    })
 }
 
 fn require_standby(record: StreamRecord) -> Result<(), Fatal> {

@@ -28,12 +28,10 @@ pub(super) fn run_step<'a, T: 'a>(
 ) -> LocalBoxFuture<'a, Result<T, Fatal>> {
     let rule = step.rule();
     let work = Box::pin(work);
-    let hook = clusters
-        .handover
-        .on_open
-        .as_ref()
-        .filter(|_| step == Step::HandOver);
-    let deadline = rule.deadline + hook.map_or(Duration::ZERO, |hook| hook.timeout);
+    let mut deadline = rule.deadline;
+    if step == Step::HandOver {
+        deadline += clusters.handover.time_limit();
+    }
     Box::pin(async move {
         clusters.group.begin(&clusters.stream, step).await;
         let doing = if step.keeps_clients_waiting() && clusters.group.has_frozen_primary() {

@@ -36,7 +36,9 @@ pub use move_clients::{Move, Preflight};
 pub use report::caveat::Caveat;
 pub use report::client_impact::{ClientImpact, ClientOutcome, RepeatedPuts};
 pub use report::elevated_user::ElevatedUser;
-pub use report::promotion::{ArchiveEnd, DataLoss, Forecast, HookReport, PromotionReport};
+pub use report::promotion::{
+    ArchiveEnd, DataLoss, Forecast, HookReport, PromotionReport, RouteReport,
+};
 pub use report::step_timings;
 pub use step_order_and_deadlines::MoveKind;
 pub use steps::hold_leases::hold_leases;

@@ -20,7 +20,9 @@ use super::preflight::assess::{Promotable, assess};
 use super::preflight::differences::caveats;
 use super::preflight::elevated_user::elevated_user;
 use super::preflight::pause_and_space::{RewrittenSize, SAMPLE_KEYS};
-use super::preflight::stranded_clients::{check_hook, check_version};
+use super::preflight::stranded_clients::{
+    check_hook, check_renewals, check_route, check_tokens, check_version,
+};
 use super::preflight::{other_tenants, unreplicated_keys};
 use super::report::advice::with_advice_of_move;
 use super::report::caveat::Caveat;
@@ -33,6 +35,7 @@ use super::run_move::run_move;
 use super::step_order_and_deadlines::MoveKind;
 use super::steps::open_archive::ArchiveFindings;
 use super::steps::prepare_switch::{CatchUpMode, ready_to_switch, switchover_impact};
+use super::steps::raise_index::IndexGoal;
 use super::steps::take_over::preload_ledger;
 use super::steps::target_revision::failover_impact;
 
@@ -60,6 +63,8 @@ pub struct Preflight {
     pub locked_out: BTreeSet<String>,
     /// The keys from merged revisions that a switchover rewrites while clients wait.
     rewritten_keys: Vec<Bytes>,
+    /// The keys from merged revisions whose version or create revision no write can correct.
+    keys_with_other_history: u64,
 }
 
 impl Preflight {
@@ -158,6 +163,8 @@ impl Move {
                 .filter(|caveat| left.is_err() || caveat.subject != LEFT_BEHIND)
                 .map(|caveat| &caveat.text)
                 .chain(left.iter().flatten());
+            // Only the forecast considers the standby's version.
+            report.tokens_hang |= check.forecast.tokens_hang;
             report.lost_keys = losses.cloned().collect();
             let users = check
                 .forecast
@@ -253,6 +260,7 @@ async fn preflight(streams: &Streams, kind: MoveKind) -> Result<Vec<Preflight>, 
                 forecast,
                 locked_out: findings.locked_out,
                 rewritten_keys: findings.rewritten_keys,
+                keys_with_other_history: findings.keys_with_other_history,
             })
         })
         .await?;
@@ -284,8 +292,14 @@ async fn check_together(
     let is_new = checks[representative].is_new();
     let mut caveats = Vec::from_iter(check_hook(clusters, is_new, kind).await?);
     if is_new {
-        let checking = check_version(clusters, &checks[representative].assessment, kind);
-        caveats.extend(checking.await?);
+        let assessment = &checks[representative].assessment;
+        let checking = async {
+            caveats.extend(check_version(clusters, assessment, kind).await?);
+            caveats.extend(check_renewals(clusters, kind).await?);
+            caveats.extend(check_route(clusters, assessment, kind).await);
+            Ok::<_, Fatal>(())
+        };
+        log_if_slow("checking the endpoints", checking).await?;
     }
     let mut pairs = streams.selected.iter().zip(checks.iter());
     if let Some((clusters, check)) = pairs.find(|(_, check)| check.is_new()) {
@@ -361,7 +375,9 @@ async fn check_leased_keys(
             (MoveKind::Failover, true) | (MoveKind::Switchover, false) => SAMPLE_KEYS,
         };
         for (clusters, check) in &new {
-            puts.push(size.add(clusters, &check.rewritten_keys, reads_max).await?);
+            let mut repeated = size.add(clusters, &check.rewritten_keys, reads_max).await?;
+            repeated.merged_keys += check.keys_with_other_history;
+            puts.push(repeated);
         }
         Ok::<_, Fatal>(space.map_or(Ok(()), |space| size.require_fit(space)))
     };
@@ -410,15 +426,19 @@ async fn forecast(
     let warnings = archive.warnings.into_iter();
     caveats.extend(warnings.map(|text| Caveat::new("archive", text)));
     let mut findings = etcd_syncer_replica::ClientImpact::default();
+    let mut goal = IndexGoal::after(assessment, &assessment.checkpoint, false);
     let clients = match mode {
         _ if assessment.promotion.is_some() => None,
         Some(mode) => {
             let impact = switchover_impact(clusters, assessment, mode).await?;
             findings = impact.findings;
+            goal.is_planned = true;
+            goal.enables_auth = impact.has_auth;
             Some(impact.clients)
         }
         None => Some(failover_impact(clusters, assessment, archive.end).await?),
     };
+    let tokens_hang = clients.is_some() && check_tokens(clusters, goal, &mut caveats).await;
     let locks = findings.misaligned_leased_keys.as_deref();
     caveats.extend(
         locks
@@ -428,6 +448,7 @@ async fn forecast(
     let keeps_history = clusters.sharing.keeps_history;
     let forecast = Forecast {
         clients: clients.map(|impact| impact.unless_compacted(keeps_history)),
+        tokens_hang,
         missing_at_least: assessment.missing().filter(|_| mode.is_none()),
         missing_about: assessment.backlog().filter(|_| mode.is_none()),
         caveats,

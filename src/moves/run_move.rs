@@ -25,11 +25,13 @@ use super::steps::detect_primary_return::{
 };
 use super::steps::hold_leases::{hand_over_leases, renew_in_background};
 use super::steps::open_standby::{self, Opening, OutgoingPrimary};
+use super::steps::pacer::Pacer;
 use super::steps::prepare_switch::CatchUpMode;
+use super::steps::raise_index::{IndexGoal, RaisedIndex};
 use super::steps::switch::Switchover;
-use super::steps::target_revision::{outgoing_primary, raise_index_beyond};
+use super::steps::target_revision::outgoing_primary;
 use super::steps::thaw_lock::wait_for_thaw;
-use super::steps::{build_report, hook, promote, refuse_stray_writes, take_over};
+use super::steps::{build_report, promote, refuse_stray_writes, take_over, wait_for_route};
 
 /// One stream's part in a move: its input, and what each step leaves for the later ones.
 struct Run<'a> {
@@ -47,7 +49,8 @@ struct Run<'a> {
     recovered: promote::Recovered,
     replica: Option<Box<Replica<EtcdStandby>>>,
     promoting: Option<Box<Promoting<EtcdStandby>>>,
-    is_index_raised: bool,
+    /// `None` until the raft index has been dealt with.
+    tokens_hang: Option<bool>,
     opening: Option<Opening>,
     report: Option<PromotionReport>,
 }
@@ -146,7 +149,7 @@ impl<'a> Run<'a> {
             recovered: promote::Recovered::default(),
             replica: None,
             promoting: None,
-            is_index_raised: false,
+            tokens_hang: None,
             opening: None,
             report: None,
         }
@@ -290,9 +293,10 @@ impl<'a> Run<'a> {
             && !promoting.standby().is_auth_enabled().await?
         {
             let last = &promoting.record().checkpoint;
-            let raised = raise_index_beyond(self.clusters, self.assessment, last).await;
-            self.steps.record(raised);
-            self.is_index_raised = true;
+            let goal = IndexGoal::after(self.assessment, last, true);
+            let raised = goal.raise(self.clusters, &mut Pacer::unlimited()).await;
+            self.steps.record(raised.step);
+            self.tokens_hang = Some(raised.tokens_hang);
         }
         open_standby::attach(promoting, primary, &mut self.steps).await
     }
@@ -369,16 +373,18 @@ impl<'a> Run<'a> {
         let last = promoting.record().checkpoint.clone();
         // A client with a password login only waits until the index reaches that of its token, so
         // the index can be raised after the opening.
-        let raising = (!self.is_index_raised).then_some(async {
+        let raising = self.tokens_hang.is_none().then_some(async {
             let _turn = self.clusters.group.turn().await;
-            raise_index_beyond(self.clusters, self.assessment, &last).await
+            let goal = IndexGoal::after(self.assessment, &last, false);
+            goal.raise(self.clusters, &mut Pacer::unlimited()).await
         });
-        let moving = hook::move_clients(self.clusters, self.assessment.cluster, &last);
+        let moving = wait_for_route::move_clients(self.clusters, self.assessment.cluster, &last);
         let guarding = hand_over_leases(self.clusters, self.assessment, promoting);
-        let (on_open, unguarded, raised) =
+        let (moved, unguarded, raised) =
             future::join3(moving, guarding, OptionFuture::from(raising)).await;
-        if let Some(raised) = raised {
-            self.steps.record(raised);
+        if let Some(RaisedIndex { step, tokens_hang }) = raised {
+            self.steps.record(step);
+            self.tokens_hang = Some(tokens_hang);
         }
         if let Some(warning) = unguarded {
             self.steps.record(warning);
@@ -386,7 +392,10 @@ impl<'a> Run<'a> {
         if self.lost_primary.iter().any(LostPrimary::has_returned) {
             self.steps.warning("primary-returned", returned_warning());
         }
-        from_earlier_step(self.report.as_mut())?.on_open = on_open;
+        let report = from_earlier_step(self.report.as_mut())?;
+        report.on_open = moved.on_open;
+        report.application_endpoint = moved.route;
+        report.tokens_hang = self.tokens_hang == Some(true);
         Ok(())
     }
 

@@ -100,7 +100,7 @@ pub use promotion::rejoin::Rejoining;
 pub use promotion::revision_scan::RevisionScan;
 pub use promotion::switchover_precheck::{ClientImpact, client_impact, scan_revisions};
 pub use promotion::users::{is_replaceable, restore_stream_user};
-pub use promotion::{Attached, PADDING_MAX, Promoting};
+pub use promotion::{Attached, PADDING_MAX, Promoting, UNSEEN_REVISIONS, is_beyond_padding};
 pub use revision_verifier::{Agreement, RevisionHistory, RevisionMismatch, RevisionVerifier};
 pub use status::{BatchStats, ReplicaStatus, ReplicationProgress};
 pub use stray::{

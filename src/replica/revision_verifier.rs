@@ -237,6 +237,13 @@ impl RevisionVerifier {
         ])
     }
 
+    /// True if a member differs from the standby, and more members agree with the standby.
+    #[must_use]
+    pub fn has_outvoted_member(&self) -> bool {
+        let differing = self.differences(1).count();
+        differing > 0 && 2 * differing < self.results.len()
+    }
+
     /// A persistent difference, unless most members agree with the standby. In that case the
     /// primary's members differ among themselves.
     #[must_use]
@@ -375,6 +382,7 @@ mod tests {
         assert!(differing(&[(1, good), (2, bad)], 3).difference().is_some());
         let one_of_three = differing(&[(1, good), (2, bad), (3, good)], 3);
         assert!(one_of_three.difference().is_none() && one_of_three.unverified_reason().is_some());
+        assert!(one_of_three.has_outvoted_member() && !early.has_outvoted_member());
     }
 
     #[test]

@@ -8,12 +8,14 @@ use etcd_syncer_base::text::Message;
 use etcd_syncer_model::pipeline::Tally;
 use etcd_syncer_net::peer::stats::Channel;
 use etcd_syncer_net::peer::{Stats, Transport};
+use etcd_syncer_replica::is_beyond_padding;
 use etcd_syncer_replica::standby::PeerPort;
 use etcd_syncer_replica::{AuditResult, BatchStats, ReplicationProgress, RevisionVerifier};
 use etcd_syncer_roles::{Roles, Survey};
 use itertools::Itertools as _;
 use tokio::time::Instant;
 
+use super::application_endpoint::ApplicationEndpointPage;
 use super::board::{Board, Joined, latest};
 use super::certificates::CertificatesPage;
 use super::health::Health;
@@ -63,6 +65,9 @@ impl RevisionPage {
             standby: view.standby_revision,
             // A standby that has replicated nothing yet has no revision in common with the primary.
             is_aligned: view.is_aligned && view.durable > RaftIndex(0),
+            is_too_far_below: !view.is_aligned
+                && view.standby_revision > 0
+                && is_beyond_padding(view.primary_revision.0 - view.standby_revision),
             strayed_keys: view.misaligned_leased_keys,
             merged: view.merged.map(|merged| [merged.first.0, merged.last.0]),
             standby_compact: view.compacted,
@@ -161,6 +166,7 @@ impl Page {
             stream: board.stream.clone(),
             verdict: Verdict::default(),
             failover_risks: Vec::new(),
+            application_endpoint: None,
             primary_host: board.connections.primary.host(),
             standby_host: board.connections.standby.host(),
             endpoints: board.connections.endpoints(),
@@ -222,6 +228,9 @@ impl Page {
         self.not_in_sync = health.finding().map(|finding| finding.why.clone());
         self.not_in_sync_id = self.not_in_sync.as_ref().and_then(id_of);
         self.lag = Some(health.lag.clone());
+        let route = readings.checks.application_route.as_ref();
+        self.application_endpoint =
+            route.map(|route| ApplicationEndpointPage::of(route, &self.sites, &self.phase));
         if readings.promotion.is_none() {
             let state = State::of(health.by_replication.as_ref());
             self.failover_risks = self.find_risks(state, &readings.checks, readings.now);

@@ -4,6 +4,7 @@
 use etcd_syncer_base::text::{Message, Side};
 use tokio::time::Instant;
 
+use super::application_endpoint::Route;
 use super::state::State;
 
 /// How a cluster responds.
@@ -41,6 +42,12 @@ pub struct ClusterChecks {
     pub role_error: Option<Message>,
     /// Which members have different data. Checked only in the standby.
     pub divergence: Option<Message>,
+    /// Which voters do not respond. Checked only in the standby.
+    pub missing_members: Option<Message>,
+    /// Why clients with passwords would hang after a move. Checked only in the standby.
+    pub hanging_tokens: Option<Message>,
+    /// Why leases cannot be renewed at the endpoints. Checked only in the standby.
+    pub renewal_error: Option<Message>,
     /// Why the cluster could not be replicated from after a move. Checked only in the standby.
     pub unsupported_version: Option<Message>,
     /// The warning that a renewed certificate is for another user. Checked only in the standby.
@@ -52,6 +59,7 @@ impl ClusterChecks {
         self.access_error
             .clone()
             .or_else(|| self.password_file_error.clone())
+            .or_else(|| self.renewal_error.clone())
     }
 }
 
@@ -88,6 +96,7 @@ pub struct Checks {
     pub port_blocked_since: Option<Instant>,
     /// The warning that `--on-open` could not run on this host.
     pub hook_error: Option<Message>,
+    pub application_route: Option<Route>,
     pub others: Others,
 }
 

@@ -22,7 +22,7 @@ const ALONE_MAX: Duration = Duration::from_secs(60);
 pub(super) const PEER_PORT: &str = "peer_port";
 
 /// The names in JSON and in metrics.
-pub(super) const CHECKS: [&str; 12] = [
+pub(super) const CHECKS: [&str; 14] = [
     PEER_PORT,
     "takeover",
     "primary_endpoints",
@@ -31,7 +31,9 @@ pub(super) const CHECKS: [&str; 12] = [
     "standby_access",
     "standby_role",
     "standby_members",
+    "standby_degraded",
     "standby_version",
+    "login_tokens",
     "certificate",
     "space",
     "hook",
@@ -74,7 +76,9 @@ impl Page {
             with_standby(checks.standby.access_risk()),
             checks.standby.role_error.clone(),
             checks.standby.divergence.clone(),
+            with_standby(checks.standby.missing_members.clone()),
             checks.standby.unsupported_version.clone(),
+            checks.standby.hanging_tokens.clone(),
             faulty
                 .and_then(|connection| connection.alarm.clone())
                 .or_else(|| checks.standby.renamed_user.clone()),

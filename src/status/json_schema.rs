@@ -8,6 +8,7 @@ use etcd_syncer_model::pipeline::Tally;
 use etcd_syncer_replica::standby::OrderedStatus;
 use serde::{Deserialize, Serialize};
 
+use super::application_endpoint::ApplicationEndpointPage;
 use super::archive::ArchivePage;
 use super::certificates::CertificatesPage;
 use super::events::EventPage;
@@ -52,6 +53,9 @@ pub struct Page {
     /// Empty unless the sites have names.
     #[serde(default)]
     pub sites: Vec<SitePage>,
+    /// Null without `--application-endpoint`.
+    #[serde(default)]
+    pub application_endpoint: Option<ApplicationEndpointPage>,
     /// Why this instance is not ready; `None` if it is.
     pub not_ready: Option<Message>,
     /// Why the standby is not verified to be in sync; `None` if it is.
@@ -290,6 +294,10 @@ pub struct RevisionPage {
     /// revisions remain to be written.
     #[serde(default)]
     pub is_aligned: bool,
+    /// True if the standby's revision is so far below the primary's that a failover would not raise
+    /// it. All clients must then be restarted.
+    #[serde(default)]
+    pub is_too_far_below: bool,
     /// Keys with a lease whose create revision nevertheless differs in the standby. Locks and
     /// elections that use these keys would be lost in a switchover.
     #[serde(default)]

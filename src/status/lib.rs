@@ -16,6 +16,7 @@
 //! | `/readyz` | 200 while the instance replicates, could take over, or is promoted; else 503 |
 //! | `/insync` | 200 while the standby is verified to be in sync; else 503 with the reason |
 
+mod application_endpoint;
 mod archive;
 mod board;
 mod build_page;
@@ -59,6 +60,7 @@ mod web;
 mod writability;
 mod write_rate;
 
+pub use application_endpoint::{Destination, Route};
 pub use archive::{ArchivePage, ArchiveSetup};
 pub use board::{Board, Joined, Unwritten};
 pub use checks::{Checks, ClusterChecks, Others, Reach};
@@ -80,4 +82,5 @@ pub use source::{SourcePage, SourceRow, SourceView};
 pub use source_kinds::StatusTraits;
 pub use state::{Severity, State, Verdict};
 pub use stored_streams::{StoredState, StoredStream, stored_streams, waiting_lease};
+pub use verdict::LEARNER_NOT_ADDED;
 pub use writability::{Doubt, Proof, Writability};

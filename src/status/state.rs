@@ -19,10 +19,14 @@ pub enum State {
     Disconnected,
     /// A switchover has frozen the primary.
     Frozen,
+    /// The primary has no learner, as before `attach` and after `detach`.
+    Detached,
     Starting,
     Installing,
     /// The standby has other keys than the primary, for another reason than lag.
     Differs,
+    /// A member of the primary differs from the standby and from most other members.
+    MemberDiffers,
     Unverified,
     Behind,
     InSync,
@@ -66,7 +70,7 @@ struct Presentation {
 
 impl State {
     /// The states that the active instance reports to the passive ones, the worst first.
-    pub const REPORTED: [Self; 14] = [
+    pub const REPORTED: [Self; 16] = [
         Self::Halted,
         Self::Voter,
         Self::StandbyFull,
@@ -75,9 +79,11 @@ impl State {
         Self::PrimaryWithoutQuorum,
         Self::Disconnected,
         Self::Frozen,
+        Self::Detached,
         Self::Starting,
         Self::Installing,
         Self::Differs,
+        Self::MemberDiffers,
         Self::Unverified,
         Self::Behind,
         Self::InSync,
@@ -113,9 +119,11 @@ impl State {
             }
             Self::Disconnected => row("disconnected", "Disconnected from the primary", Bad),
             Self::Frozen => row("frozen", "Primary frozen", Bad),
+            Self::Detached => row("detached", "Learner not attached", Busy),
             Self::Starting => row("starting", "Starting", Busy),
             Self::Installing => row("installing", "Copying the primary", Busy),
             Self::Differs => row("differs", "Standby differs", Bad),
+            Self::MemberDiffers => row("member_differs", "A member of the primary differs", Bad),
             Self::Unverified => row("unverified", "Not verified", Busy),
             Self::Behind => row("behind", "Behind", Busy),
             Self::InSync => row("in_sync", "In sync", Good),

@@ -9,6 +9,9 @@ use super::phase::PhaseName;
 use super::readings::Readings;
 use super::state::State;
 
+/// The identifier of the reason for which an instance waits while the primary has no learner.
+pub const LEARNER_NOT_ADDED: &str = "learner-not-added";
+
 const CHECK_STANDBY: &str =
     "check that the standby is running and reachable at --standby-endpoints";
 
@@ -87,6 +90,8 @@ impl Facts {
         if self.is_primary_emptied && matches!(finding.state, State::Disconnected | State::Starting)
         {
             finding.why = self.with_recovery_first(finding.why);
+        } else if finding.state == State::Starting && finding.why.id() == Some(LEARNER_NOT_ADDED) {
+            finding.state = State::Detached;
         }
         Some(finding)
     }

@@ -127,6 +127,8 @@ async fn execute(process: &Process, verb: Verb) -> Result<Outcome, Fatal> {
             } = options;
             let directory = process.world.failback_directory();
             let mut options = RejoinOptions::new(standby, primary.unwrap(), stream, directory);
+            // The fake counts no rejected writes.
+            options.quiet_period = Duration::ZERO;
             options.force = force;
             let failback = Box::pin(Rejoin::check(options, is_all)).await?;
             checks::failback::confirmed(process);

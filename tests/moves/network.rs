@@ -41,6 +41,10 @@ impl Process {
 }
 
 impl Network for Process {
+    fn metrics(&self, _endpoint: &str) -> Option<String> {
+        Some(crate::fake_etcd::metrics())
+    }
+
     fn connect(&self, endpoint: &str) -> GrpcService {
         let named = [Site::A, Site::B]
             .into_iter()

@@ -7,6 +7,7 @@ use etcd_syncer_base::etcd::ids::{MemberId, RaftIndex, Revision};
 use etcd_syncer_base::etcd::membership::{CONF_CHANGE, conf_change};
 use etcd_syncer_base::etcd::pb::archivepb::Record;
 use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::time::Timestamp;
 use etcd_syncer_model::ledger::checkpoint::{Checkpoint, RecordedLearner};
 use etcd_syncer_model::pipeline::resolve::PrimaryState;
 use etcd_syncer_model::pipeline::scope::Scope;
@@ -50,6 +51,16 @@ pub struct Remainder {
     pub last: RaftIndex,
     /// True if the timeline is known to record the history that the standby has.
     pub is_same_history: bool,
+}
+
+impl Remainder {
+    /// When the last entry arrived, by the clock of the instance that has recorded it.
+    #[must_use]
+    pub fn last_arrival(&self) -> Option<Timestamp> {
+        let segments = self.newest.iter().map(|segment| segment.content);
+        let with_entries = segments.filter(|segment| segment.last > segment.after);
+        with_entries.map(|segment| segment.time).max()
+    }
 }
 
 /// The last state of a timeline, which needs no earlier segment.

@@ -70,8 +70,13 @@ fn details(
 ) -> Vec<String> {
     let free_lines =
         |rows: &[String]| room.saturating_sub(rows.iter().map(|row| row.lines().count()).sum());
+    let route = page.application_endpoint.as_ref();
     let mut lines: Vec<String> = rows(page, detail)
         .into_iter()
+        .chain([Row::new(
+            "clients",
+            route.map(|route| route.summary.clone()),
+        )])
         .chain([Row::new("TLS", certificates(page))])
         .filter_map(|row| Some(line(screen, row.label, &row.text?)))
         .collect();
@@ -313,6 +318,11 @@ fn revisions(page: &Page) -> Option<String> {
     if revision.standby == 0 || !page.source.traits().has_revisions {
         return None;
     }
+    if revision.is_too_far_below {
+        let text = "not aligned, and far below the primary's: after a failover, ALL CLIENTS MUST BE \
+                    RESTARTED";
+        return Some(text.to_owned());
+    }
     if !revision.is_aligned {
         return Some("not aligned: after a move, clients must re-list and watch again".to_owned());
     }
@@ -438,6 +448,9 @@ fn warnings(page: &Page) -> Vec<Message> {
         .collect();
     if let Some(promotion) = &page.promotion {
         warnings.extend_from_slice(&promotion.warnings);
+    }
+    if let Some(endpoint) = &page.application_endpoint {
+        warnings.extend(endpoint.warning.clone());
     }
     warnings.extend(page.changed_settings.clone());
     warnings.extend(page.failover_risks.iter().map(|risk| risk.text.clone()));

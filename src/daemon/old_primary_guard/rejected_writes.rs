@@ -31,10 +31,21 @@ pub(super) async fn publish(context: &GuardContext<'_>, primary: &ClusterConfig)
         let latest = readings.back();
         // A member may be missing from some readings.
         let earlier = readings.iter().rev().skip(1);
-        let rejected = earlier.filter_map(|earlier| latest?.rejected_since(earlier));
+        let rejected = earlier.filter_map(|earlier| {
+            let latest = latest?;
+            let count = latest.rejected_since(earlier)?;
+            unless_blind(count, latest, earlier)
+        });
+        let watches =
+            latest.and_then(|latest| unless_blind(latest.open_watches()?, latest, latest));
         context.page.send_modify(|page| {
             page.rejected_writes = rejected.max();
-            page.open_watches = latest.and_then(ClientActivity::open_watches);
+            page.open_watches = watches;
         });
     }
+}
+
+/// Any member proves that there are clients, but only all members prove that there are none.
+fn unless_blind(count: u64, latest: &ClientActivity, earlier: &ClientActivity) -> Option<u64> {
+    (count > 0 || latest.blind_spot(earlier).is_none()).then_some(count)
 }

@@ -12,9 +12,9 @@ use etcd_syncer_roles::{End, Roles};
 use etcd_syncer_status::SitePage;
 
 use super::Dialogue;
-use super::move_clients::{exit_after_hook, unless_interrupted};
+use super::move_clients::{exit_after_hook, require_route, unless_interrupted};
 use super::progress::printer;
-use super::report_text::{REJOIN, print_hook};
+use super::report_text::{REJOIN, print_hook, print_route};
 use crate::{AsIs, Clusters};
 
 pub(super) fn main(
@@ -59,11 +59,13 @@ pub(super) fn main(
             report.revision
         )?;
         print_hook(report.on_open.as_ref(), out)?;
+        print_route(report.application_endpoint.as_ref(), out)?;
         match connections.failback().filter(|_| !report.has_standby) {
             Some(rejoin) => writeln!(out, "Next step: {REJOIN} `{rejoin}`"),
             None => Ok(()),
         }
     })?;
+    require_route(report.application_endpoint.iter())?;
     exit_after_hook(report.on_open.and_then(|hook| hook.error), None)
 }
 

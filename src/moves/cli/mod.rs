@@ -111,7 +111,7 @@ pub struct Switch {
     #[arg(long, conflicts_with_all = ["abort", "hold"])]
     back: bool,
     /// Continue although etcd-syncer could not replicate from the standby's etcd version. With
-    /// --back: although clients still use the old primary. They lose their locks and writes.
+    /// --back: although clients may still use the old primary. They lose their locks and writes.
     #[arg(long)]
     force: bool,
     /// Directory for the snapshots of --back: a temporary one of the new primary, and one of the
@@ -277,6 +277,7 @@ fn options(args: &Common) -> Result<Clusters, Fatal> {
         primary: args.primary.clone().check(args.standby.min_version())?,
         handover: Handover {
             on_open: args.hook.hook(),
+            application_endpoint: args.hook.application_endpoint(),
             fences_primary: false,
             accepts_any_version: false,
         },

@@ -19,7 +19,8 @@ use super::progress::{SharedProgress, printer};
 use super::summary::{Summary, row};
 use super::{Common, report_text, several};
 use crate::{
-    Clusters, Forecast, Move, MoveKind, Preflight, PromotionReport, Streams, list_of_streams,
+    Clusters, Forecast, Move, MoveKind, Preflight, PromotionReport, RouteReport, Streams,
+    list_of_streams,
 };
 
 /// The JSON output: one stream's report, or with `--all-streams` a list of reports.
@@ -220,6 +221,11 @@ async fn execute(
         hold(streams, time).await?;
     }
     printed?;
+    require_route(
+        reports
+            .iter()
+            .flat_map(|report| &report.application_endpoint),
+    )?;
     let site = streams
         .selected
         .first()
@@ -228,6 +234,25 @@ async fn execute(
         reports.into_iter().find_map(|report| report.on_open?.error),
         site,
     )
+}
+
+/// Fails if `--application-endpoint` has not reached the new primary in time.
+pub(super) fn require_route<'a>(
+    routes: impl Iterator<Item = &'a RouteReport>,
+) -> Result<(), Fatal> {
+    for RouteReport { url, error, .. } in routes {
+        if let Some(error) = error {
+            let message = message![
+                "the standby accepts writes, but APPLICATIONS DO NOT REACH IT: {url} {error}",
+                hint = "repair the load balancer, DNS name or Service; with HAProxy, read the log \
+                        of etcd-route.sh",
+                hint = "the move itself is complete; check the route with ",
+                Command::syncer("status")
+            ];
+            return Err(Fatal::new(Cause::Failed, message).with_id("applications-not-moved"));
+        }
+    }
+    Ok(())
 }
 
 /// With named sites, `switch` can only be repeated while the old primary runs, which the hook may

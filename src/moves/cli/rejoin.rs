@@ -24,7 +24,8 @@ const OTHER_INSTANCES: &str = "Neither site lists the peer URLs of other instanc
 pub struct Args {
     #[command(flatten)]
     pub site: SiteArgument,
-    /// Continue although clients still use the site. They lose their locks and writes.
+    /// Continue although clients still use the site, or cannot be ruled out. They lose their locks
+    /// and writes.
     #[arg(long)]
     force: bool,
     /// Directory for a temporary snapshot of the primary, and for the site's unreplicated writes.

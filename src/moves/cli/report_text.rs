@@ -6,10 +6,11 @@ use etcd_syncer_base::command_hints::ConnectionFlags;
 use etcd_syncer_base::text::plural::pluralize;
 use etcd_syncer_base::text::{Command, Escape as _, Message, Side, ToMessage, message, printable};
 
-use crate::{DataLoss, HookReport, PromotionReport, list_of_streams};
+use crate::{DataLoss, HookReport, PromotionReport, RouteReport, list_of_streams};
 
 const MOVE_CLIENTS: &str = "point clients at this cluster";
 const RESTART_CLIENTS: &str = "RESTART ALL CLIENTS, and only then point them at this cluster";
+const RESTART_LOGINS: &str = "restart the clients that log in with a password";
 const STOP_FROZEN: &str = "stop the old primary's members, which still serve stale reads; until \
                            then, keep etcd-syncer running, and let no job clear their alarms";
 const KEEP_FENCED: &str = "keep the old primary stopped: if it returns, only a running etcd-syncer \
@@ -24,6 +25,8 @@ const STILL_WRITABLE: &str = "keep clients from writing the moved keys in the ol
                               still accepts writes";
 const KEEP_RUNNING: &str = "keep etcd-syncer running, which keeps the old primary frozen; a \
                             frozen cluster still serves stale reads";
+const KEEP_GUARDING: &str = "keep etcd-syncer running, which freezes the old primary if it can reach \
+                             it with role root; a frozen cluster still serves stale reads";
 pub(super) const REJOIN: &str =
     "the primary has NO STANDBY: once the other site runs and has no clients, run";
 const NOT_GUARDED: &str = "the old primary is no longer guarded";
@@ -70,18 +73,23 @@ pub(super) fn print_outcome(
     print_clients(report, is_verbose, out)?;
     print_warnings(report, cluster, out)?;
     print_hook(report.on_open.as_ref(), out)?;
+    print_route(report.application_endpoint.as_ref(), out)?;
     writeln!(out, "Next steps:")?;
+    let have_moved = match &report.application_endpoint {
+        Some(route) => route.error.is_none(),
+        None => report.on_open.iter().any(|hook| hook.error.is_none()),
+    };
     if report.clients.needs_restart() {
         writeln!(out, "- {RESTART_CLIENTS}")?;
-    } else if report
-        .on_open
-        .as_ref()
-        .is_none_or(|hook| hook.error.is_some())
-    {
+    } else if !have_moved {
         writeln!(out, "- {MOVE_CLIENTS}")?;
     }
+    if report.tokens_hang && !report.clients.needs_restart() {
+        writeln!(out, "- {RESTART_LOGINS}")?;
+    }
     let lines: &[&str] = match (report.is_planned, report.is_primary_fenced) {
-        (_, true) if cluster.topology().keeps_service_running => &[KEEP_RUNNING],
+        (true, true) if cluster.topology().keeps_service_running => &[KEEP_RUNNING],
+        (false, true) if cluster.topology().keeps_service_running => &[KEEP_GUARDING],
         (true, true) if is_verbose => &[CLIENTS_LEFT, STOP_FROZEN],
         (true, true) => &[STOP_FROZEN],
         (true, false) => &[NOT_GUARDED],
@@ -111,6 +119,19 @@ pub(super) fn print_hook(hook: Option<&HookReport>, out: &mut impl Write) -> io:
         }
     }
     Ok(())
+}
+
+pub(super) fn print_route(route: Option<&RouteReport>, out: &mut impl Write) -> io::Result<()> {
+    let Some(RouteReport {
+        url,
+        error,
+        seconds,
+    }) = route
+    else {
+        return Ok(());
+    };
+    let result = printable(error.as_deref().unwrap_or("leads to this cluster"));
+    writeln!(out, "Route: after {seconds:.2} s, {url} {result}.")
 }
 
 pub(super) fn print_drill(report: &PromotionReport, out: &mut Vec<u8>) -> io::Result<()> {
@@ -242,7 +263,13 @@ fn print_clients(
     is_verbose: bool,
     out: &mut impl Write,
 ) -> io::Result<()> {
-    writeln!(out, "Clients: {}.", report.clients.summary())?;
+    let outcome = report.clients.summary_with_logins(report.tokens_hang);
+    let routes = &report.application_endpoint;
+    if routes.iter().any(|route| route.error.is_some()) {
+        writeln!(out, "Clients: NOT MOVED. Once they are, {outcome}.")?;
+    } else {
+        writeln!(out, "Clients: {outcome}.")?;
+    }
     for line in report.clients.exceptions() {
         writeln!(out, "- {line}")?;
     }
@@ -264,7 +291,7 @@ fn print_clients(
     if let Some(puts) = report.repeated_puts.describe() {
         writeln!(out, "- {puts}")?;
     }
-    let advice = report.clients.advice(report.has_auth);
+    let advice = report.clients.advice();
     for line in advice.into_iter().filter(|_| is_verbose) {
         writeln!(out, "- {line}")?;
     }

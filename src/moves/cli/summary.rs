@@ -266,7 +266,11 @@ impl Summary<'_> {
         let Some(clients) = self.forecast.clients else {
             return Ok(());
         };
-        row(out, "Clients", clients.summary())?;
+        row(
+            out,
+            "Clients",
+            clients.summary_with_logins(self.forecast.tokens_hang),
+        )?;
         let mut lines = Vec::from_iter(clients.exceptions().iter().map(ToString::to_string));
         let lost = self.assessment.lost_contact;
         if lost.seconds > 0 {
@@ -277,7 +281,7 @@ impl Summary<'_> {
         }
         lines.extend(self.forecast.repeated_puts.and_then(RepeatedPuts::describe));
         if self.is_detailed {
-            lines.extend(clients.advice(true).into_iter().map(str::to_owned));
+            lines.extend(clients.advice().into_iter().map(str::to_owned));
         }
         for line in lines {
             row(out, "", format!("- {line}"))?;

@@ -202,6 +202,10 @@ fn describe(
         Stage::Claimed | Stage::Installing => {
             "not checked again: writes since the first run are overwritten"
         }
+        Stage::Replaced if found.lost_writes.is_empty() && found.has_lost_evidence => {
+            "unknown: the old primary was emptied or restored, so it cannot show what the failover \
+             has lost. The rejoin itself loses nothing"
+        }
         Stage::Replaced if found.lost_writes.is_empty() => {
             "none: the old primary has no unreplicated writes"
         }
@@ -283,6 +287,7 @@ mod tests {
             new_revision: 50,
             stage: Stage::Replaced,
             lost_writes,
+            has_lost_evidence: false,
         }
     }
 

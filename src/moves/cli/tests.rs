@@ -159,6 +159,7 @@ impl Input {
         let summary = Summary {
             assessment: &self.assessment,
             forecast: &Forecast {
+                tokens_hang: false,
                 repeated_puts: None,
                 clients: self.clients,
                 missing_at_least: self.assessment.missing(),

@@ -1,8 +1,9 @@
 //! The options of a move, other than its clusters and its streams.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
-use etcd_syncer_config::{ArchiveUrl, Hook};
+use etcd_syncer_config::{ApplicationEndpoint, ArchiveUrl, Hook};
 use etcd_syncer_model::pipeline::freeze::GuardPolicy;
 
 /// What a promotion must spare in a standby that others use.
@@ -18,6 +19,7 @@ pub struct Sharing {
 #[derive(Clone, Debug, Default)]
 pub struct Handover {
     pub on_open: Option<Hook>,
+    pub application_endpoint: Option<ApplicationEndpoint>,
     /// Freeze the primary if it accepts writes, now or later.
     pub fences_primary: bool,
     /// Switch over even if the standby's etcd version rules out a rejoin.
@@ -25,6 +27,13 @@ pub struct Handover {
 }
 
 impl Handover {
+    /// The time that the operator allows for moving the clients.
+    pub(crate) fn time_limit(&self) -> Duration {
+        let hook = self.on_open.iter().map(|hook| hook.timeout);
+        let route = self.application_endpoint.iter().map(|route| route.timeout);
+        hook.chain(route).sum()
+    }
+
     pub(crate) fn guard_policy(&self) -> GuardPolicy {
         if self.fences_primary {
             GuardPolicy::Freeze

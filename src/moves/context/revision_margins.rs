@@ -1,5 +1,8 @@
 //! The margins by which a promotion raises the standby's revision and raft index.
 
+use etcd_syncer_command::login_tokens::UNSEEN_ENTRIES;
+use etcd_syncer_replica::UNSEEN_REVISIONS;
+
 /// A smaller margin for tests. A release build ignores the variable.
 pub(crate) fn test_margin() -> Option<u32> {
     let variable = std::env::var("ETCD_SYNCER_TEST_MARGIN").ok();
@@ -23,8 +26,8 @@ impl Default for Margins {
     fn default() -> Self {
         let margin = test_margin();
         Self {
-            entries: margin.unwrap_or(5_000),
-            unseen_revisions: margin.unwrap_or(5_000),
+            entries: margin.unwrap_or(UNSEEN_ENTRIES),
+            unseen_revisions: margin.unwrap_or(UNSEEN_REVISIONS),
             later_revisions: 20_000,
         }
     }

@@ -11,6 +11,7 @@ use etcd_syncer_command::standby_login::StandbyConnection;
 use etcd_syncer_model::ledger::checkpoint::Checkpoint;
 use etcd_syncer_model::pipeline::freeze::GuardPolicy;
 use etcd_syncer_model::pipeline::plan::auth::ROOT;
+use etcd_syncer_net::client::log_if_slow;
 use etcd_syncer_replica::read_guard_policy;
 use etcd_syncer_replica::standby::{EtcdStandby, Leases as _, lock_lease_id};
 use etcd_syncer_roles::Survey;
@@ -25,7 +26,7 @@ use crate::step_order_and_deadlines::MoveKind;
 use crate::steps::open_archive::{ArchiveFindings, archive_can_complete, check_archive};
 use crate::steps::recover_entries::{can_complete, check_data_dirs_are_usable, check_survivor};
 use crate::steps::refuse_live_primary::check_primary_is_lost;
-use crate::steps::wait_for_instance;
+use crate::steps::{refuse_growing_archive, wait_for_instance};
 
 /// What the checks found about a standby that may be promoted.
 pub(crate) struct Promotable {
@@ -115,7 +116,13 @@ async fn preview_archive(
         return Ok(ArchiveFindings::default());
     }
     let is_fenced = assessment.promotion.is_some();
-    Box::pin(check_archive(clusters, checkpoint, is_fenced)).await
+    let mut findings = Box::pin(check_archive(clusters, checkpoint, is_fenced)).await?;
+    let checking = Box::pin(refuse_growing_archive::check(
+        clusters, assessment, &findings,
+    ));
+    let doubt = log_if_slow("watching the archive for new writes", checking).await?;
+    findings.warnings.extend(doubt);
+    Ok(findings)
 }
 
 /// True if a move must not start as the client certificate's user, who could fence the stream, but

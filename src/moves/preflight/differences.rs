@@ -3,7 +3,7 @@
 
 use etcd_syncer_base::exit::{Cause, Fatal};
 use etcd_syncer_base::text::{Escape as _, Message, message};
-use etcd_syncer_command::standby_members::find_divergence;
+use etcd_syncer_command::standby_members::{find_divergence, find_missing};
 use etcd_syncer_model::pipeline::scope::Scope;
 use etcd_syncer_net::client::Failure;
 use etcd_syncer_replica::promoted_user;
@@ -57,7 +57,7 @@ pub(crate) async fn caveats(
         let stray_writes = refuse_stray_writes::caveat(clusters).await?;
         caveats.extend(stray_writes.map(|text| Caveat::new("keys", text)));
     } else {
-        caveats.extend(degraded_standby(clusters));
+        caveats.extend(degraded_standby(clusters).await);
     }
     let mut tenant_caveats = None;
     if !scope.is_shared() && !scope.is_whole() {
@@ -85,10 +85,11 @@ pub(crate) async fn caveats(
 }
 
 /// Warns of members that are down, because a switchover can wait for their repair.
-fn degraded_standby(clusters: &Clusters) -> Option<Caveat> {
+async fn degraded_standby(clusters: &Clusters) -> Option<Caveat> {
     // The preflight checks have just read through a single endpoint.
-    if clusters.standby.endpoints.len() == 1 {
-        return None;
+    if clusters.standby.endpoints.len() == 1 || clusters.failing_standby_endpoints.is_empty() {
+        let missing = find_missing(&clusters.standby.members()).await;
+        return missing.map(|text| Caveat::new("standby", text));
     }
     let failing = clusters.failing_standby_endpoints.join(", ");
     let text = message![
@@ -96,7 +97,7 @@ fn degraded_standby(clusters: &Clusters) -> Option<Caveat> {
          failures, and etcd may refuse to add the learner for replication back",
         hint = "repair the standby first, unless the switchover is urgent"
     ];
-    (!failing.is_empty()).then(|| Caveat::new("standby", text))
+    Some(Caveat::new("standby", text))
 }
 
 /// A failover does not stop because a caveat cannot be determined.

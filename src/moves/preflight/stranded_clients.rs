@@ -1,15 +1,19 @@
-//! Finds what would strand the clients after the opening: a hook that cannot move them, or a new
-//! primary from which no move could lead back. A failover only warns.
+//! Finds what would strand the clients after the opening: a hook or a route that cannot move them,
+//! tokens that hang, leases that expire, or a new primary from which no move could lead back. A
+//! failover only warns.
 
 use etcd_syncer_base::exit::{Cause, Fatal};
 use etcd_syncer_base::text::message;
+use etcd_syncer_command::application_endpoint::RouteProbe;
 use etcd_syncer_command::hook_syntax;
+use etcd_syncer_command::proxy_leases::find_blocked_renewals;
 use etcd_syncer_command::standby_version::find_unsupported_version;
 
 use crate::context::assessment::Assessment;
 use crate::context::clusters::Clusters;
 use crate::report::caveat::Caveat;
 use crate::step_order_and_deadlines::MoveKind;
+use crate::steps::raise_index::IndexGoal;
 
 /// A hook that cannot run stops only a new switchover, whose clients are still being served.
 pub(crate) async fn check_hook(
@@ -55,4 +59,55 @@ pub(crate) async fn check_version(
         }
         found => Ok(found.map(|text| Caveat::new("version", text))),
     }
+}
+
+pub(crate) async fn check_renewals(
+    clusters: &Clusters,
+    kind: MoveKind,
+) -> Result<Option<Caveat>, Fatal> {
+    match find_blocked_renewals(&clusters.serving_standby_members()).await {
+        Some(found) if kind == MoveKind::Switchover => Err(Fatal::new(Cause::Failed, found)),
+        found => Ok(found.map(|text| Caveat::new("locks", text))),
+    }
+}
+
+/// Before a failover, the route is expected to lead nowhere, and clients are waiting.
+pub(crate) async fn check_route(
+    clusters: &Clusters,
+    assessment: &Assessment,
+    kind: MoveKind,
+) -> Option<Caveat> {
+    let url = &clusters.handover.application_endpoint.as_ref()?.url;
+    if kind == MoveKind::Failover || !assessment.primary.accepts_writes() {
+        return None;
+    }
+    let both = clusters.primary.iter().chain([&clusters.standby]);
+    let text = match RouteProbe::new(url, both).reached().await {
+        Ok(reached) if reached == assessment.checkpoint.primary => return None,
+        Ok(reached) => message!["{url} leads to cluster {reached}, which is not the primary"],
+        Err(why) => message![
+            "{url} leads to no cluster even before the switchover: ",
+            why
+        ],
+    };
+    Some(Caveat::new("route", text))
+}
+
+/// Returns true if clients with passwords would hang, and adds the warning.
+pub(crate) async fn check_tokens(
+    clusters: &Clusters,
+    goal: IndexGoal,
+    caveats: &mut Vec<Caveat>,
+) -> bool {
+    let found = goal.forecast(clusters).await;
+    let text = match &found {
+        Ok(None) => return false,
+        Ok(Some(why)) => why.clone(),
+        Err(error) => message![
+            "cannot tell whether clients with a password would hang: ",
+            error
+        ],
+    };
+    caveats.push(Caveat::new("tokens", text));
+    found.is_ok()
 }

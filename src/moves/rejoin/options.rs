@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use etcd_syncer_base::exit::{Cause, Fatal};
 use etcd_syncer_base::text::message;
@@ -14,6 +15,7 @@ use etcd_syncer_status::{StoredState, stored_streams};
 
 use super::learner::Learner;
 use crate::Clusters;
+use crate::preflight::remaining_writers::default_quiet_period;
 use crate::steps::borrowed_login::BorrowedLogin;
 
 /// The two clusters, named by their new roles.
@@ -28,6 +30,8 @@ pub struct RejoinOptions {
     pub dir: PathBuf,
     /// Continue although clients still use the old primary.
     pub force: bool,
+    /// How long the old primary must have rejected no write.
+    pub quiet_period: Duration,
     /// The keys to replicate, if the new primary has no record of them.
     pub scope: Prefixes,
     pub clock: Clock,
@@ -54,6 +58,7 @@ impl RejoinOptions {
             stream,
             dir,
             force: false,
+            quiet_period: default_quiet_period(),
             scope: Prefixes::default(),
             clock: Clock::system(),
             learner: None,

@@ -6,8 +6,7 @@ use std::sync::Arc;
 
 use etcd_syncer_attach::request_limits_at_endpoints;
 use etcd_syncer_base::etcd::ids::ClusterId;
-use etcd_syncer_base::exit::{Cause, Fatal};
-use etcd_syncer_base::text::message;
+use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_command::primary_status::sort_endpoints;
 use etcd_syncer_command::temporary_database::TemporaryDatabase;
 use etcd_syncer_net::client::log_if_slow;
@@ -63,6 +62,9 @@ pub struct Findings {
     pub stage: Stage,
     /// The data that only the old primary has. Empty after the first stage.
     pub lost_writes: LostWrites,
+    /// True if the old primary was emptied or restored after a failover, and so cannot show which
+    /// writes the failover has lost.
+    pub has_lost_evidence: bool,
 }
 
 impl StreamPlan {
@@ -116,6 +118,8 @@ impl Rejoin {
             new_revision: self.new_revision,
             stage: stream.records.stage(),
             lost_writes: stream.lost_writes(),
+            has_lost_evidence: stream.records.promoted_at.frozen.is_none()
+                && self.old.revision < stream.records.promoted_at.revision.0,
         });
         findings.collect()
     }
@@ -283,48 +287,35 @@ impl Rejoin {
     }
 
     async fn check_clients(&mut self) -> Result<(), Fatal> {
-        let warnings = self.observe_writers(self.old.is_frozen()).await;
-        self.warnings.extend(warnings);
+        self.begin_observing_writers().await;
         let comparisons = self.streams.iter().flat_map(|stream| &stream.comparison);
         let leases: BTreeMap<_, _> = comparisons
             .flat_map(|comparison| comparison.leases.clone())
             .collect();
         let (renewals, writes) = future::join(
             find_renewals(&self.both.old, &leases),
-            OptionFuture::from(self.writers.as_ref().map(RemainingWriters::find)),
+            OptionFuture::from(self.writers.as_ref().map(RemainingWriters::observe)),
         )
         .await;
-        let found = Vec::from_iter(renewals?.into_iter().chain(writes.flatten()));
-        if found.is_empty() {
-            return Ok(());
-        }
-        let found = found.join("; ");
+        let mut observed = writes.unwrap_or_default();
+        let found = renewals?.into_iter().chain(observed.found);
+        observed.found = found.reduce(|renewals, writes| format!("{renewals}; {writes}"));
         if !self.options.force {
-            return Err(clients_left_behind(&found));
+            observed.require_none()?;
         }
-        self.warnings.push(format!(
-            "{found}. THOSE CLIENTS LOSE THEIR LOCKS AND WRITES"
-        ));
+        let loss = |found| format!("{found}. THOSE CLIENTS LOSE THEIR LOCKS AND WRITES");
+        let warnings = [observed.unknown, observed.watches, observed.found.map(loss)];
+        self.warnings.extend(warnings.into_iter().flatten());
         Ok(())
     }
 
-    /// Begins to count the writes that the old primary rejects, and returns the warnings. In a
-    /// cluster with a checkpoint, the writers would be etcd-syncer's instances.
-    pub(super) async fn observe_writers(&mut self, is_frozen: bool) -> Vec<String> {
+    /// Begins to count the writes that a frozen old primary rejects. In a cluster with a
+    /// checkpoint, the writers would be etcd-syncer's instances.
+    pub(super) async fn begin_observing_writers(&mut self) {
         let is_replaced = |stream: &StreamPlan| stream.records.stage() == Stage::Replaced;
-        if !is_frozen || self.writers.is_some() || !self.streams.iter().all(is_replaced) {
-            return Vec::new();
+        if self.old.is_frozen() && self.writers.is_none() && self.streams.iter().all(is_replaced) {
+            self.writers =
+                Some(RemainingWriters::begin(&self.both.old, self.options.quiet_period).await);
         }
-        let writers = RemainingWriters::begin(&self.options.standby).await;
-        self.writers.insert(writers).warnings()
     }
-}
-
-pub(super) fn clients_left_behind(found: &str) -> Fatal {
-    let message = message![
-        "{found}",
-        hint = "move those clients to the new primary or stop them, and run this command again",
-        hint = "or pass --force, and they lose their locks and writes"
-    ];
-    Fatal::new(Cause::Failed, message).with_id("clients-left-behind")
 }

@@ -22,7 +22,7 @@ use futures_util::future::{FutureExt as _, LocalBoxFuture};
 
 use super::compare::OldCluster;
 use super::overwrite::first_checkpoint;
-use super::preflight::{NO_HISTORY, Rejoin, StreamPlan, clients_left_behind};
+use super::preflight::{NO_HISTORY, Rejoin, StreamPlan};
 use super::records::Stage;
 use super::report::RejoinReport;
 use super::{database, guard};
@@ -266,14 +266,16 @@ impl Run<'_> {
         if self.plan.options.force {
             return Ok(());
         }
-        for warning in self.plan.observe_writers(self.plan.old.is_frozen()).await {
-            self.steps.warning("clients-may-remain", warning);
-        }
+        let has_warned = self.plan.writers.is_some();
+        self.plan.begin_observing_writers().await;
         let Some(writers) = &self.plan.writers else {
             return Ok(());
         };
-        let found = writers.find().await;
-        found.map_or(Ok(()), |found| Err(clients_left_behind(&found)))
+        let observed = writers.observe().await;
+        if let Some(warning) = observed.watches.clone().filter(|_| !has_warned) {
+            self.steps.warning("clients-may-remain", warning);
+        }
+        observed.require_none()
     }
 
     async fn create_login(&mut self) -> Result<(), Fatal> {

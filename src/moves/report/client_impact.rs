@@ -17,6 +17,11 @@ pub enum ClientImpact {
     /// Like `Same`, but some leased keys have a different create revision. Locks and elections of
     /// etcd's concurrency package depend on the create revision.
     SameButLocks,
+    /// Like `Same`, but keys from merged revisions that the primary has since compacted have other
+    /// revisions or versions.
+    SameButKeys,
+    /// Both `SameButKeys` and `SameButLocks`.
+    SameButKeysAndLocks,
     /// The standby is at the primary's revision, and compacted past the merged revisions.
     Merged,
     /// Like `Merged`, and some leased keys have a different create revision.
@@ -49,7 +54,7 @@ pub enum ClientOutcome {
 pub struct RepeatedPuts {
     /// Only a put attaches a key to its lease.
     pub leased_keys: u64,
-    /// An upper bound for the keys whose last write was in a merged revision.
+    /// An upper bound for the keys that were written in a merged revision.
     pub merged_keys: u64,
 }
 
@@ -67,8 +72,7 @@ const ALL_LOCKS: &str = "locks and elections may be lost: their holders must acq
 const TOO_LOW: &str = "the new cluster's revision cannot be raised above those that clients may \
                        have seen";
 const NOT_CANCELLED: &str = "--compaction=none keeps the history, so no watch is cancelled";
-const WITH_PASSWORD: &str = "write-only clients that log in with a password may hang: restart \
-                             them if they do";
+const TOKENS_HANG: &str = "RESTART THE CLIENTS THAT LOG IN WITH A PASSWORD, or their requests hang";
 
 /// The warning that names the leased keys whose create revision differs from the primary's.
 pub(crate) fn lost_locks(keys: &[Bytes]) -> Option<Message> {
@@ -92,8 +96,10 @@ impl ClientImpact {
 
     /// The impact for an aligned standby that has every write that clients have seen. `strayed`
     /// counts the leased keys whose create revision differs from the primary's.
-    pub(crate) fn for_lossless(is_merged: bool, strayed: u64) -> Self {
+    pub(crate) fn for_lossless(is_merged: bool, merged_keys: u64, strayed: u64) -> Self {
         match (is_merged, strayed) {
+            (false, 0) if merged_keys > 0 => Self::SameButKeys,
+            (false, _) if merged_keys > 0 => Self::SameButKeysAndLocks,
             (false, 0) => Self::Same,
             (false, _) => Self::SameButLocks,
             (true, 0) => Self::Merged,
@@ -118,7 +124,9 @@ impl ClientImpact {
     #[must_use]
     pub fn outcome(self) -> ClientOutcome {
         match self {
-            Self::Same | Self::SameButLocks => ClientOutcome::Continue,
+            Self::Same | Self::SameButLocks | Self::SameButKeys | Self::SameButKeysAndLocks => {
+                ClientOutcome::Continue
+            }
             Self::Merged | Self::MergedButLocks | Self::Beyond | Self::Ahead => {
                 ClientOutcome::CancelWatches
             }
@@ -136,6 +144,9 @@ impl ClientImpact {
     pub fn summary(self) -> &'static str {
         match self.outcome() {
             ClientOutcome::Continue => "everything continues",
+            ClientOutcome::CancelWatches if self.lets_watches_resume() => {
+                "idle watches are cancelled, so clients list again and waiters retry"
+            }
             ClientOutcome::CancelWatches => {
                 "watches are cancelled, so clients list again and waiters retry"
             }
@@ -143,12 +154,23 @@ impl ClientImpact {
         }
     }
 
+    /// Like `summary`, but first names the clients whose tokens hang.
+    #[must_use]
+    pub fn summary_with_logins(self, tokens_hang: bool) -> String {
+        let summary = self.summary();
+        if tokens_hang && !self.needs_restart() {
+            format!("{TOKENS_HANG}; for the others, {summary}")
+        } else {
+            summary.to_owned()
+        }
+    }
+
     /// What must be said with the summary for it to be true.
     #[must_use]
     pub fn exceptions(self) -> &'static [&'static str] {
         match self {
-            Self::Same => &[],
-            Self::SameButLocks => &[SOME_LOCKS],
+            Self::Same | Self::SameButKeys => &[],
+            Self::SameButLocks | Self::SameButKeysAndLocks => &[SOME_LOCKS],
             Self::Merged => &[ONLY_COMPACTED],
             Self::MergedButLocks => &[ONLY_COMPACTED, SOME_LOCKS],
             Self::Beyond => &[TWO_OWNERS],
@@ -160,14 +182,12 @@ impl ClientImpact {
 
     /// Further explanations, for a dry run and `--verbose`.
     #[must_use]
-    pub fn advice(self, has_auth: bool) -> Vec<&'static str> {
-        let mut lines = match self.outcome() {
+    pub fn advice(self) -> Vec<&'static str> {
+        match self.outcome() {
             ClientOutcome::Continue => vec![RECONNECTION],
             ClientOutcome::CancelWatches => vec![COMPACTED, KUBERNETES],
-            ClientOutcome::Restart => return Vec::new(),
-        };
-        lines.extend(has_auth.then_some(WITH_PASSWORD));
-        lines
+            ClientOutcome::Restart => Vec::new(),
+        }
     }
 }
 
@@ -183,9 +203,14 @@ impl RepeatedPuts {
             (0, _) => merged,
             _ => format!("{leased} and {merged}"),
         };
-        Some(format!(
+        let mut text = format!(
             "one more put for {keys}: the version and mod revision change, and watches receive the \
              value again"
-        ))
+        );
+        if self.merged_keys > 0 {
+            text +=
+                "; a merged key can have a LOWER VERSION than before, and another create revision";
+        }
+        Some(text)
     }
 }

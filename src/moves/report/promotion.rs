@@ -46,9 +46,6 @@ pub struct PromotionReport {
     pub user: Option<String>,
     /// True if auth was enabled on the primary and is disabled in this cluster.
     pub is_open_to_anybody: bool,
-    /// Selects the advice for clients in the text report.
-    #[serde(skip)]
-    pub has_auth: bool,
     /// True if only a part of the keys has moved, and the primary still serves the rest.
     #[serde(skip)]
     pub is_primary_needed: bool,
@@ -62,8 +59,12 @@ pub struct PromotionReport {
     pub is_primary_fenced: bool,
     /// None without `--on-open`.
     pub on_open: Option<HookReport>,
+    /// None without `--application-endpoint`, and after a failed hook.
+    pub application_endpoint: Option<RouteReport>,
     pub standby_revision: i64,
     pub clients: ClientImpact,
+    /// True if clients that have logged in with a password hang until they are restarted.
+    pub tokens_hang: bool,
     pub repeated_puts: RepeatedPuts,
     /// A watch that has seen no revision after this one is cancelled with a "compacted" error.
     pub told_up_to: Option<i64>,
@@ -83,6 +84,16 @@ pub struct HookReport {
     pub error: Option<String>,
     /// Standard output and standard error.
     pub output: String,
+    pub seconds: f64,
+}
+
+/// The result of the wait for `--application-endpoint`.
+#[derive(Clone, Debug, serde::Serialize)]
+pub struct RouteReport {
+    pub url: String,
+    /// None if new connections reach the new primary.
+    pub error: Option<String>,
+    /// From the opening until the end of the wait.
     pub seconds: f64,
 }
 
@@ -119,6 +130,8 @@ impl PromotionReport {
 pub struct Forecast {
     /// None if the promotion has already started.
     pub clients: Option<ClientImpact>,
+    /// See [`PromotionReport::tokens_hang`].
+    pub tokens_hang: bool,
     /// None unless a switchover will freeze the primary.
     pub repeated_puts: Option<RepeatedPuts>,
     pub missing_at_least: Option<u64>,

@@ -55,7 +55,6 @@ pub(crate) async fn report(
         alarms: alarms.iter().map(describe_alarm).collect(),
         user: clusters.group.user.get().cloned().flatten(),
         is_open_to_anybody: false,
-        has_auth: has_auth || wants_auth,
         is_primary_needed: assessment.primary.accepts_writes()
             && !checkpoint.checked_scope()?.is_whole(),
         can_fail_back: has_users && checkpoint.scope.rewrite.is_empty(),
@@ -63,6 +62,8 @@ pub(crate) async fn report(
         is_primary_checked: assessment.primary.writability().is_known(),
         is_primary_fenced,
         on_open: None,
+        application_endpoint: None,
+        tokens_hang: false,
         standby_revision: about.revision,
         clients: opened.clients,
         repeated_puts: RepeatedPuts {

@@ -125,7 +125,7 @@ async fn read_end(reader: &mut pipe::Receiver, output: &mut Vec<u8>) -> io::Resu
 }
 
 /// Runs `--on-open`, if it is set.
-pub(crate) async fn move_clients(
+pub(super) async fn run_on_open(
     clusters: &Clusters,
     opened: ClusterId,
     checkpoint: &Checkpoint,

@@ -9,6 +9,7 @@ use etcd_syncer_base::etcd::ids::Revision;
 use etcd_syncer_base::exit::{Cause, Fatal};
 use etcd_syncer_base::text::plural::pluralize;
 use etcd_syncer_base::text::{Command, Message, message};
+use etcd_syncer_base::time::Timestamp;
 use etcd_syncer_model::ledger::checkpoint::{Checkpoint, RecordedLearner};
 use tokio::time::{Instant, sleep};
 
@@ -71,6 +72,8 @@ pub(super) async fn open(
 #[derive(Default)]
 pub(crate) struct ArchiveFindings {
     pub(crate) end: Option<ArchiveEnd>,
+    /// When the last entry arrived that the archive has and the standby lacks.
+    pub(crate) last_arrival: Option<Timestamp>,
     pub(crate) warnings: Vec<Message>,
 }
 
@@ -88,6 +91,7 @@ pub(crate) async fn check_archive(
         Vec::new()
     });
     let not_uploaded = spool_warning(&spooled, checkpoint);
+    let mut last_arrival = None;
     let searching = async {
         let Some(archive) = open(clusters, checkpoint, Purpose::Preflight).await? else {
             return Ok(Vec::new());
@@ -96,6 +100,7 @@ pub(crate) async fn check_archive(
         warnings.extend(restored.map(|successor| successor_warning(clusters, successor)));
         let mut readable = Vec::new();
         for candidate in archive.candidates(checkpoint).await? {
+            last_arrival = last_arrival.max(candidate.remainder.last_arrival());
             match archive.check_keys(&candidate) {
                 Ok(()) => readable.push(candidate),
                 Err(error) => warnings.push(key_warning(&candidate, checkpoint, error)),
@@ -128,7 +133,25 @@ pub(crate) async fn check_archive(
         ]);
     }
     warnings.extend(not_uploaded);
-    Ok(ArchiveFindings { end, warnings })
+    Ok(ArchiveFindings {
+        end,
+        last_arrival,
+        warnings,
+    })
+}
+
+/// Reads [`ArchiveFindings::last_arrival`] again.
+pub(super) async fn read_last_arrival(
+    clusters: &Clusters,
+    checkpoint: &Checkpoint,
+) -> Result<Option<Timestamp>, Fatal> {
+    let Some(archive) = open(clusters, checkpoint, Purpose::Preflight).await? else {
+        return Ok(None);
+    };
+    let candidates = archive.candidates(checkpoint).await?.into_iter();
+    Ok(candidates
+        .filter_map(|candidate| candidate.remainder.last_arrival())
+        .max())
 }
 
 fn end_of(candidate: &Candidate, checkpoint: &Checkpoint) -> ArchiveEnd {
@@ -346,7 +369,6 @@ pub(super) fn restore_hint(
 #[cfg(test)]
 mod tests {
     use etcd_syncer_base::etcd::ids::{ClusterId, MemberId, RaftIndex};
-    use etcd_syncer_base::time::Timestamp;
     use etcd_syncer_model::pipeline::scope::Prefixes;
 
     use super::*;

@@ -198,9 +198,11 @@ async fn pad_and_rewrite_merged<S: Standby>(
 /// clients have seen.
 fn client_impact(record: &Promotion, is_whole: bool) -> ClientImpact {
     let is_aligned = record.checkpoint.is_aligned();
-    let is_merged = record.checkpoint.has_uncompacted_merges() || record.rewritten_keys > 0;
+    let is_merged = record.checkpoint.has_uncompacted_merges();
     match (record.raised_to, record.strayed_keys) {
-        (0, strayed) if is_aligned && is_whole => ClientImpact::for_lossless(is_merged, strayed),
+        (0, strayed) if is_aligned && is_whole => {
+            ClientImpact::for_lossless(is_merged, record.rewritten_keys, strayed)
+        }
         (0, _) => ClientImpact::Below,
         (_, 0) if is_aligned => ClientImpact::Beyond,
         _ => ClientImpact::Ahead,

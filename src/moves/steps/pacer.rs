@@ -41,7 +41,7 @@ struct Replication<'a> {
 
 impl<'a> Pacer<'a> {
     /// A pacer that never waits, for a standby without an exact history to protect.
-    pub(super) fn unlimited() -> Self {
+    pub(crate) fn unlimited() -> Self {
         Self {
             replication: None,
             slice: usize::MAX,

@@ -20,8 +20,8 @@ use etcd_syncer_replica::{LeaseKeeper, Watermark, client_impact, scan_revisions}
 use tokio::time::Instant;
 
 use super::pacer::Pacer;
+use super::raise_index::IndexGoal;
 use super::revoke_ended_leases::revoke_ended_leases;
-use super::target_revision::{SWITCHOVER_ENTRIES_MAX, raise_index};
 use super::{refuse_stray_writes, wait_for_instance};
 use crate::context::assessment::Assessment;
 use crate::context::clusters::Clusters;
@@ -268,6 +268,8 @@ async fn catch_up(
 
 pub(crate) struct SwitchoverImpact {
     pub(crate) clients: ClientImpact,
+    /// True if auth is enabled in the primary.
+    pub(crate) has_auth: bool,
     /// The facts from which `clients` follows.
     pub(crate) findings: etcd_syncer_replica::ClientImpact,
 }
@@ -288,12 +290,19 @@ pub(crate) async fn switchover_impact(
     let clients = match &findings.misaligned_leased_keys {
         Some(keys) => {
             let strayed = keys.len() as u64;
-            ClientImpact::for_lossless(findings.is_merged || mode == CatchUpMode::Merging, strayed)
+            let is_merged = findings.is_merged || mode == CatchUpMode::Merging;
+            let merged_keys =
+                findings.rewritten_keys.len() as u64 + findings.keys_with_other_history;
+            ClientImpact::for_lossless(is_merged, merged_keys, strayed)
         }
         None if gap > RAISED_MAX => ClientImpact::Below,
         None => ClientImpact::Ahead,
     };
-    Ok(SwitchoverImpact { clients, findings })
+    Ok(SwitchoverImpact {
+        clients,
+        has_auth: recorded.state.auth().is_enabled(),
+        findings,
+    })
 }
 
 /// Does the slow work that does not disturb clients, and returns with the standby following
@@ -357,15 +366,15 @@ async fn prepare_at(
 ) -> Result<(), Fatal> {
     let _turn = log_if_slow("waiting for the other streams", clusters.group.turn()).await;
     let mut standby = clusters.standby().await?;
-    let leases: BTreeMap<_, _> = {
-        let ledger = clusters.ledger();
-        let recorded = ledger.read(&mut standby, &clusters.stream).await?;
-        recorded
-            .state
-            .leases()
-            .map(|(id, lease)| (id, lease.ttl()))
-            .collect()
+    let ledger = clusters.ledger();
+    let recorded = ledger.read(&mut standby, &clusters.stream).await?;
+    let leases = BTreeMap::from_iter(recorded.state.leases().map(|(id, lease)| (id, lease.ttl())));
+    let goal = IndexGoal {
+        primary: index,
+        is_planned: true,
+        enables_auth: recorded.state.auth().is_enabled(),
     };
+    drop(recorded);
     log_if_slow(
         "granting leases",
         grant_leases(&mut standby, keeper, &leases, pacer),
@@ -379,14 +388,14 @@ async fn prepare_at(
         "raising-started",
         "started raising the revision and raft index; clients can still write",
     );
-    let raising = raise_index(clusters, index, SWITCHOVER_ENTRIES_MAX, pacer);
+    let raising = goal.raise(clusters, pacer);
     let revision = raise_revision(clusters, primary, &mut standby);
     let (raised, revision) = log_if_slow(
         "raising the revision and raft index",
         futures_util::future::join(raising, revision),
     )
     .await;
-    steps.record(raised);
+    steps.record(raised.step);
     if let Some(outcome) = revision? {
         steps.record(outcome);
     }
@@ -438,12 +447,9 @@ async fn raise_revision(
 /// member restarts, so the members could apply different writes.
 async fn can_freeze_when_full(primary: &Cluster) -> bool {
     let members = MemberClients::new(primary.endpoints().to_vec(), primary.session());
-    let responses = members.statuses().await;
-    let mut statuses = responses
-        .iter()
-        .flat_map(|(_, response)| response)
-        .peekable();
-    statuses.peek().is_some() && statuses.all(|status| !nospace_lifts_corrupt(status.version()))
+    let survey = members.survey_statuses().await;
+    let mut statuses = survey.values();
+    survey.is_complete() && statuses.all(|status| !nospace_lifts_corrupt(status.version()))
 }
 
 /// Fails if the primary has an alarm, because it cannot be frozen then.
@@ -463,8 +469,8 @@ fn check_alarms(alarms: &[(MemberId, AlarmType)]) -> Result<(), Fatal> {
     let disarm = Command::etcdctl(Side::Primary, "alarm disarm");
     let message = if alarms.iter().all(is_out_of_space) {
         message![
-            "member {member} of the primary is out of space, and before etcd 3.6 a full cluster \
-             cannot be frozen safely",
+            "member {member} of the primary is out of space, and a full cluster cannot be frozen \
+             safely unless every member responds and runs etcd 3.6 or later",
             hint = "restart the members one at a time with a higher --quota-backend-bytes, or free \
                     space (runbook failover-at-risk.md)",
             hint = "only then clear the alarm with ",

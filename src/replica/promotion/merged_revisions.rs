@@ -21,7 +21,7 @@ use crate::standby::{Standby, compact_within_quota};
 
 /// Up to this many keys get one revision each, which takes about a second. More keys are written
 /// together and compacted with the merged revisions, which cancels every watch.
-const ONE_BY_ONE_MAX: usize = 1_000;
+pub(super) const ONE_BY_ONE_MAX: usize = 1_000;
 
 impl<S: Standby> Promoting<S> {
     /// The leased keys that [`Self::rewrite_merged_keys`] found with another create revision.

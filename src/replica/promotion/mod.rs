@@ -50,7 +50,7 @@ use crate::standby::{Failure, Standby};
 use lease_keeper::LeaseKeeper;
 use revision_scan::RevisionScan;
 
-pub use raise_revision::PADDING_MAX;
+pub use raise_revision::{PADDING_MAX, UNSEEN_REVISIONS, is_beyond_padding};
 
 /// A promotion in progress: the stream is fenced, and the standby is not yet open for clients.
 #[derive(Debug)]

@@ -8,6 +8,14 @@ use crate::standby::{Failure, Standby, compact_within_quota};
 
 /// The most revisions that a promotion pads. Padding writes about 4,000 per second.
 pub const PADDING_MAX: i64 = 200_000;
+/// A failover assumes that clients have seen at least this many revisions that were not replicated.
+pub const UNSEEN_REVISIONS: u32 = 5_000;
+
+/// True if a failover would not raise the revision of a standby that is `gap` below the primary.
+#[must_use]
+pub fn is_beyond_padding(gap: i64) -> bool {
+    gap.saturating_add(UNSEEN_REVISIONS.into()) >= PADDING_MAX
+}
 
 impl<S: Standby> Promoting<S> {
     /// Raises the standby's revision above `seen` and compacts there, so that watches that resume

@@ -12,6 +12,7 @@ use etcd_syncer_model::pipeline::reserved;
 use etcd_syncer_model::pipeline::scope::Scope;
 use etcd_syncer_net::client::over;
 
+use super::merged_revisions::ONE_BY_ONE_MAX;
 use super::revision_diff::RevisionDiff;
 use super::revision_scan::{Expected, RevisionScan};
 use crate::inspect::read_ledger_unclaimed::RecordedState;
@@ -24,10 +25,12 @@ pub struct ClientImpact {
     /// The leased keys whose create revision differs from the primary's. Locks and
     /// elections based on them would be lost. `None` if the standby is not aligned.
     pub misaligned_leased_keys: Option<Vec<Bytes>>,
-    /// True if clients can notice that revisions were merged.
+    /// True if the promotion would compact merged revisions that the primary still serves.
     pub is_merged: bool,
     /// The keys that the promotion would rewrite, because their revisions were merged.
     pub rewritten_keys: Vec<Bytes>,
+    /// How many further keys have another version or create revision than on the primary.
+    pub keys_with_other_history: u64,
     /// Users whose passwords could not be replicated.
     pub locked_out: BTreeSet<String>,
 }
@@ -46,6 +49,7 @@ pub async fn client_impact(
         return Ok(ClientImpact {
             misaligned_leased_keys: None,
             is_merged: false,
+            keys_with_other_history: 0,
             rewritten_keys: Vec::new(),
             locked_out,
         });
@@ -53,9 +57,8 @@ pub async fn client_impact(
     let diff = revision_diff(standby, stream, recorded, scan).await?;
     Ok(ClientImpact {
         misaligned_leased_keys: Some(diff.misaligned_leased_keys),
-        is_merged: recorded.checkpoint.has_uncompacted_merges()
-            || !diff.keys.is_empty()
-            || diff.with_other_history > 0,
+        is_merged: recorded.checkpoint.has_uncompacted_merges() || diff.keys.len() > ONE_BY_ONE_MAX,
+        keys_with_other_history: diff.with_other_history,
         rewritten_keys: diff.keys,
         locked_out,
     })

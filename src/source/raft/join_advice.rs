@@ -36,7 +36,7 @@ impl ToMessage for NotListed<'_> {
         let Some(learner) = self.members.iter().find(|member| member.is_learner) else {
             let add = self.connections.connect(Command::add_learner());
             return message![advice, hint = "add the learner with ", add]
-                .with_id("learner-not-added");
+                .with_id(etcd_syncer_status::LEARNER_NOT_ADDED);
         };
         let id = learner.id;
         let urls = learner.peer_urls.join(",").escaped();

@@ -113,7 +113,12 @@ fn why_transfer_failed(snapshot: &SnapshotPage) -> Option<Finding> {
 fn why_not_proven(readings: &Readings, proof: &RevisionVerifier) -> Option<Finding> {
     if let Some(why) = proof.unverified_reason() {
         let why = why.with_id("revision-mismatch");
-        return Some(State::Differs.because(why));
+        let state = if proof.has_outvoted_member() {
+            State::MemberDiffers
+        } else {
+            State::Differs
+        };
+        return Some(state.because(why));
     }
     if proof
         .last

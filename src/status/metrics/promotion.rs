@@ -39,6 +39,18 @@ pub(super) const FAMILIES: &[Family] = &[
         Path("/promotion/rejected_writes"),
     ),
     metric(
+        "application_endpoint_info",
+        "1 for the cluster that --application-endpoint leads to: primary, wrong_cluster, nowhere \
+         or unknown.",
+        Series(&["leads_to", "site"], |page| {
+            let found = page.application_endpoint.iter().map(|endpoint| {
+                let site = endpoint.cluster.as_deref().unwrap_or_default();
+                sample(vec![&*endpoint.leads_to, site], 1.0)
+            });
+            found.collect()
+        }),
+    ),
+    metric(
         "site_info",
         "1 for each named site, with its role and its state.",
         Series(&["site", "role", "state"], |page| {

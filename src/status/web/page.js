@@ -130,8 +130,10 @@ function details(status) {
       ? `aligned, merged from ${first} to ${last}: after a move, watches and reads up to at least ${last} fail as compacted`
       : "aligned: watches survive a move; keys of merged revisions get a new revision";
     const aligned = revision.merged ? merged : `aligned${later}: a switchover keeps watches and locks`;
-    rows.push(["Revisions", revision.is_aligned
-      ? aligned : "not aligned: after a move, clients must re-list and watch again"]);
+    const own = revision.is_too_far_below
+      ? "not aligned, and far below the primary's: after a failover, ALL CLIENTS MUST BE RESTARTED"
+      : "not aligned: after a move, clients must re-list and watch again";
+    rows.push(["Revisions", revision.is_aligned ? aligned : own]);
   }
   if (status.headroom) rows.push(["Headroom", describeHeadroom(status.headroom)]);
   if (status.ordered_writes) {

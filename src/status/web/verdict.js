@@ -11,7 +11,8 @@ function verdict(status) {
   const risks = status.failover_risks.map(({ text }) => sentence(text));
   if (status.archive?.problem && hasStandby(status)) risks.push(sentence(status.archive.problem));
   const { warning, lost_history: lostHistory, notices = [] } = status.archive ?? {};
-  risks.push(...[status.changed_settings, warning, lostHistory, ...notices].filter(Boolean).map((text) => sentence(text)));
+  const warnings = [status.application_endpoint?.warning, status.changed_settings, warning, lostHistory, ...notices];
+  risks.push(...warnings.filter(Boolean).map((text) => sentence(text)));
   if (state === "in_sync" && standby === 0 && !primary) {
     const why = `No key of the primary is in scope: ${status.scope}.`;
     return { state: "busy", word: "In sync, but no keys", why: [why, ...risks] };
@@ -49,6 +50,8 @@ function facts(status, writes) {
   const { lag, loss } = status;
   const sites = (status.sites ?? []).map(({ name, role, state }) => (
     [name, capital(role), state === "has_checkpoint" ? "has a copy" : state.replaceAll("_", " ")]));
+  const { application_endpoint: endpoint } = status;
+  if (endpoint) sites.push(["Applications reach", endpoint.cluster ?? "No cluster", endpoint.url]);
   if (status.promotion || status.verdict.state === "roles_undecided") return [...sites, ...archiveFacts(status)];
   if (status.phase === "waiting") {
     const role = ["This instance", status.not_ready ? "Passive, cannot take over" : "Passive", status.waiting_for];

@@ -140,6 +140,15 @@ impl Subject<'_> {
                     );
                 }
             }
+            ClientImpact::SameButKeys | ClientImpact::SameButKeysAndLocks => {
+                let compacted = world.standby().store.compacted;
+                let keeps_history = compacted <= world.primary().store.compacted;
+                require!(
+                    world,
+                    keeps_history,
+                    "watches should continue, but are cancelled"
+                );
+            }
             ClientImpact::Beyond | ClientImpact::Ahead => {
                 let cancels_watches = world.standby().store.compacted > report.revision + 1;
                 require!(

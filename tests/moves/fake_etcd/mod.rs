@@ -348,3 +348,8 @@ impl Member {
         vec![alarm]
     }
 }
+
+/// The metrics of a member that counts no rejected writes. Tests on real etcd cover the counters.
+pub(crate) fn metrics() -> String {
+    format!("etcd_server_id{{server_id=\"{MEMBER:x}\"}} 1\n")
+}

@@ -139,6 +139,8 @@ impl Order {
                     clusters.stream,
                     directory,
                 );
+                // The fake counts no rejected writes.
+                options.quiet_period = Duration::ZERO;
                 options.clock = clusters.clock;
                 options.learner = Some(Arc::new(ListedLearner::of(options.primary.clone())));
                 options.starts_replication = true;

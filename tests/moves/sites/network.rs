@@ -110,6 +110,10 @@ impl std::fmt::Debug for Process {
 }
 
 impl Network for Process {
+    fn metrics(&self, _endpoint: &str) -> Option<String> {
+        Some(crate::fake_etcd::metrics())
+    }
+
     fn connect(&self, endpoint: &str) -> GrpcService {
         let site = BOTH
             .into_iter()

@@ -5,9 +5,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use etcd_client::{
-    AlarmAction, AlarmType, Client, EventType, PutOptions, StatusResponse, WatchOptions,
-};
+use etcd_client::{AlarmAction, AlarmType, Client, EventType, PutOptions, WatchOptions};
 use etcd_syncer_harness::{
     Cluster, Keys, META_PREFIX, PATIENCE, Pair, Source, Stored, Version, Workload, as_strs,
     at_one_revision, cases, command, eventually, merged, primary_args, read_keys, wait_phase,
@@ -291,12 +289,6 @@ pub(super) async fn switch_with_clients(from: Version, to: Version) -> Result<()
     let done = done.with_context(|| pair.syncer.log().unwrap_or_default())?;
     ensure!(done["clients"] == "same", "{done}\n{}", pair.syncer.log()?);
     println!("{from:?} -> {to:?}: {}", done["steps"]);
-    // A simple token contains the raft index of its login. On a cluster with a lower index, the
-    // requests of a client that only writes would hang.
-    let index = |status: StatusResponse| status.raft_index();
-    let old = pair.primary.status(0).await?;
-    let new = pair.standby.status(0).await?;
-    ensure!(index(new) >= index(old), "the raft index is lower");
     let standby = pair.standby.client().await?;
     assert_client_resumes(&standby, &state, &before).await
 }

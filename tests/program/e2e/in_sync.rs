@@ -39,8 +39,9 @@ async fn metrics_are_listed(syncer: &Syncer) -> Result<()> {
     let listed = guide.lines().filter_map(|line| {
         let name = line.strip_prefix("| `")?.split('`').next()?;
         let is_of_tls = name.contains("certificate") || name.contains("link");
-        // This instance has neither TLS nor named sites.
-        (!is_of_tls && name != "etcd_syncer_site_info").then_some(name)
+        // This instance has no TLS, named sites or --application-endpoint.
+        (!is_of_tls && !name.ends_with("site_info") && !name.contains("application_endpoint"))
+            .then_some(name)
     });
     let listed: BTreeSet<&str> = listed.collect();
     ensure!(served == listed, "served {served:?}\nlisted {listed:?}");

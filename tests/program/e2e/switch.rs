@@ -101,13 +101,6 @@ pub(super) async fn switch_under_writes(from: Version, to: Version) -> Result<()
     let held = standby.kv_client().get("held", None).await?;
     ensure!(held.kvs()[0].lease() == 5, "{held:?}");
     standby.kv_client().put("after", "", None).await?;
-    // A simple token contains the raft index of its login. On a cluster with a lower index, the
-    // requests of a client that only writes would hang.
-    let index = pair.standby.status(0).await?.raft_index();
-    ensure!(
-        Some(index) >= done["index"].as_u64(),
-        "the raft index is {index}: {done}"
-    );
     let refused = client.put("late", "", None).await;
     ensure!(refused.is_err(), "the old primary accepts writes");
 

@@ -30,7 +30,8 @@ fn failover() -> PromotionReport {
         alarms: Vec::new(),
         user: None,
         is_open_to_anybody: false,
-        has_auth: false,
+        tokens_hang: false,
+        application_endpoint: None,
         is_primary_needed: false,
         can_fail_back: true,
         elevated_user: None,
@@ -115,21 +116,18 @@ fn result_of_a_failover() {
     case(
         "auth is enabled; alice has no password; an alarm",
         &|report| {
-            report.has_auth = true;
             report.user = Some("etcd-syncer-promoted".to_owned());
             report.users_without_password = strings(&["alice"]);
             report.alarms = strings(&["Nospace on member 7"]);
         },
     );
     case("auth is enabled; root has no password", &|report| {
-        report.has_auth = true;
         report.user = Some("etcd-syncer-promoted".to_owned());
         report.users_without_password = strings(&["root"]);
     });
     case(
         "auth could not be enabled; alice has no password",
         &|report| {
-            report.has_auth = true;
             report.is_open_to_anybody = true;
             report.users_without_password = strings(&["alice"]);
         },
@@ -156,10 +154,22 @@ fn result_of_a_switchover() {
     let mut cases = Cases::default();
     let mut case = variants_of(switchover(), &mut cases);
     case("impact Same, without leases and auth", &|_| ());
-    case("impact Same, with leases and auth", &|report| {
-        report.repeated_puts.leased_keys = 3;
-        report.has_auth = true;
-    });
+    case(
+        "impact Same, with leases, and tokens that hang",
+        &|report| {
+            report.repeated_puts.leased_keys = 3;
+            report.tokens_hang = true;
+        },
+    );
+    for error in [None, Some("still leads to the old primary")] {
+        case("with --application-endpoint", &|report| {
+            report.application_endpoint = Some(crate::RouteReport {
+                url: "https://etcd.example.com:2379".to_owned(),
+                error: error.map(str::to_owned),
+                seconds: 0.6,
+            });
+        });
+    }
     case("impact Merged, with leased and merged keys", &|report| {
         report.clients = Merged;
         report.repeated_puts.leased_keys = 1;

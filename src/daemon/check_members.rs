@@ -1,0 +1,122 @@
+//! Checks continuously what only each single member can show: that it runs, and has the same data,
+//! a supported version, harmless tokens and a valid certificate. IO.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use etcd_syncer_base::etcd::ids::RaftIndex;
+use etcd_syncer_base::text::Message;
+use etcd_syncer_command::login_tokens::{gap_warning, try_foreign_token, version_warning};
+use etcd_syncer_command::proxy_leases::find_blocked_renewals;
+use etcd_syncer_command::standby_members::{find_divergence, find_missing};
+use etcd_syncer_command::standby_version::find_unsupported_version;
+use etcd_syncer_config::{ClusterConfig, Config};
+use etcd_syncer_net::client::{Failure, ForeignToken, MemberClients};
+use etcd_syncer_replica::standby::Auth as _;
+use etcd_syncer_status::Board;
+
+use super::check_clusters::pause;
+
+const FIRST_CHECK_AFTER: Duration = Duration::from_secs(1);
+const CHECK_EVERY: Duration = Duration::from_secs(10);
+/// A member counts as missing only if it still is after this time, which outlasts an election.
+const CONFIRMED_AFTER: Duration = Duration::from_secs(3);
+/// With auth, each test of a token costs every member a line in its log. The interval only grows to
+/// this limit, because replication enables auth shortly after the start.
+const TOKENS_EVERY_MAX: Duration = Duration::from_secs(240);
+const HANDSHAKE_EVERY: Duration = Duration::from_secs(60);
+
+pub(super) async fn run(config: &Config, board: &Board) -> Infallible {
+    let Some(standby) = &config.standby else {
+        return refresh_certificates(config, board).await;
+    };
+    tokio::select! {
+        never = refresh_certificates(config, board) => never,
+        never = standby_members(standby, config, board) => never,
+        never = login_tokens(standby, config, board) => never,
+    }
+}
+
+/// Each new connection records its server's certificate, which an old connection cannot renew.
+async fn refresh_certificates(config: &Config, board: &Board) -> Infallible {
+    pause(board, FIRST_CHECK_AFTER).await;
+    loop {
+        for cluster in config.primary.iter().chain(&config.standby) {
+            if cluster.session.tls().is_some() {
+                cluster.members().survey_identities().await;
+            }
+        }
+        pause(board, HANDSHAKE_EVERY).await;
+    }
+}
+
+async fn standby_members(standby: &ClusterConfig, config: &Config, board: &Board) -> Infallible {
+    let has_learner = config.source.learner().is_some();
+    let members = standby.members();
+    pause(board, FIRST_CHECK_AFTER).await;
+    loop {
+        let divergence = find_divergence(&members).await;
+        let unsupported = find_unsupported_version(&members).await;
+        let renewal_error = find_blocked_renewals(&members).await;
+        board.checks.send_modify(|checks| {
+            checks.standby.divergence = divergence;
+            checks.standby.unsupported_version = unsupported.filter(|_| has_learner);
+            checks.standby.renewal_error = renewal_error;
+        });
+        let mut missing = find_missing(&members).await;
+        if missing.is_some() {
+            pause(board, CONFIRMED_AFTER).await;
+            missing = find_missing(&members).await;
+        }
+        let checks = &board.checks;
+        checks.send_modify(|checks| checks.standby.missing_members = missing);
+        pause(board, CHECK_EVERY).await;
+    }
+}
+
+async fn login_tokens(standby: &ClusterConfig, config: &Config, board: &Board) -> Infallible {
+    let mut interval = FIRST_CHECK_AFTER;
+    loop {
+        pause(board, interval).await;
+        match find_hanging_tokens(standby, config, board).await {
+            Ok(found) => {
+                let checks = &board.checks;
+                checks.send_modify(|checks| checks.standby.hanging_tokens = found);
+            }
+            // Other checks report a cluster that does not respond.
+            Err(failure) => tracing::debug!(%failure, "cannot check the tokens, retrying"),
+        }
+        interval = (interval * 3 / 2).min(TOKENS_EVERY_MAX);
+    }
+}
+
+async fn find_hanging_tokens(
+    standby: &ClusterConfig,
+    config: &Config,
+    board: &Board,
+) -> Result<Option<Message>, Failure> {
+    let primary_index = match (config.source.learner(), &config.primary) {
+        (Some(_), _) => RaftIndex(board.committed()),
+        (None, Some(watched)) => index_of(&watched.members()).await?,
+        // The clients of ZooKeeper have no tokens.
+        (None, None) => return Ok(None),
+    };
+    let members = standby.members();
+    let gap = gap_warning(index_of(&members).await?, primary_index);
+    let mut warning = version_warning(&members).await;
+    if warning.is_none() && gap.is_some() {
+        let found = try_foreign_token(&members).await;
+        warning = gap.filter(|_| found == Some(ForeignToken::Awaited));
+    }
+    let Some(warning) = warning else {
+        return Ok(None);
+    };
+    let mut standby = standby.open_without_retries();
+    standby.cluster().find_reachable_endpoint().await?;
+    Ok(standby.is_auth_enabled().await?.then_some(warning))
+}
+
+async fn index_of(members: &MemberClients) -> Result<RaftIndex, Failure> {
+    let status = members.first_response(|member| member.try_status()).await;
+    status.map(|status| RaftIndex(status.raft_index()))
+}
