@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # Enables, in HAProxy's backend "etcd", the servers of the cluster that is open for clients, and
-# disables those of the other cluster. haproxy.cfg or etcd-route.service starts it. Needs etcdctl
-# and socat.
+# disables those of the other cluster. It also takes clients off a member that has lost its leader,
+# and reports its own health in HAProxy's table "etcd-route". haproxy.cfg or etcd-route.service
+# starts it. Needs etcdctl and socat.
 #
 #   etcd-route.sh SOCKET STATE_FILE STREAM
 #
@@ -20,8 +21,9 @@ scheme=http
 
 # The role of a cluster is the time of its opening, 0 for an original primary, or one of these.
 readonly STANDBY=-1 UNKNOWN=-2
-declare -A other=([a]=b [b]=a) role=([a]=$UNKNOWN [b]=$UNKNOWN) endpoints=() error=()
-active='' latest=0 servers='' enabled='' logged='' stored='' is_stream_missing=''
+declare -A other=([a]=b [b]=a) role=([a]=$UNKNOWN [b]=$UNKNOWN) endpoints=() error=() failures=()
+active='' latest=0 servers='' enabled='' logged='' stored='' is_stream_missing='' report_due=0
+report_error=''
 
 log() {
   [[ $1 == "$logged" ]] || echo "etcd-route: $1" >&2
@@ -32,7 +34,8 @@ haproxy() {
   socat - "UNIX-CONNECT:$socket" <<< "$1"
 }
 
-# Sets servers, endpoints, and enabled: the letters of the clusters that have an enabled server.
+# Sets servers, the endpoints of each server and each cluster, and enabled: the letters of the
+# clusters that have an enabled server.
 read_servers() {
   local table backend name address admin host port
   table=$(haproxy 'show servers state etcd' 2> /dev/null) || return
@@ -43,13 +46,14 @@ read_servers() {
     [[ $host != *:* ]] || host="[$host]"
     servers+=" $name"
     endpoints[${name:0:1}]+=",$scheme://$host:$port"
+    endpoints[etcd/$name]=$scheme://$host:$port
     # The lowest bit is set while a server is disabled.
     ((admin & 1)) || [[ $enabled == *${name:0:1}* ]] || enabled+=${name:0:1}
   done <<< "$table"
-  ((${#endpoints[@]} == 2))
+  [[ -n ${endpoints[a]:-} && -n ${endpoints[b]:-} ]]
 }
 
-# Runs etcdctl on a cluster and sets output.
+# Runs etcdctl on a cluster or a server, and sets output.
 run_etcdctl() {
   output=$(etcdctl --endpoints "${endpoints[$1]#,}" --dial-timeout 2s --command-timeout 2s \
     "${@:2}" 2>&1)
@@ -91,6 +95,7 @@ read_role() {
 check_stream() {
   if ((role[a] != 0 || role[b] != 0)); then
     is_stream_missing=''
+    ((SECONDS < report_due)) || { report stream; report_due=$((SECONDS + 4)); }
   elif [[ -z $is_stream_missing ]]; then
     is_stream_missing=yes
     echo "etcd-route: NEITHER CLUSTER HAS STREAM $stream, so a promotion would not move clients;" \
@@ -186,11 +191,66 @@ follow() {
   fi
 }
 
+# Renews a check in the metrics. An earlier haproxy.cfg has no such table.
+report() {
+  local response
+  response=$(haproxy "set table etcd-route key $1 data.gpc0 1")
+  [[ $response == "$report_error" || -z $response ]] ||
+    echo "etcd-route: cannot publish metrics; update haproxy.cfg: $response" >&2
+  report_error=$response
+}
+
+# Succeeds if a server has a leader, without which it serves no linearizable read. A frozen cluster
+# still does.
+probe() {
+  run_etcdctl "etcd/$1" get --keys-only -- "$prefix/open"
+}
+
+# Takes the clients off each server of a cluster that has failed twice in a row while another one
+# has responded. An election or a rejected certificate affects all servers alike. The weight is
+# independent of the state, which only route changes.
+check_members() {
+  local name responding=''
+  local -A probes=()
+  for name in $servers; do
+    [[ $name == "$1"* ]] || continue
+    probe "$name" &
+    probes[$name]=$!
+  done
+  for name in "${!probes[@]}"; do
+    if wait "${probes[$name]}"; then responding+=" $name "; fi
+  done
+  [[ -z $responding ]] || report "$1"
+  for name in "${!probes[@]}"; do
+    if [[ -z $responding || $responding == *" $name "* ]]; then
+      # An earlier process may have dropped the server.
+      [[ ${failures[$name]:-} == 0 ]] || haproxy "set weight etcd/$name 100%" | grep . >&2
+      ((${failures[$name]:-0} < 2)) || echo "etcd-route: server $name gets clients again" >&2
+      failures[$name]=0
+      continue
+    fi
+    failures[$name]=$((${failures[$name]:-0} + 1))
+    ((failures[$name] >= 2)) || continue
+    ((failures[$name] > 2)) || echo "etcd-route: dropping server $name, which serves no reads" >&2
+    haproxy "set weight etcd/$name 0;shutdown sessions server etcd/$name" | grep . >&2
+  done
+}
+
+# Runs beside the main loop, so that a member that hangs does not delay a move.
+watch_members() {
+  while sleep 4 && kill -0 $$ 2> /dev/null; do
+    read_servers || continue
+    check_members a
+    check_members b
+  done
+}
+
 for program in etcdctl socat; do
   command -v "$program" > /dev/null || { log "$program is not installed"; exit 1; }
 done
 [[ -w $(dirname "$state_file") ]] || { log "cannot write $state_file"; exit 1; }
 
+watch_members &
 while :; do
   if ! read_state; then
     log "$state_file must contain a or b"

@@ -26,6 +26,7 @@ pub struct Haproxy {
     directory: TestDir,
     etcdctl: PathBuf,
     address: String,
+    metrics_address: String,
 }
 
 impl Haproxy {
@@ -37,6 +38,7 @@ impl Haproxy {
             directory: TestDir::new("haproxy")?,
             etcdctl: a.binaries()?.etcdctl.clone(),
             address: format!("127.0.0.1:{}", free_port()?),
+            metrics_address: format!("127.0.0.1:{}", free_port()?),
         };
         let security = a.security().context("the cluster is not secured")?;
         remember_access(haproxy.url(), security.access(true)?);
@@ -55,6 +57,7 @@ impl Haproxy {
                 format!("{} {STREAM}", path(&haproxy.state_file())),
             ),
             ("bind :2379", format!("bind {}", haproxy.address)),
+            ("bind :2389", format!("bind {}", haproxy.metrics_address)),
             // Run as the test's user.
             (" user haproxy", String::new()),
             (" group haproxy", String::new()),
@@ -141,6 +144,20 @@ impl Haproxy {
         let local = GetOptions::new().with_serializable();
         let response = self.client().await?.get("any", Some(local)).await?;
         Ok(response.header().context("no header")?.cluster_id())
+    }
+
+    /// Waits until the metrics have these values for the checks `a`, `b` and `stream`.
+    pub async fn wait_for_checks(&self, [a, b, stream]: [u8; 3]) -> Result<()> {
+        let line = |check, value| format!("etcd_route_check{{check=\"{check}\"}} {value}\n");
+        let expected = [line("a", a), line("b", b), line("stream", stream)].concat();
+        let waiting = eventually(&expected, PATIENCE, async || {
+            let found = super::http::get(&self.metrics_address, "/metrics")
+                .await?
+                .body;
+            ensure!(found == expected, "{found}");
+            Ok(())
+        });
+        waiting.await.with_context(|| self.log())
     }
 
     /// Waits until new connections reach this cluster.

@@ -73,11 +73,13 @@ async fn restart_refuses(haproxy: &mut Haproxy, state: Option<&str>, reason: &st
     refuses_until(haproxy, logged, &format!("routing to none: {reason}")).await
 }
 
-/// If the script loses its read permission, it must log the error and keep the current route.
+/// If the script loses its read permission, it must report the error and keep the current route.
 async fn lose_permission(sites: &Sites) -> Result<()> {
     let mut session = Session::open(&sites.haproxy).await?;
     let mut root = sites.primary.client().await?;
+    sites.haproxy.wait_for_checks([1, 1, 1]).await?;
     root.user_revoke_role("haproxy", "haproxy").await?;
+    sites.haproxy.wait_for_checks([0, 0, 1]).await?;
     eventually("the script reports the error", PATIENCE, async || {
         let log = sites.haproxy.log();
         ensure!(log.contains("cannot query cluster a"), "{log}");
@@ -94,6 +96,32 @@ async fn lose_permission(sites: &Sites) -> Result<()> {
         ensure!(log.contains("cluster b responds again"), "{log}");
         Ok(())
     })
+    .await
+}
+
+/// A member that accepts connections but serves no reads loses its clients, and only that member.
+async fn pause_a_member(sites: &mut Sites) -> Result<()> {
+    let follower = (sites.primary.leader().await? + 1) % 3;
+    let mut sessions = Vec::new();
+    for _ in 0..3 {
+        sessions.push(Session::open(&sites.haproxy).await?);
+    }
+    let logged = sites.haproxy.log().len();
+    sites.primary.pause(follower)?;
+    let server = format!("server a{}", follower + 1);
+    wait_logged(&sites.haproxy, logged, &format!("dropping {server}")).await?;
+    let mut closed = 0;
+    for session in &mut sessions {
+        closed += usize::from(session.closes_within(SEVERAL_POLLS).await);
+    }
+    ensure!(closed == 1, "{closed}: {}", sites.haproxy.log());
+    sites.haproxy.reached().await?;
+    sites.primary.resume(follower)?;
+    wait_logged(
+        &sites.haproxy,
+        logged,
+        &format!("{server} gets clients again"),
+    )
     .await
 }
 
@@ -238,6 +266,7 @@ async fn clients_follow_a_failover_and_never_fall_back() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clients_do_not_follow_a_standby_that_has_a_copy_of_the_opening() -> Result<()> {
     let mut sites = Box::pin(Sites::start(Version::V3_6, &[])).await?;
+    pause_a_member(&mut sites).await?;
     switch(&sites).await?;
     Box::pin(sites.reverse_direction()).await?;
     let mut session = Session::open(&sites.haproxy).await?;
