@@ -72,12 +72,12 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: orders}
             exp_annotations:
-              summary: Clients still use the old primary of stream orders.
+              summary: Clients use a cluster that is not the primary of stream orders.
               runbook: clients-left-behind.md
               runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/split-brain.md#clients-still-use-the-old-primary
           - exp_labels: {severity: warning, job: billing}
             exp_annotations:
-              summary: Clients still use the old primary of stream billing.
+              summary: Clients use a cluster that is not the primary of stream billing.
               runbook: clients-left-behind.md
               runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/split-brain.md#clients-still-use-the-old-primary
       - alertname: EtcdSyncerClientsLeftBehind
@@ -1237,3 +1237,139 @@ tests:
           - {labels: '{job="stalled", alertname="EtcdSyncerNotInSync"}', value: 1}
           - {labels: '{job="backup", alertname="EtcdSyncerArchiveStale"}', value: 1}
           - {labels: '{job="split", alertname="EtcdSyncerSplitBrain"}', value: 1}
+
+  - name: instances that each reach one site page once
+    interval: 1m
+    input_series:
+      - series: etcd_syncer_site_info{job="link", instance="p", site="paris", role="presumed", state="accepts_writes"}
+        values: 1x40
+      - series: etcd_syncer_site_info{job="link", instance="p", site="berlin", role="unknown", state="unreachable"}
+        values: 1x40
+      - series: etcd_syncer_site_info{job="link", instance="b", site="paris", role="primary", state="unreachable"}
+        values: 1x40
+      - series: etcd_syncer_site_info{job="link", instance="b", site="berlin", role="standby", state="has_checkpoint"}
+        values: 1x40
+      - series: etcd_syncer_in_sync{job="link"}
+        values: 0x40
+      - series: etcd_syncer_archive_enabled{job="link"}
+        values: 1x40
+      - series: etcd_syncer_archive_failing{job="link", instance="b"}
+        values: 1x40
+      - series: etcd_syncer_site_info{job="after-a-move", instance="b", site="berlin", role="primary", state="accepts_writes"}
+        values: 1x40
+      - series: etcd_syncer_site_info{job="after-a-move", instance="b", site="paris", role="replaced", state="unreachable"}
+        values: 1x40
+      - series: etcd_syncer_site_info{job="after-a-move", instance="p", site="paris", role="undecided", state="frozen"}
+        values: 1x40
+      - series: etcd_syncer_site_info{job="after-a-move", instance="p", site="berlin", role="undecided", state="unreachable"}
+        values: 1x40
+      - series: etcd_syncer_phase{job="after-a-move", phase="promoted"}
+        values: 1x40
+      - series: etcd_syncer_site_info{job="two-writable", instance="p", site="paris", role="presumed", state="accepts_writes"}
+        values: 1x40
+      - series: etcd_syncer_site_info{job="two-writable", instance="p", site="berlin", role="unknown", state="unreachable"}
+        values: 1x40
+      - series: etcd_syncer_site_info{job="two-writable", instance="b", site="berlin", role="primary", state="accepts_writes"}
+        values: 1x40
+      - series: etcd_syncer_site_info{job="two-writable", instance="b", site="paris", role="replaced", state="unreachable"}
+        values: 1x40
+      - series: etcd_syncer_in_sync{job="two-writable"}
+        values: 0x40
+      # One instance was scraped before a switchover, and the other after it.
+      - series: etcd_syncer_site_info{job="switchover", instance="p", site="paris", role="primary", state="accepts_writes"}
+        values: 1x40
+      - series: etcd_syncer_site_info{job="switchover", instance="p", site="berlin", role="standby", state="has_checkpoint"}
+        values: 1x40
+      - series: etcd_syncer_site_info{job="switchover", instance="b", site="berlin", role="primary", state="accepts_writes"}
+        values: 1x40
+      - series: etcd_syncer_site_info{job="switchover", instance="b", site="paris", role="replaced", state="frozen"}
+        values: 1x40
+    promql_expr_test:
+      - expr: count by (job, alertname) (present_over_time(ALERTS{alertstate="firing"}[30m]))
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{job="link", alertname="EtcdSyncerLinkDown"}', value: 1}
+          - {labels: '{job="after-a-move", alertname="EtcdSyncerLinkDown"}', value: 1}
+          - {labels: '{job="two-writable", alertname="EtcdSyncerSplitBrain"}', value: 1}
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: EtcdSyncerLinkDown
+
+  - name: a rejoin ends the alert about an old primary that was frozen again
+    interval: 1m
+    input_series:
+      - series: etcd_syncer_old_primary_freezes_total{job="orders"}
+        values: 0 1 1 0x10
+      - series: etcd_syncer_site_info{job="orders", instance="b", site="paris", role="standby", state="has_checkpoint"}
+        values: _x3 1x10
+      - series: etcd_syncer_in_sync{job="orders"}
+        values: 0x40
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 2m
+        exp_samples:
+          - {labels: '{alertname="EtcdSyncerSplitBrain"}', value: 1}
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 9m
+        exp_samples:
+          - {labels: '{alertname="EtcdSyncerNotInSync"}', value: 1}
+
+  - name: a detached learner warns, and pages only if it is forgotten
+    interval: 1m
+    input_series:
+      - series: etcd_syncer_in_sync{job="orders"}
+        values: 1 0x40
+      - series: etcd_syncer_state{job="orders", state="detached"}
+        values: 0 1x40
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: EtcdSyncerDetached
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS)
+        eval_time: 29m
+        exp_samples:
+          - {labels: '{alertname="EtcdSyncerDetached"}', value: 1}
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 37m
+        exp_samples:
+          - {labels: '{alertname="EtcdSyncerDetached"}', value: 1}
+          - {labels: '{alertname="EtcdSyncerNotInSync"}', value: 1}
+
+  - name: the route of the applications, and its router
+    interval: 1m
+    input_series:
+      - series: etcd_syncer_application_endpoint_info{job="wrong", instance="a", leads_to="wrong_cluster"}
+        values: 1x9
+      - series: etcd_syncer_application_endpoint_info{job="down", instance="a", leads_to="nowhere"}
+        values: 1x9
+      - series: etcd_syncer_application_endpoint_info{job="cut-off", instance="a", leads_to="nowhere"}
+        values: 1x9
+      - series: etcd_syncer_application_endpoint_info{job="cut-off", instance="b", leads_to="primary"}
+        values: 1x9
+      - series: etcd_route_check{job="blind", check="a"}
+        values: 1x9
+      - series: etcd_route_check{job="blind", check="b"}
+        values: 0x9
+      - series: etcd_route_check{job="healthy", check="a"}
+        values: 1x9
+      - series: up{job="healthy"}
+        values: 1x9
+      - series: etcd_route_check{job="stopped", check="a"}
+        values: 1 stale
+      - series: up{job="stopped"}
+        values: 1 0x9
+      - series: up{job="no-router"}
+        values: 0x9
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: EtcdSyncerApplicationEndpointDown
+      - eval_time: 1m
+        alertname: EtcdSyncerRouterBlind
+    promql_expr_test:
+      - expr: count by (job, alertname) (ALERTS{alertstate="firing"})
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{job="wrong", alertname="EtcdSyncerClientsLeftBehind"}', value: 1}
+          - {labels: '{job="down", alertname="EtcdSyncerApplicationEndpointDown"}', value: 1}
+          - {labels: '{job="blind", alertname="EtcdSyncerRouterBlind"}', value: 1}
+          - {labels: '{job="stopped", alertname="EtcdSyncerRouterBlind"}', value: 1}

@@ -270,3 +270,51 @@ tests:
           - {labels: '{stream="risk"}', value: 1}
           - {labels: '{stream="voter"}', value: 9}
           - {labels: '{stream="unverifiable"}', value: 12}
+
+  - name: only the link between the sites has failed
+    interval: 1m
+    input_series:
+      - series: etcd_syncer_site_info{job="fleet", instance="p", site="paris", role="presumed", state="accepts_writes"}
+        values: 1x5
+      - series: etcd_syncer_site_info{job="fleet", instance="p", site="berlin", role="unknown", state="unreachable"}
+        values: 1x5
+      - series: etcd_syncer_state{job="fleet", instance="p", state="standby_unavailable"}
+        values: 1x5
+      - series: etcd_syncer_build_info{job="fleet", instance="b"}
+        values: 1x5
+      - series: etcd_syncer_stream_info{job="fleet", instance="b", standby_cluster_id="b"}
+        values: 1x5
+      - series: etcd_syncer_site_info{job="fleet", instance="b", site="paris", role="primary", state="unreachable"}
+        values: 1x5
+      - series: etcd_syncer_site_info{job="fleet", instance="b", site="berlin", role="standby", state="has_checkpoint"}
+        values: 1x5
+    promql_expr_test:
+      - expr: max(Is_the_primary_down_:A)
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{}', value: 0}
+      - expr: max(Could_I_fail_over_:A)
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{}', value: 2}
+
+  - name: each instance reaches one site, and both sites accept writes
+    interval: 1m
+    input_series:
+      - series: etcd_syncer_site_info{job="fleet", instance="p", site="paris", role="presumed", state="accepts_writes"}
+        values: 1x5
+      - series: etcd_syncer_site_info{job="fleet", instance="p", site="berlin", role="unknown", state="unreachable"}
+        values: 1x5
+      - series: etcd_syncer_site_info{job="fleet", instance="b", site="paris", role="replaced", state="unreachable"}
+        values: 1x5
+      - series: etcd_syncer_site_info{job="fleet", instance="b", site="berlin", role="primary", state="accepts_writes"}
+        values: 1x5
+    promql_expr_test:
+      - expr: max(Are_clients_on_the_wrong_cluster_:A)
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{}', value: 3}
+      - expr: max(Worst_state:A)
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{}', value: 13}

@@ -5,7 +5,7 @@ metadata:
   name: etcd-syncer
 spec:
   groups:
-    # A separate group, so that the alert fires within a minute whatever the global interval is.
+    # A separate group, so that the alerts fire within a minute whatever the global interval is.
     - name: etcd-syncer-primary
       interval: 5s
       rules:
@@ -32,10 +32,63 @@ spec:
             runbook: promote.md
             runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/promote.md'
 
+        # The second term combines instances that each reach only one site. In the third, `offset`
+        # catches a freeze before the instance's first scrape, which `increase` cannot see, and a
+        # rejoin ends the alert.
+        - alert: EtcdSyncerSplitBrain
+          expr: |
+            max by (namespace, job, stream) (etcd_syncer_split_brain) == 1
+            or count by (namespace, job, stream) (
+              group by (namespace, job, stream, site) (
+                etcd_syncer_site_info{state="accepts_writes"}
+                and on (namespace, job, stream, instance) etcd_syncer_site_info{state=~"unreachable|access_denied"}
+              )
+            ) == 2
+            or max by (namespace, job, stream) (
+              (
+                etcd_syncer_old_primary_freezes_total
+                unless etcd_syncer_old_primary_freezes_total offset 15m
+              )
+              or increase(etcd_syncer_old_primary_freezes_total[15m])
+            ) > 0
+            unless on (namespace, job, stream) (
+              etcd_syncer_in_sync == 1 or etcd_syncer_site_info{role="standby"}
+            )
+          labels:
+            severity: critical
+          annotations:
+            summary: >-
+              The old primary of stream {{ or $labels.stream $labels.job }} accepts writes, or did
+              until it was frozen again.
+            runbook: split-brain.md
+            runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/split-brain.md'
+
+        # Each site is reached by one instance, and not by another.
+        - alert: EtcdSyncerLinkDown
+          expr: |
+            count by (namespace, job, stream) (
+              group by (namespace, job, stream, site) (etcd_syncer_site_info{state="unreachable"})
+              and on (namespace, job, stream, site) etcd_syncer_site_info{state!="unreachable"}
+            ) == 2
+            unless on (namespace, job, stream) etcd_syncer_in_sync == 1
+            unless on (namespace, job, stream) ALERTS{
+              alertstate="firing", alertname=~"EtcdSyncer(PrimaryDown|SplitBrain)"
+            }
+          for: 2m
+          labels:
+            severity: critical
+          annotations:
+            summary: >-
+              Both sites of stream {{ or $labels.stream $labels.job }} are running, but cannot reach
+              each other. Do not fail over.
+            runbook: link-down.md
+            runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/link-down.md'
+
     - name: etcd-syncer
       rules:
         # The second term covers targets without a `stream` label, where a healthy stream would hide
-        # the others. It uses the names that the instances report.
+        # the others. It uses the names that the instances report. A detached learner gets another
+        # half an hour, for the replacement of a member.
         - alert: EtcdSyncerNotInSync
           expr: |
             (
@@ -59,8 +112,12 @@ spec:
               )
             )
             unless on (namespace, job, stream) etcd_syncer_state{state=~"promoted|archive_failing"} == 1
+            unless on (namespace, job, stream) (
+              etcd_syncer_state{state="detached"} == 1
+              and on (namespace, job, stream) max_over_time(etcd_syncer_in_sync[30m]) == 1
+            )
             unless on (namespace, job, stream) ALERTS{
-              alertstate="firing", alertname=~"EtcdSyncer(PrimaryDown|Halted|PromotedToVoter|RolesUndecided|SplitBrain|DeletionsHeld|OtherZooKeeperTree)"
+              alertstate="firing", alertname=~"EtcdSyncer(PrimaryDown|LinkDown|Halted|PromotedToVoter|RolesUndecided|SplitBrain|DeletionsHeld|OtherZooKeeperTree)"
             }
           for: 5m
           labels:
@@ -69,6 +126,18 @@ spec:
             summary: >-
               Stream {{ or $labels.stream $labels.job }} is not in sync. A failover now could lose
               writes.
+            runbook: not-in-sync.md
+            runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/not-in-sync.md'
+
+        - alert: EtcdSyncerDetached
+          expr: max by (namespace, job, stream) (etcd_syncer_state{state="detached"}) == 1
+          for: 5m
+          labels:
+            severity: warning
+          annotations:
+            summary: >-
+              The primary has no learner of stream {{ or $labels.stream $labels.job }}, so nothing is
+              replicated.
             runbook: not-in-sync.md
             runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/not-in-sync.md'
 
@@ -96,7 +165,7 @@ spec:
               )
             )
             unless on (namespace, job, stream) ALERTS{
-              alertstate="firing", alertname=~"EtcdSyncer(PrimaryDown|RolesUndecided|SplitBrain|OldPrimaryUnverifiable)"
+              alertstate="firing", alertname=~"EtcdSyncer(PrimaryDown|LinkDown|RolesUndecided|SplitBrain|OldPrimaryUnverifiable)"
             }
           for: 15m
           labels:
@@ -107,11 +176,16 @@ spec:
             runbook: rejoin.md
             runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/rejoin.md'
 
-        # An instance that can read neither site knows nothing about their records.
+        # An instance that can read neither site knows nothing about their records. One that can read
+        # only one site is overruled by an instance that reaches the primary.
         - alert: EtcdSyncerRolesUndecided
           expr: |
             group by (namespace, job, stream) (
               etcd_syncer_site_info{role="undecided", state!~"unreachable|access_denied"}
+              unless on (namespace, job, stream, instance) (
+                etcd_syncer_site_info{state="unreachable"}
+                and on (namespace, job, stream) etcd_syncer_site_info{role="primary", state="accepts_writes"}
+              )
             )
           for: 2m
           labels:
@@ -135,26 +209,6 @@ spec:
             runbook: failover-at-risk.md
             runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/failover-at-risk.md'
 
-        # `unless` catches a freeze before the instance's first scrape, which `increase` cannot see.
-        - alert: EtcdSyncerSplitBrain
-          expr: |
-            max by (namespace, job, stream) (etcd_syncer_split_brain) == 1
-            or max by (namespace, job, stream) (
-              (
-                etcd_syncer_old_primary_freezes_total
-                unless etcd_syncer_old_primary_freezes_total offset 15m
-              )
-              or increase(etcd_syncer_old_primary_freezes_total[15m])
-            ) > 0
-          labels:
-            severity: critical
-          annotations:
-            summary: >-
-              The old primary of stream {{ or $labels.stream $labels.job }} accepts writes, or did
-              until it was frozen again.
-            runbook: split-brain.md
-            runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/split-brain.md'
-
         - alert: EtcdSyncerOldPrimaryUnverifiable
           expr: max by (namespace, job, stream) (etcd_syncer_old_primary_unverifiable) == 1
           for: 1m
@@ -177,16 +231,53 @@ spec:
             runbook: split-brain.md
             runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/split-brain.md'
 
-        - alert: EtcdSyncerClientsLeftBehind
-          expr: >-
-            max by (namespace, job, stream) (etcd_syncer_leases_left_behind) > 0
-            or max by (namespace, job, stream) (etcd_syncer_old_primary_rejected_writes) > 0
+        # One instance that does reach a cluster through the applications' address overrules one
+        # that reaches nothing there.
+        - alert: EtcdSyncerApplicationEndpointDown
+          expr: |
+            group by (namespace, job, stream) (etcd_syncer_application_endpoint_info{leads_to="nowhere"})
+            unless on (namespace, job, stream) etcd_syncer_application_endpoint_info{leads_to!="nowhere"}
+            unless on (namespace, job, stream) ALERTS{
+              alertstate="firing", alertname=~"EtcdSyncer(PrimaryDown|LinkDown|RolesUndecided)"
+            }
+          for: 2m
+          labels:
+            severity: critical
+          annotations:
+            summary: >-
+              The address that the applications of stream {{ or $labels.stream $labels.job }} use
+              leads to no cluster.
+            runbook: failover-at-risk.md
+            runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/failover-at-risk.md#the-route-of-the-applications-fails'
+
+        # From deploy/haproxy. The second term covers a router that has stopped responding.
+        - alert: EtcdSyncerRouterBlind
+          expr: |
+            group by (namespace, job, instance) (
+              etcd_route_check == 0
+              or up == 0 and on (namespace, job, instance) present_over_time(etcd_route_check[1d])
+            )
           for: 2m
           labels:
             severity: warning
           annotations:
             summary: >-
-              Clients still use the old primary of stream
+              The router at {{ $labels.instance }} cannot follow the roles of both clusters, so a move
+              could leave its clients without a cluster.
+            runbook: failover-at-risk.md
+            runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/failover-at-risk.md#the-route-of-the-applications-fails'
+
+        - alert: EtcdSyncerClientsLeftBehind
+          expr: >-
+            max by (namespace, job, stream) (etcd_syncer_leases_left_behind) > 0
+            or max by (namespace, job, stream) (etcd_syncer_old_primary_rejected_writes) > 0
+            or max by (namespace, job, stream) (etcd_syncer_application_endpoint_info{leads_to="wrong_cluster"})
+          for: 2m
+          labels:
+            severity: warning
+          annotations:
+            summary: >-
+              Clients use a cluster that is not the primary of stream
               {{ or $labels.stream $labels.job }}.
             runbook: clients-left-behind.md
             runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/split-brain.md#clients-still-use-the-old-primary'
@@ -217,7 +308,7 @@ spec:
               + changes(etcd_syncer_snapshot_compared_keys[10m])
             ) == 0
             unless on (namespace, job, stream) ALERTS{
-              alertstate="firing", alertname=~"EtcdSyncer(PrimaryDown|NotInSync|Halted|PromotedToVoter|RolesUndecided|NoStandby|SplitBrain)"
+              alertstate="firing", alertname=~"EtcdSyncer(PrimaryDown|LinkDown|NotInSync|Halted|PromotedToVoter|RolesUndecided|NoStandby|SplitBrain)"
             }
           for: 1m
           labels:
@@ -362,11 +453,13 @@ spec:
             runbook: standby-changed.md
             runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/split-brain.md#a-client-writes-to-the-standby'
 
+        # While the link is down, the instance beside the primary may keep the archive current.
         - alert: EtcdSyncerArchiveStale
           expr: |
             (
               time() - max by (namespace, job, stream) (etcd_syncer_archive_restorable_timestamp_seconds) > 120
               or max by (namespace, job, stream) (etcd_syncer_archive_failing) == 1
+              unless on (namespace, job, stream) ALERTS{alertstate="firing", alertname="EtcdSyncerLinkDown"}
             )
             and max by (namespace, job, stream) (etcd_syncer_archive_enabled) == 1
             unless on (namespace, job, stream) ALERTS{
