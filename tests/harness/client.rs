@@ -51,18 +51,21 @@ pub async fn connect<E: AsRef<str>>(endpoints: &[E]) -> Result<Client> {
         let known = ACCESS.lock().unwrap_or_else(PoisonError::into_inner);
         known.as_ref()?.get(endpoint.as_ref()).cloned()
     });
+    let mut with_login = None;
     if let Some(Access { tls, password }) = access {
         options = options.with_tls(tls);
-        if let Some(password) = password {
-            options = options.with_user("root", password);
-        }
+        with_login = password.map(|password| options.clone().with_user("root", password));
     }
-    Box::pin(Client::connect(endpoints, Some(options)))
-        .await
-        .with_context(|| {
-            let names: Vec<&str> = endpoints.iter().map(AsRef::as_ref).collect();
-            format!("cannot make a client for {}", names.join(", "))
-        })
+    let first = with_login.unwrap_or_else(|| options.clone());
+    let mut connected = Box::pin(Client::connect(endpoints, Some(first))).await;
+    // A seed has auth disabled until replication starts.
+    if matches!(&connected, Err(error) if error.to_string().contains("is not enabled")) {
+        connected = Box::pin(Client::connect(endpoints, Some(options))).await;
+    }
+    connected.with_context(|| {
+        let names: Vec<&str> = endpoints.iter().map(AsRef::as_ref).collect();
+        format!("cannot make a client for {}", names.join(", "))
+    })
 }
 
 /// Whether `error` means that no response arrived, so the request may or may not have been applied.

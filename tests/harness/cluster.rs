@@ -9,6 +9,7 @@ use etcd_client::{Client, ConnectOptions, StatusResponse};
 
 use super::binaries::{Binaries, Version};
 use super::client::{connect, remember_access};
+use super::front::{Front, Way};
 use super::member::{Flags, Member, READY_WITHIN};
 use super::poll::eventually;
 use super::process::Process;
@@ -24,6 +25,7 @@ const LEADER_WITHIN: Duration = Duration::from_secs(20);
 pub struct Cluster {
     // Field order is drop order: the processes must exit before their directory is deleted.
     pub(super) members: Vec<Member>,
+    pub(super) front: Option<Front>,
     pub(super) flags: Flags,
     pub(super) initial_cluster: String,
     pub(super) security: Option<Box<Security>>,
@@ -110,7 +112,7 @@ impl Cluster {
                 member.wait_ready(within).await?;
             }
         }
-        Ok(())
+        self.wait_for_front().await
     }
 
     /// The client URLs, such as `http://127.0.0.1:12379`, of the members that were not removed.
@@ -149,6 +151,11 @@ impl Cluster {
 
     /// A client for all members. Usually it connects only with the first request.
     pub async fn client(&self) -> Result<Client> {
+        // The clusters behind a proxy use passwords. In etcd 3.5.21, a simple token has the index
+        // before its login, so another member may reject it at first.
+        if self.flags.way == Way::GrpcProxy {
+            return self.client_of(0).await;
+        }
         connect(&self.client_endpoints()).await
     }
 

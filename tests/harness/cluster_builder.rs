@@ -7,6 +7,7 @@ use anyhow::{Context, Result, bail};
 use super::binaries::{Binaries, Version};
 use super::certificates::Authority;
 use super::cluster::Cluster;
+use super::front::Way;
 use super::member::{Flags, Member};
 use super::secured_cluster::{Login, Security};
 use super::test_dir::TestDir;
@@ -21,6 +22,7 @@ pub struct ClusterBuilder {
     members: usize,
     name_suffix: &'static str,
     login: Option<Login>,
+    has_jwt: bool,
     ca: Option<Arc<Authority>>,
     flags: Flags,
 }
@@ -57,6 +59,20 @@ impl ClusterBuilder {
     #[must_use]
     pub fn secured(mut self, login: Login) -> Self {
         self.login = Some(login);
+        self
+    }
+
+    /// Replaces etcd's simple tokens, with a key that only this cluster has.
+    #[must_use]
+    pub fn with_jwt(mut self) -> Self {
+        self.has_jwt = true;
+        self
+    }
+
+    /// Determines [`Cluster::public_endpoints`].
+    #[must_use]
+    pub fn reached(mut self, way: Way) -> Self {
+        self.flags.way = way;
         self
     }
 
@@ -159,6 +175,7 @@ impl ClusterBuilder {
             let mut cluster = self.prepare(&binaries)?;
             let Err(error) = Box::pin(cluster.start_all()).await else {
                 Box::pin(cluster.enable_auth()).await?;
+                cluster.start_front().await?;
                 return Ok(cluster);
             };
             // If another process took one of the ports, retry with new ports.
@@ -183,10 +200,21 @@ impl ClusterBuilder {
                 member.set_up(&self.flags, security.as_deref())
             })
             .collect::<Result<Vec<_>>>()?;
+        let mut extra = self.flags.extra.clone();
+        if self.has_jwt {
+            let key = directory.path().join("jwt.key");
+            std::fs::write(&key, format!("{:032x}", fastrand::u128(..)))?;
+            extra.push(format!(
+                "--auth-token=jwt,priv-key={},sign-method=HS256",
+                key.display()
+            ));
+        }
         let initial: Vec<String> = members.iter().map(Member::initial).collect();
         Ok(Cluster {
             members,
+            front: None,
             flags: Flags {
+                extra,
                 token: format!("test-{:016x}", fastrand::u64(..)),
                 ..self.flags.clone()
             },
@@ -207,6 +235,7 @@ impl Cluster {
             members: 1,
             name_suffix: "",
             login: None,
+            has_jwt: false,
             ca: None,
             flags: Flags {
                 token: String::new(),
@@ -217,6 +246,7 @@ impl Cluster {
                 snapshot_count: None,
                 catch_up_entries: None,
                 host: None,
+                way: Way::Direct,
                 peer_auto_tls: false,
                 extra: Vec::new(),
             },

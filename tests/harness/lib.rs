@@ -33,6 +33,7 @@ mod cluster;
 mod cluster_builder;
 mod compare;
 mod fill;
+mod front;
 pub mod go_client;
 mod grpc_proxy;
 mod haproxy;
@@ -46,6 +47,7 @@ mod member;
 mod membership;
 mod named_sites;
 mod observer;
+mod old_cluster;
 mod pair;
 mod poll;
 mod ports;
@@ -92,6 +94,7 @@ pub use compare::{
     wait_same_keys_and_values,
 };
 pub use fill::fill;
+pub use front::Way;
 pub use grpc_proxy::GrpcProxy;
 pub use haproxy::Haproxy;
 pub use http::{Response, get as http_get};

@@ -11,6 +11,7 @@ use tokio::net::TcpStream;
 
 use super::binaries::{Binaries, Version};
 use super::client::connect;
+use super::front::Way;
 use super::http;
 use super::poll::{Fatal, eventually};
 use super::ports::free_port;
@@ -33,6 +34,7 @@ pub(crate) struct Flags {
     pub catch_up_entries: Option<u64>,
     /// The address to listen on. The default is the loopback address.
     pub host: Option<String>,
+    pub way: Way,
     pub peer_auto_tls: bool,
     pub extra: Vec<String>,
 }
@@ -57,6 +59,8 @@ pub(crate) struct Member {
     security: Vec<String>,
     peer_port: u16,
     client_port: u16,
+    /// Set if HTTP has its own port.
+    http_address: Option<String>,
     data_dir: PathBuf,
     log: PathBuf,
     process: Option<Process>,
@@ -83,6 +87,7 @@ impl Member {
             security: Vec::new(),
             peer_port: free_port()?,
             client_port: free_port()?,
+            http_address: None,
             data_dir: directory.join(name),
             log: directory.join(format!("{name}.log")),
             process: None,
@@ -93,6 +98,9 @@ impl Member {
     pub(crate) fn set_up(mut self, flags: &Flags, security: Option<&Security>) -> Result<Self> {
         if let Some(host) = &flags.host {
             host.clone_into(&mut self.host);
+        }
+        if flags.way == Way::SeparateHttpPort {
+            self.http_address = Some(format!("{}:{}", self.host, free_port()?));
         }
         if flags.peer_auto_tls {
             self.peer_scheme = "https";
@@ -167,6 +175,12 @@ impl Member {
                 .args(["--log-level", &flags.log_level])
                 .arg("--bcrypt-cost=4");
         }
+        if let Some(address) = &self.http_address {
+            command.arg(format!(
+                "--listen-client-http-urls={}://{address}",
+                self.scheme
+            ));
+        }
         if !flags.fsync {
             command.arg("--unsafe-no-fsync");
         }
@@ -210,7 +224,10 @@ impl Member {
     pub(crate) async fn wait_ready(&mut self, within: Duration) -> Result<()> {
         let what = format!("member {} responds", self.name);
         // Polling the health endpoint is cheaper than retrying a gRPC client on a closed port.
-        let address = self.client_address();
+        let address = self
+            .http_address
+            .clone()
+            .unwrap_or_else(|| self.client_address());
         let healthy = eventually(&what, within, async || {
             if let Some(reason) = self.why_not_running()? {
                 return Err(Fatal::because(&anyhow!(reason)));

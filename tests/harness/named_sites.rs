@@ -121,7 +121,10 @@ impl NamedSites {
     }
 
     fn section(&self, site: Site) -> Result<String> {
-        let mut text = format!("  {site}:\n    endpoints: {}\n", self[site].endpoints());
+        let mut text = format!(
+            "  {site}:\n    endpoints: {}\n",
+            self[site].public_endpoints()
+        );
         let hook = format!("echo {site} $ON_OPEN_OLD_SITE-to-$ON_OPEN_SITE >>hooks");
         writeln!(text, "    on-open: {hook}")?;
         let Some(security) = self[site].security() else {

@@ -9,7 +9,7 @@
 # a small size. TEST_THREADS sets how many tests run at once. tests/README.md lists the parts.
 set -euo pipefail
 
-parts=(long faults timings bounds versions workloads leases losses interruptions histories simulation archive kubernetes)
+parts=(long faults timings bounds versions workloads leases losses interruptions ways histories simulation archive kubernetes)
 binary=$(realpath "${1:?usage: $0 BINARY [PART...]}")
 chosen=("${@:2}")
 ((${#chosen[@]} > 0)) || chosen=("${parts[@]}")
@@ -72,6 +72,7 @@ run_part() {
     leases) ETCD_SYNCER_TEST_LEASES=${ETCD_SYNCER_TEST_LEASES:-$leases} run program 1 'test(leases_of_living)' ;;
     losses) ETCD_SYNCER_TEST_LOSSES=${ETCD_SYNCER_TEST_LOSSES:-$losses} run program 2 'test(replay::lost)' ;;
     interruptions) run program 2 'test(interrupted_moves::)' --run-ignored only ;;
+    ways) ETCD_SYNCER_TEST_RELEASES=all run program 4 'test(old_clusters::)' --run-ignored all ;;
     histories)
       ETCD_SYNCER_TEST_RELEASES=all ETCD_SYNCER_TEST_MINUTES=${MINUTES:-$minutes} \
         run real 1 'test(/histories::(random|archived)/)'

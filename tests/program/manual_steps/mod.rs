@@ -41,6 +41,7 @@ scenarios! {
     runbooks_moves,
     runbooks_losses,
     runbooks_alerts,
+    runbooks_link needs "tests/monitoring/install.sh",
     runbooks_zookeeper needs "tests/zookeeper/install.sh 3.9",
 }
 

@@ -1,6 +1,8 @@
 # shellcheck shell=bash disable=SC2154 # shared.sh and production_hosts.sh set the variables.
 # Follows docs/start/production.md, with an application that knows only HAProxy's host name.
 
+# shellcheck disable=SC2034
+has_old_primary=yes
 # shellcheck source=/dev/null
 . "$REPOSITORY/tests/program/manual_steps/production_hosts.sh"
 
@@ -66,7 +68,11 @@ run_block "apt-get"
 run_block "install -o haproxy"
 start_haproxy
 run_block "journalctl" until_prints "routing to a"
-application watch greeting --rev 1 >> watched &
+run_block "2389" until_prints '"b"} 1'
+run_block "application-endpoint"
+run_block "grep ^clients" until_prints "leads to paris"
+revision=$(application get greeting --write-out json | jq .header.revision)
+application watch greeting --rev "$revision" >> watched &
 check_application paris 10.0.0
 
 page docs/start/production.md
@@ -86,9 +92,10 @@ echo "$status" >&2
 grep "with ordered writes" <<< "$status"
 grep "^revisions  *aligned" <<< "$status"
 grep "^paris  *primary" <<< "$status"
+if grep -ri "with a password" .steps --include='*.out' - <<< "$status" >&2; then exit 1; fi
 etcd-syncer check >&2
 # The old primary does not trust the other site's peer certificate, which is no fault of the rejoin.
-if grep -r BadCertificate .steps --include='*.out' >&2; then exit 1; fi
+if grep -rE 'BadCertificate|cannot log in' .steps --include='*.out' >&2; then exit 1; fi
 test "$(stat -c %a /etc/etcd-syncer/berlin-password)" = 600
 
 # The checklist's file is valid, and the instance reports that it has not read that file.

@@ -1,6 +1,7 @@
 # shellcheck shell=bash
 # Sets up what docs/start/production.md assumes, on one host: a CA for each cluster, and a primary
-# with TLS and auth. A shell function stands in for systemd. berlin1 and etcd-syncer run as their own
+# with TLS and auth, which is old if has_old_primary is set.
+# A shell function stands in for systemd. berlin1 and etcd-syncer run as their own
 # users.
 
 # Every address of the page is local, and every connection comes from etcd-syncer's address.
@@ -45,6 +46,7 @@ start_member() {
     files=/etc/$name
     mkdir "$files"
     cp --parents ./*-ca.crt "members/$1".{crt,key} "$files"
+    [ ! -e "$1-jwt.key" ] || cp "$1-jwt.key" "$files"
     chown -R "$member_user" "$files"
     read -ra prefix < <(as_user "$member_user")
   fi
@@ -52,7 +54,10 @@ start_member() {
   # Until the page has created the bundle, each site trusts only its own clients.
   local clients_ca=$files/both-ca.crt
   [ -e "$clients_ca" ] || clients_ca=$ca
-  "${prefix[@]}" etcd --name "$name" --initial-cluster "$(members_of "$1" "$2")" \
+  local tokens=simple
+  [ ! -e "$files/$1-jwt.key" ] || tokens=jwt,priv-key=$files/$1-jwt.key,sign-method=HS256
+  "${prefix[@]}" etcd --name "$name" --auth-token "$tokens" \
+    --initial-cluster "$(members_of "$1" "$2")" \
     --listen-client-urls "$host:2379" --advertise-client-urls "$host:2379" \
     --listen-peer-urls "$host:2380" --initial-advertise-peer-urls "$host:2380" \
     --client-cert-auth --trusted-ca-file "$clients_ca" \
@@ -74,6 +79,33 @@ start_primary() {
   for number in 1 2 3; do
     start_member paris 10.0.0 "$number" --data-dir "$top/members/paris$number"
   done
+}
+
+# Gives the members of paris, before their first start, a revision above 2^32 and a compacted history.
+restore_old_primary() {
+  local number
+  start_site rome
+  at_site rome put greeting hello
+  at_site rome snapshot save young.db
+  kill_site rome
+  for number in 1 2 3; do
+    etcdutl snapshot restore young.db --bump-revision 5000000000 --mark-compacted \
+      --data-dir "$top/members/paris$number" --name "paris$number" \
+      --initial-cluster "$(members_of paris 10.0.0)" \
+      --initial-advertise-peer-urls "https://10.0.0.$number:2380"
+  done
+}
+
+# Raises the raft index of paris, unless it is above a million.
+has_old_index() {
+  local fields
+  admin paris 10.0.0 get greeting || return
+  fields=$(admin paris 10.0.0 endpoint status --write-out fields) || return
+  field() { awk -v name="\"$1\"" '$1 == name { print $3; exit }' <<< "$fields"; }
+  (($(field RaftAppliedIndex) < 1050000)) || return 0
+  "$REPOSITORY/tests/etcd/raise-index.sh" https://10.0.0.1:2380 "$(field ClusterID)" "$(field MemberID)" \
+    --cacert paris-ca.crt --cert members/paris.crt --key members/paris.key
+  false
 }
 
 # The page restores berlin1, and tells the reader to do the same for berlin2 and berlin3.
@@ -117,8 +149,10 @@ create_ca paris-ca
 create_ca berlin-ca
 issue paris 10.0.0 paris-ca
 issue berlin 10.1.0 berlin-ca
+[ -z "${has_old_primary-}" ] || restore_old_primary
 start_primary
 until admin paris 10.0.0 put greeting hello; do sleep 0.1; done
+[ -z "${has_old_primary-}" ] || eventually has_old_index
 # etcd rejects a new member until the others have been connected for 5 s.
 until admin paris 10.0.0 member add probe --learner --peer-urls https://10.0.0.4:2380; do
   sleep 0.2

@@ -80,6 +80,7 @@ page deploy/runbooks/promoted-to-voter.md
 learner=$(at_site paris member list | grep 'true$' | cut -d , -f 1)
 eventually at_site paris member promote "$learner"
 eventually prints "no member of the primary" etcd-syncer status
+eventually prints "^Learner not attached" etcd-syncer status
 run_block "member list"
 run_block "attach"
 wait_in_sync

@@ -1,5 +1,6 @@
 //! Compares what each kind of move prints about clients with what happens to a watch, a lock's
-//! holder, its waiters and an election. They use etcd's Go client, in `tests/soak/clients`.
+//! holder, its waiters and an election. They use etcd's Go client, in `tests/soak/clients`. The
+//! first primary is old.
 
 use anyhow::{Context, Result, ensure};
 use etcd_syncer_harness::Site::{self, Berlin, Paris};
@@ -68,6 +69,7 @@ cases! {
 impl Case {
     async fn run(&self) -> Result<()> {
         let mut sites = configured(Version::V3_6, Source::Raft).await?;
+        sites[Paris].make_old().await?;
         sites.protect_paris().await?;
         let mut from = Paris;
         if let Some(earlier) = self.earlier {

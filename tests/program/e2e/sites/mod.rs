@@ -2,13 +2,16 @@
 //! against a file that fixes the direction.
 
 mod advice;
+mod application_endpoint;
 mod client_outcomes;
+mod endpoints;
 mod flat_files;
 mod forgotten_clients;
 mod four_questions;
 mod logins;
 pub(super) mod lost_sites;
 mod move_preflight;
+mod old_clusters;
 mod replaced_members;
 mod round_trips;
 mod second_accidents;

@@ -1,0 +1,89 @@
+//! Makes a test `Cluster` look as if it had run for years.
+
+use std::path::Path;
+
+use anyhow::{Context, Result, ensure};
+use etcd_client::CompactionOptions;
+use tokio::process::Command;
+
+use super::cluster::Cluster;
+use super::poll::{PATIENCE, eventually};
+use super::repository::repository;
+
+/// Above 2^32.
+const OLD_REVISION: i64 = 5_000_000_000;
+const OLD_INDEX: u64 = 1_050_000;
+
+impl Cluster {
+    /// Gives the cluster a revision above 2^32, a compacted history, and a raft index above a
+    /// million. Its members restart.
+    pub async fn make_old(&mut self) -> Result<()> {
+        Box::pin(self.bump_revision()).await?;
+        let raising = eventually("the raft index is high", PATIENCE, async || {
+            // After this read, the member has applied the earlier proposals.
+            self.client_of(0).await?.get("any", None).await?;
+            let index = self.status(0).await?.raft_applied_index();
+            if index < OLD_INDEX {
+                self.propose_empty_entries().await?;
+            }
+            ensure!(index >= OLD_INDEX, "the index is {index}");
+            Ok(())
+        });
+        Box::pin(raising).await?;
+        self.wait_ready().await
+    }
+
+    async fn bump_revision(&mut self) -> Result<()> {
+        let saved = self.directory.path().join("young.db");
+        let mut client = self.client().await?;
+        let first = client.put("first", "", None).await?;
+        let revision = first.header().context("no header")?.revision();
+        let options = CompactionOptions::new().with_physical();
+        client.compact(revision, Some(options)).await?;
+        self.save(0, &saved).await?;
+        self.kill_all()?;
+        if self.binaries()?.etcdutl.is_some() {
+            let bump = format!("--bump-revision={OLD_REVISION}");
+            self.restore_with(&saved, &[&bump, "--mark-compacted"])
+                .await?;
+        } else {
+            raise_compact_revision(&saved)?;
+            self.restore_with(&saved, &["--skip-hash-check"]).await?;
+        }
+        let written = self.client().await?.put("first", "", None).await?;
+        ensure!(written.header().context("no header")?.revision() > OLD_REVISION);
+        Ok(())
+    }
+
+    async fn propose_empty_entries(&self) -> Result<()> {
+        super::tools::require(&["curl"])?;
+        let mut script = Command::new(repository().join("tests/etcd/raise-index.sh"));
+        script
+            .arg(self.member(0)?.peer_url())
+            .arg(self.cluster_id().await?.to_string())
+            .arg(self.member_id(0)?.to_string());
+        if let Some(security) = self.security() {
+            let files = security.issue("proposer")?;
+            script.args(["--cacert", &security.ca_file()]);
+            script.arg("--cert").arg(files.cert);
+            script.arg("--key").arg(files.key);
+        }
+        let output = script.output().await?;
+        ensure!(output.status.success(), "{script:?}: {output:?}");
+        Ok(())
+    }
+}
+
+/// For etcd 3.4, whose early patches have no `--bump-revision`. A member resumes at its compact
+/// revision if that is higher than any key's. In a bbolt page, each value follows its key.
+fn raise_compact_revision(database: &Path) -> Result<()> {
+    let mut bytes = std::fs::read(database)?;
+    for key in [&b"scheduledCompactRev"[..], b"finishedCompactRev"] {
+        for end in 0..bytes.len() {
+            if bytes[..end].ends_with(key) {
+                bytes[end..end + 8].copy_from_slice(&OLD_REVISION.to_be_bytes());
+            }
+        }
+    }
+    Ok(std::fs::write(database, bytes)?)
+}
