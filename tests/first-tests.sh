@@ -14,6 +14,8 @@ run_part() {
     unit) "${cargo_test[@]}" --quiet --no-fail-fast --lib ;;
     bad-input) "${cargo_test[@]}" --quiet --test bad_input ;;
     promises)
+      # cargo succeeds even if the filter selects no test.
+      "${cargo_test[@]}" --quiet --test program -- e2e::main_promises:: --list | grep ': test$' > /dev/null || return
       # These tests often wait for etcd's timers, so two of them share a processor.
       ETCD_SYNCER_TEST_RELEASES=$etcd_minor \
         "${cargo_test[@]}" --test program -- e2e::main_promises:: --test-threads "${TEST_THREADS:-$((2 * $(nproc)))}"

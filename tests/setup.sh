@@ -59,9 +59,11 @@ plan() {
       help) ;;
       build) need rust cc protoc ;;
       static-binary) plan build; need git glibc ;;
-      notices | target/notices.txt | dist) plan static-binary; need flock jq ;;
-      image) plan dist; need ca-roots ;;
-      release) plan image chart; need dpkg-deb ;;
+      binary) if [[ -n ${BINARY:-} ]]; then plan build; else plan static-binary; fi ;;
+      notices | target/notices.txt) plan binary; need flock jq ;;
+      dist) plan static-binary notices ;;
+      image) plan notices; need ca-roots ;;
+      release) plan dist image chart; need dpkg-deb ;;
       publish) need jq skopeo ;;
       fast) plan build; need flock ;;
       demo) plan build; need flock "etcd-${ETCD:-any}" ;;
@@ -83,7 +85,7 @@ plan() {
       chart) need ca-roots flock go-or-micromamba jq; install_later install_chart_tools ;;
       monitoring) need flock prometheus ;;
       page) need chromium node ;;
-      bench) plan setup static-binary ;;
+      bench) plan setup binary ;;
       soak)
         plan bench
         need faketime micromamba pgrep postgres root venv

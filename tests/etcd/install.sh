@@ -222,7 +222,7 @@ install_3_4() {
     echo "$line"
     return
   fi
-  log "etcd $1: the distribution has no such package; unpack a release from https://github.com/etcd-io/etcd/releases"
+  log "etcd $1: the distribution has no such package, or its download has failed; unpack a release from https://github.com/etcd-io/etcd/releases"
   return 1
 }
 
