@@ -95,11 +95,11 @@ async fn find_hanging_tokens(
     config: &Config,
     board: &Board,
 ) -> Result<Option<Message>, Failure> {
-    let primary_index = match (config.source.learner(), &config.primary) {
-        (Some(_), _) => RaftIndex(board.committed()),
-        (None, Some(watched)) => index_of(&watched.members()).await?,
-        // The clients of ZooKeeper have no tokens.
-        (None, None) => return Ok(None),
+    // Only an active learner knows the primary's index without a request.
+    let primary_index = match (board.committed(), &config.primary) {
+        (0, Some(primary)) => index_of(&primary.members()).await?,
+        (0, None) => return Ok(None),
+        (committed, _) => RaftIndex(committed),
     };
     let members = standby.members();
     let gap = gap_warning(index_of(&members).await?, primary_index);

@@ -1,8 +1,7 @@
 # shellcheck shell=bash
 # Sets up what docs/start/production.md assumes, on one host: a CA for each cluster, and a primary
-# with TLS and auth, which is old if has_old_primary is set.
-# A shell function stands in for systemd. berlin1 and etcd-syncer run as their own
-# users.
+# with TLS and auth, which is old if has_old_primary is set. A shell function stands in for systemd.
+# berlin1 and etcd-syncer run as their own users.
 
 # Every address of the page is local, and every connection comes from etcd-syncer's address.
 ip address add 10.1.0.9/32 dev lo

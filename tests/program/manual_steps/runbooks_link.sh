@@ -66,7 +66,7 @@ done
 eventually holds 'count(etcd_syncer_in_sync == 1) == 2'
 has_paged ""
 
-# The case in which berlin's instance knows least: paris keeps taking writes.
+# paris keeps taking writes while the link is down.
 while sleep 1; do "${in_paris[@]}" etcdctl --endpoints http://10.0.0.1:2379 put /app/a later; done &
 ip link set wan down
 eventually has_paged LinkDown
