@@ -60,9 +60,9 @@ struct Scene {
 
 async fn run(version: Version, way: Way, tokens: Tokens) -> Result<()> {
     on(&[version], async |version| {
-        // Earlier patches serve HTTP only on the client port.
-        let lacks_flag = way == Way::SeparateHttpPort && version.is_3_4_before(25)?;
-        let way = if lacks_flag { Way::Direct } else { way };
+        if way == Way::SeparateHttpPort && version.is_3_4_before(25)? {
+            return require_no_http_port(version).await;
+        }
         let mut scene = Box::pin(Scene::start(version, way, tokens)).await?;
         Box::pin(scene.check_early_warnings()).await?;
         for to in [Berlin, Paris] {
@@ -72,6 +72,15 @@ async fn run(version: Version, way: Way, tokens: Tokens) -> Result<()> {
         Box::pin(scene.move_clients("promote", Berlin)).await
     })
     .await
+}
+
+/// Shows that this patch of etcd cannot have a separate HTTP port.
+async fn require_no_http_port(version: Version) -> Result<()> {
+    let builder = Cluster::builder(version).reached(Way::SeparateHttpPort);
+    let error = builder.start().await.err().context("etcd has started")?;
+    let expected = "flag provided but not defined: -listen-client-http-urls";
+    ensure!(format!("{error:#}").contains(expected), "{error:#}");
+    Ok(())
 }
 
 async fn start_clusters(version: Version, way: Way, tokens: Tokens) -> Result<(Cluster, Cluster)> {
@@ -263,6 +272,19 @@ async fn an_unseeded_standby_is_known_beforehand_to_need_a_restart_of_all_client
     let summary = String::from_utf8(sites.try_run("rejoin paris --dry-run").await?.stderr)?;
     ensure!(summary.contains("Data loss:  unknown"), "{summary}");
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_passive_instance_warns_of_hanging_tokens_too() -> Result<()> {
+    let both = start_clusters(Version::V3_6, Way::Direct, Tokens::Simple).await?;
+    let mut sites = NamedSites::configure(both, Source::Raft, "")?;
+    sites.configure_instance(Source::Raft, "")?;
+    sites[Paris].make_old().await?;
+    sites.protect_paris().await?;
+    let warns = |status: &Value| {
+        status["phase"] == "waiting" && status["failover_risks"].to_string().contains(WOULD_HANG)
+    };
+    sites.wait_status("the warning", warns).await.map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
