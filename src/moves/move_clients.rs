@@ -436,7 +436,12 @@ async fn forecast(
             goal.enables_auth = impact.has_auth;
             Some(impact.clients)
         }
-        None => Some(failover_impact(clusters, assessment, archive.end).await?),
+        None => {
+            let impact = failover_impact(clusters, assessment, archive.end).await?;
+            let warning = etcd_syncer_replica::padding_warning(impact.missing_revisions);
+            caveats.extend(warning.map(|text| Caveat::new("history", text)));
+            Some(impact.clients)
+        }
     };
     let tokens_hang = clients.is_some() && check_tokens(clusters, goal, &mut caveats).await;
     let locks = findings.misaligned_leased_keys.as_deref();

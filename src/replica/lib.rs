@@ -72,6 +72,7 @@ use std::time::{Duration, SystemTime};
 pub use align::RevisionMode;
 pub use align::aligner::HURRIED_REPLAY_MAX;
 pub use align::merge_policy::ReplayLimit;
+pub use align::missing_revisions::{RAISED_MAX, padding_warning};
 pub use align::record_backlog::FILES_REPLAY_LIMIT;
 pub use audit::AuditResult;
 pub use auth_reconciler::{AuthReconciler, AuthSyncStatus};

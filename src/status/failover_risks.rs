@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use etcd_syncer_base::exit::Cause;
 use etcd_syncer_base::text::{Escape as _, Message, message};
+use etcd_syncer_replica::padding_warning;
 use itertools::Itertools as _;
 use tokio::time::Instant;
 
@@ -22,7 +23,7 @@ const ALONE_MAX: Duration = Duration::from_secs(60);
 pub(super) const PEER_PORT: &str = "peer_port";
 
 /// The names in JSON and in metrics.
-pub(super) const CHECKS: [&str; 14] = [
+pub(super) const CHECKS: [&str; 15] = [
     PEER_PORT,
     "takeover",
     "primary_endpoints",
@@ -34,6 +35,7 @@ pub(super) const CHECKS: [&str; 14] = [
     "standby_degraded",
     "standby_version",
     "login_tokens",
+    "padding",
     "certificate",
     "space",
     "hook",
@@ -79,6 +81,7 @@ impl Page {
             with_standby(checks.standby.missing_members.clone()),
             checks.standby.unsupported_version.clone(),
             checks.standby.hanging_tokens.clone(),
+            self.padding_risk(),
             faulty
                 .and_then(|connection| connection.alarm.clone())
                 .or_else(|| checks.standby.renamed_user.clone()),
@@ -103,6 +106,13 @@ impl Page {
         self.failover_risks
             .iter()
             .any(|risk| risk.check == PEER_PORT)
+    }
+
+    /// Only the active instance knows the standby's revision.
+    fn padding_risk(&self) -> Option<Message> {
+        let revision = &self.revision;
+        let is_known = revision.is_aligned && revision.standby > 0;
+        padding_warning(revision.primary - revision.standby).filter(|_| is_known)
     }
 
     fn why_port_blocked(&self, checks: &Checks, now: Instant) -> Option<Message> {

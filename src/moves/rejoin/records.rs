@@ -13,13 +13,12 @@ use etcd_syncer_model::pipeline::freeze;
 use etcd_syncer_model::pipeline::scope::Scope;
 use etcd_syncer_net::client::{Cluster, Role};
 use etcd_syncer_replica::standby::{EtcdStandby, Space};
-use etcd_syncer_replica::{Claim, ContactError, check_no_overlap};
+use etcd_syncer_replica::{Claim, ContactError, RAISED_MAX, check_no_overlap};
 use etcd_syncer_roles::{Contents, End, SiteState, Survey};
 
 use super::options::RejoinOptions;
 use super::space::require_space_again;
 use crate::steps::borrowed_login::OLD_PRIMARY;
-use crate::steps::prepare_switch::RAISED_MAX;
 
 pub(super) struct ClusterPair {
     pub(super) old: Cluster,

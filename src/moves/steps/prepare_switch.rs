@@ -16,7 +16,9 @@ use etcd_syncer_command::wait_for_stream::Goal;
 use etcd_syncer_model::pipeline::{freeze, liveness_probe, reserved};
 use etcd_syncer_net::client::{Cluster, MemberClients, log_if_slow};
 use etcd_syncer_replica::standby::{EtcdStandby, Standby as _};
-use etcd_syncer_replica::{LeaseKeeper, Watermark, client_impact, scan_revisions};
+use etcd_syncer_replica::{
+    LeaseKeeper, RAISED_MAX, Watermark, client_impact, padding_warning, scan_revisions,
+};
 use tokio::time::Instant;
 
 use super::pacer::Pacer;
@@ -51,8 +53,6 @@ const EXACT_WITHIN: Duration = Duration::from_secs(45);
 /// limit `PREPARED_MAX`.
 const FRESH_ENTRIES: u64 = 10_000;
 const PREPARED_MAX: usize = 3;
-/// Raising the revision by more than this would take longer than ten minutes.
-pub(crate) const RAISED_MAX: i64 = 2_000_000;
 
 /// How the standby catches up with the primary before a switchover.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -230,6 +230,11 @@ async fn wait_for_low_lag(clusters: &Clusters, primary: &Cluster) -> Result<(), 
                 continue;
             }
             return Ok(());
+        }
+        if (is_late || padding > RAISED_MAX)
+            && let Some(warning) = padding_warning(padding)
+        {
+            return Err(Fatal::new(Cause::Failed, warning));
         }
         if is_late {
             let missing = (padding > 0)

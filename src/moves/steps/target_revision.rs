@@ -3,8 +3,8 @@
 
 use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_model::ledger::checkpoint::Checkpoint;
-use etcd_syncer_replica::PADDING_MAX;
 use etcd_syncer_replica::standby::Standby as _;
+use etcd_syncer_replica::{PADDING_MAX, RAISED_MAX};
 
 use super::open_standby::OutgoingPrimary;
 use crate::context::assessment::Assessment;
@@ -12,20 +12,28 @@ use crate::context::clusters::Clusters;
 use crate::report::client_impact::ClientImpact;
 use crate::report::promotion::ArchiveEnd;
 
+pub(crate) struct FailoverImpact {
+    pub(crate) clients: ClientImpact,
+    /// The padding that an aligned standby owes, including that for the archive's later writes.
+    pub(crate) missing_revisions: i64,
+}
+
 /// The impact of a failover on clients. Whether locks are lost is not known yet if entries remain
 /// to be written, because they may be merged.
 pub(crate) async fn failover_impact(
     clusters: &Clusters,
     assessment: &Assessment,
     archive: Option<ArchiveEnd>,
-) -> Result<ClientImpact, Fatal> {
+) -> Result<FailoverImpact, Fatal> {
     let checkpoint = &assessment.checkpoint;
-    let from = if checkpoint.is_aligned() {
-        checkpoint.revision.0
+    let current = clusters.standby().await?.about().await?.revision;
+    let recovered = archive.map_or(0, |end| (end.revision.0 - checkpoint.revision.0).max(0));
+    let (from, missing_revisions) = if checkpoint.is_aligned() {
+        let missing = checkpoint.revision.0 + recovered - current;
+        (checkpoint.revision.0, missing)
     } else {
         // Recovered writes hardly raise the revision of such a standby.
-        let recovered = archive.map_or(0, |end| (end.revision.0 - checkpoint.revision.0).max(0));
-        clusters.standby().await?.about().await?.revision - recovered
+        (current - recovered, 0)
     };
     let is_exact = checkpoint.is_aligned()
         && checkpoint.merged().is_none()
@@ -33,13 +41,16 @@ pub(crate) async fn failover_impact(
         && assessment.missing().unwrap_or(0) == 0
         && archive.is_none()
         && clusters.recovery.data_dirs.is_empty();
-    Ok(
-        match outgoing_primary(clusters, assessment, checkpoint).seen_revision - from {
-            PADDING_MAX.. => ClientImpact::Below,
-            _ if is_exact => ClientImpact::Beyond,
-            _ => ClientImpact::Ahead,
-        },
-    )
+    let clients = match outgoing_primary(clusters, assessment, checkpoint).seen_revision - from {
+        PADDING_MAX.. => ClientImpact::Below,
+        _ if missing_revisions > RAISED_MAX => ClientImpact::Below,
+        _ if is_exact => ClientImpact::Beyond,
+        _ => ClientImpact::Ahead,
+    };
+    Ok(FailoverImpact {
+        clients,
+        missing_revisions,
+    })
 }
 
 pub(crate) fn outgoing_primary(

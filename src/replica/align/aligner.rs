@@ -102,6 +102,15 @@ impl Aligner {
         checkpoint: &mut Checkpoint,
         at: i64,
     ) {
+        if before.is_aligned() && !checkpoint.is_aligned() {
+            tracing::warn!(
+                event = "alignment-lost",
+                standby = at,
+                primary = %checkpoint.revision,
+                "the standby is too far below the primary's revision to stay aligned: unless you \
+                 seed it again, all clients must be restarted after a move"
+            );
+        }
         self.log_merge(before, checkpoint);
         self.note_revision(checkpoint, at);
     }

@@ -16,6 +16,7 @@ pub(super) mod chain;
 pub(super) mod deferred_entries;
 pub(super) mod detect_inexact_batch;
 pub(super) mod merge_policy;
+pub(super) mod missing_revisions;
 mod padding;
 pub(super) mod record_backlog;
 pub(super) mod replay_rate;

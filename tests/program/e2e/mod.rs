@@ -40,6 +40,7 @@ mod scope;
 mod secured;
 mod seed;
 mod sites;
+mod skipped_revisions;
 mod snapshot_install;
 mod split_brain;
 mod stray_writes;
