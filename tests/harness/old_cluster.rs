@@ -13,24 +13,35 @@ use super::repository::repository;
 /// Above 2^32.
 const OLD_REVISION: i64 = 5_000_000_000;
 const OLD_INDEX: u64 = 1_050_000;
+/// Only progress has a deadline, because the time for all entries depends on the machine's load.
+const PROGRESS_MIN: u64 = 10_000;
 
 impl Cluster {
     /// Gives the cluster a revision above 2^32, a compacted history, and a raft index above a
     /// million. Its members restart.
     pub async fn make_old(&mut self) -> Result<()> {
         Box::pin(self.bump_revision()).await?;
-        let raising = eventually("the raft index is high", PATIENCE, async || {
+        let mut index = 0;
+        while index < OLD_INDEX {
+            let goal = OLD_INDEX.min(index + PROGRESS_MIN);
+            index = Box::pin(self.raise_index(goal)).await?;
+        }
+        self.wait_ready().await
+    }
+
+    /// Proposes entries until the raft index has reached `goal`, and returns the index.
+    async fn raise_index(&self, goal: u64) -> Result<u64> {
+        eventually("the raft index rises", PATIENCE, async || {
             // After this read, the member has applied the earlier proposals.
             self.client_of(0).await?.get("any", None).await?;
             let index = self.status(0).await?.raft_applied_index();
             if index < OLD_INDEX {
                 self.propose_empty_entries().await?;
             }
-            ensure!(index >= OLD_INDEX, "the index is {index}");
-            Ok(())
-        });
-        Box::pin(raising).await?;
-        self.wait_ready().await
+            ensure!(index >= goal, "the index is {index}");
+            Ok(index)
+        })
+        .await
     }
 
     async fn bump_revision(&mut self) -> Result<()> {
