@@ -27,6 +27,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/concurrency"
 	"go.uber.org/zap"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/backoff"
 
 	"etcd-syncer/clients/forwarder"
 )
@@ -159,6 +161,10 @@ func main() {
 	flag.Parse()
 	address := must(forwarder.New(flag.Arg(0)))
 	config := clientv3.Config{Endpoints: []string{address.Address()}, DialTimeout: patience, Logger: zap.NewNop()}
+	// After a long outage, gRPC's default delay between connection attempts would look like a hang.
+	reconnect := grpc.ConnectParams{Backoff: backoff.DefaultConfig, MinConnectTimeout: patience}
+	reconnect.Backoff.MaxDelay = 2 * time.Second
+	config.DialOptions = []grpc.DialOption{grpc.WithConnectParams(reconnect)}
 	config.Username, config.Password, _ = strings.Cut(*user, ":")
 	if *ca != "" {
 		config.TLS = &tls.Config{RootCAs: x509.NewCertPool()}
