@@ -26,6 +26,12 @@ impl Cluster {
             let goal = OLD_INDEX.min(index + PROGRESS_MIN);
             index = Box::pin(self.raise_index(goal)).await?;
         }
+        // A read can overtake proposals that are not committed yet, but a write cannot. etcd
+        // rejects writes while many entries wait to be applied.
+        let writing = eventually("all entries are applied", PATIENCE, async || {
+            Ok(self.client_of(0).await?.put("first", "", None).await?)
+        });
+        Box::pin(writing).await?;
         self.wait_ready().await
     }
 
