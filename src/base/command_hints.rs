@@ -51,6 +51,7 @@ pub struct NamedSite {
     pub name: String,
     /// The only place in which a command can find the site.
     pub file: ConfigFile,
+    pub topology: Topology,
 }
 
 /// The options that any [`Target`] of a command may need. A cluster without endpoints is not
@@ -110,7 +111,9 @@ impl ConfigFile {
 impl ConnectionFlags {
     #[must_use]
     pub fn topology(&self) -> Topology {
-        Topology::of(self.site.as_ref().map(|site| site.name.as_str()))
+        self.site
+            .as_ref()
+            .map_or(Topology::FLAT, |site| site.topology)
     }
 
     /// The path that an option of etcdctl, such as `cacert`, is set to.
@@ -489,6 +492,7 @@ mod tests {
         assert_eq!(&*connections.complete(flat), flat);
         [connections.primary.site, connections.standby.site] = ["paris", "berlin"].map(|name| {
             Some(NamedSite {
+                topology: Topology::SITES,
                 name: name.to_owned(),
                 file: ConfigFile::default(),
             })

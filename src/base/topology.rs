@@ -1,8 +1,8 @@
 //! What differs between a flat configuration and one with `sites`. Other code reads the property
 //! that it depends on, and does not test which of the two it has. Pure.
 //!
-//! A flat configuration cannot be treated as two sites: prefixes, shared keys, `--all-streams` and
-//! ZooKeeper all need a fixed direction.
+//! A flat configuration cannot be treated as two sites: prefixes, shared keys and `--all-streams`
+//! all need a fixed direction.
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Topology {
@@ -26,6 +26,9 @@ pub struct Topology {
     /// One service runs through every move, resync and replacement of the learner, and its
     /// `fence-primary` applies to each failover. Otherwise the operator restarts the service.
     pub keeps_service_running: bool,
+    /// The stream has a source outside the two sites, and writes to whichever is the primary. It
+    /// reads the roles from the records of the replication between the sites, and changes none.
+    pub writes_to_primary: bool,
 }
 
 impl Topology {
@@ -38,6 +41,7 @@ impl Topology {
         is_exclusive: false,
         has_login_per_site: false,
         keeps_service_running: false,
+        writes_to_primary: false,
     };
 
     /// A file with `sites`.
@@ -49,6 +53,13 @@ impl Topology {
         is_exclusive: true,
         has_login_per_site: true,
         keeps_service_running: true,
+        writes_to_primary: false,
+    };
+
+    /// A file with `sites` and `zookeeper-servers`. In each site, it is a flat configuration.
+    pub const INTO_PRIMARY: Self = Self {
+        writes_to_primary: true,
+        ..Self::FLAT
     };
 
     /// The topology of a cluster with this site name.

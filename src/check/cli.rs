@@ -74,7 +74,7 @@ fn check_zookeeper(args: Args) -> Result<Exit, Fatal> {
     }
     let ensemble = args.zookeeper.check(args.standby.min_version())?;
     let scope = args.zookeeper.scope(&ensemble.chroot)?;
-    let standby = args.standby.check()?;
+    let standby = args.standby.check()?.with_promoted_fallback();
     let runtime = etcd_syncer_command::runtime()?;
     etcd_syncer_command::logging::warn_of_retired();
     let requests = [

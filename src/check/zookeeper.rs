@@ -9,9 +9,11 @@ use etcd_syncer_base::text::plural::pluralize;
 use etcd_syncer_base::text::{Escape as _, Message, message};
 use etcd_syncer_command::output;
 use etcd_syncer_config::ClusterConfig;
+use etcd_syncer_model::ledger::OwnershipRecord;
 use etcd_syncer_model::pipeline::scope::Scope;
 use etcd_syncer_net::client::Role;
 use etcd_syncer_net::zookeeper::Ensemble;
+use etcd_syncer_replica::StoredOwnership;
 use etcd_syncer_source::zookeeper::check::{Finding, compare};
 use etcd_syncer_source::zookeeper::operator_requests::{Request, describe, no_stream, scope_of};
 use tokio::time::Instant;
@@ -32,6 +34,8 @@ struct Report {
     seconds: f64,
     /// True if the stream does not exist yet.
     is_preview: bool,
+    /// True while the stream does not know which keys are its own after a move.
+    is_undecided: bool,
     /// The state of the running instance, if keys differ.
     process: Option<Message>,
 }
@@ -44,7 +48,10 @@ impl Report {
     fn exit(&self) -> Exit {
         if self.has_differences() {
             Exit::Negative
-        } else if self.keys.contains_key(&Finding::Unreadable) || self.nodes == 0 {
+        } else if self.is_undecided
+            || self.keys.contains_key(&Finding::Unreadable)
+            || self.nodes == 0
+        {
             Exit::Unknown
         } else {
             Exit::Ok
@@ -58,6 +65,11 @@ impl Report {
             message![
                 "DIFFERENT: the standby does not match ZooKeeper",
                 hint = "run `etcd-syncer status`, and if the stream is in sync, use --repair"
+            ]
+        } else if self.is_undecided {
+            message![
+                "THE OWNER OF SOME KEYS IS UNKNOWN after a move",
+                hint = "see `etcd-syncer status`"
             ]
         } else if self.keys.contains_key(&Finding::Unreadable) {
             message![
@@ -109,7 +121,9 @@ pub(super) async fn check(
         REPAIR_LAG_MAX
     };
     let found = compare(ensemble, &standby, existing_stream, &scope, lag_max).await?;
+    let ownership = StoredOwnership::read(&standby, stream).await?;
     let mut report = Report {
+        is_undecided: ownership.is_some_and(|stored| stored.record != OwnershipRecord::Settled),
         scope: scope.prefixes().to_string(),
         nodes: found.nodes,
         zxid: found.zxid,
@@ -194,6 +208,7 @@ mod tests {
                 .collect(),
             seconds: 0.5,
             is_preview: false,
+            is_undecided: false,
             process: None,
         }
     }

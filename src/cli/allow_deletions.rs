@@ -19,7 +19,7 @@ pub(super) struct Args {
 }
 
 pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
-    let standby = args.standby.check()?;
+    let standby = args.standby.check()?.with_promoted_fallback();
     let runtime = etcd_syncer_command::runtime()?;
     let stream = &args.stream.name;
     let standby = runtime.block_on(log_if_slow("connecting", standby.connect(Role::STANDBY)))?;

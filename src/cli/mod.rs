@@ -1,6 +1,7 @@
 //! The command line: parses the arguments, and calls the subcommand. The large subcommands have
 //! their own crates, each with a module `cli`; the small ones and the help are submodules here.
 
+mod adopt_keys;
 mod allow_deletions;
 mod config;
 mod default_file;
@@ -25,7 +26,8 @@ use std::path::{Path, PathBuf};
 use clap::{Command as Definition, CommandFactory as _, Parser, Subcommand};
 use etcd_syncer_attach::cli as attach;
 use etcd_syncer_base::command_hints::Connections;
-use etcd_syncer_base::exit::{Exit, Fatal};
+use etcd_syncer_base::exit::{Cause, Exit, Fatal};
+use etcd_syncer_base::text::message;
 use etcd_syncer_check::cli as check;
 use etcd_syncer_command::logging;
 use etcd_syncer_command::option_sources::Sources;
@@ -99,6 +101,9 @@ enum Command {
     Check(Box<check::Args>),
     /// Allow the deletions that a ZooKeeper stream is holding back, accepting the current tree.
     AllowDeletions(allow_deletions::Args),
+    /// List the keys whose owner a ZooKeeper stream or a shared stream does not know after a move,
+    /// and give them to the stream. It then updates or deletes them as its source does.
+    AdoptKeys(adopt_keys::Args),
     /// Restart a stream from a new snapshot of the primary.
     Resync(resync::Args),
     /// List the restorable times and the gaps of an archive.
@@ -134,7 +139,13 @@ pub fn main() -> Result<Exit, Fatal> {
         return Ok(Exit::Ok);
     };
     let mut reverse = directions.next();
-    let primary = direction::choose(&given.options.command.direction(), &given.sources)
+    let command = &given.options.command;
+    let wanted = if given.sources.file.writes_to_primary() {
+        command.direction_into_primary()?
+    } else {
+        command.direction()
+    };
+    let primary = direction::choose(&wanted, &given.sources)
         .map_err(|error| given.sources.locate(error))
         .map_err(|error| {
             if let Command::Check(_) = given.options.command {
@@ -173,6 +184,7 @@ impl Command {
             | Self::Status(_)
             | Self::Config(_)
             | Self::AllowDeletions(_)
+            | Self::AdoptKeys(_)
             | Self::Archive(_)
             | Self::Restore(_)
             | Self::Dump(_)
@@ -180,6 +192,24 @@ impl Command {
             | Self::Completions(_)
             | Self::ManPages(_) => Wanted::Any,
         }
+    }
+
+    /// The direction for the file of a stream that writes into whichever site is the primary.
+    fn direction_into_primary(&self) -> Result<Wanted<'_>, Fatal> {
+        if matches!(
+            self,
+            Self::Check(_) | Self::AllowDeletions(_) | Self::AdoptKeys(_)
+        ) {
+            return Ok(Wanted::ToServing);
+        }
+        if matches!(self.direction(), Wanted::Any) {
+            return Ok(Wanted::Any);
+        }
+        let message = message![
+            "this command does not apply to the ZooKeeper stream that the file describes",
+            hint = "pass the file of the replication between the sites with --config"
+        ];
+        Err(Fatal::new(Cause::Usage, message))
     }
 }
 
@@ -227,6 +257,7 @@ fn execute(
         Command::Drill(args) => moves::drill(args, connections),
         Command::Check(args) => check::main(*args, connections),
         Command::AllowDeletions(args) => allow_deletions::main(args),
+        Command::AdoptKeys(args) => adopt_keys::main(args, connections),
         Command::Resync(args) => resync::main(args, file, connections),
         Command::Archive(args) => archive::list::main(&args),
         Command::Restore(args) => archive::restore::main(&args, sources.data_dir.as_deref()),

@@ -95,7 +95,9 @@ impl Sources {
         match (file.locate(option), &file.direction) {
             (Some(place), _) => error.with_detail(&place),
             (None, Some(direction)) if direction.origin_of(option).is_some() => {
-                let Direction { primary, standby } = direction;
+                let Direction {
+                    primary, standby, ..
+                } = direction;
                 error.with_hint(message![
                     "in the file, the primary's options are those of {primary}, and the standby's \
                      those of {standby}"

@@ -229,6 +229,16 @@ impl ClusterConfig {
         }
     }
 
+    /// The same settings for a cluster that may be a former standby, whose promotion has replaced
+    /// the user.
+    #[must_use]
+    pub fn with_promoted_fallback(self) -> Self {
+        Self {
+            session: self.session.with_fallback_user(promoted_user(&self.user)),
+            ..self
+        }
+    }
+
     /// The same settings, for clients that try `endpoint` first.
     #[must_use]
     pub fn starting_at(&self, endpoint: &str) -> Self {
@@ -393,11 +403,7 @@ impl PrimaryArgs {
         };
         let mut client = client.check()?;
         client.connection_flags.site = self.primary_site;
-        // The primary may be a former standby, whose promotion has replaced this user.
-        client.session = client
-            .session
-            .with_fallback_user(promoted_user(&client.user));
-        Ok(Some(client))
+        Ok(Some(client.with_promoted_fallback()))
     }
 
     /// Like `check`, for a command that needs the primary. `missing` is the error message if no

@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command};
 use etcd_syncer_base::text::{Message, Side, message};
+use etcd_syncer_base::topology::Topology;
 use etcd_syncer_net::tls::shown_path as shown;
 
 use super::error::ConfigError;
@@ -138,7 +139,8 @@ impl File {
         {
             sites::check_in_file(&entry.name).map_err(|why| invalid(entry, why))?;
         }
-        sites::check_overrides(overridden).map_err(ConfigError::NotWithSites)?;
+        sites::check_overrides(overridden, self.topology_of_sites())
+            .map_err(ConfigError::NotWithSites)?;
         for site in [first, second] {
             if !site
                 .children
@@ -158,16 +160,36 @@ impl File {
         ])
     }
 
+    fn topology_of_sites(&self) -> Topology {
+        match self.value(sites::ZOOKEEPER) {
+            Some(_) => Topology::INTO_PRIMARY,
+            None => Topology::SITES,
+        }
+    }
+
     fn directed(&self, primary: &Entry, standby: &Entry) -> Self {
+        let topology = self.topology_of_sites();
         let mut file = self.clone();
+        file.direction = Some(Direction {
+            primary: primary.name.clone(),
+            standby: standby.name.clone(),
+            topology,
+        });
+        let is_used =
+            |entry: &&Entry| !topology.writes_to_primary || sites::is_for_clients(&entry.name);
         for (site, side) in [(primary, Side::Primary), (standby, Side::Standby)] {
-            file.entries
-                .extend(site.children.iter().filter_map(|entry| {
-                    Some(Entry {
-                        name: sites::flat_name(&entry.name, side)?,
-                        ..entry.clone()
-                    })
-                }));
+            let options = site.children.iter().filter(is_used);
+            file.entries.extend(options.filter_map(|entry| {
+                Some(Entry {
+                    name: sites::flat_name(&entry.name, side)?,
+                    ..entry.clone()
+                })
+            }));
+        }
+        if topology.writes_to_primary {
+            // The replication between the sites has the usual default name.
+            file.set_default("stream", "zookeeper".to_owned());
+            return file;
         }
         file.set_default("fence-primary", "true".to_owned());
         // A learner needs the peer ports of both sites anyway.
@@ -176,11 +198,14 @@ impl File {
             file.set_default("standby-peer-urls", super::url::AUTO.to_owned());
         }
         file.set_default("after-promotion", "stay".to_owned());
-        file.direction = Some(Direction {
-            primary: primary.name.clone(),
-            standby: standby.name.clone(),
-        });
         file
+    }
+
+    /// True if the file describes a stream into whichever of two sites is the primary.
+    #[must_use]
+    pub fn writes_to_primary(&self) -> bool {
+        let direction = self.direction.as_ref();
+        direction.is_some_and(|direction| direction.topology.writes_to_primary)
     }
 
     /// The value of a single-valued option.

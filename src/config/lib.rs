@@ -47,7 +47,7 @@ pub use retired::Retired;
 pub use sites::{Direction, SiteOption};
 use source::SourceArgs;
 pub use source::{SourceConfig, SourceKind, SourceName, WatchSettings};
-pub use stream::{StreamArgs, StreamName};
+pub use stream::{DEFAULT_STREAM, StreamArgs, StreamName};
 use tls_options::TlsOptions;
 use tracing::Level;
 use units::lock_ttl;
@@ -432,7 +432,14 @@ impl RunArgs {
             skip_verify: false,
             min_version,
         };
-        let primary = self.primary.check(min_version)?;
+        // The other site is only read for its role, through the configuration that writes to it.
+        let has_other_source = standby
+            .as_ref()
+            .is_some_and(|standby| standby.topology().writes_to_primary);
+        let primary = self
+            .primary
+            .check(min_version)?
+            .filter(|_| !has_other_source);
         let sources = SourceArgs {
             kind: self.source.source,
             peers: self.peers,
@@ -440,6 +447,12 @@ impl RunArgs {
             zookeeper: self.zookeeper,
         };
         let source = sources.check(primary.as_ref(), &process, &mut replica.scope, min_version)?;
+        // A shared stream writes into a cluster that has clients, which may be a promoted one.
+        let standby = if replica.scope.is_shared() {
+            standby.map(ClusterConfig::with_promoted_fallback)
+        } else {
+            standby
+        };
         let status = status.load(None, |settings| settings)?;
         let config = Config {
             archive: self.archive.check(&replica.stream)?,

@@ -5,6 +5,7 @@ use etcd_syncer_base::command_hints::{
     ConfigFile, NamedSite, SITE_CLIENT_OPTIONS, SITE_PEER_OPTIONS,
 };
 use etcd_syncer_base::text::{Message, Side, message};
+use etcd_syncer_base::topology::Topology;
 
 use super::login::{PRIMARY_PASSWORD, STANDBY_PASSWORD};
 use super::misspelled_names::{is_set, nearest};
@@ -21,20 +22,23 @@ const LEARNER_OPTIONS: [&str; 3] = [
 ];
 const HOOK: &str = "on-open";
 /// A freeze affects a whole cluster, and a replaced primary must be able to take its keys back.
-const NEED_FIXED_DIRECTION: [&str; 6] = [
+const NEED_FIXED_DIRECTION: [&str; 5] = [
     "include-prefix",
     "rewrite-prefix",
     "shared",
     "all-streams",
-    "zookeeper-servers",
     "capture",
 ];
+/// With this option, the file describes a stream into the primary.
+pub(super) const ZOOKEEPER: &str = "zookeeper-servers";
 
 /// The names of the sites in one of their two assignments of roles.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Direction {
     pub primary: String,
+    /// The site that is written, which is the primary for a stream from ZooKeeper.
     pub standby: String,
+    pub topology: Topology,
 }
 
 /// An option as it stands below a site's name.
@@ -57,6 +61,7 @@ impl Direction {
             let site = NamedSite {
                 name,
                 file: file.clone(),
+                topology: self.topology,
             };
             option
                 .default_value(KEY)
@@ -108,6 +113,11 @@ pub(super) fn flat_name(option: &str, side: Side) -> Option<String> {
         Side::Standby if is_client || is_peer => Some(format!("standby-{option}")),
         Side::Standby => (option == HOOK).then(|| option.to_owned()),
     }
+}
+
+/// True if a stream that is only a client of the sites uses this option of a site.
+pub(super) fn is_for_clients(option: &str) -> bool {
+    SITE_CLIENT_OPTIONS.contains(&option) && option != "peer-urls"
 }
 
 pub(super) fn flat_names(option: &str) -> impl Iterator<Item = String> {
@@ -186,7 +196,7 @@ pub(super) fn check_in_file(name: &str) -> Result<(), Message> {
 }
 
 /// Checks the flags and variables. One command has one direction, so it may replace the hook.
-pub(super) fn check_overrides(overridden: &[String]) -> Result<(), Message> {
+pub(super) fn check_overrides(overridden: &[String], topology: Topology) -> Result<(), Message> {
     for variable in [
         PRIMARY_PASSWORD.variable,
         STANDBY_PASSWORD.variable,
@@ -204,6 +214,13 @@ pub(super) fn check_overrides(overridden: &[String]) -> Result<(), Message> {
             return Err(message![
                 "--{name} is not needed with sites",
                 hint = "name the site with --to, or use the command rejoin"
+            ]);
+        }
+        if name == ZOOKEEPER && !topology.writes_to_primary {
+            return Err(message![
+                "--{name} cannot be combined with the file of the replication between the sites",
+                hint = "give the ZooKeeper stream its own file, with the sites and {name}",
+                hint = "to work without the file, unset ETCD_SYNCER_CONFIG"
             ]);
         }
         check_in_file(name).map_err(|why| {

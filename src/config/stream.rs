@@ -14,6 +14,8 @@ use super::units::{at_least, period, size};
 use super::values::{choice, stream};
 use super::{ClusterConfig, ConfigError};
 
+pub const DEFAULT_STREAM: &str = "default";
+
 /// The option that selects a stream.
 #[derive(Clone, Debug, clap::Args)]
 #[command(next_help_heading = "Scope")]
@@ -23,7 +25,7 @@ pub struct StreamName {
     #[arg(
         long = "stream",
         env = "ETCD_SYNCER_STREAM",
-        default_value = "default",
+        default_value = DEFAULT_STREAM,
         value_parser = stream,
         value_name = "NAME"
     )]

@@ -18,6 +18,7 @@ use etcd_syncer_status::{Board, Phase};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
+use super::await_ownership::until_decided;
 use super::instance::Instance;
 use super::instance_signals::InstanceSignals;
 
@@ -124,6 +125,10 @@ impl Instance {
                 tracing::warn!("lost the lock: {lost}");
                 source.on_lock_lost();
                 interrupted = Some(Outcome::LockLost);
+                None
+            }
+            () = Box::pin(until_decided(standby, &self.context)) => {
+                interrupted = Some(Outcome::Yielded);
                 None
             }
             () = self.until_cut_off() => {

@@ -20,6 +20,8 @@ use etcd_syncer_source::Control;
 use etcd_syncer_status::{Board, Checks, ClusterChecks, Phase, Reach};
 use tokio::time::{Instant, sleep};
 
+use super::check_chain::ChainCheck;
+
 const REACH_EVERY: Duration = Duration::from_secs(1);
 /// A source that has heard the primary within this time makes a check unnecessary.
 const HEARD_WITHIN: Duration = Duration::from_secs(2);
@@ -355,6 +357,7 @@ async fn primary_access(primary: &ClusterConfig, config: &Config, control: &Cont
         ..primary.clone()
     };
     let mut access = Access::new(control.board(), Side::Primary);
+    let mut chain = ChainCheck::new();
     loop {
         access.pause(&primary.session).await;
         let current = control.with_discovered(primary.clone());
@@ -365,6 +368,9 @@ async fn primary_access(primary: &ClusterConfig, config: &Config, control: &Cont
             let denial = cluster.root_denial().await;
             let what = "--fence-primary could not freeze the old primary";
             access.publish_role(denial.map(|denial| message!["{what}: ", denial.detail()]));
+        }
+        if !access.has_failed {
+            Box::pin(chain.run_if_due(&cluster, config, control.board())).await;
         }
     }
 }

@@ -4,14 +4,14 @@
 use std::time::Duration;
 
 use etcd_syncer_base::etcd::ids::ClusterId;
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, Halt};
 use etcd_syncer_base::text::message;
 use etcd_syncer_command::sites::Surveyor;
 use etcd_syncer_config::OnNewHistory;
 use etcd_syncer_model::ledger::checkpoint::Holder;
 use etcd_syncer_replica::standby::EtcdStandby;
 use etcd_syncer_replica::standby::shared::Copies;
-use etcd_syncer_replica::{Claimable, ClaimedPrimary, Replica, RevisionMode, resync};
+use etcd_syncer_replica::{Claimable, ClaimedPrimary, Inheritance, Replica, RevisionMode, resync};
 use etcd_syncer_roles::{Contents, End, Roles};
 use etcd_syncer_source::{Event, Primary, Session, Stop};
 
@@ -26,9 +26,31 @@ const RESUME_TIMEOUT: Duration = Duration::from_millis(500);
 const READ_ROLES_EVERY: Duration = Duration::from_secs(1);
 
 impl ActiveInstance {
+    /// Claims the standby. After a move, a shared stream also takes over its keys.
+    pub(super) async fn claim(&self, session: &dyn Session) -> Result<Replica<EtcdStandby>, Stop> {
+        let replica = loop {
+            let mut replica = self.claim_from_any_writer(session).await?;
+            let inheriting = Box::pin(replica.inherit_keys());
+            let inherited = self.context.unless_stopped(inheriting).await;
+            let inherited = inherited
+                .ok_or(Stop::Cancelled)?
+                .map_err(|error| Stop::Halt(Halt::new(error.cause(), &error)))?;
+            if inherited == Inheritance::Nothing {
+                break replica;
+            }
+        };
+        if self.context.config.replica.scope.is_shared() {
+            self.observe_other_writers();
+        }
+        Ok(replica)
+    }
+
     /// If a process without the lock writes during the claim, as release 61993ad and a replay do,
     /// fences it and tries once more.
-    pub(super) async fn claim(&self, session: &dyn Session) -> Result<Replica<EtcdStandby>, Stop> {
+    async fn claim_from_any_writer(
+        &self,
+        session: &dyn Session,
+    ) -> Result<Replica<EtcdStandby>, Stop> {
         match self.try_claim(session).await {
             Err(Stop::Fatal(fatal)) if fatal.cause == Cause::Overwritten => {
                 tracing::warn!(
@@ -162,9 +184,6 @@ impl ActiveInstance {
             tokio::spawn(async move { port.probe(standby).await });
         }
         let replica = claimable.take(status, &self.context.stop).await?;
-        if config.replica.scope.is_shared() {
-            self.observe_other_writers();
-        }
         replica.ok_or(Stop::Cancelled)
     }
 

@@ -22,7 +22,7 @@ const READ_EVERY: Duration = Duration::from_secs(1);
 /// The interval while replication runs, which notices a promotion by itself.
 const STEADY_READ_EVERY: Duration = Duration::from_secs(5);
 /// A rejected login costs each member two bcrypt hashes, and lines in its log.
-const RETRY_AFTER_ERROR: Duration = Duration::from_secs(10);
+pub(super) const RETRY_AFTER_ERROR: Duration = Duration::from_secs(10);
 
 /// The control of the direction that runs now.
 pub type Current = watch::Sender<Arc<Control>>;
@@ -210,7 +210,7 @@ impl Instance {
 
     /// The process outlives what happens to a cluster, because the archive or the other site may
     /// still need it.
-    async fn wait_to_restart(&self, ended: Result<Exit, Fatal>) -> Result<Exit, Fatal> {
+    pub(super) async fn wait_to_restart(&self, ended: Result<Exit, Fatal>) -> Result<Exit, Fatal> {
         let stop = &self.context.stop;
         let error = match ended {
             Err(error) if matches!(error.cause, Cause::Listen | Cause::DataDir | Cause::Usage) => {
@@ -289,15 +289,17 @@ async fn note_divergence(survey: &Survey, end: End, config: &Config) {
     }
 }
 
+/// True if a site runs, and rejects the login or the connection.
+pub(super) fn has_refusal(survey: &Survey) -> bool {
+    End::BOTH.into_iter().any(|end| {
+        let reading = survey[end].reading.as_ref();
+        reading.is_err_and(|error| error.is_refused)
+    })
+}
+
 fn pause_after(survey: &Survey, phase: &Phase) -> Duration {
-    let is_refused = |end: End| {
-        survey[end]
-            .reading
-            .as_ref()
-            .is_err_and(|error| error.is_refused)
-    };
     let is_replicating = matches!(phase, Phase::Streaming | Phase::Waiting(_));
-    if End::BOTH.into_iter().any(is_refused) {
+    if has_refusal(survey) {
         RETRY_AFTER_ERROR
     } else if !survey.topology.follows_roles
         || is_replicating && matches!(survey.roles(), Roles::Protected(_))

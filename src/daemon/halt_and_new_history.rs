@@ -51,6 +51,13 @@ impl ActiveInstance {
                 halt
             }
         };
+        if halt.cause == Cause::Emptied && self.have_endpoints_moved().await {
+            tracing::warn!(
+                event = "endpoints-moved",
+                "--standby-endpoints now lead to another cluster, continuing there"
+            );
+            return Ok(Some(Outcome::Yielded));
+        }
         // The halt determines the exit code.
         if let Err(error) = dump(replica.as_deref()) {
             tracing::error!(event = "dump-state-failed", %error, "cannot write --dump-state");
@@ -126,6 +133,18 @@ impl ActiveInstance {
             Some(taken_over) => Some(taken_over),
             None => self.promoted(halt).await,
         }
+    }
+
+    /// True if a shared stream's endpoints are a load balancer that has followed a move. The next
+    /// claim checks the new cluster as a first start does.
+    async fn have_endpoints_moved(&self) -> bool {
+        if !self.context.config.replica.scope.is_shared() {
+            return false;
+        }
+        let claimed = *self.context.board().standby.borrow();
+        let standby = self.standby.open();
+        let header = standby.cluster().find_reachable_endpoint().await;
+        header.is_ok_and(|header| Some(header.cluster) != claimed)
     }
 
     /// A promotion removes the stream's user, so it first appears as a refused login.

@@ -79,7 +79,9 @@ impl ActiveInstance {
                 vec![LeaseSignal::LastContact(time), LeaseSignal::Drained]
             };
         }
-        if board.replica.follow.borrow().is_frozen || board.source.borrow().is_frozen {
+        if board.replica.follow.borrow().frozen_by.is_some()
+            || board.source.borrow().frozen_by.is_some()
+        {
             return Vec::new();
         }
         let joined = board.joined.borrow();

@@ -11,12 +11,15 @@
 //! `lifecycle` runs these steps, while `acquire_and_yield_lock` holds the lock. After a promotion,
 //! `old_primary_guard` keeps the old primary from misleading clients. An instance that only
 //! archives has no lock, claim or guard. For two named sites, `follow_roles` runs this life cycle
-//! in the direction that their records show.
+//! in the direction that their records show, and `follow_primary` runs it for a stream that writes
+//! into their primary.
 
 mod acquire_and_yield_lock;
 mod archived_primary;
+mod await_ownership;
 mod busy_signal;
 mod check_application_endpoint;
+mod check_chain;
 mod check_clusters;
 mod check_members;
 mod claim_standby;
@@ -26,6 +29,7 @@ mod detect_promotion;
 mod detect_resync;
 mod exact_replay_deadline;
 mod flush_standby_log;
+mod follow_primary;
 mod follow_roles;
 mod halt;
 mod halt_and_new_history;
@@ -114,10 +118,22 @@ pub async fn run(
     {
         tokio::spawn(tls.watch());
     }
+    let service = async {
+        match &reverse {
+            Some(other) if config.topology().writes_to_primary => {
+                Box::pin(instance.follow_primary(other, &current, serve)).await
+            }
+            reverse => {
+                instance
+                    .follow_roles(reverse.as_ref(), &current, serve)
+                    .await
+            }
+        }
+    };
     let result = tokio::select! {
         biased;
         never = instance.name_archived_primary(reverse.as_ref(), &current) => match never {},
-        result = instance.follow_roles(reverse.as_ref(), &current, serve) => result,
+        result = service => result,
     };
     if let Some(archiver) = instance.context.control.archiver.get() {
         archiver.finish().await;

@@ -19,6 +19,7 @@ use super::context::streams::{Streams, Wanted, with_stream_name};
 use super::preflight::assess::{Promotable, assess};
 use super::preflight::differences::caveats;
 use super::preflight::elevated_user::elevated_user;
+use super::preflight::incoming_streams;
 use super::preflight::pause_and_space::{RewrittenSize, SAMPLE_KEYS};
 use super::preflight::stranded_clients::{
     check_hook, check_renewals, check_route, check_tokens, check_version,
@@ -423,6 +424,11 @@ async fn forecast(
     let mut caveats = caveats(clusters, assessment, mode.is_some()).await?;
     let elevated = elevated_user(clusters, assessment).await?;
     caveats.extend(elevated.map(|user| Caveat::new("users", user.warning())));
+    let incoming_streams = incoming_streams::find(clusters, assessment).await?;
+    let left_behind = incoming_streams
+        .iter()
+        .filter_map(incoming_streams::warning);
+    caveats.extend(left_behind.map(|text| Caveat::new("streams", text)));
     let warnings = archive.warnings.into_iter();
     caveats.extend(warnings.map(|text| Caveat::new("archive", text)));
     let mut findings = etcd_syncer_replica::ClientImpact::default();
@@ -457,6 +463,7 @@ async fn forecast(
         missing_at_least: assessment.missing().filter(|_| mode.is_none()),
         missing_about: assessment.backlog().filter(|_| mode.is_none()),
         caveats,
+        incoming_streams,
         is_primary_checked: assessment.primary.writability().is_known(),
         repeated_puts: None,
         pause_seconds: None,

@@ -7,6 +7,7 @@
 //! ```
 
 use etcd_syncer_base::etcd::ids::{ClusterId, MemberId};
+use etcd_syncer_base::etcd::range::KeyRange;
 use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_base::text::Message;
 use etcd_syncer_model::ledger;
@@ -29,7 +30,7 @@ use super::query_primary::ttl_checks::TtlChecks;
 use super::stray::{self, StrayRepair};
 use super::{
     AuthReconciler, LedgerCache, Replica, ReplicaControl, ReplicaOptions, ReplicaStatus,
-    RevisionMode, StoredOptions, Tenancy, pipeline,
+    RevisionMode, StoredOptions, Tenancy, inherit, pipeline,
 };
 use crate::standby::{Guard, Leases, Standby};
 
@@ -229,7 +230,7 @@ impl<S: Standby + Leases> Claimable<S> {
         let Some((setup, verified)) = stop.run_until_cancelled(read).await.transpose()? else {
             return Ok(None);
         };
-        let changed_options = setup.changed_options;
+        let records = setup.records;
         checkpoint.writer = fastrand::u64(1..);
         checkpoint.batch = 0;
         let mut writer = stream_writer(standby, &options, contact.guard, &status);
@@ -240,11 +241,10 @@ impl<S: Standby + Leases> Claimable<S> {
         let seen = contact.revision.max(writer.written_at().unwrap_or(0));
         let record = first_record(&contact, &checkpoint);
         let fence = Box::pin(async {
-            if may_defer_fence && !is_first && changed_options.is_none() && checkpoint.is_aligned()
-            {
+            if may_defer_fence && !is_first && records.is_empty() && checkpoint.is_aligned() {
                 return writer.remember_record().await.map(|()| seen);
             }
-            let writes = first_writes(&options, &status, verified, changed_options);
+            let writes = first_writes(&options, &status, verified, records);
             Ok(writer.write(writes, record.encode()).await?.revision)
         });
         let Some(standby_revision) = stop.run_until_cancelled(fence).await.transpose()? else {
@@ -292,15 +292,21 @@ fn first_writes(
     options: &ReplicaOptions,
     status: &ReplicaStatus,
     verified: Option<super::Watermark>,
-    changed_options: Option<Write>,
+    records: Vec<Write>,
 ) -> Vec<Nested<Write>> {
+    let stream = &options.stream;
+    // A move reads from this key whether a shared stream follows it.
+    let forget_site = || {
+        let key = KeyRange::single(&reserved::site_key(stream));
+        options.scope.is_shared().then_some(Write::Delete(key))
+    };
     let writes = [
-        verified.map(|watermark| watermark.to_write(&options.stream)),
-        changed_options,
-        super::site_write(&options.stream, options.site.as_deref()),
-        status.addresses_write(&options.stream),
+        verified.map(|watermark| watermark.to_write(stream)),
+        super::site_write(stream, options.site.as_deref()).or_else(forget_site),
+        status.addresses_write(stream),
     ];
-    writes.into_iter().flatten().map(Nested::Op).collect()
+    let writes = writes.into_iter().flatten().chain(records);
+    writes.map(Nested::Op).collect()
 }
 
 /// Counts the keys, and detaches those that an older version has left on leases. `None` if
@@ -321,8 +327,9 @@ async fn prepare<S: Standby + Leases>(
 struct TenantSetup {
     /// `None` if the stream owns the whole standby.
     tenancy: Option<Box<Tenancy>>,
-    /// The write that stores an instance's options, if they differ from the stored ones.
-    changed_options: Option<Write>,
+    /// An instance's options if they differ from the stored ones, and the ownership record of a
+    /// shared stream that starts after a move.
+    records: Vec<Write>,
 }
 
 /// Reads what a stream with a partial scope must know. A command gets the stream's stored options.
@@ -355,10 +362,12 @@ async fn read_tenancy(
             {
                 tenancy.neighbours().await?;
             }
-            Ok(TenantSetup {
-                tenancy,
-                changed_options: changed_options.map(|own| own.to_write(&options.stream)),
-            })
+            let mut records =
+                Vec::from_iter(changed_options.map(|own| own.to_write(&options.stream)));
+            if is_first && options.scope.is_shared() {
+                records.extend(inherit::first_record(cluster, options).await?);
+            }
+            Ok(TenantSetup { tenancy, records })
         };
         let wait = match read.await {
             Ok(read) => {

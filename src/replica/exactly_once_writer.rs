@@ -405,7 +405,7 @@ impl<S: Standby> StreamWriter<S> {
     }
 
     /// Backs off before the next attempt, or fails if the standby's refusal is permanent.
-    async fn retry_or_fail(&mut self, failure: Failure) -> Result<(), WriteError> {
+    pub(super) async fn retry_or_fail(&mut self, failure: Failure) -> Result<(), WriteError> {
         if let Failure::Refused(_) = failure {
             return Err(WriteError::Refused(failure));
         }
@@ -426,7 +426,7 @@ impl<S: Standby> StreamWriter<S> {
         tokio::time::sleep(wait).await;
     }
 
-    fn recovered(&mut self) {
+    pub(super) fn recovered(&mut self) {
         self.backoff.reset();
         if self.write_error.send_replace(None).is_some() {
             tracing::info!("the standby accepts writes again");

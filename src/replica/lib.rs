@@ -44,6 +44,7 @@ mod follow;
 mod follow_auth;
 mod follow_end;
 mod follow_write;
+mod inherit;
 mod inspect;
 pub mod install;
 pub mod key_diff;
@@ -83,6 +84,7 @@ pub use control::ReplicaControl;
 pub use exactly_once_writer::{StreamWriter, Written};
 pub use follow::Input;
 pub use follow_end::FollowEnd;
+pub use inherit::{Inheritance, StoredOwnership, UnclaimedKey, decide_ownership, unclaimed_keys};
 pub use inspect::ledger_cache::LedgerCache;
 pub use inspect::read_checkpoint::{
     StoredRecord, decode_active_checkpoint, find_checkpoint, read_guard_policy, read_record,
@@ -96,6 +98,7 @@ pub use inspect::{
 pub use lease_signals::LeaseSignal;
 pub use metrics::Metrics;
 pub use promoted_login::{locked_out_users, promoted_user};
+pub use promotion::grant_and_attach_leases::moved_leases;
 pub use promotion::lease_keeper::LeaseKeeper;
 pub use promotion::rejoin::Rejoining;
 pub use promotion::revision_scan::RevisionScan;

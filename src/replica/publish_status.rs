@@ -49,7 +49,7 @@ impl<S> Replica<S> {
             view.has_deferred_changes = self.has_deferred_changes();
             view.leases = state.leases().len();
             view.ledger_bytes = self.ledger.bytes();
-            view.is_frozen = self.checkpoint.frozen.is_some();
+            view.frozen_by = self.checkpoint.frozen;
         });
     }
 

@@ -69,6 +69,7 @@ impl ReplicaStatus {
             };
         });
         self.other_writers.counted.send_replace(None);
+        self.other_writers.undecided.send_replace(None);
     }
 }
 
@@ -103,8 +104,8 @@ pub struct ReplicationProgress {
     pub has_deferred_changes: bool,
     pub leases: usize,
     pub ledger_bytes: u64,
-    /// Whether the primary is frozen at the durable index.
-    pub is_frozen: bool,
+    /// The member id in the alarms, if the primary is frozen at the durable index.
+    pub frozen_by: Option<MemberId>,
     /// The result of the last audit.
     pub last_audit: AuditResult,
     pub batches: u64,

@@ -44,6 +44,7 @@ pub struct Joined {
     pub member: MemberId,
     /// The transport, for its counters.
     pub transport: Transport,
+    pub since: Instant,
 }
 
 /// All status of an instance. Each field is a fact that one task publishes, never an instruction.

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use etcd_syncer_base::command_hints::Connections;
 use etcd_syncer_base::etcd::ids::RaftIndex;
 use etcd_syncer_base::text::Message;
+use etcd_syncer_base::text::message;
 use etcd_syncer_model::pipeline::Tally;
 use etcd_syncer_net::peer::stats::Channel;
 use etcd_syncer_net::peer::{Stats, Transport};
@@ -31,7 +32,7 @@ use super::promotion::PromotionPage;
 use super::readings::Readings;
 use super::scope_keys::KeysPage;
 use super::sites::SitePage;
-use super::source::{SourcePage, SourceView};
+use super::source::{SourcePage, SourceRow, SourceView};
 use super::state::{State, Verdict};
 use super::users::UsersPage;
 
@@ -132,6 +133,14 @@ impl Page {
         if let Some(counts) = &readings.other_writers {
             page.source.add_other_writers(counts);
         }
+        if let Some(upstream) = &readings.checks.upstream {
+            let text = message![
+                "this stream is part of a chain: ",
+                upstream.describe(),
+                ", so a switchover is refused"
+            ];
+            page.source.rows.push(SourceRow::new("chain", text, true));
+        }
         page.verdict = page.present_verdict(&health, &readings);
         if page.not_in_sync.is_none() && matches!(readings.phase, Phase::Streaming) {
             for site in &mut page.sites {
@@ -195,7 +204,7 @@ impl Page {
             url: board.url.clone(),
             members: member_pages(joined.as_ref(), learner),
             is_voter: learner.is_voter,
-            is_frozen: progress.is_frozen,
+            is_frozen: progress.frozen_by.is_some(),
             raft: raft(readings),
             lag: None,
             loss: LossPage::default(),
@@ -252,7 +261,7 @@ impl Page {
         self.primary_cluster_id = view.primary.map(|primary| primary.to_string());
         // The alert for a stalled stream compares these two fields.
         self.raft.leader_commit = self.raft.durable + view.missing;
-        self.is_frozen = view.is_frozen;
+        self.is_frozen = view.frozen_by.is_some();
         self.transport.held_bytes = view.held_bytes;
         self.transport.received_bytes = [(self.source.name.clone(), view.received_bytes)].into();
     }
@@ -417,6 +426,7 @@ mod tests {
     fn the_guards_warnings_name_the_options_of_a_site() {
         let mut board = Board::new("test", String::new(), Vec::new());
         board.connections.standby.site = Some(NamedSite {
+            topology: etcd_syncer_base::topology::Topology::SITES,
             name: "berlin".to_owned(),
             file: ConfigFile::default(),
         });

@@ -6,6 +6,7 @@ use tokio::time::Instant;
 
 use super::application_endpoint::Route;
 use super::state::State;
+use super::upstream::Upstream;
 
 /// How a cluster responds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -96,6 +97,8 @@ pub struct Checks {
     pub port_blocked_since: Option<Instant>,
     /// The warning that `--on-open` could not run on this host.
     pub hook_error: Option<Message>,
+    /// Set if the primary is itself a standby.
+    pub upstream: Option<Upstream>,
     pub application_route: Option<Route>,
     pub others: Others,
 }

@@ -1,6 +1,6 @@
 //! Reports the keys that other writers have in a shared scope. Pure.
 
-use etcd_syncer_base::text::{Escape as _, message};
+use etcd_syncer_base::text::{Command, Escape as _, message};
 use etcd_syncer_replica::standby::shared::SurveyCounts;
 
 use super::readings::Readings;
@@ -22,6 +22,17 @@ impl SourcePage {
             }
         }
     }
+}
+
+pub(super) fn why_undecided(readings: &Readings) -> Option<Finding> {
+    let keys = readings.undecided_keys.as_ref()?;
+    let why = message![
+        "a move has left no record of whether this stream or an application wrote {keys}, so they \
+         do not follow the source",
+        hint = "list them and decide with ",
+        Command::syncer("adopt-keys")
+    ];
+    Some(State::Differs.because(why.with_id("ownership-unknown")))
 }
 
 /// Finds a stopped stream whose keys keep this stream from writing its own.

@@ -3,8 +3,9 @@
 
 use std::time::{Duration, SystemTime};
 
+use etcd_syncer_base::etcd::ids::ClusterId;
 use etcd_syncer_base::text::Message;
-use etcd_syncer_replica::standby::shared::SurveyCounts;
+use etcd_syncer_replica::standby::shared::{KeySample, SurveyCounts};
 use etcd_syncer_replica::{ReplicationProgress, RevisionVerifier, StrayStatus, WriteFailure};
 use etcd_syncer_roles::Survey;
 use tokio::time::Instant;
@@ -24,6 +25,8 @@ pub(super) struct Readings {
     pub(super) now: Instant,
     pub(super) unix_time: f64,
     pub(super) started: Instant,
+    pub(super) stream: String,
+    pub(super) standby: Option<ClusterId>,
     pub(super) traits: StatusTraits,
     pub(super) phase: Phase,
     pub(super) joined: Option<Joined>,
@@ -43,6 +46,8 @@ pub(super) struct Readings {
     pub(super) write_error: Option<WriteFailure>,
     pub(super) strays: StrayStatus,
     pub(super) other_writers: Option<SurveyCounts>,
+    /// The keys of a shared scope whose owner is unknown after a move.
+    pub(super) undecided_keys: Option<KeySample>,
     pub(super) snapshot: Option<SnapshotPage>,
     pub(super) archive: Option<ArchivePage>,
     /// Set in the phases `promoting` and `promoted`.
@@ -82,6 +87,9 @@ impl Readings {
             promotion: has_promotion.then(|| latest(&board.promotion)),
             committed: board.committed(),
             other_writers: latest(&board.replica.other_writers.counted),
+            undecided_keys: latest(&board.replica.other_writers.undecided),
+            stream: board.stream.clone(),
+            standby: latest(&board.standby),
             checks: latest(&board.checks),
             sites: latest(&board.sites),
             started: board.started,

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use etcd_syncer_base::etcd::ids::ClusterId;
+use etcd_syncer_base::etcd::ids::{ClusterId, MemberId};
 use etcd_syncer_base::text::Message;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -25,8 +25,8 @@ pub struct SourceView {
     pub not_in_sync: Option<Message>,
     /// The explanation that is printed after "in sync: yes".
     pub evidence: String,
-    /// The primary has the alarms with which a switchover freezes it.
-    pub is_frozen: bool,
+    /// The member id in the alarms, if a move has frozen the primary.
+    pub frozen_by: Option<MemberId>,
     pub held_bytes: usize,
     pub received_bytes: u64,
     pub rows: Vec<SourceRow>,

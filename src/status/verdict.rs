@@ -1,16 +1,23 @@
 //! Weighs what an instance's own replication shows against its checks of both clusters. The result
 //! is the state of the stream, with its reason and the next step. Pure.
 
-use etcd_syncer_base::text::{Command, Message, ToMessage as _, message};
+use std::time::Duration;
+
+use etcd_syncer_base::text::{Command, Escape as _, Message, ToMessage as _, message};
 use etcd_syncer_net::client::Failure;
+use itertools::Itertools as _;
 
 use super::checks::Reach;
+use super::members::members;
 use super::phase::PhaseName;
 use super::readings::Readings;
 use super::state::State;
 
 /// The identifier of the reason for which an instance waits while the primary has no learner.
 pub const LEARNER_NOT_ADDED: &str = "learner-not-added";
+
+/// The time that a learner may need for its first connection to a member.
+const CONNECTED_WITHIN: Duration = Duration::from_secs(5);
 
 const CHECK_STANDBY: &str =
     "check that the standby is running and reachable at --standby-endpoints";
@@ -47,6 +54,8 @@ pub(super) struct Facts {
     pub(super) has_archive: bool,
     /// The primary's log is shorter than the one that the learner has received.
     pub(super) is_primary_emptied: bool,
+    /// The peer URLs that the voters advertise, if the learner cannot connect to any of them.
+    pub(super) unreached_peer_urls: Option<String>,
 }
 
 impl Facts {
@@ -69,6 +78,7 @@ impl Facts {
                 && readings.only_archive().is_none(),
             has_archive: readings.archive.is_some(),
             is_primary_emptied: checks.is_primary_emptied && traits.has_learner,
+            unreached_peer_urls: unreached_peer_urls(readings),
         }
     }
 
@@ -165,6 +175,9 @@ impl Facts {
             }
             (Reach::Silent(_), _) if is_lost || waits => PrimaryUnreachable.because(why),
             (Reach::NoLeader, _) if is_lost || waits => PrimaryWithoutQuorum.because(why),
+            (Reach::Serving, State::Starting) if self.unreached_peer_urls.is_some() => {
+                Disconnected.because(why.with_id("no-leader-contact-primary-responds"))
+            }
             (Reach::Serving, PrimaryUnreachable) if self.has_learner => {
                 Disconnected.because(why.with_id("no-leader-contact-primary-responds"))
             }
@@ -179,10 +192,19 @@ impl Facts {
     fn with_next_step(&self, state: State, mut why: Message) -> Message {
         // The primary is running, so a failover would cause a split brain.
         if state == State::Disconnected && self.has_learner {
+            why = message![
+                why,
+                ", although the primary responds at --primary-endpoints"
+            ];
+            let Some(urls) = &self.unreached_peer_urls else {
+                return why.with_hint("check the connection to its peer URLs");
+            };
             return message![
                 why,
-                ", although the primary responds at --primary-endpoints",
-                hint = "check the connection to its peer URLs"
+                hint = "check the connection to its peer URLs: a learner can use only those that \
+                        the members advertise, and none of them responds ({urls})",
+                hint = "if the primary is reachable only at other addresses, set --source watch, \
+                        which needs only --primary-endpoints"
             ];
         }
         let mut condition = "if the primary is lost";
@@ -202,6 +224,17 @@ impl Facts {
             why
         }
     }
+}
+
+fn unreached_peer_urls(readings: &Readings) -> Option<String> {
+    let joined = readings.joined.as_ref()?;
+    let mut voters = members(&joined.transport, joined.member, None);
+    voters.retain(|member| !member.is_learner);
+    let is_unreached = readings.age(joined.since) > CONNECTED_WITHIN
+        && !voters.is_empty()
+        && voters.iter().all(|voter| !voter.is_reached);
+    let mut urls = voters.iter().flat_map(|voter| &voter.peer_urls);
+    is_unreached.then(|| urls.join(",").escaped())
 }
 
 /// A passive instance learns only the state, not its details.
@@ -257,6 +290,7 @@ mod tests {
                 can_fail_over,
                 has_archive: false,
                 is_primary_emptied: false,
+                unreached_peer_urls: None,
             },
         )
     }

@@ -178,7 +178,10 @@ streams:
   watch: {config: {source: watch}, sites: {paris: {config: {cacert: /own.crt}}}}
   plain: {sites: {paris: {tls: null}, berlin: null, DC_2.eu: {config: {endpoints: "dc:2379"}, password: {secret: dc}}}}
   flat: {sites: null, config: {primary-endpoints: "a:2379", standby-endpoints: "b:2379"}}
+  zk: {config: {zookeeper-servers: "zk:2181"}, tls: {zookeeper: {secret: zk}}}
 END
+  check "a stream from ZooKeeper has the sites' Secrets and its own" \
+    'set("zk") | [pod.volumes[].secret.secretName // empty]' '["ca", "login", "zk-paris", "zk"]'
   check "only Secrets in use are mounted" '[set("raft", "watch", "flat") | [pod.volumes[].secret.secretName // empty]]' \
     '[["ca", "login", "berlin-peer", "raft-paris", "paris-peer", "status"], ["ca", "login", "watch-paris"], ["by-role"]]'
   check "each site has its own options" 'config("watch")' '[

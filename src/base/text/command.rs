@@ -77,7 +77,7 @@ impl Command {
     pub fn syncer(words: &'static str) -> Self {
         let target = match words.split(' ').next() {
             Some("detach" | "seed" | "undo") => Some(Target::Primary),
-            Some("allow-deletions" | "replay" | "resync") => Some(Target::Stream),
+            Some("adopt-keys" | "allow-deletions" | "replay" | "resync") => Some(Target::Stream),
             Some("attach" | "check" | "promote" | "rejoin" | "run" | "switch") => {
                 Some(Target::StreamAndPrimary)
             }

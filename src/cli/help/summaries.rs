@@ -216,6 +216,17 @@ const SUBCOMMANDS: &[Summary] = &[
         example: "etcd-syncer allow-deletions --standby-endpoints=http://10.1.0.1:2379",
     },
     Summary {
+        command: "adopt-keys",
+        about: "Decide who owns a shared stream's keys after a move",
+        options: &[
+            ("none", "Leave all of the keys to applications"),
+            YES,
+            STANDBY,
+            STREAM,
+        ],
+        example: "etcd-syncer adopt-keys --standby-endpoints=http://10.1.0.1:2379",
+    },
+    Summary {
         command: "resync",
         about: "Rebuild the standby from a new snapshot",
         options: &[YES],

@@ -17,8 +17,11 @@ use etcd_syncer_command::output;
 use etcd_syncer_command::sites::direction::{Pair, ToSite};
 use etcd_syncer_command::value_parsers::cluster;
 use etcd_syncer_config::{
-    AUTO, CLIENT_URLS, PEER_URLS, PrimaryArgs, SourceKind, SourceName, StreamName, TlsArgs, Urls,
+    AUTO, CLIENT_URLS, PEER_URLS, PrimaryArgs, SourceKind, SourceName, StreamArgs, StreamName,
+    TlsArgs, Urls,
 };
+use etcd_syncer_model::pipeline::plan::auth::UserSelection;
+use etcd_syncer_model::pipeline::scope::Scope;
 use etcd_syncer_net::client::log_if_slow;
 use itertools::Itertools as _;
 
@@ -131,12 +134,33 @@ fn check_roles(pair: &Pair) -> Result<CheckedRoles, Fatal> {
     })
 }
 
+/// The scope that `run` will have. Fails if a copy of the primary's records cannot serve it.
+fn scope(sources: &Sources) -> Result<Scope, Fatal> {
+    let options = sources.shared_options::<StreamArgs>()?.check(None)?;
+    let option = if options.scope.is_shared() {
+        "shared"
+    } else if !options.scope.prefixes().rewrite.is_empty() {
+        "rewrite-prefix"
+    } else if options.users != Some(UserSelection::All) {
+        "users"
+    } else {
+        return Ok(Scope::clone(&options.scope));
+    };
+    let message = message![
+        "a seed cannot serve a stream with --{option}, because it has the primary's own names and \
+         users",
+        hint = "skip the seed: `etcd-syncer attach` and `etcd-syncer run` fill an empty standby"
+    ];
+    Err(Fatal::new(Cause::Usage, message))
+}
+
 pub(super) fn main(
     args: Args,
     sources: &Sources,
     connections: &mut Connections,
 ) -> Result<Exit, Fatal> {
     let file = sources.config_file.clone();
+    let scope = scope(sources)?;
     let pair = Pair::of(sources)?;
     let roles = pair.as_ref().map(check_roles).transpose()?;
     let primary_chosen_at = roles.as_ref().and_then(|roles| roles.primary_chosen_at);
@@ -166,6 +190,7 @@ pub(super) fn main(
             .clone()
             .map(|direction| direction.standby),
         primary_chosen_at,
+        scope,
         from,
         source: args.source.source,
         stream: args.stream.name,

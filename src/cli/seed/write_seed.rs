@@ -25,7 +25,7 @@ use etcd_syncer_model::pipeline::reserved;
 use etcd_syncer_model::pipeline::resolve::{
     DEFAULT_LEASE_TTL_MIN, Digest, DigestKey, PrimaryState, ResolverSettings, Rules,
 };
-use etcd_syncer_model::pipeline::scope::Prefixes;
+use etcd_syncer_model::pipeline::scope::Scope;
 use etcd_syncer_model::snapshot::{self, Contents, DbFile, LiveKey};
 use etcd_syncer_replica::unix_now;
 use etcd_syncer_source::raft::fetch_snapshot::DatabaseOrigin;
@@ -36,6 +36,8 @@ pub struct SeedOptions {
     pub from: SeedSource,
     pub source: SourceKind,
     pub stream: String,
+    /// The keys to copy. They keep their names.
+    pub scope: Scope,
     /// The name of the standby's site, if it has one.
     pub site: Option<String>,
     /// When the primary's site was chosen. A failover must record a later time, whatever its clock.
@@ -129,8 +131,8 @@ impl SeedOptions {
         let (mut records, place) = ledger::initial_ledger(&self.stream, &state);
         let members = origin.member_ids(&contents);
         let cluster = origin.cluster;
-        let every_key = Prefixes::default();
-        let initial = Checkpoint::initial(cluster, place.digest_key, every_key);
+        let prefixes = self.scope.prefixes().clone();
+        let initial = Checkpoint::initial(cluster, place.digest_key, prefixes);
         let checkpoint = Checkpoint {
             index: contents.raft.index,
             term,
@@ -159,10 +161,10 @@ impl SeedOptions {
             records.push((key, Bytes::from(time.to_string())));
         }
         let bytes = output_file::write(&self.output, self.overwrite, |out| {
-            snapshot::write_seed(source, &contents, &records, out).map(drop)
+            snapshot::write_seed(source, &contents, &self.scope, &records, out).map(drop)
         })?;
         let voters = || origin.voters(&contents);
-        let is_copied = |live: &LiveKey<'_>| !live.key.starts_with(reserved::PREFIX.as_bytes());
+        let is_copied = |live: &LiveKey<'_>| self.scope.contains(live.key);
         Ok(SeedReport {
             file: self.output.clone(),
             bytes,

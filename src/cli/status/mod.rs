@@ -204,7 +204,7 @@ async fn print_roles(sources: &Sources) -> Result<(), Fatal> {
             let survey = pair.survey().await;
             let advice = pair
                 .connections
-                .complete(&survey.advice())
+                .complete(&pair.advice(&survey))
                 .with_hint_lines();
             let headline = if survey.has_split_brain() {
                 "SPLIT BRAIN: both clusters accept writes, and "
@@ -241,9 +241,14 @@ fn expected(args: &Args, sources: &Sources) -> Expected {
     if sources.config_file.is_none() || address == Some(ValueSource::CommandLine) {
         return Expected::default();
     }
+    let mut clusters = [args.primary.endpoints(), args.standby.endpoints()];
+    // Such an instance reports only the site to which it writes.
+    if sources.file.writes_to_primary() {
+        clusters = [clusters.concat(), clusters.concat()];
+    }
     Expected {
         stream: sources.stream(),
-        clusters: [args.primary.endpoints(), args.standby.endpoints()],
+        clusters,
         has_archive: sources.whole_file.value("archive").is_some(),
         is_chosen: sources.matches.contains_id("config"),
     }

@@ -92,14 +92,29 @@ impl Pair {
             .unwrap_or(args.stream.name);
         let primary = args.primary.check(args.standby.min_version())?;
         let standby = args.standby.check()?;
+        let surveyor = if standby.topology().writes_to_primary {
+            Surveyor::of_any_stream(primary.as_ref(), &standby)
+        } else {
+            Surveyor::new(primary.as_ref(), &standby, &stream)
+        };
         Ok(Some(Self {
-            surveyor: Surveyor::new(primary.as_ref(), &standby, &stream),
+            surveyor,
             connections: standby.connections(primary.as_ref(), &stream),
         }))
     }
 
     pub async fn survey(&self) -> Survey {
         log_if_slow("reading the roles of the sites", self.surveyor.read()).await
+    }
+
+    /// The commands that change the roles need the file of the replication between the sites.
+    #[must_use]
+    pub fn advice(&self, survey: &Survey) -> Message {
+        if self.connections.standby.topology().writes_to_primary {
+            survey.summary()
+        } else {
+            survey.advice()
+        }
     }
 }
 
@@ -116,7 +131,10 @@ fn current_standby(sources: &Sources) -> Result<Option<String>, Fatal> {
 /// The end of the direction in `sources` that is to be the command's primary.
 pub fn choose(wanted: &Wanted<'_>, sources: &Sources) -> Result<End, Fatal> {
     let usage = |text: Message| Err(Fatal::new(Cause::Usage, text));
-    let Some(Direction { primary, standby }) = &sources.file.direction else {
+    let Some(Direction {
+        primary, standby, ..
+    }) = &sources.file.direction
+    else {
         if let Wanted::To(_) = wanted {
             return usage(message![
                 "no sites are configured",
@@ -167,7 +185,7 @@ pub fn choose(wanted: &Wanted<'_>, sources: &Sources) -> Result<End, Fatal> {
         };
         Fatal::new(
             Cause::Failed,
-            message!["{finding} {role}: ", survey.advice()],
+            message!["{finding} {role}: ", pair.advice(&survey)],
         )
         .completed(&pair.connections)
     })

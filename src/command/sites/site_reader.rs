@@ -1,6 +1,7 @@
 //! Reads the records and the alarms of one site, from the first member that responds.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -28,7 +29,8 @@ pub(super) const READ_WITHIN: Duration = Duration::from_secs(4);
 pub(super) struct SiteReader {
     pub(super) name: String,
     pub(super) site: Option<String>,
-    pub(super) stream: String,
+    /// Changes only while the name of the sites' stream is being discovered.
+    stream: Mutex<String>,
     members: Vec<MemberLogins>,
     preferred: AtomicUsize,
     login_hint: Option<Box<Message>>,
@@ -151,11 +153,23 @@ impl SiteReader {
         Self {
             name: config.connection_flags.host().unwrap_or_default(),
             site: config.site().map(str::to_owned),
-            stream: stream.to_owned(),
+            stream: Mutex::new(stream.to_owned()),
             members: members.collect(),
             preferred: AtomicUsize::new(0),
             login_hint: login_hint(config).map(Box::new),
         }
+    }
+
+    pub(super) fn stream(&self) -> String {
+        self.lock_stream().clone()
+    }
+
+    pub(super) fn set_stream(&self, stream: &str) {
+        stream.clone_into(&mut self.lock_stream());
+    }
+
+    fn lock_stream(&self) -> MutexGuard<'_, String> {
+        self.stream.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The member that responded last.
@@ -233,9 +247,10 @@ impl SiteReader {
 
     /// The status follows a linearizable read, so it has every alarm that a majority has.
     async fn read_member(&self, member: &Cluster) -> Result<Reading, Failure> {
-        let header = member.catch_up(&reserved::open_key(&self.stream)).await?;
+        let stream = self.stream();
+        let header = member.catch_up(&reserved::open_key(&stream)).await?;
         let (keys, status) = future::try_join(
-            Self::read_keys(member, &self.stream, header.revision),
+            Self::read_keys(member, &stream, header.revision),
             member.status_of(header.member),
         )
         .await?;
@@ -296,12 +311,25 @@ impl SiteReader {
     ) -> Result<Option<String>, Failure> {
         let member = &self.members[self.preferred.load(Ordering::Relaxed)].own;
         let mut streams = stream_names(member).await?;
-        streams.retain(|stream| *stream != self.stream);
+        streams.retain(|stream| *stream != self.stream());
         for stream in streams {
             // Revision 0 is the latest.
             let keys = Self::read_keys(member, &stream, 0).await?;
             if matches!(keys.record, Some(StreamRecord::Following(last)) if last.primary == primary)
             {
+                return Ok(Some(stream));
+            }
+        }
+        Ok(None)
+    }
+
+    /// The stream that replicates between named sites, if this site has records of one.
+    pub(super) async fn stream_between_sites(&self) -> Result<Option<String>, Failure> {
+        let member = &self.members[self.preferred.load(Ordering::Relaxed)].own;
+        for stream in stream_names(member).await? {
+            let keys = Self::read_keys(member, &stream, 0).await?;
+            let last = keys.record.as_ref().map(StreamRecord::checkpoint);
+            if keys.site.is_some() && last.is_none_or(|last| !last.scope.mode.is_shared()) {
                 return Ok(Some(stream));
             }
         }

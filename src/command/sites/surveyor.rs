@@ -3,7 +3,7 @@
 use etcd_syncer_base::etcd::ids::ClusterId;
 use etcd_syncer_base::text::Escape as _;
 use etcd_syncer_base::topology::Topology;
-use etcd_syncer_config::ClusterConfig;
+use etcd_syncer_config::{ClusterConfig, DEFAULT_STREAM};
 use etcd_syncer_net::client::{Cluster, Role};
 use etcd_syncer_roles::{Contents, End, Roles, Site, SiteState, Survey, Unreadable};
 use futures_util::future::{self, BoxFuture, FutureExt as _};
@@ -15,6 +15,8 @@ use super::site_reader::{READ_WITHIN, SiteReader, misnamed, unreachable};
 pub struct Surveyor {
     source: Option<SiteReader>,
     target: SiteReader,
+    /// The name of the sites' stream is not configured.
+    discovers_stream: bool,
 }
 
 impl Surveyor {
@@ -23,10 +25,59 @@ impl Surveyor {
         Self {
             source: source.map(|source| SiteReader::new(source, Role::PRIMARY, stream)),
             target: SiteReader::new(target, Role::STANDBY, stream),
+            discovers_stream: false,
+        }
+    }
+
+    /// Finds the name of the sites' stream in their records.
+    #[must_use]
+    pub fn of_any_stream(source: Option<&ClusterConfig>, target: &ClusterConfig) -> Self {
+        Self {
+            discovers_stream: true,
+            ..Self::new(source, target, DEFAULT_STREAM)
         }
     }
 
     pub fn read(&self) -> BoxFuture<'_, Survey> {
+        if self.discovers_stream {
+            self.read_any_stream().boxed()
+        } else {
+            self.read_stream()
+        }
+    }
+
+    /// Without its records, a standby would look like a primary. So a site counts as unreadable if
+    /// the search for them fails.
+    async fn read_any_stream(&self) -> Survey {
+        let mut survey = self.read_stream().await;
+        let is_named = |end| survey.state(end).is_some_and(|state| state.is_named);
+        if End::BOTH.into_iter().any(is_named) {
+            return survey;
+        }
+        let sites = [
+            (self.source.as_ref(), &mut survey.source),
+            (Some(&self.target), &mut survey.target),
+        ];
+        for (reader, site) in sites {
+            let Some(reader) = reader.filter(|_| site.reading.is_ok()) else {
+                continue;
+            };
+            match timeout(READ_WITHIN, reader.stream_between_sites().boxed()).await {
+                Ok(Ok(Some(stream))) => {
+                    for reader in self.source.iter().chain([&self.target]) {
+                        reader.set_stream(&stream);
+                    }
+                    return self.read_stream().await;
+                }
+                Ok(Ok(None)) => {}
+                Ok(Err(failure)) => site.reading = Err(unreachable(failure.detail().cause())),
+                Err(_) => site.reading = Err(unreachable("no response to a read of its streams")),
+            }
+        }
+        survey
+    }
+
+    fn read_stream(&self) -> BoxFuture<'_, Survey> {
         Box::pin(async {
             let first = self.read_once(true).await;
             let (Ok(source), Ok(target)) = (&first.source.reading, &first.target.reading) else {
@@ -44,7 +95,9 @@ impl Surveyor {
                 later_source.has_diverged |= source.is_ahead_of(later_target);
                 later_target.has_diverged |= target.is_ahead_of(later_source);
             }
-            self.check_stream_name(&mut second).boxed().await;
+            if !self.discovers_stream {
+                self.check_stream_name(&mut second).boxed().await;
+            }
             second
         })
     }
@@ -125,7 +178,7 @@ impl Surveyor {
                     reading: target,
                 },
                 topology,
-                stream: self.target.stream.clone(),
+                stream: self.target.stream(),
             };
             self.check_deleted_choice(&mut survey).boxed().await;
             survey
@@ -141,7 +194,8 @@ impl Surveyor {
         let (Some(&state), Some(member)) = (survey.state(end), self.client(end)) else {
             return;
         };
-        let search = choice_in_history(member, &self.target.stream, state.revision);
+        let stream = self.target.stream();
+        let search = choice_in_history(member, &stream, state.revision);
         let reading = match timeout(READ_WITHIN, search).await {
             Ok(Ok(time)) => Ok(SiteState {
                 chosen_at: survey.later_choice(end, time),

@@ -28,10 +28,12 @@ mod decode_limits;
 mod envelope;
 mod group;
 mod history_sample;
+mod incoming_streams;
 mod initial;
 mod key_columns;
 mod load;
 mod manifest;
+mod ownership_record;
 
 #[cfg(test)]
 mod tests;
@@ -42,6 +44,8 @@ use crate::pipeline::resolve::Change;
 pub use envelope::RecordError;
 pub use group::Group;
 pub use history_sample::HistorySample;
+pub use incoming_streams::{IncomingStream, RecordedOwnership};
 pub use initial::initial_ledger;
 pub use load::{LedgerDamage, Loaded, Loader, deletes_of};
 pub use manifest::{Ledger, LedgerSizes, LedgerWrites};
+pub use ownership_record::OwnershipRecord;

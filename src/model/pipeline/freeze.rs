@@ -15,6 +15,9 @@ use etcd_syncer_base::etcd::ids::{ClusterId, MemberId};
 /// The upper 32 bits of a freeze's member id.
 const FREEZE_ID_PREFIX: u64 = 0x5357_4348;
 
+/// The owner of a freeze for all streams of a standby. No stream name contains NUL.
+pub const ALL_STREAMS: &str = "\0all";
+
 /// The action that `run` takes when the old primary accepts writes after a promotion. Stored in
 /// [`super::reserved::guard_key`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -87,6 +87,19 @@ pub fn copies(stream: &str) -> KeyRange {
     KeyRange::prefix(&format!("{PREFIX}{stream}/copy/").into())
 }
 
+/// Stores the `OwnershipRecord` of a shared stream that has started in this cluster after a move.
+#[must_use]
+pub fn ownership_key(stream: &str) -> Bytes {
+    format!("{PREFIX}{stream}/ownership").into()
+}
+
+/// Exists once the shared stream `heir` has taken over the keys that the ledger of the stream
+/// `promoted` assigns to it. Deleted with that ledger.
+#[must_use]
+pub fn inherited_key(promoted: &str, heir: &str) -> Bytes {
+    format!("{PREFIX}{promoted}/ledger/inherited/{heir}").into()
+}
+
 /// Stores the status addresses of the stream's instances, separated by commas.
 #[must_use]
 pub fn status_key(stream: &str) -> Bytes {

@@ -10,7 +10,7 @@
 //! | the others | empty: `snapshot restore` adds the members, which then agree on a version |
 //!
 //! etcd-syncer's keys are added as further changes of the primary's last revision, so the standby
-//! starts at exactly that revision. The primary's keys under the reserved prefix are omitted.
+//! starts at exactly that revision. The primary's keys outside the stream's scope are omitted.
 //!
 //! # Source
 //! etcd `etcdutl/snapshot/v3_snapshot.go`, 3.5 to 3.7; `clientv3/snapshot/v3_snapshot.go`, 3.4.
@@ -25,7 +25,7 @@ use super::bbolt::{self, BboltWriter, Database, Order, PageSource, Walker};
 use super::contents::Contents;
 use super::error::DatabaseError;
 use super::store::{self, KeyRecord, RecordKey};
-use crate::pipeline::reserved;
+use crate::pipeline::scope::Scope;
 
 #[derive(Debug, thiserror::Error)]
 pub enum SeedError {
@@ -53,13 +53,14 @@ impl From<bbolt::BboltError> for SeedError {
 }
 
 /// Writes the standby's database to `out`. `contents` must have been read from `source`, and `own`
-/// lists etcd-syncer's keys with their values.
+/// lists etcd-syncer's keys with their values. `scope` must not rename keys.
 ///
 /// # Errors
 /// [`SeedError`]. The output is then not a valid database.
 pub fn write_seed<S: PageSource, W: Write + Seek>(
     source: S,
     contents: &Contents,
+    scope: &Scope,
     own: &[(Bytes, Bytes)],
     out: W,
 ) -> Result<W, SeedError> {
@@ -71,7 +72,7 @@ pub fn write_seed<S: PageSource, W: Write + Seek>(
     };
     for named in buckets {
         match &*named.name {
-            b"key" => seed.keyspace(named.bucket, contents.revision, own)?,
+            b"key" => seed.keyspace(named.bucket, contents.revision, scope, own)?,
             b"authUsers" => seed.copy("authUsers", named.bucket)?,
             b"authRoles" => seed.copy("authRoles", named.bucket)?,
             _ => {}
@@ -128,6 +129,7 @@ impl<S: PageSource, W: Write + Seek> Seed<'_, S, W> {
         &mut self,
         from: bbolt::Bucket,
         revision: Revision,
+        scope: &Scope,
         own: &[(Bytes, Bytes)],
     ) -> Result<(), SeedError> {
         let mut bucket = self.writer.bucket("key");
@@ -139,7 +141,7 @@ impl<S: PageSource, W: Write + Seek> Seed<'_, S, W> {
                 next_sub = i64::from(at.sub) + 1;
             }
             let record = KeyRecord::decode(element.value).map_err(flawed)?;
-            if record.key.starts_with(reserved::PREFIX.as_bytes()) {
+            if !scope.contains(record.key) {
                 return Ok(());
             }
             let record = store::without_lease(element.value).map_err(flawed)?;

@@ -62,6 +62,13 @@ impl Summary<'_> {
             let text = format!("roughly {seconds:.1} s without writes, judging by the leased keys");
             row(out, "Pause", text)?;
         }
+        let incoming = self.forecast.incoming_streams.iter();
+        for stream in incoming.filter(|stream| stream.follows_moves) {
+            let name = stream.name.in_quotes();
+            let text =
+                format!("stream {name} writes into the primary; its instances follow the move");
+            row(out, "Incoming", text)?;
+        }
         if let Some(hook) = &self.handover.on_open {
             row(out, "On open", printable(&hook.command))?;
         }

@@ -159,6 +159,7 @@ impl Input {
         let summary = Summary {
             assessment: &self.assessment,
             forecast: &Forecast {
+                incoming_streams: Vec::new(),
                 tokens_hang: false,
                 repeated_puts: None,
                 clients: self.clients,
@@ -305,6 +306,7 @@ fn internal_steps_are_printed_only_if_verbose_or_slow() {
 fn with_sites_a_step_names_the_options_of_the_file() {
     let mut connections = Connections::default();
     connections.primary.site = Some(NamedSite {
+        topology: etcd_syncer_base::topology::Topology::SITES,
         name: "paris".to_owned(),
         file: ConfigFile::default(),
     });

@@ -11,9 +11,6 @@ use etcd_syncer_net::client::Cluster;
 
 use super::clusters::Clusters;
 
-/// No stream has this name.
-const ALL_STREAMS: &str = "\0all";
-
 pub(crate) struct EarlierFreezes {
     /// The member ids that have both alarms.
     pub(crate) whole: Vec<MemberId>,
@@ -28,7 +25,7 @@ impl Clusters {
     /// none of them, so that a command for one stream cannot end it.
     pub(crate) fn freeze_owner(&self) -> &str {
         if self.group.is_all_streams() {
-            ALL_STREAMS
+            freeze::ALL_STREAMS
         } else {
             &self.stream
         }

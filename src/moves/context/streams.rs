@@ -1,5 +1,6 @@
 //! Selects the streams that `promote` and `switch` act on, and runs a step for each of them.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use etcd_syncer_base::etcd::ids::ClusterId;
@@ -22,6 +23,9 @@ use super::group::Group;
 use super::options::Sharing;
 use super::shared_cluster_id;
 
+/// The identifier of the refusal to fail over from a primary that accepts writes.
+pub(crate) const PRIMARY_WRITABLE: &str = "primary-accepts-writes";
+
 /// More names than this are counted instead of listed.
 const NAMES_MAX: usize = 50;
 
@@ -42,6 +46,8 @@ pub struct Streams {
     /// The streams that are not selected and still replicate into the standby.
     pub others: Vec<String>,
     wanted: Wanted,
+    /// The cluster ID of each stream's primary.
+    primaries: BTreeMap<String, String>,
 }
 
 impl Streams {
@@ -74,6 +80,10 @@ impl Streams {
                 &base.standby,
             ));
         }
+        let primaries = BTreeMap::from_iter(stored.iter().filter_map(|stream| {
+            let primary = &stream.checkpoint.as_ref()?.primary_cluster_id;
+            Some((stream.name.clone(), primary.clone()))
+        }));
         let others: Vec<_> = stored
             .into_iter()
             .filter(|stream| stream.state != StoredState::Promoted)
@@ -97,6 +107,7 @@ impl Streams {
             selected,
             others,
             wanted,
+            primaries,
         })
     }
 
@@ -132,6 +143,9 @@ impl Streams {
         let checks = self.selected.iter().map(|clusters| check(clusters));
         let results = join_all(checks).await;
         let has_any_passed = results.iter().any(Result::is_ok);
+        if let Some(error) = self.refuse_healthy_primaries(&results) {
+            return Err(error);
+        }
         let mut passed = Vec::new();
         for (clusters, result) in self.selected.iter().zip(results) {
             match result {
@@ -144,6 +158,45 @@ impl Streams {
             }
         }
         Ok(passed)
+    }
+
+    /// The error for a failover of all streams, if some of their primaries accept writes, and all
+    /// streams of another primary have passed their checks.
+    fn refuse_healthy_primaries<T>(&self, results: &[Result<T, Fatal>]) -> Option<Fatal> {
+        let primary_of = |stream: &str| self.primaries.get(stream);
+        let names = self
+            .selected
+            .iter()
+            .map(|clusters| clusters.stream.as_str());
+        let failed = Vec::from_iter(
+            names
+                .clone()
+                .zip(results)
+                .filter_map(|(name, result)| Some((name, result.as_ref().err()?))),
+        );
+        let healthy = Vec::from_iter(failed.iter().filter_map(|(name, error)| {
+            (error.message.id() == Some(PRIMARY_WRITABLE)).then_some(*name)
+        }));
+        let lost = Vec::from_iter(names.filter(|name| {
+            let mut failed = failed.iter();
+            failed.all(|(other, _)| primary_of(other) != primary_of(name))
+        }));
+        if healthy.is_empty() || lost.is_empty() {
+            return None;
+        }
+        let message = message![
+            format!(
+                "the primary of {} accepts writes, so clients would write to both clusters (split \
+                 brain): {}",
+                pluralize(healthy.len(), "stream"),
+                list_of_streams(&healthy)
+            ),
+            hint = format!(
+                "fail over only the other streams, each with --stream instead of --all-streams: {}",
+                list_of_streams(&lost)
+            )
+        ];
+        Some(Fatal::new(Cause::Failed, message).with_id(PRIMARY_WRITABLE))
     }
 
     /// Fails if a stream was moved from the standby to the primary, and does not replicate back. A
@@ -298,6 +351,7 @@ impl Streams {
             selected,
             others,
             wanted: Wanted::One,
+            primaries: BTreeMap::new(),
         }
     }
 }

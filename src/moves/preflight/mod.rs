@@ -6,6 +6,7 @@ mod changed_users;
 pub(super) mod differences;
 pub(super) mod direction;
 pub(super) mod elevated_user;
+pub(crate) mod incoming_streams;
 pub(super) mod last_contact;
 pub(super) mod other_tenants;
 pub(super) mod pause_and_space;

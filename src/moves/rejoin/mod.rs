@@ -24,6 +24,7 @@ mod options;
 mod overwrite;
 mod preflight;
 mod records;
+mod replaced_streams;
 mod report;
 mod run_rejoin;
 mod space;

@@ -80,6 +80,7 @@ impl RejoinOptions {
         &self,
         comparison: Comparison,
         checkpoint: Checkpoint,
+        replaced_streams: Vec<String>,
         claimed_at: Option<u64>,
         steps: &mut StepLog<'_>,
     ) -> Result<(), Fatal> {
@@ -107,7 +108,8 @@ impl RejoinOptions {
         let old = keys.cluster().another_connection();
         let mut rejoining = Rejoining::begin(keys, &self.stream, checkpoint)
             .await?
-            .for_site(self.standby.site(), claimed_at);
+            .for_site(self.standby.site(), claimed_at)
+            .replacing(replaced_streams);
         old.thaw(&old.half_frozen_by().await?).await?;
         steps.progress("old-primary-unfrozen", "unfroze the old primary");
         // Once their keys are detached, a repeated command could not find these leases.

@@ -19,6 +19,7 @@ use super::large_values::OversizedPut;
 use super::lost_writes::LostWrites;
 use super::options::RejoinOptions;
 use super::records::{ClusterPair, Records, Stage};
+use super::replaced_streams;
 use super::space::{Copying, Growth, require_quota};
 use crate::preflight::remaining_clients::find_renewals;
 use crate::preflight::remaining_writers::RemainingWriters;
@@ -97,6 +98,11 @@ impl Rejoin {
         let checking = Box::pin(plan.check_request_limit(None));
         log_if_slow("checking the old primary's request limit", checking).await?;
         plan.warn_of_own_revisions();
+        for stream in &plan.streams {
+            let replaced = stream.records.replaced_streams.iter();
+            plan.warnings
+                .extend(replaced.map(|name| replaced_streams::warning(name)));
+        }
         log_if_slow(
             "looking for clients of the old primary",
             plan.check_clients(),

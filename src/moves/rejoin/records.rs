@@ -12,11 +12,12 @@ use etcd_syncer_model::ledger::checkpoint::{
 use etcd_syncer_model::pipeline::freeze;
 use etcd_syncer_model::pipeline::scope::Scope;
 use etcd_syncer_net::client::{Cluster, Role};
+use etcd_syncer_replica::RAISED_MAX;
 use etcd_syncer_replica::standby::{EtcdStandby, Space};
-use etcd_syncer_replica::{Claim, ContactError, RAISED_MAX, check_no_overlap};
 use etcd_syncer_roles::{Contents, End, SiteState, Survey};
 
 use super::options::RejoinOptions;
+use super::replaced_streams;
 use super::space::require_space_again;
 use crate::steps::borrowed_login::OLD_PRIMARY;
 
@@ -38,6 +39,8 @@ pub(super) struct Records {
     pub(super) scope: Scope,
     /// The old primary's checkpoint, if an earlier command has begun to make it a standby.
     pub(super) existing: Option<Checkpoint>,
+    /// The streams that have written into the old primary, and whose records there are deleted.
+    pub(super) replaced_streams: Vec<String>,
     /// The source of this survey is the new primary, and its target the old one.
     pub(super) survey: Survey,
 }
@@ -89,6 +92,7 @@ impl Records {
     pub(super) fn require_same(&self, later: &Self) -> Result<(), Fatal> {
         let is_same = self.promoted_at.writer == later.promoted_at.writer
             && self.stage() == later.stage()
+            && self.replaced_streams == later.replaced_streams
             && (!self.needs_ledger() || self.existing == later.existing);
         let message = "another command or instance has changed the stream since the clusters were \
                        compared";
@@ -119,11 +123,13 @@ impl RejoinOptions {
         let is_own = !survey.topology.identifies_by_name
             || states.is_some_and(|(old, new)| old.follows(new));
         let existing = self.existing_checkpoint(both).await?.filter(|_| is_own);
-        let scope = match existing {
-            Some(_) => scope(&promoted_at)?,
-            None => self.unclaimed_scope(&promoted_at, both).await?,
+        let scope = scope(&promoted_at)?;
+        let replaced_streams = match existing {
+            Some(_) => Vec::new(),
+            None => replaced_streams::find(&self.stream, &scope, both).await?,
         };
         Ok(Records {
+            replaced_streams,
             survey,
             promoted_at,
             scope,
@@ -272,35 +278,6 @@ impl RejoinOptions {
             .iter()
             .any(|by| freeze::is_for(*by, both.new_id, &self.stream));
         Ok(is_frozen || self.existing_checkpoint(both).await?.is_some())
-    }
-
-    /// Returns the stream's scope. Fails if another stream writes to that scope in the old primary.
-    async fn unclaimed_scope(
-        &self,
-        promoted_at: &Checkpoint,
-        both: &mut ClusterPair,
-    ) -> Result<Scope, Fatal> {
-        let scope = scope(promoted_at)?;
-        let claim = Claim {
-            stream: &self.stream,
-            primary: both.new_id,
-            scope: &scope,
-        };
-        match check_no_overlap(&mut both.old_keys, &claim).await {
-            Ok(()) => Ok(scope),
-            Err(ContactError::OtherStream { other, .. }) => {
-                let message = message![
-                    format!(
-                        "stream {other:?} writes to the same keys of the old primary {}, so that \
-                         cluster cannot become the standby",
-                        both.old_id
-                    ),
-                    hint = "start a new stream into an empty cluster"
-                ];
-                Err(Fatal::new(Cause::StandbyNotEmpty, message))
-            }
-            Err(error) => Err(Fatal::new(Cause::Failed, error)),
-        }
     }
 
     pub(super) async fn existing_checkpoint(

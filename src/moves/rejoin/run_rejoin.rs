@@ -331,8 +331,10 @@ impl Run<'_> {
             aligned_at,
             is_frozen,
         );
+        let replaced = records.replaced_streams.clone();
+        let steps = &mut self.steps;
         options
-            .unfreeze_as_standby(comparison, checkpoint, self.claimed_at, &mut self.steps)
+            .unfreeze_as_standby(comparison, checkpoint, replaced, self.claimed_at, steps)
             .await
     }
 

@@ -4,6 +4,7 @@
 use etcd_syncer_archive::Timeline;
 use etcd_syncer_base::etcd::ids::{ClusterId, RaftIndex, Revision};
 use etcd_syncer_base::text::Message;
+use etcd_syncer_model::ledger::IncomingStream;
 use etcd_syncer_replica::Attached;
 
 use super::caveat::Caveat;
@@ -137,6 +138,8 @@ pub struct Forecast {
     pub missing_at_least: Option<u64>,
     pub missing_about: Option<u64>,
     pub caveats: Vec<Caveat>,
+    /// The streams that write into the primary.
+    pub incoming_streams: Vec<IncomingStream>,
     pub is_primary_checked: bool,
     /// An estimate of `seconds_without_writes`. None unless a switchover will freeze the primary.
     pub pause_seconds: Option<f64>,

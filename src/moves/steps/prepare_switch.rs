@@ -17,7 +17,8 @@ use etcd_syncer_model::pipeline::{freeze, liveness_probe, reserved};
 use etcd_syncer_net::client::{Cluster, MemberClients, log_if_slow};
 use etcd_syncer_replica::standby::{EtcdStandby, Standby as _};
 use etcd_syncer_replica::{
-    LeaseKeeper, RAISED_MAX, Watermark, client_impact, padding_warning, scan_revisions,
+    LeaseKeeper, RAISED_MAX, Watermark, client_impact, moved_leases, padding_warning,
+    scan_revisions,
 };
 use tokio::time::Instant;
 
@@ -27,6 +28,7 @@ use super::revoke_ended_leases::revoke_ended_leases;
 use super::{refuse_stray_writes, wait_for_instance};
 use crate::context::assessment::Assessment;
 use crate::context::clusters::Clusters;
+use crate::preflight::incoming_streams::refuse_chain;
 use crate::report::client_impact::ClientImpact;
 use crate::report::step_timings::{Outcome, StepLog};
 
@@ -114,6 +116,7 @@ pub(crate) async fn ready_to_switch(
     if earlier.has_any {
         return Ok(CatchUpMode::Exact);
     }
+    refuse_chain(clusters, assessment, &primary).await?;
     let mut standby = clusters.standby().await?;
     let source = wait_for_stream::source_traits(&mut standby, &clusters.stream).await?;
     if source.polls_users_and_leases
@@ -373,7 +376,7 @@ async fn prepare_at(
     let mut standby = clusters.standby().await?;
     let ledger = clusters.ledger();
     let recorded = ledger.read(&mut standby, &clusters.stream).await?;
-    let leases = BTreeMap::from_iter(recorded.state.leases().map(|(id, lease)| (id, lease.ttl())));
+    let leases = moved_leases(&recorded.state);
     let goal = IndexGoal {
         primary: index,
         is_planned: true,

@@ -13,6 +13,7 @@ use tokio::time::Instant;
 
 use crate::context::assessment::Assessment;
 use crate::context::clusters::Clusters;
+use crate::context::streams::PRIMARY_WRITABLE;
 
 const POLL_EVERY: Duration = Duration::from_millis(50);
 /// Added to the signal's TTL: etcd revokes an expired lease within half a second, and a leader that
@@ -90,7 +91,7 @@ fn with_alternatives(evidence: Message) -> Fatal {
         hint = "for a failover, stop the primary's members, or pass --force and lose all later \
                 writes to the primary"
     ];
-    Fatal::new(Cause::Failed, message)
+    Fatal::new(Cause::Failed, message).with_id(PRIMARY_WRITABLE)
 }
 
 /// The error for a primary that is running, and whose state cannot be determined.

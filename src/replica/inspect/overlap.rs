@@ -63,21 +63,17 @@ fn shared(stream: &str, record: &Bytes, scope: &Scope) -> Result<Option<Overlap>
         stream: stream.to_owned(),
         why,
     })?;
-    let StreamRecord::Following(record) = record else {
-        return Ok(None);
-    };
-    if scope.is_shared() && record.scope.mode.is_shared() {
+    // Until a promotion has opened the cluster, it can still be aborted.
+    let is_open = record.is_open();
+    let record = record.checkpoint();
+    if is_open || scope.is_shared() && record.scope.mode.is_shared() {
         return Ok(None);
     }
-    let theirs = Scope::new(record.scope).map_err(|why| ContactError::UnreadableScope {
+    let theirs = Scope::new(record.scope.clone()).map_err(|why| ContactError::UnreadableScope {
         stream: stream.to_owned(),
         why,
     })?;
-    let both = scope.standby_ranges().iter().flat_map(|ours| {
-        let theirs = theirs.standby_ranges().iter();
-        theirs.filter_map(|theirs| theirs.intersection(ours))
-    });
-    Ok(both.into_iter().next().map(|keys| Overlap {
+    Ok(scope.overlap(&theirs).map(|keys| Overlap {
         stream: stream.to_owned(),
         keys,
         time: record.time,

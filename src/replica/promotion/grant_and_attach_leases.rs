@@ -5,8 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use etcd_syncer_base::etcd::ids::LeaseId;
+use etcd_syncer_model::ledger::IncomingStream;
 use etcd_syncer_model::ledger::checkpoint::PromotionStep;
-use etcd_syncer_model::pipeline::resolve::Lease;
+use etcd_syncer_model::pipeline::resolve::{Lease, PrimaryState};
 use etcd_syncer_net::client::RetryTimer;
 
 use super::{Attached, Promoting, RETRY_FOR};
@@ -14,6 +15,18 @@ use crate::lease_attach::LeaseAttacher;
 use crate::promotion::lease_keeper::{LeaseKeeper, revoke_without_keys};
 use crate::standby::{Failure, KeyValue, Leases, Standby, lock_lease_id, thaw_lease_id};
 use crate::{LeaseSignal, WriteError, key_diff};
+
+/// The TTL of each lease that a move grants in the new primary. The lock of a stream that writes
+/// into the old primary stays behind, or it would keep that stream from starting in the new one.
+#[must_use]
+pub fn moved_leases(primary: &PrimaryState) -> BTreeMap<LeaseId, i64> {
+    let leases = primary.leases().map(|(id, lease)| (id, lease.ttl()));
+    let mut leases = BTreeMap::from_iter(leases);
+    for stream in IncomingStream::all(primary) {
+        leases.remove(&lock_lease_id(&stream.name));
+    }
+    leases
+}
 
 impl<S: Standby> Promoting<S> {
     #[must_use]
@@ -69,7 +82,7 @@ impl<S: Standby> Promoting<S> {
         let count = leases.filter(|key| self.scope.contains(key)).count();
         let missing = self.expired_keys().len();
         Attached {
-            leases: self.state.leases().len(),
+            leases: moved_leases(&self.state).len(),
             keys: count - missing,
             missing,
         }
@@ -127,11 +140,7 @@ impl<S: Standby + Leases> Promoting<S> {
 
     /// Grants each of the primary's leases with its original id and TTL, unless it already exists.
     pub async fn grant_leases(&mut self) -> Result<usize, WriteError> {
-        let wanted: BTreeMap<LeaseId, i64> = self
-            .state
-            .leases()
-            .map(|(id, lease)| (id, lease.ttl()))
-            .collect();
+        let wanted = moved_leases(&self.state);
         // Grants have no guard, so first verify that no other process has taken over the promotion.
         self.writer.check_fence().await?;
         let lease_keeper = self.lease_keeper.clone();

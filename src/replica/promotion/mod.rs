@@ -11,7 +11,7 @@
 //! interrupted promotion can be resumed.
 
 mod abort;
-mod grant_and_attach_leases;
+pub(super) mod grant_and_attach_leases;
 pub(super) mod lease_keeper;
 mod merged_revisions;
 mod open;

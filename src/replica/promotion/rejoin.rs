@@ -31,6 +31,8 @@ pub struct Rejoining<S> {
     stream: String,
     site: Option<String>,
     primary_chosen_at: Option<u64>,
+    /// The other streams whose records are deleted.
+    replaced_streams: Vec<String>,
     /// The checkpoint to write at the end.
     checkpoint: Checkpoint,
     batch: u64,
@@ -59,6 +61,7 @@ impl<S: Standby> Rejoining<S> {
             stream: stream.to_owned(),
             site: None,
             primary_chosen_at: None,
+            replaced_streams: Vec::new(),
             checkpoint: Checkpoint {
                 writer: fastrand::u64(1..),
                 ..checkpoint
@@ -74,6 +77,16 @@ impl<S: Standby> Rejoining<S> {
         Self {
             site: site.map(str::to_owned),
             primary_chosen_at,
+            ..self
+        }
+    }
+
+    /// Deletes the records of these streams together with the first checkpoint, which also fences
+    /// their instances.
+    #[must_use]
+    pub fn replacing(self, replaced_streams: Vec<String>) -> Self {
+        Self {
+            replaced_streams,
             ..self
         }
     }
@@ -121,6 +134,10 @@ impl<S: Standby> Rejoining<S> {
                     reserved::other_open_key(&self.stream),
                     Bytes::from(time.to_string()),
                 ));
+            }
+            for stream in &self.replaced_streams {
+                let records = KeyRange::prefix(&reserved::stream_prefix(stream).into());
+                writes.push(Write::Delete(records));
             }
             // An earlier promotion of this cluster has left these keys.
             for key in [reserved::open_key, reserved::guard_key] {

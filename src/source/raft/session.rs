@@ -48,6 +48,7 @@ impl<'a> RaftSession<'a> {
         let member = joined.identity.us;
         tracing::info!(cluster = %primary, %member, "joined the primary");
         learner.context.board().joined.send_replace(Some(Joined {
+            since: tokio::time::Instant::now(),
             primary,
             member,
             transport: transport.clone(),

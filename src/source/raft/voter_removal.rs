@@ -178,6 +178,7 @@ impl ActiveLearner<'_> {
             return Ok(());
         }
         self.context.board().joined.send_replace(Some(Joined {
+            since: tokio::time::Instant::now(),
             primary: found.identity.cluster,
             member: found.identity.us,
             transport: self.transport.clone(),

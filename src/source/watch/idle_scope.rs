@@ -83,7 +83,7 @@ impl IdleScope {
     /// True if the deferred updates must be written now.
     pub(super) fn is_due(&self, progress: &Progress, now: Instant) -> bool {
         let is_older = |time: Option<Instant>, limit| time.is_some_and(|time| now > time + limit);
-        let is_needed = progress.is_frozen
+        let is_needed = progress.frozen_by.is_some()
             || progress.error.is_some()
             || progress.awaited_until.is_some_and(|until| now < until)
             || is_older(progress.last_contact, SILENCE_MAX);
@@ -179,7 +179,8 @@ mod tests {
             idle.is_due(&progress, now)
         };
         assert!(!is_due(30, &|_| ()) && is_due(31, &|_| ()));
-        assert!(is_due(0, &|progress| progress.is_frozen = true));
+        assert!(is_due(0, &|progress| progress.frozen_by =
+            Some(etcd_syncer_base::etcd::ids::MemberId(1))));
         assert!(is_due(0, &|progress| progress.error = Some("closed".into())));
         assert!(is_due(3, &|progress| progress.last_contact = Some(start)));
         assert!(is_due(0, &|progress| progress.awaited_until =

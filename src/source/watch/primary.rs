@@ -177,10 +177,11 @@ impl WatchedPrimary {
                 .iter()
                 .flat_map(|status| status.errors())
                 .filter_map(|error| parse_alarm(error));
-            let is_frozen = alarms.any(|(member, _)| freeze::is_member(member));
+            let frozen_by =
+                alarms.find_map(|(member, _)| freeze::is_member(member).then_some(member));
             self.progress.send_modify(|progress| {
                 progress.note_head(head, queried_at);
-                progress.is_frozen = is_frozen;
+                progress.frozen_by = frozen_by;
             });
         }
     }

@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use etcd_syncer_base::etcd::ids::{RaftIndex, Revision};
+use etcd_syncer_base::etcd::ids::{MemberId, RaftIndex, Revision};
 use etcd_syncer_base::text::Message;
 use tokio::time::Instant;
 
@@ -38,7 +38,7 @@ pub struct Progress {
     pub(super) deferred: Option<DeferredRevisions>,
     /// A lower bound of the primary's raft index minus its revision.
     pub index_lead: Option<i64>,
-    pub is_frozen: bool,
+    pub frozen_by: Option<MemberId>,
     /// The index of the last update that changed users.
     pub users_changed: RaftIndex,
     pub leases: Poll,

@@ -38,7 +38,7 @@ impl WatchSession<'_> {
             });
             let view = self.view(&progress.borrow(), durable, behind_since);
             // A frozen primary creates no next revision, and its clients are waiting.
-            let is_last = behind_since.is_some() && progress.borrow().is_frozen;
+            let is_last = behind_since.is_some() && progress.borrow().frozen_by.is_some();
             if is_last
                 || behind_since
                     .into_iter()
@@ -105,7 +105,7 @@ impl WatchSession<'_> {
                         .with_id("users-behind")
                 })
             }),
-            is_frozen: progress.is_frozen,
+            frozen_by: progress.frozen_by,
             evidence: format!(
                 "the primary is at revision {head}, and the standby has replicated {durable}"
             ),

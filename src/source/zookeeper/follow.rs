@@ -34,6 +34,8 @@ const REQUIRE_ZXID_FOR: Duration = Duration::from_secs(5);
 /// A session that shows a different tree is dropped after this time, in case the server name
 /// resolves to the original ensemble again.
 const OTHER_TREE_SESSION_MAX: Duration = Duration::from_secs(15);
+/// The revision of an empty cluster.
+const BEFORE_ALL_KEYS: i64 = 1;
 
 #[derive(Debug, thiserror::Error)]
 enum Interruption {
@@ -55,7 +57,12 @@ pub(super) async fn follow(
     let scope = Arc::clone(&replica.options().scope);
     let mut mark = stored_mark(replica);
     if mark.began_at == 0 {
-        mark.began_at = replica.standby_revision();
+        // After a move, an equal value is no evidence that a key belongs to the stream.
+        mark.began_at = if replica.has_started_after_move().await? {
+            BEFORE_ALL_KEYS
+        } else {
+            replica.standby_revision()
+        };
     }
     let outside = replica
         .state()

@@ -363,7 +363,12 @@ impl Mirror {
         // may adopt existing keys.
         self.is_copied |= self.live.nodes > 0 && self.unreadable.is_empty();
         self.identity.finish_scan(zxid, !self.missing.is_empty());
-        if self.identity.mismatch().is_some() || !self.deletion_guard.allows(self.live, now) {
+        // Keys that came with a move have no anchors, so an empty tree may be another ensemble's.
+        let is_unidentified = !self.is_copied && self.live.nodes == 0;
+        if is_unidentified
+            || self.identity.mismatch().is_some()
+            || !self.deletion_guard.allows(self.live, now)
+        {
             return BTreeSet::new();
         }
         std::mem::take(&mut self.missing)
@@ -372,6 +377,7 @@ impl Mirror {
     /// Accepts the tree in its current state, at an operator's request.
     pub(super) fn allow_deletions(&mut self, ledger: &PrimaryState) {
         self.deletion_guard.reset(self.live);
+        self.is_copied |= self.live.nodes == 0 && !self.missing.is_empty();
         if self.identity.mismatch().is_some() {
             self.identity = TreeIdentity::new(&Mark::default());
             // The comparison finds the new anchors.

@@ -3,14 +3,16 @@
 
 use std::time::Duration;
 
+use etcd_syncer_base::etcd::ids::MemberId;
 use etcd_syncer_base::text::plural::pluralize;
 use etcd_syncer_base::text::{Command, Message, message};
+use etcd_syncer_model::pipeline::freeze;
 use etcd_syncer_replica::{AuditResult, StrayStatus};
 
 use super::in_sync_limits::CONTACT_LOST_AFTER;
 use super::source_facts::{SourceFacts, Wording};
 use crate::json_schema::LagPage;
-use crate::other_writers::why_shadowed;
+use crate::other_writers::{why_shadowed, why_undecided};
 use crate::phase::Phase;
 use crate::promotion::{OldPrimaryState, PromotionPage};
 use crate::readings::Readings;
@@ -42,7 +44,10 @@ impl Replication {
             },
         };
         Self {
-            not_in_sync: why_not_in_sync(readings, source).or_else(|| why_shadowed(readings)),
+            not_in_sync: why_not_in_sync(readings, source)
+                .or_else(|| why_undecided(readings))
+                .or_else(|| why_shadowed(readings))
+                .or_else(|| why_upstream_stopped(readings)),
             not_ready: why_not_ready(readings, source).map(|finding| finding.why),
             lag,
         }
@@ -115,7 +120,11 @@ fn why_lag_unknown(readings: &Readings, source: &SourceFacts) -> Option<Finding>
         .needs_snapshot
         .clone()
         .or_else(|| why_not_streaming(&readings.phase))
-        .or_else(|| source.is_frozen.then(frozen_primary))
+        .or_else(|| {
+            source
+                .frozen_by
+                .map(|member| frozen_primary(readings, member))
+        })
         .or_else(|| source.error.clone())
         .or_else(|| why_no_contact(readings, &source.wording))
         .or_else(|| source.nothing_received.clone())
@@ -168,7 +177,20 @@ fn why_not_streaming(phase: &Phase) -> Option<Finding> {
     Some(name.state().because(why.or_id(name.id())))
 }
 
-fn frozen_primary() -> Finding {
+fn frozen_primary(readings: &Readings, member: MemberId) -> Finding {
+    let is_for_another = readings.standby.is_some_and(|standby| {
+        let mut owners = [&readings.stream, freeze::ALL_STREAMS].into_iter();
+        !owners.any(|owner| freeze::is_for(member, standby, owner))
+    });
+    if is_for_another {
+        let why = message![
+            "the primary is frozen for a move to another standby or of another stream, and accepts \
+             no writes",
+            hint = "see the status of that stream; once it has moved, replicate from the new \
+                    primary"
+        ];
+        return State::Frozen.because(why.with_id("primary-frozen"));
+    }
     let why = message![
         "the primary is frozen for a switchover and accepts no writes",
         hint = "if the switchover was interrupted, finish it with ",
@@ -189,6 +211,20 @@ fn why_no_contact(readings: &Readings, wording: &Wording) -> Option<Finding> {
         let seconds = silence.as_secs_f64();
         let why = message!["no contact with {contact} for {seconds:.0} s"];
         State::PrimaryUnreachable.because(why.with_id(wording.contact_lost_id))
+    })
+}
+
+/// The standby equals the primary, but both miss the writes to the first cluster of the chain.
+fn why_upstream_stopped(readings: &Readings) -> Option<Finding> {
+    let upstream = readings.checks.upstream.as_ref()?;
+    (!upstream.is_connected).then(|| {
+        let why = message![
+            upstream.describe(),
+            ", and no instance of that stream has contact with that cluster",
+            hint = "see the status of that stream",
+            hint = upstream.removal_hint()
+        ];
+        State::Behind.because(why.with_id("upstream-stopped"))
     })
 }
 

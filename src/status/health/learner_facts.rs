@@ -36,7 +36,7 @@ impl SourceFacts {
                 contact_lost_id: "no-leader-contact",
                 no_contact_yet_id: "no-leader-contact-yet",
             },
-            is_frozen: readings.progress.is_frozen,
+            frozen_by: readings.progress.frozen_by,
             behind: learner.behind_since.map(|since| readings.age(since)),
             behind_max: match readings.proof {
                 Some(_) => LAG_MAX,

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use etcd_syncer_base::etcd::ids::MemberId;
+
 use super::in_sync_limits::LAG_MAX;
 use crate::readings::Readings;
 use crate::state::State;
@@ -9,8 +11,8 @@ use crate::verdict::Finding;
 
 pub(super) struct SourceFacts {
     pub(super) wording: Wording,
-    /// A switchover has frozen the primary.
-    pub(super) is_frozen: bool,
+    /// The member id in the alarms, if a move has frozen the primary.
+    pub(super) frozen_by: Option<MemberId>,
     /// How long the standby has been behind the primary.
     pub(super) behind: Option<Duration>,
     /// A standby that is behind for longer is not in sync.
@@ -56,7 +58,7 @@ impl SourceFacts {
                 contact_lost_id: "no-primary-contact",
                 no_contact_yet_id: "no-primary-contact-yet",
             },
-            is_frozen: view.is_frozen,
+            frozen_by: view.frozen_by,
             behind: view
                 .behind_since
                 .filter(|_| view.missing > 0)

@@ -6,6 +6,7 @@ use std::io::Cursor;
 
 use bytes::Bytes;
 use etcd_syncer_model::pipeline::reserved;
+use etcd_syncer_model::pipeline::scope::Scope;
 use etcd_syncer_model::snapshot::{Contents, read, write_seed};
 use fastrand::Rng;
 use prost::Message as _;
@@ -55,7 +56,13 @@ fn records(primary: &ReferenceReader, contents: &Contents) -> Vec<Pair> {
 /// Writes a seed from the primary's database in `file`, and asserts that its content is as
 /// expected.
 pub(super) fn check(file: &[u8], contents: &Contents) {
-    let written = write_seed(file, contents, &own(), Cursor::new(Vec::new()));
+    let written = write_seed(
+        file,
+        contents,
+        &Scope::all(),
+        &own(),
+        Cursor::new(Vec::new()),
+    );
     let written = written.unwrap().into_inner();
     let meta = contents.database;
     let [page_bytes, root] = [meta.page_bytes, meta.root].map(|n| usize::try_from(n).unwrap());

@@ -97,6 +97,7 @@ impl Process {
     fn connect_site(&self, config: &mut ClusterConfig, site: Site) {
         config.session = config.session.clone().with_network(Arc::new(self.clone()));
         config.connection_flags.site = Some(NamedSite {
+            topology: etcd_syncer_base::topology::Topology::SITES,
             name: name(site).to_owned(),
             file: ConfigFile::default(),
         });

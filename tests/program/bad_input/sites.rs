@@ -56,7 +56,6 @@ const MISTAKES: &[(usize, &str, usize, &str)] = &[
     (9, "include-prefix: /a", 9, "primary-*"),
     (9, "rewrite-prefix: /a=/b", 9, "primary-*"),
     (9, "shared: true", 9, "primary-*"),
-    (9, "zookeeper-servers: 127.0.0.1:4", 9, "primary-*"),
     (9, "after-promotion: exit", 9, "sites"),
 ];
 

@@ -78,6 +78,16 @@ const ELSEWHERE: &[(&str, &str, &[&str])] = &[
         &["allow-deletions"],
     ),
     (
+        "e2e/zookeeper/moves.rs",
+        "the_printed_command_adopts_keys_of_unknown_ownership",
+        &["adopt-keys"],
+    ),
+    (
+        "e2e/zookeeper/moves.rs",
+        "keys_of_unknown_ownership_can_be_left_to_applications",
+        &["adopt-keys --none"],
+    ),
+    (
         "e2e/zookeeper/zk2etcd.rs",
         "zk2etcd_flags_are_accepted_and_its_keys_are_adopted",
         &[

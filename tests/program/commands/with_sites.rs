@@ -61,6 +61,7 @@ fn connections(sites: &NamedSites) -> Connections {
     ] {
         flags.endpoints = vec![name.to_owned()];
         flags.site = Some(NamedSite {
+            topology: etcd_syncer_base::topology::Topology::SITES,
             name: name.to_owned(),
             file: ConfigFile {
                 path: sites.path("instance-0.yaml"),

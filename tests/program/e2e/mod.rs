@@ -7,6 +7,7 @@ mod archive;
 mod attach;
 mod backlog;
 mod bad_input;
+mod chains;
 mod check;
 mod differential;
 mod emptied_standby;

@@ -5,10 +5,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::{Result, ensure};
+use etcd_syncer_harness::program::assert_contains_all;
 use etcd_syncer_harness::{
-    Cluster, PATIENCE, Pair, Syncer, Version, attach_within, eventually, http_get, wait_phase,
-    wait_same_keys_and_values,
+    Cluster, PATIENCE, Pair, Source, Syncer, Version, attach_within, clusters, eventually,
+    free_port, http_get, primary_args, wait_in_sync, wait_phase, wait_same_keys_and_values,
 };
+use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -106,4 +108,31 @@ async fn connection_that_drops_acknowledgements_is_replaced() -> Result<()> {
     syncer.wait_logged("acks-lost").await?;
     client.put("last", "", None).await?;
     wait_same_keys_and_values(&primary, &standby, PATIENCE).await
+}
+
+/// As after a change to public addresses: the configured URLs respond, and no advertised one does.
+#[tokio::test]
+async fn a_learner_at_other_addresses_names_the_advertised_ones_and_the_watch() -> Result<()> {
+    let (primary, standby) = clusters(Version::V3_6, Version::V3_6).await?;
+    let mut client = primary.client().await?;
+    client.put("key", "value", None).await?;
+    let private_url = format!("http://127.0.0.1:{}", free_port()?);
+    let voter = primary.member_list().await?[0].id();
+    client.member_update(voter, [private_url.clone()]).await?;
+    let learner_url = format!("http://127.0.0.1:{}", free_port()?);
+    primary.add_learner(&learner_url).await?;
+    let builder = Syncer::builder(&primary, &standby)?.source(Source::Raft);
+    let builder = builder.advertise(learner_url).args(primary_args(&primary)?);
+    let mut syncer = builder.spawn()?;
+    let is_explained = |status: &Value| status["verdict"]["state"] == "disconnected";
+    let status = syncer
+        .wait_status("disconnected", PATIENCE, is_explained)
+        .await?;
+    let reason = status["not_in_sync"].to_string();
+    assert_contains_all(&reason, &[&private_url, "--source watch"])?;
+    drop(syncer);
+    let builder = Syncer::builder(&primary, &standby)?.source(Source::Watch);
+    wait_in_sync(&mut builder.spawn()?, &primary)
+        .await
+        .map(drop)
 }

@@ -38,6 +38,7 @@ scenarios! {
     operations,
     streams,
     sources needs "tests/zookeeper/install.sh 3.9",
+    service_registry needs "tests/zookeeper/install.sh 3.9",
     runbooks_moves,
     runbooks_losses,
     runbooks_alerts,

@@ -74,7 +74,7 @@ The settings of the stream .key as JSON: its values over the defaults, and these
     "zookeeper" (eq .source "zookeeper")
     "status" true -}}
   {{- if .sites -}}
-    {{- $inUse = pick $inUse "status" -}}
+    {{- $inUse = pick $inUse "status" "zookeeper" -}}
   {{- end -}}
   {{- range $name, $tls := .tls -}}
     {{- if and $tls.secret (get $inUse $name) -}}

@@ -33,13 +33,13 @@
       {{- if ne $option "standby-timeout" -}}
         {{- fail (printf "streams.%s: config.%s cannot be combined with sites, whose roles change; hint: set sites.NAME.config.%s instead" $s.key $option (regexReplaceAll "^(primary|standby)-" $option "")) -}}
       {{- end -}}
-    {{- else if has $option (list "include-prefix" "rewrite-prefix" "shared" "capture" "zookeeper-servers") -}}
+    {{- else if has $option (list "include-prefix" "rewrite-prefix" "shared" "capture") -}}
       {{- fail (printf "streams.%s: config.%s cannot be combined with sites; hint: set it to null, or use config.primary-* and config.standby-* instead of sites" $s.key $option) -}}
     {{- end -}}
   {{- end -}}
   {{- /* Those in the defaults may be meant for other streams. */ -}}
   {{- range $group, $secrets := pick $own "tls" "passwords" -}}
-    {{- range $name, $entry := omit ($secrets | default dict) "status" -}}
+    {{- range $name, $entry := omit ($secrets | default dict) "status" "zookeeper" -}}
       {{- if ($entry).secret -}}
         {{- fail (printf "streams.%s: %s.%s cannot be combined with sites; hint: use sites.NAME.tls and sites.NAME.password" $s.key $group $name) -}}
       {{- end -}}

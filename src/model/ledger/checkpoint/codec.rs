@@ -61,6 +61,12 @@ impl StreamRecord {
         }
     }
 
+    /// True once a promotion has opened the cluster for clients.
+    #[must_use]
+    pub fn is_open(&self) -> bool {
+        matches!(self, Self::Promoted(promotion) if promotion.is_open())
+    }
+
     #[must_use]
     pub fn promotion(self) -> Option<Promotion> {
         match self {

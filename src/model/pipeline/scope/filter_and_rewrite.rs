@@ -149,6 +149,23 @@ impl Scope {
         &self.standby
     }
 
+    /// A range of standby keys that both scopes have.
+    #[must_use]
+    pub fn overlap(&self, other: &Self) -> Option<KeyRange> {
+        self.standby.iter().find_map(|ours| {
+            let mut theirs = other.standby.iter();
+            theirs.find_map(|theirs| theirs.intersection(ours))
+        })
+    }
+
+    /// True if this scope has all standby keys of `other`.
+    #[must_use]
+    pub fn covers(&self, other: &Self) -> bool {
+        let mut outside = RangeSet::from_iter(other.standby.iter().cloned());
+        self.standby.iter().for_each(|ours| outside.remove(ours));
+        outside.is_empty()
+    }
+
     /// Pairs of a primary range and its standby range. Keys keep their order within a pair.
     pub fn parts(&self) -> impl Iterator<Item = (&KeyRange, &KeyRange)> {
         self.parts.iter().map(|part| (&part.primary, &part.standby))

@@ -123,6 +123,8 @@ pub struct SurveyCounts {
 #[derive(Clone, Debug, Default)]
 pub struct OtherWriters {
     pub counted: watch::Sender<Option<SurveyCounts>>,
+    /// The keys whose owner is unknown after a move, until an operator decides.
+    pub undecided: watch::Sender<Option<KeySample>>,
     /// Requests an immediate survey.
     pub outdated: Arc<Notify>,
     /// Keys deleted by any writer. The replica drains this set and restores its own keys.

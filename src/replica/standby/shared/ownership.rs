@@ -121,6 +121,10 @@ pub enum Adoption {
     SameValue {
         before: i64,
     },
+    /// After a move: keys without an owner that were last written at this revision or earlier.
+    Unchanged {
+        until: i64,
+    },
     /// At an operator's request: keys without an owner, and keys of stopped streams.
     Orphans,
     /// For a promotion: keys of other streams, which could otherwise delete keys that clients of
@@ -137,6 +141,13 @@ impl Adoption {
                     && pair.public.as_ref().is_some_and(|key| {
                         key.modified < before && put.value == Value::Given(key.value.clone())
                     })
+            }
+            Self::Unchanged { until } => {
+                *owner == Owner::Unknown
+                    && pair
+                        .public
+                        .as_ref()
+                        .is_some_and(|key| key.modified <= until)
             }
             Self::Orphans => matches!(owner, Owner::Unknown | Owner::StoppedStream(_)),
             Self::FromStreams => owner.is_stream(),

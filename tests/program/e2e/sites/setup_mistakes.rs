@@ -53,3 +53,31 @@ async fn a_certificate_for_another_user_asks_for_a_restart() -> Result<()> {
     std::fs::copy(new.key, old.key)?;
     wait_risk(&sites, "certificate").await
 }
+
+#[tokio::test]
+async fn a_seed_has_only_the_keys_in_scope_or_is_refused() -> Result<()> {
+    let both = clusters(Version::V3_6, Version::V3_6).await?;
+    let mut sites = NamedSites::configure(both, Source::Raft, "exclude-prefix: /events/")?;
+    sites.put(Paris, "kept").await?;
+    sites.put(Paris, "/events/one").await?;
+    let mut renaming = sites.subcommand("seed --to berlin seed.db");
+    let refused = renaming
+        .env("ETCD_SYNCER_REWRITE_PREFIX", "a=b")
+        .output()
+        .await?;
+    ensure!(refused.status.code() == Some(64), "{refused:?}");
+    ensure!(!sites.path("seed.db").exists());
+
+    sites.seed(Berlin).await?;
+    sites.run("attach --yes").await?;
+    sites.restart_instance(0)?;
+    sites.put(Paris, "/events/two").await?;
+    sites.wait_replicating(Paris).await?;
+    ensure!(sites.has(Berlin, "kept").await?);
+    for excluded in ["/events/one", "/events/two"] {
+        ensure!(!sites.has(Berlin, excluded).await?, "{excluded}");
+    }
+    let is_aligned = |status: &Value| status["revision"]["is_aligned"] == true;
+    sites.wait_status("aligned", is_aligned).await?;
+    sites.run("check").await.map(drop)
+}

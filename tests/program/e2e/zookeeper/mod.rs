@@ -1,9 +1,10 @@
 //! Tests replication from real ZooKeeper servers: copying nodes, holding back mass deletions,
 //! unusual server settings and migrating from zk2etcd. `shared` tests keys that several writers
-//! share.
+//! share, and `moves` a stream that writes into a primary with a standby.
 
 mod copy;
 mod deletion_guard;
+mod moves;
 mod servers;
 mod shared;
 mod zk2etcd;

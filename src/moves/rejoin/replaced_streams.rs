@@ -1,0 +1,52 @@
+//! Finds the other streams that write the keys which a rejoin overwrites in the old primary.
+//! Neither cluster is changed.
+
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::{Escape as _, message};
+use etcd_syncer_model::ledger::checkpoint::StreamRecord;
+use etcd_syncer_model::pipeline::scope::Scope;
+use etcd_syncer_replica::read_valid_record;
+use etcd_syncer_replica::standby::shared::stream_names;
+
+use super::records::ClusterPair;
+
+/// Returns the shared streams whose keys all lie in `scope`. They belong to the primary, so the
+/// rejoin deletes their records. Fails if any other stream writes to `scope`.
+pub(super) async fn find(
+    own_stream: &str,
+    scope: &Scope,
+    both: &mut ClusterPair,
+) -> Result<Vec<String>, Fatal> {
+    let mut names = stream_names(both.old_keys.cluster()).await?;
+    names.retain(|name| name != own_stream);
+    let mut replaced = Vec::new();
+    for name in names {
+        let stored = read_valid_record(&mut both.old_keys, &name).await?;
+        let Some(StreamRecord::Following(checkpoint)) = stored.map(|stored| stored.record) else {
+            continue;
+        };
+        let theirs = checkpoint.checked_scope()?;
+        if theirs.is_shared() && scope.covers(&theirs) {
+            replaced.push(name);
+        } else if scope.overlap(&theirs).is_some() {
+            let message = message![
+                format!(
+                    "stream {name:?} writes to the same keys of the old primary {}, so that \
+                     cluster cannot become the standby",
+                    both.old_id
+                ),
+                hint = "start a new stream into an empty cluster"
+            ];
+            return Err(Fatal::new(Cause::StandbyNotEmpty, message));
+        }
+    }
+    Ok(replaced)
+}
+
+pub(super) fn warning(stream: &str) -> String {
+    format!(
+        "stream {} has written into the old primary. Its records there are deleted, which stops \
+         any instance that still writes to that cluster",
+        stream.in_quotes()
+    )
+}

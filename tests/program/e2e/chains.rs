@@ -1,0 +1,114 @@
+//! Tests set-ups with three clusters: a standby of a standby, two standbys of one primary, and two
+//! primaries of one standby.
+
+use anyhow::{Result, ensure};
+use etcd_syncer_harness::program::assert_contains_all;
+use etcd_syncer_harness::zookeeper::etcd;
+use etcd_syncer_harness::{
+    Cluster, PATIENCE, Source, Syncer, Version, assert_fails, command, command_without_stream,
+    report, wait_in_sync,
+};
+use serde_json::Value;
+
+async fn three_clusters() -> Result<[Cluster; 3]> {
+    let start = || etcd(Version::V3_6);
+    Ok(tokio::try_join!(start(), start(), start())?.into())
+}
+
+async fn watch(
+    primary: &Cluster,
+    standby: &Cluster,
+    stream: &str,
+    args: &[&str],
+) -> Result<Syncer> {
+    let builder = Syncer::builder(primary, standby)?.source(Source::Watch);
+    let mut syncer = builder.stream(stream).args(args.iter().copied()).spawn()?;
+    wait_in_sync(&mut syncer, primary).await?;
+    Ok(syncer)
+}
+
+fn endpoints(primary: &Cluster) -> String {
+    format!("--primary-endpoints={}", primary.endpoints())
+}
+
+#[tokio::test]
+async fn the_second_hop_of_a_chain_says_so_and_refuses_a_switchover() -> Result<()> {
+    let [paris, berlin, rome] = three_clusters().await?;
+    paris.client().await?.put("key", "value", None).await?;
+    let mut first = watch(&paris, &berlin, "test", &[]).await?;
+    let mut second = watch(&berlin, &rome, "test", &[]).await?;
+    let is_chain = |status: &Value| status["source"]["rows"].to_string().contains("chain");
+    second.wait_status("a chain", PATIENCE, is_chain).await?;
+    let switch = [&*endpoints(&berlin), "--yes"];
+    assert_fails(
+        &command("switch", &rome, &switch).await?,
+        1,
+        "primary-is-standby",
+    )?;
+    ensure!(berlin.status(0).await?.errors().is_empty());
+
+    first.kill()?;
+    let is_stopped = |status: &Value| status["not_in_sync_id"] == "upstream-stopped";
+    second.wait_status("stopped", PATIENCE, is_stopped).await?;
+    first.respawn()?;
+    wait_in_sync(&mut second, &berlin).await?;
+
+    // The refusal's advice: move along the chain.
+    report("switch", &berlin, &[&endpoints(&paris), "--yes"]).await?;
+    report("switch", &rome, &switch).await?;
+    rome.client().await?.put("key", "new", None).await?;
+    for frozen in [paris, berlin] {
+        ensure!(frozen.client().await?.put("key", "", None).await.is_err());
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_second_standby_gets_no_advice_to_finish_the_move_of_another() -> Result<()> {
+    let [paris, berlin, rome] = three_clusters().await?;
+    paris.client().await?.put("key", "value", None).await?;
+    let _first = watch(&paris, &berlin, "test", &[]).await?;
+    let mut second = watch(&paris, &rome, "test", &[]).await?;
+    report("switch", &berlin, &[&endpoints(&paris), "--yes"]).await?;
+    let is_frozen = |status: &Value| status["not_in_sync_id"] == "primary-frozen";
+    let status = second.wait_status("frozen", PATIENCE, is_frozen).await?;
+    assert_contains_all(&status["not_in_sync"].to_string(), &["another standby"])?;
+    ensure!(
+        !status["commands"].to_string().contains("switch"),
+        "{status}"
+    );
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_failover_of_all_streams_names_those_of_the_lost_primary() -> Result<()> {
+    let [mut lost, healthy, standby] = three_clusters().await?;
+    lost.client().await?.put("/lost/key", "", None).await?;
+    healthy
+        .client()
+        .await?
+        .put("/healthy/key", "", None)
+        .await?;
+    let _first = watch(&lost, &standby, "lost", &["--include-prefix=/lost/"]).await?;
+    let mut second = watch(
+        &healthy,
+        &standby,
+        "healthy",
+        &["--include-prefix=/healthy/"],
+    )
+    .await?;
+    lost.kill(0)?;
+    let refused = command_without_stream(&standby, &["promote", "--all-streams", "--yes"]).await?;
+    assert_fails(&refused, 1, "primary-accepts-writes")?;
+    let advice = String::from_utf8(refused.stderr)?;
+    assert_contains_all(&advice, &["--stream instead of --all-streams: lost"])?;
+    ensure!(!advice.contains("stop the primary"), "{advice}");
+    let promoted = command_without_stream(&standby, &["promote", "--stream=lost", "--yes"]).await?;
+    ensure!(promoted.status.success(), "{promoted:?}");
+    healthy
+        .client()
+        .await?
+        .put("/healthy/later", "", None)
+        .await?;
+    wait_in_sync(&mut second, &healthy).await.map(drop)
+}
