@@ -3,15 +3,15 @@
 //! here.
 
 use etcd_syncer_base::text::message;
-use etcd_syncer_model::ledger::checkpoint::{Checkpoint, Numbering};
+use etcd_syncer_model::ledger::checkpoint::Checkpoint;
 use etcd_syncer_model::ledger::{Group, Ledger};
 use etcd_syncer_model::pipeline::plan::{
     Batch, Nested, Update, Write, capacity, enough_txn_ops, list_max, nest,
 };
 
+use super::align::aligner::Aligner;
 use super::align::chain::{PreparedTxn, TxnEffect};
 use super::align::detect_inexact_batch::is_exact;
-use super::align::missing_revisions::ALIGNED_GAP_MAX;
 use super::exactly_once_writer::Written;
 use super::{CommitError, Replica, WriteError, unix_now};
 use crate::standby::{Failure, Leases, Link, Standby};
@@ -133,9 +133,7 @@ impl<S: Standby + Leases> Replica<S> {
         for update in batch.updates() {
             checkpoint.advance(update);
         }
-        if checkpoint.revision.0 - standby_revision > ALIGNED_GAP_MAX {
-            checkpoint.numbering = Numbering::Own;
-        }
+        Aligner::limit_gap(&mut checkpoint, standby_revision);
         self.note_backlog(&mut checkpoint);
         if let Some(holder) = &mut checkpoint.holder {
             holder

@@ -13,6 +13,8 @@ use super::subcommand::STREAM;
 use super::syncer::{Syncer, SyncerBuilder};
 use super::test_dir::TestDir;
 
+const PROGRESS_EVERY: Duration = Duration::from_millis(20);
+
 /// Adds the learner to the primary, starts etcd-syncer with `args`, and waits until it is
 /// streaming.
 pub async fn attach(primary: &Cluster, standby: &Cluster, args: &[&str]) -> Result<Syncer> {
@@ -140,11 +142,23 @@ pub async fn wait_phase(syncer: &mut Syncer, phase: &str) -> Result<()> {
 }
 
 /// Waits until the instance is in sync at the primary's current revision, and returns its status.
+/// The deadline detects a hang, so it starts again whenever the backlog has shrunk.
 pub async fn wait_in_sync(syncer: &mut Syncer, primary: &Cluster) -> Result<serde_json::Value> {
     let response = primary.client().await?.get("any", None).await?;
     let revision = response.header().map(|header| header.revision());
-    let waiting = syncer.wait_status("in sync", PATIENCE, |status| {
-        status["not_in_sync"].is_null() && status["revision"]["primary"].as_i64() >= revision
-    });
-    waiting.await
+    let replicated = |status: &serde_json::Value| status["revision"]["primary"].as_i64();
+    let is_done = |status: &serde_json::Value| {
+        status["not_in_sync"].is_null() && replicated(status) >= revision
+    };
+    let mut reached = None;
+    loop {
+        let has_advanced = |status: &_| reached < revision && replicated(status) > reached;
+        let accepts = |status: &_| is_done(status) || has_advanced(status);
+        let status = syncer.wait_status("in sync", PATIENCE, accepts).await?;
+        if is_done(&status) {
+            return Ok(status);
+        }
+        reached = replicated(&status);
+        tokio::time::sleep(PROGRESS_EVERY).await;
+    }
 }

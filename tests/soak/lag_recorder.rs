@@ -66,14 +66,23 @@ pub(crate) async fn observe(mut client: Client, prefix: &str) -> Result<EventTim
 /// The sorted delays, in milliseconds, from the primary's events to the standby's. Covers puts if
 /// `is_put` is true, otherwise deletes.
 pub(crate) fn delays(primary: &EventTimes, standby: &EventTimes, is_put: bool) -> Vec<u128> {
+    let exact = exact_delays(primary, standby, is_put);
+    exact.iter().map(Duration::as_millis).collect()
+}
+
+/// Like [`delays`], without rounding.
+pub(crate) fn exact_delays(
+    primary: &EventTimes,
+    standby: &EventTimes,
+    is_put: bool,
+) -> Vec<Duration> {
     let primary = primary.all();
     let standby = standby.all();
-    let mut delays: Vec<u128> = primary
+    let mut delays: Vec<Duration> = primary
         .iter()
         .filter(|((_, kind), _)| *kind == is_put)
         .filter_map(|(event, written)| {
-            let arrived = standby.get(event)?;
-            Some(arrived.saturating_duration_since(*written).as_millis())
+            Some(standby.get(event)?.saturating_duration_since(*written))
         })
         .collect();
     delays.sort_unstable();

@@ -34,7 +34,7 @@ ln -sf "$binary" target/soak/etcd-syncer
 export ETCD_SYNCER_TEST_BINARY=$PWD/target/soak/etcd-syncer NEXTEST_PROFILE=soak
 
 # The tests that assert on a duration or a rate, or that use both processors.
-timed='test(/^(auth_changes|bursts|certificates::certificates_are|exact_history|kills|kubernetes::kubernetes_|learner_outages|ledger_costs|lost|moves::control_plane|partitions|repairs|revision_costs|service_registry|sites|sizes|snapshots|switchovers|takeovers|voters|watch::coming_back|zookeeper::(delay|first_copy))/)'
+timed='test(/^(auth_changes|bursts|certificates::certificates_are|exact_history|kills|kubernetes::kubernetes_|learner_outages|ledger_costs|lost|moves::control_plane|partitions|repairs|revision_costs|service_registry|sites|sizes|snapshots|switchovers|takeovers|voters|watch::coming_back|zookeeper::(delay|first_copy|two_sites))/)'
 
 # The modules of tests/program and tests/real that call `bound`. tests/fast/tidy.rs checks the list.
 bounded=(

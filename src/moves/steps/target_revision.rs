@@ -28,13 +28,13 @@ pub(crate) async fn failover_impact(
     let checkpoint = &assessment.checkpoint;
     let current = clusters.standby().await?.about().await?.revision;
     let recovered = archive.map_or(0, |end| (end.revision.0 - checkpoint.revision.0).max(0));
-    let (from, missing_revisions) = if checkpoint.is_aligned() {
-        let missing = checkpoint.revision.0 + recovered - current;
-        (checkpoint.revision.0, missing)
-    } else {
-        // Recovered writes hardly raise the revision of such a standby.
-        (current - recovered, 0)
-    };
+    let mut missing_revisions = 0;
+    // Recovered writes hardly raise the revision of a standby that is not aligned.
+    let mut from = current - recovered;
+    if checkpoint.is_aligned() {
+        missing_revisions = checkpoint.revision.0 + recovered - current;
+        from = checkpoint.revision.0;
+    }
     let is_exact = checkpoint.is_aligned()
         && checkpoint.merged().is_none()
         && assessment.backlog().is_none()

@@ -12,6 +12,7 @@ use etcd_syncer_model::pipeline::scope::Scope;
 use tokio::time::Instant;
 
 use super::merge_policy::{BacklogSample, Decision, MergePolicy, ReplayLimit};
+use super::missing_revisions::{ALIGNED_GAP_MAX, RAISED_MAX};
 use super::padding::Padding;
 use crate::exactly_once_writer::StreamWriter;
 use crate::standby::Standby;
@@ -80,6 +81,22 @@ impl Aligner {
         aligned.then_some(checkpoint.revision.0 - self.standby_revision)
     }
 
+    /// Ends the alignment of a standby at `standby_revision` that owes more padding than a running
+    /// instance would ever write.
+    pub(crate) fn limit_gap(checkpoint: &mut Checkpoint, standby_revision: i64) {
+        if checkpoint.revision.0 - standby_revision > ALIGNED_GAP_MAX {
+            checkpoint.numbering = Numbering::Own;
+        }
+    }
+
+    /// Ends the alignment of a standby that owes more padding than a move can write.
+    pub(crate) fn limit_gap_for_move(&self, checkpoint: &mut Checkpoint) {
+        if self.owed_revisions(checkpoint) > Some(RAISED_MAX) {
+            checkpoint.numbering = Numbering::Own;
+            log_too_far_below(checkpoint, self.standby_revision);
+        }
+    }
+
     /// True if the standby is aligned and needs padding.
     pub(crate) fn needs_padding(&self, checkpoint: &Checkpoint) -> bool {
         self.owed_revisions(checkpoint).is_some_and(|owed| owed > 0)
@@ -103,13 +120,7 @@ impl Aligner {
         at: i64,
     ) {
         if before.is_aligned() && !checkpoint.is_aligned() {
-            tracing::warn!(
-                event = "alignment-lost",
-                standby = at,
-                primary = %checkpoint.revision,
-                "the standby is too far below the primary's revision to stay aligned: unless you \
-                 seed it again, all clients must be restarted after a move"
-            );
+            log_too_far_below(checkpoint, at);
         }
         self.log_merge(before, checkpoint);
         self.note_revision(checkpoint, at);
@@ -304,4 +315,14 @@ impl Aligner {
         tracing::debug!(before, now, ?took, "padded the revision");
         Ok(())
     }
+}
+
+fn log_too_far_below(checkpoint: &Checkpoint, standby_revision: i64) {
+    tracing::warn!(
+        event = "alignment-lost",
+        standby = standby_revision,
+        primary = %checkpoint.revision,
+        "the standby is too far below the primary's revision to stay aligned: unless you seed it \
+         again, all clients must be restarted after a move"
+    );
 }

@@ -13,7 +13,7 @@ const UNREPORTED_MAX: i64 = 200_000;
 pub const RAISED_MAX: i64 = 2_000_000;
 /// With more missing revisions, a standby stops being aligned, because padding would take most of a
 /// day. A restore of the primary typically skips a billion revisions.
-pub(crate) const ALIGNED_GAP_MAX: i64 = 200_000_000;
+pub(super) const ALIGNED_GAP_MAX: i64 = 200_000_000;
 
 /// The warning for an aligned standby that has yet to write `missing` padding revisions.
 #[must_use]
@@ -30,7 +30,8 @@ pub fn padding_warning(missing: i64) -> Option<Message> {
     let warning = message![
         "the standby must still write {missing} padding revisions, which takes about {minutes} \
          min. Until then, a switchover cannot start, and {failover}",
-        hint = "a running instance keeps writing them, and the status shows how many remain"
+        hint = "a running instance keeps writing those of the writes that it has replicated, and \
+                the status shows how many remain"
     ];
     Some(warning.with_id("padding-owed"))
 }

@@ -32,9 +32,7 @@ use etcd_syncer_base::etcd::ids::MemberId;
 use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_base::text::message;
 use etcd_syncer_model::ledger::Ledger;
-use etcd_syncer_model::ledger::checkpoint::{
-    Checkpoint, Holder, Numbering, Promotion, PromotionStep,
-};
+use etcd_syncer_model::ledger::checkpoint::{Checkpoint, Holder, Promotion, PromotionStep};
 use etcd_syncer_model::pipeline::plan::{Write, list_max, nest};
 use etcd_syncer_model::pipeline::reserved;
 use etcd_syncer_model::pipeline::resolve::PrimaryState;
@@ -43,7 +41,6 @@ use etcd_syncer_net::client::RetryTimer;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use super::align::missing_revisions::RAISED_MAX;
 use super::exactly_once_writer::StreamWriter;
 use super::inspect::read_checkpoint::StoredRecord;
 use super::inspect::{LedgerParts, load_ledger};
@@ -106,9 +103,7 @@ impl<S: Standby> Replica<S> {
     /// The record keeps `last_holder`, whose list of instances a rebuilt site needs for its rejoin.
     /// A standby that owes more padding than a move can write is promoted with its own revisions.
     pub async fn fence(mut self, last_holder: Option<Holder>) -> Result<Promoting<S>, WriteError> {
-        if self.checkpoint.revision.0 - self.aligner.standby_revision() > RAISED_MAX {
-            self.checkpoint.numbering = Numbering::Own;
-        }
+        self.aligner.limit_gap_for_move(&mut self.checkpoint);
         let record = Promotion {
             checkpoint: Checkpoint {
                 holder: last_holder,

@@ -19,16 +19,27 @@ use etcd_syncer_harness::{
 use etcd_syncer_model::pipeline::freeze;
 
 const WRITERS: usize = 8;
+/// How far each writer may be ahead of the standby. A switchover refuses a standby that cannot keep
+/// up, and a fixed rate would leave that to the machine's speed.
+const UNREPLICATED_MAX: usize = 10;
 
 /// Puts numbered keys until `stop` is set. Returns the number of the last acknowledged put.
-async fn write(client: Client, writer: usize, stop: Arc<AtomicBool>) -> usize {
+async fn write(client: Client, mut standby: Client, writer: usize, stop: Arc<AtomicBool>) -> usize {
     let mut kv = client.kv_client();
     let mut acknowledged = 0;
+    let mut replicated = 0;
     while !stop.load(Ordering::Relaxed) {
-        let put = kv
-            .put(format!("{writer}/{}", acknowledged + 1), "", None)
-            .await;
-        acknowledged += usize::from(put.is_ok());
+        if acknowledged - replicated == UNREPLICATED_MAX {
+            let halfway = replicated + UNREPLICATED_MAX / 2;
+            let found = standby.get(format!("{writer}/{halfway}"), None).await;
+            if found.is_ok_and(|found| found.count() == 1) {
+                replicated = halfway;
+            }
+        }
+        if acknowledged - replicated < UNREPLICATED_MAX {
+            let key = format!("{writer}/{}", acknowledged + 1);
+            acknowledged += usize::from(kv.put(key, "", None).await.is_ok());
+        }
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     acknowledged
@@ -61,8 +72,9 @@ pub(super) async fn switch_under_writes(from: Version, to: Version) -> Result<()
     client.put("held", "", Some(held)).await?;
 
     let stop = Arc::new(AtomicBool::new(false));
+    let standby = pair.standby.client().await?;
     let writers = (0..WRITERS).map(|writer| {
-        let writing = write(client.clone(), writer, Arc::clone(&stop));
+        let writing = write(client.clone(), standby.clone(), writer, Arc::clone(&stop));
         tokio::spawn(writing)
     });
     let writers: Vec<_> = writers.collect();
@@ -85,7 +97,6 @@ pub(super) async fn switch_under_writes(from: Version, to: Version) -> Result<()
         done["seconds_without_writes"]
     );
 
-    let standby = pair.standby.client().await?;
     for (writer, count) in acknowledged.iter().enumerate() {
         ensure!(*count > 0, "writer {writer} wrote nothing");
         let last = standby

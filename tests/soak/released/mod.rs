@@ -29,7 +29,7 @@ async fn start_clusters() -> Result<(Cluster, Cluster)> {
     clusters(Version::V3_6, Cluster::builder(Version::V3_6).with_fsync()).await
 }
 
-fn old_binary() -> Result<String> {
+pub(crate) fn old_binary() -> Result<String> {
     const VARIABLE: &str = "ETCD_SYNCER_TEST_OLD_BINARY";
     std::env::var(VARIABLE).context(VARIABLE)
 }

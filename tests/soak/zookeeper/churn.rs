@@ -8,7 +8,7 @@ use std::collections::{HashMap, HashSet};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use etcd_client::{Client, Event, EventType, WatchOptions};
+use etcd_client::{Client, Event, EventType, GetOptions, KeyValue, WatchOptions};
 use etcd_syncer_harness::eventually;
 use etcd_syncer_harness::zookeeper::{Kind, Nodes, PATIENCE, ZooKeeper, create, delete, provider};
 use etcd_syncer_net::zookeeper::Disconnect;
@@ -62,13 +62,22 @@ impl Churn {
     }
 
     /// Generates churn until `until` completes, then waits until the consumer has seen the final
-    /// state.
+    /// state. Returns the median delay of a new key.
     pub(super) async fn run(
         &mut self,
         etcd: Client,
         until: impl Future<Output = Result<()>>,
-    ) -> Result<()> {
-        let record = RefCell::<Record>::default();
+    ) -> Result<Duration> {
+        let mut kv = etcd.kv_client().max_decoding_message_size(usize::MAX);
+        let listed = kv
+            .get("/dubbo", Some(GetOptions::new().with_prefix()))
+            .await?;
+        let revision = listed.header().context("no header")?.revision();
+        let names = listed.kvs().iter().flat_map(KeyValue::key_str);
+        let record = RefCell::new(Record {
+            keys: names.filter_map(number_of).collect(),
+            ..Record::default()
+        });
         let is_over = Cell::new(false);
         let working = async {
             let ending = async { until.await.map(|()| is_over.set(true)) };
@@ -83,7 +92,7 @@ impl Churn {
         };
         tokio::select! {
             done = working => done?,
-            failed = consume(etcd, &record) => failed?,
+            failed = consume(etcd, revision + 1, &record) => failed?,
         }
         let Record {
             mut delays,
@@ -99,7 +108,7 @@ impl Churn {
             2 * (self.next - PROVIDERS),
             delays.len()
         );
-        Ok(())
+        Ok(median)
     }
 
     async fn work(&mut self, record: &RefCell<Record>, is_over: &Cell<bool>) -> Result<()> {
@@ -154,9 +163,8 @@ impl Churn {
 }
 
 /// Returns only if it finds a violation. Resumes its watch after an etcd outage.
-async fn consume(etcd: Client, record: &RefCell<Record>) -> Result<()> {
+async fn consume(etcd: Client, mut next: i64, record: &RefCell<Record>) -> Result<()> {
     let mut watches = etcd.watch_client().max_decoding_message_size(usize::MAX);
-    let mut next = 1;
     loop {
         let options = WatchOptions::new().with_prefix().with_start_revision(next);
         if let Ok(mut watch) = watches.watch("/dubbo", Some(options)).await {
@@ -185,6 +193,8 @@ impl Record {
                 self.delays
                     .extend(self.registered.remove(&number).map(|at| at.elapsed()));
             }
+            // Dubbo's own clients use other services.
+            (EventType::Delete, None) if !kv.key_str()?.contains("com.example.shop") => {}
             (EventType::Delete, number) => {
                 let leaver = number.filter(|number| self.left.contains(number));
                 self.keys.remove(

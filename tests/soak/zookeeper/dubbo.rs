@@ -13,7 +13,26 @@ const SOURCE: &str = concat!(
     "/tests/zookeeper/dubbo/Greeting.java"
 );
 
-fn start(directory: &Path, name: &str, args: &[&str]) -> Result<Process> {
+/// Returns the directory in which [`start`] runs the program.
+pub(super) fn compile() -> Result<tempfile::TempDir> {
+    let directory = tempfile::tempdir()?;
+    let host = rustix::system::uname()
+        .nodename()
+        .to_string_lossy()
+        .into_owned();
+    std::fs::write(
+        directory.path().join("hosts"),
+        format!("127.0.0.1 localhost provider.test {host}\n"),
+    )?;
+    let compiled = Command::new("javac")
+        .args(["-cp", &jars("dubbo")?, SOURCE, "-d"])
+        .arg(directory.path())
+        .output()?;
+    ensure!(compiled.status.success(), "{compiled:?}");
+    Ok(directory)
+}
+
+pub(super) fn start(directory: &Path, name: &str, args: &[&str]) -> Result<Process> {
     let mut program = java(&format!("{}:.", jars("dubbo")?));
     program
         .current_dir(directory)
@@ -35,7 +54,7 @@ fn start(directory: &Path, name: &str, args: &[&str]) -> Result<Process> {
     Process::spawn(name, program, &directory.join(format!("{name}.log")))
 }
 
-async fn wait_for_line(consumer: &Process, line: &str) -> Result<()> {
+pub(super) async fn wait_for_line(consumer: &Process, line: &str) -> Result<()> {
     eventually(line, PATIENCE, async || {
         ensure!(
             consumer.log()?.lines().last() == Some(line),
@@ -50,21 +69,8 @@ async fn wait_for_line(consumer: &Process, line: &str) -> Result<()> {
 #[tokio::test]
 async fn a_consumer_on_etcd_calls_providers_from_zookeeper() -> Result<()> {
     let (zookeeper, etcd) = tokio::try_join!(ZooKeeper::start("3.9"), etcd(Version::V3_6))?;
-    let directory = tempfile::tempdir()?;
+    let directory = compile()?;
     let directory = directory.path();
-    let host = rustix::system::uname()
-        .nodename()
-        .to_string_lossy()
-        .into_owned();
-    std::fs::write(
-        directory.join("hosts"),
-        format!("127.0.0.1 localhost provider.test {host}\n"),
-    )?;
-    let compiled = Command::new("javac")
-        .args(["-cp", &jars("dubbo")?, SOURCE, "-d"])
-        .arg(directory)
-        .output()?;
-    ensure!(compiled.status.success(), "{compiled:?}");
     let mut syncer = stream(&zookeeper.connect_string(), &etcd)?.spawn()?;
     let registry = format!("zookeeper://{}", zookeeper.connect_string());
     let consumer = start(

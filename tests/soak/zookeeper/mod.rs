@@ -1,8 +1,10 @@
 //! Soak tests of the ZooKeeper source with a Dubbo registry: faults, lag and the initial copy.
-//! `churn` generates the load, and `dubbo` tests with Dubbo's own clients.
+//! `churn` generates the load, `dubbo` tests with Dubbo's own clients, and `two_sites` moves the
+//! primary.
 
 mod churn;
 mod dubbo;
+mod two_sites;
 
 use std::time::{Duration, Instant};
 
