@@ -138,7 +138,7 @@ const OTHER_OPTIONS: &str = "\
     --initial-advertise-peer-urls --initial-cluster-state --initial-cluster-token \
     --listen-client-urls --listen-peer-urls --max-learners --max-request-bytes --max-txn-ops \
     --peer-auto-tls --peer-client-cert-auth --peer-urls --snapshot-catchup-entries \
-    --listen-client-http-urls --snapshot-count --values";
+    --listen-addr --listen-client-http-urls --snapshot-count --values";
 
 #[test]
 fn options_and_variables_exist() {

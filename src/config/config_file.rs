@@ -21,6 +21,7 @@ use super::misspelled_names::is_set;
 use super::sites::{self, Direction};
 use super::source::SourceKind;
 use super::values::absolute;
+use super::zookeeper::STREAM_WITH_SITES;
 use super::{encoding, reverse};
 
 /// The options in a configuration file. The default value stands for no file.
@@ -187,8 +188,7 @@ impl File {
             }));
         }
         if topology.writes_to_primary {
-            // The replication between the sites has the usual default name.
-            file.set_default("stream", "zookeeper".to_owned());
+            file.set_default("stream", STREAM_WITH_SITES.to_owned());
             return file;
         }
         file.set_default("fence-primary", "true".to_owned());

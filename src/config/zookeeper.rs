@@ -17,6 +17,10 @@ use super::login::{self, ZOOKEEPER_PASSWORD};
 use super::tls_options::TlsOptions;
 use super::units::period;
 
+/// The default name of a stream into the primary. The replication between the sites has the usual
+/// default name.
+pub(super) const STREAM_WITH_SITES: &str = "zookeeper";
+
 const PORT: u16 = 2181;
 /// The frame size limit for `check`, which has no `--receive-bytes-max`.
 const FRAME_BYTES_MAX: usize = 1 << 30;

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use etcd_syncer_attach::request_limits_at_endpoints;
-use etcd_syncer_base::etcd::ids::ClusterId;
+use etcd_syncer_base::etcd::ids::{ClusterId, LeaseId};
 use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_command::primary_status::sort_endpoints;
 use etcd_syncer_command::temporary_database::TemporaryDatabase;
 use etcd_syncer_net::client::log_if_slow;
-use etcd_syncer_replica::standby::Space;
+use etcd_syncer_replica::standby::{Space, lock_lease_id};
 use futures_util::future::{self, OptionFuture};
 
 use super::compare::{Comparison, OldCluster};
@@ -304,7 +304,8 @@ impl Rejoin {
         )
         .await;
         let mut observed = writes.unwrap_or_default();
-        let found = renewals?.into_iter().chain(observed.found);
+        let renewals = renewals?.map(|renewals| renewals + &self.name_locks(&leases));
+        let found = renewals.into_iter().chain(observed.found);
         observed.found = found.reduce(|renewals, writes| format!("{renewals}; {writes}"));
         if !self.options.force {
             observed.require_none()?;
@@ -313,6 +314,20 @@ impl Rejoin {
         let warnings = [observed.unknown, observed.watches, observed.found.map(loss)];
         self.warnings.extend(warnings.into_iter().flatten());
         Ok(())
+    }
+
+    /// Explains the leases without keys that belong to the instances of other streams.
+    fn name_locks<T>(&self, leases: &BTreeMap<LeaseId, T>) -> String {
+        let mut text = String::new();
+        for stream in &self.streams {
+            for name in &stream.records.replaced_streams {
+                let lock = lock_lease_id(name);
+                if leases.contains_key(&lock) {
+                    text += &format!("; lease {lock} is the lock of stream {name:?}");
+                }
+            }
+        }
+        text
     }
 
     /// Begins to count the writes that a frozen old primary rejects. In a cluster with a

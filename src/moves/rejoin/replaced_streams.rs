@@ -1,27 +1,28 @@
 //! Finds the other streams that write the keys which a rejoin overwrites in the old primary.
 //! Neither cluster is changed.
 
+use etcd_syncer_base::etcd::ids::ClusterId;
 use etcd_syncer_base::exit::{Cause, Fatal};
 use etcd_syncer_base::text::{Escape as _, message};
 use etcd_syncer_model::ledger::checkpoint::StreamRecord;
 use etcd_syncer_model::pipeline::scope::Scope;
 use etcd_syncer_replica::read_valid_record;
 use etcd_syncer_replica::standby::shared::stream_names;
-
-use super::records::ClusterPair;
+use etcd_syncer_replica::standby::EtcdStandby;
 
 /// Returns the shared streams whose keys all lie in `scope`. They belong to the primary, so the
 /// rejoin deletes their records. Fails if any other stream writes to `scope`.
 pub(super) async fn find(
     own_stream: &str,
     scope: &Scope,
-    both: &mut ClusterPair,
+    old: &mut EtcdStandby,
+    old_id: ClusterId,
 ) -> Result<Vec<String>, Fatal> {
-    let mut names = stream_names(both.old_keys.cluster()).await?;
+    let mut names = stream_names(old.cluster()).await?;
     names.retain(|name| name != own_stream);
     let mut replaced = Vec::new();
     for name in names {
-        let stored = read_valid_record(&mut both.old_keys, &name).await?;
+        let stored = read_valid_record(old, &name).await?;
         let Some(StreamRecord::Following(checkpoint)) = stored.map(|stored| stored.record) else {
             continue;
         };
@@ -31,9 +32,8 @@ pub(super) async fn find(
         } else if scope.overlap(&theirs).is_some() {
             let message = message![
                 format!(
-                    "stream {name:?} writes to the same keys of the old primary {}, so that \
-                     cluster cannot become the standby",
-                    both.old_id
+                    "stream {name:?} writes to the same keys of the old primary {old_id}, so that \
+                     cluster cannot become the standby"
                 ),
                 hint = "start a new stream into an empty cluster"
             ];

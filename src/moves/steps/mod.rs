@@ -17,6 +17,7 @@ pub(super) mod recover_entries;
 pub(super) mod recover_from_archive;
 mod recover_state;
 mod recovery_room;
+mod refuse_chain;
 pub(super) mod refuse_growing_archive;
 pub(super) mod refuse_live_primary;
 pub(super) mod refuse_stray_writes;

@@ -24,11 +24,11 @@ use tokio::time::Instant;
 
 use super::pacer::Pacer;
 use super::raise_index::IndexGoal;
+use super::refuse_chain::refuse_chain;
 use super::revoke_ended_leases::revoke_ended_leases;
 use super::{refuse_stray_writes, wait_for_instance};
 use crate::context::assessment::Assessment;
 use crate::context::clusters::Clusters;
-use crate::preflight::incoming_streams::refuse_chain;
 use crate::report::client_impact::ClientImpact;
 use crate::report::step_timings::{Outcome, StepLog};
 

@@ -158,6 +158,26 @@ async fn failback_is_refused_into_a_cluster_that_another_stream_writes() -> Resu
     report("switch", &new, &["--yes", &from_old]).await?;
     let (code, text) = outcome("switch", &old, &["--back", "--yes", &from_new]).await?;
     ensure!(
+        code == Some(1) && text.contains("is the lock of stream \"zk\""),
+        "{text}"
+    );
+    Ok(())
+}
+
+/// The other stream's records must stay for its keys outside of the replicated prefix.
+#[tokio::test]
+async fn failback_is_refused_into_a_part_of_another_streams_keys() -> Result<()> {
+    let (old, new) = clusters(Version::V3_6, Version::V3_6).await?;
+    let mut other = stream(&format!("127.0.0.1:{}", free_port()?), &old)?
+        .stream("zk")
+        .spawn()?;
+    wait_not_in_sync(&mut other, "zookeeper-unreachable").await?;
+    let _syncer = attach(&old, &new, &["--include-prefix=/dubbo/one/"]).await?;
+    let [from_old, from_new] =
+        [&old, &new].map(|cluster| format!("--primary-endpoints={}", cluster.endpoints()));
+    report("switch", &new, &["--yes", "--force", &from_old]).await?;
+    let (code, text) = outcome("switch", &old, &["--back", "--yes", &from_new]).await?;
+    ensure!(
         code == Some(14) && text.contains("stream \"zk\" writes"),
         "{text}"
     );
