@@ -5,7 +5,7 @@ use std::time::Duration;
 use etcd_syncer_base::time::Timestamp;
 
 use super::catalog::Catalog;
-use super::keys::KeyId;
+use super::encryption::KeyId;
 use super::object::{Base, Object, Timeline};
 use crate::segment_timing::RECORDED_STEP_MAX;
 
@@ -13,6 +13,10 @@ pub(super) const BASE_EVERY: Duration = Duration::from_secs(24 * 3600);
 /// A longer log makes a restore noticeably slower.
 const ENTRIES_MAX: u64 = 2_000_000;
 const LOG_BYTES_MAX: u64 = 1 << 30;
+/// A log of this many times its base dominates a restore, and a further base adds little to it.
+const LOG_TO_BASE_MAX: u64 = 10;
+/// A shorter log is read within seconds, however small its base is.
+const LOG_BYTES_MIN: u64 = 64 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum BaseReason {
@@ -73,8 +77,9 @@ impl Catalog {
                 .filter(|segment| segment.content.last > base.content.index)
         };
         let bytes: u64 = log().map(|segment| segment.bytes).sum();
-        let is_long =
-            base.content.index.distance_to(range.last) > ENTRIES_MAX || bytes > LOG_BYTES_MAX;
+        let bytes_max = base.bytes.saturating_mul(LOG_TO_BASE_MAX);
+        let is_long = base.content.index.distance_to(range.last) > ENTRIES_MAX
+            || bytes > bytes_max.clamp(LOG_BYTES_MIN, LOG_BYTES_MAX);
         let has_one_version = newest
             .versions
             .is_some_and(|range| range.lowest == range.highest);

@@ -125,8 +125,12 @@ impl Catalog {
         self.has_verdict(base, Verdict::Differs) && !self.has_verdict(base, Verdict::Confirmed)
     }
 
+    pub(super) fn is_damaged(&self, object: ObjectId) -> bool {
+        self.notes.contains(&self.damage_of(object))
+    }
+
     pub(super) fn is_readable(&self, object: ObjectId) -> bool {
-        !self.notes.contains(&self.damage_of(object)) && !self.cold.contains(&object)
+        !self.is_damaged(object) && !self.cold.contains(&object)
     }
 
     /// The objects from which no state can be restored now.
@@ -144,7 +148,10 @@ impl Catalog {
                 Verdict::Damaged(tag) => self.tags.get(object) == Some(tag),
                 Verdict::Undecidable => true,
                 Verdict::Differs => self.is_doubted(*object),
-                Verdict::Matches | Verdict::Confirmed | Verdict::TakenFrom(_) => false,
+                Verdict::Matches
+                | Verdict::Confirmed
+                | Verdict::Contradicted
+                | Verdict::TakenFrom(_) => false,
             };
             is_unusable.then_some(*object)
         });

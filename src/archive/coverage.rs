@@ -1,4 +1,4 @@
-//! The states of one history that can be restored, and the difference between two listings. Pure.
+//! The states of one history that can be restored, and those that were lost. Pure.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +7,7 @@ use etcd_syncer_base::text::{Message, message};
 use etcd_syncer_base::time::Timestamp;
 
 use super::catalog::Catalog;
-use super::object::{Base, Object, Timeline};
+use super::object::{Base, Object, ObjectId, Timeline};
 use super::policy::Policy;
 
 #[derive(Clone, Debug, Default)]
@@ -24,8 +24,12 @@ struct Period {
 
 impl Catalog {
     pub(super) fn coverage(&self, own: Timeline) -> Coverage {
+        self.coverage_without(own, &self.unusable())
+    }
+
+    fn coverage_without(&self, own: Timeline, unusable: &BTreeSet<ObjectId>) -> Coverage {
         let ancestry = self.ancestry(own);
-        let mut ranges = self.usable_ranges();
+        let mut ranges = self.ranges_without(unusable);
         ranges.retain(|range| ancestry.contains(&range.timeline()));
         let periods = ranges.iter().map(|range| Period {
             from: range.from(),
@@ -34,11 +38,30 @@ impl Catalog {
         let long_term = self
             .long_term
             .iter()
-            .filter(|base| ancestry.contains(&base.timeline) && self.is_readable(base.id()));
+            .filter(|base| ancestry.contains(&base.timeline) && !unusable.contains(&base.id()));
         Coverage {
             periods: periods.collect(),
             long_term: long_term.copied().collect(),
         }
+    }
+
+    /// The losses that one listing shows without any earlier one: the holes, and the states that
+    /// need a damaged object.
+    pub(super) fn evident_losses(&self, own: Timeline) -> Coverage {
+        let mut unusable = self.unusable();
+        unusable.retain(|object| !self.is_damaged(*object));
+        let mut expected = self.coverage_without(own, &unusable);
+        let ancestry = self.ancestry(own);
+        let mut ranges = self.ranges();
+        ranges.retain(|range| ancestry.contains(&range.timeline()));
+        for range in &ranges {
+            let hole = self.hole_before(&ranges, range);
+            expected.periods.extend(hole.map(|hole| Period {
+                from: hole.from,
+                until: range.from(),
+            }));
+        }
+        expected.without(&self.coverage(own))
     }
 }
 

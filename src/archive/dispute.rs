@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 
 use etcd_syncer_base::etcd::ids::{MemberId, RaftIndex};
 use etcd_syncer_base::text::{Message, message};
+use itertools::Itertools as _;
 
 use super::catalog::Catalog;
 use super::note::{Note, Verdict};
@@ -27,6 +28,13 @@ pub(super) struct Dispute {
     pub(super) heard: BTreeSet<MemberId>,
     /// The newest base has not been compared yet.
     pub(super) is_pending: bool,
+}
+
+/// A confirmed base that follows one which is not confirmed.
+struct Contradiction<'a> {
+    /// The last base that may be wrong.
+    last: &'a Object<Base>,
+    confirmed: &'a Object<Base>,
 }
 
 impl Catalog {
@@ -120,20 +128,19 @@ impl Catalog {
 
     /// What a settled dispute has shown, for as long as that matters.
     pub(super) fn finding(&self, timeline: Timeline) -> Option<Message> {
-        let bases = Vec::from_iter(self.bases_of(timeline));
-        let agreed = bases
-            .iter()
-            .copied()
-            .filter(|base| !self.is_doubted(base.id()));
-        if let Some(first) = self.first_contradiction(&Vec::from_iter(agreed)) {
-            let time = first.content.time;
+        if let Some(Contradiction { last, confirmed }) = self.contradiction(timeline) {
+            let time = confirmed.content.time;
+            let sender = self.member_of(last).map_or_else(String::new, |member| {
+                format!("; member {member} has sent the last of those bases, so check its data")
+            });
             let text = message![
                 "two members contradict the archive's earlier bases or its log, so the states \
-                 before {time} may be wrong",
+                 before {time} may be wrong{sender}",
                 hint = RUNBOOK
             ];
             return Some(text.with_id("archive-contradicted"));
         }
+        let bases = Vec::from_iter(self.bases_of(timeline));
         let [.., refuted, last] = bases[..] else {
             return None;
         };
@@ -149,18 +156,53 @@ impl Catalog {
         Some(text.with_id("archive-member-differs"))
     }
 
-    /// The first confirmed base that follows a base which is not confirmed.
-    fn first_contradiction<'a>(&self, bases: &[&'a Object<Base>]) -> Option<&'a Object<Base>> {
+    fn contradiction(&self, timeline: Timeline) -> Option<Contradiction<'_>> {
+        let agreed = self
+            .bases_of(timeline)
+            .filter(|base| !self.is_doubted(base.id()));
+        self.first_contradiction(agreed)
+    }
+
+    fn first_contradiction<'a>(
+        &self,
+        bases: impl Iterator<Item = &'a Object<Base>>,
+    ) -> Option<Contradiction<'a>> {
         let is_confirmed = |base: &Object<Base>| self.has_verdict(base.id(), Verdict::Confirmed);
-        let mut pairs = bases.windows(2);
-        let pair = pairs.find(|pair| !is_confirmed(pair[0]) && is_confirmed(pair[1]))?;
-        Some(pair[1])
+        let (last, confirmed) = bases
+            .tuple_windows()
+            .find(|(last, next)| !is_confirmed(last) && is_confirmed(next))?;
+        Some(Contradiction { last, confirmed })
+    }
+
+    /// True if the base, or its original, precedes a base with which two members contradict it.
+    #[must_use]
+    pub fn is_contradicted(&self, base: &Object<Base>) -> bool {
+        self.has_verdict(base.id(), Verdict::Contradicted)
+            || self
+                .contradiction(base.timeline)
+                .is_some_and(|found| base.content <= found.last.content)
+    }
+
+    /// The verdicts that the long-term bases need, because they outlast the evidence.
+    pub(super) fn missing_contradictions(&self) -> Vec<Note> {
+        let contradicted = self
+            .long_term
+            .iter()
+            .filter(|copy| self.is_contradicted(copy));
+        let notes = contradicted.map(|copy| Note::Verdict {
+            object: copy.id(),
+            verdict: Verdict::Contradicted,
+        });
+        notes.filter(|note| !self.notes.contains(note)).collect()
     }
 
     /// Why a state that is restored from `base` may be wrong.
     pub(super) fn doubt_about(&self, range: &Range<'_>, base: &Object<Base>) -> Option<String> {
         if self.is_doubted(base.id()) {
             return Some(format!("its base {base} differs from the log before it"));
+        }
+        if base.is_long_term && self.is_contradicted(base) {
+            return Some("two members have contradicted its long-term base".to_owned());
         }
         if let Some(dispute) = self.dispute_at(range.timeline(), range.last) {
             let time = dispute.differing[0].content.time;
@@ -170,10 +212,7 @@ impl Catalog {
             ));
         }
         let later = range.bases.iter().copied().filter(|later| *later >= base);
-        let time = self
-            .first_contradiction(&Vec::from_iter(later))?
-            .content
-            .time;
+        let time = self.first_contradiction(later)?.confirmed.content.time;
         Some(format!(
             "two members contradict its base or its log; the states from {time} on are not affected"
         ))

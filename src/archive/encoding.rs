@@ -13,7 +13,7 @@ use futures_util::{AsyncBufRead, AsyncReadExt as _};
 use lz4_flex::frame::FrameEncoder;
 use xxhash_rust::xxh3::Xxh3;
 
-use super::keys::{Key, KeyId};
+use super::encryption::{Key, KeyId};
 use super::object::{Content, Object, Segment, Stored, Timeline};
 
 const SKIPPABLE_FRAME: u32 = 0x184d_2a50;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use etcd_syncer_base::time::Timestamp;
 
 use super::catalog::Catalog;
-use super::keys::KeyId;
+use super::encryption::KeyId;
 
 /// The objects that one key has encrypted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]

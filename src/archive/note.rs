@@ -7,6 +7,7 @@
 //! TIMELINE/link/(restored|same|promoted)_PREDECESSOR_TIME_(continues|diverges|forks)
 //! TIMELINE/joins/OTHER
 //! TIMELINE/verdict/CHECKSUM_(damaged_TAG|undecidable|matches|differs|confirmed|from_MEMBER)
+//! TIMELINE/verdict/CHECKSUM_contradicted
 //! TIMELINE/retention/SECONDS_DAILY_WEEKLY_MONTHLY
 //! ```
 
@@ -95,6 +96,9 @@ pub enum Verdict {
     Differs,
     /// The base differs, but agrees with the base of another member.
     Confirmed,
+    /// Two members have contradicted the original of this long-term base. The verdicts that show
+    /// that expire with the originals.
+    Contradicted,
     /// The member that has sent the base.
     TakenFrom(MemberId),
 }
@@ -191,6 +195,7 @@ impl Verdict {
             ["matches"] => Some(Self::Matches),
             ["differs"] => Some(Self::Differs),
             ["confirmed"] => Some(Self::Confirmed),
+            ["contradicted"] => Some(Self::Contradicted),
             ["from", member] => Some(Self::TakenFrom(MemberId(hexadecimal(member)?))),
             _ => None,
         }
@@ -248,6 +253,7 @@ impl fmt::Display for Verdict {
             Self::Matches => f.write_str("matches"),
             Self::Differs => f.write_str("differs"),
             Self::Confirmed => f.write_str("confirmed"),
+            Self::Contradicted => f.write_str("contradicted"),
             Self::TakenFrom(member) => write!(f, "from_{:016x}", member.0),
         }
     }

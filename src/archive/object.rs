@@ -24,7 +24,7 @@ use etcd_syncer_model::pipeline::resolve::Rules;
 use sha2::{Digest as _, Sha256};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::keys::KeyId;
+use super::encryption::KeyId;
 
 /// How the primary's changes reach the archive.
 #[derive(

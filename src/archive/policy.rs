@@ -3,6 +3,9 @@
 use std::fmt;
 use std::time::Duration;
 
+use etcd_syncer_base::text::plural::pluralize;
+use itertools::Itertools as _;
+
 use super::long_term::Keep;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -22,6 +25,24 @@ impl Policy {
     pub fn of_period(period: Duration) -> Self {
         let keep = Keep::default();
         Self { period, keep }
+    }
+
+    /// Spells out the units, because `1m` may be mistaken for a month.
+    #[must_use]
+    pub fn describe(self) -> String {
+        if self.period == Self::OFF {
+            return "leaves the retention to the store".to_owned();
+        }
+        let mut text = format!("keeps every state for {}", in_words(self.period));
+        if !self.keep.is_none() {
+            let counts = self.keep.counts().into_iter().zip(["day", "week", "month"]);
+            let periods = counts
+                .filter(|(count, _)| *count > 0)
+                .map(|(count, unit)| pluralize(u64::from(count), unit))
+                .join(", ");
+            text += &format!(", and a base for each of {periods}");
+        }
+        text
     }
 
     /// True if the period, or one of the counts, is less than half of the earlier one.
@@ -44,6 +65,17 @@ impl Policy {
     }
 }
 
+/// Uses the largest unit that needs no fraction.
+fn in_words(period: Duration) -> String {
+    let seconds = period.as_secs();
+    for (unit, length) in [("day", 24 * 3600), ("hour", 3600), ("minute", 60)] {
+        if seconds.is_multiple_of(length) {
+            return pluralize(seconds / length, unit);
+        }
+    }
+    pluralize(seconds, "second")
+}
+
 /// Displayed as its options.
 impl fmt::Display for Policy {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -57,5 +89,33 @@ impl fmt::Display for Policy {
             write!(f, " --archive-keep={}", self.keep)?;
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_policy_is_described_with_whole_words() {
+        for (period, keep, expected) in [
+            ("1m", "none", "1 minute"),
+            ("90s", "none", "90 seconds"),
+            ("36h", "none", "36 hours"),
+            (
+                "7d",
+                "weekly=1,monthly=24",
+                "7 days, and a base for each of 1 week, 24 months",
+            ),
+        ] {
+            let policy = Policy {
+                period: humantime::parse_duration(period).unwrap(),
+                keep: Keep::parse(keep).unwrap(),
+            };
+            assert_eq!(
+                policy.describe(),
+                format!("keeps every state for {expected}")
+            );
+        }
     }
 }

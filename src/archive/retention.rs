@@ -150,13 +150,18 @@ impl Catalog {
         let owned = self.owned_timelines(own, retention.now);
         let has_copy = |base: &Object<Base>| {
             let mut copies = self.long_term.iter();
-            copies.any(|copy| copy.timeline == base.timeline && copy.content == base.content)
+            copies.any(|copy| {
+                copy.timeline == base.timeline
+                    && copy.content == base.content
+                    && !self.is_damaged(copy.id())
+            })
         };
         let originals = self.bases.iter().filter(|base| !has_copy(base));
         let candidates = originals.chain(&self.long_term).filter(|base| {
             owned.contains(&base.timeline)
                 && self.is_readable(base.id())
                 && !self.is_doubted(base.id())
+                && !self.is_contradicted(base)
         });
         let selected = retention.policy.keep.select(candidates, retention.now);
         let missing = selected.into_iter().filter(|base| !base.is_long_term);
@@ -175,8 +180,10 @@ impl Catalog {
             .long_term
             .iter()
             .filter(|base| owned.contains(&base.timeline));
-        // A damaged copy neither takes the place of an intact one, nor expires early.
-        let intact = copies.clone().filter(|base| self.is_readable(base.id()));
+        // A damaged or contradicted copy neither displaces an intact one, nor expires early.
+        let intact = copies
+            .clone()
+            .filter(|base| self.is_readable(base.id()) && !self.is_contradicted(base));
         let keep = retention.policy.keep;
         let kept =
             &keep.select(copies.clone(), retention.now) | &keep.select(intact, retention.now);

@@ -23,7 +23,7 @@ impl Scratch {
     pub(super) fn of_command() -> Self {
         Self {
             directory: tempfile::env::temp_dir(),
-            remedy: "set TMPDIR to a directory with space for a base and its log",
+            remedy: "set TMPDIR to a directory with space for three times the database",
         }
     }
 

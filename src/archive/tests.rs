@@ -153,6 +153,11 @@ fn entries_that_arrive_again_keep_their_first_times() {
 fn a_base_is_due_after_a_gap_an_upgrade_a_day_or_a_long_log() {
     use BaseReason::{Age, Gap, LogSize, Upgrade};
     let day = 24 * 3600 * 1000;
+    let of_size = |bytes| {
+        let mut segment = log(0, 20, 30, 0);
+        segment.bytes = bytes;
+        segment
+    };
     for (next, now, expected) in [
         (log(0, 20, 30, 0), day, None),
         (log(0, 21, 30, 0), 0, Some(Gap)),
@@ -161,6 +166,8 @@ fn a_base_is_due_after_a_gap_an_upgrade_a_day_or_a_long_log() {
         (log(0, 20, 30, 1), 0, Some(Upgrade)),
         (log(0, 20, 30, 0), day + 11, Some(Age)),
         (log(0, 20, 3_000_000, 0), 0, Some(LogSize)),
+        (of_size(60 << 20), 0, None),
+        (of_size(70 << 20), 0, Some(LogSize)),
     ] {
         let catalog = Catalog {
             bases: [base(0, 10)].into(),
@@ -346,6 +353,7 @@ fn a_note_is_read_from_its_name_and_a_folder_marker_is_ignored() {
         Verdict::Matches,
         Verdict::Differs,
         Verdict::Confirmed,
+        Verdict::Contradicted,
         Verdict::TakenFrom(etcd_syncer_base::etcd::ids::MemberId(7)),
     ];
     let verdicts = verdicts.map(|verdict| Note::Verdict { object, verdict });
@@ -413,17 +421,12 @@ async fn a_command_lists_the_same_segments_however_long_the_history_is() {
             let [whole, part] = [&whole, &part].map(|catalog| catalog.choose(target).unwrap());
             assert_eq!((whole.base, whole.range.last), (part.base, part.range.last));
         }
-        listed.push(
-            store
-                .list_for(Target::Latest)
-                .await
-                .unwrap()
-                .catalog
-                .segments
-                .len(),
-        );
+        let latest = store.list_for(Target::Latest).await.unwrap().catalog;
+        let ends = store.list_ends().await.unwrap();
+        assert_eq!(ends.ranges()[0].until, whole.ranges()[0].until);
+        listed.push([latest.segments.len(), ends.segments.len()]);
     }
-    assert_eq!(listed, [149, 149]);
+    assert_eq!(listed, [[149, 81]; 2]);
 }
 
 /// Each letter is a base: Agreed, Matches, Differs, Confirmed or a First one, with its member.

@@ -47,11 +47,9 @@ pub(super) async fn check(config: &Config, primary: Option<&Cluster>, report: &m
         report.warning("archive", warning, None);
     }
     check_key_is_readable(&archive.store, &config.data_dir, report);
-    let key = archive.store.key_ids().into_iter().next();
-    let encryption = key.map_or_else(String::new, |key| format!("; encryption key {key}"));
     match denial_for_service(&archive.store, &config.data_dir) {
         Ok(None) => {
-            let found = format!("{url} is writable, and has {bases}{encryption}");
+            let found = format!("{url} is writable, and has {bases}");
             report.ok("archive", found);
         }
         // Not an error, because the service may run as root too, or have access through an ACL.
@@ -69,6 +67,12 @@ pub(super) async fn check(config: &Config, primary: Option<&Cluster>, report: &m
             report.warning("archive", found, None);
         }
     }
+    let encryption = match archive.store.key_ids().first() {
+        Some(key) => format!("encryption key {key}"),
+        None => "not encrypted".to_owned(),
+    };
+    let retention = archive.policy.describe();
+    report.ok("archive", format!("{retention}; {encryption}"));
     if let Some(refusal) = refused_deletion.filter(|_| archive.policy.period != Policy::OFF) {
         let found = format!("old objects may never expire: {}", refusal.message.cause());
         let remedy = "ignore this if the bucket's lock is shorter than --archive-retention. If the \

@@ -108,6 +108,9 @@ enum Command {
     Resync(resync::Args),
     /// List the restorable times and the gaps of an archive.
     Archive(archive::list::Args),
+    /// Let the instance on this host apply a much shorter --archive-retention or --archive-keep at
+    /// once. Its status says which states that deletes.
+    ConfirmRetention(archive::confirm_retention::Args),
     /// Write a snapshot file from an archive, by default of the latest state.
     Restore(archive::restore::Args),
     /// Show from an archive when and by whom keys were changed.
@@ -186,6 +189,7 @@ impl Command {
             | Self::AllowDeletions(_)
             | Self::AdoptKeys(_)
             | Self::Archive(_)
+            | Self::ConfirmRetention(_)
             | Self::Restore(_)
             | Self::Dump(_)
             | Self::Version(_)
@@ -260,6 +264,7 @@ fn execute(
         Command::AdoptKeys(args) => adopt_keys::main(args, connections),
         Command::Resync(args) => resync::main(args, file, connections),
         Command::Archive(args) => archive::list::main(&args),
+        Command::ConfirmRetention(args) => archive::confirm_retention::main(&args),
         Command::Restore(args) => archive::restore::main(&args, sources.data_dir.as_deref()),
         Command::History(args) => archive::history::main(&args, file),
         Command::Undo(args) => archive::undo::main(&args, connections),

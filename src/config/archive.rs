@@ -139,6 +139,12 @@ fn read_text(path: &Path) -> Result<String, Message> {
     if read.map_err(|error| message!["{error}"])? as u64 == limit {
         return Err("the file is too large for a key file".into());
     }
+    if bytes.starts_with(b"age-encryption.org/") {
+        return Err(message![
+            "the file is itself encrypted, as with a passphrase",
+            hint = "keep it, and use a decrypted copy that only etcd-syncer's user can read"
+        ]);
+    }
     encoding::decode(&bytes)
 }
 

@@ -17,7 +17,6 @@ use etcd_syncer_model::pipeline::scope::Prefixes;
 use etcd_syncer_net::client::log_if_slow;
 use etcd_syncer_replica::StoredRecord;
 use etcd_syncer_roles::{Contents, End, Roles, SiteState, Survey};
-use tokio::time::timeout;
 
 use super::context::clusters::Clusters;
 use super::report::promotion::{HookReport, RouteReport};
@@ -27,8 +26,8 @@ use super::steps::promote::mark_if_diverged;
 use super::steps::take_over;
 use super::steps::wait_for_route::move_clients;
 
-/// The time limit for listing the archive. It is short, because clients are waiting.
-const LISTED_WITHIN: Duration = Duration::from_secs(4);
+/// The time limit for each response of the archive. It is short, because clients are waiting.
+const RESPONSE_WITHIN: Duration = Duration::from_secs(4);
 
 /// A choice that the roles permit, and that has changed nothing yet.
 pub struct AsIs {
@@ -96,12 +95,8 @@ impl AsIs {
             return Ok(None);
         };
         let store = url.open_even_without_key(&self.clusters.stream)?;
-        let catalog = timeout(LISTED_WITHIN, store.list()).await.map_err(|_| {
-            Fatal::new(
-                Cause::Failed,
-                format!("it is not listed within {LISTED_WITHIN:?}"),
-            )
-        })??;
+        let store = store.with_silence_limit(RESPONSE_WITHIN);
+        let catalog = log_if_slow("listing the archive", Box::pin(store.list_ends())).await?;
         if catalog.timelines().is_empty() {
             return Err(Fatal::new(
                 Cause::Failed,

@@ -1,7 +1,7 @@
 //! The archive's section of the status page. Pure.
 
-use etcd_syncer_archive::Feed;
 use etcd_syncer_archive::write::{ArchiveStatus, Concern, Restorable};
+use etcd_syncer_archive::{Feed, Policy};
 use etcd_syncer_base::text::{Message, message};
 use etcd_syncer_base::time::Timestamp;
 use indicatif::HumanBytes;
@@ -96,13 +96,15 @@ impl ArchivePage {
             bytes => format!("; {} not uploaded yet", HumanBytes(bytes)),
         };
         let encryption = match status.keys.as_slice() {
-            [] => String::new(),
+            [] => "; not encrypted".to_owned(),
             [only] => format!("; encryption key {only}"),
             [first, others @ ..] => {
                 let others = others.iter().join(", ");
                 format!("; encryption key {first}, and {others} for reading")
             }
         };
+        let policy = status.policy.filter(|_| !is_passive);
+        let kept = policy.map_or_else(String::new, |policy| format!("; {}", policy.describe()));
         // All tasks fail with an unavailable store, and the first one's error is enough.
         let errors = status
             .errors
@@ -124,10 +126,9 @@ impl ArchivePage {
                 .oldest
                 .filter(|_| !is_passive)
                 .map(Timestamp::unix_seconds),
-            retention_seconds: status
-                .retention
-                .filter(|_| !is_passive)
-                .map(|period| period.as_secs()),
+            retention_seconds: policy
+                .filter(|policy| policy.period != Policy::OFF)
+                .map(|policy| policy.period.as_secs()),
             lost_history: concerns.remove(&Concern::LostHistory),
             notices: concerns.into_values().collect(),
             url: setup.url.clone(),
@@ -135,7 +136,7 @@ impl ArchivePage {
             restorable_until: restorable.map(|range| range.until.unix_seconds()),
             restorable_from: restorable.map(|range| range.from.unix_seconds()),
             feed: status.feed,
-            summary: range + through + &pending + &encryption,
+            summary: range + through + &pending + &encryption + &kept,
             keys: status.keys.iter().map(ToString::to_string).collect(),
             spool_bytes: status.spool_bytes,
             problem: failure.or(unverified),

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use etcd_syncer_base::etcd::ids::Revision;
+use etcd_syncer_base::etcd::ids::{RaftIndex, Revision};
 use etcd_syncer_base::etcd::revision_range::RevisionRange;
 use etcd_syncer_base::exit::{Cause, Fatal};
 use etcd_syncer_base::text::{Message, message};
@@ -66,7 +66,7 @@ pub async fn history(
 }
 
 pub struct Aftermath {
-    /// Has every value that a key had during the revisions, or just before them.
+    /// Has only the values that the selected keys had during the revisions, or just before them.
     pub past: PastState,
     pub before: Reached,
     /// Each hides some of the changes after the revisions.
@@ -96,7 +96,9 @@ pub async fn aftermath(
     let timeline = before.timeline;
     let ranges = catalog.ranges();
     let mut walk = Walk::new(reader, selection, observer);
+    replay.past.pin_values(selection, last);
     let followed = walk.follow_through(&mut replay, &ranges, last).await;
+    replay.past.keep_only_pinned_values()?;
     walk.failure = followed.as_ref().err().map(|error| error.message.clone());
     let mut span = Span {
         last,
@@ -153,7 +155,7 @@ struct Span {
     last: Revision,
     timeline: Timeline,
     reached: Revision,
-    /// The first state, which adopts the values of the later ones.
+    /// The first state, which receives the pinned values of the later ones.
     past: PastState,
     /// The end of the last interruption within the revisions.
     resumed_at: Option<Timestamp>,
@@ -162,12 +164,11 @@ struct Span {
 }
 
 impl Span {
-    fn extend(&mut self, replay: Replay) {
+    fn extend(&mut self, replay: &Replay) -> Result<(), Fatal> {
+        self.past.copy_pinned_values(&replay.past)?;
         self.timeline = replay.base.timeline;
         self.reached = replay.past.state.position().revision;
-        if let Some((values, later)) = self.past.values.as_mut().zip(replay.past.values) {
-            values.adopt(later);
-        }
+        Ok(())
     }
 
     fn interruption(&self, problem: Option<&Message>) -> Fatal {
@@ -215,6 +216,7 @@ struct End {
     keys: KeyVersions,
     timeline: Timeline,
     revision: Revision,
+    index: RaftIndex,
 }
 
 impl End {
@@ -265,6 +267,9 @@ impl<'a> Walk<'a> {
             .chunk_by(|one, next| catalog.are_joined(one.base.timeline, next.base.timeline));
         'groups: for group in groups {
             let mut unread = group.to_vec();
+            if let Some(end) = &self.end {
+                unread.retain(|stretch| !stretch.ends_by(end.timeline, end.index));
+            }
             let timeline = group[0].base.timeline;
             while let Some(stretch) = take_next(&mut unread, self.seen_of(timeline)) {
                 let mut open = span.as_deref_mut().filter(|span| span.reached < span.last);
@@ -295,7 +300,7 @@ impl<'a> Walk<'a> {
         is_joined.then_some(end.revision)
     }
 
-    /// Starting again at each base bounds the temporary file.
+    /// Starts again at the stretch's base, so that an earlier failure does not hide its changes.
     async fn read(
         &mut self,
         stretch: Stretch<'_, '_>,
@@ -303,10 +308,6 @@ impl<'a> Walk<'a> {
     ) -> Result<(), Fatal> {
         let base = stretch.base;
         let mut replay = self.reader.start(self.reader.whole_catalog(), base).await?;
-        let earlier = span.as_ref().and_then(|span| span.past.values.as_ref());
-        if let Some((values, earlier)) = replay.past.values.as_mut().zip(earlier) {
-            values.start_after(earlier);
-        }
         let seen = self
             .seen_of(base.timeline)
             .filter(|seen| *seen >= base.content.revision);
@@ -318,6 +319,9 @@ impl<'a> Walk<'a> {
                 return Ok(());
             }
             self.failure = None;
+        }
+        if let Some(span) = &span {
+            replay.past.pin_values(self.selection, span.last);
         }
         let keys = replay.past.versions(self.selection)?;
         if seen.is_none() {
@@ -332,7 +336,7 @@ impl<'a> Walk<'a> {
         }
         let followed = self.follow(&mut replay, keys, stretch).await;
         if let Some(span) = span {
-            span.extend(replay);
+            span.extend(&replay)?;
         }
         followed
     }
@@ -442,6 +446,7 @@ impl<'a> Walk<'a> {
             keys,
             timeline: range.timeline(),
             revision,
+            index: replay.index(),
         });
         Ok(rolled.map(drop)?)
     }

@@ -8,7 +8,6 @@ use etcd_syncer_base::etcd::lock_key::is_lock_key;
 use etcd_syncer_base::etcd::revision_range::RevisionRange;
 use etcd_syncer_base::time::Timestamp;
 use etcd_syncer_model::pipeline::resolve::{Change, Digest};
-use etcd_syncer_model::snapshot::ValueAt;
 use itertools::Itertools as _;
 
 use super::deletion_mark::DeletionMark;
@@ -23,8 +22,7 @@ pub struct KeyVersion {
     pub mark: DeletionMark,
     /// The value looks like a Kubernetes object.
     pub is_kubernetes: bool,
-    /// In the temporary file of the state from which this version was read.
-    pub value: ValueAt,
+    pub value_bytes: usize,
 }
 
 impl KeyVersion {
@@ -48,7 +46,7 @@ impl KeyVersion {
     /// The key of etcd's mutex has no value, unlike a registration.
     #[must_use]
     pub fn is_mutex(self, key: &[u8]) -> bool {
-        is_lock_key(key, self.lease) && self.value.bytes == 0
+        is_lock_key(key, self.lease) && self.value_bytes == 0
     }
 }
 

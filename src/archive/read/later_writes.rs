@@ -26,8 +26,6 @@ use crate::store::{KEY_MISSING, Store, Tail};
 use crate::users::ArchivedUsers;
 
 const REQUESTS_MAX: usize = 32;
-/// By this factor a listing starts further back, until it has the segment with a given index.
-const LOOK_BACK_FACTOR: u64 = 64;
 /// A watch repeats the users within this many segments, and usually within the first few.
 const USERS_WITHIN_SEGMENTS: usize = 256;
 const USERS_READ_AHEAD: usize = 4;
@@ -268,20 +266,7 @@ impl LaterWrites {
         timeline: Timeline,
         index: RaftIndex,
     ) -> Result<Option<Remainder>, Fatal> {
-        let mut look_back = LOOK_BACK_FACTOR;
-        let listed = loop {
-            let after = RaftIndex(index.0.saturating_sub(look_back));
-            let listed = self.store.list_segments(Tail { timeline, after }).await?;
-            if after.0 == 0
-                || listed
-                    .segments
-                    .first()
-                    .is_some_and(|first| first.content.after < index)
-            {
-                break listed.segments;
-            }
-            look_back = look_back.saturating_mul(LOOK_BACK_FACTOR);
-        };
+        let listed = self.store.list_from(timeline, index).await?.segments;
         // The segment with `index` itself shows whether a watch has the standby's history.
         let mut reached = index;
         let adjacent = listed.iter().filter(|segment| {

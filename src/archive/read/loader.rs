@@ -44,8 +44,7 @@ pub(crate) struct Loader {
     /// Decides the entries that the recorded versions apply differently.
     pub(super) version: Option<Version>,
     pub(super) progress: Arc<Progress>,
-    /// An instance keeps values only once an entry has needed them, since they take as much disk
-    /// space as the log.
+    /// An instance keeps values only once an entry has needed them, since they take disk space.
     pub(super) keeps_values: Arc<AtomicBool>,
     digest_key: DigestKey,
 }
@@ -127,7 +126,8 @@ impl Loader {
         });
         let values = self.keeps_values.load(Ordering::Relaxed).then(|| {
             let places = contents.keys.iter().map(|key| key.value);
-            ValueFile::new(file, bytes, digests.into_iter().zip(places).collect())
+            let places = digests.into_iter().zip(places).collect();
+            ValueFile::new(file, bytes, places, self.scratch.clone())
         });
         let raft_index = if base.timeline.is_watch() {
             contents.raft.index
@@ -141,6 +141,7 @@ impl Loader {
             is_of_etcd_3_4: contents.raft.term.is_none(),
             began_with_snapshot: contents.revision.0.unsigned_abs() > raft_index.next().0,
             values,
+            pinned: None,
             scratch: self.scratch.clone(),
         };
         if base.content.revision < contents.revision {

@@ -11,7 +11,8 @@ use etcd_syncer_base::etcd::secret::Secret;
 use etcd_syncer_base::exit::{Cause, Fatal};
 use etcd_syncer_model::pipeline::entry::{Entry, Op};
 use etcd_syncer_model::pipeline::resolve::{
-    AuthState, Change, KeyMeta, Password, Position, PrimaryState, Resolution, ResolveError, Values,
+    AuthState, Change, Digest, KeyMeta, Password, Position, PrimaryState, Resolution, ResolveError,
+    Value, Values,
 };
 use etcd_syncer_model::snapshot;
 use itertools::Itertools as _;
@@ -37,7 +38,14 @@ pub struct PastState {
     pub(super) began_with_snapshot: bool,
     /// `None` if only the digests in `state` are kept.
     pub(super) values: Option<ValueFile>,
+    pub(super) pinned: Option<Pinned>,
     pub(super) scratch: Scratch,
+}
+
+/// The versions whose values stay readable after their keys have changed.
+pub(super) struct Pinned {
+    selection: Selection,
+    last: Revision,
 }
 
 impl PastState {
@@ -98,8 +106,46 @@ impl PastState {
         let Some(file) = &mut self.values else {
             return Ok(());
         };
-        let appended = file.append(change, &self.state);
-        appended.map_err(|error| self.scratch.failed(&error))
+        let failed = |error| self.scratch.failed(&error);
+        let revision = self.state.position().revision;
+        let pinned = self
+            .pinned
+            .as_ref()
+            .filter(|pinned| revision <= pinned.last);
+        for (key, row) in &change.puts {
+            if let Some(Value::Given(value)) = &row.value {
+                file.insert(row.meta.digest, value).map_err(failed)?;
+            }
+            if pinned.is_some_and(|pinned| pinned.selection.contains(key)) {
+                file.pin(row.meta.digest);
+            }
+        }
+        let live = self.state.keys().map(|(_, meta)| meta.digest);
+        file.discard_unused(live).map_err(failed)
+    }
+
+    /// Keeps every value readable that a selected key has from now on, up to revision `last`.
+    pub(super) fn pin_values(&mut self, selection: &Selection, last: Revision) {
+        if let Some(file) = &mut self.values {
+            let selected = self.state.keys().filter(|(key, _)| selection.contains(key));
+            selected.for_each(|(_, meta)| file.pin(meta.digest));
+        }
+        let selection = selection.clone();
+        self.pinned = Some(Pinned { selection, last });
+    }
+
+    pub(super) fn keep_only_pinned_values(&mut self) -> Result<(), Fatal> {
+        let kept = self.values.as_mut().map(ValueFile::keep_only_pinned);
+        kept.unwrap_or(Ok(()))
+            .map_err(|error| self.scratch.failed(&error))
+    }
+
+    pub(super) fn copy_pinned_values(&mut self, later: &Self) -> Result<(), Fatal> {
+        let files = self.values.as_mut().zip(later.values.as_ref());
+        let copied = files.map(|(own, later)| own.copy_pinned(later));
+        copied
+            .unwrap_or(Ok(()))
+            .map_err(|error| self.scratch.failed(&error))
     }
 
     /// The members serve only for the printed commands, so they never stop a restore.
@@ -119,30 +165,23 @@ impl PastState {
     }
 
     pub fn value(&self, key: &KeyMeta) -> Result<Bytes, Fatal> {
-        self.read_value(key)
+        self.read_value(key.digest)
             .map_err(|error| self.scratch.failed(&error))
     }
 
-    fn read_value(&self, key: &KeyMeta) -> io::Result<Bytes> {
-        let file = self.value_file()?;
-        file.read(file.place(key.digest)?, key.digest, self.state.digest_key())
+    fn read_value(&self, digest: Digest) -> io::Result<Bytes> {
+        let file = self.values.as_ref();
+        let file = file.ok_or_else(|| io::Error::other("the values were not kept"))?;
+        file.read(digest, self.state.digest_key())
     }
 
-    fn value_file(&self) -> io::Result<&ValueFile> {
-        self.values
-            .as_ref()
-            .ok_or_else(|| io::Error::other("the values were not kept"))
-    }
-
-    /// Also reads the versions that this state has had earlier.
+    /// Reads a current version, or a pinned one.
     pub fn value_of(&self, version: &KeyVersion) -> Result<Bytes, Fatal> {
-        self.value_file()
-            .and_then(|file| file.read(version.value, version.digest, self.state.digest_key()))
+        self.read_value(version.digest)
             .map_err(|error| self.scratch.failed(&error))
     }
 
     pub(super) fn version(&self, key: &KeyMeta) -> Result<KeyVersion, Fatal> {
-        let place = self.value_file().and_then(|file| file.place(key.digest));
         let value = self.value(key)?;
         Ok(KeyVersion {
             created: key.created,
@@ -151,7 +190,7 @@ impl PastState {
             digest: key.digest,
             mark: DeletionMark::of(&value),
             is_kubernetes: may_be_object(&value),
-            value: place.map_err(|error| self.scratch.failed(&error))?,
+            value_bytes: value.len(),
         })
     }
 
@@ -171,7 +210,7 @@ impl PastState {
                 create_revision: meta.created.0,
                 mod_revision: meta.modified.0,
                 version: meta.version,
-                value: self.read_value(meta)?,
+                value: self.read_value(meta.digest)?,
                 lease: meta.lease.0,
             };
             Ok((meta.modified, record.encode_to_vec()))

@@ -3,9 +3,9 @@
 
 use std::cmp::Reverse;
 
-use etcd_syncer_base::etcd::ids::Revision;
+use etcd_syncer_base::etcd::ids::{RaftIndex, Revision};
 
-use crate::object::{Base, Object};
+use crate::object::{Base, Object, Timeline};
 use crate::range::Range;
 
 /// A base, and its log up to the next base.
@@ -34,8 +34,18 @@ impl<'r, 'a> Stretch<'r, 'a> {
         self.base.content.revision
     }
 
+    fn last_index(&self) -> RaftIndex {
+        self.next.map_or(self.range.last, |next| next.content.index)
+    }
+
     fn has_entries(&self) -> bool {
-        self.next.map_or(self.range.last, |next| next.content.index) > self.base.content.index
+        self.last_index() > self.base.content.index
+    }
+
+    /// True if a replay of `timeline` up to `index` has passed the whole stretch. Revisions cannot
+    /// show that, because an entry need not create one.
+    pub(super) fn ends_by(&self, timeline: Timeline, index: RaftIndex) -> bool {
+        self.base.timeline == timeline && self.last_index() <= index
     }
 
     pub(super) fn revision_bound(&self) -> Revision {

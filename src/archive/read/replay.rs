@@ -207,7 +207,14 @@ impl Replay {
     /// A segment without further entries still shows until when the state was current.
     pub(crate) fn needs(&self, segment: &Object<Segment>) -> bool {
         let last = segment.content.last;
-        last > self.index() || last == self.index() && !self.skipped.contains(&segment.id())
+        last > self.index() || last == self.index() && !self.can_do_without(segment)
+    }
+
+    /// The base has all that an earlier segment shows, so that segment's key may be lost.
+    fn can_do_without(&self, segment: &Object<Segment>) -> bool {
+        self.skipped.contains(&segment.id())
+            || segment.content.time <= self.base.content.time
+                && self.loader.store.key_of(segment).is_err()
     }
 
     fn is_at(&self, until: Until) -> bool {

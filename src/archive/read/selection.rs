@@ -7,7 +7,7 @@ use etcd_syncer_model::pipeline::scope::parse_prefix;
 use wildcard::Wildcard;
 
 /// Without any prefix or pattern, all keys. etcd-syncer's own keys are never selected.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Selection {
     prefixes: Vec<Bytes>,
     patterns: Vec<Wildcard<'static>>,

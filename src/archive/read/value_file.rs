@@ -1,26 +1,32 @@
 //! The values of a past state, found by their digests in one temporary file: the base, followed by
-//! the values of later entries. IO.
+//! the values of later entries. The file is rewritten once most of it is unused, so that its size
+//! depends on the database, and not on the length of the log. IO.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::io::{self, BufWriter, Write as _};
 use std::os::unix::fs::FileExt as _;
 
 use bytes::Bytes;
-use etcd_syncer_model::pipeline::resolve::{Change, Digest, DigestKey, PrimaryState, Value};
+use etcd_syncer_model::pipeline::resolve::{Digest, DigestKey};
 use etcd_syncer_model::snapshot::ValueAt;
 use etcd_syncer_model::snapshot::bbolt::PageSource;
 use itertools::Itertools as _;
 
-use crate::scratch::ScratchFile;
+use crate::scratch::{Scratch, ScratchFile};
+
+/// A small database is not rewritten after every few entries.
+const SLACK_BYTES: u64 = 64 << 20;
+const SLACK_VALUES: usize = 1000;
 
 pub(super) struct ValueFile {
     places: HashMap<Digest, ValueAt>,
+    /// The values that stay readable after their keys have changed.
+    pinned: HashSet<Digest>,
     file: BufWriter<ScratchFile>,
     bytes: u64,
-    /// Added to each offset that is handed out, so that a place identifies one of several files.
-    start: u64,
-    /// The files of later states, in the order of their starts.
-    later: Vec<Self>,
+    /// Beyond this size, most of the file may be unused.
+    bytes_max: u64,
+    scratch: Scratch,
 }
 
 impl ValueFile {
@@ -28,84 +34,164 @@ impl ValueFile {
         file: BufWriter<ScratchFile>,
         bytes: u64,
         places: HashMap<Digest, ValueAt>,
+        scratch: Scratch,
     ) -> Self {
         Self {
             places,
+            pinned: HashSet::new(),
             file,
             bytes,
-            start: 0,
-            later: Vec::new(),
+            bytes_max: 2 * bytes + SLACK_BYTES,
+            scratch,
         }
     }
 
-    /// Must precede the first call of `place`. `earlier` must not grow afterwards.
-    pub(super) fn start_after(&mut self, earlier: &Self) {
-        let last = earlier.later.last().unwrap_or(earlier);
-        self.start = last.start + last.bytes;
+    pub(super) fn insert(&mut self, digest: Digest, value: &[u8]) -> io::Result<()> {
+        let place = ValueAt {
+            offset: self.bytes,
+            bytes: u32::try_from(value.len()).map_err(io::Error::other)?,
+        };
+        self.file.write_all(value)?;
+        self.bytes += u64::from(place.bytes);
+        self.places.insert(digest, place);
+        Ok(())
     }
 
-    /// Keeps the places of a file readable that [starts after](Self::start_after) this one.
-    pub(super) fn adopt(&mut self, mut later: Self) {
-        later.places = HashMap::new();
-        self.later.push(later);
+    pub(super) fn pin(&mut self, digest: Digest) {
+        self.pinned.insert(digest);
     }
 
-    /// `state` already includes the change.
-    pub(super) fn append(&mut self, change: &Change, state: &PrimaryState) -> io::Result<()> {
-        for row in change.puts.values() {
-            if let Some(Value::Given(value)) = &row.value {
-                let place = ValueAt {
-                    offset: self.bytes,
-                    bytes: u32::try_from(value.len()).map_err(io::Error::other)?,
-                };
-                self.file.write_all(value)?;
-                self.bytes += u64::from(place.bytes);
-                self.places.insert(row.meta.digest, place);
+    /// Discards the values that are neither `live` nor pinned, if there may be many of them.
+    pub(super) fn discard_unused(
+        &mut self,
+        live: impl ExactSizeIterator<Item = Digest>,
+    ) -> io::Result<()> {
+        let is_large = self.bytes > self.bytes_max;
+        if is_large || self.places.len() > 2 * (live.len() + self.pinned.len()) + SLACK_VALUES {
+            self.forget_all_but(live);
+        }
+        if is_large {
+            let used: u64 = self.places.values().map(|at| u64::from(at.bytes)).sum();
+            if used <= self.bytes / 2 {
+                self.rewrite()?;
             }
-        }
-        if self.places.len() > 2 * state.keys().len() + 1000 {
-            let live = state
-                .keys()
-                .filter_map(|(_, key)| self.places.get_key_value(&key.digest));
-            let live = live.map(|(digest, place)| (*digest, *place)).collect_vec();
-            // Unlike `retain`, this leaves no tombstones, which would make the table grow.
-            self.places.clear();
-            self.places.extend(live);
+            self.bytes_max = 2 * used + SLACK_BYTES;
         }
         Ok(())
     }
 
-    /// Finds the value of an existing key. The place stays valid after the key has changed.
-    pub(super) fn place(&self, digest: Digest) -> io::Result<ValueAt> {
-        let place = self.places.get(&digest).ok_or_else(lost)?;
-        Ok(ValueAt {
-            offset: self.start + place.offset,
-            ..*place
-        })
+    /// Frees the space of all values that are not pinned.
+    pub(super) fn keep_only_pinned(&mut self) -> io::Result<()> {
+        self.forget_all_but(std::iter::empty());
+        self.rewrite()
     }
 
-    pub(super) fn read(
-        &self,
-        place: ValueAt,
-        digest: Digest,
-        digest_key: &DigestKey,
-    ) -> io::Result<Bytes> {
-        if let Some(later) = self.later.iter().rfind(|later| later.start <= place.offset) {
-            return later.read(place, digest, digest_key);
+    /// Copies the pinned values of another state.
+    pub(super) fn copy_pinned(&mut self, other: &Self) -> io::Result<()> {
+        for digest in &other.pinned {
+            if self.pinned.insert(*digest) {
+                self.insert(*digest, &other.read_unchecked(*digest)?)?;
+            }
         }
-        let offset = place.offset.checked_sub(self.start).ok_or_else(lost)?;
-        let mut value = vec![0; place.bytes as usize];
+        Ok(())
+    }
+
+    fn forget_all_but(&mut self, live: impl Iterator<Item = Digest>) {
+        let kept = live
+            .chain(self.pinned.iter().copied())
+            .filter_map(|digest| Some((digest, *self.places.get(&digest)?)))
+            .collect_vec();
+        // Unlike `retain`, this leaves no tombstones, which would make the table grow.
+        self.places.clear();
+        self.places.extend(kept);
+    }
+
+    /// Uses a new file, because the base may still be read through another handle.
+    fn rewrite(&mut self) -> io::Result<()> {
+        let places = HashMap::with_capacity(self.places.len());
+        let mut rewritten = Self::new(self.scratch.create()?, 0, places, self.scratch.clone());
+        let in_order = self.places.iter().sorted_by_key(|(_, place)| place.offset);
+        for (digest, _) in in_order {
+            rewritten.insert(*digest, &self.read_unchecked(*digest)?)?;
+        }
+        self.places = rewritten.places;
+        self.file = rewritten.file;
+        self.bytes = rewritten.bytes;
+        Ok(())
+    }
+
+    pub(super) fn read(&self, digest: Digest, digest_key: &DigestKey) -> io::Result<Bytes> {
+        let value = self.read_unchecked(digest)?;
+        let is_intact = digest_key.digest(&value) == digest;
+        is_intact.then(|| value.into()).ok_or_else(lost)
+    }
+
+    fn read_unchecked(&self, digest: Digest) -> io::Result<Vec<u8>> {
+        let ValueAt { offset, bytes } = *self.places.get(&digest).ok_or_else(lost)?;
+        let mut value = vec![0; bytes as usize];
         let buffer = self.file.buffer();
         // A value is either in the file or in the writer's buffer.
         match offset.checked_sub(self.bytes - buffer.len() as u64) {
             Some(start) => PageSource::read_exact_at(buffer, &mut value, start)?,
             None => self.file.get_ref().0.read_exact_at(&mut value, offset)?,
         }
-        let is_intact = digest_key.digest(&value) == digest;
-        is_intact.then(|| value.into()).ok_or_else(lost)
+        Ok(value)
     }
 }
 
 fn lost() -> io::Error {
     io::Error::other("a value is missing or damaged")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const VALUE_BYTES: usize = 100_000;
+
+    fn value(version: usize) -> Vec<u8> {
+        let mut value = vec![0; VALUE_BYTES];
+        value[..size_of::<usize>()].copy_from_slice(&version.to_be_bytes());
+        value
+    }
+
+    fn empty_file() -> ValueFile {
+        let scratch = Scratch::of_command();
+        ValueFile::new(scratch.create().unwrap(), 0, HashMap::new(), scratch)
+    }
+
+    fn size_on_disk(values: &ValueFile) -> u64 {
+        values.file.get_ref().0.metadata().unwrap().len()
+    }
+
+    #[test]
+    fn a_log_of_a_hundred_times_the_database_does_not_grow_the_file() {
+        const KEYS: usize = 20;
+        const PINNED_VERSION: usize = 7;
+        let key = DigestKey::new(&[1; 32]);
+        let mut values = empty_file();
+        let mut live = [key.digest(&value(0)); KEYS];
+        let bytes_max = ((2 * (KEYS + 1) + 1) * VALUE_BYTES) as u64 + SLACK_BYTES;
+        for version in 0..100 * KEYS {
+            let value = value(version);
+            let digest = key.digest(&value);
+            live[version % KEYS] = digest;
+            values.insert(digest, &value).unwrap();
+            if version == PINNED_VERSION {
+                values.pin(digest);
+            }
+            values.discard_unused(live.iter().copied()).unwrap();
+            assert!(size_on_disk(&values) <= bytes_max, "{version}");
+        }
+        let read = |values: &ValueFile, version| values.read(key.digest(&value(version)), &key);
+        for version in (99 * KEYS..100 * KEYS).chain([PINNED_VERSION]) {
+            assert_eq!(read(&values, version).unwrap(), value(version));
+        }
+
+        values.keep_only_pinned().unwrap();
+        assert_eq!(values.bytes, VALUE_BYTES as u64);
+        let mut other = empty_file();
+        other.copy_pinned(&values).unwrap();
+        assert_eq!(read(&other, PINNED_VERSION).unwrap(), value(PINNED_VERSION));
+    }
 }

@@ -10,6 +10,7 @@ use super::loader::Loader;
 use super::past_state::PastState;
 use super::reader::Reader;
 use super::replay::{Replay, Until};
+use crate::holes::{Hole, Missing};
 use crate::object::{Base, Object, Segment};
 use crate::range::Range;
 use crate::read_error::{Obstacle, ReadError};
@@ -19,8 +20,8 @@ pub async fn verify(reader: &Reader) -> Vec<Message> {
     let ranges = reader.catalog.ranges();
     let mut problems = Vec::new();
     for range in &ranges {
-        problems.extend(find_lost_segments(&ranges, range));
-        warn_of_lost_base(reader, range.first);
+        let hole = reader.catalog.hole_before(&ranges, range);
+        problems.extend(hole.and_then(|hole| report_hole(hole, range.first)));
         problems.extend(explain_doubted_bases(reader, range).await);
         let mut rolled: Option<PastState> = None;
         for (place, base) in range.bases.iter().enumerate() {
@@ -43,6 +44,9 @@ pub async fn verify(reader: &Reader) -> Vec<Message> {
         }
     }
     for base in &reader.catalog.long_term {
+        if reader.catalog.is_contradicted(base) {
+            tracing::warn!("WARNING: {base} may be wrong, because two members contradict it");
+        }
         match reader.loader.load(*base).await {
             Ok(_) => {}
             // The manual recommends a cold storage class for these bases.
@@ -100,27 +104,19 @@ async fn explain_doubted_bases(reader: &Reader, range: &Range<'_>) -> Vec<Fatal>
     problems
 }
 
-/// Only a warning, because an interrupted expiry leaves the same objects.
-fn warn_of_lost_base(reader: &Reader, base: &Object<Base>) {
-    let is_oldest = reader.catalog.bases_of(base.timeline).next() == Some(base);
-    let first = reader.catalog.segments_of(base.timeline).next();
-    if let Some(first) = first.filter(|first| first.content.last < base.content.index)
-        && is_oldest
-        && !base.content.is_first
-    {
-        let since = first.content.time;
-        tracing::warn!("WARNING: the log from {since} up to {base} has lost its base");
+/// A missing base is only a warning, because an interrupted expiry leaves the same objects.
+fn report_hole(hole: Hole, base: &Object<Base>) -> Option<Fatal> {
+    match hole.missing {
+        Missing::Segment { entry } => {
+            let text = format!("the segment with entry {entry} is missing before {base}");
+            Some(Fatal::new(Cause::Failed, text))
+        }
+        Missing::Base => {
+            let since = hole.from;
+            tracing::warn!("WARNING: the log from {since} up to {base} has lost its base");
+            None
+        }
     }
-}
-
-fn find_lost_segments(ranges: &[Range<'_>], range: &Range<'_>) -> Option<Fatal> {
-    let base = Some(range.first).filter(|base| !base.content.is_first)?;
-    let earlier = ranges
-        .iter()
-        .filter(|other| other.first.timeline == base.timeline && other.first < base);
-    let first = earlier.map(|other| other.last.next()).max()?;
-    let text = format!("the segment with entry {first} is missing before {base}");
-    Some(Fatal::new(Cause::Failed, text))
 }
 
 /// Returns what differs between `base`, and `previous` with its log.

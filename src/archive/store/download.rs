@@ -126,12 +126,18 @@ impl Store {
                 error: Fatal::new(Cause::Failed, text).with_id("archive-object-cold"),
             };
         }
+        if error.kind() == io::ErrorKind::NotFound {
+            let text = message![
+                "cannot read {object}, which has been deleted since the listing",
+                hint = "it may have just expired, so try again"
+            ];
+            return ReadError {
+                obstacle: Obstacle::Missing,
+                error: Fatal::new(Cause::Failed, text).with_id("archive-unavailable"),
+            };
+        }
         ReadError {
-            obstacle: if error.kind() == io::ErrorKind::NotFound {
-                Obstacle::Missing
-            } else {
-                Obstacle::Unavailable
-            },
+            obstacle: Obstacle::Unavailable,
             error: self.failed(&format!("read {object}"), error),
         }
     }

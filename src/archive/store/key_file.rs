@@ -7,7 +7,7 @@ use etcd_syncer_base::text::Message;
 use itertools::Itertools as _;
 use tokio::sync::watch;
 
-use crate::keys::Keys;
+use crate::encryption::Keys;
 
 /// Reads a text file. Its errors quote neither the content nor the path.
 type ReadText = fn(&Path) -> Result<String, Message>;

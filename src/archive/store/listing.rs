@@ -10,7 +10,7 @@ use futures_util::TryStreamExt as _;
 use object_store::ObjectMeta;
 use object_store::path::Path;
 
-use super::encryption::Agreement;
+use super::key_checks::Agreement;
 use super::service::Operation;
 use super::{
     LONG_TERM, NOTES, OBJECTS, OF_ENCRYPTED, Store, Tail, WATCHED, directory_of, object_path,
@@ -24,6 +24,15 @@ use crate::restore_point::Target;
 
 /// Bounds the search for other streams in a bucket that has other data too.
 const SEARCHED_DIRECTORIES_MAX: usize = 50;
+/// By this factor a listing starts further back, until it has the segment with a given index.
+const LOOK_BACK_FACTOR: u64 = 64;
+
+/// An archive without its segments and its long-term bases.
+struct Outline {
+    /// Includes those without a base.
+    timelines: Vec<Timeline>,
+    catalog: Catalog,
+}
 
 /// A part of the archive. Each has all notes, and the bases of the timelines whose segments it has.
 #[derive(Clone, Copy, Debug)]
@@ -204,11 +213,34 @@ impl Store {
                  archive",
             );
         }
+        if self.directory.is_none() {
+            text = text.with_hint(
+                "if a bucket with versions or Object Lock has had the archive, a deletion has only \
+                 hidden the objects; remove their delete markers",
+            );
+        }
         Fatal::new(Cause::Failed, text).with_id("archive-not-found")
     }
 
-    /// Omits the older part of a long history, which `target` and the states after it do not need.
-    pub(crate) async fn list_for(&self, target: Target) -> Result<Listing, Fatal> {
+    /// The segments from the one that contains `index` on, and some before that one.
+    pub(crate) async fn list_from(
+        &self,
+        timeline: Timeline,
+        index: RaftIndex,
+    ) -> Result<Catalog, Fatal> {
+        let mut look_back = LOOK_BACK_FACTOR;
+        loop {
+            let after = RaftIndex(index.0.saturating_sub(look_back));
+            let listed = self.list_segments(Tail { timeline, after }).await?;
+            let first = listed.segments.first();
+            if after.0 == 0 || first.is_some_and(|first| first.content.after < index) {
+                return Ok(listed);
+            }
+            look_back = look_back.saturating_mul(LOOK_BACK_FACTOR);
+        }
+    }
+
+    async fn list_outline(&self) -> Result<Outline, Fatal> {
         let mut timelines = Vec::new();
         for format in [OBJECTS, WATCHED] {
             let names = self.list_subdirectories(&Path::from(format)).await?;
@@ -218,11 +250,44 @@ impl Store {
                     .filter_map(|name| Timeline::parse(name.filename()?).ok()),
             );
         }
-        let mut outline = Catalog::default();
+        let mut catalog = Catalog::default();
         for timeline in &timelines {
-            outline.extend(self.list_bases(*timeline).await?);
+            catalog.extend(self.list_bases(*timeline).await?);
         }
-        outline.extend(self.list_notes().await?);
+        catalog.extend(self.list_notes().await?);
+        Ok(Outline { timelines, catalog })
+    }
+
+    /// Lists the notes, and each timeline from its last usable base on. That shows where each
+    /// history ends, with as many requests for an old archive as for a new one.
+    pub async fn list_ends(&self) -> Result<Catalog, Fatal> {
+        let Outline {
+            timelines,
+            mut catalog,
+        } = self.list_outline().await?;
+        if !catalog.has_objects() && catalog.plain.is_some() {
+            return Err(self.not_encrypted());
+        }
+        let unusable = catalog.unusable();
+        for timeline in timelines {
+            let last = catalog
+                .bases_of(timeline)
+                .rfind(|base| !unusable.contains(&base.id()));
+            let index = last.map(|base| base.content.index).unwrap_or_default();
+            catalog
+                .bases
+                .retain(|base| base.timeline != timeline || base.content.index >= index);
+            catalog.extend(self.list_from(timeline, index).await?);
+        }
+        Ok(catalog)
+    }
+
+    /// Omits the older part of a long history, which `target` and the states after it do not need.
+    pub(crate) async fn list_for(&self, target: Target) -> Result<Listing, Fatal> {
+        let Outline {
+            timelines,
+            catalog: outline,
+        } = self.list_outline().await?;
         let mut listing = Listing::of(outline.clone());
         for timeline in timelines {
             if let Some(needed) = outline.needed_for(timeline, target) {

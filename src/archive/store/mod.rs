@@ -6,8 +6,8 @@ mod bucket;
 mod credentials;
 mod directory;
 mod download;
-mod encryption;
 mod http;
+mod key_checks;
 mod key_file;
 mod listing;
 mod location;
@@ -46,9 +46,9 @@ use super::object::{Base, Content, Object, Segment, Tag, Timeline};
 pub use access::Access;
 use bucket::Clients;
 pub use credentials::CredentialsSource;
-pub use encryption::KEY_MISSING;
-use encryption::{Agreement, Encryption};
 use http::Patience;
+pub use key_checks::KEY_MISSING;
+use key_checks::{Agreement, Encryption};
 pub use key_file::KeyFile;
 pub(crate) use listing::{Listing, Part};
 use location::Kind;
@@ -172,7 +172,8 @@ impl Store {
     }
 
     /// The same store, whose listings and reads all fail once it has been silent for `limit`.
-    pub(super) fn with_silence_limit(self, limit: Duration) -> Self {
+    #[must_use]
+    pub fn with_silence_limit(self, limit: Duration) -> Self {
         Self {
             silence: SilenceLimit::new(limit),
             ..self

@@ -1,8 +1,10 @@
 //! The task that stores the bases of the timeline that the instance archives. IO.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_syncer_base::etcd::ids::MemberId;
 use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_base::text::message;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
@@ -65,7 +67,10 @@ impl BaseKeeper {
         let mut failures = 0;
         loop {
             changes.mark_unchanged();
-            if self.archiver.has_uploaded_since(self.recording.started)
+            if self
+                .archiver
+                .uploader
+                .has_uploaded_since(self.recording.started)
                 && self.why_due(&pace).is_some()
             {
                 sleep_until(pace.next).await;
@@ -90,8 +95,13 @@ impl BaseKeeper {
     /// Only the first base of a watch has the revisions before that watch. By the time the store
     /// returns, the primary may have compacted them, or may be lost.
     async fn snapshot_if_store_is_down(&self, pace: &mut Pace) {
-        let is_waiting =
-            || !self.has_base() && !self.archiver.has_uploaded_since(self.recording.started);
+        let is_waiting = || {
+            !self.has_base()
+                && !self
+                    .archiver
+                    .uploader
+                    .has_uploaded_since(self.recording.started)
+        };
         let is_own = |kept: &KeptBase| kept.timeline == self.recording.timeline;
         let is_kept = self.archiver.kept_bases.borrow().iter().any(is_own);
         if !self.recording.timeline.is_watch() || is_kept {
@@ -151,15 +161,7 @@ impl BaseKeeper {
     }
 
     async fn take_snapshot(&self, pace: &mut Pace, failures: u32) -> Result<Snapshot, Fatal> {
-        let member = match self.unheard_member(failures).await? {
-            Some(member) => member,
-            None => {
-                self.recording
-                    .snapshots
-                    .choose_member(failures as usize)
-                    .await?
-            }
-        };
+        let member = self.choose_member(failures).await?;
         let started = Instant::now();
         let clock = &self.archiver.settings.clock;
         let taken = Snapshot::take(&*member, &self.archiver.loader.scratch, clock).await;
@@ -171,6 +173,28 @@ impl BaseKeeper {
             complete_at: started,
         }));
         Ok(snapshot)
+    }
+
+    /// Prefers another member than the previous base's. A damaged member agrees with its own
+    /// earlier bases, so only that reveals it. Retries ask each member in turn.
+    async fn choose_member(&self, failures: u32) -> Result<Box<dyn SnapshotMember>, Fatal> {
+        if let Some(member) = self.unheard_member(failures).await? {
+            return Ok(member);
+        }
+        if failures == 0
+            && let Some(previous) = self.previous_member()
+            && let Some(member) = self.member_except(&[previous].into(), failures).await?
+        {
+            return Ok(member);
+        }
+        let snapshots = &self.recording.snapshots;
+        snapshots.choose_member(failures as usize).await
+    }
+
+    fn previous_member(&self) -> Option<MemberId> {
+        let catalog = self.archiver.inventory.catalog.borrow();
+        let newest = catalog.bases_of(self.recording.timeline).next_back()?;
+        catalog.member_of(newest)
     }
 
     fn dispute(&self) -> Option<Dispute> {
@@ -186,12 +210,20 @@ impl BaseKeeper {
         &self,
         failures: u32,
     ) -> Result<Option<Box<dyn SnapshotMember>>, Fatal> {
-        let Some(dispute) = self.dispute() else {
-            return Ok(None);
-        };
+        match self.dispute() {
+            Some(dispute) => self.member_except(&dispute.heard, failures).await,
+            None => Ok(None),
+        }
+    }
+
+    async fn member_except(
+        &self,
+        excluded: &BTreeSet<MemberId>,
+        failures: u32,
+    ) -> Result<Option<Box<dyn SnapshotMember>>, Fatal> {
         for attempt in (failures as usize..).take(MEMBERS_MAX) {
             let member = self.recording.snapshots.choose_member(attempt).await?;
-            if !dispute.heard.contains(&member.applied().await?.member) {
+            if !excluded.contains(&member.applied().await?.member) {
                 return Ok(Some(member));
             }
         }

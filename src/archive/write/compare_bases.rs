@@ -36,7 +36,14 @@ pub(super) async fn compare_new_bases(
             Err(failure) => inventory.learn_from(failure).await?,
         }
     }
-    Ok(())
+    let contradictions = inventory.catalog.borrow().missing_contradictions();
+    if contradictions.is_empty() {
+        return Ok(());
+    }
+    contradictions
+        .into_iter()
+        .for_each(|note| inventory.add_verdict(note));
+    inventory.save_verdicts().await
 }
 
 impl Comparison {

@@ -9,7 +9,7 @@ use xxhash_rust::xxh3::Xxh3;
 
 use super::archiver::Archiver;
 use crate::object::{Base, Object};
-use crate::read_error::ReadError;
+use crate::read_error::{Obstacle, ReadError};
 use crate::scratch::ScratchFile;
 
 pub(super) async fn copy_all(archiver: &Archiver, bases: Vec<Object<Base>>) -> Result<(), Fatal> {
@@ -41,5 +41,13 @@ async fn copy(archiver: &Archiver, base: Object<Base>) -> Result<(), ReadError> 
     let tag = store.put_base(&copy, &file).await?;
     inventory.add(&copy.to_string(), copy.bytes, tag);
     tracing::info!(event = "long-term-base-stored", base = %copy, "stored a long-term base");
-    store.check(copy).await
+    match store.check(copy).await {
+        Ok(()) => Ok(inventory.withdraw_damage(copy.id()).await?),
+        // The store may refuse to replace a damaged copy, so the next attempt must wait.
+        Err(failure) if matches!(failure.obstacle, Obstacle::Damaged(_)) => {
+            inventory.mark_unusable(&failure);
+            Err(failure.error.into())
+        }
+        Err(failure) => Err(failure),
+    }
 }

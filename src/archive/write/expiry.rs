@@ -155,7 +155,7 @@ impl<'a> Expiry<'a> {
             parts.push("the states that are too old by then".to_owned());
         }
         let what = parts.join(" and ");
-        let wait = self.archiver.shortening_waits_for().as_secs();
+        let wait = self.archiver.shortening.waits_for().as_secs();
         let time = Timestamp((configured.now.0 / 1000 + wait) * 1000);
         let policy = configured.policy;
         let is_keep_removed = policy.keep.is_none() && !earlier.keep.is_none();
@@ -166,8 +166,13 @@ impl<'a> Expiry<'a> {
         };
         let text = message![
             "{policy}{removed} is much shorter than before, and will delete {what} at {time}, or \
-             sooner if the store is full",
-            hint = "if that is a mistake, restart the instance with {earlier}"
+             sooner if the store reports that it is full",
+            hint = "if that is a mistake, restart the instance with {earlier}",
+            hint = message![
+                "to apply it at once, run ",
+                self.archiver.shortening.confirming_command(),
+                " on the instance's host"
+            ]
         ];
         text.with_id("archive-retention-shortened")
     }

@@ -17,7 +17,7 @@ use crate::catalog::Catalog;
 use crate::coverage::Coverage;
 use crate::encoding::Encoder;
 use crate::note::{Note, Origin, Verdict};
-use crate::object::{Base, Content, Object, Segment, Tag, Timeline};
+use crate::object::{Base, Content, Object, ObjectId, Segment, Tag, Timeline};
 use crate::read_error::{Obstacle, ReadError};
 use crate::store::{Part, Store, Tail};
 
@@ -373,6 +373,22 @@ impl Inventory {
                 .retain(|object| !was_cold || object.timeline != base.timeline);
             was_cold
         });
+    }
+
+    /// An intact replacement may have the tag of the damaged object, if that is a checksum of the
+    /// uploaded bytes.
+    pub(super) async fn withdraw_damage(&self, object: ObjectId) -> Result<(), Fatal> {
+        if !self.catalog.borrow().is_damaged(object) {
+            return Ok(());
+        }
+        let verdict = Catalog {
+            notes: [self.catalog.borrow().damage_of(object)].into(),
+            ..Catalog::default()
+        };
+        self.save_verdicts().await?;
+        self.store.delete(&verdict).await?;
+        self.catalog.send_modify(|catalog| catalog.remove(&verdict));
+        Ok(())
     }
 
     pub(super) fn add_verdict(&self, note: Note) {

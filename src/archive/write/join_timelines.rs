@@ -44,7 +44,7 @@ impl<'a> Joiner<'a> {
             let earlier = inventory.catalog.borrow().clone();
             // The primary may be lost. Only a mismatch needs its latest writes to be certain.
             let has_caught_up = timeout(STOPPED_AFTER, self.catch_up()).await.is_ok();
-            self.archiver.upload_all().await?;
+            self.archiver.uploader.upload_all().await?;
             let later = inventory.catalog.borrow().clone();
             let other = self
                 .next_candidate(&earlier)

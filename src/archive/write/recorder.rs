@@ -82,7 +82,7 @@ impl Recorder {
         if previous.confirmed_at.is_none_or(|previous| {
             previous.elapsed() > CONFIRMED_WITHIN && time.elapsed() < CONFIRMED_WITHIN
         }) {
-            self.archiver.upload_now.notify_one();
+            self.archiver.uploader.request_upload();
         }
     }
 
@@ -126,6 +126,6 @@ impl Recorder {
 impl Drop for Recorder {
     /// Uploads at once, so that an instance that takes over can continue from the last entry.
     fn drop(&mut self) {
-        self.archiver.upload_now.notify_one();
+        self.archiver.uploader.request_upload();
     }
 }

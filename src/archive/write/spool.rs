@@ -22,6 +22,7 @@ use super::status::{ArchiveStatus, Task};
 use crate::object::Feed;
 use crate::segment;
 
+pub const SPOOL_DIRECTORY: &str = "archive-spool";
 const FILE_BYTES_MAX: u64 = 4 << 20;
 /// The limit for records that wait for the thread.
 const QUEUE_BYTES_MAX: u32 = 256 << 20;

@@ -1,14 +1,14 @@
 //! What the tasks that write an archive publish.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use etcd_syncer_base::text::{Message, ToMessage};
 use etcd_syncer_base::time::Timestamp;
 use tokio::sync::watch;
 
-use crate::keys::KeyId;
+use crate::encryption::KeyId;
 use crate::object::{Feed, Timeline};
+use crate::policy::Policy;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Task {
@@ -80,8 +80,8 @@ pub struct ArchiveStatus {
     pub warnings: BTreeMap<Concern, Message>,
     /// The start of the oldest range of this instance's history, by the listing.
     pub oldest: Option<Timestamp>,
-    /// The period that is in force. `None` if the retention is off.
-    pub retention: Option<Duration>,
+    /// The policy that is in force. `None` until this instance archives.
+    pub policy: Option<Policy>,
     /// The keys in the instance's key file. The first one encrypts.
     pub keys: Vec<KeyId>,
 }

@@ -257,7 +257,7 @@ impl Supervisor {
         if self.watch.take().is_some() {
             tracing::info!(event = "archive-watch-closed", "closed the archive's watch");
             Task::Watch.clear(&self.archiver.inventory.status);
-            self.archiver.upload_now.notify_one();
+            self.archiver.uploader.request_upload();
         }
         self.interrupted = None;
         if std::mem::take(&mut self.has_position) {

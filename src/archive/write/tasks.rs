@@ -35,6 +35,9 @@ pub async fn run(archiver: Arc<Archiver>) {
     tokio::join!(
         supervisor.run(),
         check_keys::run(&archiver.inventory),
+        archiver
+            .shortening
+            .accept_confirmation(&archiver.inventory.status),
         tend_store(&archiver)
     );
 }
@@ -49,7 +52,7 @@ async fn tend_store(archiver: &Archiver) {
     }
     let verifier = Verifier::new(Arc::clone(inventory), archiver.loader.clone());
     tokio::join!(
-        archiver.keep_uploading(),
+        archiver.uploader.keep_uploading(),
         relist::run(inventory),
         upload_kept_bases(archiver),
         verifier.run(),

@@ -20,7 +20,6 @@ use super::recording::Recording;
 use super::status::{Concern, Task};
 use crate::note::{Course, Link, Note, Origin};
 use crate::object::Timeline;
-use crate::policy::Policy;
 use crate::read::CONFIRMED_WITHIN;
 use crate::retention::Retention;
 
@@ -46,6 +45,7 @@ impl Upkeep<'_> {
         let mut known_long_term = KnownLongTerm::new(self.archiver);
         let mut next_copy = Instant::now();
         let mut was_linked = false;
+        let mut knows_earlier_losses = false;
         loop {
             changes.mark_unchanged();
             let linked = self.link(&mut linker).await;
@@ -67,6 +67,7 @@ impl Upkeep<'_> {
             expiry.run_if_due().await;
             if is_linked {
                 known_long_term.update(self.timeline).await;
+                knows_earlier_losses = knows_earlier_losses || self.find_earlier_losses().await;
             }
             self.report_history();
             if has_failed {
@@ -106,6 +107,25 @@ impl Upkeep<'_> {
         Concern::SettledDispute.report(status, finding);
     }
 
+    /// Notes the losses from before this recording. The inventory notices later ones as they
+    /// happen. Returns false after a failure.
+    async fn find_earlier_losses(&self) -> bool {
+        let inventory = self.inventory();
+        let find = || inventory.catalog.borrow().evident_losses(self.timeline);
+        if find().is_empty() {
+            return true;
+        }
+        // An instance that was passive knows only a part of the recent objects.
+        if let Err(error) = inventory.refresh().await {
+            // The other tasks report an unavailable store.
+            tracing::debug!(%error, "cannot look for lost states");
+            return false;
+        }
+        let losses = find();
+        inventory.lost.send_modify(|lost| lost.extend(losses));
+        true
+    }
+
     /// Reports lost states until they are restorable again, or too old to be kept.
     fn report_history(&self) {
         let Inventory {
@@ -121,9 +141,7 @@ impl Upkeep<'_> {
         }
         let loss = lost.borrow().loss();
         Concern::LostHistory.report(status, loss);
-        let period = Some(policy.period).filter(|period| *period != Policy::OFF);
-        status
-            .send_if_modified(|status| std::mem::replace(&mut status.retention, period) != period);
+        status.send_if_modified(|status| status.policy.replace(policy) != Some(policy));
     }
 
     fn inventory(&self) -> &Inventory {

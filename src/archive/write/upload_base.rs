@@ -33,7 +33,7 @@ pub(super) async fn upload_base(archiver: &Archiver, fetched: Fetched, reason: B
     }
     let tag = until_stored(inventory, || store.put_base(&base, &file)).await;
     inventory.add(&base.to_string(), base.bytes, tag);
-    archiver.upload_now.notify_one();
+    archiver.uploader.request_upload();
     let revision = base.content.revision.0;
     tracing::info!(
         event = "base-stored",
@@ -98,7 +98,7 @@ async fn upload_kept(archiver: &Archiver, kept: &KeptBase) -> Result<(), Fatal> 
         inventory, loader, ..
     } = archiver;
     let timeline = kept.timeline;
-    archiver.upload_all().await?;
+    archiver.uploader.upload_all().await?;
     inventory.refresh().await?;
     inventory.announce(timeline).await?;
     let is_replaced = !archiver.kept_bases.borrow().contains(kept);

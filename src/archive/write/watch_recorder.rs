@@ -146,7 +146,7 @@ impl WatchRecorder {
         if resumed.is_none() {
             // The first segment shows the other instances that they need not record.
             self.append(&position, Record::default());
-            self.archiver.upload_now.notify_one();
+            self.archiver.uploader.request_upload();
         }
         position
     }
@@ -234,7 +234,7 @@ impl WatchRecorder {
         self.progress
             .send_modify(|progress| progress.confirmed_at = Some(time));
         if was_behind || has_new_users {
-            archiver.upload_now.notify_one();
+            archiver.uploader.request_upload();
         }
         Task::Watch.report(&archiver.inventory.status, Ok::<_, Fatal>(()));
         self.failures = 0;

@@ -81,7 +81,7 @@ mod tests {
         let listed = GROUPS
             .iter()
             .flat_map(|group| [group.commands, group.minor].concat())
-            .chain(["adopt-keys", "allow-deletions"]);
+            .chain(["adopt-keys", "allow-deletions", "confirm-retention"]);
         let defined = program.get_subcommands().map(Command::get_name);
         assert_eq!(
             listed.sorted().collect_vec(),

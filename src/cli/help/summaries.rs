@@ -227,6 +227,12 @@ const SUBCOMMANDS: &[Summary] = &[
         example: "etcd-syncer adopt-keys --standby-endpoints=http://10.1.0.1:2379",
     },
     Summary {
+        command: "confirm-retention",
+        about: "Apply a much shorter retention at once",
+        options: &[("data-dir", "Data directory of the instance")],
+        example: "etcd-syncer confirm-retention --data-dir=/var/lib/etcd-syncer",
+    },
+    Summary {
         command: "resync",
         about: "Rebuild the standby from a new snapshot",
         options: &[YES],

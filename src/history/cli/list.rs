@@ -69,6 +69,8 @@ struct Point {
     time: Timestamp,
     revision: Revision,
     bytes: u64,
+    /// Two members have contradicted the base, so it may be wrong.
+    is_contradicted: bool,
 }
 
 impl Row {
@@ -103,6 +105,7 @@ pub fn main(args: &Args) -> Result<Exit, Fatal> {
         time: base.content.time,
         revision: base.content.revision,
         bytes: base.bytes,
+        is_contradicted: catalog.is_contradicted(base),
     });
     let ranges = catalog.usable_ranges();
     let ends = catalog.ends(&ranges);
@@ -182,10 +185,15 @@ fn print(listing: &Listing, out: &mut impl Write) -> io::Result<()> {
         from: point.time,
         until: point.time,
         text: format!(
-            "long-term   {} at revision {}, {}",
+            "long-term   {} at revision {}, {}{}",
             point.time,
             point.revision,
-            HumanBytes(point.bytes)
+            HumanBytes(point.bytes),
+            if point.is_contradicted {
+                ", MAY BE WRONG"
+            } else {
+                ""
+            }
         ),
     });
     for period in ranges.chain(gaps).chain(points).sorted() {

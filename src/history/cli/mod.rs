@@ -2,6 +2,7 @@
 //! what they share.
 
 mod catch_up;
+pub mod confirm_retention;
 pub mod history;
 mod history_advice;
 mod history_rows;

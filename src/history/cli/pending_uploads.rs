@@ -57,8 +57,8 @@ impl<'a> PendingUploads<'a> {
             let shown = self.data_dir.display();
             let warning = message![
                 "the file lacks entries that {shown} has not uploaded yet",
-                hint =
-                    "run the instance until its status shows no pending upload, and restore again"
+                hint = "unless you restore from a copy of the archive, run the instance until its \
+                        status shows no pending upload, and restore again"
             ];
             tracing::warn!("WARNING: {warning}");
         }

@@ -396,7 +396,7 @@ fn the_key_of_an_election_is_not_restored() {
     model.put_with("election/1f", 31, Absent);
     model.put_with("members/a", 31, Absent);
     for version in model.keys.values_mut() {
-        version.value.bytes = 4;
+        version.value_bytes = 4;
     }
     let first = model.next_revision();
     model.delete("election/1f");

@@ -12,7 +12,6 @@ use etcd_syncer_base::etcd::ids::{LeaseId, Revision};
 use etcd_syncer_base::etcd::revision_range::RevisionRange;
 use etcd_syncer_base::time::Timestamp;
 use etcd_syncer_model::pipeline::resolve::Digest;
-use etcd_syncer_model::snapshot::ValueAt;
 
 use crate::history::{Deletions, Removals};
 use crate::undo::{LiveKey, Overwrite, Revert, Reverted, UndoState};
@@ -96,7 +95,7 @@ impl Model {
             lease: LeaseId(lease),
             digest: Digest::from_bytes(i128::from(revision.0).to_be_bytes()),
             mark,
-            value: ValueAt::default(),
+            value_bytes: 0,
         };
         self.write(Bytes::from(key.to_owned()), version);
         Some(version.digest)

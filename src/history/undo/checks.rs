@@ -250,7 +250,7 @@ pub async fn check_space(undo: &Undo, cluster: &Cluster) -> Result<bool, Fatal> 
         return Ok(false);
     };
     let records = undo.pending().map(|item| {
-        let bytes = item.key.len() as u64 + u64::from(item.wanted.value.bytes) + RECORD_BYTES;
+        let bytes = (item.key.len() + item.wanted.value_bytes) as u64 + RECORD_BYTES;
         Space::taken_by(bytes).min(bytes + PAGE_BYTES)
     });
     let needed: u64 = records.sum();

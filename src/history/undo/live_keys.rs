@@ -85,7 +85,7 @@ fn describe(past: &PastState, live: &KeyValue) -> LiveKey {
 
 /// Says for each item after the first whether it fits into the batch of the previous one.
 fn batching() -> impl FnMut(&UndoItem, &UndoItem) -> bool {
-    let size = |item: &UndoItem| 2 * item.key.len() + item.wanted.value.bytes as usize;
+    let size = |item: &UndoItem| 2 * item.key.len() + item.wanted.value_bytes;
     let mut keys = 0;
     let mut bytes = 0;
     move |previous, next| {

@@ -126,7 +126,10 @@ impl RejoinOptions {
         let scope = scope(&promoted_at)?;
         let replaced_streams = match existing {
             Some(_) => Vec::new(),
-            None => replaced_streams::find(&self.stream, &scope, &mut both.old_keys, both.old_id).await?,
+            None => {
+                replaced_streams::find(&self.stream, &scope, &mut both.old_keys, both.old_id)
+                    .await?
+            }
         };
         Ok(Records {
             replaced_streams,

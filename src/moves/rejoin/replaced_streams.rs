@@ -7,8 +7,8 @@ use etcd_syncer_base::text::{Escape as _, message};
 use etcd_syncer_model::ledger::checkpoint::StreamRecord;
 use etcd_syncer_model::pipeline::scope::Scope;
 use etcd_syncer_replica::read_valid_record;
-use etcd_syncer_replica::standby::shared::stream_names;
 use etcd_syncer_replica::standby::EtcdStandby;
+use etcd_syncer_replica::standby::shared::stream_names;
 
 /// Returns the shared streams whose keys all lie in `scope`. They belong to the primary, so the
 /// rejoin deletes their records. Fails if any other stream writes to `scope`.

@@ -51,7 +51,7 @@ struct Pair {
 }
 
 #[derive(Default)]
-struct Revisions(Vec<i64>);
+pub(super) struct Revisions(pub(super) Vec<i64>);
 
 impl Observer for Revisions {
     fn observe(&mut self, changes: &KeyChanges) -> Result<(), Fatal> {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use etcd_syncer_archive::write::confirm_retention;
 use etcd_syncer_archive::{Keep, Policy, Target};
 use etcd_syncer_base::etcd::ids::MemberId;
 use etcd_syncer_base::text::Message;
@@ -30,18 +31,18 @@ impl World {
         messages.filter_map(Message::id).collect()
     }
 
-    fn damage_first_member_of(&self, members: u64) {
+    pub(super) fn damage_first_member_of(&self, members: u64) {
         let mut model = self.site.primary.lock();
         model.members = members;
         model.damaged = Some(MemberId(1));
     }
 
-    async fn check_latest_has_schema(&self, expected: bool) {
+    pub(super) async fn check_latest_has_schema(&self, expected: bool) {
         let (state, _) = self.restore(None, Target::Latest).await.unwrap();
         assert_eq!(state.keys.contains_key(&b"schema"[..]), expected);
     }
 
-    async fn reconfigure(&mut self, change: impl FnOnce(&mut Site)) {
+    pub(super) async fn reconfigure(&mut self, change: impl FnOnce(&mut Site)) {
         self.restart(MINUTE / 6, change).await;
         self.pass(2 * MINUTE).await;
     }
@@ -51,9 +52,10 @@ impl World {
 async fn another_member_refutes_a_damaged_one() {
     let mut world = started(0, RETENTION).await;
     world.damage_first_member_of(3);
-    world.pass(12 * MINUTE).await;
+    // The damaged member has sent the first base, so its next turn is the third.
+    world.pass(27 * MINUTE).await;
     assert_eq!(world.reported(), ["archive-member-differs"]);
-    assert_eq!(world.site.primary.lock().snapshots, 3);
+    assert_eq!(world.site.primary.lock().snapshots, 4);
     world.check_recovered().await;
     world.site.primary.lock().damaged = None;
     world.pass(15 * MINUTE).await;
@@ -113,6 +115,26 @@ async fn a_much_shorter_retention_waits_even_on_a_rebuilt_host() {
     let oldest = world.catalog().await.bases.pop_first().unwrap();
     world.pass(5 * MINUTE).await;
     assert!(!world.catalog().await.bases.contains(&oldest));
+    world.reconfigure(|_| ()).await;
+    assert!(world.reported().is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_confirmation_frees_a_store_that_does_not_say_that_it_is_full() {
+    let mut world = started(0, RETENTION).await;
+    world.pass(12 * MINUTE).await;
+    let data_dir = world.site.data_dir.path().to_owned();
+    assert!(!confirm_retention(&data_dir).await.unwrap());
+    world.reconfigure(|site| site.retention = TYPO).await;
+    world.set_health(Health::ReadOnly);
+    world.pass(2 * MINUTE).await;
+    assert_eq!(world.check_deletions().await, 0);
+    assert_eq!(world.catalog().await.bases.len(), 2);
+    assert!(confirm_retention(&data_dir).await.unwrap());
+    world.pass(MINUTE).await;
+    assert_eq!(world.catalog().await.bases.len(), 1);
+    world.set_health(Health::Up);
+    world.pass(6 * MINUTE).await;
     world.reconfigure(|_| ()).await;
     assert!(world.reported().is_empty());
 }
@@ -318,7 +340,7 @@ async fn check_size_and_points(world: &World) {
 }
 
 /// An archive with one long-term base for each of four days, and the log of only the last.
-async fn with_long_term_bases(retention: Duration, keep: &str) -> World {
+pub(super) async fn with_long_term_bases(retention: Duration, keep: &str) -> World {
     let mut world = started(0, retention).await;
     let keep = Keep::parse(keep).unwrap();
     world.reconfigure(|site| site.keep = keep).await;
@@ -328,7 +350,7 @@ async fn with_long_term_bases(retention: Duration, keep: &str) -> World {
     world
 }
 
-async fn skip_a_day(world: &mut World) {
+pub(super) async fn skip_a_day(world: &mut World) {
     let error = &world.site.clock_error;
     error.fetch_add(DAY_MILLISECONDS.cast_signed(), Ordering::Relaxed);
     world.pass(25 * MINUTE).await;

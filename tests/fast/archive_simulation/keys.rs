@@ -2,12 +2,13 @@
 
 use std::sync::atomic::Ordering;
 
-use etcd_syncer_archive::KEY_MISSING;
+use etcd_syncer_archive::read::Reader;
+use etcd_syncer_archive::{KEY_MISSING, Target};
 use etcd_syncer_harness::{NEW_KEY, OLD_KEY};
 use itertools::Itertools as _;
 use tempfile::NamedTempFile;
 
-use super::bucket::key_file;
+use super::bucket::{key_file, open};
 use super::world::{HOUR, MINUTE, World};
 use super::{RECOVERY, RETENTION, started};
 
@@ -49,6 +50,23 @@ async fn the_old_key_can_go_once_its_objects_have_expired() {
     keyed.set_keys(&[NEW_KEY]).await;
     assert!(keyed.reported().is_empty());
     keyed.world.check_recovered().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_latest_state_needs_only_the_new_key_after_a_rotation_without_writes() {
+    let mut keyed = Keyed::start().await;
+    keyed.world.is_idle = true;
+    keyed.world.pass(MINUTE).await;
+    keyed.set_keys(&[NEW_KEY, OLD_KEY]).await;
+    keyed.world.pass(MINUTE).await;
+    keyed.world.site.primary.lock().put("later", "");
+    keyed.world.pass(MINUTE).await;
+    let new_key = key_file(&[NEW_KEY]);
+    let objects = keyed.world.bucket.objects.clone();
+    let store = open(objects, Some(new_key.path().to_owned()));
+    let reader = Reader::open(store, None, None).await.unwrap();
+    let latest = Box::pin(reader.state_at(Target::Latest)).await.unwrap();
+    assert!(latest.past.state.key(b"later").is_some());
 }
 
 #[tokio::test(start_paused = true)]

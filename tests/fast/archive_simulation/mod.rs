@@ -1,7 +1,8 @@
 //! Simulates the real archiver, catalog and reader over weeks, on an in-memory store and a paused
 //! clock. `world` has the faults, and `checks` the properties. `feeds` has the same for changes
-//! between the log and a watch, `keeping` for the threats to the older states, and `keys` for the
-//! mistakes with a key file.
+//! between the log and a watch, `keeping` for the threats to the older states, `lasting_damage` for
+//! those that outlast a process or a base, and `keys` for the mistakes with a key file.
+//! `read_costs` counts the downloads of commands.
 //!
 //! `ETCD_SYNCER_TEST_SEEDS=10..20` chooses the seeds of the random runs.
 
@@ -10,7 +11,9 @@ mod checks;
 mod feeds;
 mod keeping;
 mod keys;
+mod lasting_damage;
 mod primary;
+mod read_costs;
 mod site;
 mod store;
 mod watch;

@@ -35,6 +35,8 @@ pub(super) struct FaultyStore {
     pub(super) is_locked: AtomicBool,
     /// Objects whose names contain this text cannot be read.
     pub(super) cold: Mutex<Option<String>>,
+    /// The names that were downloaded through this view.
+    pub(super) downloaded: Mutex<Vec<String>>,
     /// The names that were deleted through this view.
     pub(super) deleted: Arc<Mutex<Vec<String>>>,
 }
@@ -48,6 +50,7 @@ impl FaultyStore {
             health: Mutex::new(Health::Up),
             is_locked: AtomicBool::new(false),
             cold: Mutex::default(),
+            downloaded: Mutex::default(),
             deleted: Arc::default(),
         })
     }
@@ -114,6 +117,7 @@ impl ObjectStore for FaultyStore {
         if cold.is_some_and(|name| path.as_ref().contains(&name)) {
             return Err(refusal("InvalidObjectState"));
         }
+        self.downloaded.lock().unwrap().push(path.to_string());
         self.objects.get_opts(path, options).await
     }
 

@@ -29,6 +29,11 @@ const ELSEWHERE: &[(&str, &str, &[&str])] = &[
         &["undo --changes --prefix --show-values"],
     ),
     (
+        "e2e/archive/policy.rs",
+        "the_printed_command_applies_a_much_shorter_retention",
+        &["confirm-retention --data-dir"],
+    ),
+    (
         "e2e/archive/undo.rs",
         "two_commands_bring_a_deleted_prefix_back",
         &[

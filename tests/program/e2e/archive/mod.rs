@@ -11,6 +11,7 @@ mod faults;
 mod feeds;
 mod hosts;
 mod mounts;
+mod policy;
 mod protection;
 pub(super) mod restore;
 mod tampering;

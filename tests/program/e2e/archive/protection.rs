@@ -135,7 +135,7 @@ async fn a_stop_before_the_first_listing_uploads_nothing_under_a_wrong_name() ->
     assert_fails(&refused, 1, "archive-not-found")?;
     assert_contains_all(
         &String::from_utf8(refused.stderr)?,
-        &["s3://bucket/etcd?", STREAM],
+        &["s3://bucket/etcd?", STREAM, "delete markers"],
     )
 }
 

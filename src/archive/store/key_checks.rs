@@ -11,8 +11,8 @@ use super::Store;
 use super::key_file::KeyFile;
 use crate::catalog::Catalog;
 use crate::encoding::Encoder;
+use crate::encryption::{Key, KeyId};
 use crate::key_use::KeyUse;
-use crate::keys::{Key, KeyId};
 use crate::object::{Content, Object};
 use crate::read_error::{Obstacle, ReadError};
 
@@ -193,7 +193,7 @@ impl Store {
         }
         key_error(message![
             "--archive-key-file does not contain key {key}, which has encrypted {encrypted}",
-            hint = "append that key to the file",
+            hint = "add that key to the file; the newest key must come first, because it encrypts",
             hint = "if the archive belongs to another cluster, set another --archive"
         ])
     }

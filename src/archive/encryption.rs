@@ -1,4 +1,4 @@
-//! The keys of an encrypted archive, as `age-keygen` writes them. Pure.
+//! Encrypts and decrypts with the keys of an archive, as `age-keygen` writes them. Pure.
 //!
 //! Anyone with a public key can write a valid age file, so the public keys are secrets too. Only
 //! their IDs leave this module.
@@ -12,6 +12,8 @@ use age::{DecryptError, Decryptor, Encryptor, Identity, IdentityFile, NoCallback
 use etcd_syncer_base::text::{Message, message};
 use futures_util::AsyncBufRead;
 use sha2::{Digest as _, Sha256};
+
+const SECRET_KEY_PREFIX: &str = "AGE-SECRET-KEY-";
 
 /// The start of what `age-keygen -y FILE | sha256sum` prints for a file with one key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -101,6 +103,12 @@ impl Keys {
             let key = Key::parse(line).ok_or_else(|| not_a_key(line, index + 1))?;
             keys.push(Arc::new(key));
         }
+        if keys.is_empty() && text.contains(SECRET_KEY_PREFIX) {
+            return Err(message![
+                "the file has its key only inside a comment",
+                hint = "put the key on a line of its own"
+            ]);
+        }
         if keys.is_empty() {
             return Err(message![
                 "the file contains no key",
@@ -129,7 +137,7 @@ impl Keys {
 fn not_a_key(line: &str, number: usize) -> Message {
     let finding = if line.starts_with("age1") {
         "is a public key, but the instance must read the archive to verify it"
-    } else if line.starts_with("AGE-SECRET-KEY-") {
+    } else if line.starts_with(SECRET_KEY_PREFIX) {
         "is an incomplete or mistyped key"
     } else {
         "is not an age key"
@@ -173,6 +181,7 @@ pub(super) mod tests {
             (&secret[..secret.len() - 1], "line 2 is an incomplete"),
             (public.unwrap(), "line 2 is a public key"),
             ("-----BEGIN AGE ENCRYPTED FILE-----", "line 2 is not"),
+            (&OLD.replace('\n', " "), "only inside a comment"),
             ("", "no key"),
         ] {
             let error = Keys::parse(&format!("# note\n{line}")).err().unwrap();

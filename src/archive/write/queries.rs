@@ -1,0 +1,47 @@
+//! What the rest of an instance asks about its archive. IO.
+
+use std::time::Duration;
+
+use etcd_syncer_base::etcd::ids::{ClusterId, RaftIndex};
+use tokio::time::timeout;
+
+use super::archiver::Archiver;
+use crate::range::Range;
+
+const LISTED_WITHIN: Duration = Duration::from_secs(3);
+
+impl Archiver {
+    /// True if the store responds soon, and has no base of the stream.
+    pub async fn is_known_to_be_empty(&self) -> bool {
+        if !self.inventory.catalog.borrow().bases.is_empty() {
+            return false;
+        }
+        let listed = timeout(LISTED_WITHIN, self.settings.store.list()).await;
+        matches!(listed, Ok(Ok(catalog)) if catalog.bases.is_empty())
+    }
+
+    /// The cluster whose writes the store has received last.
+    #[must_use]
+    pub fn last_cluster(&self) -> Option<ClusterId> {
+        let catalog = self.inventory.catalog.borrow();
+        let newest = catalog
+            .segments
+            .iter()
+            .max_by_key(|segment| segment.content.time);
+        newest.map(|segment| segment.timeline.cluster)
+    }
+
+    /// Where the log of the newest history in the store ends.
+    #[must_use]
+    pub fn last_index(&self) -> RaftIndex {
+        let catalog = self.inventory.catalog.borrow();
+        let ranges = catalog.ranges();
+        let newest = ranges.last().map(Range::timeline);
+        let log = ranges.iter().rfind(|range| {
+            let timeline = range.timeline();
+            !timeline.is_watch()
+                && newest.is_some_and(|newest| catalog.are_joined(newest, timeline))
+        });
+        log.map(|range| range.last).unwrap_or_default()
+    }
+}

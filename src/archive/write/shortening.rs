@@ -1,0 +1,103 @@
+//! Delays a much shorter retention, which may be a typo, unless an operator confirms it. IO.
+//!
+//! The confirmation cannot pass through the store, which may be full. The command creates an empty
+//! file in the data directory instead, and the instance accepts the confirmation by removing it.
+
+use std::fs::{self, File};
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use etcd_syncer_base::text::Command;
+use etcd_syncer_net::service_files::remove_if_present;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+
+use super::spool::SPOOL_DIRECTORY;
+use super::status::{ArchiveStatus, Concern};
+use crate::policy::Policy;
+
+const LOOK_EVERY: Duration = Duration::from_millis(500);
+const ACCEPTED_WITHIN: Duration = Duration::from_secs(4);
+
+pub(super) struct Shortening {
+    data_dir: PathBuf,
+    /// When this process first found its policy much shorter than the earlier one.
+    noticed_at: OnceLock<Instant>,
+    is_confirmed: AtomicBool,
+}
+
+fn confirmation_in(data_dir: &Path) -> PathBuf {
+    data_dir.join(SPOOL_DIRECTORY).join("retention-confirmed")
+}
+
+/// Returns false if the file is missing.
+fn take(confirmation: &Path) -> io::Result<bool> {
+    match fs::remove_file(confirmation) {
+        Ok(()) => Ok(true),
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
+        Err(error) => Err(error),
+    }
+}
+
+impl Shortening {
+    /// Discards the file of an interrupted command, which was meant for an earlier configuration.
+    pub(super) fn new(data_dir: &Path) -> io::Result<Self> {
+        remove_if_present(&confirmation_in(data_dir))?;
+        Ok(Self {
+            data_dir: std::path::absolute(data_dir)?,
+            noticed_at: OnceLock::new(),
+            is_confirmed: AtomicBool::new(false),
+        })
+    }
+
+    /// Starts the delay. It uses the monotonic clock, so that no step of the clock ends it.
+    pub(super) fn waits_for(&self) -> Duration {
+        if self.is_confirmed.load(Ordering::Relaxed) {
+            return Duration::ZERO;
+        }
+        let since = self.noticed_at.get_or_init(Instant::now);
+        Policy::SHORTENING_DELAY.saturating_sub(since.elapsed())
+    }
+
+    pub(super) fn confirming_command(&self) -> Command {
+        Command::syncer("confirm-retention").option("data-dir", self.data_dir.display())
+    }
+
+    /// Accepts a confirmation only while the status says what the shorter policy will delete.
+    pub(super) async fn accept_confirmation(&self, status: &watch::Sender<ArchiveStatus>) {
+        let mut changes = status.subscribe();
+        let is_announced =
+            |status: &ArchiveStatus| status.warnings.contains_key(&Concern::ShortenedRetention);
+        while changes.wait_for(is_announced).await.is_ok() {
+            match take(&confirmation_in(&self.data_dir)) {
+                Ok(true) => {
+                    self.is_confirmed.store(true, Ordering::Relaxed);
+                    Concern::ShortenedRetention.report(status, None);
+                    return tracing::info!(
+                        event = "archive-retention-confirmed",
+                        "an operator has confirmed the shorter retention"
+                    );
+                }
+                Ok(false) => {}
+                // The spool reports an unusable directory, and the command reports its own failure.
+                Err(error) => tracing::debug!(%error, "cannot look for a confirmation"),
+            }
+            sleep(LOOK_EVERY).await;
+        }
+    }
+}
+
+/// Returns false if no instance in `data_dir` waits for a confirmation.
+pub async fn confirm_retention(data_dir: &Path) -> io::Result<bool> {
+    let confirmation = confirmation_in(data_dir);
+    File::create(&confirmation)?;
+    let deadline = Instant::now() + ACCEPTED_WITHIN;
+    while confirmation.try_exists()? && Instant::now() < deadline {
+        sleep(LOOK_EVERY).await;
+    }
+    let is_withdrawn = take(&confirmation)?;
+    Ok(!is_withdrawn)
+}

@@ -1,0 +1,41 @@
+//! `etcd-syncer confirm-retention`: lets a running instance apply a much shorter retention at once.
+
+use std::path::PathBuf;
+
+use etcd_syncer_archive::write::confirm_retention;
+use etcd_syncer_base::exit::{Cause, Exit, Fatal};
+use etcd_syncer_base::text::message;
+use etcd_syncer_command::output;
+
+/// Options of `confirm-retention`.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// Data directory of the instance whose status announces the shorter retention.
+    #[arg(long, env = "ETCD_SYNCER_DATA_DIR", value_name = "DIR")]
+    data_dir: PathBuf,
+}
+
+pub fn main(args: &Args) -> Result<Exit, Fatal> {
+    let directory = args.data_dir.display();
+    let runtime = etcd_syncer_command::runtime()?;
+    let confirmed = runtime.block_on(confirm_retention(&args.data_dir));
+    let is_accepted = confirmed.map_err(|error| {
+        let text = message![
+            "cannot reach an instance with an archive through {directory}: {error}",
+            hint = "run the command from the status as root, on the instance's host"
+        ];
+        Fatal::new(Cause::Failed, text)
+    })?;
+    if !is_accepted {
+        let text = message![
+            "no instance in {directory} waits to apply a shorter retention",
+            hint = "restart the instance with the new retention, and wait until its status \
+                    announces the deletion"
+        ];
+        return Err(Fatal::new(Cause::Failed, text));
+    }
+    output::print_wrapped(
+        "The shorter retention is in force, and the instance will delete the older states.",
+    )?;
+    Ok(Exit::Ok)
+}

@@ -1,0 +1,90 @@
+//! Simulates damage that must stay known after a restart, or after its evidence has expired.
+
+use etcd_syncer_archive::{Keep, Target};
+use object_store::ObjectStoreExt as _;
+
+use super::keeping::{skip_a_day, with_long_term_bases};
+use super::world::{HOUR, MINUTE, World};
+use super::{RETENTION, started};
+
+const LOST: [&str; 1] = ["archive-history-lost"];
+
+#[tokio::test(start_paused = true)]
+async fn an_object_that_is_lost_while_no_instance_runs_is_reported_until_it_would_expire() {
+    for loses_base in [false, true] {
+        let mut world = started(0, RETENTION).await;
+        world.pass(12 * MINUTE).await;
+        let catalog = world.catalog().await;
+        let mut log = catalog.segments.iter().skip(5);
+        let segment = log.find(|segment| segment.content.last > segment.content.after);
+        let name = match loses_base {
+            true => catalog.bases.first().unwrap().to_string(),
+            false => segment.unwrap().to_string(),
+        };
+        world.site.kill().await;
+        let path = format!("v1/{name}").into();
+        world.bucket.objects.delete(&path).await.unwrap();
+        world.site.start();
+        world.pass(MINUTE).await;
+        assert_eq!(world.reported(), LOST);
+        world.reconfigure(|_| ()).await;
+        assert_eq!(world.reported(), LOST);
+        world.pass(RETENTION).await;
+        assert!(world.reported().is_empty());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_damaged_first_base_is_still_reported_after_a_restart() {
+    let mut world = started(0, RETENTION).await;
+    let path = format!("v1/{}", world.catalog().await.bases.first().unwrap()).into();
+    world.bucket.objects.put(&path, "x".into()).await.unwrap();
+    world.pass(2 * MINUTE).await;
+    assert_eq!(world.reported(), LOST);
+    world.reconfigure(|_| ()).await;
+    assert_eq!(world.reported(), LOST);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_that_was_damaged_before_the_first_base_is_named_and_its_copy_is_marked() {
+    let mut world = World::new(0, RETENTION);
+    world.damage_first_member_of(3);
+    let keep = Keep::parse("monthly=2").unwrap();
+    world.reconfigure(|site| site.keep = keep).await;
+    world.check_latest_has_schema(false).await;
+    let wrong = world.catalog().await.long_term.pop_first().unwrap();
+
+    world.pass(16 * MINUTE).await;
+    assert_eq!(world.reported(), ["archive-contradicted"]);
+    let (_, finding) = world.site.status().warnings.pop_first().unwrap();
+    assert!(finding.contains("member 1 has sent"), "{finding}");
+    world.check_latest_has_schema(true).await;
+
+    world.site.primary.lock().damaged = None;
+    world.pass(2 * HOUR).await;
+    assert!(world.reported().is_empty());
+    let catalog = world.catalog().await;
+    let [first, second] = catalog.long_term_points()[..] else {
+        panic!("{:?}", catalog.long_term);
+    };
+    assert!(*first == wrong && catalog.is_contradicted(first) && !catalog.is_contradicted(second));
+    let target = Target::Time(second.content.time);
+    let (state, _) = world.restore(None, target).await.unwrap();
+    assert!(state.keys.contains_key(&b"schema"[..]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_damaged_long_term_base_is_copied_again_from_its_original() {
+    let mut world = with_long_term_bases(HOUR, "daily=9").await;
+    let copy = world.catalog().await.long_term.pop_last().unwrap();
+    let path = format!("v4/{copy}").into();
+    world.bucket.objects.put(&path, "x".into()).await.unwrap();
+    for _ in 0..5 {
+        skip_a_day(&mut world).await;
+    }
+    assert!(world.reported().is_empty());
+    assert!(world.catalog().await.long_term_points().contains(&&copy));
+    let target = Target::Time(copy.content.time);
+    let (state, _) = world.restore(None, target).await.unwrap();
+    assert_eq!(state.revision, copy.content.revision.0);
+}

@@ -1,0 +1,37 @@
+//! Counts what commands download from a simulated archive.
+
+use etcd_syncer_archive::Target;
+use etcd_syncer_archive::read::{Reader, Selection, aftermath};
+use etcd_syncer_base::etcd::ids::Revision;
+use itertools::Itertools as _;
+
+use super::bucket::open;
+use super::feeds::Revisions;
+use super::world::MINUTE;
+use super::{RETENTION, started};
+
+#[tokio::test(start_paused = true)]
+async fn an_undo_reads_the_log_once_although_an_entry_has_no_revision() {
+    let mut world = started(0, RETENTION).await;
+    world.site.primary.lock().delete("absent");
+    world.site.primary.lock().delete("schema");
+    let deletion = world.site.primary.lock().state.revision;
+    world.pass(2 * MINUTE).await;
+
+    let view = world.bucket.view();
+    let store = open(view.clone(), world.bucket.key_path());
+    let reader = Reader::open(store, None, None).await.unwrap();
+    let selection = Selection::new(&["schema".to_owned()], &[]).unwrap();
+    let start = Target::Revision(Revision(deletion - 1));
+    let mut observed = Revisions::default();
+    let last = Revision(deletion);
+    let reading = aftermath(&reader, &selection, start, last, None, &mut observed);
+    assert!(Box::pin(reading).await.unwrap().problems.is_empty());
+    assert_eq!(observed.0, [deletion]);
+
+    // The segments that were read ahead of the deletion are downloaded again.
+    let downloads = view.downloaded.lock().unwrap().iter().cloned().counts();
+    let range = &reader.catalog.ranges()[0];
+    assert_eq!(downloads[&format!("v1/{}", range.first)], 1);
+    assert_eq!(downloads[&format!("v1/{}", range.segments[0])], 1);
+}
