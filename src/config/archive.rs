@@ -58,10 +58,11 @@ pub(super) struct ArchiveArgs {
         long,
         env = "ETCD_SYNCER_ARCHIVE_KEEP",
         default_value = "none",
-        value_parser = Keep::parse,
+        value_parser = kept_count,
+        value_delimiter = ',',
         value_name = "COUNTS"
     )]
-    archive_keep: Keep,
+    archive_keep: Vec<String>,
     /// Space in --data-dir for entries that wait for their upload. Further entries leave a gap.
     #[arg(
         long,
@@ -82,6 +83,11 @@ fn retention(text: &str) -> Result<Duration, Message> {
         0..10 => Err("must be at least 10s, or off".into()),
         seconds => Ok(Duration::from_secs(seconds)),
     }
+}
+
+/// Checks one element of the list. `ArchiveArgs::check` parses all of them together.
+fn kept_count(text: &str) -> Result<String, &'static str> {
+    Keep::parse(text).map(|_| text.to_owned())
 }
 
 impl ArchiveUrl {
@@ -157,12 +163,15 @@ impl ArchiveArgs {
         if self.url.key_path().is_some() && !self.is_given() {
             return Err(ConfigError::needs("--archive-key-file", "--archive"));
         }
+        let counts = self.archive_keep.join(",");
+        let keep = Keep::parse(&counts)
+            .map_err(|why| ConfigError::invalid("archive-keep", &counts, why))?;
         let store = self.is_given().then(|| self.url.open(stream)).transpose()?;
         Ok(store.map(|store| Settings {
             store,
             policy: Policy {
                 period: self.archive_retention,
-                keep: self.archive_keep,
+                keep,
             },
             spool_bytes_max: self.archive_spool_bytes_max,
             clock: Clock::system(),

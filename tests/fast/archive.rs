@@ -197,6 +197,10 @@ async fn unusable_options_are_refused_without_quoting_a_secret() -> Result<()> {
         ("run --archive-retention=0s", "at least"),
         ("run --archive-keep=12m", "monthly="),
         (
+            "run --source=watch --primary-endpoints=URL --archive-keep=daily=1,daily=2",
+            "once",
+        ),
+        (
             "archive --archive=s3://id:hunter2@bucket?endpoint=URL",
             "credentials",
         ),

@@ -4,8 +4,10 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use etcd_syncer_base::text::{Message, message};
+use etcd_syncer_base::time::Timestamp;
 use object_store::ObjectStore;
 use object_store::azure::{AzureConfigKey as Key, MicrosoftAzureBuilder};
+use reqwest::Url;
 
 use super::credentials::{CredentialsSource, Variables, check_is_printable};
 use super::http::{Connector, endpoint_url};
@@ -13,6 +15,8 @@ use super::location::Bucket;
 use super::service::{Form, Operation, Service, Transport};
 
 const SECRETS: [Key; 4] = [Key::AccessKey, Key::SasKey, Key::Token, Key::ClientSecret];
+/// The variables in which `az` finds its credentials.
+const OF_OTHER_TOOLS: [&str; 2] = ["AZURE_STORAGE_KEY", "AZURE_STORAGE_CONNECTION_STRING"];
 /// App Service and Container Apps provide a managed identity at this address.
 const IDENTITY_ENDPOINT: &str = "IDENTITY_ENDPOINT";
 
@@ -91,6 +95,15 @@ impl Service for Azure {
         true
     }
 
+    /// Azure rejects an expired SAS with the error of a wrong signature.
+    fn expiry(&self) -> Option<Timestamp> {
+        let token = self.current().builder.get_config_value(&Key::SasKey)?;
+        let url = Url::parse(&format!("sas:?{}", token.trim_start_matches('?'))).ok()?;
+        let (_, end) = url.query_pairs().find(|(name, _)| name == "se")?;
+        let midnight = || Timestamp::parse(&format!("{end}T00:00:00Z"));
+        Timestamp::parse(&end).or_else(|_| midnight()).ok()
+    }
+
     fn credentials_source(&self) -> CredentialsSource {
         match &self.container.credentials_file {
             Some(path) => CredentialsSource::FileInUrl(path.into()),
@@ -163,7 +176,13 @@ fn configure(
         let url = endpoint_url(&text)?;
         builder = builder.with_endpoint(url.as_str().trim_end_matches('/').to_owned());
     }
-    check_has_credentials(&builder)?;
+    check_has_credentials(&builder).map_err(|error| {
+        let is_set = |name: &&str| inherited.contains_key(*name) || of_file.contains_key(*name);
+        match OF_OTHER_TOOLS.into_iter().find(is_set) {
+            Some(name) => error.with_detail(&format!(", because {name} is not used")),
+            None => error,
+        }
+    })?;
     Ok(builder
         .with_allow_http(true)
         .with_account(account)

@@ -31,7 +31,7 @@ pub(super) enum Encryption {
 /// What the listings have shown about the location's encryption.
 #[derive(Clone, Default)]
 pub(super) enum Agreement {
-    /// The location has not been listed completely, or was empty.
+    /// The location has not been listed, or was empty.
     #[default]
     Unknown,
     Agrees,
@@ -95,7 +95,7 @@ impl Store {
             return Err(key_error(why.clone()));
         }
         if !matches!(*self.agreement.borrow(), Agreement::Agrees) {
-            self.list().await?;
+            self.list_for_key_checks().await?;
         }
         Ok(())
     }
@@ -109,7 +109,7 @@ impl Store {
         }
     }
 
-    /// Records what a complete listing shows.
+    /// Records what a listing shows. A partial one must have objects.
     pub(super) fn note_listing(&self, catalog: &Catalog) {
         self.agreement.send_replace(if catalog.has_objects() {
             Agreement::Agrees

@@ -201,6 +201,10 @@ impl Store {
             let Some((url, name)) = location.of_stream_at(found.as_ref()) else {
                 continue;
             };
+            // A bucket with versions may still list the directories of deleted objects.
+            if name == self.stream && found.parts().count() == 1 {
+                continue;
+            }
             text = text.with_hint(format!(
                 "it contains one with --archive {} --stream {}",
                 url.to_string().in_quotes(),
@@ -256,6 +260,20 @@ impl Store {
         }
         catalog.extend(self.list_notes().await?);
         Ok(Outline { timelines, catalog })
+    }
+
+    /// Lists enough to show whether the archive is encrypted, and with which keys. The bases show
+    /// that, because each new key causes one.
+    pub(crate) async fn list_for_key_checks(&self) -> Result<Catalog, Fatal> {
+        if self.check_agreement().is_ok() {
+            let outline = self.list_outline().await?.catalog;
+            // A complete listing may have found a disagreement meanwhile.
+            if outline.has_objects() && self.check_agreement().is_ok() {
+                self.note_listing(&outline);
+                return Ok(outline);
+            }
+        }
+        self.list().await
     }
 
     /// Lists the notes, and each timeline from its last usable base on. That shows where each

@@ -32,6 +32,7 @@ use bytes::Bytes;
 use etcd_syncer_base::etcd::ids::RaftIndex;
 use etcd_syncer_base::exit::{Cause, Fatal};
 use etcd_syncer_base::text::{Message, message};
+use etcd_syncer_base::time::Timestamp;
 use etcd_syncer_net::service_files::READ_ONLY_HINT;
 use futures_util::{StreamExt as _, stream};
 use object_store::local::LocalFileSystem;
@@ -335,6 +336,13 @@ impl Store {
             .map_err(|error| self.failed("delete from the archive", &error))
     }
 
+    fn credentials_expiry(&self) -> Option<Timestamp> {
+        match &self.backend {
+            Backend::Objects(_) => None,
+            Backend::Bucket(clients) => clients.service.expiry(),
+        }
+    }
+
     fn failed(&self, what: &str, error: &(dyn std::error::Error + 'static)) -> Fatal {
         let (secrets, parts) = match &self.backend {
             Backend::Objects(_) => (Vec::new(), "permissions and free space"),
@@ -344,7 +352,15 @@ impl Store {
             ),
         };
         let why = response::explain(&response::root_cause(error), &secrets);
-        let remedy = if response::is_read_only(error) {
+        let expired = self
+            .credentials_expiry()
+            .filter(|time| *time < Timestamp::now());
+        let remedy = if let Some(time) = expired {
+            format!(
+                "renew the credentials of {}, which expired at {time}",
+                self.location
+            )
+        } else if response::is_read_only(error) {
             format!("{} is read-only: {READ_ONLY_HINT}", self.location)
         } else {
             format!("check the {parts} of {}", self.location)

@@ -1,5 +1,6 @@
 //! The interface between a bucket's clients and the configuration of S3 or Azure.
 
+use etcd_syncer_base::time::Timestamp;
 use object_store::ObjectStore;
 use reqwest::Url;
 
@@ -40,6 +41,10 @@ pub(super) trait Service: Send + Sync {
     /// Returns true if the clients must be built again, to use renewed credentials.
     fn reload_credentials(&self) -> bool {
         false
+    }
+    /// When the credentials expire, if they say so themselves.
+    fn expiry(&self) -> Option<Timestamp> {
+        None
     }
     fn credentials_source(&self) -> CredentialsSource;
     /// The values that no message may contain.

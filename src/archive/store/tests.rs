@@ -161,6 +161,28 @@ fn the_credentials_file_of_a_container_replaces_inherited_secrets() {
 }
 
 #[test]
+fn the_variables_of_az_are_named_as_unused() {
+    for name in ["AZURE_STORAGE_KEY", "AZURE_STORAGE_CONNECTION_STRING"] {
+        let error = container(None, &[(name, "SECRET")]).err().unwrap();
+        assert!(error.contains(&format!("{name} is not used")), "{error}");
+        assert!(!error.contains("SECRET"), "{error}");
+    }
+}
+
+#[test]
+fn the_expiry_of_a_shared_access_signature_is_read() {
+    for token in [
+        "sv=1&se=2026-03-01T00%3A00%3A00Z&sig=a",
+        "?se=2026-03-01T00:00Z&sig=a",
+        "se=2026-03-01&sig=a",
+    ] {
+        let clients = container(None, &[("AZURE_STORAGE_SAS_TOKEN", token)]).unwrap();
+        let expiry = clients.service.expiry().unwrap();
+        assert_eq!(expiry.to_string(), "2026-03-01T00:00:00.000Z");
+    }
+}
+
+#[test]
 fn an_invalid_secret_of_azure_is_not_shown() {
     for name in ["AZURE_STORAGE_ACCOUNT_KEY", "AZURE_STORAGE_SAS_TOKEN"] {
         for value in ["SECRET!", "SECRET\n."] {

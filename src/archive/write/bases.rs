@@ -67,10 +67,11 @@ impl BaseKeeper {
         let mut failures = 0;
         loop {
             changes.mark_unchanged();
-            if self
-                .archiver
-                .uploader
-                .has_uploaded_since(self.recording.started)
+            if self.archiver.inventory.is_listed()
+                && self
+                    .archiver
+                    .uploader
+                    .has_uploaded_since(self.recording.started)
                 && self.why_due(&pace).is_some()
             {
                 sleep_until(pace.next).await;

@@ -81,13 +81,14 @@ impl Inventory {
     /// right file is all that the operator must provide.
     pub(super) async fn encoder(&self) -> Result<Encoder, Fatal> {
         if self.store.is_encrypted() && !self.catalog.borrow().has_objects() {
-            self.refresh().await?;
+            let listed = self.store.list_for_key_checks().await?;
+            self.store.check_has_any_key(&listed)?;
         }
         self.store.check_has_any_key(&self.catalog.borrow())?;
         Ok(self.store.encoder())
     }
 
-    /// False until a listing of this process has succeeded.
+    /// False until this process has listed the archive. It knows only its own uploads until then.
     pub(super) fn is_listed(&self) -> bool {
         self.is_listed.load(Ordering::Relaxed)
     }

@@ -38,13 +38,15 @@ pub async fn run(archiver: Arc<Archiver>) {
         archiver
             .shortening
             .accept_confirmation(&archiver.inventory.status),
+        archiver.uploader.keep_uploading(),
         tend_store(&archiver)
     );
 }
 
+/// The work that needs a complete listing, which takes minutes for an old archive.
 async fn tend_store(archiver: &Archiver) {
     let inventory = &archiver.inventory;
-    while Task::Upload
+    while Task::Listing
         .report(&inventory.status, inventory.refresh().await)
         .is_none()
     {
@@ -52,7 +54,6 @@ async fn tend_store(archiver: &Archiver) {
     }
     let verifier = Verifier::new(Arc::clone(inventory), archiver.loader.clone());
     tokio::join!(
-        archiver.uploader.keep_uploading(),
         relist::run(inventory),
         upload_kept_bases(archiver),
         verifier.run(),

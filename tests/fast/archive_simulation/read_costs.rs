@@ -1,4 +1,6 @@
-//! Counts what commands download from a simulated archive.
+//! Checks how much of a simulated archive a command reads, and a start waits for.
+
+use std::time::Duration;
 
 use etcd_syncer_archive::Target;
 use etcd_syncer_archive::read::{Reader, Selection, aftermath};
@@ -34,4 +36,23 @@ async fn an_undo_reads_the_log_once_although_an_entry_has_no_revision() {
     let range = &reader.catalog.ranges()[0];
     assert_eq!(downloads[&format!("v1/{}", range.first)], 1);
     assert_eq!(downloads[&format!("v1/{}", range.segments[0])], 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_start_uploads_before_its_listing_has_ended_and_takes_no_base() {
+    for seed in [0, 1] {
+        let mut world = started(seed, RETENTION).await;
+        *world.site.store.listing_time.lock().unwrap() = 5 * MINUTE;
+        world.restart(MINUTE / 6, |_| ()).await;
+        world.site.primary.lock().put("after-the-start", "");
+        world.pass(MINUTE / 2).await;
+        let (state, _) = world.restore(None, Target::Latest).await.unwrap();
+        assert!(state.keys.contains_key(&b"after-the-start"[..]));
+
+        *world.site.store.listing_time.lock().unwrap() = Duration::ZERO;
+        world.pass(6 * MINUTE).await;
+        world.check_recovered().await;
+        assert!(world.reported().is_empty());
+        assert_eq!(world.site.primary.lock().snapshots, 1);
+    }
 }

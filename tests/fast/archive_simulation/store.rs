@@ -4,6 +4,7 @@
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt as _, TryStreamExt as _};
@@ -13,6 +14,7 @@ use object_store::{
     CopyOptions, Error, GetOptions, GetResult, ListResult, MultipartUpload, ObjectMeta,
     ObjectStore, PutMultipartOptions, PutOptions, PutPayload, PutResult, Result,
 };
+use tokio::time::sleep;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Health {
@@ -35,6 +37,8 @@ pub(super) struct FaultyStore {
     pub(super) is_locked: AtomicBool,
     /// Objects whose names contain this text cannot be read.
     pub(super) cold: Mutex<Option<String>>,
+    /// How long a listing of all segments takes.
+    pub(super) listing_time: Mutex<Duration>,
     /// The names that were downloaded through this view.
     pub(super) downloaded: Mutex<Vec<String>>,
     /// The names that were deleted through this view.
@@ -50,6 +54,7 @@ impl FaultyStore {
             health: Mutex::new(Health::Up),
             is_locked: AtomicBool::new(false),
             cold: Mutex::default(),
+            listing_time: Mutex::default(),
             downloaded: Mutex::default(),
             deleted: Arc::default(),
         })
@@ -139,14 +144,21 @@ impl ObjectStore for FaultyStore {
     }
 
     fn list(&self, prefix: Option<&Path>) -> BoxStream<'static, Result<ObjectMeta>> {
+        let time = *self.listing_time.lock().unwrap();
+        let is_slow = !time.is_zero() && prefix == Some(&"v1".into());
         match self.require(Health::ReadOnly) {
+            Ok(()) if is_slow => {
+                let end = stream::once(sleep(time)).filter_map(async |()| None);
+                self.objects.list(prefix).chain(end).boxed()
+            }
             Ok(()) => self.objects.list(prefix),
             Err(error) => stream::iter([Err(error)]).boxed(),
         }
     }
 
-    async fn list_with_delimiter(&self, _: Option<&Path>) -> Result<ListResult> {
-        panic!("an instance lists no directories")
+    async fn list_with_delimiter(&self, prefix: Option<&Path>) -> Result<ListResult> {
+        self.require(Health::ReadOnly)?;
+        self.objects.list_with_delimiter(prefix).await
     }
 
     async fn copy_opts(&self, _: &Path, _: &Path, _: CopyOptions) -> Result<()> {

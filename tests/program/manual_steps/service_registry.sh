@@ -116,7 +116,7 @@ resume_providers() {
   rm pause zookeeper.idle direct.idle
 }
 
-# Watches at the endpoint $2 as a consumer does, and records the deletion of any living provider.
+# Watches at the endpoint $2 as a consumer does, and records the deletion of any running provider.
 watch_registry() {
   local line
   while sleep 0.2; do

@@ -95,7 +95,7 @@ async fn a_life_cycle_with_a_rotation_leaves_nothing_readable_and_everything_res
     let both = clusters(secured(Login::Both), secured(Login::ProductionStandby)).await?;
     let archive = Archive::in_directory()?.encrypted()?;
     let options = format!(
-        "archive: {}\narchive-key-file: {}\narchive-keep: daily=1\nlog-level: debug",
+        "archive: {}\narchive-key-file: {}\narchive-keep: [daily=1]\nlog-level: debug",
         archive.url, archive.key_file
     );
     let mut sites = NamedSites::configure(both, Source::Raft, &options)?;
