@@ -93,7 +93,11 @@ impl Snapshot {
         let (ScratchFile(file), _) = scratch.create().map_err(failed)?.into_parts();
         let applied = member.applied().await?;
         check_space(&file, applied.database_bytes).map_err(failed)?;
-        member.save(file.try_clone().map_err(failed)?).await?;
+        if let Err(error) = member.save(file.try_clone().map_err(failed)?).await {
+            // The reported size omits the member's uncommitted batch, so the disk may be full.
+            check_space(&file, 0).map_err(failed)?;
+            return Err(error);
+        }
         Ok(Self {
             file,
             applied: Some(applied),
