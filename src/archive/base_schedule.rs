@@ -14,7 +14,7 @@ pub(super) const BASE_EVERY: Duration = Duration::from_secs(24 * 3600);
 const ENTRIES_MAX: u64 = 2_000_000;
 const LOG_BYTES_MAX: u64 = 1 << 30;
 /// A log of this many times its base dominates a restore, and a further base adds little to it.
-const LOG_TO_BASE_MAX: u64 = 10;
+const LOG_TO_BASE_MAX: u64 = 20;
 /// A shorter log is read within seconds, however small its base is.
 const LOG_BYTES_MIN: u64 = 64 << 20;
 
