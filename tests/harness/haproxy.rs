@@ -42,7 +42,8 @@ impl Haproxy {
         };
         let security = a.security().context("the cluster is not secured")?;
         remember_access(haproxy.url(), security.access(true)?);
-        create_user(a.client().await?).await?;
+        // A member that lacks the previous change of auth would have the next one rejected.
+        create_user(a.client_of(0).await?).await?;
         let files = security.issue(USER)?;
 
         let path = |path: &Path| path.display().to_string();

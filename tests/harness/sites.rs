@@ -49,7 +49,7 @@ impl Sites {
         };
         let (primary, mut standby) = tokio::try_join!(cluster(), cluster())?;
         let mut haproxy = Haproxy::configure(&primary, &standby).await?;
-        primary.client().await?.put("first", "", None).await?;
+        primary.client_of(0).await?.put("first", "", None).await?;
         seed(&primary, &mut standby, &[]).await?;
         let mut syncer = Box::pin(attach(&primary, &standby)).await?;
         haproxy.restart()?;

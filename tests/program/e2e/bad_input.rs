@@ -121,9 +121,12 @@ async fn assert_not_ready(syncer: &Syncer, pointer: &str) -> Result<()> {
         if ready.status != 503 {
             return Err(Fatal::because(&anyhow::anyhow!("/readyz: {ready:?}")));
         }
+        // Once a poll has seen a full standby's alarm, /readyz quotes that instead of the write.
+        let rejection = "etcdserver: mvcc: database space exceeded";
+        let reason = reason_at(&syncer.status().await?, pointer)?;
         assert_contains_all(
-            &ready.body,
-            &[&reason_at(&syncer.status().await?, pointer)?],
+            &ready.body.replace("alarm NOSPACE", rejection),
+            &[&reason.replace("alarm NOSPACE", rejection)],
         )
     })
     .await
