@@ -9,7 +9,7 @@ echo "127.0.0.1 zk1 zk2 zk3" >> /etc/hosts
 ip address add 203.0.113.1/32 dev lo
 etcd_flags=(--bcrypt-cost 4)
 paris_flags=("${etcd_flags[@]}" --listen-client-urls "http://10.0.0.1:2379,http://203.0.113.1:2379")
-touch left wrongly-deleted within-lag
+touch left wrongly-deleted within-lag {proxy,paris,berlin}.events
 
 # Each site has a host with both services. The one in berlin runs them as the unit's user, and the
 # one in paris as root, with its own ports and directories.
@@ -147,11 +147,24 @@ check_registry() {
   if grep -vxFf within-lag wrongly-deleted >&2; then return 1; fi
 }
 
+has_new_provider() {
+  tail -n "+$(($2 + 1))" "$1.events" | grep -A 1 -x PUT | grep zookeeper-
+}
+
+# A watcher that has just started must not miss the last provider before a pause.
+wait_for_watchers() {
+  local watcher
+  for watcher; do
+    eventually has_new_provider "$watcher" "$(wc -l < "$watcher.events")"
+  done
+}
+
 # Lets providers change in both registries, and checks the given sites.
 churn_and_check() {
   local before
   before=$(wc -l < left)
   eventually has_lines left $((before + 4))
+  wait_for_watchers proxy "$@"
   pause_providers
   check_registry "$@"
   resume_providers
@@ -211,7 +224,7 @@ run_section "Reading from the nearby standby"
 watch_registry proxy http://127.0.0.1:23790 &
 watch_registry paris http://10.0.0.1:2379 &
 watch_registry berlin http://10.1.0.1:2379 &
-eventually test -s proxy.events -a -s berlin.events
+wait_for_watchers proxy paris berlin
 pause_providers
 check_registry paris berlin
 eventually lists_living_providers http://127.0.0.1:23791
