@@ -4,8 +4,6 @@
 //! No safety rests on this choice. A claim refuses a cluster in which another stream writes the
 //! same keys, and a rejoin deletes this stream's checkpoint, which guards each of its writes.
 
-use std::convert::Infallible;
-use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_syncer_base::exit::{Cause, Exit, Fatal};
@@ -49,9 +47,9 @@ impl Instance {
         let Some(target) = &config.standby else {
             return Fatal::new(Cause::Usage, "a site has no endpoints");
         };
-        let surveyor = Surveyor::of_any_stream(other.standby.as_ref(), target);
+        let mut surveyor = Surveyor::of_any_stream(other.standby.as_ref(), target);
         loop {
-            let survey = surveyor.read().await;
+            let survey = surveyor.discover().await;
             if survey.stream == *stream {
                 let message = message![
                     "the replication between the sites uses the stream name {stream:?}",
@@ -108,25 +106,14 @@ impl Instance {
                 End::Target => &self.context.config,
                 End::Source => other,
             });
-            current.send_replace(Arc::clone(&instance.context.control));
-            let stop = &instance.context.stop;
-            let _stop_on_drop = stop.drop_guard_ref();
-            let stop_after_move = async {
-                // The caller keeps the sender alive.
-                drop(primary.wait_for(|now| *now != Some(end)).await);
-                stop.cancel();
-                std::future::pending::<Infallible>().await
-            };
-            let service = async { instance.wait_to_restart(serve(&instance).await).await };
-            let exit = tokio::select! {
-                biased;
-                never = stop_after_move => match never {},
-                exit = service => exit?,
-            };
+            // The caller keeps the sender alive.
+            let after_move = async { drop(primary.wait_for(|now| *now != Some(end)).await) };
+            let exit = self
+                .serve_until(&instance, current, after_move, &serve)
+                .await?;
             if shutdown.is_cancelled() {
                 return Ok(exit);
             }
-            current.send_replace(Arc::clone(&self.context.control));
         }
     }
 }

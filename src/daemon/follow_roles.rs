@@ -171,30 +171,49 @@ impl Instance {
                 End::Source => &self.context.config,
                 End::Target => reverse,
             });
-            current.send_replace(Arc::clone(&instance.context.control));
-            let stop = &instance.context.stop;
-            let _stop_on_drop = stop.drop_guard_ref();
-            let stop_at_end_of_turn = async {
+            let end_of_turn = async {
                 tokio::select! {
                     biased;
                     () = self.wait_for(|survey| turn.is_ended_by(survey).then_some(())) => {}
                     () = until_halted_learner_is_removed(instance.context.board()) => {}
                 }
-                stop.cancel();
-                std::future::pending::<Infallible>().await
             };
-            let service = async { instance.wait_to_restart(serve(&instance).await).await };
-            let exit = tokio::select! {
-                biased;
-                never = stop_at_end_of_turn => match never {},
-                exit = service => exit?,
-            };
+            let exit = self
+                .serve_until(&instance, current, end_of_turn, serve)
+                .await?;
             if shutdown.is_cancelled() {
                 return Ok(exit);
             }
-            current.send_replace(Arc::clone(&self.context.control));
         }
         Ok(Exit::Ok)
+    }
+
+    /// Serves `instance`, which is one direction of this one, and stops it once `end` completes.
+    pub(super) async fn serve_until(
+        &self,
+        instance: &Self,
+        current: &Current,
+        end: impl Future<Output = ()>,
+        serve: &impl AsyncFn(&Self) -> Result<Exit, Fatal>,
+    ) -> Result<Exit, Fatal> {
+        current.send_replace(Arc::clone(&instance.context.control));
+        let stop = &instance.context.stop;
+        let _stop_on_drop = stop.drop_guard_ref();
+        let stop_at_end = async {
+            end.await;
+            stop.cancel();
+            std::future::pending::<Infallible>().await
+        };
+        let service = async { instance.wait_to_restart(serve(instance).await).await };
+        let exit = tokio::select! {
+            biased;
+            never = stop_at_end => match never {},
+            exit = service => exit?,
+        };
+        if !self.context.stop.is_cancelled() {
+            current.send_replace(Arc::clone(&self.context.control));
+        }
+        Ok(exit)
     }
 
     async fn wait_for<T>(&self, mut find: impl FnMut(&Survey) -> Option<T>) -> T {
@@ -210,7 +229,7 @@ impl Instance {
 
     /// The process outlives what happens to a cluster, because the archive or the other site may
     /// still need it.
-    pub(super) async fn wait_to_restart(&self, ended: Result<Exit, Fatal>) -> Result<Exit, Fatal> {
+    async fn wait_to_restart(&self, ended: Result<Exit, Fatal>) -> Result<Exit, Fatal> {
         let stop = &self.context.stop;
         let error = match ended {
             Err(error) if matches!(error.cause, Cause::Listen | Cause::DataDir | Cause::Usage) => {
