@@ -111,7 +111,7 @@ struct CheckedRoles {
 }
 
 /// Refuses to copy a site that is not the primary.
-fn check_roles(pair: &Pair) -> Result<CheckedRoles, Fatal> {
+fn check_roles(pair: &mut Pair) -> Result<CheckedRoles, Fatal> {
     let survey = etcd_syncer_command::runtime()?.block_on(pair.survey());
     survey
         .permit_seed()
@@ -161,8 +161,8 @@ pub(super) fn main(
 ) -> Result<Exit, Fatal> {
     let file = sources.config_file.clone();
     let scope = scope(sources)?;
-    let pair = Pair::of(sources)?;
-    let roles = pair.as_ref().map(check_roles).transpose()?;
+    let mut pair = Pair::of(sources)?;
+    let roles = pair.as_mut().map(check_roles).transpose()?;
     let primary_chosen_at = roles.as_ref().and_then(|roles| roles.primary_chosen_at);
     let join_command = roles.map(|roles| roles.join_command);
     let members = members(&args);

@@ -200,7 +200,7 @@ fn reason_to_wait(rendered: &Result<Rendered, Fatal>) -> Option<Message> {
 async fn print_roles(sources: &Sources) -> Result<(), Fatal> {
     let text = match Pair::of(sources) {
         Ok(None) => return Ok(()),
-        Ok(Some(pair)) => {
+        Ok(Some(mut pair)) => {
             let survey = pair.survey().await;
             let advice = pair
                 .connections

@@ -103,8 +103,12 @@ impl Pair {
         }))
     }
 
-    pub async fn survey(&self) -> Survey {
-        log_if_slow("reading the roles of the sites", self.surveyor.read()).await
+    pub async fn survey(&mut self) -> Survey {
+        log_if_slow(
+            "reading the roles of the sites",
+            Box::pin(self.surveyor.discover()),
+        )
+        .await
     }
 
     /// The commands that change the roles need the file of the replication between the sites.
@@ -119,7 +123,7 @@ impl Pair {
 }
 
 fn current_standby(sources: &Sources) -> Result<Option<String>, Fatal> {
-    let Some(pair) = Pair::of(sources)? else {
+    let Some(mut pair) = Pair::of(sources)? else {
         return Ok(None);
     };
     let survey = crate::runtime()?.block_on(pair.survey());
@@ -167,7 +171,7 @@ pub fn choose(wanted: &Wanted<'_>, sources: &Sources) -> Result<End, Fatal> {
         Wanted::FromServing => |survey| survey.archived(None),
         Wanted::FromPrimaryIfAny => |survey| survey.archived(None).or(Some(End::Source)),
     };
-    let Some(pair) = Pair::of(sources)? else {
+    let Some(mut pair) = Pair::of(sources)? else {
         return Ok(End::Source);
     };
     let survey = crate::runtime()?.block_on(pair.survey());

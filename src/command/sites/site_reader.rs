@@ -1,7 +1,6 @@
 //! Reads the records and the alarms of one site, from the first member that responds.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -29,8 +28,7 @@ pub(super) const READ_WITHIN: Duration = Duration::from_secs(4);
 pub(super) struct SiteReader {
     pub(super) name: String,
     pub(super) site: Option<String>,
-    /// Changes only while the name of the sites' stream is being discovered.
-    stream: Mutex<String>,
+    pub(super) stream: String,
     members: Vec<MemberLogins>,
     preferred: AtomicUsize,
     login_hint: Option<Box<Message>>,
@@ -153,23 +151,11 @@ impl SiteReader {
         Self {
             name: config.connection_flags.host().unwrap_or_default(),
             site: config.site().map(str::to_owned),
-            stream: Mutex::new(stream.to_owned()),
+            stream: stream.to_owned(),
             members: members.collect(),
             preferred: AtomicUsize::new(0),
             login_hint: login_hint(config).map(Box::new),
         }
-    }
-
-    pub(super) fn stream(&self) -> String {
-        self.lock_stream().clone()
-    }
-
-    pub(super) fn set_stream(&self, stream: &str) {
-        stream.clone_into(&mut self.lock_stream());
-    }
-
-    fn lock_stream(&self) -> MutexGuard<'_, String> {
-        self.stream.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The member that responded last.
@@ -247,10 +233,10 @@ impl SiteReader {
 
     /// The status follows a linearizable read, so it has every alarm that a majority has.
     async fn read_member(&self, member: &Cluster) -> Result<Reading, Failure> {
-        let stream = self.stream();
-        let header = member.catch_up(&reserved::open_key(&stream)).await?;
+        let stream = &self.stream;
+        let header = member.catch_up(&reserved::open_key(stream)).await?;
         let (keys, status) = future::try_join(
-            Self::read_keys(member, &stream, header.revision),
+            Self::read_keys(member, stream, header.revision),
             member.status_of(header.member),
         )
         .await?;
@@ -311,7 +297,7 @@ impl SiteReader {
     ) -> Result<Option<String>, Failure> {
         let member = &self.members[self.preferred.load(Ordering::Relaxed)].own;
         let mut streams = stream_names(member).await?;
-        streams.retain(|stream| *stream != self.stream());
+        streams.retain(|stream| *stream != self.stream);
         for stream in streams {
             // Revision 0 is the latest.
             let keys = Self::read_keys(member, &stream, 0).await?;

@@ -29,7 +29,7 @@ impl Surveyor {
         }
     }
 
-    /// Finds the name of the sites' stream in their records.
+    /// With this, `discover` finds the name of the sites' stream in their records.
     #[must_use]
     pub fn of_any_stream(source: Option<&ClusterConfig>, target: &ClusterConfig) -> Self {
         Self {
@@ -38,22 +38,25 @@ impl Surveyor {
         }
     }
 
-    pub fn read(&self) -> BoxFuture<'_, Survey> {
-        if self.discovers_stream {
-            self.read_any_stream().boxed()
-        } else {
-            self.read_stream()
+    /// Like `read`, but first looks for the name of the stream if that is not configured.
+    pub async fn discover(&mut self) -> Survey {
+        let mut survey = self.read().await;
+        let is_named = |end| survey.state(end).is_some_and(|state| state.is_named);
+        if !self.discovers_stream || End::BOTH.into_iter().any(is_named) {
+            return survey;
         }
+        let Some(stream) = self.find_stream(&mut survey).await else {
+            return survey;
+        };
+        for reader in self.source.iter_mut().chain([&mut self.target]) {
+            reader.stream.clone_from(&stream);
+        }
+        self.read().await
     }
 
     /// Without its records, a standby would look like a primary. So a site counts as unreadable if
     /// the search for them fails.
-    async fn read_any_stream(&self) -> Survey {
-        let mut survey = self.read_stream().await;
-        let is_named = |end| survey.state(end).is_some_and(|state| state.is_named);
-        if End::BOTH.into_iter().any(is_named) {
-            return survey;
-        }
+    async fn find_stream(&self, survey: &mut Survey) -> Option<String> {
         let sites = [
             (self.source.as_ref(), &mut survey.source),
             (Some(&self.target), &mut survey.target),
@@ -63,21 +66,16 @@ impl Surveyor {
                 continue;
             };
             match timeout(READ_WITHIN, reader.stream_between_sites().boxed()).await {
-                Ok(Ok(Some(stream))) => {
-                    for reader in self.source.iter().chain([&self.target]) {
-                        reader.set_stream(&stream);
-                    }
-                    return self.read_stream().await;
-                }
+                Ok(Ok(Some(stream))) => return Some(stream),
                 Ok(Ok(None)) => {}
                 Ok(Err(failure)) => site.reading = Err(unreachable(failure.detail().cause())),
                 Err(_) => site.reading = Err(unreachable("no response to a read of its streams")),
             }
         }
-        survey
+        None
     }
 
-    fn read_stream(&self) -> BoxFuture<'_, Survey> {
+    pub fn read(&self) -> BoxFuture<'_, Survey> {
         Box::pin(async {
             let first = self.read_once(true).await;
             let (Ok(source), Ok(target)) = (&first.source.reading, &first.target.reading) else {
@@ -178,7 +176,7 @@ impl Surveyor {
                     reading: target,
                 },
                 topology,
-                stream: self.target.stream(),
+                stream: self.target.stream.clone(),
             };
             self.check_deleted_choice(&mut survey).boxed().await;
             survey
@@ -194,8 +192,7 @@ impl Surveyor {
         let (Some(&state), Some(member)) = (survey.state(end), self.client(end)) else {
             return;
         };
-        let stream = self.target.stream();
-        let search = choice_in_history(member, &stream, state.revision);
+        let search = choice_in_history(member, &self.target.stream, state.revision);
         let reading = match timeout(READ_WITHIN, search).await {
             Ok(Ok(time)) => Ok(SiteState {
                 chosen_at: survey.later_choice(end, time),
