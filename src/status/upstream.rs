@@ -69,7 +69,7 @@ impl Upstream {
     pub fn removal_hint(&self) -> Message {
         let records = reserved::stream_prefix(&self.stream);
         message![
-            "only if that stream has ended for good, delete its records with ",
+            "only if that stream will never run again, delete its records with ",
             Command::etcdctl(Side::Primary, "del --prefix --").arg(records)
         ]
     }
